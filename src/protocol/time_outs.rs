@@ -74,13 +74,21 @@ impl Asked {
     }
 
     /// Returns the input among which the replies of a connection come, unless there is none that the host may get now.
-    fn backlog(self, core: &Core, owner: u32) -> Option<Backlog> {
-        let (account, caught_up_at) = match self {
-            Self::Sessions => core.sessions.links.at(owner).map(|link| (link.account, link.caught_up_at))?,
+    fn backlog(self, core: &mut Core, owner: u32) -> Option<Backlog> {
+        let Core { sessions, table, loopback, rotation, io, .. } = core;
+        let (account, input, caught_up_at) = match self {
+            Self::Sessions => {
+                let link = sessions.links.at(owner)?;
+                (
+                    link.account,
+                    rotation.input_of(link.account, || link.stream.has_input())?,
+                    link.caught_up_at,
+                )
+            }
             Self::Peers => {
-                let connection = core.table.get(ConnectionIx::of_number(owner))?;
+                let connection = table.get(ConnectionIx::of_number(owner))?;
                 if let Side::Loopback = connection.side {
-                    let (handled, waiting) = core.loopback.replies();
+                    let (handled, waiting) = loopback.replies();
                     return (waiting > 0).then_some(Backlog {
                         handled,
                         waiting,
@@ -89,19 +97,13 @@ impl Asked {
                         caught_up_at: ClockTime::START,
                     });
                 }
-                (
-                    connection
-                        .partner
-                        .and_then(|partner| core.table.get(partner))
-                        .unwrap_or(connection)
-                        .account,
-                    ClockTime::START,
-                )
+                let lane = connection.partner.and_then(|partner| table.get(partner)).unwrap_or(connection);
+                let has_input = || table.socket(lane.socket).is_some_and(|socket| io.peek(socket.id));
+                (lane.account, rotation.input_of(lane.account, has_input)?, ClockTime::START)
             }
         };
-        let (handled, input) = (core.rotation.counters(account)?.served, core.rotation.input_of(account)?);
         Some(Backlog {
-            handled,
+            handled: rotation.counters(account)?.served,
             waiting: input.held.into(),
             has_more: input.is_readable,
             chance: input.served,

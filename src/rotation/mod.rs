@@ -339,10 +339,7 @@ impl<R> Rotation<R> {
         begun: Option<LookMark>,
         has_input: impl FnOnce() -> bool,
     ) -> Option<Looked> {
-        let index = self.peer(peer)?.socket;
-        if self.is_blind && !self.sockets[index].readable && has_input() {
-            self.change(index, |socket| socket.readable = true);
-        }
+        self.ask(peer, has_input);
         let peer = self.peer(peer)?;
         let socket = &self.sockets[peer.socket];
         Some(match peer.hold.as_ref().filter(|_| !peer.has_credit) {
@@ -352,6 +349,14 @@ impl<R> Rotation<R> {
         })
     }
 
+    /// Marks a peer's socket if it `has_input` that a poll which was cut short may have missed.
+    fn ask(&mut self, peer: AccountKey, has_input: impl FnOnce() -> bool) {
+        let Some(index) = self.peer(peer).map(|peer| peer.socket) else { return };
+        if self.is_blind && !self.sockets[index].readable && has_input() {
+            self.change(index, |socket| socket.readable = true);
+        }
+    }
+
     /// Returns whether the polls have shown that nothing of this peer is left to read.
     pub(crate) fn is_read(&self, peer: AccountKey) -> bool {
         self.peer(peer).is_some_and(|peer| {
@@ -359,11 +364,13 @@ impl<R> Rotation<R> {
         })
     }
 
-    /// Returns what waits of this peer, unless that is nothing, or a pause keeps it from the host.
-    pub(crate) fn input_of(&self, peer: AccountKey) -> Option<Input> {
+    /// Returns what waits of this peer, unless that is nothing, or a pause keeps it from the host. `has_input` is as
+    /// for a [look](Self::look).
+    pub(crate) fn input_of(&mut self, peer: AccountKey, has_input: impl FnOnce() -> bool) -> Option<Input> {
+        self.ask(peer, has_input);
         let peer = self.peer(peer)?;
         let (socket, held) = (&self.sockets[peer.socket], peer.load().records);
-        let is_readable = socket.readable || self.is_blind;
+        let is_readable = socket.readable;
         let waits = (is_readable || held > 0) && !socket.is_paused() && !peer.waits_for_room;
         waits.then_some(Input { held, is_readable, served: socket.served })
     }
