@@ -15,6 +15,7 @@ use crate::state::file_descriptors::Supply;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::ConnectionId;
 use crate::state::schedule::ITEMS_PER_STEP;
+use crate::wire::Command;
 
 /// Checks whether the process has free file descriptors, and notifies the host of a change.
 pub(super) fn check_file_descriptors(core: &mut Core) {
@@ -98,8 +99,9 @@ fn look_at_handshake(core: &mut Core, id: ConnectionId, begun: Option<LookMark>)
     let Connection { account, socket, .. } =
         *completion_lane.and_then(|it| table.get(it)).unwrap_or(connection);
     if rotation.hides_answers(account) {
-        // No valid step follows a record for the host, so the peer's own held records excuse nothing.
-        if !rotation.has_held(account) {
+        // No valid step follows a record for the host, so only a held probe is an excuse.
+        let first = rotation.first_held(account).map(|held| Command::of_head(held.look().head));
+        if first.is_none_or(|command| command == Some(Command::LivenessProbe)) {
             return timers.handshake(&watch.moment(), id);
         }
     } else if let Some(Looked::Begun(mark)) = rotation.look(account, begun, || peek(io, table, socket)) {
