@@ -310,6 +310,12 @@ impl Stream {
         self.tls.as_ref().is_some_and(|tls| tls.failure().is_some() && !tls.has_heard())
     }
 
+    /// Returns whether the last read has taken ciphertext, which need not bring a byte.
+    #[inline]
+    pub(crate) fn has_taken_ciphertext(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.has_taken())
+    }
+
     pub(crate) fn is_secured(&self) -> bool {
         self.tls.is_some()
     }

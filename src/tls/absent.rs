@@ -46,6 +46,7 @@ absent!(Layer {
     fn unsent() -> usize;
     fn end_writing(&mut impl Wire) -> ();
     fn has_heard() -> bool;
+    fn has_taken() -> bool;
     fn is_handshaking() -> bool;
     fn was_asked() -> bool;
     fn has_output() -> bool;

@@ -57,6 +57,8 @@ pub(crate) struct Layer {
     held: VecDeque<u8>,
     /// The last read has stopped before the socket was empty.
     is_cut_short: bool,
+    /// The last read has taken ciphertext.
+    has_taken: bool,
     /// The first byte of the next write is encrypted already.
     owes_byte: bool,
     /// The most plain text that is encrypted before the socket has taken the earlier.
@@ -83,6 +85,7 @@ impl Tls {
             certificate: None,
             held: VecDeque::new(),
             is_cut_short: false,
+            has_taken: false,
             owes_byte: false,
             batch_bytes,
             encrypted: 0,
@@ -159,7 +162,7 @@ impl Layer {
                 self.held = VecDeque::new();
             }
         }
-        self.is_cut_short = false;
+        (self.is_cut_short, self.has_taken) = (false, false);
         if matches!(self.phase, Phase::Open) && filled < into.len() {
             filled = with_scratch(|scratch| self.fill(wire, scratch, into, filled));
         }
@@ -183,6 +186,7 @@ impl Layer {
             };
             let (plain, decrypted) = self.decrypt(&scratch[..bytes], &mut into[filled..]);
             (filled, taken) = (filled + plain, taken + bytes);
+            self.has_taken |= bytes > 0;
             let has_much_overhead = taken > filled + OVERHEAD_BYTES_MAX;
             if decrypted != Ok(true) {
                 self.end_input(wire, decrypted.err());
@@ -289,6 +293,10 @@ impl Layer {
 
     pub(crate) fn has_heard(&self) -> bool {
         self.has_heard
+    }
+
+    pub(crate) fn has_taken(&self) -> bool {
+        self.has_taken
     }
 
     pub(crate) fn is_handshaking(&self) -> bool {

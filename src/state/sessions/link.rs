@@ -168,7 +168,7 @@ impl SessionLink {
     /// Decodes what a read has brought, where it lies. Returns the place of the session's own bytes.
     #[inline]
     pub(crate) fn decode(&mut self, bytes: &mut [u8]) -> Range<usize> {
-        self.has_spoken |= !bytes.is_empty();
+        self.has_spoken |= !bytes.is_empty() || self.stream.has_taken_ciphertext();
         self.late_bytes += self.lingers_until.map_or(0, |_| bytes.len() as u64);
         let all = 0..bytes.len();
         self.websocket.as_mut().map_or(all, |websocket| websocket.decode(bytes))
