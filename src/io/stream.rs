@@ -305,6 +305,11 @@ impl Stream {
         self.tls.as_ref().is_some_and(|tls| tls.is_handshaking())
     }
 
+    /// Returns whether this listener waits for a hello of TLS, the first or a repeated one.
+    pub(super) fn awaits_hello(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.awaits_hello())
+    }
+
     /// Returns whether the peer has closed without a byte of the handshake of TLS.
     pub(crate) fn has_ended_before_tls(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.failure().is_some() && !tls.has_heard())

@@ -47,6 +47,7 @@ absent!(Layer {
     fn end_writing(&mut impl Wire) -> ();
     fn has_heard() -> bool;
     fn has_taken() -> bool;
+    fn awaits_hello() -> bool;
     fn is_handshaking() -> bool;
     fn was_asked() -> bool;
     fn has_output() -> bool;

@@ -299,6 +299,12 @@ impl Layer {
         self.has_taken
     }
 
+    /// Under TLS 1.2 the keys are exchanged only in the dialler's last flight.
+    pub(crate) fn awaits_hello(&self) -> bool {
+        self.connection.protocol_version() != Some(ProtocolVersion::TLSv1_2)
+            && self.connection.negotiated_key_exchange_group().is_none()
+    }
+
     pub(crate) fn is_handshaking(&self) -> bool {
         matches!(self.phase, Phase::Handshaking(..))
     }

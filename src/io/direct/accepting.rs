@@ -134,10 +134,7 @@ impl Direct {
     pub(super) fn end_overdue_opening(&mut self, shared: &mut Shared) {
         let Some(((_, key), index)) = self.openings.first() else { return };
         // A first flight of TLS completes nothing, and its answer would cost a signature.
-        let is_unanswered = matches!(
-            self.links.all[index].stage,
-            Stage::Handshaking(Handshake { awaited: Awaited::Tls, has_sent_flight: false, .. })
-        );
+        let is_unanswered = self.links.all[index].stream().is_some_and(Stream::awaits_hello);
         if !is_unanswered && self.take_arrived(shared, key) {
             return;
         }

@@ -55,8 +55,6 @@ pub(super) struct Handshake {
     /// The password of a dialler.
     secret: Option<Secret>,
     pub(super) awaited: Awaited,
-    /// Whether this end has written a flight of TLS.
-    pub(super) has_sent_flight: bool,
     greeting: Greeting,
     /// The changes of a subscriber's filters so far, as messages of ZMTP 3.0.
     filters: Vec<u8>,
@@ -65,14 +63,7 @@ pub(super) struct Handshake {
 impl Handshake {
     pub(super) fn new(own: Own, secret: Option<Secret>) -> Self {
         let greeting = Greeting { has_commands: false };
-        Self {
-            own,
-            secret,
-            awaited: Awaited::Connection,
-            has_sent_flight: false,
-            greeting,
-            filters: Vec::new(),
-        }
+        Self { own, secret, awaited: Awaited::Connection, greeting, filters: Vec::new() }
     }
 
     /// Writes what leaves as soon as the connection is up.

@@ -64,11 +64,7 @@ impl Direct {
         let (certificate, holds_input, has_output) =
             (stream.certificate(), stream.holds_input(), stream.has_output());
         // A handshake of TLS has few answers, and each follows a whole step of the dialler.
-        let has_written = stream.take_written();
-        if let Stage::Handshaking(handshake) = &mut link.stage {
-            handshake.has_sent_flight |= has_written;
-        }
-        if has_written || stepped == Ok(true) {
+        if stream.take_written() || stepped == Ok(true) {
             self.await_dialler(index);
         }
         let link = &mut self.links.all[index];
