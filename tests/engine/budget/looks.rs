@@ -12,7 +12,9 @@ use wakeful_testkit::mesh::named;
 use wakeful_testkit::raw::{ADMIT, Raw, probe};
 use wakeful_testkit::steps::lost;
 use wakeful_testkit::tls::{Authority, address};
-use wakeful_testkit::{Node, arrive, channel, ms, mute, pass_all, rid, s, settle, transport, until, zmtp};
+use wakeful_testkit::{
+    Node, any, arrive, channel, ms, mute, pass_all, rid, s, settle, transport, until, zmtp,
+};
 
 use super::{hasty, serving};
 use crate::sessions::kit::{HI, Rig, endpoint, listener, message};
@@ -97,6 +99,19 @@ fn a_busy_crowd_does_not_put_the_time_out_of_a_request_on_a_session_off() {
     let id = busy.rig.opened();
     busy.rig.outbox().session_request(id, HI, s(1)).unwrap();
     assert!(busy.brings(1_200, |event| matches!(event, Event::Session(SessionEvent::Completed { .. }))));
+}
+
+/// The crowd gets no pings. Theirs would be overdue, and overdue work comes after the end of the poll.
+#[test]
+#[ignore = "needs 900 file descriptors"]
+fn a_busy_crowd_without_pings_does_not_keep_a_silent_session_open() {
+    let mut busy = Busy::new(MANY);
+    let at = busy.rig.node.engine.listen_sessions(SessionListener::new(named("other"), any())).unwrap();
+    let _silent = TcpStream::connect(at.socket_addr().unwrap()).unwrap();
+    busy.rig.opened();
+    assert!(busy.brings(200, |event| {
+        matches!(event, Event::Session(SessionEvent::Closed { end: SessionEnd::Silent, .. }))
+    }));
 }
 
 /// A link that has had a wake-up under TLS seems to have input until its handshake is complete.
