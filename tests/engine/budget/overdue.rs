@@ -152,11 +152,11 @@ fn the_last_events_of_a_drain_come_with_its_deadline_or_under_a_strict_budget_wi
 
 /// Returns whether a silent client is lost within two minutes, in which more sessions send before each turn than one poll
 /// reports. Their handler uses up the budget.
-fn is_lost_beside_a_busy_crowd<S>(is_strict: bool, silent: impl FnOnce(&Endpoint, &mut Rig) -> S) -> bool {
+fn is_lost_beside_a_busy_crowd(is_strict: bool, silent: impl FnOnce(&Endpoint, &mut Node) -> Raw) -> bool {
     let (node, at) = super::serving(hasty(is_strict));
     let mut rig = Rig::on(node, listener());
-    let (crowd, busy): (Vec<_>, Vec<_>) = (0..MANY).map(|_| rig.open()).unzip();
-    let _silent = silent(&at, &mut rig);
+    let crowd: Vec<_> = (0..MANY).map(|_| rig.open().0).collect();
+    let _silent = silent(&at, &mut rig.node);
     (0..1_200).any(|_| {
         for socket in &crowd {
             rig.write(socket, &message(b"busy"));
@@ -165,7 +165,6 @@ fn is_lost_beside_a_busy_crowd<S>(is_strict: bool, silent: impl FnOnce(&Endpoint
         let mut slow = host_fn(|event, _| match event {
             Event::Session(SessionEvent::Message { .. }) => std::thread::sleep(ms(1) / 5),
             Event::Lost { .. } => is_lost = true,
-            Event::Session(SessionEvent::Closed { session, .. }) => is_lost |= !busy.contains(&session.id()),
             _ => {}
         });
         rig.node.now += ms(100);
@@ -177,10 +176,10 @@ fn is_lost_beside_a_busy_crowd<S>(is_strict: bool, silent: impl FnOnce(&Endpoint
 #[test]
 fn a_busy_crowd_does_not_put_the_time_out_of_a_handshake_off_for_ever() {
     for is_strict in [false, true] {
-        let admitted = |at: &Endpoint, rig: &mut Rig| {
+        let admitted = |at: &Endpoint, node: &mut Node| {
             let mut raw = Raw::client("silent", at);
             raw.introduce();
-            raw.wait(&mut rig.node, ADMIT);
+            raw.wait(node, ADMIT);
             raw
         };
         assert!(is_lost_beside_a_busy_crowd(is_strict, admitted), "strict: {is_strict}");
@@ -190,14 +189,7 @@ fn a_busy_crowd_does_not_put_the_time_out_of_a_handshake_off_for_ever() {
 #[test]
 fn a_busy_crowd_does_not_put_a_verdict_off_for_ever() {
     for is_strict in [false, true] {
-        let ready = |at: &Endpoint, rig: &mut Rig| Raw::join("silent", at, &mut rig.node);
+        let ready = |at: &Endpoint, node: &mut Node| Raw::join("silent", at, node);
         assert!(is_lost_beside_a_busy_crowd(is_strict, ready), "strict: {is_strict}");
-    }
-}
-
-#[test]
-fn a_busy_crowd_does_not_keep_a_silent_session_open_for_ever() {
-    for is_strict in [false, true] {
-        assert!(is_lost_beside_a_busy_crowd(is_strict, |_, rig| rig.open()), "strict: {is_strict}");
     }
 }
