@@ -46,6 +46,7 @@ enum Phase {
     Ended(Option<TlsFailure>),
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct Layer {
     connection: Connection,
     offer: Option<Arc<Offer>>,
