@@ -95,12 +95,13 @@ pub fn starvation(mut engine: impl Crowded) -> Option<String> {
         flood(&flooders);
         let mut handled = 0;
         wait_until("the whole flood", || {
-            quiet.answer();
             engine.step(|event| {
                 lost += usize::from(matches!(event, Heard::Lost));
                 let Heard::Flooder(_) = event else { return };
                 if handled == 0 {
+                    // The probe goes first: on a busy machine, a share can end after one record.
                     quiet.send(&raw::probe(id), &[]);
+                    quiet.answer();
                     arrive();
                 } else if handled == DELAY_MAX {
                     arrive();
