@@ -86,6 +86,8 @@ struct Stream {
     messages: u64,
     /// A subscriber is a reader from its first record on.
     readers: BTreeMap<usize, Reader>,
+    /// Whether the receiver has ended the registration of this connection. A new registration does not take it over.
+    is_orphaned: bool,
 }
 
 #[derive(Debug, Default)]
@@ -191,6 +193,10 @@ impl Ledger {
     pub fn unregister(&mut self, node: usize) {
         self.may_refuse(node);
         self.unregistered_at.insert(node, moment().0);
+        for (source, stream) in &mut self.streams {
+            stream.is_orphaned |=
+                source.from != node && matches!(source.way, Way::Call { to, .. } if to == node);
+        }
     }
 
     /// Notes that a subscriber has removed the filter of a topic.
@@ -280,12 +286,13 @@ impl Ledger {
     /// Notes how a request has ended. Only the first call counts.
     pub fn end(&mut self, from: usize, number: u64, end: End) -> Result<(), String> {
         let (source, place) = self.places[&(from, number)];
-        let record = &mut self.streams.get_mut(&source).expect("a place has its stream").records[place];
+        let stream = self.streams.get_mut(&source).expect("a place has its stream");
+        let record = &mut stream.records[place];
         let Way::Call { to, .. } = source.way else { unreachable!("a request is a call") };
         let wrong = match end {
             End::Answered if record.fate.is_none() => Some("was answered, though no host has got it"),
             End::Refused if record.fate.is_some() => Some("was declined after a host had got it"),
-            End::Refused if !record.is_excused(self.refused_at.get(&to)) => {
+            End::Refused if !stream.is_orphaned && !record.is_excused(self.refused_at.get(&to)) => {
                 Some("was declined by a node that serves")
             }
             _ => None,
