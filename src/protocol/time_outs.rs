@@ -94,6 +94,7 @@ impl Asked {
                         waiting,
                         has_more: false,
                         chance: 0,
+                        emptied: 0,
                         caught_up_at: ClockTime::START,
                     });
                 }
@@ -107,6 +108,7 @@ impl Asked {
             waiting: input.held.into(),
             has_more: input.is_readable,
             chance: input.served,
+            emptied: input.emptied,
             caught_up_at,
         })
     }

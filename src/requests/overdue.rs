@@ -11,6 +11,8 @@ use crate::collections::worklist::Worklist;
 const FURTHER_RECORDS_MAX: u64 = 1_024;
 /// A chance of the connection that brings no record counts as so many.
 const MISS_RECORDS: u64 = 64;
+/// A socket that was found empty so often has given all that it had. The first time may only be the end of an earlier read.
+const EMPTIED_MIN: u64 = 2;
 /// A connection without overdue requests keeps room for so many.
 const KEPT: usize = 64;
 
@@ -23,6 +25,8 @@ pub(crate) struct Backlog {
     /// Whether its socket may have more, and the number of its last chance to bring that.
     pub(crate) has_more: bool,
     pub(crate) chance: u64,
+    /// How often its socket was found empty.
+    pub(crate) emptied: u64,
     /// All that had arrived by this time is known to be handled.
     pub(crate) caught_up_at: ClockTime,
 }
@@ -37,6 +41,8 @@ pub(super) struct Look {
     begun: ClockTime,
     /// It is complete when so many records are handled.
     until: u64,
+    /// How often the socket had been found empty when it began.
+    emptied: u64,
     /// The records that were handled at the last time, and the chance then.
     seen: (u64, u64),
     is_listed: bool,
@@ -102,12 +108,12 @@ impl Look {
     fn goes_on(&mut self, backlog: Backlog, pending: u32, now: ClockTime) -> bool {
         let read = backlog.handled + backlog.waiting;
         if self.covered == 0 {
-            (self.covered, self.begun) = (self.requests.len(), now);
+            (self.covered, self.begun, self.emptied) = (self.requests.len(), now, backlog.emptied);
             self.until = read + u64::from(pending) + FURTHER_RECORDS_MAX;
         } else if backlog.waiting == 0 && self.seen.0 == backlog.handled && self.seen.1 != backlog.chance {
             self.until = self.until.saturating_sub(MISS_RECORDS);
         }
-        if !backlog.has_more {
+        if !backlog.has_more || backlog.emptied >= self.emptied + EMPTIED_MIN {
             self.until = self.until.min(read);
         }
         self.seen = (backlog.handled, backlog.chance);

@@ -372,7 +372,7 @@ impl<R> Rotation<R> {
         let (socket, held) = (&self.sockets[peer.socket], peer.load().records);
         let is_readable = socket.readable;
         let waits = (is_readable || held > 0) && !socket.is_paused() && !peer.waits_for_room;
-        waits.then_some(Input { held, is_readable, served: socket.served })
+        waits.then_some(Input { held, is_readable, served: socket.served, emptied: socket.emptied })
     }
 
     /// Returns whether records of this peer are held.

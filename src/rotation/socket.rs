@@ -50,6 +50,8 @@ pub(crate) struct Input {
     /// Whether its socket may have more, and the last rotation that has served that socket.
     pub(crate) is_readable: bool,
     pub(crate) served: u64,
+    /// How often that socket was found empty.
+    pub(crate) emptied: u64,
 }
 
 /// Identifies a look that has begun: the socket's read count at that time, modulo 2^31. The count is shifted
@@ -103,6 +105,8 @@ pub(super) struct SocketAccount {
     pub(super) served: u64,
     /// Whether it was found empty since that service began. Any input that it has is then newer.
     pub(super) was_emptied: bool,
+    /// How often it was found empty in all.
+    pub(super) emptied: u64,
     /// The last rotation that served it while the host was not paused.
     pub(super) unpaused: u64,
     /// Why its last service ended.
@@ -143,6 +147,7 @@ impl SocketAccount {
             is_ending: false,
             served: 0,
             was_emptied: false,
+            emptied: 0,
             unpaused: 0,
             #[cfg(test)]
             stop: None,
@@ -187,6 +192,7 @@ impl SocketAccount {
     #[inline]
     pub(super) fn note_empty(&mut self) {
         self.reads += 1;
+        self.emptied += 1;
         (self.complete, self.was_emptied) = (self.reads, true);
     }
 

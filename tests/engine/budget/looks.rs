@@ -5,19 +5,19 @@ use std::net::{TcpListener, TcpStream};
 
 use rustls::ClientConnection;
 use wakeful::{
-    Client, Endpoint, Event, Registration, SessionDialler, SessionEnd, SessionEvent, SessionListener,
+    Client, Config, Endpoint, Event, Registration, SessionDialler, SessionEnd, SessionEvent, SessionListener,
     Transport, host_fn,
 };
 use wakeful_testkit::mesh::named;
-use wakeful_testkit::raw::{ADMIT, Raw, probe};
+use wakeful_testkit::raw::{ADMIT, Raw, probe, reply};
 use wakeful_testkit::steps::lost;
 use wakeful_testkit::tls::{Authority, address};
 use wakeful_testkit::{
-    Node, any, arrive, channel, ms, mute, pass_all, rid, s, settle, transport, until, zmtp,
+    Node, any, arrive, channel, ms, mute, pass_all, rid, s, seeded, settle, transport, until, zmtp,
 };
 
 use super::{hasty, serving};
-use crate::sessions::kit::{HI, Rig, endpoint, listener, message};
+use crate::sessions::kit::{HI, PONG, Rig, endpoint, listener, message};
 
 const MANY: usize = 400;
 
@@ -200,4 +200,39 @@ fn a_login_that_no_poll_has_reported_yet_is_not_late() {
     arrive();
     rig.node.now += s(1);
     assert_eq!(rig.payload(), b"login");
+}
+
+/// Returns an engine with a strict budget that has time for a few packets of the crowd.
+fn brisk() -> Node {
+    let config = Config { receiving_time_max: ms(2), ..seeded() };
+    Node::of(transport::builder(config).strict_budget(true).build().unwrap())
+}
+
+/// Each look finds a reply that has come since the socket was last empty.
+#[test]
+fn a_steady_stream_of_other_replies_does_not_put_the_time_out_of_a_request_off() {
+    let (mut busy, mut server) = (Busy::on(brisk(), 20), Raw::server("server"));
+    let node = &mut busy.rig.node;
+    node.engine.connect(Client::new(channel(), rid("client")).server(server.endpoint.clone())).unwrap();
+    server.hello(node);
+    server.admit(node);
+    node.engine.outbox().request(&channel(), &[b"?"], s(1)).unwrap();
+    assert!((0..100).any(|_| {
+        server.send(&reply(u64::MAX, 0), &[]);
+        arrive();
+        busy.brings(1, |event| matches!(event, Event::Completed { .. }))
+    }));
+}
+
+#[test]
+fn a_steady_stream_of_pongs_does_not_put_the_time_out_of_a_request_on_a_session_off() {
+    let (mut busy, port) = (Busy::on(brisk(), 20), TcpListener::bind("127.0.0.1:0").unwrap());
+    let dialler = SessionDialler::new(named("other"), endpoint(port.local_addr().unwrap()));
+    busy.rig.node.engine.dial_session(dialler).unwrap();
+    let (server, id) = busy.rig.accepted_by(&port);
+    busy.rig.outbox().session_request(id, HI, s(1)).unwrap();
+    assert!((0..100).any(|_| {
+        busy.rig.write(&server, PONG);
+        busy.brings(1, |event| matches!(event, Event::Session(SessionEvent::Completed { .. })))
+    }));
 }
