@@ -191,7 +191,7 @@ impl<R> Rotation<R> {
         }
         self.ready.begin(socket);
         let leaves_out_holds = socket.was_too_late && socket.must_not_read().is_none();
-        (socket.served, socket.was_emptied) = (self.number, false);
+        (socket.served, socket.was_emptied) = (self.number, !socket.readable);
         if !socket.is_paused() {
             socket.unpaused = self.number;
         }

@@ -103,7 +103,7 @@ pub(super) struct SocketAccount {
     pub(super) is_ending: bool,
     /// The last rotation that served it.
     pub(super) served: u64,
-    /// Whether it was found empty since that service began. Any input that it has is then newer.
+    /// Whether it was empty when that service began, or was found so since. Any input that it has is then newer.
     pub(super) was_emptied: bool,
     /// How often it was found empty in all.
     pub(super) emptied: u64,

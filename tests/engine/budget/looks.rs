@@ -5,15 +5,16 @@ use std::net::{TcpListener, TcpStream};
 
 use rustls::ClientConnection;
 use wakeful::{
-    Client, Config, Endpoint, Event, Registration, SessionDialler, SessionEnd, SessionEvent, SessionListener,
-    Transport, host_fn,
+    Client, Config, Endpoint, Event, Registration, Server, SessionDialler, SessionEnd, SessionEvent,
+    SessionListener, Transport, host_fn,
 };
 use wakeful_testkit::mesh::named;
 use wakeful_testkit::raw::{ADMIT, Raw, probe, reply};
 use wakeful_testkit::steps::lost;
 use wakeful_testkit::tls::{Authority, address};
 use wakeful_testkit::{
-    Node, any, arrive, channel, ms, mute, pass_all, rid, s, seeded, settle, transport, until, zmtp,
+    Node, any, arrive, channel, ms, mute, pass_all, rid, s, seeded, settle, transport, until, until_ready,
+    zmtp,
 };
 
 use super::{hasty, serving};
@@ -235,4 +236,34 @@ fn a_steady_stream_of_pongs_does_not_put_the_time_out_of_a_request_on_a_session_
         busy.rig.write(&server, PONG);
         busy.brings(1, |event| matches!(event, Event::Session(SessionEvent::Completed { .. })))
     }));
+}
+
+/// The last rotation has served only held records. That was no look for the ACK.
+#[test]
+fn an_ack_that_follows_a_share_of_held_records_prevents_the_verdict() {
+    transport::pin(Transport::Direct);
+    let mut rig = Rig::on(brisk(), listener());
+    let at = rig.node.serve(Server::new(channel(), rid("server"), any()));
+    let mut client = Node::client("client", &at);
+    until_ready(&mut [&mut rig.node, &mut client], 1);
+    settle(&mut [&mut rig.node, &mut client]);
+    pass_all(&mut [&mut rig.node], ms(14_900), ms(100));
+    (0..50).for_each(|_| client.send("held"));
+    arrive();
+    let turn = |node: &mut Node, later, count| {
+        let mut slow = host_fn(|event, _| match event {
+            Event::Message { .. } => std::thread::sleep(ms(3)),
+            Event::Lost { reason, .. } => panic!("{reason:?}"),
+            _ => {}
+        });
+        node.now += later;
+        (0..count).for_each(|_| _ = node.engine.turn_at(node.now, &mut slow));
+    };
+    turn(&mut rig.node, ms(20), 10);
+    turn(&mut rig.node, ms(40), 5);
+    // The last turn before the deadline has no time to accept. So the next one begins there, and looks before it receives.
+    let _other = rig.connect();
+    turn(&mut rig.node, ms(30), 1);
+    settle(&mut [&mut client]);
+    turn(&mut rig.node, ms(30), 5);
 }
