@@ -128,8 +128,22 @@ pub(super) fn has_arrived(link: &SessionLink) -> bool {
 
 /// Takes one step with the input that has come. Returns whether the socket may have more for another.
 pub(crate) fn advance(core: &mut Core, key: Key, scratch: &mut [u8]) -> bool {
+    let Stage::Opening(awaited) = core.sessions.links[key.index()].stage else { return true };
+    let has_more = take_input(core, key, awaited, scratch);
+    // The time limit waits for unread input, so a trickle of bytes could put it off again and again.
+    let is_late = core.sessions.links.get(key).is_some_and(|link| {
+        link.stage == Stage::Opening(awaited)
+            && !(link.is_queued || link.stream.holds_input())
+            && core.watch.moment().watched >= link.heard_at.plus(2 * time_for(link, awaited))
+    });
+    if is_late {
+        time_out(core, key, awaited);
+    }
+    has_more || is_late
+}
+
+fn take_input(core: &mut Core, key: Key, awaited: Awaited, scratch: &mut [u8]) -> bool {
     let link = &mut core.sessions.links[key.index()];
-    let Stage::Opening(awaited) = link.stage else { return true };
     let read = match awaited {
         Awaited::Refusal => link.stream.peek(&mut scratch[..1]),
         Awaited::Tls { .. } => {
@@ -255,6 +269,11 @@ pub(super) fn check_time(core: &mut Core, key: Key) {
     if link.is_queued || !is_read(&mut core.rotation, link) {
         return core.sessions.set_limit(key, moment.now.plus(UNREAD_WAIT));
     }
+    time_out(core, key, awaited);
+}
+
+fn time_out(core: &mut Core, key: Key, awaited: Awaited) {
+    let link = &core.sessions.links[key.index()];
     match awaited {
         Awaited::Sign => admit(core, key),
         Awaited::Refusal => {

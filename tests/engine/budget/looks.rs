@@ -18,7 +18,7 @@ use wakeful_testkit::{
 };
 
 use super::{hasty, serving};
-use crate::sessions::kit::{HI, PONG, Rig, endpoint, listener, message};
+use crate::sessions::kit::{HI, PONG, Rig, endpoint, listener, message, prepared};
 
 const MANY: usize = 400;
 
@@ -266,4 +266,20 @@ fn an_ack_that_follows_a_share_of_held_records_prevents_the_verdict() {
     turn(&mut rig.node, ms(30), 1);
     settle(&mut [&mut client]);
     turn(&mut rig.node, ms(30), 5);
+}
+
+#[test]
+fn a_trickle_does_not_put_the_time_for_the_upgrade_off() {
+    let mut busy = Busy::on(brisk(), 20);
+    let options = SessionListener::new(named("other"), "ws://127.0.0.1:0".parse().unwrap());
+    let at = busy.rig.node.engine.listen_sessions(options).unwrap();
+    let stranger = prepared(TcpStream::connect(at.socket_addr().unwrap()).unwrap());
+    busy.rig.write(&stranger, b"GET /");
+    settle(&mut [&mut busy.rig.node]);
+    assert!((0..300).any(|_| {
+        busy.rig.write(&stranger, b"a");
+        busy.brings(1, |_| false);
+        stranger.peek(&mut [0]).is_ok()
+    }));
+    busy.rig.sends(&stranger, b"HTTP/1.1 408");
 }
