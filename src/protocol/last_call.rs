@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::transfer::egress;
 use crate::flow::Control;
 use crate::liveness::PEER_DEADLINE;
+use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::connection::{Connection, LastCallWait, Side};
 use crate::state::ids::{ConnectionIx, TopologyIx};
@@ -82,7 +83,8 @@ pub(crate) fn is_earlier_call(connection: &Connection) -> bool {
 
 /// Ends the wait for a peer if its calls have all arrived, or if it has used up its time or its records.
 pub(super) fn review(core: &mut Core, index: ConnectionIx) {
-    let Core { ends, table, rotation, watch, loopback, .. } = core;
+    let Core { ends, table, rotation, watch, loopback, io, .. } = core;
+    let socket = table.get(index).and_then(|it| table.socket(it.socket)).map(|entry| entry.id);
     let (moment, Some(connection)) = (watch.moment(), table.get_mut(index)) else { return };
     let Some(last_call) = &mut connection.calls.last_call else { return };
     if (last_call.is_answered || last_call.revision == CLOSING)
@@ -92,11 +94,14 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
             (moment.watched.plus(timeout(true, last_call.revision)), connection.window.consumed());
     }
     let is_read_lately = connection.last_received.is_some_and(|at| moment.now.since(at) < TIMEOUT);
-    let has_backlog = rotation.has_held(connection.account)
-        || connection.listed.owed_credit
-        || loopback.calls(index) > 0
-        || is_read_lately && !rotation.is_read(connection.account);
-    if connection.ledger.taken >= last_call.last || moment.watched >= last_call.until && !has_backlog {
+    let has_input = || socket.is_some_and(|id| io.peek(id));
+    let has_backlog = || {
+        rotation.has_held(connection.account)
+            || connection.listed.owed_credit
+            || loopback.calls(index) > 0
+            || is_read_lately && rotation.look(connection.account, None, has_input) != Some(Looked::Empty)
+    };
+    if connection.ledger.taken >= last_call.last || moment.watched >= last_call.until && !has_backlog() {
         ends.end_last_call(connection);
     } else if last_call.look_at <= moment.watched {
         let next = last_call.until.max(moment.watched.plus(LOOK_INTERVAL));

@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
 
 use rustls::ClientConnection;
 use wakeful::{
@@ -26,6 +27,8 @@ const MANY: usize = 400;
 struct Busy {
     rig: Rig,
     crowd: Vec<TcpStream>,
+    /// The time between two turns.
+    gap: Duration,
 }
 
 impl Busy {
@@ -35,10 +38,10 @@ impl Busy {
 
     fn on(node: Node, count: usize) -> Self {
         let mut rig = Rig::on(node, listener().heartbeat(s(300), s(600)));
-        Self { crowd: (0..count).map(|_| rig.open().0).collect(), rig }
+        Self { crowd: (0..count).map(|_| rig.open().0).collect(), rig, gap: ms(100) }
     }
 
-    /// Returns whether an event is `wanted` within so many turns of 100 ms. All sessions send before each, and their handler
+    /// Returns whether an event is `wanted` within so many turns. All sessions send before each, and their handler
     /// uses up the budget.
     fn brings(&mut self, turns: u32, wanted: impl Fn(&Event<'_>) -> bool) -> bool {
         (0..turns).any(|_| {
@@ -50,7 +53,7 @@ impl Busy {
                 Event::Session(SessionEvent::Message { .. }) => std::thread::sleep(ms(1) / 5),
                 _ => has_come |= wanted(&event),
             });
-            self.rig.node.now += ms(100);
+            self.rig.node.now += self.gap;
             let _ = self.rig.node.engine.turn_at(self.rig.node.now, &mut slow);
             has_come
         })
@@ -282,4 +285,20 @@ fn a_trickle_does_not_put_the_time_for_the_upgrade_off() {
         stranger.peek(&mut [0]).is_ok()
     }));
     busy.rig.sends(&stranger, b"HTTP/1.1 408");
+}
+
+/// The engine waits 2 s for a peer without flow control.
+#[test]
+fn a_busy_crowd_does_not_let_a_client_that_goes_on_sending_put_a_drain_off() {
+    let mut node = brisk();
+    let at = node.serve(Server::new(channel(), rid("server"), any()));
+    let mut client = Raw::join("client", &at, &mut node);
+    let mut busy = Busy { gap: ms(4), ..Busy::on(node, 100) };
+    busy.rig.node.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
+    assert!((0..10).any(|_| {
+        client.message("late");
+        client.answer();
+        arrive();
+        busy.brings(250, |event| matches!(event, Event::Drained { .. }))
+    }));
 }
