@@ -92,6 +92,9 @@ pub(crate) fn beat(core: &mut Core) {
     let is_silent = lasts(Some(link.heard_at), Some(link.silence_allowed()))
         && limits.ping_interval * (link.pings + 1) >= limits.silence_time_max;
     let is_unfinished = lasts(link.unfinished_since, Some(limits.frame_time_max));
+    // A trickle can bring input before each look. But then a share has shown that the frame's end had not come in time.
+    let is_trickling =
+        link.unfinished_since.is_some_and(|since| link.trickled_at >= since.plus(limits.frame_time_max));
     let is_idle = lasts(Some(link.used_at), limits.idle_time_max) && link.unfinished_since.is_none();
     // Input can wait without a wake-up: a read stops short at TCP's urgent mark.
     if (is_silent || is_unfinished || is_idle) && link.stream.has_input() {
@@ -111,7 +114,7 @@ pub(crate) fn beat(core: &mut Core) {
     let is_late = is_over && (is_read || link.has_spoken || link.is_unread);
     let (end, text) = if link.has_stopped_reading(limits.write_time_max, moment.watched) {
         (SessionEnd::NotReading, "")
-    } else if is_read && is_unfinished {
+    } else if is_read && is_unfinished || is_trickling {
         (SessionEnd::UnfinishedFrame, "a frame stayed unfinished")
     } else if is_read && is_silent {
         (SessionEnd::Silent, "")

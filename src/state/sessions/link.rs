@@ -104,6 +104,8 @@ pub(crate) struct SessionLink {
     pub(crate) anonymous_since: Option<WatchTime>,
     /// Since when the first frame of `input` waits for its end.
     pub(crate) unfinished_since: Option<WatchTime>,
+    /// When a share last found only a trickle of an unfinished frame.
+    pub(crate) trickled_at: WatchTime,
     /// Since when the socket has taken nothing of `output`.
     pub(crate) full_since: Option<WatchTime>,
     /// When output last left that had waited for a strict budget.

@@ -302,3 +302,19 @@ fn a_busy_crowd_does_not_let_a_client_that_goes_on_sending_put_a_drain_off() {
         busy.brings(250, |event| matches!(event, Event::Drained { .. }))
     }));
 }
+
+#[test]
+fn a_trickle_does_not_put_the_time_for_a_frame_off() {
+    let mut busy = Busy::on(brisk(), 20);
+    let options = SessionListener::new(named("other"), any()).heartbeat(s(1), s(600));
+    let at = busy.rig.node.engine.listen_sessions(options).unwrap();
+    let client = prepared(TcpStream::connect(at.socket_addr().unwrap()).unwrap());
+    settle(&mut [&mut busy.rig.node]);
+    let turns = message(&[7; 600]).iter().position(|byte| {
+        busy.rig.write(&client, &[*byte]);
+        busy.brings(1, |event| {
+            matches!(event, Event::Session(SessionEvent::Closed { end: SessionEnd::UnfinishedFrame, .. }))
+        })
+    });
+    assert!(matches!(turns, Some(100..300)), "{turns:?}");
+}
