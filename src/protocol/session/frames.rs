@@ -19,7 +19,7 @@ pub(crate) enum ForHost {
 #[inline(always)]
 pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<ForHost> {
     let Some((link, group)) = core.sessions.open(key) else {
-        take_late(core, key, frame);
+        take_late(core, key, frame.kind, frame.packet.name());
         return None;
     };
     let state = group.state(core.host.state);
@@ -72,11 +72,11 @@ pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<ForHo
     None
 }
 
-/// Takes a frame of a session that is closed.
+/// Takes a frame of a session that is closed. A reference to the frame would force every frame out of the registers.
 #[cold]
-fn take_late(core: &mut Core, key: Key, frame: &Frame<'_>) {
-    core.stats.counters.unhandled += u64::from(matches!(frame.kind, Kind::Send | Kind::Request(_)));
-    if frame.kind == Kind::Control && frame.packet.name() == PONG {
+fn take_late(core: &mut Core, key: Key, kind: Kind, name: &str) {
+    core.stats.counters.unhandled += u64::from(matches!(kind, Kind::Send | Kind::Request(_)));
+    if kind == Kind::Control && name == PONG {
         core.sessions.links[key.index()].progress.pong_at = Some(core.watch.moment().watched);
     }
 }
