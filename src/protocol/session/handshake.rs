@@ -45,7 +45,8 @@ fn time_for(link: &SessionLink, awaited: Awaited) -> Duration {
 }
 
 pub(super) fn wait_for(core: &mut Core, key: Key, awaited: Awaited) {
-    let (link, moment) = (&core.sessions.links[key.index()], core.watch.moment());
+    let (link, moment) = (&mut core.sessions.links[key.index()], core.watch.moment());
+    link.awaited_since = moment.watched;
     let at = moment.watches(link.heard_at.plus(time_for(link, awaited)));
     core.sessions.set_stage(key, Stage::Opening(awaited));
     core.sessions.set_limit(key, at);
@@ -130,11 +131,13 @@ pub(super) fn has_arrived(link: &SessionLink) -> bool {
 pub(crate) fn advance(core: &mut Core, key: Key, scratch: &mut [u8]) -> bool {
     let Stage::Opening(awaited) = core.sessions.links[key.index()].stage else { return true };
     let has_more = take_input(core, key, awaited, scratch);
-    // The time limit waits for unread input, so a trickle of bytes could put it off again and again.
+    // The time limit waits for unread input, so a trickle of bytes could put it off again and again. But if a late turn has
+    // only just ended the stage before, the other end has had no time to go on.
     let is_late = core.sessions.links.get(key).is_some_and(|link| {
         link.stage == Stage::Opening(awaited)
             && !(link.is_queued || link.stream.holds_input())
             && core.watch.moment().watched >= link.heard_at.plus(2 * time_for(link, awaited))
+            && core.watch.moment().watched >= link.awaited_since.plus(UNREAD_WAIT)
     });
     if is_late {
         time_out(core, key, awaited);

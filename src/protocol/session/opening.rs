@@ -45,6 +45,7 @@ pub(super) fn add(core: &mut Core, group: Key, stream: Stream, remote: SocketAdd
 
         input_end: InputEnd::Unknown,
         opened_at: moment.now,
+        awaited_since: moment.watched,
         heard_at: moment.watched,
         pings: 0,
         used_at: moment.watched,

@@ -94,6 +94,8 @@ pub(crate) struct SessionLink {
     pub(crate) is_latecomer: bool,
     pub(crate) input_end: InputEnd,
     pub(crate) opened_at: ClockTime,
+    /// When the present stage of its opening began.
+    pub(crate) awaited_since: WatchTime,
     /// When bytes of the session last arrived, and how many pings were due since. Before the opening: when the wait
     /// began.
     pub(crate) heard_at: WatchTime,

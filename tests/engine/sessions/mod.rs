@@ -2,7 +2,7 @@
 
 mod allocations;
 mod backpressure;
-mod client;
+pub(crate) mod client;
 mod contract;
 mod dialler;
 mod drain;

@@ -17,6 +17,7 @@ use wakeful_testkit::{Node, arrive, channel, ms, mute, s, seeded, settle, until}
 use super::authorities::{authority, descend};
 use super::fairness::{answered, hello};
 use super::{builder, metric, names};
+use crate::sessions::client::UPGRADE;
 
 const SCHEMES: [(&str, &str); 2] = [("tls", "tcp"), ("wss", "ws")];
 const MESSAGE: &[u8] = b"\0\x06\0\0\0\x02\xF2\x01\0\0\x01mhi";
@@ -346,6 +347,43 @@ fn a_last_flight_that_waits_for_its_step_prevents_a_short_time_out() {
     while node.turn().work_left {}
     let group = &node.engine.snapshot().session_groups[0];
     assert_eq!((group.opened, group.failed), (100, 0));
+}
+
+/// Completes the handshake of a bare client, whose last flight waits for a turn that comes 1 s late.
+fn delayed(node: &mut Node, at: &Endpoint, own: &Authority) -> StreamOwned<ClientConnection, TcpStream> {
+    wakeful_testkit::claim(at.as_str());
+    let config = own.dialler(&own.issue(&["client"]));
+    let mut connection = ClientConnection::new(config, address(at).ip().into()).unwrap();
+    let mut stream = TcpStream::connect(address(at)).unwrap();
+    stream.set_nodelay(true).unwrap();
+    connection.write_tls(&mut stream).unwrap();
+    settle(&mut [&mut *node]);
+    connection.complete_io(&mut stream).unwrap();
+    arrive();
+    node.now += s(1);
+    settle(&mut [node]);
+    StreamOwned::new(connection, stream)
+}
+
+#[test]
+fn a_health_check_whose_handshake_a_late_turn_has_delayed_is_no_session() {
+    let own = Authority::new("own");
+    let (mut node, at) = listening(listener("tls").tcp_health_checks(true).tls(own.member("127.0.0.1")));
+    drop(delayed(&mut node, &at, &own));
+    settle(&mut [&mut node]);
+    assert_eq!(node.engine.snapshot().session_groups[0].opened, 0);
+}
+
+/// Under TLS 1.2, a client cannot send its request before the listener has ended the handshake.
+#[test]
+fn an_upgrade_may_follow_a_handshake_that_a_late_turn_has_delayed() {
+    let own = Authority::new("own");
+    let (mut node, at) = listening(listener("wss").handshake_time_max(ms(500)).tls(own.member("127.0.0.1")));
+    let mut client = delayed(&mut node, &at, &own);
+    let _ = client.write_all(UPGRADE.as_bytes());
+    settle(&mut [&mut node]);
+    let group = &node.engine.snapshot().session_groups[0];
+    assert_eq!((group.opened, group.failed), (1, 0));
 }
 
 /// The turns have time for only a few steps of TLS, so most strangers wait for one whenever their time is checked.
