@@ -18,8 +18,9 @@ use crate::state::sessions::{Backlog, Fit, InputEnd, READ_BYTES, Stage};
 use crate::wire::session::websocket::{End, WebSocket};
 use crate::wire::session::{self, Frame};
 
-/// If a share finds fewer bytes, the sender is slow by itself. One that the engine holds up has filled TCP's window.
-const TRICKLE_BYTES: u64 = 1 << 10;
+/// If fewer bytes come between two shares that empty the socket, the sender is slow by itself. One that the engine holds up
+/// has filled TCP's window.
+const TRICKLE_BYTES: usize = 1 << 10;
 
 /// Serves the connection with this index.
 #[inline(never)]
@@ -84,13 +85,13 @@ fn serve_frames<H: Host + ?Sized>(core: &mut Core, key: Key, scratch: &mut [u8],
         }
         let (bytes, place) = if is_emptied { (0, 0..0) } else { read(core, key, scratch, &mut is_emptied) };
         if bytes == 0 {
-            return emptied(core, key, has_rest.then_some(bytes_read));
+            return emptied(core, key, has_rest);
         }
         bytes_read += bytes as u64;
         let new = &scratch[place];
         let used = if has_rest { 0 } else { handle_frames(core, key, session, (new, is_emptied), host) };
         if is_emptied && used == new.len() && !has_rest {
-            return emptied(core, key, None);
+            return emptied(core, key, false);
         }
         has_rest |= keep_rest(core, key, (new, is_emptied), used);
     }
@@ -168,10 +169,10 @@ fn take_heartbeats(core: &mut Core, key: Key, rest: &mut Backlog) {
     }
 }
 
-/// Ends a share that has nothing more to read. If input waits in the link, `rest` says how many bytes the share has read.
+/// Ends a share that has nothing more to read.
 #[inline(always)]
-fn emptied(core: &mut Core, key: Key, rest: Option<u64>) {
-    if rest.is_some_and(|bytes_read| !note_rest(core, key, bytes_read)) {
+fn emptied(core: &mut Core, key: Key, has_rest: bool) {
+    if has_rest && !note_rest(core, key) {
         return;
     }
     if core.sessions.is_leaving(key, core.host.state) {
@@ -184,11 +185,12 @@ fn emptied(core: &mut Core, key: Key, rest: Option<u64>) {
 /// Notes that input waits in a link. A frame's time runs only while the engine would read its rest. Returns false if a held
 /// request has just got room.
 #[inline(never)]
-fn note_rest(core: &mut Core, key: Key, bytes_read: u64) -> bool {
+fn note_rest(core: &mut Core, key: Key) -> bool {
     let Some(link) = core.sessions.links.get_mut(key) else { return true };
     let since = link.unfinished_since.unwrap_or(core.watch.moment().watched);
     link.unfinished_since = (!link.is_holding && !link.is_unread).then_some(since);
-    if bytes_read < TRICKLE_BYTES {
+    let before = std::mem::replace(&mut link.unfinished_bytes, link.input.len());
+    if link.input.len() < before + TRICKLE_BYTES {
         link.trickled_at = core.watch.moment().watched;
     }
     link.input.shrink(Fit::Mapped, core.io.pool());

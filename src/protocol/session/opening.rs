@@ -51,6 +51,7 @@ pub(super) fn add(core: &mut Core, group: Key, stream: Stream, remote: SocketAdd
         used_at: moment.watched,
         anonymous_since: None,
         unfinished_since: None,
+        unfinished_bytes: 0,
         trickled_at: moment.watched,
         full_since: None,
         stepped_at: None,

@@ -106,6 +106,8 @@ pub(crate) struct SessionLink {
     pub(crate) anonymous_since: Option<WatchTime>,
     /// Since when the first frame of `input` waits for its end.
     pub(crate) unfinished_since: Option<WatchTime>,
+    /// How much of it had come when the socket was last empty.
+    pub(crate) unfinished_bytes: usize,
     /// When a share last found only a trickle of an unfinished frame.
     pub(crate) trickled_at: WatchTime,
     /// Since when the socket has taken nothing of `output`.

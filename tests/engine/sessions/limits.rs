@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use wakeful::{CloseReason, Config, Event, Packet, SendError, SessionEnd, SessionEvent, host_fn};
-use wakeful_testkit::{Node, fill_by, ms, s, seeded, wait_until};
+use wakeful_testkit::{Node, arrive, fill_by, ms, s, seeded, settle, wait_until};
 
 use super::kit::*;
 
@@ -180,4 +180,23 @@ fn one_client_cannot_take_all_places_for_requests() {
     rig.write(&greedy, &request(17, b""));
     rig.sends(&greedy, &error(17, "CapacityExceeded", "CapacityExceeded"));
     let _token = rig.asked(&other, 1);
+}
+
+/// The client stands for one whose window holds a share. Each late turn reads that, and the next finds nothing yet.
+#[test]
+fn a_large_frame_that_only_late_turns_hold_up_is_no_trickle() {
+    const SHARE: usize = 16 << 10;
+    let node = Node::with(Config { share_bytes_max: SHARE as u64, ..seeded() });
+    let mut rig = Rig::on(node, listener().payload_bytes_max(1 << 20));
+    let ((client, _), frame) = (rig.open(), message(&LARGEST.repeat(4)));
+    rig.write(&client, &frame[..100]);
+    settle(&mut [&mut rig.node]);
+    for window in frame[100..].chunks(SHARE) {
+        rig.is_quiet();
+        rig.write(&client, window);
+        arrive();
+        rig.node.now += s(1);
+        settle(&mut [&mut rig.node]);
+    }
+    assert_eq!(rig.payload().len(), 4 * LARGEST.len());
 }
