@@ -41,6 +41,7 @@ pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
         is_answered: is_own,
         until,
         look_at: until,
+        look: None,
         consumed: connection.window.consumed(),
     }));
     core.ends.last_calls.insert(connection, until);
@@ -99,7 +100,15 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
         rotation.has_held(connection.account)
             || connection.listed.owed_credit
             || loopback.calls(index) > 0
-            || is_read_lately && rotation.look(connection.account, None, has_input) != Some(Looked::Empty)
+            || match rotation.look(connection.account, last_call.look.take(), has_input) {
+                Some(Looked::Begun(mark)) => {
+                    last_call.look = Some(mark);
+                    true
+                }
+                // On a shared socket, the input may be that of other peers.
+                Some(Looked::Unread) => is_read_lately,
+                Some(Looked::Empty) | None => false,
+            }
     };
     if connection.ledger.taken >= last_call.last || moment.watched >= last_call.until && !has_backlog() {
         ends.end_last_call(connection);

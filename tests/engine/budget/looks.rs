@@ -1,5 +1,6 @@
 //! Looks at a socket while a crowd cuts the polls short. No processor takes hundreds of wake-ups in 100 µs.
 
+use std::cell::Cell;
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
@@ -317,4 +318,22 @@ fn a_trickle_does_not_put_the_time_for_a_frame_off() {
         })
     });
     assert!(matches!(turns, Some(100..300)), "{turns:?}");
+}
+
+/// A round of the rotation takes longer than the 2 s for which the engine waits for a peer without flow control.
+#[test]
+fn a_drain_beside_a_busy_crowd_reads_the_calls_that_have_arrived() {
+    let mut node = brisk();
+    let at = node.serve(Server::new(channel(), rid("server"), any()));
+    let client = Raw::join("client", &at, &mut node);
+    let (mut busy, handled) = (Busy::on(node, 100), Cell::new(0));
+    busy.brings(20, |_| false);
+    (0..100).for_each(|_| _ = client.message("early"));
+    arrive();
+    busy.rig.node.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
+    assert!(busy.brings(5_000, |event| {
+        handled.set(handled.get() + usize::from(matches!(event, Event::Message { .. })));
+        matches!(event, Event::Drained { .. })
+    }));
+    assert_eq!(handled.get(), 100);
 }
