@@ -375,6 +375,11 @@ impl<R> Rotation<R> {
         waits.then_some(Input { held, is_readable, served: socket.served, emptied: socket.emptied })
     }
 
+    /// Returns how often this peer's socket was found empty.
+    pub(crate) fn times_emptied(&self, peer: AccountKey) -> u64 {
+        self.peer(peer).map_or(0, |peer| self.sockets[peer.socket].emptied)
+    }
+
     /// Returns whether records of this peer are held.
     pub(crate) fn has_held(&self, peer: AccountKey) -> bool {
         self.peer(peer).is_some_and(|peer| peer.hold.is_some())

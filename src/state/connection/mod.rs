@@ -106,6 +106,8 @@ pub(crate) struct LastCallWait {
     pub(crate) look_at: WatchTime,
     /// The look at its socket that is under way.
     pub(crate) look: Option<LookMark>,
+    /// How often that socket had been found empty when only such a look began to keep the wait.
+    pub(crate) emptied: Option<u64>,
     /// How much of the window was consumed when `until` was set.
     pub(crate) consumed: u64,
 }

@@ -11,7 +11,7 @@ use wakeful::{
     SessionListener, Transport, host_fn,
 };
 use wakeful_testkit::mesh::named;
-use wakeful_testkit::raw::{ADMIT, Raw, probe, reply};
+use wakeful_testkit::raw::{ACK, ADMIT, Raw, probe, reply};
 use wakeful_testkit::steps::lost;
 use wakeful_testkit::tls::{Authority, address};
 use wakeful_testkit::{
@@ -336,4 +336,29 @@ fn a_drain_beside_a_busy_crowd_reads_the_calls_that_have_arrived() {
         matches!(event, Event::Drained { .. })
     }));
     assert_eq!(handled.get(), 100);
+}
+
+/// A round takes 8 s, because each session's share fills a turn. The client has sent its next probe before each look.
+#[test]
+fn a_slow_round_does_not_let_the_probes_of_a_client_put_a_drain_off() {
+    let config = Config { receiving_time_max: ms(2), share_time_max: ms(2), ..seeded() };
+    let mut node = Node::of(transport::builder(config).strict_budget(true).build().unwrap());
+    let at = node.serve(Server::new(channel(), rid("server"), any()));
+    let mut client = Raw::join("client", &at, &mut node);
+    let mut busy = Busy { gap: ms(400), ..Busy::on(node, 20) };
+    busy.brings(10, |_| false);
+    busy.rig.node.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
+    client.send(&probe(1), &[]);
+    assert!((0..200).any(|_| {
+        arrive();
+        client.answer();
+        if client.got(ACK).is_some() {
+            client.send(&probe(1), &[]);
+            arrive();
+        }
+        busy.brings(1, |event| {
+            assert!(!matches!(event, Event::Lost { .. }));
+            matches!(event, Event::Drained { .. })
+        })
+    }));
 }
