@@ -328,7 +328,7 @@ fn a_drain_beside_a_busy_crowd_reads_the_calls_that_have_arrived() {
     let client = Raw::join("client", &at, &mut node);
     let (mut busy, handled) = (Busy::on(node, 100), Cell::new(0));
     busy.brings(20, |_| false);
-    (0..100).for_each(|_| _ = client.message("early"));
+    (0..100).for_each(|_| client.message("early"));
     arrive();
     busy.rig.node.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
     assert!(busy.brings(5_000, |event| {
