@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::transfer::egress;
 use crate::flow::Control;
 use crate::liveness::PEER_DEADLINE;
-use crate::rotation::Looked;
 use crate::state::Core;
 use crate::state::connection::{Connection, LastCallWait, Side};
 use crate::state::ids::{ConnectionIx, TopologyIx};
@@ -41,8 +40,7 @@ pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
         is_answered: is_own,
         until,
         look_at: until,
-        look: None,
-        emptied: None,
+        catch_up: None,
         consumed: connection.window.consumed(),
     }));
     core.ends.last_calls.insert(connection, until);
@@ -94,27 +92,18 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     {
         (last_call.until, last_call.consumed) =
             (moment.watched.plus(timeout(true, last_call.revision)), connection.window.consumed());
-        last_call.emptied = None;
+        last_call.catch_up = None;
     }
-    let is_read_lately = connection.last_received.is_some_and(|at| moment.now.since(at) < TIMEOUT);
-    let emptied = rotation.times_emptied(connection.account);
     let has_input = || socket.is_some_and(|id| io.peek(id));
     let has_backlog = || {
-        rotation.has_held(connection.account)
-            || connection.listed.owed_credit
+        connection.listed.owed_credit
             || loopback.calls(index) > 0
-            || match rotation.look(connection.account, last_call.look.take(), has_input) {
-                // What has come since is too late. Otherwise one probe in each slow round would keep the wait.
-                _ if last_call.emptied.is_some_and(|before| before < emptied) => false,
-                Some(Looked::Begun(mark)) => {
-                    last_call.look = Some(mark);
-                    last_call.emptied = last_call.emptied.or((!is_read_lately).then_some(emptied));
-                    true
-                }
-                // On a shared socket, the input may be that of other peers.
-                Some(Looked::Unread) => is_read_lately,
-                Some(Looked::Empty) | None => false,
-            }
+            || rotation.is_behind(
+                connection.account,
+                &mut last_call.catch_up,
+                UNANSWERED_RECORDS_MAX,
+                has_input,
+            )
     };
     if connection.ledger.taken >= last_call.last || moment.watched >= last_call.until && !has_backlog() {
         ends.end_last_call(connection);

@@ -6,13 +6,12 @@ use std::collections::VecDeque;
 use crate::clock::ClockTime;
 use crate::collections::slots::Key;
 use crate::collections::worklist::Worklist;
+use crate::rotation::EMPTIED_MIN;
 
 /// Nothing tells how much a socket holds. So a look reads at most one record for each pending request, and so many more.
 const FURTHER_RECORDS_MAX: u64 = 1_024;
 /// A chance of the connection that brings no record counts as so many.
 const MISS_RECORDS: u64 = 64;
-/// A socket that was found empty so often has given all that it had. The first time may only be the end of an earlier read.
-const EMPTIED_MIN: u64 = 2;
 /// A connection without overdue requests keeps room for so many.
 const KEPT: usize = 64;
 

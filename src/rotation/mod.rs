@@ -38,6 +38,7 @@
 
 mod ahead;
 mod caps;
+mod catch_up;
 mod charges;
 mod meter;
 mod peer;
@@ -55,6 +56,7 @@ pub(crate) use self::{
         BYTES_DEFAULT, BYTES_MAX, BYTES_MIN, COUNT_CAP, Caps, HoldLimits, Load, TIME_DEFAULT, TIME_MAX,
         TIME_MIN, TURN_TIME_DEFAULT, TURN_TIME_MAX, TURN_TIME_MIN,
     },
+    catch_up::{CatchUp, EMPTIED_MIN},
     peer::AccountCounters,
     report::RotationEnd,
     serve::{Held, Offer, Offered, Running, ServedSocket},
@@ -373,11 +375,6 @@ impl<R> Rotation<R> {
         let is_readable = socket.readable;
         let waits = (is_readable || held > 0) && !socket.is_paused() && !peer.waits_for_room;
         waits.then_some(Input { held, is_readable, served: socket.served, emptied: socket.emptied })
-    }
-
-    /// Returns how often this peer's socket was found empty.
-    pub(crate) fn times_emptied(&self, peer: AccountKey) -> u64 {
-        self.peer(peer).map_or(0, |peer| self.sockets[peer.socket].emptied)
     }
 
     /// Returns whether records of this peer are held.

@@ -127,9 +127,9 @@ pub(super) struct SocketAccount {
     /// The peer whose record was read last.
     pub(super) last_read: u32,
     /// Records read from the socket. Finding the socket empty counts as one more.
-    reads: u64,
+    pub(super) reads: u64,
     /// Every look that began before this read count is complete.
-    complete: u64,
+    pub(super) complete: u64,
 }
 
 impl SocketAccount {

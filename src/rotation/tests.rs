@@ -1,6 +1,7 @@
 //! Tests the rules of the rotation one by one.
 
 mod accounts;
+mod catch_up;
 mod properties;
 mod world;
 

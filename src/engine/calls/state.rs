@@ -89,7 +89,8 @@ calls!(
     ///
     /// A peer with flow control tells this host how many records it had sent before it learned of the drain.
     /// So that a peer that does not tell cannot prolong the drain, the engine accepts at most its window and
-    /// 100,000 more records. It waits 15 s for such a peer, or 2 s if the peer has no flow control.
+    /// 100,000 more records. It waits 15 s for such a peer, or 2 s if the peer has no flow control. A host that is
+    /// behind with this peer's records by then first catches up, for at most 100,000 records of any kind.
     ///
     /// # Errors
     ///
@@ -131,8 +132,8 @@ calls!(
     /// is resumed, unregistered or stopped. A second call sets another deadline, and gets an event of its own.
     ///
     /// As in any drain, requests that have not reached the host yet are declined. A peer without flow control
-    /// cannot say which message is its last, so the engine waits 2 s for it. No message follows an event
-    /// whose `is_complete` is true.
+    /// cannot say which message is its last, so the engine waits 2 s for it, and then handles what has arrived. No message
+    /// follows an event whose `is_complete` is true.
     ///
     /// # Errors
     ///

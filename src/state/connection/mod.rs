@@ -27,7 +27,7 @@ use crate::io::Received;
 use crate::keys::PublicKey;
 use crate::liveness::CheckKey;
 use crate::requests::deadlines::Deadlines;
-use crate::rotation::{AccountKey, LookMark};
+use crate::rotation::{AccountKey, CatchUp};
 use crate::wire::calls::CANCELS_MAX;
 use crate::wire::credit::PIECE_HEAD;
 use crate::wire::{HostState, KeptAdmission, Lane, Pair, ProbeId, Record, pack};
@@ -104,10 +104,8 @@ pub(crate) struct LastCallWait {
     pub(crate) until: WatchTime,
     /// When the wait is looked at again, if nothing happens before.
     pub(crate) look_at: WatchTime,
-    /// The look at its socket that is under way.
-    pub(crate) look: Option<LookMark>,
-    /// How often that socket had been found empty when only such a look began to keep the wait.
-    pub(crate) emptied: Option<u64>,
+    /// How far the engine has come with the input that was left at `until`.
+    pub(crate) catch_up: Option<CatchUp>,
     /// How much of the window was consumed when `until` was set.
     pub(crate) consumed: u64,
 }

@@ -338,15 +338,58 @@ fn a_drain_beside_a_busy_crowd_reads_the_calls_that_have_arrived() {
     assert_eq!(handled.get(), 100);
 }
 
-/// A round takes 8 s, because each session's share fills a turn. The client has sent its next probe before each look.
-#[test]
-fn a_slow_round_does_not_let_the_probes_of_a_client_put_a_drain_off() {
+/// Returns a server with so many clients without flow control, beside 20 sessions whose shares each fill a turn.
+fn in_slow_rounds(round: Duration, clients: usize) -> (Busy, Vec<Raw>) {
     let config = Config { receiving_time_max: ms(2), share_time_max: ms(2), ..seeded() };
     let mut node = Node::of(transport::builder(config).strict_budget(true).build().unwrap());
     let at = node.serve(Server::new(channel(), rid("server"), any()));
-    let mut client = Raw::join("client", &at, &mut node);
-    let mut busy = Busy { gap: ms(400), ..Busy::on(node, 20) };
+    let clients = (0..clients).map(|number| Raw::join(&format!("client-{number}"), &at, &mut node)).collect();
+    let mut busy = Busy { gap: round / 20, ..Busy::on(node, 20) };
     busy.brings(10, |_| false);
+    (busy, clients)
+}
+
+/// Each look finds a message that has come since the socket was last empty.
+#[test]
+fn slow_rounds_do_not_let_a_client_that_goes_on_sending_put_a_drain_off() {
+    let (mut busy, mut clients) = in_slow_rounds(s(1), 1);
+    busy.rig.node.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
+    assert!((0..200).any(|_| {
+        clients[0].message("late");
+        clients[0].answer();
+        arrive();
+        busy.brings(1, |event| {
+            assert!(!matches!(event, Event::Lost { .. }));
+            matches!(event, Event::Drained { .. })
+        })
+    }));
+}
+
+/// On libzmq the clients share a socket, and each is read only in every few rounds.
+#[test]
+fn a_drain_in_slow_rounds_reads_the_calls_of_all_clients() {
+    let ((mut busy, mut clients), handled) = (in_slow_rounds(s(2), 4), Cell::new(0));
+    (0..5).for_each(|_| clients.iter().for_each(|client| client.message("early")));
+    arrive();
+    busy.rig.node.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
+    assert!((0..2_000).any(|_| {
+        clients.iter_mut().for_each(|client| _ = client.answer());
+        busy.brings(1, |event| {
+            if matches!(event, Event::Message { .. }) {
+                handled.set(handled.get() + 1);
+                std::thread::sleep(ms(2));
+            }
+            matches!(event, Event::Drained { .. })
+        })
+    }));
+    assert_eq!(handled.get(), 20);
+}
+
+/// The client has sent its next probe before each look.
+#[test]
+fn a_slow_round_does_not_let_the_probes_of_a_client_put_a_drain_off() {
+    let (mut busy, mut clients) = in_slow_rounds(s(8), 1);
+    let client = &mut clients[0];
     busy.rig.node.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
     client.send(&probe(1), &[]);
     assert!((0..200).any(|_| {
