@@ -17,13 +17,16 @@ use wakeful_testkit::{Node, arrive, mute, pass_all, s, seeded, settle, until, un
 use super::{builder, client, metric, outcome, serving, under};
 
 /// Connects, and sends the first flight of a handshake.
-pub(super) fn hello(authority: &Authority, at: &Endpoint) -> TcpStream {
-    let config = authority.dialler(&authority.issue(&["crowd"]));
-    let (mut connection, mut stream) = (
-        ClientConnection::new(config, address(at).ip().into()).unwrap(),
-        TcpStream::connect(address(at)).unwrap(),
-    );
+pub(super) fn first_flight(config: Arc<ClientConfig>, at: &Endpoint) -> (ClientConnection, TcpStream) {
+    let mut connection = ClientConnection::new(config, address(at).ip().into()).unwrap();
+    let mut stream = TcpStream::connect(address(at)).unwrap();
     connection.write_tls(&mut stream).unwrap();
+    (connection, stream)
+}
+
+/// Does the same for one of a crowd, which goes no further.
+pub(super) fn hello(authority: &Authority, at: &Endpoint) -> TcpStream {
+    let (_, stream) = first_flight(authority.dialler(&authority.issue(&["crowd"])), at);
     stream.set_nonblocking(true).unwrap();
     stream
 }
@@ -137,14 +140,7 @@ fn repeated_first_flights_that_arrive_in_the_last_second_keep_to_the_time_for_tl
     let config = ClientConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions();
     let config =
         Arc::new(config.unwrap().with_root_certificates(RootCertStore::empty()).with_no_client_auth());
-    let mut crowd: Vec<_> = (0..100)
-        .map(|_| {
-            let mut connection = ClientConnection::new(config.clone(), address(&at).ip().into()).unwrap();
-            let mut stream = TcpStream::connect(address(&at)).unwrap();
-            connection.write_tls(&mut stream).unwrap();
-            (connection, stream)
-        })
-        .collect();
+    let mut crowd: Vec<_> = (0..100).map(|_| first_flight(config.clone(), &at)).collect();
     settle(&mut [&mut server]);
     pass_all(&mut [&mut server], s(19), s(1));
     for (connection, stream) in &mut crowd {
@@ -164,11 +160,8 @@ fn repeated_first_flights_that_arrive_in_the_last_second_keep_to_the_time_for_tl
 fn a_last_flight_that_has_arrived_with_the_hello_prevents_the_time_out() {
     let ours = Authority::new("ours");
     let (mut server, at) = serving(under(&ours.member("server")));
-    let config = ours.dialler(&ours.issue(&["peer"]));
-    let mut connection = ClientConnection::new(config, address(&at).ip().into()).unwrap();
-    let mut stream = TcpStream::connect(address(&at)).unwrap();
     wakeful_testkit::claim(at.as_str());
-    connection.write_tls(&mut stream).unwrap();
+    let (mut connection, mut stream) = first_flight(ours.dialler(&ours.issue(&["peer"])), &at);
     settle(&mut [&mut server]);
     while connection.is_handshaking() {
         connection.read_tls(&mut stream).unwrap();

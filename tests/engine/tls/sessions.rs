@@ -15,7 +15,7 @@ use wakeful_testkit::tls::{Authority, address, expired, named};
 use wakeful_testkit::{Node, arrive, channel, ms, mute, s, seeded, settle, until};
 
 use super::authorities::{authority, descend};
-use super::fairness::{answered, hello};
+use super::fairness::{answered, first_flight, hello};
 use super::{builder, metric, names};
 use crate::sessions::client::UPGRADE;
 
@@ -330,14 +330,7 @@ fn a_last_flight_that_waits_for_its_step_prevents_a_short_time_out() {
     let (mut node, at) = listening(listener("tls").handshake_time_max(ms(500)).tls(own.member("127.0.0.1")));
     wakeful_testkit::claim(at.as_str());
     let config = own.dialler(&own.issue(&["client"]));
-    let mut clients: Vec<_> = (0..100)
-        .map(|_| {
-            let mut connection = ClientConnection::new(config.clone(), address(&at).ip().into()).unwrap();
-            let mut stream = TcpStream::connect(address(&at)).unwrap();
-            connection.write_tls(&mut stream).unwrap();
-            (connection, stream)
-        })
-        .collect();
+    let mut clients: Vec<_> = (0..100).map(|_| first_flight(config.clone(), &at)).collect();
     settle(&mut [&mut node]);
     for (connection, stream) in &mut clients {
         connection.complete_io(stream).unwrap();
@@ -352,11 +345,8 @@ fn a_last_flight_that_waits_for_its_step_prevents_a_short_time_out() {
 /// Completes the handshake of a bare client, whose last flight waits for a turn that comes 1 s late.
 fn delayed(node: &mut Node, at: &Endpoint, own: &Authority) -> StreamOwned<ClientConnection, TcpStream> {
     wakeful_testkit::claim(at.as_str());
-    let config = own.dialler(&own.issue(&["client"]));
-    let mut connection = ClientConnection::new(config, address(at).ip().into()).unwrap();
-    let mut stream = TcpStream::connect(address(at)).unwrap();
+    let (mut connection, mut stream) = first_flight(own.dialler(&own.issue(&["client"])), at);
     stream.set_nodelay(true).unwrap();
-    connection.write_tls(&mut stream).unwrap();
     settle(&mut [&mut *node]);
     connection.complete_io(&mut stream).unwrap();
     arrive();
