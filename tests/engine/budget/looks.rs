@@ -373,7 +373,9 @@ fn a_drain_in_slow_rounds_reads_the_calls_of_all_clients() {
     arrive();
     busy.rig.node.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
     assert!((0..2_000).any(|_| {
-        clients.iter_mut().for_each(|client| _ = client.answer());
+        for client in &mut clients {
+            client.answer();
+        }
         busy.brings(1, |event| {
             if matches!(event, Event::Message { .. }) {
                 handled.set(handled.get() + 1);
