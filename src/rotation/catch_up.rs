@@ -11,7 +11,7 @@ pub(crate) const EMPTIED_MIN: u64 = 2;
 /// How far the engine has caught up with a peer.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CatchUp {
-    /// The bound, as a count of the peer's served records.
+    /// The bound, as a count of the peer's served records and of the reads that were passed over.
     served_max: u64,
     /// How often the socket had been found empty at the start, or when records of the peer were last held.
     emptied: u64,
@@ -31,7 +31,9 @@ impl<R> Rotation<R> {
     ) -> bool {
         self.ask(key, has_input);
         let Some(peer) = self.peer(key) else { return false };
-        let (socket, served) = (&self.sockets[peer.socket], peer.counters.served);
+        let socket = &self.sockets[peer.socket];
+        // A flood of ZMTP commands brings neither a record nor a gap.
+        let served = peer.counters.served + socket.passed_over;
         let progress = progress.get_or_insert(CatchUp {
             served_max: served + records_max,
             emptied: socket.emptied,

@@ -489,6 +489,9 @@ impl<R> Rotation<R> {
     /// Ends the socket's service, because the engine is discarding a record with too many frames. The peers
     /// whose records wait behind it have not had their chance.
     pub(crate) fn passed_over(&mut self) {
+        if let Some(serving) = self.serving.as_ref().filter(|serving| !serving.is_shared) {
+            self.sockets[serving.socket].passed_over += 1;
+        }
         self.stop(Stop::PassedOver);
     }
 

@@ -107,6 +107,8 @@ pub(super) struct SocketAccount {
     pub(super) was_emptied: bool,
     /// How often it was found empty in all.
     pub(super) emptied: u64,
+    /// How often a dedicated socket has brought input that was no record.
+    pub(super) passed_over: u64,
     /// The last rotation that served it while the host was not paused.
     pub(super) unpaused: u64,
     /// Why its last service ended.
@@ -148,6 +150,7 @@ impl SocketAccount {
             served: 0,
             was_emptied: false,
             emptied: 0,
+            passed_over: 0,
             unpaused: 0,
             #[cfg(test)]
             stop: None,

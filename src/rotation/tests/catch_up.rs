@@ -44,6 +44,21 @@ fn catching_up_with_a_flood_ends_at_the_bound() {
     }
 }
 
+/// That is how a flood of ZMTP commands looks.
+#[test]
+fn catching_up_with_input_that_brings_no_record_ends_at_the_bound() {
+    let (mut world, mut progress) = (World::new(CAPS), None);
+    let peer = world.dedicated();
+    world.send(peer, 1, 10, 100);
+    let turns = (0..2 * RECORDS_MAX).position(|_| {
+        let running = world.rotation.begin(world.rotation.now());
+        let _served = world.rotation.next_socket(&running).unwrap();
+        world.rotation.passed_over();
+        !is_behind(&mut world, peer, &mut progress)
+    });
+    assert_eq!(turns, Some(RECORDS_MAX as usize));
+}
+
 #[test]
 fn held_records_keep_the_engine_behind_although_the_socket_is_empty() {
     for (mut world, peer) in both_kinds() {
