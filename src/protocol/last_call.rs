@@ -41,10 +41,15 @@ pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
         until,
         look_at: until,
         catch_up: None,
-        consumed: connection.window.consumed(),
+        consumed: progress(connection),
     }));
     core.ends.last_calls.insert(connection, until);
     core.ends.touch(connection);
+}
+
+/// Returns a value whose change gives a peer its time again. The end of a pause is one, because it brings the credit to go on.
+fn progress(connection: &Connection) -> Option<u64> {
+    (!connection.listed.owed_credit).then(|| connection.window.consumed())
 }
 
 /// Returns the number of the last record that the peer's present credit can pay for.
@@ -86,12 +91,11 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     let Core { ends, table, rotation, watch, loopback, io, .. } = core;
     let socket = table.get(index).and_then(|it| table.socket(it.socket)).map(|entry| entry.id);
     let (moment, Some(connection)) = (watch.moment(), table.get_mut(index)) else { return };
+    let consumed = progress(connection);
     let Some(last_call) = &mut connection.calls.last_call else { return };
-    if (last_call.is_answered || last_call.revision == CLOSING)
-        && last_call.consumed != connection.window.consumed()
-    {
+    if (last_call.is_answered || last_call.revision == CLOSING) && last_call.consumed != consumed {
         (last_call.until, last_call.consumed) =
-            (moment.watched.plus(timeout(true, last_call.revision)), connection.window.consumed());
+            (moment.watched.plus(timeout(true, last_call.revision)), consumed);
         last_call.catch_up = None;
     }
     let has_input = || socket.is_some_and(|id| io.peek(id));

@@ -106,8 +106,8 @@ pub(crate) struct LastCallWait {
     pub(crate) look_at: WatchTime,
     /// How far the engine has come with the input that was left at `until`.
     pub(crate) catch_up: Option<CatchUp>,
-    /// How much of the window was consumed when `until` was set.
-    pub(crate) consumed: u64,
+    /// How much of the window was consumed when `until` was set. `None` if a pause withheld credit then.
+    pub(crate) consumed: Option<u64>,
 }
 
 /// What the peer has reported about its handlers on this connection.

@@ -184,3 +184,25 @@ fn the_drain_of_a_paused_node_waits_for_its_messages_to_itself() {
         matches!(events[..], [OwnedEvent::Message { .. }, OwnedEvent::Drained { is_complete: true, .. }]);
     assert!(is_in_order, "{events:?}");
 }
+
+/// The pause has left the client without credit, so none of its messages is held.
+#[test]
+fn a_drain_waits_for_the_messages_that_a_long_pause_has_kept_at_their_sender() {
+    for pause in [s(14), s(20)] {
+        let (mut server, at) = Node::server("server");
+        server.engine.set_pressure(Pressure::Paused);
+        let mut client = Node::client("client", &at);
+        until_ready(&mut [&mut server, &mut client], 1);
+        client.send("early");
+        server.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
+        pass_all(&mut [&mut server, &mut client], pause, ms(500));
+        server.events();
+        server.engine.set_pressure(Pressure::Running);
+        pass_all(&mut [&mut server], s(2), ms(500));
+        pass_all(&mut [&mut client, &mut server], s(1), ms(500));
+        let events = server.events();
+        let is_in_order =
+            matches!(events[..], [OwnedEvent::Message { .. }, OwnedEvent::Drained { is_complete: true, .. }]);
+        assert!(is_in_order, "{events:?}");
+    }
+}
