@@ -47,6 +47,7 @@ pub(super) fn connected(core: &mut Core, key: Key) {
     let group = &core.sessions.groups[link.group.index()];
     let (true, Role::Dialler { target, host_name, .. }) = (group.scheme.is_websocket(), &group.role) else {
         if link.stream.was_asked() {
+            link.heard_at = moment.watched;
             output::queue_ping(core, key);
             output::flush(core, key);
             return handshake::wait_for(core, key, Awaited::Answer);

@@ -12,7 +12,7 @@ use wakeful::{
     SessionDialler, SessionEnd, SessionListener, Tls, TlsFailure,
 };
 use wakeful_testkit::tls::{Authority, address, expired, named};
-use wakeful_testkit::{Node, arrive, channel, ms, mute, s, seeded, settle, until};
+use wakeful_testkit::{Node, arrive, channel, ms, mute, pass_all, s, seeded, settle, until};
 
 use super::authorities::{authority, descend};
 use super::fairness::{answered, first_flight, hello};
@@ -374,6 +374,26 @@ fn an_upgrade_may_follow_a_handshake_that_a_late_turn_has_delayed() {
     settle(&mut [&mut node]);
     let group = &node.engine.snapshot().session_groups[0];
     assert_eq!((group.opened, group.failed), (1, 0));
+}
+
+/// A dialler that has shown a certificate waits for the first bytes of the listener.
+#[test]
+fn the_listener_may_answer_a_handshake_that_a_late_turn_of_the_dialler_has_delayed() {
+    let own = Authority::new("own");
+    let (mut server, at) = listening(listener("tls").tls(own.member("127.0.0.1")));
+    let mut client = Node::of(Engine::new(seeded()).unwrap());
+    let dialler = SessionDialler::new(channel(), at).handshake_time_max(ms(500));
+    client.engine.dial_session(dialler.tls(own.member("client"))).unwrap();
+    // The listener asks for a second hello.
+    for _ in 0..2 {
+        settle(&mut [&mut client]);
+        settle(&mut [&mut server]);
+    }
+    assert!(server.events().is_empty());
+    client.now += s(1);
+    settle(&mut [&mut client]);
+    pass_all(&mut [&mut client], ms(100), ms(100));
+    opened(&mut [&mut client, &mut server]);
 }
 
 /// The turns have time for only a few steps of TLS, so most strangers wait for one whenever their time is checked.
