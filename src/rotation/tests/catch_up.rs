@@ -67,6 +67,44 @@ fn held_records_keep_the_engine_behind_although_the_socket_is_empty() {
     }
 }
 
+#[test]
+fn a_socket_that_was_empty_while_records_were_held_has_shown_no_gap() {
+    for (mut world, peer) in both_kinds() {
+        let mut progress = None;
+        world.act(Deed::PauseHost(HoldLimits { records: 1_000, bytes: 1 << 20 }));
+        for _ in 0..5 {
+            world.send(peer, 1, 10, 100);
+            world.turn();
+            assert!(is_behind(&mut world, peer, &mut progress));
+        }
+        world.act(Deed::ResumeHost);
+        world.turn();
+        world.send(peer, 1, 10, 100);
+        assert!(is_behind(&mut world, peer, &mut progress));
+    }
+}
+
+#[test]
+fn held_records_outlast_the_bound_only_under_credit() {
+    for (mut world, peer) in both_kinds() {
+        world.act(Deed::PauseHost(HoldLimits { records: 1_000, bytes: 1 << 20 }));
+        world.send(peer, 1, 10, 100);
+        world.turn();
+        for has_credit in [false, true] {
+            world.rotation.set_credit(world.peers[peer].key, has_credit);
+            assert_eq!(world.rotation.is_behind(world.peers[peer].key, &mut None, 0, || false), has_credit);
+        }
+    }
+}
+
+#[test]
+fn catching_up_asks_the_socket_if_the_poll_was_cut_short() {
+    for (mut world, peer) in both_kinds() {
+        world.rotation.polled(false);
+        assert!(world.rotation.is_behind(world.peers[peer].key, &mut None, RECORDS_MAX, || true));
+    }
+}
+
 proptest! {
     /// The flooders keep the socket from being empty, and a turn reads only a few records.
     #[test]
