@@ -20,15 +20,12 @@ use super::name::Expected;
 use super::own::Own;
 use super::{Side, TlsFailure, Warning};
 
+/// A dialler sends a key for the first group. With another order than that of rustls, a listener would ask for a second hello.
 #[allow(
     deprecated,
     reason = "ring has no post-quantum key exchange, but builds in seconds with a C compiler"
 )]
-static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-    // A dialler offers its key for the first group, and P-384 would double the listener's time for the handshake.
-    let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
-    Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
-});
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(ring::default_provider()));
 const HAS_VERSIONS: &str = "ring has ciphers for TLS 1.2 and 1.3";
 
 /// The certificate that an end presents, and the certificate authorities that it trusts. Needs the feature `tls`.

@@ -376,6 +376,21 @@ fn an_upgrade_may_follow_a_handshake_that_a_late_turn_has_delayed() {
     assert_eq!((group.opened, group.failed), (1, 0));
 }
 
+/// A listener asks for a second hello if the first has no key for the group that it prefers.
+#[test]
+fn a_handshake_between_two_engines_takes_one_round_trip() {
+    let own = Authority::new("own");
+    let (mut server, at) = listening(listener("tls").tls(own.member("127.0.0.1")));
+    let mut client = Node::of(Engine::new(seeded()).unwrap());
+    client.engine.dial_session(SessionDialler::new(channel(), at).tls(own.member("client"))).unwrap();
+    for _ in 0..2 {
+        assert!(server.events().is_empty());
+        settle(&mut [&mut client]);
+        settle(&mut [&mut server]);
+    }
+    assert!(matches!(server.events()[..], [OwnedEvent::Session(Told::Opened { .. }), ..]));
+}
+
 /// A dialler that has shown a certificate waits for the first bytes of the listener.
 #[test]
 fn the_listener_may_answer_a_handshake_that_a_late_turn_of_the_dialler_has_delayed() {
@@ -384,11 +399,8 @@ fn the_listener_may_answer_a_handshake_that_a_late_turn_of_the_dialler_has_delay
     let mut client = Node::of(Engine::new(seeded()).unwrap());
     let dialler = SessionDialler::new(channel(), at).handshake_time_max(ms(500));
     client.engine.dial_session(dialler.tls(own.member("client"))).unwrap();
-    // The listener asks for a second hello.
-    for _ in 0..2 {
-        settle(&mut [&mut client]);
-        settle(&mut [&mut server]);
-    }
+    settle(&mut [&mut client]);
+    settle(&mut [&mut server]);
     assert!(server.events().is_empty());
     client.now += s(1);
     settle(&mut [&mut client]);

@@ -1,9 +1,5 @@
 //! Records under TLS, where sockets are full and buffers end.
 
-use std::net::TcpListener;
-
-use rustls::NamedGroup;
-use rustls::server::Acceptor;
 use wakeful::{Endpoint, OwnedEvent, Publisher, Subscriber};
 use wakeful_testkit::fanout::ticks;
 use wakeful_testkit::tls::Authority;
@@ -102,23 +98,4 @@ fn input_that_waits_decrypted_is_handled_without_further_input() {
                 == count
         });
     }
-}
-
-#[test]
-fn a_dialler_prefers_the_cheapest_key_exchange() {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let at = format!("tcp://{}", listener.local_addr().unwrap()).parse().unwrap();
-    let mut client = under(&Authority::new("ours").trusted()).dialling("client", &at);
-    let _ = client.turn();
-    let (mut socket, mut acceptor, mut groups) = (listener.accept().unwrap().0, Acceptor::default(), None);
-    socket.set_nonblocking(true).unwrap();
-    until(&mut [&mut client], "the hello", |_| {
-        let _ = acceptor.read_tls(&mut socket);
-        groups = acceptor
-            .accept()
-            .unwrap()
-            .and_then(|hello| hello.client_hello().named_groups().map(<[_]>::to_vec));
-        groups.is_some()
-    });
-    assert_eq!(groups.unwrap(), [NamedGroup::X25519, NamedGroup::secp256r1, NamedGroup::secp384r1]);
 }
