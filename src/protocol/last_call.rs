@@ -41,15 +41,11 @@ pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
         until,
         look_at: until,
         catch_up: None,
-        consumed: progress(connection),
+        consumed: connection.window.consumed(),
+        is_held_back: false,
     }));
     core.ends.last_calls.insert(connection, until);
     core.ends.touch(connection);
-}
-
-/// Returns a value whose change gives a peer its time again. The end of a pause is one, because it brings the credit to go on.
-fn progress(connection: &Connection) -> Option<u64> {
-    (!connection.listed.owed_credit).then(|| connection.window.consumed())
 }
 
 /// Returns the number of the last record that the peer's present credit can pay for.
@@ -91,12 +87,16 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     let Core { ends, table, rotation, watch, loopback, io, .. } = core;
     let socket = table.get(index).and_then(|it| table.socket(it.socket)).map(|entry| entry.id);
     let (moment, Some(connection)) = (watch.moment(), table.get_mut(index)) else { return };
-    let consumed = progress(connection);
+    let (consumed, has_credit) = (connection.window.consumed(), connection.has_credit());
     let Some(last_call) = &mut connection.calls.last_call else { return };
-    if (last_call.is_answered || last_call.revision == CLOSING) && last_call.consumed != consumed {
-        (last_call.until, last_call.consumed) =
-            (moment.watched.plus(timeout(true, last_call.revision)), consumed);
-        last_call.catch_up = None;
+    let has_gone_on =
+        (last_call.is_answered || last_call.revision == CLOSING) && last_call.consumed != consumed;
+    // The peer gets its time again when a pause ends, because only then can the rest of its calls come.
+    let is_held_back = connection.listed.owed_credit || rotation.is_held_back(connection.account);
+    let is_released = std::mem::replace(&mut last_call.is_held_back, is_held_back) && !is_held_back;
+    if has_gone_on || is_released {
+        last_call.until = moment.watched.plus(timeout(has_credit, last_call.revision));
+        (last_call.consumed, last_call.catch_up) = (consumed, None);
     }
     let has_input = || socket.is_some_and(|id| io.peek(id));
     let has_backlog = || {

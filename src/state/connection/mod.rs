@@ -106,8 +106,10 @@ pub(crate) struct LastCallWait {
     pub(crate) look_at: WatchTime,
     /// How far the engine has come with the input that was left at `until`.
     pub(crate) catch_up: Option<CatchUp>,
-    /// How much of the window was consumed when `until` was set. `None` if a pause withheld credit then.
-    pub(crate) consumed: Option<u64>,
+    /// How much of the window was consumed when `until` was set.
+    pub(crate) consumed: u64,
+    /// Whether the host's pause kept the peer's calls back at the last review.
+    pub(crate) is_held_back: bool,
 }
 
 /// What the peer has reported about its handlers on this connection.

@@ -206,3 +206,30 @@ fn a_drain_waits_for_the_messages_that_a_long_pause_has_kept_at_their_sender() {
         assert!(is_in_order, "{events:?}");
     }
 }
+
+/// The pause has held one message. Others may still be on their way when it ends.
+#[test]
+fn the_end_of_a_pause_gives_a_peer_without_flow_control_its_time_again() {
+    let (mut server, at) = Node::server("server");
+    let mut client = Raw::join("client", &at, &mut server);
+    wakeful_testkit::wait_until("a probe", || client.answer() > 0);
+    server.engine.set_pressure(Pressure::Paused);
+    client.message("held");
+    server.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
+    pass_all(&mut [&mut server], s(3), ms(100));
+    server.events();
+    server.engine.set_pressure(Pressure::Running);
+    pass_all(&mut [&mut server], ms(1_500), ms(100));
+    client.message("behind");
+    pass_all(&mut [&mut server], s(1), ms(100));
+    let events = server.events();
+    let is_in_order = matches!(
+        events[..],
+        [
+            OwnedEvent::Message { .. },
+            OwnedEvent::Message { .. },
+            OwnedEvent::Drained { is_complete: true, .. }
+        ]
+    );
+    assert!(is_in_order, "{events:?}");
+}
