@@ -92,7 +92,8 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     let has_gone_on =
         (last_call.is_answered || last_call.revision == CLOSING) && last_call.consumed != consumed;
     // The peer gets its time again when a pause ends, because only then can the rest of its calls come.
-    let is_held_back = connection.listed.owed_credit || rotation.is_held_back(connection.account);
+    let is_held_back = connection.listed.owed_credit
+        || rotation.has_held(connection.account) && rotation.is_held_back(connection.account);
     let is_released = std::mem::replace(&mut last_call.is_held_back, is_held_back) && !is_held_back;
     if has_gone_on || is_released {
         last_call.until = moment.watched.plus(timeout(has_credit, last_call.revision));

@@ -3,13 +3,13 @@
 use std::time::Instant;
 
 use wakeful::{
-    ChannelName, Client, Event, HostState, NoRoute, OwnedEvent, Pressure, RegisterError, Registration,
-    SendError, Server, Target, host_fn,
+    ChannelName, Client, Config, Event, HostState, NoRoute, OwnedEvent, Pressure, RegisterError,
+    Registration, SendError, Server, Target, host_fn,
 };
 use wakeful_testkit::mesh::{count, mesh, plain, weight};
 use wakeful_testkit::raw::Raw;
 use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass, run};
-use wakeful_testkit::{Node, WATCHDOG, any, channel, ms, pass_all, rid, s, until_ready};
+use wakeful_testkit::{Node, WATCHDOG, any, channel, ms, pass_all, rid, s, seeded, transport, until_ready};
 
 fn drains(end: &End) -> Vec<(Registration, bool)> {
     let of = |event: &OwnedEvent| match event {
@@ -232,4 +232,22 @@ fn the_end_of_a_pause_gives_a_peer_without_flow_control_its_time_again() {
         ]
     );
     assert!(is_in_order, "{events:?}");
+}
+
+/// On libzmq the other client fills their socket. Recurring pauses would otherwise keep a drain without a bound.
+#[test]
+fn a_pause_that_has_held_nothing_of_a_peer_gives_it_no_further_time() {
+    let mut server = Node::of(transport::engine(Config { pause_records_max: 64, ..seeded() }));
+    let at = server.serve(Server::new(channel(), rid("server"), any()));
+    let [idle, other] = ["idle", "other"].map(|name| Raw::join(name, &at, &mut server));
+    server.engine.set_pressure(Pressure::Paused);
+    (0..100).for_each(|_| other.message("held"));
+    server.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
+    pass_all(&mut [&mut server], s(3), ms(100));
+    server.engine.set_pressure(Pressure::Running);
+    pass_all(&mut [&mut server], s(1), ms(100));
+    idle.message("late");
+    pass_all(&mut [&mut server], ms(100), ms(100));
+    let messages = count(&server.events(), |event| matches!(event, OwnedEvent::Message { .. }));
+    assert_eq!((messages, server.engine.snapshot().counters.work_refused), (100, 1));
 }
