@@ -5,6 +5,7 @@ use super::confirmed_close;
 use crate::clock::ClockTime;
 use crate::flow::Control;
 use crate::io::{KEEP_ALIVE_TIMEOUT, Linger};
+use crate::liveness::Silence;
 use crate::protocol::fanout::subscribing;
 use crate::protocol::handshake::{dialling, mesh, replacement, routes};
 use crate::protocol::lifecycle;
@@ -50,7 +51,7 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
     let Some(how) = connection.outcome() else { return };
     let waiting_hello = connection.waiting_hello.take();
-    let peer = connection.peer.clone();
+    let (peer, has_credit) = (connection.peer.clone(), connection.has_credit());
     let (topology, delivery, confirmed) =
         (connection.topology, connection.ledger.delivery(), connection.ledger.confirmed);
     credit::release(core, index);
@@ -67,7 +68,10 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
         core.topologies.get_mut(topology).totals.unconfirmed += delivery.unconfirmed();
         let account = FinalAccount { delivery, confirmed, unhandled: core.unhandled(index) };
         core.stats.counters.unhandled += account.unhandled;
-        if account.unhandled > 0 {
+        // Without flow control, nothing tells how many records a verdict has left unread.
+        let is_unread =
+            matches!(reason, LostReason::Silence(Silence::NoAnswerUnread | Silence::NoAnswerPaused));
+        if account.unhandled > 0 || is_unread && !has_credit {
             core.topologies.get_mut(topology).note_loss();
         }
         let peer = PeerFacts { account: Some(account), ..PeerFacts::clone(&peer.0) }.into_peer();

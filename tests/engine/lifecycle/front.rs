@@ -9,7 +9,9 @@ use wakeful::{
 use wakeful_testkit::mesh::{count, mesh, plain, weight};
 use wakeful_testkit::raw::Raw;
 use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass, run};
-use wakeful_testkit::{Node, WATCHDOG, any, channel, ms, pass_all, rid, s, seeded, transport, until_ready};
+use wakeful_testkit::{
+    Node, WATCHDOG, any, arrive, channel, ms, pass_all, rid, s, seeded, transport, until_ready,
+};
 
 fn drains(end: &End) -> Vec<(Registration, bool)> {
     let of = |event: &OwnedEvent| match event {
@@ -250,4 +252,22 @@ fn a_pause_that_has_held_nothing_of_a_peer_gives_it_no_further_time() {
     pass_all(&mut [&mut server], ms(100), ms(100));
     let messages = count(&server.events(), |event| matches!(event, OwnedEvent::Message { .. }));
     assert_eq!((messages, server.engine.snapshot().counters.work_refused), (100, 1));
+}
+
+/// Each turn reads one share, so the verdict comes before the end of the backlog.
+#[test]
+fn a_drain_is_not_complete_if_a_verdict_has_left_messages_unread() {
+    let (mut server, at) = Node::server("server");
+    let client = Raw::join("client", &at, &mut server);
+    (0..2_000).for_each(|_| client.message("early"));
+    server.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
+    for _ in 0..20 {
+        arrive();
+        let _ = server.pass(s(1));
+    }
+    pass_all(&mut [&mut server], s(1), ms(100));
+    let events = server.events();
+    assert!(count(&events, |event| matches!(event, OwnedEvent::Message { .. })) < 2_000);
+    let last = events.last();
+    assert!(matches!(last, Some(OwnedEvent::Drained { is_complete: false, .. })), "{last:?}");
 }
