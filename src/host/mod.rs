@@ -271,7 +271,8 @@ pub enum Event<'a> {
     Drained {
         /// The server or mesh node.
         registration: &'a Registration,
-        /// Whether the host has got all earlier messages, and has answered every request that it got.
+        /// Whether the host has got all earlier messages, and has answered every request that it got. It is also false if the
+        /// engine cannot tell, because a verdict on a peer without flow control may have left input unread.
         is_complete: bool,
     },
 }

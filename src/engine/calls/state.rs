@@ -89,10 +89,11 @@ calls!(
     ///
     /// A peer with flow control tells this host how many records it had sent before it learned of the drain.
     /// So that a peer that does not tell cannot prolong the drain, the engine accepts at most its window and
-    /// 100,000 more records. It waits 15 s for such a peer, or 2 s if the peer has no flow control. If a pause keeps the
-    /// peer's calls back when that time ends, the time begins again after the pause. That can repeat without a limit, so
-    /// a host that pauses often should set a deadline. When the time is over, the host still catches up with what has
-    /// arrived. A flood extends that by at most 100,000 records of any kind, and what credit allows.
+    /// 100,000 more records. It waits 15 s for such a peer, or 2 s if the peer has no flow control. If a pause holds
+    /// records of the peer or withholds its credit when that time ends, the time begins again after the pause. That can
+    /// repeat while the peer sends, so a host that pauses often should set a deadline. When the time is over, the host
+    /// still catches up with what has arrived. A flood extends that by at most 100,000 records of any kind, and what
+    /// credit allows.
     ///
     /// # Errors
     ///

@@ -69,8 +69,7 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
         let account = FinalAccount { delivery, confirmed, unhandled: core.unhandled(index) };
         core.stats.counters.unhandled += account.unhandled;
         // Without flow control, nothing tells how many records a verdict has left unread.
-        let is_unread =
-            matches!(reason, LostReason::Silence(Silence::NoAnswerUnread | Silence::NoAnswerPaused));
+        let is_unread = matches!(reason, LostReason::Silence(silence) if silence != Silence::NoAnswer);
         if account.unhandled > 0 || is_unread && !has_credit {
             core.topologies.get_mut(topology).note_loss();
         }

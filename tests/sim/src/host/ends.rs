@@ -18,7 +18,7 @@ pub struct Drain {
     pub until: u64,
     /// What its event said, once that has come.
     pub is_complete: Option<bool>,
-    /// Whether a connection has ended with unhandled records since it began.
+    /// Whether a connection has ended since it began, with unhandled records or with a verdict that may have left some unread.
     pub has_lost: bool,
     /// Whether it has just ended as incomplete, early and without such a loss. Only a refused message explains that.
     pub is_cut_short: bool,
@@ -41,6 +41,9 @@ impl Seen {
             self.ends.extend((known.is_ready && !known.is_gone).then_some((known.node, reason.name())));
             return;
         };
+        if let Some(drain) = &mut self.drain {
+            drain.has_lost |= silence != Silence::NoAnswer && !has_credit(self.number, known.node);
+        }
         let evidence = tap::with(|tap| tap.evidence(self.number, known.node));
         let is_unread = network::has_unread(&evidence);
         self.verdicts.push((known.node, reason.name(), evidence.was_full));
