@@ -101,7 +101,8 @@ def test_published_records_beyond_the_ceiling_are_counted(make: Make) -> None:
     publisher.stop()
     # The loss follows the last record, and the snapshot shows it without taking an event.
     eventually(lambda: "ready 1" not in subscriber.snapshot() and "lost" in subscriber.snapshot().lower())
-    events = list(subscriber.turn())
+    # If the connection ends while records wait, the news of that overtakes them.
+    events = [event for event in subscriber.turn() if not isinstance(event, w.PublisherDisconnected)]
     assert sum(isinstance(event, w.Published) for event in events) == 64
     assert events[64] == w.Dropped(published=436, other=0)
 
