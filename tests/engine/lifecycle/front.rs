@@ -171,6 +171,14 @@ fn a_drain_is_not_complete_if_a_backlog_was_cut_off_and_outlasts_a_failure() {
     }
 }
 
+/// Checks that the events are so many messages, and then a complete drain.
+#[track_caller]
+fn assert_drained_after(messages: usize, events: &[OwnedEvent]) {
+    let leading = events.iter().take_while(|event| matches!(event, OwnedEvent::Message { .. })).count();
+    let is_complete = matches!(events[leading..], [OwnedEvent::Drained { is_complete: true, .. }]);
+    assert!(leading == messages && is_complete, "{events:?}");
+}
+
 #[test]
 fn the_drain_of_a_paused_node_waits_for_its_messages_to_itself() {
     let (mut node, _) = Node::join(plain("a").serve(channel(), weight(100)));
@@ -181,10 +189,7 @@ fn the_drain_of_a_paused_node_waits_for_its_messages_to_itself() {
     assert_eq!(count(&node.events(), |event| matches!(event, OwnedEvent::Drained { .. })), 0);
     node.engine.set_pressure(Pressure::Running);
     (0..2).for_each(|_| _ = node.pass(ms(500)));
-    let events = node.events();
-    let is_in_order =
-        matches!(events[..], [OwnedEvent::Message { .. }, OwnedEvent::Drained { is_complete: true, .. }]);
-    assert!(is_in_order, "{events:?}");
+    assert_drained_after(1, &node.events());
 }
 
 /// The pause has left the client without credit, so none of its messages is held.
@@ -202,10 +207,7 @@ fn a_drain_waits_for_the_messages_that_a_long_pause_has_kept_at_their_sender() {
         server.engine.set_pressure(Pressure::Running);
         pass_all(&mut [&mut server], s(2), ms(500));
         pass_all(&mut [&mut client, &mut server], s(1), ms(500));
-        let events = server.events();
-        let is_in_order =
-            matches!(events[..], [OwnedEvent::Message { .. }, OwnedEvent::Drained { is_complete: true, .. }]);
-        assert!(is_in_order, "{events:?}");
+        assert_drained_after(1, &server.events());
     }
 }
 
@@ -224,16 +226,7 @@ fn the_end_of_a_pause_gives_a_peer_without_flow_control_its_time_again() {
     pass_all(&mut [&mut server], ms(1_500), ms(100));
     client.message("behind");
     pass_all(&mut [&mut server], s(1), ms(100));
-    let events = server.events();
-    let is_in_order = matches!(
-        events[..],
-        [
-            OwnedEvent::Message { .. },
-            OwnedEvent::Message { .. },
-            OwnedEvent::Drained { is_complete: true, .. }
-        ]
-    );
-    assert!(is_in_order, "{events:?}");
+    assert_drained_after(2, &server.events());
 }
 
 /// On libzmq the other client fills their socket. Recurring pauses would otherwise keep a drain without a bound.
