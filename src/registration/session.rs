@@ -271,6 +271,7 @@ macro_rules! limits {
             }
 
             /// Sets the watched time for all that comes before a session: the PROXY header, then TLS, then the HTTP upgrade.
+            /// A dialler has this time again for the listener's answer to its upgrade or its certificate.
             /// Default 5 s, 10 ms to a day.
             pub fn handshake_time_max(mut self, time: Duration) -> Self {
                 self.limits.handshake_time_max = time;

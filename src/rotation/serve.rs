@@ -486,8 +486,8 @@ impl<R> Rotation<R> {
         self.stop(Stop::HoldFull);
     }
 
-    /// Ends the socket's service, because the engine is discarding a record with too many frames. The peers
-    /// whose records wait behind it have not had their chance.
+    /// Ends the socket's service, because the engine is discarding a record with too many frames, or has read only
+    /// ZMTP commands. The peers whose records wait behind that have not had their chance.
     pub(crate) fn passed_over(&mut self) {
         if let Some(serving) = self.serving.as_ref().filter(|serving| !serving.is_shared) {
             self.sockets[serving.socket].passed_over += 1;
