@@ -261,9 +261,6 @@ impl Moment {
 #[derive(Debug)]
 pub(crate) struct Watch {
     moment: Moment,
-
-    /// The two turns around the last gap that was longer than [`NOTED_GAP`].
-    last_gap: (ClockTime, ClockTime),
     stalls: u64,
     unwatched: Duration,
     longest_gap_nanos: u64,
@@ -280,9 +277,6 @@ pub(crate) struct Stall {
     pub(crate) unwatched: Duration,
 }
 
-/// [`Watch::waited`] may be too long by this much.
-const NOTED_GAP: Duration = Duration::from_millis(20);
-
 /// How many stalls are kept.
 const STALLS_KEPT: usize = 16;
 
@@ -291,15 +285,7 @@ impl Watch {
     pub(crate) fn start(now: ClockTime) -> Self {
         let moment = Moment { now, watched: WatchTime::START, gap_nanos: 0, watching_since: now };
         let recent_stalls = [Stall { until: now, unwatched: Duration::ZERO }; STALLS_KEPT];
-        Self {
-            moment,
-
-            last_gap: (now, now),
-            stalls: 0,
-            unwatched: Duration::ZERO,
-            longest_gap_nanos: 0,
-            recent_stalls,
-        }
+        Self { moment, stalls: 0, unwatched: Duration::ZERO, longest_gap_nanos: 0, recent_stalls }
     }
 
     /// Takes a turn's clock reading. If the clock went back, no time has passed.
@@ -307,11 +293,8 @@ impl Watch {
     pub(crate) fn advance(&mut self, now: ClockTime) -> Moment {
         let moment = &mut self.moment;
         let gap = now.nanos_since(moment.now);
-        if gap > nanos(NOTED_GAP) {
-            self.last_gap = (moment.now, now);
-            if gap > nanos(WATCH_STEP) {
-                moment.watching_since = now;
-            }
+        if gap > nanos(WATCH_STEP) {
+            moment.watching_since = now;
         }
         self.longest_gap_nanos = self.longest_gap_nanos.max(gap);
         (moment.now, moment.gap_nanos) = (now.max(moment.now), gap);
@@ -333,18 +316,6 @@ impl Watch {
     #[inline]
     pub(crate) fn moment(&self) -> Moment {
         self.moment
-    }
-
-    /// Returns how long work that fell `due` has waited, from the first turn that could do it.
-    pub(crate) fn waited(&self, due: ClockTime) -> Duration {
-        let (now, (fell_asleep, woke)) = (self.moment.now, self.last_gap);
-        now.since(if due.plus_nanos(self.moment.gap_nanos) > now {
-            now
-        } else if due > fell_asleep {
-            due.max(woke)
-        } else {
-            due
-        })
     }
 
     /// Returns the last stalls, newest first.

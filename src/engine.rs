@@ -12,14 +12,14 @@ use crate::config::{Config, Transport, Tuning};
 use crate::endpoint::{BindEndpoint, Lanes};
 use crate::error::{RegisterError, StartError};
 use crate::host::{Host, Outbox, host_fn};
-use crate::io::{Io, IoError, LAST_RECORDS, Limits, ORDERLY, Waker, Woken};
+use crate::io::{Io, IoError, LAST_RECORDS, Limits, ORDERLY, Waker};
 use crate::logs::{self, About, Level, anonymous};
 use crate::metrics::Metrics;
 use crate::name::ChannelName;
 use crate::protocol::closing::host_state;
-use crate::protocol::flushing;
 use crate::protocol::handshake::monitor;
 use crate::protocol::session::scan as sessions;
+use crate::protocol::{flushing, tasks};
 use crate::registration::client_server::{self, Client, Server};
 use crate::registration::fanout::{self, Publisher, Subscriber};
 use crate::registration::mesh::{self, MeshNode};
@@ -27,7 +27,7 @@ use crate::registration::session::{self, SessionDialler, SessionListener};
 use crate::registration::{self, Registration};
 use crate::snapshot::{IntentStatus, Reach, Snapshot, Sockets};
 use crate::state::Core;
-use crate::turn::{self, Budget, DueReason, NextDue, Report};
+use crate::turn::{self, AnyHost, Budget, DueReason, NextDue, Report};
 
 pub use builder::EngineBuilder;
 
@@ -196,7 +196,7 @@ impl Engine {
         change: impl FnOnce(&mut Core) -> Result<T, RegisterError>,
     ) -> Result<T, RegisterError> {
         let result = change(self.core());
-        if result.is_ok() || self.core.io.has_work() {
+        if result.is_ok() || self.has_work() {
             self.core.io.wake();
         }
         result
@@ -234,9 +234,9 @@ impl Engine {
     /// A host that turns at a low fixed rate, although work is left, takes long for large jobs. If a publisher on libzmq turns
     /// once a second, a subscriber with 600 filters finds it ready after 10 s, and one with 2,000 filters never does.
     #[inline]
-    pub fn turn<H: Host + ?Sized>(&mut self, host: &mut H) -> Report {
+    pub fn turn<H: Host + ?Sized>(&mut self, mut host: &mut H) -> Report {
         let begun = self.core.clock.now();
-        self.run(begun.as_clock(), begun, None, host)
+        self.run(begun.as_clock(), Budget::of_call(begun, None), &mut host)
     }
 
     /// Runs turns until no work is left or `budget` is spent. A host with a fixed step calls this once in each step:
@@ -251,17 +251,22 @@ impl Engine {
     /// assert!(!report.work_left);
     /// # Ok::<(), wakeful::StartError>(())
     /// ```
-    pub fn turn_for<H: Host + ?Sized>(&mut self, budget: Duration, host: &mut H) -> Report {
-        let mut begun = self.core.clock.now();
-        let end = begun.plus(budget);
+    pub fn turn_for<H: Host + ?Sized>(&mut self, budget: Duration, mut host: &mut H) -> Report {
+        self.repeat_turns(budget, &mut host)
+    }
+
+    fn repeat_turns(&mut self, time: Duration, host: &mut dyn AnyHost) -> Report {
+        let begun = self.core.clock.now();
+        let end = begun.plus(time);
+        let mut budget = Budget::of_call(begun, Some(end));
         let (mut records, mut bytes, mut held, mut was_overdue) = (0_u32, 0, 0_u32, false);
         loop {
-            let last = self.run(begun.as_clock(), begun, Some(end), host);
+            let last = self.run(budget.begun.as_clock(), budget, host);
             (records, bytes, held) =
                 (records.saturating_add(last.records), bytes + last.bytes, held.saturating_add(last.held));
             was_overdue |= last.was_overdue;
-            begun = self.core.clock.now();
-            if !last.work_left || last.poll_error.is_some() || begun >= end {
+            (budget.begun, budget.is_repeated) = (self.core.clock.now(), true);
+            if !last.work_left || last.poll_error.is_some() || budget.begun >= end {
                 return Report { records, bytes, held, was_overdue, ..last };
             }
         }
@@ -278,19 +283,13 @@ impl Engine {
     /// These always follow the real clock: the caps of receiving, the waits of [`Engine::wait`] and
     /// [`Engine::stop`], and the time in which the last records of an ended connection may still arrive (25
     /// ms, or 200 ms if its transport is still up).
-    pub fn turn_at<H: Host + ?Sized>(&mut self, now: Instant, host: &mut H) -> Report {
+    pub fn turn_at<H: Host + ?Sized>(&mut self, now: Instant, mut host: &mut H) -> Report {
         let begun = self.core.clock.now();
-        self.run(self.core.clock.at(now), begun, None, host)
+        self.run(self.core.clock.at(now), Budget::of_call(begun, None), &mut host)
     }
 
-    #[inline(never)]
-    fn run<H: Host + ?Sized>(
-        &mut self,
-        now: ClockTime,
-        begun: RealTime,
-        end: Option<RealTime>,
-        host: &mut H,
-    ) -> Report {
+    fn run(&mut self, now: ClockTime, budget: Budget, host: &mut dyn AnyHost) -> Report {
+        let begun = budget.begun;
         self.check_process_at(begun);
         let (is_fresh, mut poll_error) = (self.has_just_polled(now, begun), None);
         if !is_fresh {
@@ -298,7 +297,7 @@ impl Engine {
             poll_error = self.poll(Some(Duration::ZERO)).err();
         }
         self.polled.1 = false;
-        let report = turn::run(&mut self.core, now, Budget { begun, end, is_fresh }, host);
+        let report = turn::run(&mut self.core, now, Budget { is_fresh, ..budget }, host);
         if report.work_left {
             self.core.io.wake();
         }
@@ -329,7 +328,7 @@ impl Engine {
     pub fn wait(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
         let mut begun = self.check_process();
         if self.core.sending.is_deferred {
-            flushing::flush_open(self.for_records());
+            flushing::flush_open(&mut self.core);
             begun = self.core.clock.now();
         }
         let due = match turn::next_due_between_turns(&mut self.core, begun) {
@@ -358,6 +357,10 @@ impl Engine {
         polled
     }
 
+    fn has_work(&mut self) -> bool {
+        tasks::next_due(&mut self.core).is_some_and(|(at, _)| at <= self.core.watch.moment().now)
+    }
+
     /// Polls without sleeping, and takes that time off the `limit` of a wait. Returns when it polled last, if that ends the wait.
     #[inline(never)]
     fn spin(&mut self, begun: RealTime, limit: &mut u64) -> Result<Option<RealTime>, IoError> {
@@ -371,10 +374,9 @@ impl Engine {
             } else {
                 polled_at = Some(now);
                 self.poll(Some(Duration::ZERO))?;
-                self.core.io.has_work() || self.core.io.is_woken()
+                self.has_work() || self.core.io.is_woken()
             };
             if has_work {
-                self.core.schedule.idle_until = None;
                 return Ok(polled_at);
             }
             if self.core.io.has_threads() || !now.is_within(YIELD_AFTER, begun) {
@@ -420,7 +422,7 @@ impl Engine {
     /// outbox for a burst of calls costs less than one for each call.
     pub fn outbox(&mut self) -> Outbox<'_> {
         self.check_process();
-        Outbox::between_turns(self.for_records(), None)
+        Outbox::between_turns(&mut self.core, None)
     }
 
     /// Stops the engine in an orderly way. To finish accepted work first, use [`Outbox::drain`].
@@ -435,12 +437,12 @@ impl Engine {
     /// This call waits up to 200 ms, until the peers and subscribers have taken all records. Dropping the engine waits up to
     /// 200 ms for the last records to leave, or up to 1 s if the host was relocating or draining with a
     /// deadline.
-    pub fn stop<H: Host + ?Sized>(&mut self, host: &mut H) {
-        self.stop_within(ORDERLY, host);
+    pub fn stop<H: Host + ?Sized>(&mut self, mut host: &mut H) {
+        self.stop_within(ORDERLY, &mut host);
     }
 
     /// Stops the engine, and turns it until the peers have taken everything or `time` is over.
-    fn stop_within<H: Host + ?Sized>(&mut self, time: Duration, host: &mut H) {
+    fn stop_within(&mut self, time: Duration, host: &mut dyn AnyHost) {
         let core = self.core();
         // This call blocks, so it has no budget to keep.
         (core.tuning.strict_budget, core.io.shared.step_bytes) = (false, usize::MAX);
@@ -451,11 +453,11 @@ impl Engine {
         host_state::finish_stops(core, now);
         while self.core.host.undone.is_some() && !std::thread::panicking() {
             let begun = self.core.clock.now();
-            let due = turn::next_due(self.core()).map_or(time, |(at, _)| at.since(now));
+            let due = tasks::next_due(self.core()).map_or(time, |(at, _)| at.since(now));
             if begun >= end || self.poll(Some(due.min(end.since(begun)))).is_err() {
                 break;
             }
-            let _ = turn::run(&mut self.core, now, Budget { begun, end: Some(end), is_fresh: false }, host);
+            let _ = turn::run(&mut self.core, now, Budget::of_call(begun, Some(end)), host);
         }
         sessions::stop(&mut self.core, now);
         host_state::finish_stops(&mut self.core, until);
@@ -463,7 +465,7 @@ impl Engine {
         self.core.ends.publishers.clear();
         host_state::finish_stops(&mut self.core, until);
         monitor::drain_events(&mut self.core);
-        turn::deliver_to_the_last(self.changed(), host);
+        turn::deliver_to_the_last(&mut self.core, host);
     }
 
     /// Returns a copy of what the engine knows now.
@@ -522,19 +524,6 @@ impl Engine {
     #[inline]
     fn core(&mut self) -> &mut Core {
         self.check_process();
-        self.changed()
-    }
-
-    #[inline]
-    fn changed(&mut self) -> &mut Core {
-        self.core.schedule.note_change();
-        self.for_records()
-    }
-
-    /// Returns the core for calls that note their changes themselves.
-    #[inline]
-    fn for_records(&mut self) -> &mut Core {
-        self.core.schedule.idle_until = None;
         &mut self.core
     }
 
@@ -565,20 +554,15 @@ impl Engine {
             Level::Error,
             anonymous!("a fork has copied this engine: the copy is stopped"),
         );
-        host_state::abandon(self.changed());
+        host_state::abandon(&mut self.core);
     }
 
     /// Polls, and logs the first of several failures in a row.
     #[inline(always)]
     fn poll(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
         let polled = self.core.io.wait(timeout);
-        match polled {
-            Ok(Woken::Nothing) => {}
-            Ok(Woken::Input) => self.core.schedule.idle_until = None,
-            _ => _ = self.changed(),
-        }
         let was_blind = std::mem::replace(&mut self.is_blind, polled.is_err());
-        polled.map(drop).inspect_err(|error| {
+        polled.inspect_err(|error| {
             if !was_blind {
                 self.log_blindness(*error);
             }
@@ -612,7 +596,7 @@ impl Drop for Engine {
             time = leaving.until.since(now).clamp(ORDERLY, LAST_RECORDS);
             leaving.until = now.plus(time);
         }
-        self.stop_within(time, &mut host_fn(|_, _| {}));
+        self.stop_within(time, &mut &mut host_fn(|_, _| {}));
         let core = &mut self.core;
         let mut now = core.clock.now();
         let mut left = DROP_TIME_MAX - now.since(begun).min(time);

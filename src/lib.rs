@@ -187,6 +187,7 @@ mod rotation;
 mod secret;
 mod snapshot;
 mod state;
+mod task;
 mod tls;
 mod turn;
 mod wire;

@@ -55,6 +55,14 @@ impl<T: Copy> Worklist<T> {
         self.is_in_pass().then(|| self.pop_first())
     }
 
+    /// Takes the next entry of the pass. If none is under way, one begins.
+    pub(crate) fn next_of_pass(&mut self) -> Option<T> {
+        if !self.is_in_pass() {
+            self.begin_pass();
+        }
+        self.pop()
+    }
+
     /// Takes a new entry: the first if no pass is under way, and otherwise the last.
     #[inline(always)]
     pub(crate) fn pop_new(&mut self) -> Option<T> {

@@ -5,7 +5,6 @@ use crate::clock::RealTime;
 use crate::error::SendError;
 use crate::protocol::receiving::intake;
 use crate::protocol::tasks;
-use crate::protocol::transfer::writable;
 use crate::protocol::{calls, flushing, session};
 use crate::requests::incoming::ReplyError;
 use crate::state::Core;
@@ -53,7 +52,6 @@ impl<'a> Outbox<'a> {
 
     #[cold]
     pub(crate) fn note_refusal(&mut self, error: SendError) {
-        self.core.schedule.note_change();
         if self.between_turns && error == SendError::WouldBlock {
             intake::look_for_grants(self.core);
         }
@@ -69,8 +67,6 @@ impl<'a> Outbox<'a> {
         if self.core.sending.is_blocked {
             intake::look_for_grants(self.core);
         }
-        writable::emit_channels(self.core);
-        self.core.schedule.note_events(self.core.events.len());
         // A wake-up that nobody watches is free, and the check for input is a system call.
         if !self.core.io.is_watched() || is_due_sooner(self.core) {
             self.core.io.wake();
@@ -93,7 +89,7 @@ impl Drop for Outbox<'_> {
 /// Returns whether a call between turns has made the next turn due earlier than the host knows.
 #[inline(never)]
 fn is_due_sooner(core: &mut Core) -> bool {
-    tasks::survey(core).due.is_some_and(|(due, _)| {
-        due <= core.watch.moment().now || core.schedule.reported.is_none_or(|(told, _)| due < told)
+    tasks::next_due(core).is_some_and(|(due, _)| {
+        due <= core.watch.moment().now || core.schedule.wanted_at.is_none_or(|told| due < told)
     })
 }

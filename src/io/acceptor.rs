@@ -14,6 +14,7 @@ use super::stream::{ListeningSocket, Stream, Unaccepted};
 use crate::clock::ClockTime;
 use crate::collections::slots::{Key, Slots};
 use crate::collections::timer_heap::TimerHeap;
+use crate::task::{Agenda, Task, Tracked};
 
 /// How long a listener rests when it cannot accept.
 pub(crate) const REST: Duration = Duration::from_millis(100);
@@ -53,18 +54,18 @@ struct Acceptor {
 pub(crate) struct Acceptors {
     all: Slots<Acceptor>,
     /// The sockets without TLS at which connections may wait.
-    ready: VecDeque<Key>,
-    handshakes: VecDeque<TlsStep>,
-    rests: TimerHeap<ClockTime>,
+    ready: Tracked<VecDeque<Key>>,
+    handshakes: Tracked<VecDeque<TlsStep>>,
+    rests: Tracked<TimerHeap<ClockTime>>,
 }
 
 impl Acceptors {
-    pub(super) const fn new() -> Self {
+    pub(super) fn new(agenda: &Agenda) -> Self {
         Self {
             all: Slots::new(),
-            ready: VecDeque::new(),
-            handshakes: VecDeque::new(),
-            rests: TimerHeap::new(),
+            ready: agenda.list(&[Task::Accepts]),
+            handshakes: agenda.list(&[Task::Tls]),
+            rests: agenda.track(&[Task::Accepts], TimerHeap::new()),
         }
     }
 
@@ -134,10 +135,14 @@ impl Acceptors {
         self.rests.set(key.index(), until);
     }
 
-    /// Returns when a socket without TLS can accept, or any socket has rested.
-    #[inline]
-    pub(crate) fn due_at(&self, now: ClockTime) -> Option<ClockTime> {
-        if self.ready.is_empty() { self.rests.first().map(|(at, _)| at) } else { Some(now) }
+    /// Returns whether a socket without TLS can accept.
+    pub(crate) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Returns when the first socket has rested.
+    pub(crate) fn rested_at(&self) -> Option<ClockTime> {
+        self.rests.first().map(|(at, _)| at)
     }
 
     /// Returns the owner of the next socket without TLS that can accept. It must accept, rest or wake the socket.
@@ -193,9 +198,5 @@ impl Acceptors {
 
     pub(crate) fn next_handshake(&mut self) -> Option<TlsStep> {
         self.handshakes.pop_front()
-    }
-
-    pub(super) fn has_work(&self) -> bool {
-        !self.ready.is_empty() || self.has_handshakes()
     }
 }

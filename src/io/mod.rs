@@ -46,4 +46,4 @@ pub(crate) use self::socket::{
     Answered, Arrival, Credential, Dial, Handshake, KEEP_ALIVE_TIMEOUT, LAST_RECORDS, Limits, Linger, Listen,
     Mechanism, ORDERLY, SocketEvent, SocketId, SubscriberCounts,
 };
-pub(crate) use self::transport::{Io, Woken};
+pub(crate) use self::transport::Io;

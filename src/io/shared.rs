@@ -8,6 +8,7 @@ use super::anchor::Anchors;
 use super::error::IoError;
 use super::poller::Poller;
 use crate::collections::pool::Pool;
+use crate::task::{Agenda, Task, Tracked};
 
 /// Under a strict budget, one step reads or writes about this much.
 pub(crate) const STEP_BYTES: usize = 64 << 10;
@@ -21,11 +22,16 @@ pub(crate) const LOOK_BYTES: usize = 512;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Quota(u64);
 
+impl Quota {
+    pub(crate) const NONE: Self = Self(0);
+}
+
 pub(crate) struct Shared {
     pub(super) poller: Poller,
     pub(crate) acceptors: Acceptors,
-    pub(crate) pool: Pool,
-    pub(crate) anchors: Anchors,
+    pub(crate) agenda: Agenda,
+    pub(crate) pool: Tracked<Pool>,
+    pub(crate) anchors: Tracked<Anchors>,
     /// [`STEP_BYTES`], or `usize::MAX` while writing is not under the budget.
     pub(crate) step_bytes: usize,
     /// The published records that newer ones have replaced in the queues of publishers.
@@ -39,11 +45,13 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(super) fn new(is_strict: bool) -> Result<Self, IoError> {
+        let agenda = Agenda::default();
         Ok(Self {
             poller: Poller::new(is_strict)?,
-            acceptors: Acceptors::new(),
-            pool: Pool::default(),
-            anchors: Anchors::default(),
+            acceptors: Acceptors::new(&agenda),
+            pool: agenda.list(&[Task::Buffers]),
+            anchors: agenda.list(&[Task::Buffers]),
+            agenda,
             step_bytes: if is_strict { STEP_BYTES } else { usize::MAX },
             replaced: 0,
             has_beacon: false,
@@ -64,13 +72,13 @@ impl Shared {
 
     /// Lets go of the anchors, and of the buffers that were not needed since the last call.
     pub(crate) fn trim(&mut self) {
-        self.anchors = Anchors::default();
+        *self.anchors = Anchors::default();
         self.pool.trim();
     }
 
     /// Frees all spare memory at once.
     pub(crate) fn free_spares(&mut self) {
-        (self.pool, self.anchors) = Default::default();
+        (*self.pool, *self.anchors) = Default::default();
     }
 
     /// Returns whether writing is under the budget.

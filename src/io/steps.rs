@@ -38,30 +38,24 @@ impl Io {
         on_direct!(self, sockets => sockets.step_queued_tls(&mut self.shared, link));
     }
 
-    /// Begins the turn's work for listeners: the time limits of handshakes, and the subscribers of publishers.
-    #[inline]
-    pub(crate) fn begin_tending(&mut self) {
-        on_direct!(self, sockets => sockets.begin_tending());
-    }
-
-    #[inline]
-    pub(crate) fn has_scheduled(&self) -> bool {
-        self.own().is_some_and(Direct::has_scheduled)
-    }
-
-    #[inline]
-    pub(crate) fn has_tending(&self) -> bool {
-        self.own().is_some_and(Direct::has_tending)
-    }
-
+    /// Does a part of the work of publishers: counting subscribers, and removing their filters.
     pub(crate) fn tend(&mut self) {
-        on_direct!(self, sockets => sockets.tend(&mut self.shared));
+        on_direct!(self, sockets => sockets.tend());
     }
 
-    /// Returns when that work needs a turn.
-    #[inline]
-    pub(crate) fn watch_at(&self) -> Option<ClockTime> {
-        self.own()?.watch_at()
+    /// Returns when that work needs a turn, and whether a pass over the publishers is under way.
+    pub(crate) fn tending_at(&self) -> (Option<ClockTime>, bool) {
+        self.own().map_or((None, false), Direct::tending_at)
+    }
+
+    /// Returns when the time limit of an accepted link needs a turn.
+    pub(crate) fn openings_at(&self) -> Option<ClockTime> {
+        self.own()?.openings_at()
+    }
+
+    /// Ends that link, unless it has gone on.
+    pub(crate) fn end_opening(&mut self) {
+        on_direct!(self, sockets => sockets.end_overdue_opening(&mut self.shared));
     }
 
     /// Returns when the time of the first closed socket is over.

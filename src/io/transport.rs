@@ -12,6 +12,7 @@ use crate::clock::{Clock, Moment};
 use crate::collections::pool::Pool;
 use crate::collections::worklist::Worklist;
 use crate::endpoint::{BindEndpoint, Endpoint};
+use crate::task::Agenda;
 use crate::tls::{PeerCertificate, Side, Tls};
 
 use super::error::{IoError, SendRefused};
@@ -31,15 +32,6 @@ const CHECKS_PER_STEP: usize = 16;
 #[inline]
 fn checks_max(shared: &Shared) -> usize {
     if shared.is_strict() { CHECKS_PER_STEP } else { usize::MAX }
-}
-
-/// What a poll has found.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Woken {
-    Nothing,
-    /// Only input for open sockets, or wake-ups of sessions.
-    Input,
-    Other,
 }
 
 /// All sockets of one engine.
@@ -71,7 +63,7 @@ macro_rules! either {
 impl Io {
     /// Creates a poller without sockets, for the libzmq transport.
     pub(crate) fn new(limits: Limits, is_strict: bool) -> Result<Self, IoError> {
-        Self::of(Sockets::Libzmq(Libzmq::new(limits)), is_strict)
+        Self::of(is_strict, |agenda| Sockets::Libzmq(Libzmq::new(limits, agenda)))
     }
 
     /// Creates a poller without sockets, for the direct transport.
@@ -81,11 +73,12 @@ impl Io {
         clock: Clock,
         moment: Moment,
     ) -> Result<Self, IoError> {
-        Self::of(Sockets::Direct(Direct::new(limits, clock, moment)), is_strict)
+        Self::of(is_strict, |agenda| Sockets::Direct(Direct::new(limits, clock, moment, agenda)))
     }
 
-    fn of(sockets: Sockets, is_strict: bool) -> Result<Self, IoError> {
-        Ok(Self { shared: Shared::new(is_strict)?, sockets, tcp_wakeups: Worklist::default() })
+    fn of(is_strict: bool, sockets: impl FnOnce(&Agenda) -> Sockets) -> Result<Self, IoError> {
+        let shared = Shared::new(is_strict)?;
+        Ok(Self { sockets: sockets(&shared.agenda), shared, tcp_wakeups: Worklist::default() })
     }
 
     /// Opens a new socket and starts to connect it. A [`SocketEvent`] reports the result. `owner` is the number
@@ -130,39 +123,32 @@ impl Io {
         }
     }
 
-    /// Polls the sockets. Blocks for up to `timeout`, or without limit if there is none. Returns early on input or
-    /// a signal. Takes a bounded number of wake-ups; the next call takes more.
+    /// Does the same as [`Io::wait`], but does not block while anything is left to do here.
     pub(crate) fn poll(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
-        let sleeps = timeout != Some(Duration::ZERO) && !self.has_work();
-        self.wait(if sleeps { timeout } else { Some(Duration::ZERO) }).map(drop)
+        let has_work = self.has_input()
+            || self.has_news()
+            || self.has_steps()
+            || self.has_requests()
+            || self.has_output();
+        self.wait(if has_work { Some(Duration::ZERO) } else { timeout })
     }
 
-    /// Does the same as [`Io::poll`], but input that was found before this call does not end the wait.
-    #[inline(always)]
-    pub(crate) fn wait(&mut self, timeout: Option<Duration>) -> Result<Woken, IoError> {
+    /// Polls the sockets. Blocks for up to `timeout`, or without limit if there is none. Returns early on input or
+    /// a signal. Takes a bounded number of wake-ups; the next call takes more.
+    #[inline]
+    pub(crate) fn wait(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
         let Self { shared: Shared { poller, acceptors, .. }, sockets, tcp_wakeups } = self;
-        let mut woken = if poller.has_more() { Woken::Input } else { Woken::Nothing };
-        let polled = poller.wait(
-            timeout,
-            #[inline(always)]
-            |event| {
-                let is_input = match (tcp::Wakeup::of(event), &mut *sockets) {
-                    (Some(wakeup), _) => {
-                        tcp_wakeups.push(wakeup);
-                        true
-                    }
-                    _ if acceptors.woken(event.token()) => false,
-                    (None, Sockets::Libzmq(sockets)) => sockets.woken(event.token()),
-                    (None, Sockets::Direct(sockets)) => sockets.woken(event),
-                };
-                woken = if is_input && woken != Woken::Other { Woken::Input } else { Woken::Other };
-            },
-        );
+        let polled = poller.wait(timeout, |event| match (tcp::Wakeup::of(event), &mut *sockets) {
+            (Some(wakeup), _) => tcp_wakeups.push(wakeup),
+            _ if acceptors.woken(event.token()) => {}
+            (None, Sockets::Libzmq(sockets)) => sockets.woken(event.token()),
+            (None, Sockets::Direct(sockets)) => sockets.woken(event),
+        });
         match sockets {
             Sockets::Libzmq(sockets) => sockets.polled(),
             Sockets::Direct(sockets) => sockets.is_blind = polled.is_err(),
         }
-        polled.map(|()| if poller.has_more() { Woken::Other } else { woken })
+        polled
     }
 
     /// Returns whether the last poll has left wake-ups in the kernel.
@@ -203,16 +189,16 @@ impl Io {
         }
     }
 
-    /// Returns whether a turn has anything to do here: input on a socket that does not belong to the caller, an
-    /// event, a handshake, or an authentication request.
-    #[inline(always)]
-    pub(crate) fn has_work(&mut self) -> bool {
+    /// Returns whether a socket that does not belong to the caller may have input. All other work here announces its task.
+    #[inline]
+    pub(crate) fn has_input(&mut self) -> bool {
         self.has_unpolled()
             || !self.tcp_wakeups.is_empty()
-            || self.shared.acceptors.has_work()
             || match &mut self.sockets {
-                Sockets::Libzmq(sockets) => sockets.has_work(checks_max(&self.shared)),
-                Sockets::Direct(sockets) => sockets.has_work(),
+                Sockets::Libzmq(sockets) => {
+                    sockets.settle(&mut checks_max(&self.shared)) || sockets.has_listed()
+                }
+                Sockets::Direct(sockets) => sockets.has_listed(),
             }
     }
 
@@ -430,7 +416,7 @@ impl Io {
     /// Stops waiting for the sockets of an engine that is being dropped. Afterwards there is no socket.
     pub(crate) fn leave(&mut self) {
         if let Sockets::Libzmq(sockets) = &mut self.sockets {
-            sockets.leave();
+            sockets.leave(&self.shared.agenda);
         }
         self.abandon();
     }
@@ -438,9 +424,9 @@ impl Io {
     /// Gives up every socket without a call that another process could notice. Use this after a fork. Afterwards there is no socket, and [`Io::poll`] finds nothing and never
     /// waits.
     pub(crate) fn abandon(&mut self) {
-        either!(&mut self.sockets, sockets => sockets.abandon());
+        either!(&mut self.sockets, sockets => sockets.abandon(&self.shared.agenda));
         self.shared.poller.abandon();
-        self.shared.acceptors = acceptor::Acceptors::new();
+        self.shared.acceptors = acceptor::Acceptors::new(&self.shared.agenda);
         self.tcp_wakeups = Worklist::default();
     }
 

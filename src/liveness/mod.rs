@@ -22,7 +22,7 @@
 //! These rules guarantee the following to a host, at any pace of its turns:
 //!
 //! * A peer that answers each probe before the host's next turn is never judged.
-//! * If the host turns when [`Liveness::wanted`] says, a silent peer is judged at 15.0 s. Otherwise the
+//! * If the host turns when [`Liveness::probes_at`] and [`Liveness::looks_at`] say, a silent peer is judged at 15.0 s. Otherwise the
 //!   verdict comes after 15 s of watched time and at most four more turns. A turn that comes less than 50 ms
 //!   ([`SECOND_LOOK`]) after the last counted turn is not counted.
 //!
@@ -171,6 +171,7 @@ pub(crate) struct Verdict {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Why {
     /// A probe or a beacon is due.
+    #[cfg(test)]
     Probe,
     /// A first or second look is due.
     Look,
@@ -335,10 +336,9 @@ impl Liveness {
         self.grid.first().map(|((at, _), _)| at)
     }
 
-    /// Returns whether [`Liveness::next_due`] may have a probe or a beacon.
-    #[inline]
-    pub(crate) fn has_due(&self, now: ClockTime) -> bool {
-        self.probes_at().is_some_and(|at| at <= now) || !self.lacking.is_empty()
+    /// Returns whether a check may need an extra probe.
+    pub(crate) fn lacks_probes(&self) -> bool {
+        !self.lacking.is_empty()
     }
 
     /// Returns the next probe or beacon to send. The earliest grid point has `waited` so long since the first turn that
@@ -454,11 +454,16 @@ impl Liveness {
 
     /// Returns when the next turn is due at the latest, and why. Returns `None` if there is nothing to send
     /// and no peer to judge.
-    #[inline]
+    #[cfg(test)]
     pub(crate) fn wanted(&self, moment: &Moment) -> Option<(ClockTime, Why)> {
         let probe = self.probes_at().map(|at| (at, Why::Probe));
+        probe.into_iter().chain(self.looks_at(moment)).min_by_key(|(at, _)| *at)
+    }
+
+    /// Returns when the deadlines need the next turn, and why.
+    pub(crate) fn looks_at(&self, moment: &Moment) -> Option<(ClockTime, Why)> {
         let wait = match (self.armed.head(), self.suspects.head()) {
-            (None, None) => return probe,
+            (None, None) => return None,
             (Some(first), None) if !self.checks[first as usize].is_near_deadline(moment) => {
                 self.checks[first as usize].until_first_look(moment)
             }
@@ -466,8 +471,7 @@ impl Liveness {
         };
         let (wait, why) =
             if wait <= nanos(WATCH_AGAIN) { (wait, Why::Look) } else { (nanos(WATCH_AGAIN), Why::Watch) };
-        let look = (moment.now.plus_nanos(wait), why);
-        Some(probe.filter(|probe| probe.0 <= look.0).unwrap_or(look))
+        Some((moment.now.plus_nanos(wait), why))
     }
 
     /// Draws the conclusion from a complete look at a suspect.

@@ -39,27 +39,13 @@ pub(crate) fn join_only_server(core: &mut Core, to: Target<'_>, parts: &[&[u8]])
 }
 
 /// Returns the connection for a call to a channel with one server, if that takes calls, and the host neither leaves nor has
-/// news for its peers. A burst finds it once.
+/// news for its peers.
 #[inline(always)]
 fn only_server(core: &mut Core, to: Target<'_>) -> Option<ConnectionIx> {
     let Target::Channel(channel) = to else { return None };
-    match &core.sending.only_server {
-        Some((last, index, changes)) if last.is_clone_of(channel) && *changes == core.schedule.changes => {
-            let index = *index;
-            debug_assert_eq!(find_only_server(core, channel), Some(index));
-            Some(index)
-        }
-        _ => find_only_server(core, channel),
-    }
-}
-
-#[inline(never)]
-fn find_only_server(core: &mut Core, channel: &ChannelName) -> Option<ConnectionIx> {
     let may_call = core.host.state.admits() && !core.ends.scan.is_under_way();
     let index = may_call.then(|| selection::only_server(&mut core.topologies, &core.table, channel))??;
-    core.table.get(index).filter(|only| only.takes_work())?;
-    core.sending.only_server = Some((channel.clone(), index, core.schedule.changes));
-    Some(index)
+    core.table.get(index).is_some_and(Connection::takes_work).then_some(index)
 }
 
 /// Accepts a message if it joins the open pack of a connection. Returns whether it has.

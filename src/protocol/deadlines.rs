@@ -186,7 +186,6 @@ pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
         };
         reason
     };
-    core.schedule.note_change();
     calls::forget(core, token);
     calls::decline(core, index, Correlation::new(correlation)?, reason);
     Some(false)

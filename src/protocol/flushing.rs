@@ -6,11 +6,12 @@ use std::time::Duration;
 use super::fanout::publishing;
 use super::lifecycle;
 use super::session::output;
-use crate::clock::{ClockTime, RealTime};
+use crate::clock::RealTime;
 use crate::collections::worklist::SCANNED_MAX;
 use crate::io::{LOOK_BYTES, Quota};
 use crate::state::Core;
 use crate::state::ids::ConnectionIx;
+use crate::state::schedule::{DueReason, Need};
 
 /// How long payload without a slot waits for the next try. Any other call on the socket can consume the
 /// wake-up for the free slot, so the engine uses a timer.
@@ -106,17 +107,12 @@ pub(crate) fn is_flush_due(core: &Core, now: RealTime) -> bool {
     now >= core.sending.flush_at && has_open(core)
 }
 
-/// Begins a pass that tries each queue once that found no slot before, unless one is under way.
-#[inline]
-pub(crate) fn begin_retries(core: &mut Core) {
+/// Takes a step of a pass that tries each queue once that found no slot before.
+pub(crate) fn retry_full(core: &mut Core) {
     if !core.sending.full.is_in_pass() {
         core.io.forget_new_room();
         core.sending.full.begin_pass();
     }
-}
-
-/// Takes a step of that pass.
-pub(crate) fn retry_full(core: &mut Core) {
     core.sending.moved_at.get_or_insert(core.watch.moment().now);
     let (quota, mut refreshed) = (core.io.shared.quota(), None);
     while let Some(id) = core.io.shared.allows(quota).then(|| core.sending.full.pop()).flatten() {
@@ -149,15 +145,11 @@ pub(crate) fn flush_full(core: &mut Core) {
     }
 }
 
-/// Returns when to retry the queues that found no slot, in clock time.
-#[inline]
-pub(crate) fn retry_at(core: &Core) -> Option<ClockTime> {
+/// Returns when to retry the queues that found no slot.
+pub(super) fn need_of_full(core: &Core) -> Need {
     let (now, full) = (core.watch.moment().now, &core.sending.full);
     if full.is_empty() {
-        return None;
-    }
-    if full.is_in_pass() || core.io.has_new_room() {
-        return Some(now);
+        return Need::NONE;
     }
     let is_moving = core.sending.moved_at.is_none_or(|at| now.since(at) < LONG_PAUSE)
         && full
@@ -165,5 +157,7 @@ pub(crate) fn retry_at(core: &Core) -> Option<ClockTime> {
             .take(SCANNED_MAX)
             .filter_map(|&id| core.table.find(id))
             .any(|each| each.queue.has_payload());
-    Some(now.plus(if is_moving { SHORT_PAUSE } else { LONG_PAUSE }))
+    let at =
+        if core.io.has_new_room() { now } else { now.plus(if is_moving { SHORT_PAUSE } else { LONG_PAUSE }) };
+    Need::timer(DueReason::QueueFull, Some(at)).passing(true, full.is_in_pass())
 }

@@ -167,7 +167,7 @@ fn greeting_sent(core: &mut Core, index: ConnectionIx) {
         core.table.bind_rid(index, peer.rid());
     }
     match (phase, peer) {
-        (Phase::Admitted { .. }, Some(peer)) => core.emit(HostEvent::Admitted(peer)),
+        (Phase::Admitted { .. }, Some(peer)) => core.explain(index, HostEvent::Admitted(peer)),
         (Phase::CompletionAdmitted, _) => return pair_admitted(core, index),
         _ => {}
     }
@@ -183,7 +183,7 @@ fn pair_admitted(core: &mut Core, completion: ConnectionIx) {
     }
     connection.enter(Phase::Admitted { has_opened: false });
     if let Some(peer) = connection.peer.clone() {
-        core.emit(HostEvent::Admitted(peer));
+        core.explain(application, HostEvent::Admitted(peer));
     }
 }
 
@@ -230,7 +230,7 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
     connection.check = Some(core.liveness.begin_passive(index.number(), &moment));
     connection.source = Some(source.clone());
     core.topologies.get_mut(topology).totals.opened += 1;
-    core.emit(HostEvent::PublisherReady(source));
+    core.explain(index, HostEvent::PublisherReady(source));
     if is_lost {
         transport_lost(core, index);
     }
@@ -248,7 +248,7 @@ pub(super) fn opened(core: &mut Core, index: ConnectionIx) -> bool {
     if !connection.awaits_readiness() {
         connection.enter(Phase::Admitted { has_opened: false });
         core.table.bind_rid(index, peer.rid());
-        core.emit(HostEvent::Admitted(peer));
+        core.explain(index, HostEvent::Admitted(peer));
     }
     false
 }
@@ -281,9 +281,9 @@ fn make_ready(core: &mut Core, index: ConnectionIx) {
         core.table.bind_rid(index, peer.rid());
     }
     if is_new {
-        core.emit(HostEvent::Admitted(peer.clone()));
+        core.explain(index, HostEvent::Admitted(peer.clone()));
     }
-    core.emit(HostEvent::Ready(peer));
+    core.explain(index, HostEvent::Ready(peer));
     emit_state(core, index, HostState::Serving);
     send_probe(core, index, id);
 }
@@ -293,14 +293,13 @@ pub(super) fn emit_state(core: &mut Core, index: ConnectionIx, before: HostState
     let Some(connection) = core.table.get(index).filter(|connection| connection.is_live()) else { return };
     let (peer, state) = (connection.peer.clone(), connection.peer_state);
     if let Some(peer) = peer.filter(|_| state != before) {
-        core.emit(HostEvent::StateChanged { peer, state });
+        core.explain(index, HostEvent::StateChanged { peer, state });
     }
 }
 
 /// Handles the end of a connection's transport. The remaining records of an admitted connection are delivered
 /// before the host is notified.
 pub(crate) fn transport_lost(core: &mut Core, index: ConnectionIx) {
-    core.schedule.note_change();
     let Some(connection) = core.table.get(index) else { return };
     let (phase, is_dialled) = (connection.phase(), connection.intent().is_some());
     let head = core.table.application_lane_of(index);

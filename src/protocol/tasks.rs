@@ -1,332 +1,222 @@
-//! The table of all that a turn does: for each task, when it has a step to take, when that makes a turn due, and the step.
-//! A turn and the next due time are both read off this table, so a new timer is one more row. A row without work costs the
-//! test of a field.
-//!
-//! The usual flow of records concerns only a few rows. The others are *chores*, and what a look has found of them is kept until
-//! [`Schedule::note_change`](crate::state::schedule::Schedule::note_change). Builds with debug assertions check that in each turn.
-
-use std::time::Duration;
+//! The table of all that a turn does: for each task, what it needs, one step of it, and how much time it may take. The
+//! scheduler asks a task only if something that it depends on was written, so a row without work costs nothing.
 
 use super::closing::{confirmed_close, drain, half_close, host_state, scan, teardown};
 use super::fanout::publishing;
 use super::handshake::authentication;
 use super::receiving::intake;
+use super::session::draining;
 use super::time_outs::Asked;
 use super::transfer::{confirmation, reclaim, writable};
 use super::{certificates, deadlines, flushing, session, timers};
 use crate::clock::ClockTime;
-use crate::io::{Owner, TlsStep};
-use crate::liveness::{SECOND_LOOK, Why};
+use crate::io::{Io, Owner, TlsStep};
 use crate::state::Core;
-use crate::state::connection::Connection;
+use crate::state::events::Source;
 use crate::state::host::Handlers;
-use crate::state::schedule::{Chores, Due, DueReason};
+use crate::state::schedule::{Due, DueReason, Need};
+use crate::task::{Task, Tasks};
 use crate::wire::HostState;
 
-/// A look at the table holds for at most this long. Work that makes no turn due may wait so much longer.
-const IDLE_TIME_MAX: Duration = Duration::from_millis(10);
+/// Without a strict budget these take all their steps, because hosts count on what leaves with the next turn.
+pub(crate) const WRITES: Tasks = Tasks::of(&[
+    Task::Writes,
+    Task::Scan,
+    Task::FullQueues,
+    Task::Cancels,
+    Task::Confirmations,
+    Task::SessionScan,
+    Task::LeavingSessions,
+]);
+/// These keep connections alive, or end dead ones, and may use the allowance. The first two answer probes.
+pub(crate) const LIVENESS: Tasks =
+    Tasks::of(&[Task::Polling, Task::ReadingAhead, Task::Probes, Task::Beacons, Task::Verdicts, Task::Pings]);
+/// These open and close connections. They may use the allowance unless the budget is strict.
+pub(crate) const TURNOVER: Tasks = Tasks::of(&[
+    Task::Links,
+    Task::ClosedLinks,
+    Task::Openings,
+    Task::Authentication,
+    Task::Accepts,
+    Task::Tls,
+    Task::HalfClosed,
+    Task::SessionLimits,
+    Task::Closes,
+    Task::Sweep,
+    Task::Stop,
+]);
 
-/// What a task may do in a turn whose budget is not strict, although that budget is spent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Pace {
-    /// A few steps. A host that turns rarely gets many more.
-    Usual,
-    /// Enough steps to end a topology with a few peers.
-    Ending,
-    /// Four steps, however rarely the host turns.
-    Dials,
-    /// One step, and as many as `tls_time_max` allows.
-    Tls,
-    /// All its steps, because hosts count on what leaves with the next turn.
-    Writes,
+pub(crate) struct Row {
+    pub(crate) task: Task,
+    pub(crate) need: fn(&Core) -> Need,
+    /// `None` if the turn itself runs the task, because it needs the host or a time limit.
+    pub(crate) step: Option<fn(&mut Core)>,
 }
 
-/// A reader of the table.
-pub(crate) trait Visit {
-    /// A task in full. `step` runs for as long as the task `is_ready`.
-    fn task(
-        &mut self,
-        pace: Pace,
-        is_ready: impl Fn(&Core) -> bool,
-        due: impl FnOnce(&mut Core) -> Due,
-        step: impl Fn(&mut Core),
+const fn row(task: Task, need: fn(&Core) -> Need, step: fn(&mut Core)) -> Row {
+    Row { task, need, step: Some(step) }
+}
+
+const fn of_turn(task: Task, need: fn(&Core) -> Need) -> Row {
+    Row { task, need, step: None }
+}
+
+pub(crate) static TABLE: [Row; Task::COUNT] = [
+    row(Task::Polling, |core| Need::work(core.io.has_news() || core.rotation.is_blind()), intake::poll_on),
+    row(Task::Writes, |core| Need::work(flushing::has_waiting(core)), write),
+    row(Task::Links, |core| Need::work(core.io.has_steps()), |core| in_io(core, Io::step)),
+    row(Task::ClosedLinks, closed_links, |core| in_io(core, Io::end_overdue)),
+    row(Task::Ports, ports, session::timers::wake),
+    row(Task::Publishers, publishers, |core| in_io(core, Io::tend)),
+    row(Task::Openings, |core| watch(core.io.openings_at()), |core| in_io(core, Io::end_opening)),
+    row(Task::Authentication, |core| Need::work(core.io.has_requests()), authenticate),
+    row(Task::Descriptors, descriptors, timers::check_file_descriptors),
+    row(Task::Scan, scan, scan::step),
+    of_turn(Task::Events, |core| Need::work(!core.events.is_empty())),
+    row(Task::FullQueues, flushing::need_of_full, flushing::retry_full),
+    of_turn(Task::OwnCalls, |core| Need::work(core.loopback.has_work())),
+    of_turn(Task::Receiving, |core| Need::work(core.rotation.work_left())),
+    of_turn(Task::ReadingAhead, |core| Need::timer(DueReason::WorkLeft, core.rotation.unread_since())),
+    // A client that has closed and dials again must find its place free, so this follows receiving.
+    row(Task::Accepts, accepts, accept),
+    row(Task::Tls, tls, step_tls),
+    row(Task::HalfClosed, half_close::need, half_close::step),
+    // Probes come before verdicts, and this host's own time-outs last.
+    row(Task::Probes, timers::need_of_probes, timers::probe),
+    row(Task::Beacons, |core| Need::work(core.sending.beacon.is_some()), publishing::write_beacon),
+    row(Task::Verdicts, timers::need_of_verdicts, timers::judge),
+    row(Task::TimeOuts, |core| Asked::Peers.need(core), |core| Asked::Peers.expire(core)),
+    row(Task::LateReplies, |core| Asked::Peers.need_of_looks(core), |core| Asked::Peers.look(core)),
+    row(Task::Cancels, |core| Need::work(!core.sending.cancelling.is_empty()), deadlines::send_cancels),
+    row(Task::Subscribers, subscribers, publishing::settle),
+    row(Task::LateHandshakes, timers::need_of_late_handshakes, timers::look_on),
+    row(Task::Handshakes, timers::need_of_handshakes, timers::end_handshake),
+    row(Task::Reminders, |core| Need::some_time(core.timers.reminder_at()), timers::remind),
+    row(Task::Certificates, |core| Need::some_time(core.timers.review_at), certificates::review_all),
+    row(Task::Dials, dials, timers::dial),
+    row(Task::Confirmations, confirmation::need, confirmation::send_due),
+    row(Task::Credit, reclaim::need_of_credit, reclaim::ask_idle_senders),
+    row(Task::Buffers, reclaim::need_of_buffers, reclaim::free_buffers),
+    row(Task::Pings, session::timers::need_of_pings, session::timers::beat),
+    row(Task::SessionLimits, session::timers::need_of_limits, session::timers::check_limit),
+    row(Task::SessionTimeOuts, |core| Asked::Sessions.need(core), |core| Asked::Sessions.expire(core)),
+    row(Task::LateResponses, |core| Asked::Sessions.need_of_looks(core), |core| Asked::Sessions.look(core)),
+    row(Task::SessionScan, |core| Need::work(core.sessions.scan.is_under_way()), session::scan::step),
+    row(Task::LeavingSessions, |core| Need::work(!core.sessions.draining.is_empty()), draining::end_listed),
+    row(Task::SessionDrains, draining::need, draining::report),
+    row(Task::Closes, confirmed_close::need, confirmed_close::step),
+    row(Task::Sweep, |core| Need::work(!core.ends.closing.is_empty()), teardown::sweep),
+    row(Task::Drains, drain::need, drain::report),
+    row(Task::Refusals, writable::need, writable::review_refused),
+    row(Task::Stop, host_state::need, stop),
+];
+
+const _: () = {
+    let mut number = 0;
+    while number < Task::COUNT {
+        assert!(TABLE[number].task as usize == number, "the rows are in the order of their tasks");
+        number += 1;
+    }
+};
+
+/// Asks a task what it needs, and notes that.
+#[inline]
+pub(crate) fn ask(core: &mut Core, row: &Row) -> Need {
+    let need = (row.need)(core);
+    core.schedule.note(row.task, need, now(core));
+    need
+}
+
+/// Returns when the next turn is due at the latest, and why.
+///
+/// This checks the sockets for input, which can consume the signal of ZeroMQ's edge-triggered file descriptor. So if it
+/// finds input, the next turn is due now.
+#[inline]
+pub(crate) fn next_due(core: &mut Core) -> Due {
+    for number in core.schedule.agenda.tasks() {
+        ask(core, &TABLE[number]);
+    }
+    debug_assert_eq!(
+        TABLE.iter().find(|row| core.schedule.misses(row.task, (row.need)(core))).map(|it| it.task),
+        None
     );
-
-    /// A task that looks at a list again and again. `begin` starts a pass in each turn in which it `has_entries`, unless
-    /// that turn only completes earlier passes.
-    #[inline(always)]
-    fn pass(
-        &mut self,
-        pace: Pace,
-        (has_entries, _begin): (impl Fn(&Core) -> bool, impl FnOnce(&mut Core)),
-        is_ready: impl Fn(&Core) -> bool,
-        due: impl FnOnce(&mut Core) -> Due,
-        step: impl Fn(&mut Core),
-    ) {
-        self.task(pace, |core| has_entries(core) || is_ready(core), due, step);
-    }
-
-    /// Rows that are no chores.
-    #[inline(always)]
-    fn of_records(&mut self, rows: impl FnOnce(&mut Self)) {
-        rows(self);
-    }
-
-    /// The events that wait for the host.
-    fn events(&mut self);
-
-    /// A rotation, and then reading ahead.
-    fn receiving(&mut self);
-
-    /// Work that is due as soon as it `waits`.
-    #[inline(always)]
-    fn work(&mut self, pace: Pace, waits: impl Fn(&Core) -> bool, step: impl Fn(&mut Core)) {
-        self.task(pace, &waits, |core| at_once(core, waits(core)), step);
-    }
-
-    /// Work that is due at a time.
-    #[inline(always)]
-    fn timer(
-        &mut self,
-        reason: DueReason,
-        at: impl Fn(&Core) -> Option<ClockTime>,
-        step: impl Fn(&mut Core),
-    ) {
-        let is_ready = |core: &Core| at(core).is_some_and(|at| at <= now(core));
-        self.task(Pace::Usual, is_ready, |core| because(reason, at(core)), step);
+    let (now, due) = (now(core), core.schedule.next_due(now(core)));
+    let is_left = due.is_some_and(|(at, reason)| at < now || reason == DueReason::WorkLeft);
+    if !is_left && (core.rotation.work_left() || core.io.has_input()) {
+        Some((now, DueReason::WorkLeft))
+    } else {
+        due
     }
 }
 
-#[inline(always)]
+#[inline]
 fn now(core: &Core) -> ClockTime {
     core.watch.moment().now
 }
 
-#[inline(always)]
-fn at_once(core: &Core, waits: bool) -> Due {
-    waits.then(|| (now(core), DueReason::WorkLeft))
-}
-
-#[inline(always)]
-fn because(reason: DueReason, at: Option<ClockTime>) -> Due {
-    at.map(|at| (at, reason))
-}
-
-/// Returns a step that also takes what it has found in `io`.
-#[inline(always)]
-fn with_input(step: impl Fn(&mut Core)) -> impl Fn(&mut Core) {
-    move |core| {
-        step(core);
-        intake::take_input(core);
-    }
-}
-
-/// Visits all tasks, in the order of a turn.
-#[inline(always)]
-pub(crate) fn visit(tasks: &mut impl Visit) {
-    opening(tasks);
-    tasks.receiving();
-    // A client that has closed and dials again must find its place free.
-    tasks.timer(DueReason::Watch, |core| core.io.shared.acceptors.due_at(now(core)), with_input(accept));
-    tasks.work(Pace::Tls, |core| core.io.shared.acceptors.has_handshakes(), with_input(step_tls));
-    let is_looking = |core: &Core| core.ends.half_closed.is_in_pass();
-    let looks_at = |core: &mut Core| at_once(core, is_looking(core)).or_else(|| half_close::due_at(core));
-    let begin = (|core: &Core| !core.ends.half_closed.is_empty(), half_close::begin_pass);
-    tasks.pass(Pace::Usual, begin, is_looking, looks_at, half_close::step);
-    timed(tasks);
-    sessions(tasks);
-    ending(tasks);
-}
-
-/// What comes before receiving: the poll, the writes that have waited for it, and handshakes.
-#[inline(always)]
-fn opening(tasks: &mut impl Visit) {
-    tasks.of_records(
-        #[inline(always)]
-        |tasks| {
-            tasks.work(Pace::Usual, |core| core.schedule.polls_since.is_some(), intake::poll_on);
-            tasks.work(Pace::Writes, flushing::has_waiting, with_input(flushing::flush_waiting));
-        },
-    );
-    tasks.work(Pace::Usual, |core| core.io.has_steps(), with_input(|core| core.io.step()));
-    // After `Event::Stopped` no timer is left (contract §7). The last sockets then end in a wait, or when the engine is dropped.
-    let has_timers = |core: &Core| is_running(core) || core.host.undone.is_some();
-    tasks.task(
-        Pace::Usual,
-        |core| core.io.closes_at().is_some_and(|at| at <= core.schedule.polled_at),
-        |core| because(DueReason::Closing, teardown::socket_closes_at(core).filter(|_| has_timers(core))),
-        with_input(|core| core.io.end_overdue()),
-    );
-    tasks.timer(
-        DueReason::Session,
-        |core| core.sessions.wakes.first().map(|((at, _), _)| at),
-        session::timers::wake,
-    );
-
-    tasks.pass(
-        Pace::Usual,
-        (|core: &Core| core.io.has_scheduled(), |core: &mut Core| core.io.begin_tending()),
-        |core| core.io.has_tending(),
-        |core| because(DueReason::Watch, core.io.watch_at()),
-        with_input(|core| core.io.tend()),
-    );
-    tasks.work(Pace::Usual, |core| core.io.has_requests(), with_input(authentication::answer_request));
-    tasks.task(
-        Pace::Usual,
-        |core| core.file_descriptors.may_look(now(core)) && is_running(core),
-        |core| because(DueReason::Descriptors, core.file_descriptors.look_at().filter(|_| is_running(core))),
-        timers::check_file_descriptors,
-    );
-    let is_scanning = |core: &Core| core.ends.scan.is_under_way();
-    let scans_at =
-        |core: &mut Core| at_once(core, is_scanning(core) || core.host.handlers == Handlers::JustPrepared);
-    tasks.task(Pace::Writes, is_scanning, scans_at, scan::step);
-    tasks.events();
-    let begin = (|core: &Core| !core.sending.full.is_empty(), flushing::begin_retries);
-    let is_retrying = |core: &Core| core.sending.full.is_in_pass();
-    let retries_at = |core: &mut Core| because(DueReason::QueueFull, flushing::retry_at(core));
-    tasks.pass(Pace::Writes, begin, is_retrying, retries_at, flushing::retry_full);
-}
-
-/// Probes come before verdicts, and this host's own time-outs last.
-#[inline(always)]
-fn timed(tasks: &mut impl Visit) {
-    tasks.task(Pace::Usual, |core| core.liveness.has_due(now(core)), liveness_at, timers::probe);
-    let is_looking = |core: &Core| core.liveness.is_looking();
-    tasks.pass(
-        Pace::Usual,
-        (|core: &Core| core.liveness.may_look(&core.watch.moment()), timers::begin_looks),
-        is_looking,
-        |core| at_once(core, is_looking(core)),
-        timers::judge,
-    );
-    time_outs(tasks, Asked::Peers, DueReason::TimeOut);
-    tasks.work(Pace::Writes, |core| !core.sending.cancelling.is_empty(), deadlines::send_cancels);
-    tasks.timer(DueReason::Probe, publishing::settles_at, publishing::settle);
-    late_handshakes(tasks);
-    tasks.task(Pace::Usual, |core| core.timers.has_reminder(now(core)), |_| None, timers::remind);
-    let needs_review = |core: &Core| core.timers.review_at.is_some_and(|at| at <= now(core));
-    tasks.task(Pace::Usual, needs_review, |_| None, certificates::review_all);
-    tasks.task(
-        Pace::Dials,
-        |core| core.timers.retry_at().is_some_and(|at| at <= now(core)),
-        |core| because(DueReason::Retry, core.timers.retry_at()),
-        timers::dial,
-    );
-    let is_due = |core: &Core| confirmation::due_at(core).is_some_and(|at| at <= now(core));
-    let due_at = |core: &mut Core| because(DueReason::Confirmation, confirmation::due_at(core));
-    tasks.of_records(
-        #[inline(always)]
-        |tasks| tasks.task(Pace::Writes, is_due, due_at, confirmation::send_due),
-    );
-    tasks.timer(DueReason::Reclaim, reclaim::credit_due_at, reclaim::ask_idle_senders);
-    tasks.of_records(
-        #[inline(always)]
-        |tasks| tasks.timer(DueReason::Reclaim, reclaim::buffers_due_at, reclaim::free_buffers),
-    );
-}
-
-#[inline(always)]
-fn late_handshakes(tasks: &mut impl Visit) {
-    let has_overdue = |core: &Core| !core.timers.overdue.is_empty();
-    let is_looking = |core: &Core| core.timers.overdue.is_in_pass();
-    // The input that a look waits for makes turns due by itself.
-    let looks_at = |core: &mut Core| {
-        let again = has_overdue(core).then(|| now(core).plus(SECOND_LOOK));
-        at_once(core, is_looking(core)).or(because(DueReason::Look, again))
-    };
-    let begin = (has_overdue, |core: &mut Core| core.timers.overdue.begin_pass());
-    tasks.pass(Pace::Usual, begin, is_looking, looks_at, timers::look_on);
-    let is_late = |core: &Core| core.timers.has_late_handshake(core.watch.moment().watched);
-    tasks.task(Pace::Usual, is_late, handshakes_at, timers::end_handshake);
-}
-
-#[inline(always)]
-fn time_outs(tasks: &mut impl Visit, asked: Asked, reason: DueReason) {
-    let is_expired =
-        |core: &Core| asked.requests(core).earliest().is_some_and(|at| at <= core.schedule.read_at);
-    let expires_at = |core: &mut Core| because(reason, asked.requests(core).earliest());
-    tasks.of_records(
-        #[inline(always)]
-        |tasks| tasks.task(Pace::Usual, is_expired, expires_at, |core| asked.expire(core)),
-    );
-    let has_overdue = |core: &Core| !asked.requests(core).overdue.owners.is_empty();
-    tasks.pass(
-        Pace::Usual,
-        (has_overdue, |core: &mut Core| asked.requests_mut(core).overdue.owners.begin_pass()),
-        |core| asked.requests(core).overdue.owners.is_in_pass(),
-        |core| at_once(core, has_overdue(core)),
-        |core| asked.look(core),
-    );
-}
-
-#[inline(always)]
-fn sessions(tasks: &mut impl Visit) {
-    use session::{draining, timers};
-    tasks.timer(DueReason::Session, timers::pings_at, timers::beat);
-    tasks.timer(
-        DueReason::Session,
-        |core| core.sessions.limits.first().map(|((at, _), _)| at),
-        timers::check_limit,
-    );
-    time_outs(tasks, Asked::Sessions, DueReason::Session);
-    tasks.work(Pace::Writes, |core| core.sessions.scan.is_under_way(), session::scan::step);
-    tasks.work(Pace::Writes, |core| !core.sessions.draining.is_empty(), draining::end_listed);
-    tasks.timer(DueReason::Session, draining::due_at, draining::report);
-    tasks.task(Pace::Usual, |_| false, |core| because(DueReason::Session, timers::watch_at(core)), |_| {});
-}
-
-/// What the turn has queued leaves, and then connections, drains and the engine end.
-#[inline(always)]
-fn ending(tasks: &mut impl Visit) {
-    // As a chore, this also makes a look count as stale if writes were waiting.
-    tasks.task(Pace::Writes, flushing::has_waiting, |_| None, flushing::flush_waiting);
-    tasks.pass(
-        Pace::Usual,
-        (|core: &Core| !core.ends.touched.is_empty(), |core: &mut Core| core.ends.touched.begin_pass()),
-        |core| confirmed_close::has_work(core, now(core)),
-        |core| because(DueReason::Closing, confirmed_close::due_at(core)),
-        |core| confirmed_close::advance(core, now(core)),
-    );
-    tasks.events();
-    tasks.work(Pace::Usual, |core| !core.ends.closing.is_empty(), teardown::sweep);
-    tasks.timer(DueReason::Leaving, drain::due_at, drain::report);
-    let begin = (|core: &Core| !core.sending.refused.is_empty(), writable::emit_channels);
-    tasks.pass(Pace::Usual, begin, |_| false, |_| None, |_| {});
-    tasks.events();
-    tasks.task(
-        Pace::Ending,
-        |core| host_state::next_step(core, now(core)).is_some(),
-        host_state::due_at,
-        with_input(|core| host_state::step(core, now(core))),
-    );
-    tasks.events();
-}
-
-#[inline(always)]
 fn is_running(core: &Core) -> bool {
     core.host.state != HostState::Stopped
 }
 
-#[inline(always)]
-fn liveness_at(core: &mut Core) -> Due {
-    core.liveness.wanted(&core.watch.moment()).map(|(at, why)| match why {
-        Why::Probe => (at, DueReason::Probe),
-        Why::Look => (at, DueReason::Look),
-        Why::Watch => (at, DueReason::Watch),
-    })
+fn watch(at: Option<ClockTime>) -> Need {
+    Need::timer(DueReason::Watch, at)
 }
 
-#[inline(always)]
-fn handshakes_at(Core { timers, table, watch, .. }: &mut Core) -> Due {
-    let is_opening = |id| table.find(id).is_some_and(Connection::is_opening);
-    because(DueReason::Watch, timers.handshake_at(&watch.moment(), is_opening))
+/// Takes a step in `io`, and then what it has found.
+fn in_io(core: &mut Core, step: fn(&mut Io)) {
+    step(&mut core.io);
+    intake::take_input(core);
+}
+
+fn write(core: &mut Core) {
+    flushing::flush_waiting(core);
+    intake::take_input(core);
+}
+
+/// The time of a closed link is real, so it is converted anew in each turn. After `Event::Stopped` no timer is left (contract §7).
+/// The last sockets then end in a wait, or when the engine is dropped.
+fn closed_links(core: &Core) -> Need {
+    let at = core.io.closes_at().map(|at| now(core).plus(at.since(core.schedule.polled_at)));
+    let has_timers = is_running(core) || core.host.undone.is_some();
+    Need::timer(DueReason::Closing, at).due_only_if(has_timers).watching(at.is_some())
+}
+
+fn ports(core: &Core) -> Need {
+    let at = core.sessions.wakes.first().map(|((at, _), _)| at);
+    Need::timer(DueReason::Session, at).unless(core.events.holds_back(Source::Dials))
+}
+
+fn publishers(core: &Core) -> Need {
+    let (at, is_in_pass) = core.io.tending_at();
+    watch(at).passing(at.is_some(), is_in_pass)
+}
+
+fn authenticate(core: &mut Core) {
+    authentication::answer_request(core);
+    intake::take_input(core);
+}
+
+fn descriptors(core: &Core) -> Need {
+    let at = Some(core.file_descriptors.look_at()).filter(|_| is_running(core));
+    Need::timer(DueReason::Descriptors, at).due_only_if(core.file_descriptors.is_in_doubt())
+}
+
+fn scan(core: &Core) -> Need {
+    Need::work(core.ends.scan.is_under_way() || core.host.handlers == Handlers::JustPrepared)
+}
+
+fn accepts(core: &Core) -> Need {
+    let acceptors = &core.io.shared.acceptors;
+    watch(acceptors.rested_at())
+        .or_work(acceptors.has_ready())
+        .unless(core.events.holds_back(Source::Accepts))
 }
 
 fn accept(core: &mut Core) {
     if let Some(owner) = core.io.shared.acceptors.next(now(core)) {
         accept_for(core, owner);
     }
+    intake::take_input(core);
 }
 
 fn accept_for(core: &mut Core, owner: Owner) {
@@ -334,6 +224,11 @@ fn accept_for(core: &mut Core, owner: Owner) {
         Owner::Sockets(listener) => core.io.accept(listener),
         Owner::Sessions(group) => session::accepting::step(core, group),
     }
+}
+
+/// A listener under TLS accepts among these steps.
+fn tls(core: &Core) -> Need {
+    Need::work(core.io.shared.acceptors.has_handshakes()).unless(core.events.holds_back(Source::Accepts))
 }
 
 fn step_tls(core: &mut Core) {
@@ -345,167 +240,18 @@ fn step_tls(core: &mut Core) {
             core.io.shared.acceptors.begin(socket).into_iter().for_each(|owner| accept_for(core, owner));
         }
     }
+    intake::take_input(core);
 }
 
-/// What a look at the table has found.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Survey {
-    /// When the next turn is due at the latest, and why.
-    pub(crate) due: Due,
-    /// No task but receiving has a step to take before this time.
-    pub(crate) idle_until: ClockTime,
+fn subscribers(core: &Core) -> Need {
+    Need::timer(DueReason::Probe, publishing::settles_at(core)).watching(!core.sending.changed.is_empty())
 }
 
-/// Reads the chores or the other rows, and takes no step.
-struct Reader<'a> {
-    core: &'a mut Core,
-    /// Whether the present row is read, and whether its due time is.
-    reads: bool,
-    wants_due: bool,
-    earliest: (ClockTime, DueReason),
-    is_any_ready: bool,
-    tasks: u8,
+fn dials(core: &Core) -> Need {
+    Need::timer(DueReason::Retry, core.timers.retry_at()).unless(core.events.holds_back(Source::Dials))
 }
 
-impl<'a> Reader<'a> {
-    #[inline(always)]
-    fn new(core: &'a mut Core, reads_chores: bool, due: Due) -> Self {
-        let earliest = due.unwrap_or((ClockTime::END, DueReason::Reclaim));
-        Self { core, reads: reads_chores, wants_due: true, earliest, is_any_ready: false, tasks: 0 }
-    }
-
-    #[inline(always)]
-    fn note(&mut self, due: Due) {
-        if let Some(due) = due.filter(|due| due.0 <= self.earliest.0) {
-            rarely();
-            self.earliest = due.min(self.earliest);
-        }
-    }
-
-    #[inline(always)]
-    fn due(&self) -> Due {
-        (self.earliest.0 < ClockTime::END).then_some(self.earliest)
-    }
-}
-
-impl Visit for Reader<'_> {
-    #[inline(always)]
-    fn task(
-        &mut self,
-        _: Pace,
-        is_ready: impl Fn(&Core) -> bool,
-        due: impl FnOnce(&mut Core) -> Due,
-        _: impl Fn(&mut Core),
-    ) {
-        self.tasks += 1;
-        if self.reads && is_ready(self.core) {
-            rarely();
-            self.is_any_ready = true;
-        }
-        if self.reads && self.wants_due {
-            let due = due(self.core);
-            self.note(due);
-        }
-    }
-
-    #[inline(always)]
-    fn work(&mut self, _: Pace, waits: impl Fn(&Core) -> bool, _: impl Fn(&mut Core)) {
-        self.tasks += 1;
-        if self.reads && waits(self.core) {
-            rarely();
-            self.is_any_ready = true;
-            self.note(at_once(self.core, true));
-        }
-    }
-
-    #[inline(always)]
-    fn of_records(&mut self, rows: impl FnOnce(&mut Self)) {
-        self.reads = !self.reads;
-        rows(self);
-        self.reads = !self.reads;
-    }
-
-    #[inline(always)]
-    fn events(&mut self) {
-        self.of_records(
-            #[inline(always)]
-            |tasks| tasks.work(Pace::Usual, |core| !core.events.is_empty(), |_| {}),
-        );
-    }
-
-    #[inline(always)]
-    fn receiving(&mut self) {}
-}
-
-/// Tells the compiler that a branch is seldom taken.
-#[cold]
-#[inline(always)]
-const fn rarely() {}
-
-/// Returns the number of tasks before receiving, if none of them could take a step.
-#[inline(always)]
-pub(crate) fn pass_opening(core: &mut Core) -> Option<u8> {
-    let is_idle = are_chores_idle(core) || survey_chores(core);
-    let mut reader = Reader { wants_due: false, ..Reader::new(core, false, None) };
-    opening(&mut reader);
-    (is_idle && !reader.is_any_ready).then_some(reader.tasks)
-}
-
-#[inline(always)]
-fn are_chores_idle(core: &Core) -> bool {
-    let Chores { idle_until, changes, .. } = core.schedule.chores;
-    changes == core.schedule.changes && now(core) < idle_until
-}
-
-/// Looks at the chores. Returns whether none has a step to take.
-#[inline(never)]
-fn survey_chores(core: &mut Core) -> bool {
-    let mut reader = Reader::new(core, true, None);
-    visit(&mut reader);
-    let (due, is_idle) = (reader.due(), !reader.is_any_ready);
-    // Any record may be the last that an end waits for. After a stop, closing sockets have no due time.
-    let is_ending = core.host.leaving.is_some()
-        || !is_running(core)
-        || core.ends.has_any()
-        || !core.sessions.drains.is_empty();
-    let until = due.map_or(ClockTime::END, |(at, _)| at).min(now(core).plus(IDLE_TIME_MAX));
-    let idle_until = if is_idle && !is_ending { until } else { ClockTime::START };
-    core.schedule.chores = Chores { due, idle_until, changes: core.schedule.changes };
-    is_idle && !is_ending
-}
-
-/// Looks at the table, and checks the sockets for input. That check can consume the signal of ZeroMQ's edge-triggered
-/// file descriptor, which then does not report that input again. So if the check finds input, the next turn is due now.
-#[inline(always)]
-pub(crate) fn survey(core: &mut Core) -> Survey {
-    if are_chores_idle(core) {
-        debug_assert_eq!(unnoted_due(core), None, "a change was not noted");
-    } else {
-        survey_chores(core);
-    }
-    let Chores { due, idle_until, .. } = core.schedule.chores;
-    let mut reader = Reader::new(core, false, due);
-    visit(&mut reader);
-    let (due, is_any_ready, work_left) =
-        (reader.due(), reader.is_any_ready, (now(core), DueReason::WorkLeft));
-    let has_work = due.is_none_or(|(at, _)| at >= work_left.0) && (has_input(core) || core.io.has_work());
-    Survey {
-        due: if has_work { Some(work_left) } else { due },
-        idle_until: if is_any_ready { ClockTime::START } else { idle_until },
-    }
-}
-
-/// Returns whether the rotation has work.
-#[inline(always)]
-pub(crate) fn has_input(core: &Core) -> bool {
-    core.rotation.work_left() || core.loopback.has_work()
-}
-
-/// Returns a chore that is due before the time that is kept.
-fn unnoted_due(core: &mut Core) -> Due {
-    let mut reader = Reader::new(core, true, None);
-    visit(&mut reader);
-    let (due, kept) = (reader.due(), core.schedule.chores.due.map_or(ClockTime::END, |(at, _)| at));
-    // The time of a closing link is real, and the host's may stand still.
-    due.filter(|(at, _)| *at < kept && core.io.closes_at().is_none())
+fn stop(core: &mut Core) {
+    host_state::step(core, now(core));
+    intake::take_input(core);
 }

@@ -8,9 +8,9 @@ use crate::requests::outgoing::Requests;
 use crate::requests::overdue::Backlog;
 use crate::state::Core;
 use crate::state::connection::Side;
-use crate::state::events::{HostEvent, SessionNews, Unanswered};
+use crate::state::events::{HostEvent, SessionNews, Source, Unanswered};
 use crate::state::ids::ConnectionIx;
-use crate::state::schedule::ITEMS_PER_STEP;
+use crate::state::schedule::{DueReason, ITEMS_PER_STEP, Need};
 
 /// A request that times out may have to be cut out of a full pack.
 const TIME_OUTS_PER_STEP: usize = ITEMS_PER_STEP / 2;
@@ -23,26 +23,36 @@ pub(super) enum Asked {
 }
 
 impl Asked {
-    #[inline(always)]
-    pub(super) fn requests(self, core: &Core) -> &Requests {
+    fn requests(self, core: &Core) -> &Requests {
         match self {
             Self::Peers => &core.requests,
             Self::Sessions => &core.sessions.requests,
         }
     }
 
-    pub(super) fn requests_mut(self, core: &mut Core) -> &mut Requests {
+    fn requests_mut(self, core: &mut Core) -> &mut Requests {
         match self {
             Self::Peers => &mut core.requests,
             Self::Sessions => &mut core.sessions.requests,
         }
     }
 
+    pub(super) fn need(self, core: &Core) -> Need {
+        let reason = if let Self::Peers = self { DueReason::TimeOut } else { DueReason::Session };
+        Need::timer(reason, self.requests(core).earliest()).unless(core.events.holds_back(Source::TimeOuts))
+    }
+
+    pub(super) fn need_of_looks(self, core: &Core) -> Need {
+        let owners = &self.requests(core).overdue.owners;
+        let need = Need::work(!owners.is_empty()).passing(!owners.is_empty(), owners.is_in_pass());
+        need.unless(core.events.holds_back(Source::TimeOuts))
+    }
+
     /// Lets some requests time out, or wait for a look.
     pub(super) fn expire(self, core: &mut Core) {
         let now = core.watch.moment().now;
         for _ in 0..TIME_OUTS_PER_STEP {
-            let Some((request, owner)) = self.requests(core).expired(core.schedule.read_at) else { return };
+            let Some((request, owner)) = self.requests(core).expired(now) else { return };
             match self.backlog(core, owner) {
                 Some(_) => self.requests_mut(core).await_look(request, now),
                 None => self.time_out(core, request),
@@ -52,7 +62,7 @@ impl Asked {
 
     /// Goes on with the next look of the pass.
     pub(super) fn look(self, core: &mut Core) {
-        let Some(owner) = self.requests_mut(core).overdue.owners.pop() else { return };
+        let Some(owner) = self.requests_mut(core).overdue.owners.next_of_pass() else { return };
         let (now, backlog) = (core.watch.moment().now, self.backlog(core, owner));
         let is_done = (0..TIME_OUTS_PER_STEP).any(|_| {
             let request = self.requests_mut(core).next_looked(owner, backlog, now);

@@ -5,7 +5,8 @@ use super::fanout::publishing;
 use super::handshake::{dialling, routes};
 use super::lifecycle;
 use super::receiving::intake::peek;
-use crate::liveness::{Due, Look};
+use crate::collections::worklist::SCANNED_MAX;
+use crate::liveness::{Due, Look, SECOND_LOOK, Why};
 use crate::rotation::{LookMark, Looked};
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -14,7 +15,8 @@ use crate::state::events::HostEvent;
 use crate::state::file_descriptors::Supply;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::ConnectionId;
-use crate::state::schedule::ITEMS_PER_STEP;
+use crate::state::schedule::{DueReason, ITEMS_PER_STEP, Need};
+use crate::task::Task;
 use crate::wire::Command;
 
 /// Checks whether the process has free file descriptors, and notifies the host of a change.
@@ -29,9 +31,13 @@ pub(super) fn check_file_descriptors(core: &mut Core) {
     }
 }
 
+pub(super) fn need_of_probes(core: &Core) -> Need {
+    Need::timer(DueReason::Probe, core.liveness.probes_at()).or_work(core.liveness.lacks_probes())
+}
+
 /// Sends the next probe or beacon that is due, and warns the host of an unanswered probe.
-pub(crate) fn probe(core: &mut Core) {
-    let waited = core.liveness.probes_at().map(|at| core.watch.waited(at)).unwrap_or_default();
+pub(super) fn probe(core: &mut Core) {
+    let waited = core.schedule.waited(Task::Probes, core.watch.moment().now).unwrap_or_default();
     let (index, id, missed) = match core.liveness.next_due(&core.watch.moment(), waited) {
         None => return,
         Some(Due::Probe { owner, id, missed, .. }) => (ConnectionIx::of_number(owner), id, missed),
@@ -47,18 +53,15 @@ pub(crate) fn probe(core: &mut Core) {
     lifecycle::send_probe(core, index, id);
 }
 
-/// Begins the turn's looks at silent peers, unless those of an earlier turn are under way.
-#[inline]
-pub(super) fn begin_looks(core: &mut Core) {
-    let (moment, was_looking) = (core.watch.moment(), core.liveness.is_looking());
-    core.liveness.begin_looks(&moment);
-    if !was_looking {
-        core.schedule.looks_since = moment.now;
-    }
+pub(super) fn need_of_verdicts(Core { liveness, watch, .. }: &Core) -> Need {
+    let due = liveness.looks_at(&watch.moment());
+    let due = due.map(|(at, why)| (at, if why == Why::Look { DueReason::Look } else { DueReason::Watch }));
+    Need::due(due).passing(liveness.may_look(&watch.moment()), liveness.is_looking())
 }
 
-/// Looks at some silent peers, up to the first verdict, and ends that connection.
-pub(crate) fn judge(core: &mut Core) {
+/// Looks at some silent peers of a pass, up to the first verdict, and ends that connection.
+pub(super) fn judge(core: &mut Core) {
+    core.liveness.begin_looks(&core.watch.moment());
     let Core { liveness, table, rotation, watch, io, .. } = core;
     let mut look = |owner, begun| {
         let Some(connection) = table.get(ConnectionIx::of_number(owner)) else { return Look::None };
@@ -77,16 +80,41 @@ pub(crate) fn judge(core: &mut Core) {
     }
 }
 
-/// Handles a handshake whose time is over. That can end a connection that is not ready yet.
+/// Returns when the time of the oldest handshake is over, or that its entry can go.
+pub(super) fn need_of_handshakes(core: &Core) -> Need {
+    let Some((until, id)) = core.timers.first_handshake() else { return Need::NONE };
+    let at = core.watch.moment().watches(until);
+    Need::timer(DueReason::Watch, Some(at)).or_work(!is_opening(core, id)).watching(true)
+}
+
+fn is_opening(core: &Core, id: ConnectionId) -> bool {
+    core.table.find(id).is_some_and(Connection::is_opening)
+}
+
+/// Removes the entries of some handshakes that have ended, or handles one whose time is over.
 pub(super) fn end_handshake(core: &mut Core) {
-    if let Some(id) = core.timers.next_handshake(&core.watch.moment()) {
-        look_at_handshake(core, id, None);
+    for _ in 0..SCANNED_MAX {
+        let Some((until, id)) = core.timers.first_handshake() else { return };
+        let is_opening = is_opening(core, id);
+        if is_opening && until > core.watch.moment().watched {
+            return;
+        }
+        core.timers.remove_first_handshake();
+        if is_opening {
+            return look_at_handshake(core, id, None);
+        }
     }
+}
+
+/// The input that a look waits for makes turns due by itself.
+pub(super) fn need_of_late_handshakes(Core { timers, watch, .. }: &Core) -> Need {
+    let again = (!timers.overdue.is_empty()).then(|| watch.moment().now.plus(SECOND_LOOK));
+    Need::timer(DueReason::Look, again).passing(again.is_some(), timers.overdue.is_in_pass())
 }
 
 /// Goes on with the next look at an overdue handshake.
 pub(super) fn look_on(core: &mut Core) {
-    if let Some((id, begun)) = core.timers.overdue.pop() {
+    if let Some((id, begun)) = core.timers.overdue.next_of_pass() {
         look_at_handshake(core, id, Some(begun));
     }
 }

@@ -278,7 +278,8 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
         .with_allowed(allowed);
     core.add_topology(index, Topology { policy: node.policy, ..topology });
     tls::apply(core, index, secured);
-    core.loopback.set_node(loopback, core.is_paused(index));
+    let is_paused = core.is_paused(index);
+    core.loopback.set_node(loopback, is_paused);
     core.add_intents(index, wanted, false);
     Ok(bound)
 }

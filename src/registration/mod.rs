@@ -16,7 +16,7 @@ use crate::clock::ClockTime;
 use crate::error::RegisterError;
 use crate::keys::KeyPair;
 pub use crate::name::Registration;
-use crate::protocol::closing::{drain, host_state};
+use crate::protocol::closing::{drain, host_state, scan};
 use crate::protocol::transfer::pressure;
 use crate::secret::Secret;
 use crate::state::Core;
@@ -72,6 +72,7 @@ pub(crate) fn set_pressure(
         return Err(RegisterError::NotApplicable);
     }
     pressure::set(core, Some(index), pressure);
+    scan::after_call(core);
     Ok(())
 }
 

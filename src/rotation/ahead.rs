@@ -5,12 +5,22 @@
 use std::time::Duration;
 
 use super::serve::{Running, Serving};
+use super::socket::SocketAccount;
 use super::{AccountKey, Rotation, SocketKey};
-use crate::clock::{ClockTime, RealTime};
+use crate::clock::{ClockTime, RealTime, nanos};
 
-/// A pass that has begun, with its number. It takes each socket at most once.
+/// A socket is read ahead until it is empty. A peer with credit could keep it from that with control records. So it goes behind
+/// the others after the first time, which a whole window needs, and the second for each peer behind it.
+const SOCKET_TIME_MAX: (Duration, Duration) = (Duration::from_millis(5), Duration::from_micros(50));
+
+/// A pass that has begun. It takes each socket at most once.
 #[derive(Debug)]
-pub(crate) struct Pass(u64);
+pub(crate) struct Pass {
+    number: u64,
+    end: RealTime,
+    /// Whether it leaves out the connections that have ended. No peer waits for their reading.
+    pub(crate) is_urgent: bool,
+}
 
 /// When the rotation ends whose time a pass has borrowed.
 #[derive(Debug)]
@@ -52,69 +62,59 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Passes over the next socket of the pass if its connection has ended: no peer waits for its reading. Returns whether it has.
-    pub(crate) fn skip_ending(&mut self, pass: &Pass) -> bool {
-        let Some(index) = self.unread.head().filter(|index| self.sockets[*index].is_ending) else {
-            return false;
-        };
-        self.sockets[index].ahead = pass.0;
-        self.pass_over_ahead(pass);
-        true
-    }
-
     /// Returns whether a socket waits to be read ahead.
     #[inline]
     pub(crate) fn has_unread(&self) -> bool {
         self.unread.head().is_some()
     }
 
-    /// Returns since when the next socket of the pass has waited, and how many peers with credit it has.
-    pub(crate) fn next_unread(&self, pass: &Pass) -> Option<(ClockTime, u32)> {
-        let socket =
-            self.unread.head().map(|index| &self.sockets[index]).filter(|socket| socket.ahead != pass.0)?;
-        Some((socket.unread_since, socket.credited))
+    /// Returns since when the first of them has waited.
+    pub(crate) fn unread_since(&self) -> Option<ClockTime> {
+        self.unread.head().map(|index| self.sockets[index].unread_since)
     }
 
-    /// Begins a pass at `now` that lasts until `end`.
+    /// Begins a pass at `now` that lasts until `end`. It reads at least once.
     pub(crate) fn begin_ahead(&mut self, now: RealTime, end: RealTime) -> Pass {
-        self.ahead += 1;
-        let pass = Pass(self.ahead);
-        self.extend_ahead(&pass, now, end, 0);
-        pass
-    }
-
-    /// Lets the pass go on from `now` until `end`, and in its next socket for at least so many `reads`.
-    pub(crate) fn extend_ahead(&mut self, _: &Pass, now: RealTime, end: RealTime, reads: u32) {
         self.meter.begin(now);
-        (self.turn_end, self.reads_min) = (end, reads);
-    }
-
-    /// Lets the socket that was read last wait behind all others, although it still has input.
-    pub(crate) fn pass_over_ahead(&mut self, pass: &Pass) {
-        let Some(index) = self.unread.head().filter(|index| self.sockets[*index].ahead == pass.0) else {
-            return;
-        };
-        self.sockets[index].unread_since = self.polled_at;
-        self.unread.start_after(&mut self.sockets, index);
+        (self.ahead, self.serving) = (self.ahead + 1, None);
+        Pass { number: self.ahead, end: end.max(self.now().plus_nanos(1)), is_urgent: false }
     }
 
     /// Returns the owner of the next socket to read while [`may_read`](Self::may_read) allows it. If the time ends within a socket, the next
     /// pass goes on there.
     pub(crate) fn next_ahead(&mut self, pass: &Pass) -> Option<u32> {
-        self.serving = None;
-        while self.meter.now() < self.turn_end {
-            self.pass_over_ahead(pass);
+        let now = self.now();
+        let time_left = |socket: &SocketAccount| {
+            nanos(SOCKET_TIME_MAX.0 + SOCKET_TIME_MAX.1 * socket.credited).saturating_sub(socket.ahead_nanos)
+        };
+        if let Some(last) = self.serving.take().filter(|serving| serving.is_ahead) {
+            self.sockets[last.socket].ahead_nanos += now.nanos_since(self.ahead_since);
+            if self.unread.head() == Some(last.socket)
+                && (now < pass.end || time_left(&self.sockets[last.socket]) == 0)
+            {
+                self.pass_over(last.socket);
+            }
+        }
+        while now < pass.end {
             let index = self.unread.head()?;
             let socket = &mut self.sockets[index];
-            if std::mem::replace(&mut socket.ahead, pass.0) == pass.0 {
+            if std::mem::replace(&mut socket.ahead, pass.number) == pass.number {
                 return None;
             }
-            if socket.must_not_read().is_none() {
+            if socket.must_not_read().is_none() && !(pass.is_urgent && socket.is_ending) {
                 socket.was_too_late = false;
+                (self.ahead_since, self.turn_end) = (now, pass.end.min(now.plus_nanos(time_left(socket))));
                 self.serving = Some(Serving::ahead(index, !socket.is_dedicated()));
                 return Some(socket.owner);
             }
+            self.pass_over(index);
         }
         None
+    }
+
+    /// Lets the first socket wait anew behind all others, although it still has input.
+    fn pass_over(&mut self, index: u32) {
+        (self.sockets[index].unread_since, self.sockets[index].ahead_nanos) = (self.polled_at, 0);
+        self.unread.start_after(&mut self.sockets, index);
     }
 }

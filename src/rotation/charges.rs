@@ -1,9 +1,7 @@
 //! Charges the records and the time of a rotation to their peers, and reads the clock when the meter asks for that.
 
-use std::time::Duration;
-
 use super::meter::{Measured, Meter};
-use super::peer::Cost;
+use super::peer::{Cap, Cost};
 use super::serve::{ServedSocket, peer_mut};
 use super::socket::Stop;
 use super::{AccountKey, Load, Rotation};
@@ -20,13 +18,6 @@ impl<R> Rotation<R> {
     /// charges no time yet.
     #[inline(always)]
     pub(crate) fn done(&mut self, now: impl FnOnce() -> RealTime) {
-        self.reads_min = self.reads_min.saturating_sub(1);
-        self.step(now);
-    }
-
-    /// Ends one step within a pack. [`done`](Self::done) ends the last one.
-    #[inline(always)]
-    pub(crate) fn step(&mut self, now: impl FnOnce() -> RealTime) {
         let wants_reading = self.metered.take().unwrap_or_else(|| self.meter.step());
         // A socket's service ends with a clock reading, so that no peer is charged for another socket.
         if wants_reading || !self.is_serving() && self.has_unmeasured() {
@@ -47,6 +38,19 @@ impl<R> Rotation<R> {
     #[inline]
     pub(crate) fn now(&self) -> RealTime {
         self.meter.now()
+    }
+
+    /// Returns whether the rotation had time left at that reading.
+    pub(crate) fn has_time(&self) -> bool {
+        self.meter.now() < self.turn_end
+    }
+
+    /// Ends a peer's share of this rotation, so that its further records wait.
+    pub(crate) fn end_share(&mut self, key: AccountKey) {
+        if let Some(peer) = peer_mut(&mut self.peers, key) {
+            peer.share.end(self.number);
+            self.stop_spent(key.index(), Cap::Time);
+        }
     }
 
     /// Charges a record that is about to be handled.
@@ -76,7 +80,7 @@ impl<R> Rotation<R> {
         let (payer, reading) = (self.meter.payer(), self.meter.measure(now));
         self.meter.begin(now);
         self.pay(payer, reading);
-        if self.meter.now() >= self.turn_end && self.reads_min == 0 {
+        if self.meter.now() >= self.turn_end {
             self.stop(Stop::TurnTime);
         }
     }
@@ -107,13 +111,11 @@ impl<R> Rotation<R> {
         self.meter.payer().1 > 0 || !self.ready.is_empty()
     }
 
-    /// Counts records that came through no socket, and charges the time until `now` to no peer. The rotation still serves at
-    /// least one socket.
+    /// Counts records that came through no socket, and charges the time until `now` to no peer.
     pub(crate) fn charge_nobody(&mut self, load: Load, now: RealTime) {
         (self.report.records, self.report.bytes) =
             (self.report.records + load.records, self.report.bytes + load.bytes);
         self.meter.begin(now);
-        self.turn_end = self.turn_end.max(self.meter.now().plus(Duration::from_nanos(1)));
     }
 
     #[inline]

@@ -28,13 +28,13 @@
 //! | token | from | allows | used up by |
 //! |---|---|---|---|
 //! | [`Running`] | `begin_until` | `next_socket` | |
-//! | [`ServedSocket`] | `next_socket` | `next_held` | `leave` |
+//! | [`ServedSocket`] | `next_socket` | `next_holder`, `next_held` | `leave` |
 //! | [`Loan`](serve::Loan) | `next_held` | `may_go_on` | `finish` or `give_back` |
 //! | [`Offered`] | `offer` or `offer_more` | | `hold`, `extend_hold` or `drop_offered` |
 //! | [`Pass`] | `begin_ahead` | `next_ahead` | |
 //!
 //! Two rules are left to the caller. It must use up each `Loan` and `Offered`: the compiler cannot tell if one is dropped. And it
-//! ends each read and each held piece with `done`, with `step` between the records of a pack, so that the caps see the time.
+//! ends each read and each record with `done`, so that the caps see the time.
 
 mod ahead;
 mod caps;
@@ -128,8 +128,8 @@ pub(crate) struct Rotation<R> {
     /// The sockets to read ahead, the longest wait first, and the number of the pass over them.
     unread: Ring<1>,
     ahead: u64,
-    /// The time does not end the service of a socket before so many further reads.
-    reads_min: u32,
+    /// When the reading ahead of the present socket began.
+    ahead_since: RealTime,
     /// Since when the input that is marked now may have waited for a turn's budget.
     polled_at: ClockTime,
     /// Whether sockets may have input that is not marked yet.
@@ -154,7 +154,7 @@ impl<R> Rotation<R> {
             report: RotationReport::default(),
             unread: Ring::EMPTY,
             ahead: 0,
-            reads_min: 0,
+            ahead_since: RealTime::START,
             polled_at: ClockTime::START,
             is_blind: false,
         }
@@ -243,7 +243,7 @@ impl<R> Rotation<R> {
         Some(load.records)
     }
 
-    /// Serves the hold of a peer again, if [`next_held_unless`](Self::next_held_unless) has made it wait.
+    /// Serves the hold of a peer again, if it has had to [wait](Self::await_room).
     pub(crate) fn note_room(&mut self, key: AccountKey) {
         let Some(peer) = self.peers.get_mut(key.0).filter(|peer| peer.waits_for_room) else { return };
         peer.waits_for_room = false;
@@ -261,10 +261,28 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Notes a poll, before its sockets are marked. It has begun at `since`, maybe in an earlier turn.
+    /// Notes a poll, before its sockets are marked. If it completes an earlier one, they have waited since that one.
     #[inline]
-    pub(crate) fn begin_poll(&mut self, since: ClockTime) {
-        self.polled_at = self.polled_at.max(since);
+    pub(crate) fn begin_poll(&mut self, now: ClockTime) {
+        if !self.is_blind {
+            self.polled_at = now;
+        }
+    }
+
+    /// Returns whether the last poll is not complete.
+    pub(crate) fn is_blind(&self) -> bool {
+        self.is_blind
+    }
+
+    /// Notes the number of an event that the host must get before the next record of this peer.
+    pub(crate) fn await_event(&mut self, key: AccountKey, number: u64) {
+        if let Some(peer) = self.peers.get_mut(key.0) {
+            peer.awaited_event = number;
+        }
+    }
+
+    pub(crate) fn awaited_event(&self, key: AccountKey) -> u64 {
+        self.peer(key).map_or(0, |peer| peer.awaited_event)
     }
 
     /// Notes whether the poll has found all sockets with input.
@@ -281,28 +299,25 @@ impl<R> Rotation<R> {
     /// Pauses a socket, because the host is paused. Held records stay held. The socket is still read until all
     /// its holds together reach `limits`. The caller decides which records may be handled despite the pause.
     pub(crate) fn pause(&mut self, socket: SocketKey, limits: HoldLimits) {
-        self.set_holding(socket, |_| Holding::Pause(limits));
+        self.set_holding(socket, Holding::Pause(limits));
     }
 
     /// Ends the socket's pause. Each peer's held records are served in order, before any record that is read
     /// from this peer later.
-    pub(crate) fn resume(&mut self, socket: SocketKey) {
-        self.set_holding(socket, |before| match before {
-            Holding::Pause(limits) => Holding::Backlog(limits),
-            Holding::Shares | Holding::Backlog(_) => before,
-        });
-    }
-
-    /// Makes the next rotation begin with a socket that the last rotation did not serve, if there is one. Among
-    /// equals, the rotation begins with the socket that was served least recently while the host was not
-    /// paused. Call this when the host's pause ends. A host may pause in every turn, after its first records.
-    /// Without this method, these records would always come from the same socket.
-    pub(crate) fn begin_with_longest_wait(&mut self) {
-        let ready = self.sockets.iter().filter(|(_, socket)| socket.neighbours.is_in());
-        if let Some((index, socket)) =
-            ready.min_by_key(|(_, socket)| (socket.served == self.number, socket.unpaused))
+    ///
+    /// The socket goes first if it has waited longer than the next one. A host may pause in every turn, after its first
+    /// records. Otherwise these would always come from the same socket.
+    pub(crate) fn resume(&mut self, key: SocketKey) {
+        let Some(Holding::Pause(limits)) = self.socket(key).map(|socket| socket.holding) else { return };
+        self.set_holding(key, Holding::Backlog(limits));
+        let rank =
+            |index: u32| (self.sockets[index].served == self.number, self.sockets[index].unpaused, index);
+        let (socket, heads) =
+            (&self.sockets[key.index()], [self.ready.work.head(), self.ready.answers.head()]);
+        if socket.neighbours.is_in()
+            && heads.into_iter().flatten().all(|head| rank(key.index()) <= rank(head))
         {
-            self.ready.start_with(index.index(), socket.is_awaited);
+            self.ready.start_with(key.index(), socket.is_awaited);
         }
     }
 
@@ -449,11 +464,9 @@ impl<R> Rotation<R> {
         self.peers.get(key.0)
     }
 
-    fn set_holding(&mut self, key: SocketKey, next: impl FnOnce(Holding) -> Holding) {
+    fn set_holding(&mut self, key: SocketKey, holding: Holding) {
         if self.socket(key).is_some() {
-            let socket = &mut self.sockets[key.index()];
-            socket.holding = next(socket.holding);
-            self.settle(key.index());
+            self.change(key.index(), |socket| socket.holding = holding);
         }
     }
 
@@ -470,7 +483,7 @@ impl<R> Rotation<R> {
         change(socket);
         let (is_ready, is_unread) = (socket.wants_service(), socket.wants_reading_ahead());
         if is_unread && !socket.unread.is_in() {
-            socket.unread_since = self.polled_at;
+            (socket.unread_since, socket.ahead_nanos) = (self.polled_at, 0);
         }
         let ring = self.ready.ring(socket.is_awaited);
         let is_done = ring.settle_only(&mut socket.neighbours, index, is_ready);

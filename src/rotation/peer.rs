@@ -41,6 +41,11 @@ impl Share {
         self.spent.filter(|_| self.rotation == rotation)
     }
 
+    /// Ends the share of `rotation`, although no cap is reached.
+    pub(super) fn end(&mut self, rotation: u64) {
+        *self = Self { rotation, spent: Some(Cap::Time), ..Self::UNTOUCHED };
+    }
+
     /// Returns what is left of a share that has begun.
     #[inline]
     pub(super) fn left(&self, caps: &Caps) -> Load {
@@ -236,6 +241,8 @@ pub(super) struct PeerAccount<R> {
     pub(super) has_credit: bool,
     /// The first held record cannot be handled now. So the hold is passed over, and makes no rotation due.
     pub(super) waits_for_room: bool,
+    /// The number of the last event that the host must get before its records.
+    pub(super) awaited_event: u64,
 }
 
 impl<R> PeerAccount<R> {
@@ -251,6 +258,7 @@ impl<R> PeerAccount<R> {
             counters: AccountCounters::default(),
             has_credit: false,
             waits_for_room: false,
+            awaited_event: 0,
         }
     }
 }

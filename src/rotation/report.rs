@@ -3,7 +3,7 @@
 use super::Rotation;
 
 /// How a rotation ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) enum RotationEnd {
     /// No socket is left to serve. Paused sockets may still have input or held records that must wait.
     #[default]

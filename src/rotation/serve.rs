@@ -89,7 +89,7 @@ pub(super) struct Serving {
     /// Whether records of more than one peer were read.
     has_several_readers: bool,
     /// Whether the socket is read ahead: records for the host are only held.
-    is_ahead: bool,
+    pub(super) is_ahead: bool,
     /// How many steps in a row have brought only a part of a record.
     parts: u8,
 }
@@ -163,7 +163,7 @@ impl<R> Rotation<R> {
     /// Begins a rotation; a turn has one. Its time starts `now`, and ends at `end` at the latest. It serves at least one socket.
     #[inline]
     pub(crate) fn begin_until(&mut self, now: RealTime, end: RealTime) -> Running {
-        (self.number, self.reads_min) = (self.number + 1, 0);
+        self.number += 1;
         self.meter.begin(now);
         let now = self.meter.now();
         self.turn_end = now.plus_nanos(end.nanos_since(now).min(self.nanos.1).max(1));
@@ -213,44 +213,37 @@ impl<R> Rotation<R> {
         Some(ServedSocket { socket: SocketKey(key), owner: socket.owner })
     }
 
-    /// Returns the next held record of the socket being served, or `None` when reading may begin. Held records come first,
-    /// because they are older than all that the socket has.
-    pub(crate) fn next_held(&mut self, socket: &ServedSocket) -> Option<Held<R>> {
-        self.next_held_unless(socket, |_, _| false)
-    }
-
-    /// Does the same as [`next_held`](Self::next_held). But if `must_wait` is true of a peer's number and its first
-    /// held piece, that peer waits until [`note_room`](Self::note_room). Only a peer with credit may wait,
-    /// because any other hold could stop the reading of its socket.
+    /// Returns the peer whose held records are next on the socket being served, with its number, or `None` when reading may
+    /// begin. Held records come first, because they are older than all that the socket has.
     #[inline]
-    pub(crate) fn next_held_unless(
-        &mut self,
-        _: &ServedSocket,
-        must_wait: impl Fn(u32, &R) -> bool,
-    ) -> Option<Held<R>> {
-        if self.serving.as_ref()?.reading { None } else { self.find_held(must_wait) }
+    pub(crate) fn next_holder(&mut self, _: &ServedSocket) -> Option<(AccountKey, u32)> {
+        if self.serving.as_ref()?.reading {
+            return None;
+        }
+        let Some(index) = self.next_held_peer() else {
+            let serving = self.serving.as_mut()?;
+            serving.begin_reading(&mut self.sockets[serving.socket]);
+            return None;
+        };
+        Some((AccountKey(self.peers.key_at(index)?), self.peers[index].owner))
     }
 
-    #[inline(never)]
-    fn find_held(&mut self, must_wait: impl Fn(u32, &R) -> bool) -> Option<Held<R>> {
-        let index = loop {
-            let Some(index) = self.next_held_peer() else {
-                let serving = self.serving.as_mut()?;
-                serving.begin_reading(&mut self.sockets[serving.socket]);
-                return None;
-            };
-            let peer = &mut self.peers[index];
-            if !peer.hold.as_ref().and_then(|hold| hold.first()).is_some_and(|it| must_wait(peer.owner, it)) {
-                break index;
-            }
-            peer.waits_for_room = true;
-            let socket = peer.socket;
-            self.sockets[socket].held.remove(&mut self.peers, index);
-            self.settle(socket);
-        };
-        let held = self.lend_held(index)?;
-        self.charge_record(held.loan.0, held.bytes);
-        Some(held)
+    /// Lends the first held piece of that peer, and charges its first record.
+    pub(crate) fn next_held(&mut self, socket: &ServedSocket) -> Option<Held<R>> {
+        let (key, owner) = self.next_holder(socket)?;
+        let (record, bytes) = self.peers[key.index()].hold.as_mut()?.lend()?;
+        self.charge_record(key, bytes);
+        Some(Held { loan: Loan(key), owner, bytes, record })
+    }
+
+    /// Passes over the hold of that peer until [`note_room`](Self::note_room). Only a peer with credit may wait, because any other
+    /// hold could stop the reading of its socket.
+    pub(crate) fn await_room(&mut self, key: AccountKey) {
+        let peer = &mut self.peers[key.index()];
+        peer.waits_for_room = true;
+        let socket = peer.socket;
+        self.sockets[socket].held.remove(&mut self.peers, key.index());
+        self.settle(socket);
     }
 
     /// Returns whether the next record of the held piece may be handled now. If it may, charges the record.
@@ -588,13 +581,6 @@ impl<R> Rotation<R> {
         }
         serving.held_peer = Some(head);
         Some(head)
-    }
-
-    fn lend_held(&mut self, index: u32) -> Option<Held<R>> {
-        let key = AccountKey(self.peers.key_at(index)?);
-        let peer = &mut self.peers[index];
-        let (record, bytes) = peer.hold.as_mut()?.lend()?;
-        Some(Held { loan: Loan(key), owner: peer.owner, bytes, record })
     }
 
     /// Removes a held piece that is handled to its end.

@@ -97,6 +97,8 @@ pub(super) struct SocketAccount {
     pub(super) unread: Neighbours,
     pub(super) unread_since: ClockTime,
     pub(super) ahead: u64,
+    /// For how long it was read ahead since then.
+    pub(super) ahead_nanos: u64,
     /// Whether its one peer has not said yet whether it has credit.
     pub(super) is_opening: bool,
     /// Whether its unread input is the last.
@@ -145,6 +147,7 @@ impl SocketAccount {
             unread: Neighbours::OUT,
             unread_since: ClockTime::START,
             ahead: 0,
+            ahead_nanos: 0,
             is_opening: false,
             is_ending: false,
             served: 0,

@@ -11,34 +11,35 @@ use super::peer::LostReason;
 use crate::clock::{ClockTime, WatchTime};
 use crate::collections::worklist::{Scan, ScanEnd, Worklist};
 use crate::io::SocketId;
+use crate::task::{Agenda, Task, Tracked};
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Ends {
     /// Connections that this host ends in order, by their application lanes, with their deadlines.
-    pub(crate) confirming: DueTimes<ClockTime>,
+    pub(crate) confirming: Tracked<DueTimes<ClockTime>>,
     /// Connections that may still bring calls from before this host's notice, with the time of the next look.
-    pub(crate) last_calls: DueTimes<WatchTime>,
+    pub(crate) last_calls: Tracked<DueTimes<WatchTime>>,
     /// Lanes of both kinds on which something has happened since the last look.
-    pub(crate) touched: Worklist<ConnectionId>,
+    pub(crate) touched: Tracked<Worklist<ConnectionId>>,
     /// Ended connections whose last records are still being read.
-    pub(crate) half_closed: Worklist<ConnectionIx>,
+    pub(crate) half_closed: Tracked<Worklist<ConnectionIx>>,
     /// When the first of them needs a look, and the first that a pause holds back.
     pub(crate) half_closed_at: Option<ClockTime>,
     pub(crate) held_back_at: Option<ClockTime>,
     /// The scan that brings each connection up to date with its topology and its intent.
-    pub(crate) scan: Scan,
+    pub(crate) scan: Tracked<Scan>,
     /// Where it has done so for all topologies that stop.
     pub(crate) stops_scanned: ScanEnd,
     /// Intents whose dial waits for the close of an earlier socket.
     pub(crate) awaiting_close: BTreeSet<IntentIx>,
     /// Ended connections that the sweep has not closed yet.
-    pub(crate) closing: VecDeque<ConnectionIx>,
+    pub(crate) closing: Tracked<VecDeque<ConnectionIx>>,
     /// Registrations that the host drains, until it has heard that they are done.
-    pub(crate) draining: Vec<TopologyIx>,
-    pub(crate) stopping: Vec<Stopping>,
+    pub(crate) draining: Tracked<Vec<TopologyIx>>,
+    pub(crate) stopping: Tracked<Vec<Stopping>>,
     /// The sockets of publishers that have stopped and still send their last records, with their deadlines. `None` once
     /// that has passed.
-    pub(crate) publishers: Vec<(SocketId, Option<ClockTime>)>,
+    pub(crate) publishers: Tracked<Vec<(SocketId, Option<ClockTime>)>>,
 }
 
 /// A topology that has stopped.
@@ -55,21 +56,32 @@ pub(crate) struct Stopping {
 }
 
 impl Ends {
+    pub(super) fn new(agenda: &Agenda) -> Self {
+        Self {
+            confirming: agenda.list(&[Task::Closes]),
+            last_calls: agenda.list(&[Task::Closes]),
+            touched: agenda.list(&[Task::Closes]),
+            half_closed: agenda.list(&[Task::HalfClosed]),
+            half_closed_at: None,
+            held_back_at: None,
+            scan: agenda.list(&[Task::Scan]),
+            stops_scanned: ScanEnd::default(),
+            awaiting_close: BTreeSet::new(),
+            closing: agenda.list(&[Task::Sweep]),
+            draining: agenda.list(&[Task::Drains]),
+            stopping: agenda.list(&[Task::Stop]),
+            publishers: agenda.list(&[Task::Stop]),
+        }
+    }
+
     pub(crate) fn stopping(&self, topology: TopologyIx) -> Option<Stopping> {
         self.stopping.iter().find(|it| it.topology == topology).copied()
     }
 
-    /// Returns whether an orderly end waits for anything.
-    pub(crate) fn has_any(&self) -> bool {
-        !(self.confirming.is_empty()
-            && self.last_calls.is_empty()
-            && self.draining.is_empty()
-            && self.stopping.is_empty())
-    }
-
     /// Waits for no connection any more.
     pub(crate) fn forget_all(&mut self) {
-        (self.confirming, self.last_calls, self.touched, self.half_closed, self.scan) = Default::default();
+        (*self.confirming, *self.last_calls, *self.touched, *self.half_closed, *self.scan) =
+            Default::default();
     }
 
     /// Call this after each change that can end a wait: a record, a flush, the end of a request or of the transport.

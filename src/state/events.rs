@@ -1,6 +1,7 @@
 //! Events that wait for the host, and the counters of the engine.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,9 +9,11 @@ use std::time::Duration;
 use super::peer::{Failure, LostReason, Peer, PublisherInfo};
 use super::session_view::{Session, SessionEnd};
 use crate::clock::ClockTime;
+use crate::collections::slots::Key;
 use crate::endpoint::Endpoint;
 use crate::name::{ChannelName, Registration, TopologyName};
 use crate::requests::outgoing::RequestId;
+use crate::task::{Agenda, Task, Tracked};
 use crate::wire::HostState;
 
 /// Whether the host takes application records now (contract §9).
@@ -70,6 +73,8 @@ pub(crate) enum HostEvent {
     PublisherDisconnected(Arc<PublisherInfo>),
     Drained { registration: Registration, is_complete: bool },
     Session(SessionNews),
+    // Stands for the ends of all requests that a closed session still has.
+    Abandoned(Key),
     Gap { source: Arc<PublisherInfo>, topic: Arc<[u8]>, missed: u64 },
     Subscribers(ChannelName, usize),
     PeerWritable(Arc<Peer>),
@@ -89,15 +94,102 @@ pub(crate) enum HostEvent {
 pub(crate) enum SessionNews {
     Opened(Arc<Session>),
     Writable(Arc<Session>),
-    /// The requests that the session still has end just before the host gets this.
     Closed(Arc<Session>, SessionEnd, Cow<'static, str>),
     Ended(RequestId, Unanswered),
 
     Failed(ChannelName, Failure),
-    Drained {
-        channel: ChannelName,
-        is_complete: bool,
-    },
+    Drained { channel: ChannelName, is_complete: bool },
+}
+
+/// While so many events of one source wait for the host, that source waits, too.
+pub(crate) const BACKLOG_MAX: usize = 256;
+
+/// Work that could add events faster than the host takes them. Each kind waits only for its own events, so no other can starve it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Source {
+    Accepts,
+    Dials,
+    TimeOuts,
+}
+
+impl HostEvent {
+    /// Returns the source whose backlog this is, and for how many events it counts.
+    fn backlog(&self) -> Option<(Source, usize)> {
+        let opened = |is_dialled| (if is_dialled { Source::Dials } else { Source::Accepts }, 1);
+        Some(match self {
+            Self::Admitted(peer) => opened(peer.endpoint().is_some()),
+            Self::Session(SessionNews::Opened(session)) => opened(session.is_dialled),
+            Self::PublisherReady(_) | Self::Failed { .. } | Self::Session(SessionNews::Failed(..)) => {
+                opened(true)
+            }
+            Self::Ended { why: Unanswered::TimedOut, .. }
+            | Self::Session(SessionNews::Ended(_, Unanswered::TimedOut)) => (Source::TimeOuts, 1),
+            // The time-out of one of these requests would come behind the end of its session.
+            Self::Abandoned(_) => (Source::TimeOuts, BACKLOG_MAX),
+            _ => return None,
+        })
+    }
+}
+
+/// The events that the host has not received yet. They are numbered from 1.
+#[derive(Debug)]
+pub(crate) struct Events {
+    queue: Tracked<VecDeque<HostEvent>>,
+    delivered: u64,
+    backlogs: [usize; 3],
+}
+
+impl Events {
+    pub(super) fn new(agenda: &Agenda) -> Self {
+        Self { queue: agenda.list(&[Task::Events]), delivered: 0, backlogs: [0; 3] }
+    }
+
+    pub(super) fn reserve(&mut self, count: usize) {
+        self.queue.reserve(count);
+    }
+
+    pub(crate) fn push(&mut self, event: HostEvent) {
+        if let Some((source, count)) = event.backlog() {
+            self.backlogs[source as usize] += count;
+        }
+        self.queue.push_back(event);
+    }
+
+    pub(crate) fn first(&self) -> Option<&HostEvent> {
+        self.queue.front()
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<HostEvent> {
+        let event = self.queue.pop_front()?;
+        if let Some((source, count)) = event.backlog() {
+            self.backlogs[source as usize] -= count;
+        }
+        self.delivered += 1;
+        Some(event)
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Returns the number of the newest event.
+    pub(crate) fn last(&self) -> u64 {
+        self.delivered + self.queue.len() as u64
+    }
+
+    pub(crate) fn is_delivered(&self, number: u64) -> bool {
+        number <= self.delivered
+    }
+
+    #[inline]
+    pub(crate) fn holds_back(&self, source: Source) -> bool {
+        self.backlogs[source as usize] >= BACKLOG_MAX
+    }
 }
 
 /// The requests that a host has not finished.
@@ -211,7 +303,7 @@ pub struct Counters {
     /// Accepted connections that were closed in their handshake to make room for newer ones, because their dialler did
     /// not go on. Those of sessions count, too.
     pub evictions: u64,
-    /// Turns that went beyond their budget, because a probe, a ping, a verdict or a peer's input had waited too long.
+    /// Turns that went beyond their budget, because a probe, a ping, a verdict or a peer's input had waited.
     pub turns_overdue: u64,
     /// Published records that a newer one of their topic has replaced at a subscriber with `keep_latest`.
     pub published_skipped: u64,

@@ -63,21 +63,21 @@ impl FileDescriptors {
         self.exhausted
     }
 
-    /// Returns when the next check is due. Returns `None` if descriptors are left and, since the last check,
-    /// none was taken and no socket failed to open. The next check then waits for a turn that is due anyway.
-    pub(crate) fn look_at(&self) -> Option<ClockTime> {
-        (self.exhausted.is_some() || self.used || self.missed).then(|| self.looked.plus(LOOK_INTERVAL))
+    /// Returns when the next check may come.
+    pub(crate) fn look_at(&self) -> ClockTime {
+        self.looked.plus(LOOK_INTERVAL)
     }
 
-    #[inline]
-    pub(crate) fn may_look(&self, now: ClockTime) -> bool {
-        now >= self.looked.plus(LOOK_INTERVAL)
+    /// Returns whether that check makes a turn due. It does not if descriptors are left and, since the last check,
+    /// none was taken and no socket failed to open.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.exhausted.is_some() || self.used || self.missed
     }
 
     /// If the last check was at least 500 ms ago, checks the supply and returns a change. `has` says whether
     /// a given number of descriptors is free.
     pub(crate) fn look(&mut self, now: ClockTime, has: impl Fn(usize) -> bool) -> Option<Supply> {
-        if !self.may_look(now) {
+        if now < self.look_at() {
             return None;
         }
         let is_missed = std::mem::take(&mut self.missed);
@@ -131,9 +131,9 @@ mod tests {
     fn a_socket_that_cannot_be_opened_counts_as_exhaustion() {
         let start = ClockTime::START;
         let mut known = FileDescriptors::new(start);
-        assert_eq!(known.look_at(), None);
+        assert!(!known.is_in_doubt());
         known.note_missed();
-        assert_eq!(known.look_at(), Some(start.plus(LOOK_INTERVAL)));
+        assert_eq!((known.is_in_doubt(), known.look_at()), (true, start.plus(LOOK_INTERVAL)));
         assert_eq!(known.look(start, |_| true), None, "no check is due yet");
         assert_eq!(known.look(start.plus(LOOK_INTERVAL), |_| true), END);
         assert_eq!(known.exhausted_since(), Some(start.plus(LOOK_INTERVAL)));

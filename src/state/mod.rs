@@ -33,8 +33,9 @@ use crate::name::Registration;
 use crate::requests::incoming::Replies;
 use crate::requests::outgoing::{RequestId, Requests};
 use crate::rng::{Draws, random};
-use crate::rotation::{AccountCounters, Rotation};
+use crate::rotation::{AccountCounters, AccountKey, Rotation};
 use crate::state::schedule::Schedule;
+use crate::task::{Task, Tracked};
 use crate::tls::PeerCertificate;
 use crate::wire::{AdmissionBody, HostState};
 use connection::Connection;
@@ -44,7 +45,7 @@ use dial::backoff::Backoff;
 use dial::descriptor::Wanted;
 use dial::intents::{Intent, IntentPhase, Outage};
 use ends::{Ends, Stopping};
-use events::{HostEvent, LOSSES_KEPT, Pressure, Unanswered, Unfinished};
+use events::{Events, HostEvent, LOSSES_KEPT, Pressure, Unanswered, Unfinished};
 use file_descriptors::FileDescriptors;
 use host::{HostStatus, Leaving};
 use ids::{ConnectionIx, IntentIx, SocketIx, TopologyIx};
@@ -64,16 +65,16 @@ const RESERVED_REQUESTS_MAX: u32 = 1 << 20;
 pub(crate) struct Core {
     pub(crate) config: Config,
     pub(crate) tuning: Tuning,
-    pub(crate) host: HostStatus,
+    pub(crate) host: Tracked<HostStatus>,
 
     pub(crate) clock: Clock,
     pub(crate) watch: Watch,
-    pub(crate) timers: Timers,
+    pub(crate) timers: Tracked<Timers>,
     pub(crate) schedule: Schedule,
-    pub(crate) liveness: Liveness,
+    pub(crate) liveness: Tracked<Liveness>,
 
     pub(crate) io: Io,
-    pub(crate) file_descriptors: FileDescriptors,
+    pub(crate) file_descriptors: Tracked<FileDescriptors>,
     pub(crate) topologies: Topologies,
     pub(crate) table: Table,
     pub(crate) ends: Ends,
@@ -83,12 +84,11 @@ pub(crate) struct Core {
     pub(crate) receiving: Receiving,
     pub(crate) sending: Sending,
     /// Records that mesh nodes of this engine sent to themselves.
-    pub(crate) loopback: Loopback,
-    pub(crate) requests: Requests,
+    pub(crate) loopback: Tracked<Loopback>,
+    pub(crate) requests: Tracked<Requests>,
     pub(crate) replies: Replies,
 
-    /// Events that the host has not received yet.
-    pub(crate) events: VecDeque<HostEvent>,
+    pub(crate) events: Events,
     pub(crate) stats: Stats,
     pub(crate) logs: Logs,
 
@@ -115,19 +115,22 @@ impl Core {
     pub(crate) fn new(config: Config, tuning: Tuning, clock: Clock, watch: Watch, io: Io) -> Self {
         let (engine, now) = (EngineNumber::next(), watch.moment().now);
         let seed = config.seed.unwrap_or_else(random);
+        let agenda = io.shared.agenda.clone();
+        let timed =
+            [Task::LateHandshakes, Task::Handshakes, Task::Reminders, Task::Certificates, Task::Dials];
         Self {
-            host: HostStatus::SERVING,
+            host: agenda.track(&[Task::Descriptors, Task::Scan, Task::Stop], HostStatus::SERVING),
             clock,
             watch,
-            timers: Timers::default(),
-            schedule: Schedule::default(),
-            liveness: Liveness::new(),
+            timers: agenda.list(&timed),
+            schedule: Schedule::new(agenda.clone()),
+            liveness: agenda.track(&[Task::Probes, Task::Verdicts], Liveness::new()),
             io,
-            file_descriptors: FileDescriptors::new(now),
+            file_descriptors: agenda.track(&[Task::Descriptors], FileDescriptors::new(now)),
             topologies: Topologies::default(),
             table: Table::new(engine),
-            ends: Ends::default(),
-            sessions: Sessions::new(&config),
+            ends: Ends::new(&agenda),
+            sessions: Sessions::new(&config, &agenda),
             rotation: Rotation::new(config.caps()),
             receiving: Receiving {
                 budget: Budget::new(tuning.window_budget_bytes),
@@ -135,11 +138,12 @@ impl Core {
                 last_peer: None,
                 unplaced_rejects: (now, 0),
             },
-            sending: Sending::default(),
-            loopback: Loopback::default(),
-            requests: Requests::new(config.requests_max, engine),
+            sending: Sending::new(&agenda),
+            loopback: agenda.list(&[Task::OwnCalls]),
+            requests: agenda
+                .track(&[Task::TimeOuts, Task::LateReplies], Requests::new(config.requests_max, engine)),
             replies: Replies::new(config.replies_max, engine),
-            events: VecDeque::new(),
+            events: Events::new(&agenda),
             stats: Stats { losses: VecDeque::with_capacity(LOSSES_KEPT), ..Stats::default() },
             logs: Logs::new(now),
             first_pick: Draws::new(!seed).next(),
@@ -416,7 +420,21 @@ impl Core {
         if !logs::are_off() {
             log_text::log(&mut self.logs, &self.watch, &event, None);
         }
-        self.events.push_back(event);
+        self.events.push(event);
+    }
+
+    /// Queues an event that the host must get before any further record of a connection or its pair.
+    pub(crate) fn explain(&mut self, index: ConnectionIx, event: HostEvent) {
+        self.emit(event);
+        for lane in self.table.pair(index).filter_map(|lane| self.table.get(lane)) {
+            self.rotation.await_event(lane.account, self.events.last());
+        }
+    }
+
+    /// Returns whether the records of a peer wait for an event.
+    #[inline]
+    pub(crate) fn awaits_event(&self, account: AccountKey) -> bool {
+        !(self.events.is_empty() || self.events.is_delivered(self.rotation.awaited_event(account)))
     }
 
     /// Queues the event for the end of a connection, and logs it with what the connection carried. The
@@ -427,7 +445,7 @@ impl Core {
             log_text::log(&mut self.logs, &self.watch, &event, carried);
         }
         self.stats.remember_loss(&event, self.watch.moment().now);
-        self.events.push_back(event);
+        self.events.push(event);
     }
 
     /// Returns what a connection carried; `None` if it was never ready.

@@ -1,13 +1,16 @@
-//! What one turn leaves to the next: when that is due, where it goes on, and how long urgent work has waited.
+//! What one turn leaves to the next: when each task needs a turn, how long it has waited, and what that allows it.
 
 use std::time::Duration;
 
-use crate::clock::{ClockTime, RealTime, WATCH_STEP};
+use crate::clock::{ClockTime, Moment, RealTime, WATCH_STEP, nanos};
+use crate::task::{Agenda, Task, Tasks};
 
 /// One step takes so many items that need no system call, such as requests that end.
 pub(crate) const ITEMS_PER_STEP: usize = 16;
-/// If more events than this wait, they go before all other work.
-const EVENTS_AHEAD_MAX: usize = 16;
+/// Work for peers gets an allowance after the first wait, and is completed after the second. The promise is 500 ms, and
+/// completing takes time, too.
+const WAIT_MIN: Duration = Duration::from_millis(100);
+pub(crate) const WAIT_MAX: Duration = Duration::from_millis(450);
 
 /// Why a turn is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,74 +49,245 @@ pub enum DueReason {
 
 pub(crate) type Due = Option<(ClockTime, DueReason)>;
 
-/// When the first of the tasks is due that records do not concern.
-#[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Chores {
-    pub(crate) due: Due,
-    /// None of them has a step to take before this time, unless the count of changes rises.
-    pub(crate) idle_until: ClockTime,
-    pub(crate) changes: u64,
+/// What a task needs, as things stand.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Need {
+    /// From when on it has a step to take.
+    pub(crate) at: ClockTime,
+    /// Why that makes a turn due. `None` if it waits for a turn that comes anyway.
+    reason: Option<DueReason>,
+    pub(crate) asking: Asking,
 }
 
-#[derive(Debug, Default)]
+/// When the scheduler asks a task again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Asking {
+    /// When it is announced, or its time has come.
+    Announced,
+    /// Whenever the next turn is planned, because it depends on state that is not tracked.
+    Always,
+    /// The same, and each turn passes over its list. Only its time makes a turn due, and that stands until a pass is complete.
+    /// Otherwise two passes that exceed the budget together would keep the host turning for ever.
+    BetweenPasses,
+    InPass,
+}
+
+impl Need {
+    pub(crate) const NONE: Self = Self::some_time(None);
+
+    pub(crate) const fn work(has_work: bool) -> Self {
+        if has_work { Self::timer(DueReason::WorkLeft, Some(ClockTime::START)) } else { Self::NONE }
+    }
+
+    pub(crate) const fn timer(reason: DueReason, at: Option<ClockTime>) -> Self {
+        Self { reason: Some(reason), ..Self::some_time(at) }
+    }
+
+    pub(crate) fn due(due: Due) -> Self {
+        due.map_or(Self::NONE, |(at, reason)| Self::timer(reason, Some(at)))
+    }
+
+    /// Work for any turn from this time on.
+    pub(crate) const fn some_time(at: Option<ClockTime>) -> Self {
+        let at = if let Some(at) = at { at } else { ClockTime::END };
+        Self { at, reason: None, asking: Asking::Announced }
+    }
+
+    pub(crate) const fn or_work(self, has_work: bool) -> Self {
+        if has_work { Self::work(true) } else { self }
+    }
+
+    pub(crate) const fn due_only_if(self, is_due: bool) -> Self {
+        if is_due { self } else { Self { reason: None, ..self } }
+    }
+
+    /// Lets the task wait, for as long as it `must`.
+    pub(crate) const fn unless(self, must: bool) -> Self {
+        if must { Self::NONE.watching(true) } else { self }
+    }
+
+    pub(crate) const fn watching(self, has_entries: bool) -> Self {
+        if has_entries { Self { asking: Asking::Always, ..self } } else { self }
+    }
+
+    pub(crate) const fn passing(self, has_entries: bool, is_in_pass: bool) -> Self {
+        match (has_entries, is_in_pass) {
+            (_, true) => Self { asking: Asking::InPass, ..self },
+            (true, false) => Self { asking: Asking::BetweenPasses, ..self },
+            (false, false) => self,
+        }
+    }
+
+    /// Returns the need of a task whose pass is complete. Its new time counts, also if it is later.
+    pub(crate) const fn after_pass(self) -> Self {
+        self.watching(self.has_passes())
+    }
+
+    pub(crate) const fn has_passes(self) -> bool {
+        matches!(self.asking, Asking::BetweenPasses | Asking::InPass)
+    }
+}
+
+#[derive(Debug)]
 pub(crate) struct Schedule {
-    /// When the next turn is due, as last reported to the host.
-    pub(crate) reported: Due,
-    /// `None` if a call of the host or a wake-up may have changed that since. Otherwise a turn before this time has nothing to do.
-    pub(crate) idle_until: Option<ClockTime>,
-    /// Counts the changes beyond the usual flow of records. Those can give any task work.
-    pub(crate) changes: u64,
-    /// The last look at the tasks to which that flow gives none.
-    pub(crate) chores: Chores,
+    pub(crate) agenda: Agenda,
+    /// The tasks that have work left, and the times of the others.
+    ready: Tasks,
+    armed: Tasks,
+    times: [(ClockTime, Option<DueReason>); Task::COUNT],
+    /// The earliest of these times, and the earliest that makes a turn due.
+    first: ClockTime,
+    first_due: Due,
+    /// The tasks that a turn has left although they were due, and the time of the first such turn.
+    left: Tasks,
+    left_since: [ClockTime; Task::COUNT],
+    /// The task with which the next turn begins.
+    pub(crate) cursor: Task,
     /// The engine expects the next turn by this time. Only a much later turn can be a stall.
     pub(crate) wanted_at: Option<ClockTime>,
-    /// The number of the task with which the next turn begins.
-    pub(crate) cursor: u8,
-    /// Whether the budget has ended the last turn.
-    pub(crate) was_cut: bool,
-    /// Whether it has, although that turn did nothing but passes over lists.
-    pub(crate) has_only_passes: bool,
-    /// How long the host leaves work waiting between two turns, and the last gap, in nanoseconds.
-    pace: u64,
-    last_gap: u64,
-    /// How many of the waiting events the host gets before any further record.
-    pub(crate) events_owed: usize,
-    /// The time of the last turn that has read. Only requests that were due by then time out.
-    pub(crate) read_at: ClockTime,
     /// A time before the poll of the present turn.
     pub(crate) polled_at: RealTime,
-    /// When the poll began that is not complete yet, and the pass of looks at silent peers.
-    pub(crate) polls_since: Option<ClockTime>,
-    pub(crate) looks_since: ClockTime,
-    /// When a beacon began to wait for its writes, and the count of writes that completes them.
-    pub(crate) beacon: Option<(ClockTime, u64)>,
+    pub(crate) pace: Pace,
+}
+
+/// How the host calls for turns. The turns of one `turn_for` are one call.
+#[derive(Debug, Default)]
+pub(crate) struct Pace {
+    called_at: ClockTime,
+    last_gap: u64,
+    /// For how many nanoseconds the host leaves work waiting.
+    pub(crate) nanos: u64,
+    /// When the last call really began and ended, and for how many nanoseconds before it the host was away.
+    begun: RealTime,
+    pub(crate) ended: RealTime,
+    pub(crate) away: u64,
+    /// The time of the last call after a stall.
+    woke_at: ClockTime,
 }
 
 impl Schedule {
-    /// Call this on every path that may give a chore work, or make one due sooner.
-    #[inline]
-    pub(crate) fn note_change(&mut self) {
-        self.changes += 1;
-    }
-    /// Takes the gap before a turn. An idle host sleeps for long, and a busy one may be late once. So only a host that
-    /// leaves work waiting after a long gap, for another long gap, has a slow pace.
-    #[inline]
-    pub(crate) fn note_gap(&mut self, gap: u64) {
-        let last_gap = std::mem::replace(&mut self.last_gap, gap);
-        self.pace = gap.min(if self.was_cut { last_gap } else { self.pace });
-    }
-
-    pub(crate) fn pace(&self) -> Duration {
-        Duration::from_nanos(self.pace).min(WATCH_STEP)
-    }
-
-    /// Call this after work that may have caused many events. Returns whether it has.
-    #[inline]
-    pub(crate) fn note_events(&mut self, waiting: usize) -> bool {
-        let is_many = waiting > EVENTS_AHEAD_MAX;
-        if is_many {
-            self.events_owed = waiting;
+    pub(crate) fn new(agenda: Agenda) -> Self {
+        Self {
+            agenda,
+            ready: Tasks::NONE,
+            armed: Tasks::NONE,
+            times: [(ClockTime::END, None); Task::COUNT],
+            first: ClockTime::END,
+            first_due: None,
+            left: Tasks::NONE,
+            left_since: [ClockTime::START; Task::COUNT],
+            cursor: Task::default(),
+            wanted_at: None,
+            polled_at: RealTime::START,
+            pace: Pace::default(),
         }
-        is_many
+    }
+
+    /// Announces the tasks whose time has come.
+    #[inline]
+    pub(crate) fn expire(&self, now: ClockTime) {
+        if self.first <= now {
+            for number in self.armed.filter(|number| self.times[*number].0 <= now) {
+                self.agenda.announce(Tasks::of_number(number));
+            }
+        }
+    }
+
+    /// Takes the answer of a task. It stays on the agenda for as long as it must be asked again.
+    #[inline]
+    pub(crate) fn note(&mut self, task: Task, need: Need, now: ClockTime) {
+        let is_work = need.reason == Some(DueReason::WorkLeft) && need.at <= now;
+        let time = if is_work || need.at == ClockTime::END {
+            (ClockTime::END, None)
+        } else {
+            (need.at, need.reason)
+        };
+        let before = self.times[task as usize];
+        if time != before && !(need.has_passes() && before.0 < time.0) {
+            self.arm(task, time);
+        }
+        self.ready.set(task, is_work);
+        let mut agenda = self.agenda.tasks();
+        agenda.set(task, need.asking != Asking::Announced || need.at <= now);
+        self.agenda.replace(agenda);
+        if self.left.contains(task) {
+            self.left.set(task, self.is_due(task, now));
+            // A task that never catches up has waited only as long as its oldest item.
+            let since = &mut self.left_since[task as usize];
+            *since = need.at.min(now).max(*since);
+        }
+    }
+
+    fn arm(&mut self, task: Task, time: (ClockTime, Option<DueReason>)) {
+        self.times[task as usize] = time;
+        self.armed.set(task, time.0 < ClockTime::END);
+        let times = self.armed.map(|number| self.times[number]);
+        self.first = times.clone().map(|(at, _)| at).min().unwrap_or(ClockTime::END);
+        self.first_due = times.filter_map(|(at, reason)| Some((at, reason?))).min();
+    }
+
+    /// Returns whether a task had work at its last answer, or its time has come.
+    #[inline]
+    pub(crate) fn is_due(&self, task: Task, now: ClockTime) -> bool {
+        self.ready.contains(task) || self.times[task as usize].0 <= now
+    }
+
+    /// Returns whether the schedule would let a task with this need wait too long.
+    pub(crate) fn misses(&self, task: Task, need: Need) -> bool {
+        let (at, reason) = self.times[task as usize];
+        !self.agenda.tasks().contains(task)
+            && (need.asking != Asking::Announced
+                || need.at < at
+                || need.at < ClockTime::END && need.reason.is_some() && reason.is_none())
+    }
+
+    /// Returns when the next turn is due, by the last answers of all tasks.
+    #[inline]
+    pub(crate) fn next_due(&self, now: ClockTime) -> Due {
+        if self.ready.is_empty() { self.first_due } else { Some((now, DueReason::WorkLeft)) }
+    }
+
+    /// Notes that a turn has had no time for the rest of a task.
+    pub(crate) fn leave(&mut self, task: Task, now: ClockTime) {
+        if self.is_due(task, now) && !self.left.contains(task) {
+            self.left.set(task, true);
+            self.left_since[task as usize] = now;
+        }
+    }
+
+    /// Takes the beginning of a call.
+    ///
+    /// An idle host sleeps for long, and a busy one may be late once. So the pace slows down only if the host has left work
+    /// waiting after a long gap, for another long gap.
+    #[inline]
+    pub(crate) fn note_call(&mut self, moment: &Moment, begun: RealTime) {
+        let pace = &mut self.pace;
+        let gap = moment.now.nanos_since(std::mem::replace(&mut pace.called_at, moment.now));
+        let last_gap = std::mem::replace(&mut pace.last_gap, gap);
+        pace.nanos = gap.min(if self.left.is_empty() { pace.nanos } else { last_gap });
+        pace.away = pace.nanos.saturating_sub(pace.ended.nanos_since(pace.begun));
+        pace.begun = begun;
+        if gap > nanos(WATCH_STEP) {
+            // The work of a stall falls due all at once, and needs its time. A wait that has had this excuse gets no second one.
+            let woke_at = std::mem::replace(&mut pace.woke_at, moment.now);
+            self.left_since
+                .iter_mut()
+                .filter(|since| **since > woke_at)
+                .for_each(|since| *since = moment.now);
+        }
+    }
+
+    /// Returns for how long the turns have left a task, if they have.
+    pub(crate) fn waited(&self, task: Task, now: ClockTime) -> Option<Duration> {
+        self.left.contains(task).then(|| now.since(self.left_since[task as usize]))
+    }
+
+    /// Returns how many nanoseconds a task may take beyond the budget. What it leaves waits for one more pace.
+    pub(crate) fn allowance(&self, task: Task, now: ClockTime) -> u64 {
+        let wait = nanos(self.waited(task, now).unwrap_or_default()).saturating_add(self.pace.nanos);
+        if wait >= nanos(WAIT_MAX) {
+            return u64::MAX;
+        }
+        self.pace.nanos * wait.saturating_sub(nanos(WAIT_MIN)) / (nanos(WAIT_MAX) - nanos(WAIT_MIN))
     }
 }

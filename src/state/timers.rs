@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::ids::IntentIx;
 use super::peer::ConnectionId;
 use crate::clock::{ClockTime, Moment, WatchTime};
-use crate::collections::worklist::{SCANNED_MAX, Worklist};
+use crate::collections::worklist::Worklist;
 use crate::rotation::LookMark;
 
 /// How long an attempt to connect may take until the connection is ready, in watched time.
@@ -67,13 +67,13 @@ impl Timers {
         })
     }
 
-    /// Removes and returns the next connection whose handshake has run out of time.
-    pub(crate) fn next_handshake(&mut self, moment: &Moment) -> Option<ConnectionId> {
-        let &(until, connection) = self.handshakes.front()?;
-        (until <= moment.watched).then(|| {
-            self.handshakes.pop_front();
-            connection
-        })
+    /// Returns the oldest handshake, and when its time is over.
+    pub(crate) fn first_handshake(&self) -> Option<(WatchTime, ConnectionId)> {
+        self.handshakes.front().copied()
+    }
+
+    pub(crate) fn remove_first_handshake(&mut self) {
+        self.handshakes.pop_front();
     }
 
     /// Sets a reminder: the time at which the engine sends another reject to a fenced connection. A reminder
@@ -91,14 +91,8 @@ impl Timers {
         })
     }
 
-    #[inline]
-    pub(crate) fn has_late_handshake(&self, watched: WatchTime) -> bool {
-        self.handshakes.front().is_some_and(|(until, _)| *until <= watched)
-    }
-
-    #[inline]
-    pub(crate) fn has_reminder(&self, now: ClockTime) -> bool {
-        self.reminders.front().is_some_and(|(at, _)| *at <= now)
+    pub(crate) fn reminder_at(&self) -> Option<ClockTime> {
+        self.reminders.front().map(|&(at, _)| at)
     }
 
     pub(crate) fn reserve(&mut self, count: usize) {
@@ -112,24 +106,6 @@ impl Timers {
         let retry = self.retries.peek().map(|&Reverse((at, _))| at);
         let completion = self.completions.front().map(|&(at, _)| at);
         retry.into_iter().chain(completion).min()
-    }
-
-    /// Returns when a handshake needs the next turn. `stands` says whether a connection is still in its
-    /// handshake. Some entries of connections that have left their handshake are dropped.
-    pub(crate) fn handshake_at(
-        &mut self,
-        moment: &Moment,
-        stands: impl Fn(ConnectionId) -> bool,
-    ) -> Option<ClockTime> {
-        let mut dropped = 0;
-        while let Some(&(until, connection)) = self.handshakes.front() {
-            dropped += 1;
-            if dropped > SCANNED_MAX || stands(connection) {
-                return Some(moment.watches(until));
-            }
-            self.handshakes.pop_front();
-        }
-        None
     }
 
     /// Drops all timers.

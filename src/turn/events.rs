@@ -1,56 +1,105 @@
-//! Passes the waiting events to the host.
+//! The host as a turn sees it: passes the waiting events to it, and decides which of them go before a record.
 
 use crate::host::{Completion, Event, Host, Outbox, SessionEvent};
 use crate::protocol::flushing;
-use crate::protocol::session::closing;
+use crate::protocol::session::{closing, output};
+use crate::rotation::AccountKey;
 use crate::state::Core;
-use crate::state::events::HostEvent;
-use crate::state::events::SessionNews;
+use crate::state::events::{BACKLOG_MAX, HostEvent, SessionNews};
 
-/// Passes the pending events to the host. If the host's own calls cause further events, the next call of this
-/// function passes them on.
-#[inline]
-pub(super) fn deliver<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
-    if !core.events.is_empty() {
-        deliver_all(core, host);
+use super::pack::Run;
+
+/// A host of any type. Only these two functions are compiled for each.
+pub(crate) trait AnyHost {
+    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>);
+
+    fn on_messages(&mut self, run: Run<'_, '_>) -> (u32, u64, bool);
+}
+
+impl<H: Host + ?Sized> AnyHost for &mut H {
+    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        H::on_event(self, event, outbox);
+    }
+
+    fn on_messages(&mut self, run: Run<'_, '_>) -> (u32, u64, bool) {
+        run.deliver(*self)
+    }
+}
+
+/// The host during one rotation.
+pub(super) struct ToHost<'a> {
+    pub(super) host: &'a mut dyn AnyHost,
+    /// Whether new events go before the next record. Events that were left waiting get only the time of their own task, or
+    /// they could starve all records.
+    are_events_first: bool,
+    /// The peer of the next record, if very many events wait.
+    crowded: Option<AccountKey>,
+}
+
+impl<'a> ToHost<'a> {
+    pub(super) fn new(core: &Core, host: &'a mut dyn AnyHost) -> Self {
+        Self { host, are_events_first: core.events.is_empty(), crowded: None }
+    }
+
+    /// Passes the events that go before the next record of a peer. Ends the peer's share if one is left that explains its
+    /// records, or the time is over. `catch_up` lets its connection follow a scan, which each handler can begin.
+    #[cold]
+    pub(super) fn make_way(&mut self, core: &mut Core, account: AccountKey, catch_up: &dyn Fn(&mut Core)) {
+        catch_up(core);
+        let last = core.events.last();
+        while self.are_events_first && !core.events.is_delivered(last) && core.rotation.has_time() {
+            deliver_next(core, self.host);
+            core.rotation.note_time(core.clock.now());
+            catch_up(core);
+        }
+        if core.awaits_event(account) || !core.rotation.has_time() {
+            core.rotation.end_share(account);
+        }
+        self.crowded = (core.events.len() >= BACKLOG_MAX).then_some(account);
+    }
+
+    /// Passes a record. If its handler adds to a long queue of events, the next record of its peer waits for them.
+    #[inline]
+    pub(super) fn pass(&mut self, core: &mut Core, record: Event<'_>) {
+        let before = self.crowded.map(|account| (account, core.events.last()));
+        self.host.on_event(record, &mut Outbox::in_turn(core));
+        if let Some((account, _)) = before.filter(|(_, last)| core.events.last() > *last) {
+            core.rotation.await_event(account, core.events.last());
+        }
     }
 }
 
 /// Passes every event to the host, including those that its own calls cause. Use this when the engine stops,
 /// because no other turn follows.
-pub(crate) fn deliver_to_the_last<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
+pub(crate) fn deliver_to_the_last(core: &mut Core, host: &mut dyn AnyHost) {
     while !core.events.is_empty() {
-        deliver(core, host);
-    }
-}
-
-#[cold]
-fn deliver_all<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
-    core.schedule.events_owed = core.events.len();
-    while core.schedule.events_owed > 0 {
         deliver_next(core, host);
     }
     flushing::flush_open(core);
 }
 
 /// Passes the first event to the host.
-pub(super) fn deliver_next<H: Host + ?Sized>(core: &mut Core, host: &mut H) {
-    core.schedule.note_change();
-    let closed = match core.events.front() {
-        Some(HostEvent::Session(SessionNews::Closed(session, ..))) => Some(session.id.key),
+pub(super) fn deliver_next(core: &mut Core, host: &mut dyn AnyHost) {
+    let abandoned = match core.events.first() {
+        Some(&HostEvent::Abandoned(key)) => closing::end_request(core, key),
         _ => None,
     };
-    let news = closed.and_then(|key| closing::end_request(core, key)).or_else(|| {
-        core.schedule.events_owed = core.schedule.events_owed.saturating_sub(1);
-        core.events.pop_front()
-    });
-    if let Some(news) = news {
-        host.on_event(event_of(&news), &mut Outbox::in_turn(core));
+    let Some(news) = abandoned.or_else(|| core.events.pop()) else { return };
+    if let Some(event) = event_of(&news) {
+        host.on_event(event, &mut Outbox::in_turn(core));
+    }
+    match &news {
+        // The answer to its upgrade has waited for this.
+        HostEvent::Session(SessionNews::Opened(session)) if session.request.is_some() => {
+            output::flush_soon(&mut core.sessions, session.id.key);
+        }
+        _ => {}
     }
 }
 
-fn event_of(news: &HostEvent) -> Event<'_> {
-    match news {
+fn event_of(news: &HostEvent) -> Option<Event<'_>> {
+    Some(match news {
+        HostEvent::Abandoned(_) => return None,
         HostEvent::Session(news) => Event::Session(SessionEvent::of(news)),
         HostEvent::Gap { source, topic, missed } => Event::Gap { publisher: source, topic, missed: *missed },
         HostEvent::Subscribers(channel, count) => Event::Subscribers { channel, count: *count },
@@ -86,5 +135,5 @@ fn event_of(news: &HostEvent) -> Event<'_> {
         }
         HostEvent::Stopped(unfinished) => Event::Stopped { unfinished: *unfinished },
         HostEvent::Stalled { unwatched } => Event::Stalled { unwatched: *unwatched },
-    }
+    })
 }

@@ -1,8 +1,8 @@
-//! A turn of the engine: it takes what the poll has found, runs the tasks within its budget, and then does what is overdue.
+//! A turn of the engine: it takes what the poll has found, runs the tasks, and plans the next turn.
 
-mod budget;
 mod events;
-mod overdue;
+mod lap;
+mod pack;
 mod published;
 mod receive;
 mod sessions;
@@ -10,21 +10,19 @@ mod sessions;
 use std::time::{Duration, Instant};
 
 use crate::clock::{ClockTime, LATENESS_ALLOWED, RealTime, WATCH_STEP, nanos};
-use crate::host::Host;
 use crate::io::IoError;
 use crate::protocol::closing::scan;
 use crate::protocol::receiving::intake;
-use crate::protocol::tasks::{self, Survey};
-use crate::protocol::transfer::writable;
+use crate::protocol::tasks;
 use crate::rotation::RotationEnd;
 use crate::state::Core;
 use crate::state::events::{HostEvent, Unfinished};
 use crate::state::schedule::Due;
 pub use crate::state::schedule::DueReason;
 use crate::wire::HostState;
-pub(crate) use budget::Budget;
-use budget::Done;
-pub(crate) use events::deliver_to_the_last;
+pub(crate) use events::{AnyHost, deliver_to_the_last};
+pub(crate) use lap::Budget;
+use lap::Done;
 
 /// After a gap of this length, the engine reads before it handles: a cancellation may lie behind its request, or a newer
 /// record behind a published one.
@@ -46,8 +44,8 @@ pub struct Report {
     pub stopped: StopReason,
     /// Whether work is left. If true, the next turn is due now, and the engine's file descriptor is readable.
     pub work_left: bool,
-    /// Whether the turn went beyond its budget, because a probe, a ping, a verdict, a peer's input or the stop at a drain's
-    /// deadline would otherwise have waited too long: for over 500 ms, or for the stop without a strict budget, at all.
+    /// Whether the turn went beyond its budget for a probe, a ping, a verdict, a peer's input or the stop at a drain's
+    /// deadline. It does so the more the longer such work has waited, so that none waits for over 500 ms.
     pub was_overdue: bool,
     /// Set if the system refused to poll. The turn then found new input only on sockets on which the engine
     /// had sent.
@@ -96,24 +94,32 @@ pub struct NextDue {
 }
 
 /// Runs one turn at `now`. The caller has polled since the budget began.
-#[inline(always)]
-pub(crate) fn run<H: Host + ?Sized>(core: &mut Core, now: ClockTime, budget: Budget, host: &mut H) -> Report {
+#[inline]
+pub(crate) fn run(core: &mut Core, now: ClockTime, budget: Budget, host: &mut dyn AnyHost) -> Report {
     let moment = core.watch.advance(now);
     core.io.begin_turn(&moment, budget.begun);
-    if moment.now != budget.begun.as_clock() {
-        // Some tasks follow the real clock, of which the host's time says nothing.
-        core.schedule.note_change();
-        core.schedule.idle_until = None;
+    core.sending.steps.note(moment.gap_nanos, || core.io.is_watched());
+    if moment.gap_nanos > nanos(WATCH_STEP) {
+        note_long_gap(core);
     }
-    let done = match core.schedule.idle_until {
-        Some(until) if now < until => Done::default(),
-        _ => work(core, budget, host),
-    };
-    debug_assert!(has_reported_in_time(core));
-    core.sending.looked_at = budget.begun;
+    if !budget.is_repeated {
+        core.schedule.note_call(&moment, budget.begun);
+    }
+    core.schedule.expire(moment.now);
+    (core.schedule.polled_at, core.sending.is_deferred) = (budget.begun, false);
+    intake::take_poll(core);
+    scan::open_prepared(core);
+    let done = if lap::pending(core).is_empty() { Done::default() } else { lap::run(core, budget, host) };
+    let next = tasks::next_due(core);
+    if cfg!(debug_assertions) {
+        core.table.verify();
+    }
     let ended = done.at.unwrap_or_else(|| core.clock.now());
+    (core.schedule.wanted_at, core.schedule.pace.ended) = (next.map(|(at, _)| at), ended);
+    (core.sending.looked_at, core.sending.is_blocked) = (budget.begun, false);
     core.stats.turns.add(ended.nanos_since(budget.begun));
-    let (received, next) = (core.rotation.take_report(), core.schedule.reported);
+    core.stats.counters.turns_overdue += u64::from(done.was_overdue);
+    let received = core.rotation.take_report();
     Report {
         records: received.records,
         bytes: received.bytes,
@@ -131,45 +137,6 @@ pub(crate) fn run<H: Host + ?Sized>(core: &mut Core, now: ClockTime, budget: Bud
     }
 }
 
-/// Does the work of a turn.
-#[inline(always)]
-fn work<H: Host + ?Sized>(core: &mut Core, budget: Budget, host: &mut H) -> Done {
-    let gap = core.watch.moment().gap_nanos;
-    core.sending.steps.note(gap, || core.io.is_watched());
-    if gap > nanos(WATCH_STEP) {
-        note_long_gap(core);
-    }
-    core.schedule.note_gap(gap);
-    (core.schedule.polled_at, core.schedule.idle_until, core.sending.is_deferred) =
-        (budget.begun, None, false);
-    intake::take_poll(core);
-    scan::open_prepared(core);
-    let (mut done, left) = budget::run(core, budget, host);
-    let survey = left.unwrap_or_else(|| {
-        done.was_overdue = core.schedule.was_cut && overdue::run(core, host);
-        finish(core, done.was_overdue)
-    });
-    overdue::note_beacon(core);
-    note_due(core, survey);
-    (core.schedule.wanted_at, core.sending.is_blocked) = (survey.due.map(|(at, _)| at), false);
-    if cfg!(debug_assertions) {
-        core.table.verify();
-    }
-    done
-}
-
-/// Ends a turn that has done more than receiving.
-#[inline(never)]
-fn finish(core: &mut Core, was_overdue: bool) -> Survey {
-    if was_overdue {
-        core.stats.counters.turns_overdue += 1;
-        core.schedule.note_change();
-    }
-    // The handlers of the last events may have sent, too.
-    writable::emit_channels(core);
-    tasks::survey(core)
-}
-
 /// A host may sleep while no turn is due. So only a turn after the due time can be a stall.
 #[cold]
 fn note_long_gap(core: &mut Core) {
@@ -180,39 +147,13 @@ fn note_long_gap(core: &mut Core) {
     }
 }
 
-/// Returns the same as [`next_due`], for a host that asks between turns. The host's calls since the last turn
-/// may have added work. For such work [`next_due`] returns the time of the last turn, although the work did
-/// not exist then. So this function notes the present time as the due time of such work. The lateness of the
-/// next turn is measured from the noted time, not from the time of the last turn.
-#[inline(always)]
+/// Returns when the next turn is due, for a host that asks between turns. Work that its calls have added since the last turn is
+/// reported with the time of that turn. But the next turn is late only from now on.
+#[inline]
 pub(crate) fn next_due_between_turns(core: &mut Core, now: RealTime) -> Due {
-    let (next, now) = (next_due(core), now.as_clock());
+    let (next, now) = (tasks::next_due(core), now.as_clock());
     if core.schedule.wanted_at.is_none_or(|wanted| wanted > now) {
         core.schedule.wanted_at = next.map(|(at, _)| at.max(now));
     }
     next
-}
-
-/// Returns when the next turn is due at the latest, and why, and notes that the host knows it.
-#[inline(always)]
-pub(crate) fn next_due(core: &mut Core) -> Due {
-    if core.schedule.idle_until.is_none() {
-        let survey = tasks::survey(core);
-        note_due(core, survey);
-    }
-    debug_assert!(has_reported_in_time(core));
-    core.schedule.reported
-}
-
-#[inline(always)]
-fn note_due(core: &mut Core, Survey { due, idle_until }: Survey) {
-    core.schedule.reported = due;
-    core.schedule.idle_until = Some(due.map_or(idle_until, |(at, _)| at.min(idle_until)));
-}
-
-/// Returns whether no task is due before the reported time, unless that time is over.
-fn has_reported_in_time(core: &mut Core) -> bool {
-    let at = |due: Due| due.map_or(ClockTime::END, |(at, _)| at);
-    let (reported, now) = (at(core.schedule.reported), core.watch.moment().now);
-    reported <= now || core.io.closes_at().is_some() || reported <= at(tasks::survey(core).due)
 }

@@ -1,18 +1,20 @@
 //! A publisher's share of the rotation. Each publisher has its own socket here, so records beyond its share stay
-//! unread in that socket. Only the rest of a batch is held.
+//! unread in that socket. Only the rest of a batch is held, or a record that waits for its event.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
 use super::LONG_GAP;
+use super::events::ToHost;
+use super::receive::{is_in_the_way, make_way};
 use crate::clock::{Moment, nanos};
-use crate::host::{Event, Host, Outbox};
+use crate::host::Event;
 use crate::io::{Inbound, Reading, Received, Records, Rest, SocketId};
-use crate::protocol::closing::scan;
+use crate::protocol::closing::scan::catch_up;
 use crate::protocol::fanout::subscribing;
 use crate::protocol::fanout::subscribing::Published;
-use crate::protocol::receiving::intake::{load_of, pack_step_done, step_done};
-use crate::rotation::{Held, Offer, ServedSocket};
+use crate::protocol::receiving::intake::{load_of, step_done};
+use crate::rotation::{AccountKey, Held, Offer, ServedSocket};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::ConnectionIx;
@@ -21,32 +23,26 @@ use crate::wire::numbered::RECORDS_AT;
 use crate::wire::pack;
 
 #[inline(never)]
-pub(super) fn serve<H: Host + ?Sized>(
+pub(super) fn serve(
     core: &mut Core,
     service: &ServedSocket,
     socket: SocketId,
     index: ConnectionIx,
     records: &mut Records,
-    host: &mut H,
+    host: &mut ToHost<'_>,
 ) {
     catch_up(core, index);
+    while core.rotation.next_holder(service).is_some() {
+        subscribing::note_held_records(core, index);
+        make_way(core, index, host);
+        if let Some(held) = core.rotation.next_held(service) {
+            serve_held(core, index, held, records, host);
+        }
+        step_done(core);
+    }
     let state = core.table.get(index).and_then(|it| core.topologies.subscribing(it.topology));
     if state.is_some_and(|state| state.keeps_latest) {
         return serve_latest(core, socket, index, records, host);
-    }
-    while let Some(Held { loan, record: mut batch, .. }) = core.rotation.next_held(service) {
-        subscribing::note_held_records(core, index);
-        let may_go_on = |core: &mut Core, bytes| {
-            if core.rotation.may_go_on(&loan, bytes) { Continue(()) } else { Break(bytes) }
-        };
-        if let Some((bytes, rest)) = deliver_batch(core, index, &batch, host, may_go_on) {
-            batch.keep(rest);
-            drop(core.rotation.give_back(loan, batch, bytes, load_of(rest)));
-        } else {
-            core.io.give_back(records, batch);
-            core.rotation.finish(loan);
-        }
-        step_done(core);
     }
     while core.rotation.may_read() {
         match core.io.receive(socket, &mut records.inbound) {
@@ -59,15 +55,35 @@ pub(super) fn serve<H: Host + ?Sized>(
     }
 }
 
+fn serve_held(
+    core: &mut Core,
+    index: ConnectionIx,
+    held: Held<Inbound>,
+    records: &mut Records,
+    host: &mut ToHost<'_>,
+) {
+    let Held { loan, record: mut batch, .. } = held;
+    let may_go_on = |core: &mut Core, bytes| {
+        if core.rotation.may_go_on(&loan, bytes) { Continue(()) } else { Break(bytes) }
+    };
+    if let Some((bytes, rest)) = deliver_batch(core, index, &batch, host, may_go_on) {
+        batch.keep(rest);
+        drop(core.rotation.give_back(loan, batch, bytes, load_of(rest)));
+    } else {
+        core.io.give_back(records, batch);
+        core.rotation.finish(loan);
+    }
+}
+
 /// Reads to the end of the socket, and only then gives the host the newest record of each topic. Reading costs the share only
 /// time, or a busy publisher would get ahead. The socket stays ready while records wait.
 #[inline(never)]
-fn serve_latest<H: Host + ?Sized>(
+fn serve_latest(
     core: &mut Core,
     socket: SocketId,
     index: ConnectionIx,
     records: &mut Records,
-    host: &mut H,
+    host: &mut ToHost<'_>,
 ) {
     let Moment { now, gap_nanos, .. } = core.watch.moment();
     let until = core.rotation.now().plus(core.config.share_time_max);
@@ -117,78 +133,89 @@ fn keep(core: &mut Core, index: ConnectionIx, records: &mut Records) {
     }
 }
 
-fn deliver_latest<H: Host + ?Sized>(
-    core: &mut Core,
-    index: ConnectionIx,
-    records: &mut Records,
-    host: &mut H,
-) {
+fn deliver_latest(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mut ToHost<'_>) {
     let Some(account) = core.table.get(index).map(|connection| connection.account) else { return };
     let Some(record) = subscribing::take_latest(core, index, records) else { return };
     subscribing::note_held_records(core, index);
-    core.rotation.charge_read(account, record.walk().record().bytes as u64);
+    make_way(core, index, host);
+    // A record that waits for its gap is held. If a newer one could replace it, the host might get nothing but gaps.
+    if let Offer::Hold(offered) = core.rotation.offer(account, record.walk().record().bytes as u64, true) {
+        let load = load_of(record.left());
+        return drop(core.rotation.hold_piece(offered, record, load));
+    }
     deliver_batch(core, index, &record, host, |_, _| Break(()));
     core.io.give_back(records, record);
 }
 
-/// Ends the connection if its publisher is off the list, and the scan has not come to it yet.
-#[inline]
-fn catch_up(core: &mut Core, index: ConnectionIx) {
-    if core.ends.scan.is_under_way() {
-        scan::catch_up(core, index);
+fn handle(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mut ToHost<'_>) {
+    catch_up(core, index);
+    let Some(account) = core.table.get(index).map(|connection| connection.account) else { return };
+    let received = records.inbound.look();
+    let only = match subscribing::take(core, index, &received) {
+        None => return core.rotation.charge_read(account, received.bytes as u64),
+        Some(Published::Record) => (!is_in_the_way(core)).then_some(received),
+        // With many topics, most batches have one record. That needs no walk.
+        Some(Published::Batch { records: 1 }) if !is_in_the_way(core) => {
+            let Some(only) = received.parts.get(0).and_then(|batch| pack::cut(batch, RECORDS_AT)) else {
+                return;
+            };
+            Some(Received { head: received.head, ..Received::packed(only) })
+        }
+        Some(Published::Batch { records: count }) => {
+            records.inbound.open_batch(RECORDS_AT, count);
+            None
+        }
+    };
+    let Some(Received { head: topic, parts, bytes, .. }) = only else {
+        return offer(core, index, account, records, host);
+    };
+    core.rotation.charge_read(account, bytes as u64);
+    if let Some(publisher) = subscribing::wanted(core, index, topic) {
+        host.pass(core, Event::Published { publisher: &publisher, topic, parts });
     }
 }
 
-fn handle<H: Host + ?Sized>(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mut H) {
-    catch_up(core, index);
-    let Some(account) = core.table.get(index).map(|connection| connection.account) else { return };
-    let mut received = records.inbound.look();
-    let published = subscribing::take(core, index, &received);
-    // With many topics, most batches have one record. That needs no walk.
-    if let Some(Published::Batch { records: 1 }) = published {
-        let Some(only) = received.parts.get(0).and_then(|batch| pack::cut(batch, RECORDS_AT)) else { return };
-        received = Received { head: received.head, ..Received::packed(only) };
-    }
-    let Some(Published::Batch { records: count @ 2.. }) = published else {
-        core.rotation.charge_read(account, received.bytes as u64);
-        // During the waiting events, the host may close this publisher or remove the filter.
-        super::events::deliver(core, host);
-        catch_up(core, index);
-        if let Some(publisher) = published.and_then(|_| subscribing::wanted(core, index, received.head)) {
-            host.on_event(
-                Event::Published { publisher: &publisher, topic: received.head, parts: received.parts },
-                &mut Outbox::in_turn(core),
-            );
-        }
-        return;
-    };
-    records.inbound.open_batch(RECORDS_AT, count);
-    core.rotation.charge_read(account, records.inbound.walk().record().bytes as u64);
+/// Delivers the records of the frame that was just read, and holds those that must wait.
+fn offer(
+    core: &mut Core,
+    index: ConnectionIx,
+    account: AccountKey,
+    records: &mut Records,
+    host: &mut ToHost<'_>,
+) {
+    make_way(core, index, host);
     let may_go_on = |core: &mut Core, bytes| match core.rotation.offer_more(account, bytes, true) {
         Offer::Deliver => Continue(()),
         other => Break(other),
     };
-    if let Some((Offer::Hold(offered), rest)) = deliver_batch(core, index, &records.inbound, host, may_go_on)
-    {
-        records.inbound.keep(rest);
-        drop(core.rotation.hold_piece(offered, records.take(core.io.pool()), load_of(rest)));
-    }
+    let offered = match core.rotation.offer(account, records.inbound.walk().record().bytes as u64, true) {
+        Offer::Hold(offered) => offered,
+        Offer::Deliver | Offer::Gone => {
+            let Some((Offer::Hold(offered), rest)) =
+                deliver_batch(core, index, &records.inbound, host, may_go_on)
+            else {
+                return;
+            };
+            records.inbound.keep(rest);
+            offered
+        }
+    };
+    let load = load_of(records.inbound.left());
+    drop(core.rotation.hold_piece(offered, records.take(core.io.pool()), load));
 }
 
 /// Delivers the first record of a batch, and further ones while `may_go_on` charges them. Returns what that
 /// has stopped with, and the rest.
-fn deliver_batch<H: Host + ?Sized, Stop>(
+fn deliver_batch<Stop>(
     core: &mut Core,
     index: ConnectionIx,
     batch: &Inbound,
-    host: &mut H,
+    host: &mut ToHost<'_>,
     may_go_on: impl Fn(&mut Core, u64) -> ControlFlow<Stop>,
 ) -> Option<(Stop, Rest)> {
     let (topic, mut walk) = (batch.look().head, batch.walk());
     let (mut publisher, mut checked): (Option<Arc<PublisherInfo>>, _) = (None, None);
     loop {
-        super::events::deliver(core, host);
-        catch_up(core, index);
         // The answer changes only if the host ends the connection or removes a filter.
         let Some(topology) = core.table.get(index).filter(|it| it.may_deliver()).map(|it| it.topology) else {
             subscribing::report_dropped(core, index, topic, walk.rest().records);
@@ -199,15 +226,13 @@ fn deliver_batch<H: Host + ?Sized, Stop>(
             publisher = subscribing::wanted(core, index, topic);
         }
         if let Some(publisher) = &publisher {
-            host.on_event(
-                Event::Published { publisher, topic, parts: walk.record().parts },
-                &mut Outbox::in_turn(core),
-            );
+            host.pass(core, Event::Published { publisher, topic, parts: walk.record().parts });
         }
         if !walk.go_on() {
             return None;
         }
-        pack_step_done(core);
+        step_done(core);
+        make_way(core, index, host);
         if let Break(stop) = may_go_on(core, walk.record().bytes as u64) {
             return Some((stop, walk.rest()));
         }

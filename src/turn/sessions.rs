@@ -3,8 +3,9 @@
 
 use std::ops::Range;
 
+use super::events::ToHost;
 use crate::collections::slots::Key;
-use crate::host::{Event, Host, Outbox, SessionEvent, SessionOutcome, Slot, Unclaimed};
+use crate::host::{Event, SessionEvent, SessionOutcome, Slot, Unclaimed};
 use crate::protocol::receiving::intake::{flush_first, step_done};
 use crate::protocol::session::frames::ForHost;
 use crate::protocol::session::scan;
@@ -24,11 +25,11 @@ const TRICKLE_BYTES: usize = 1 << 10;
 
 /// Serves the connection with this index.
 #[inline(never)]
-pub(super) fn serve<H: Host + ?Sized>(core: &mut Core, index: u32, host: &mut H) {
+pub(super) fn serve(core: &mut Core, index: u32, host: &mut ToHost<'_>) {
     let Some((key, link)) = core.sessions.links.entry_at(index) else { return };
     let mut scratch = core.sessions.scratch.take().unwrap_or_else(|| Box::new([0; READ_BYTES]));
     if link.stage != Stage::Open || core.sessions.scan.is_under_way() {
-        open(core, key, &mut *scratch, host);
+        open(core, key, &mut *scratch);
     }
     serve_frames(core, key, &mut *scratch, host);
     core.sessions.scratch = Some(scratch);
@@ -37,8 +38,7 @@ pub(super) fn serve<H: Host + ?Sized>(core: &mut Core, index: u32, host: &mut H)
 
 /// Takes the steps of a link that is no open session.
 #[cold]
-fn open<H: Host + ?Sized>(core: &mut Core, key: Key, scratch: &mut [u8], host: &mut H) {
-    core.schedule.note_change();
+fn open(core: &mut Core, key: Key, scratch: &mut [u8]) {
     catch_up(core, key);
     while core.rotation.may_read()
         && core.sessions.links.get(key).is_some_and(|it| matches!(it.stage, Stage::Opening(_)))
@@ -46,8 +46,6 @@ fn open<H: Host + ?Sized>(core: &mut Core, key: Key, scratch: &mut [u8], host: &
         if !handshake::advance(core, key, scratch) {
             core.rotation.emptied();
         }
-        // The host may refuse an upgrade, so it comes before the flush of the answer.
-        super::events::deliver(core, host);
         core.rotation.note_unknown_sender();
         step_done(core);
     }
@@ -70,7 +68,7 @@ fn catch_up(core: &mut Core, key: Key) {
 }
 
 #[inline(always)]
-fn serve_frames<H: Host + ?Sized>(core: &mut Core, key: Key, scratch: &mut [u8], host: &mut H) {
+fn serve_frames(core: &mut Core, key: Key, scratch: &mut [u8], host: &mut ToHost<'_>) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     let session = link.session.clone();
     let (session, mut has_rest, mut is_emptied, mut bytes_read) =
@@ -122,7 +120,7 @@ fn count_lost(core: &mut Core, rest: &[u8]) -> bool {
 
 /// Handles the frames that earlier reads have left. Returns whether bytes are still left.
 #[inline(never)]
-fn handle_rest<H: Host + ?Sized>(core: &mut Core, key: Key, session: Option<&Session>, host: &mut H) -> bool {
+fn handle_rest(core: &mut Core, key: Key, session: Option<&Session>, host: &mut ToHost<'_>) -> bool {
     let Some(link) = core.sessions.links.get_mut(key) else { return false };
     let mut rest = std::mem::take(&mut link.input);
     (link.is_holding, link.has_spoken) = (false, true);
@@ -176,7 +174,6 @@ fn emptied(core: &mut Core, key: Key, has_rest: bool) {
         return;
     }
     if core.sessions.is_leaving(key, core.host.state) {
-        core.schedule.note_change();
         core.sessions.draining.insert(key);
     }
     core.rotation.emptied();
@@ -241,18 +238,23 @@ fn read(core: &mut Core, key: Key, mut into: &mut [u8], is_emptied: &mut bool) -
 /// Handles the whole frames of `input` while the share lasts. Returns how many bytes are used up. If that is all, and
 /// the input `is_last`, the step of the last frame ends with the service.
 #[inline(always)]
-fn handle_frames<H: Host + ?Sized>(
+fn handle_frames(
     core: &mut Core,
     key: Key,
     session: Option<&Session>,
     (input, is_last): (&[u8], bool),
-    host: &mut H,
+    host: &mut ToHost<'_>,
 ) -> usize {
     let mut used = 0;
     while used < input.len() && core.rotation.may_read() {
-        // The host may close this session or its listener during the waiting events.
-        super::events::deliver(core, host);
-        catch_up(core, key);
+        if !core.events.is_empty() || core.sessions.scan.is_under_way() {
+            // The host may close this session or its listener during the waiting events.
+            let Some(link) = core.sessions.links.get(key) else { break };
+            host.make_way(core, link.account, &|core| catch_up(core, key));
+            if !core.rotation.may_read() {
+                break;
+            }
+        }
         let Some(link) = core.sessions.links.get(key) else { break };
         let Some(session) = session.filter(|_| link.session.is_some()) else {
             pass_over(core, link.account, input.len() - used);
@@ -292,7 +294,7 @@ fn pass_over(core: &mut Core, account: AccountKey, bytes: usize) {
 }
 
 #[inline(always)]
-fn handle<H: Host + ?Sized>(core: &mut Core, session: &Session, frame: Frame<'_>, host: &mut H) {
+fn handle(core: &mut Core, session: &Session, frame: Frame<'_>, host: &mut ToHost<'_>) {
     let (packet, mut slot) = (frame.packet, None);
     let event = match frames::take(core, session.id.key, &frame) {
         None => return,
@@ -313,7 +315,7 @@ fn handle<H: Host + ?Sized>(core: &mut Core, session: &Session, frame: Frame<'_>
         }
         Some(ForHost::Error(None)) => SessionEvent::Error { session, packet },
     };
-    host.on_event(Event::Session(event), &mut Outbox::in_turn(core));
+    host.pass(core, Event::Session(event));
     let Some(slot) = slot else { return };
     core.sessions.replies.set_in_handler(None);
     if let Some((token, reason)) = slot.left() {

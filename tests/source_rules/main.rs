@@ -18,7 +18,7 @@ use source::{File, code_lines, item_end, rust_files, sources, test_modules};
 const ORDER: [(&str, &str); 10] = [
     (
         "src",
-        "name keys secret endpoint resolve tls rng model clock logs collections wire flow liveness rotation config io error \
+        "name keys secret endpoint resolve tls rng model task clock logs collections wire flow liveness rotation config io error \
          requests state authority protocol registration host turn snapshot metrics engine",
     ),
     (

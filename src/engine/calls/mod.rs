@@ -1,8 +1,7 @@
 //! The calls that a host makes in a handler or between turns. Each is written once, and is a method of both [`Engine`]
 //! and [`Outbox`]. An engine lends itself an outbox for the one call.
 
-/// Makes each function a method of [`Engine`] and of [`Outbox`]. In it, `self.lend()` is an outbox. A call that only
-/// sends a record takes `self.lend_for_record()`, which does not count as a change.
+/// Makes each function a method of [`Engine`] and of [`Outbox`]. In it, `self.lend()` is an outbox.
 macro_rules! calls {
     ($($call:item)*) => {
         impl crate::engine::Engine { $($call)* }
@@ -35,14 +34,8 @@ impl Engine {
 
     #[inline]
     fn lend(&mut self) -> Outbox<'_> {
-        self.core.schedule.note_change();
-        self.lend_for_record()
-    }
-
-    #[inline]
-    fn lend_for_record(&mut self) -> Outbox<'_> {
         let now = self.check_process();
-        Outbox::between_turns(self.for_records(), Some(now))
+        Outbox::between_turns(&mut self.core, Some(now))
     }
 
     /// While a turn is due for earlier calls, a message that only joins a pack needs no outbox, and no system call to
@@ -82,12 +75,6 @@ impl Outbox<'_> {
 
     #[inline]
     fn lend(&mut self) -> &mut Self {
-        self.core.schedule.note_change();
-        self
-    }
-
-    #[inline]
-    fn lend_for_record(&mut self) -> &mut Self {
         self
     }
 

@@ -67,7 +67,7 @@ calls!(
         to: impl Into<Target<'t>>,
         parts: &[&[u8]],
     ) -> Result<Receipt, SendError> {
-        let outbox = &mut self.lend_for_record();
+        let outbox = &mut self.lend();
         let index = calls::send_message(outbox.core, to.into(), parts)
             .inspect_err(|error| outbox.note_refusal(*error))?;
         let connection = outbox.core.table.get(index).ok_or(SendError::RouteNotConnected(NoRoute::Lost))?;
@@ -99,7 +99,7 @@ calls!(
         parts: &[&[u8]],
         timeout: Duration,
     ) -> Result<RequestId, SendError> {
-        let outbox = &mut self.lend_for_record();
+        let outbox = &mut self.lend();
         calls::send_request(outbox.core, to.into(), parts, timeout, outbox.called_at)
             .inspect_err(|error| outbox.note_refusal(*error))
     }
@@ -117,7 +117,7 @@ calls!(
     ///
     /// `WouldBlock`, `TooLarge`, `TooManyParts`, `RouteNotConnected` and `RequestGone` of [`SendError`].
     pub fn reply<T: Answerable>(&mut self, token: T, parts: &[&[u8]]) -> Result<(), ReplyError<T>> {
-        self.lend_for_record().answer(token, Outcome::Reply, parts)
+        self.lend().answer(token, Outcome::Reply, parts)
     }
 
     /// Declines a request, and tells the caller the reason. An error returns the right to answer, as in
@@ -136,7 +136,7 @@ calls!(
     ///
     /// Call it when a worker takes the request. Call it for all that wait when a drain begins, so that their callers need not wait.
     pub fn check_request(&mut self, token: ReplyToken) -> Option<ReplyToken> {
-        let outbox = &mut self.lend_for_record();
+        let outbox = &mut self.lend();
         let core = &mut *outbox.core;
         let is_wanted = deadlines::check(core, &token)
             .or_else(|| session::calls::check(core, &token))
@@ -211,7 +211,6 @@ calls!(
         self.lend().core.unbudgeted(|core| {
             scan::after_call(core);
             flushing::flush_waiting(core);
-            (core.schedule.beacon, core.io.shared.has_beacon) = (None, false);
         });
     }
 
@@ -249,7 +248,6 @@ calls!(
     #[allow(clippy::needless_pass_by_value, reason = "a message is confirmed only once")]
     #[allow(clippy::needless_borrow, reason = "the engine owns its core")]
     fn settle(&mut self, message: Confirmation, is_handled: bool) {
-        self.core.schedule.idle_until = None;
         // Most calls join a confirmation that is due already. They need no outbox, and so no system call.
         if confirmation::settle(&mut self.core, &message, is_handled) {
             self.lend();

@@ -19,7 +19,7 @@ calls!(
     ///
     /// `RouteNotConnected` after the end of the session, `WouldBlock`, `TooLarge` and `Packet` of [`SendError`].
     pub fn push(&mut self, session: SessionId, packet: Packet<'_>) -> Result<(), SendError> {
-        calls::push(self.lend_for_record().core, session, &packet)
+        calls::push(self.lend().core, session, &packet)
     }
 
     /// Pushes one packet to many sessions. Returns how many have accepted it. A session whose queue is full is
@@ -84,7 +84,7 @@ calls!(
         packet: Packet<'_>,
         timeout: Duration,
     ) -> Result<RequestId, SendError> {
-        let outbox = &mut self.lend_for_record();
+        let outbox = &mut self.lend();
         calls::request(outbox.core, session, &packet, timeout, outbox.called_at)
     }
 
@@ -100,7 +100,7 @@ calls!(
         packet: Packet<'_>,
     ) -> Result<(), ReplyError<T>> {
         token
-            .answer(|token| calls::reply(self.lend_for_record().core, token, &packet))
+            .answer(|token| calls::reply(self.lend().core, token, &packet))
             .map_err(|error| ReplyError { error, token })
     }
 

@@ -192,7 +192,9 @@ calls!(
     /// After a pause, the engine resumes reading before the host has handled the whole backlog, so that one
     /// peer's backlog does not delay another peer's ACK.
     pub fn set_pressure(&mut self, pressure: Pressure) {
-        pressure::set(self.lend().core, None, pressure);
+        let outbox = &mut self.lend();
+        pressure::set(outbox.core, None, pressure);
+        scan::after_call(outbox.core);
     }
 
     /// Sets the pressure of one server, client or mesh node. So a gateway can pause its front end, and still get

@@ -131,7 +131,7 @@ impl Direct {
     }
 
     /// Ends the oldest link that is opening, unless what has arrived completes its handshake.
-    pub(super) fn end_overdue_opening(&mut self, shared: &mut Shared) {
+    pub(in crate::io) fn end_overdue_opening(&mut self, shared: &mut Shared) {
         let Some(((_, key), index)) = self.openings.first() else { return };
         // A first flight of TLS completes nothing, and its answer would cost a signature.
         let is_unanswered = self.links.all[index].stream().is_some_and(Stream::awaits_hello);

@@ -17,6 +17,7 @@ use crate::collections::slots::{Key, Slots};
 use crate::collections::worklist::Worklist;
 use crate::io::error::SendRefused;
 use crate::io::stream::Stream;
+use crate::task::{Agenda, Task, Tracked};
 use crate::tls::PeerCertificate;
 use crate::wire::zmtp;
 
@@ -211,9 +212,9 @@ pub(super) struct Links {
     /// Open links that may have input. An index may be out of date.
     pub(super) listed: Vec<u32>,
     /// Other links with a step to take. An index may be out of date.
-    pub(super) busy: VecDeque<u32>,
+    pub(super) busy: Tracked<VecDeque<u32>>,
     /// Links with output that their socket may take. An index may be out of date.
-    pub(super) writers: Worklist<u32>,
+    pub(super) writers: Tracked<Worklist<u32>>,
     /// The only link that may keep a large buffer for few bytes.
     pub(super) last_reader: u32,
     /// Whether that link was also the one before.
@@ -227,14 +228,14 @@ const fn token(index: u32) -> Token {
 }
 
 impl Links {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(agenda: &Agenda) -> Self {
         Self {
             all: Slots::new(),
 
             out: Vec::new(),
             listed: Vec::new(),
-            busy: VecDeque::new(),
-            writers: Worklist::default(),
+            busy: agenda.list(&[Task::Links]),
+            writers: agenda.list(&[Task::Writes]),
             last_reader: 0,
             is_reader_repeated: false,
             resets: 0,

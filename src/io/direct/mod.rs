@@ -38,6 +38,7 @@ use super::socket::{Arrival, Limits, SocketEvent, SocketId, SubscriberCounts};
 use super::stream::Stream;
 use crate::clock::{Clock, ClockTime, Moment, RealTime, WatchTime, nanos};
 use crate::collections::slots::{Key, Slots};
+use crate::task::{Agenda, Task, Tracked};
 
 /// The size of the buffer for a link that brings no records.
 const SMALL_READ_BYTES: usize = 8 << 10;
@@ -65,24 +66,24 @@ pub(super) struct Direct {
     /// How many long gaps there were between turns. It may wrap.
     gaps: u16,
     /// Publishers that have work now or at a set time.
-    scheduled: Worklist<Key>,
+    scheduled: Tracked<Worklist<Key>>,
     /// When each accepted link that is opening ends at the latest.
-    openings: TimerHeap<(WatchTime, Key)>,
+    openings: Tracked<TimerHeap<(WatchTime, Key)>>,
     /// The scan over all links that follows the close of a listener.
-    scan: Scan,
+    scan: Tracked<Scan>,
     /// What the caller has not taken yet.
-    heard: VecDeque<(SocketId, SocketEvent)>,
-    arrivals: VecDeque<Arrival>,
+    heard: Tracked<VecDeque<(SocketId, SocketEvent)>>,
+    arrivals: Tracked<VecDeque<Arrival>>,
     /// Links that wait for the decision about their password.
-    undecided: VecDeque<Key>,
+    undecided: Tracked<VecDeque<Key>>,
     /// When each closing link ends at the latest.
-    closing: TimerHeap<RealTime>,
+    closing: Tracked<TimerHeap<RealTime>>,
     /// How many of them wait for a refused peer to close first.
     refused: usize,
     /// How many records the publishers have dropped that are gone.
     dropped: u64,
     /// Publishers with a batch.
-    unflushed: Worklist<Key>,
+    unflushed: Tracked<Worklist<Key>>,
     /// How many subscribers and writers have had their step.
     served: u64,
     /// A link has written its rest, so it takes messages again.
@@ -92,25 +93,25 @@ pub(super) struct Direct {
 }
 
 impl Direct {
-    pub(super) fn new(limits: Limits, clock: Clock, moment: Moment) -> Self {
+    pub(super) fn new(limits: Limits, clock: Clock, moment: Moment, agenda: &Agenda) -> Self {
         Self {
-            links: Links::new(),
+            links: Links::new(agenda),
             listeners: Slots::new(),
             limits,
             clock,
             moment,
             turn_begun: RealTime::START,
             gaps: 0,
-            scheduled: Worklist::default(),
-            openings: TimerHeap::new(),
-            scan: Scan::default(),
-            heard: VecDeque::new(),
-            arrivals: VecDeque::new(),
-            undecided: VecDeque::new(),
-            closing: TimerHeap::new(),
+            scheduled: agenda.list(&[Task::Publishers]),
+            openings: agenda.track(&[Task::Openings], TimerHeap::new()),
+            scan: agenda.list(&[Task::Stop]),
+            heard: agenda.list(&[Task::Polling]),
+            arrivals: agenda.list(&[Task::Polling]),
+            undecided: agenda.list(&[Task::Authentication]),
+            closing: agenda.track(&[Task::ClosedLinks], TimerHeap::new()),
             refused: 0,
             dropped: 0,
-            unflushed: Worklist::default(),
+            unflushed: agenda.list(&[Task::Writes]),
             served: 0,
             has_new_room: false,
             is_blind: false,
@@ -132,9 +133,9 @@ impl Direct {
         self.dropped + publishers.map(|publisher| publisher.dropped).sum::<u64>()
     }
 
-    /// Handles one wake-up from the poller. Returns whether it has brought only input for an open link.
+    /// Handles one wake-up from the poller.
     #[inline(always)]
-    pub(super) fn woken(&mut self, event: &Event) -> bool {
+    pub(super) fn woken(&mut self, event: &Event) {
         let (index, Links { all, listed, .. }) = (event.token().0 as u32, &mut self.links);
         let is_input =
             event.is_readable() && !(event.is_read_closed() || event.is_error() || event.is_writable());
@@ -142,11 +143,9 @@ impl Direct {
             Some(link) => {
                 link.input.unread = link.input.unread.max(Unread::Maybe);
                 link.list(listed, index);
-                return true;
             }
             None => self.woken_otherwise(index, event),
         }
-        false
     }
 
     #[inline(never)]
@@ -229,29 +228,10 @@ impl Direct {
         }
     }
 
-    /// Begins a pass over the publishers that have work, unless one is under way.
-    #[inline]
-    pub(super) fn begin_tending(&mut self) {
-        if !self.scheduled.is_in_pass() {
-            self.scheduled.begin_pass();
-        }
-    }
-
-    #[inline]
-    pub(super) fn has_scheduled(&self) -> bool {
-        !self.scheduled.is_empty()
-    }
-
-    #[inline]
-    pub(super) fn has_tending(&self) -> bool {
-        self.scheduled.is_in_pass()
-            || self.openings.first().is_some_and(|((at, _), _)| at <= self.moment.watched)
-    }
-
-    /// Ends one link whose time to open is over, or does a part of one publisher's work.
-    pub(super) fn tend(&mut self, shared: &mut Shared) {
+    /// Does a part of one publisher's work.
+    pub(super) fn tend(&mut self) {
         let now = self.moment.watched;
-        let Some(key) = self.scheduled.pop() else { return self.end_overdue_opening(shared) };
+        let Some(key) = self.scheduled.next_of_pass() else { return };
         let Some(listener) = self.listeners.get_mut(key) else { return };
         let mut has_more = false;
         if let (Some(_), Some(publisher)) = (listener.acceptor(), &mut listener.publisher) {
@@ -268,22 +248,16 @@ impl Direct {
         }
     }
 
-    /// Returns when a time limit of a listener needs a turn.
-    #[inline]
-    pub(super) fn watch_at(&self) -> Option<ClockTime> {
-        let publishers =
-            self.scheduled.iter().filter_map(|key| self.listeners.get(*key)?.due_at(self.moment.watched));
-        publishers.chain(self.openings.first().map(|((at, _), _)| at)).min().map(|at| self.moment.watches(at))
+    /// Returns when a publisher needs a turn, and whether a pass over them is under way.
+    pub(super) fn tending_at(&self) -> (Option<ClockTime>, bool) {
+        let now = self.moment.watched;
+        let times = self.scheduled.iter().map(|key| self.listeners.get(*key).and_then(|it| it.due_at(now)));
+        (times.min().map(|at| self.moment.watches(at.unwrap_or(now))), self.scheduled.is_in_pass())
     }
 
-    #[inline(always)]
-    pub(super) fn has_work(&mut self) -> bool {
-        self.has_listed()
-            || self.has_steps()
-            || self.has_output()
-            || self.scan.is_under_way()
-            || self.has_news()
-            || self.has_requests()
+    /// Returns when the time limit of an accepted link needs a turn.
+    pub(super) fn openings_at(&self) -> Option<ClockTime> {
+        self.openings.first().map(|((at, _), _)| self.moment.watches(at))
     }
 
     #[inline]
@@ -298,7 +272,7 @@ impl Direct {
 
     /// Returns whether a socket is listed.
     #[inline(always)]
-    fn has_listed(&self) -> bool {
+    pub(super) fn has_listed(&self) -> bool {
         let is_listed =
             |index: &u32| self.links.all.at(*index).is_some_and(|link| link.listing == Listing::Listed);
         self.links.listed.iter().any(is_listed)
@@ -384,11 +358,11 @@ impl Direct {
     }
 
     /// Closes this process's copies of the sockets, and does nothing else to them: another process may use them.
-    pub(super) fn abandon(&mut self) {
+    pub(super) fn abandon(&mut self, agenda: &Agenda) {
         let keys: Vec<Key> = self.listeners.iter().map(|(key, _)| key).collect();
         for key in keys {
             mem::forget(self.listeners[key.index()].path.take());
         }
-        *self = Self::new(self.limits, self.clock, self.moment);
+        *self = Self::new(self.limits, self.clock, self.moment, agenda);
     }
 }

@@ -35,6 +35,7 @@ use super::socket::{
 use crate::collections::slots::{Key, Slots};
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::anchor::Anchor;
+use crate::task::{Agenda, Task, Tracked};
 
 pub(crate) use self::curve::{generate_keys, has_curve};
 
@@ -61,27 +62,27 @@ pub(super) struct Libzmq {
     limits: Limits,
     sockets: Slots<Socket>,
     opened: u32,
-    contexts: Contexts,
+    contexts: Tracked<Contexts>,
     /// Sockets to check for input, because they woke or the engine made a call on them. An index may be out of
     /// date.
     listed: VecDeque<u32>,
     /// Monitor events that the caller has not taken yet.
-    heard: VecDeque<(SocketId, SocketEvent)>,
+    heard: Tracked<VecDeque<(SocketId, SocketEvent)>>,
     /// Sockets whose monitors may have events.
-    unheard: VecDeque<u32>,
+    unheard: Tracked<VecDeque<u32>>,
 }
 
 impl Libzmq {
-    pub(super) fn new(limits: Limits) -> Self {
+    pub(super) fn new(limits: Limits, agenda: &Agenda) -> Self {
         Self {
             fresh: None,
             limits,
             sockets: Slots::new(),
             opened: 0,
-            contexts: Contexts::default(),
+            contexts: agenda.list(&[Task::Authentication]),
             listed: VecDeque::new(),
-            heard: VecDeque::new(),
-            unheard: VecDeque::new(),
+            heard: agenda.list(&[Task::Polling]),
+            unheard: agenda.list(&[Task::Links]),
         }
     }
 
@@ -177,14 +178,6 @@ impl Libzmq {
         false
     }
 
-    pub(super) fn has_work(&mut self, mut most: usize) -> bool {
-        !self.heard.is_empty()
-            || self.has_unheard()
-            || self.has_requests()
-            || self.settle(&mut most)
-            || self.has_listed()
-    }
-
     /// Does the same as [`Libzmq::refresh`] before a read, unless the socket has just been found readable in this way.
     pub(super) fn refresh_once(&mut self, socket: SocketId) {
         if self.fresh.take() != Some(socket.0.index()) {
@@ -263,14 +256,14 @@ impl Libzmq {
     }
 
     /// Leaks every socket and context, and makes no call on them.
-    pub(super) fn abandon(&mut self) {
-        mem::forget(mem::replace(self, Self::new(self.limits)));
+    pub(super) fn abandon(&mut self, agenda: &Agenda) {
+        mem::forget(mem::replace(self, Self::new(self.limits, agenda)));
     }
 
     /// Leaves the sockets to end by themselves.
-    pub(super) fn leave(&mut self) {
-        let Self { sockets, contexts, .. } = mem::replace(self, Self::new(self.limits));
-        leftovers::free_later(sockets, contexts);
+    pub(super) fn leave(&mut self, agenda: &Agenda) {
+        let Self { sockets, mut contexts, .. } = mem::replace(self, Self::new(self.limits, agenda));
+        leftovers::free_later(sockets, mem::take(&mut *contexts));
     }
 
     pub(super) fn owner(&self, socket: SocketId) -> Option<u32> {
@@ -327,13 +320,6 @@ impl Libzmq {
             let token = Token(FIRST_AUTHENTICATION - context);
             Ok(registry.register(&mut SourceFd(&authentication.get_fd()?), token, Interest::READABLE)?)
         })
-    }
-
-    /// Returns whether a wake-up belongs to an authentication socket, and marks that socket to be read.
-    fn list_authentication(&mut self, token: usize) -> bool {
-        let authentication =
-            FIRST_AUTHENTICATION.checked_sub(token).and_then(|context| self.contexts.authentication(context));
-        authentication.map(ZapSocket::list).is_some()
     }
 
     fn socket(&self, id: SocketId) -> Option<&Socket> {
@@ -404,19 +390,15 @@ impl Libzmq {
         }
     }
 
-    /// Handles one wake-up from the poller. Ignores a wake-up of a socket that is gone. Returns false for that of a monitor or of authentication.
-    pub(super) fn woken(&mut self, token: Token) -> bool {
-        let Token(token) = token;
-        if self.list_authentication(token) {
-            return false;
+    /// Handles one wake-up from the poller. Ignores a wake-up of a socket that is gone.
+    pub(super) fn woken(&mut self, Token(token): Token) {
+        let context =
+            FIRST_AUTHENTICATION.checked_sub(token).filter(|context| *context < self.contexts.len());
+        match context {
+            Some(context) => self.contexts.authentication(context).into_iter().for_each(ZapSocket::list),
+            None if token & 1 == 1 => self.list_monitor((token >> 1) as u32),
+            None => self.list((token >> 1) as u32),
         }
-        let (index, is_monitor) = ((token >> 1) as u32, token & 1 == 1);
-        if is_monitor {
-            self.list_monitor(index);
-        } else {
-            self.list(index);
-        }
-        !is_monitor
     }
 
     /// Lists a socket whose monitor may have events.

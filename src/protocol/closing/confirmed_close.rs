@@ -18,7 +18,7 @@ use crate::state::ends::Ends;
 use crate::state::events::Unanswered;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::LostReason;
-use crate::state::schedule::ITEMS_PER_STEP;
+use crate::state::schedule::{DueReason, ITEMS_PER_STEP, Need};
 use crate::state::table::Table;
 use crate::wire::HostState;
 use crate::wire::Lane;
@@ -123,10 +123,16 @@ pub(super) fn end_requests(core: &mut Core, index: ConnectionIx, most: usize) ->
         && core.replies.forget_some(index.number(), most.saturating_mul(ITEMS_PER_STEP))
 }
 
-/// Returns when [`advance`] has work for a closing connection, or for a change.
-#[inline]
-pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
-    if core.ends.touched.is_empty() { core.ends.confirming.earliest() } else { Some(core.watch.moment().now) }
+/// Returns when [`advance`] has work. The looks for last calls follow watched time, which makes turns due by itself.
+pub(crate) fn need(core: &Core) -> Need {
+    let Ends { confirming, last_calls, touched, .. } = &core.ends;
+    let has_work = !touched.is_empty() || last_calls.due(core.watch.moment().watched).is_some();
+    Need::timer(DueReason::Closing, confirming.earliest()).or_work(has_work).watching(!last_calls.is_empty())
+}
+
+pub(crate) fn step(core: &mut Core) {
+    core.ends.touched.begin_pass();
+    advance(core, core.watch.moment().now);
 }
 
 /// Returns whether closing the transport now loses nothing.

@@ -10,6 +10,7 @@ use crate::protocol::{last_call, notices};
 use crate::state::Core;
 use crate::state::events::HostEvent;
 use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::state::schedule::{DueReason, Need};
 use crate::state::topology::Drain;
 use crate::wire::HostState;
 
@@ -64,9 +65,9 @@ pub(crate) fn report(core: &mut Core) {
 }
 
 /// Returns when the first drain is reported, as things stand now.
-#[inline]
-pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
-    core.ends.draining.iter().filter_map(|index| ends_at(core, *index)).min()
+pub(crate) fn need(core: &Core) -> Need {
+    let at = core.ends.draining.iter().filter_map(|index| ends_at(core, *index)).min();
+    Need::timer(DueReason::Leaving, at).watching(!core.ends.draining.is_empty())
 }
 
 fn ends_at(core: &Core, index: TopologyIx) -> Option<ClockTime> {

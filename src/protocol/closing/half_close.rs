@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::clock::{ClockTime, RealTime};
+use crate::clock::RealTime;
 use crate::io::{Inbound, SendRefused};
 use crate::protocol::lifecycle::HALF_CLOSED_PAUSE;
 use crate::protocol::lifecycle::LAST_READ_TIMEOUT;
@@ -20,8 +20,7 @@ use crate::state::connection::ending::{End, HalfClosed};
 use crate::state::events::{HostEvent, Unanswered};
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::LostReason;
-use crate::state::schedule::DueReason;
-use crate::state::schedule::ITEMS_PER_STEP;
+use crate::state::schedule::{DueReason, ITEMS_PER_STEP, Need};
 use crate::wire::{HostState, Lane, RejectReason};
 
 /// The shortest time for which a half-closed lane is read while its transport is still up. This equals the
@@ -31,29 +30,22 @@ const LAST_READ_TIME_MIN: Duration = Duration::from_millis(200);
 /// A look can send a reject.
 const LOOKS_PER_STEP: usize = 4;
 
-/// Begins a pass over the half-closed connections, unless one is under way.
-#[inline]
-pub(crate) fn begin_pass(core: &mut Core) {
-    let ends = &mut core.ends;
-    if !ends.half_closed.is_empty() && !ends.half_closed.is_in_pass() {
-        ends.half_closed.begin_pass();
-        (ends.half_closed_at, ends.held_back_at) = (None, None);
-    }
-}
-
 /// Returns when a half-closed connection needs a turn, and why.
-#[inline]
-pub(crate) fn due_at(core: &Core) -> Option<(ClockTime, DueReason)> {
-    let ends = &core.ends;
+pub(crate) fn need(Core { ends, .. }: &Core) -> Need {
     if ends.half_closed.is_empty() {
-        return None;
+        return Need::NONE;
     }
     let looks = ends.half_closed_at.map(|at| (at, DueReason::HalfClosed));
-    looks.into_iter().chain(ends.held_back_at.map(|at| (at, DueReason::Watch))).min()
+    let due = looks.into_iter().chain(ends.held_back_at.map(|at| (at, DueReason::Watch))).min();
+    Need::due(due).passing(true, ends.half_closed.is_in_pass())
 }
 
-/// Looks at the next connections of the pass.
+/// Looks at the next connections of a pass over the half-closed ones.
 pub(crate) fn step(core: &mut Core) {
+    if !core.ends.half_closed.is_in_pass() {
+        core.ends.half_closed.begin_pass();
+        (core.ends.half_closed_at, core.ends.held_back_at) = (None, None);
+    }
     let (now, moment) = (core.clock.now(), core.watch.moment());
     for _ in 0..LOOKS_PER_STEP {
         let Some(index) = core.ends.half_closed.pop() else { return };
@@ -169,7 +161,7 @@ fn report_backlog(core: &mut Core, index: ConnectionIx) {
         (None, Some(source)) => HostEvent::PublisherDisconnected(source),
         (None, None) => return,
     };
-    core.emit(event);
+    core.explain(index, event);
     if let Some(half_closed) = core.table.get_mut(index).and_then(Connection::half_closed_mut) {
         half_closed.is_reported = true;
     }

@@ -9,7 +9,7 @@ use crate::io::SocketId;
 use crate::protocol::last_call;
 use crate::protocol::session::scan as sessions;
 use crate::state::ends::Stopping;
-use crate::state::schedule::DueReason;
+use crate::state::schedule::{DueReason, Need};
 
 use crate::io::ORDERLY;
 use crate::logs::{About, Level, anonymous};
@@ -33,7 +33,9 @@ use crate::wire::HostState;
 pub(crate) fn abandon(core: &mut Core) {
     core.io.abandon();
     // Dropping closes only this process's copies of the descriptors.
-    for (_, link) in std::mem::replace(&mut core.sessions, Sessions::new(&core.config)).links.iter() {
+    for (_, link) in
+        std::mem::replace(&mut core.sessions, Sessions::new(&core.config, &core.schedule.agenda)).links.iter()
+    {
         core.rotation.remove_socket(link.socket);
     }
     let sockets: Vec<_> = core.table.sockets().map(|(_, entry)| entry.key).collect();
@@ -50,12 +52,10 @@ pub(crate) fn abandon(core: &mut Core) {
     }
     while core.requests.next().is_some() {}
     core.ends.forget_all();
-    core.events.clear();
     stop(core, ClockTime::START);
     core.ends.publishers.clear();
     finish_stops(core, ClockTime::START);
-    core.events.clear();
-    core.schedule.events_owed = 0;
+    while core.events.pop().is_some() {}
 }
 
 /// Begins to stop the engine in order: ends the requests, and closes each connection when its peer has taken
@@ -79,11 +79,11 @@ pub(crate) fn stop(core: &mut Core, until: ClockTime) {
             mark_stopped(core, index, LostReason::Stopped, last);
         }
         // A publisher that was unregistered may have the deadline of an earlier drain.
-        for (_, own) in &mut core.ends.publishers {
+        for (_, own) in core.ends.publishers.iter_mut() {
             *own = own.map(|own| own.min(last));
         }
     }
-    for stopping in &mut core.ends.stopping {
+    for stopping in core.ends.stopping.iter_mut() {
         (stopping.reason, stopping.until) = (LostReason::Stopped, stopping.until.min(until));
     }
     core.ends.stops_scanned = core.ends.scan.begin(core.table.end());
@@ -125,7 +125,7 @@ fn mark_stopped(core: &mut Core, index: TopologyIx, reason: LostReason, until: C
 
 /// A step towards the end of a topology or of the engine.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Step {
+enum Step {
     /// A host that leaves has finished its work, or its deadline has passed.
     Stop(ClockTime),
     Scan,
@@ -140,22 +140,15 @@ pub(crate) enum Step {
     Finish,
 }
 
-/// Returns the next such step that can be taken at `now`.
-#[inline]
-pub(crate) fn next_step(core: &Core, now: ClockTime) -> Option<Step> {
-    let (ends, host) = (&core.ends, &core.host);
-    if host.leaving.is_none()
-        && host.undone.is_none()
-        && ends.stopping.is_empty()
-        && ends.publishers.is_empty()
-    {
-        return core.io.is_closing_listeners().then_some(Step::CloseLinks);
-    }
-    find_step(core, now)
+fn is_ending(Core { host, ends, .. }: &Core) -> bool {
+    host.leaving.is_some()
+        || host.undone.is_some()
+        || !ends.stopping.is_empty()
+        || !ends.publishers.is_empty()
 }
 
-#[cold]
-fn find_step(core: &Core, now: ClockTime) -> Option<Step> {
+/// Returns the next such step that can be taken at `now`.
+fn next_step(core: &Core, now: ClockTime) -> Option<Step> {
     let (ends, host) = (&core.ends, &core.host);
     let is_confirmed = |it: &Stopping| ends.confirming.of(it.topology).next().is_none();
     let is_over = |&(socket, until): &(SocketId, Option<ClockTime>)| {
@@ -190,15 +183,17 @@ pub(crate) fn step(core: &mut Core, now: ClockTime) {
 }
 
 /// Returns when there is such a step, and why.
-#[inline]
-pub(crate) fn due_at(core: &mut Core) -> Option<(ClockTime, DueReason)> {
-    let now = core.watch.moment().now;
-    let at_once = next_step(core, now)
-        .filter(|step| !matches!(step, Step::Stop(_)))
-        .map(|_| (now, DueReason::WorkLeft));
-    let publishers = || publishing::ends_at(core).map(|at| (at, DueReason::Closing));
-    at_once
-        .or_else(|| leaves_at(core).map(|at| (at, DueReason::Leaving)).into_iter().chain(publishers()).min())
+pub(crate) fn need(core: &Core) -> Need {
+    let has_step =
+        next_step(core, core.watch.moment().now).is_some_and(|step| !matches!(step, Step::Stop(_)));
+    let publishers = publishing::ends_at(core).map(|at| (at, DueReason::Closing));
+    let due = leaves_at(core).map(|at| (at, DueReason::Leaving)).into_iter().chain(publishers).min();
+    Need::due(due).or_work(has_step).watching(is_ending(core))
+}
+
+/// Returns the deadline of a host that leaves, until it has got its last event.
+pub(crate) fn deadline(core: &Core) -> Option<ClockTime> {
+    core.host.leaving.map(|leaving| leaving.until).or(core.host.left_by.filter(|_| !core.events.is_empty()))
 }
 
 fn take_step(core: &mut Core, step: Step, now: ClockTime) {
@@ -239,7 +234,7 @@ pub(crate) fn finish_stops(core: &mut Core, now: ClockTime) {
 fn finish(core: &mut Core) {
     // Clear the timers only now, because the sweep adds reminders and retries.
     core.timers.clear();
-    core.sending = Sending::default();
+    core.sending = Sending::new(&core.schedule.agenda);
     core.io.shared.free_spares();
     core.ends.forget_all();
     core.file_descriptors.stop();
@@ -324,7 +319,7 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
 }
 
 /// Returns when a leaving host stops, as things stand now.
-pub(crate) fn leaves_at(core: &Core) -> Option<ClockTime> {
+fn leaves_at(core: &Core) -> Option<ClockTime> {
     let Leaving { until, quiet_since } =
         core.host.leaving.filter(|_| core.host.state != HostState::Stopped)?;
     let is_finished = core.unfinished() == Unfinished::default()

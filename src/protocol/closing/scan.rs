@@ -5,6 +5,7 @@ use super::{confirmed_close, teardown};
 use crate::collections::worklist::SCANNED_MAX;
 use crate::liveness::PEER_DEADLINE;
 use crate::protocol::handshake::mesh;
+use crate::protocol::transfer::pressure;
 use crate::protocol::{lifecycle, notices};
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -48,14 +49,20 @@ pub(crate) fn after_call(core: &mut Core) {
 pub(crate) fn open_prepared(core: &mut Core) {
     if core.host.handlers == Handlers::JustPrepared {
         core.host.handlers = Handlers::Prepared;
-        core.schedule.note_change();
         core.ends.scan.begin(core.table.end());
     }
 }
 
 /// Brings a connection and its partner up to date before one of its records is handled.
-#[cold]
+#[inline]
 pub(crate) fn catch_up(core: &mut Core, index: ConnectionIx) {
+    if core.ends.scan.is_under_way() {
+        follow_pair(core, index);
+    }
+}
+
+#[cold]
+fn follow_pair(core: &mut Core, index: ConnectionIx) {
     for lane in core.table.pair(index) {
         if core.table.get(lane).is_some_and(|it| it.may_bring_work() || it.intent().is_some()) {
             follow(core, lane, ITEMS_PER_STEP);
@@ -65,6 +72,7 @@ pub(crate) fn catch_up(core: &mut Core, index: ConnectionIx) {
 
 /// Brings one connection up to date. Returns whether it was not.
 fn follow(core: &mut Core, index: ConnectionIx, requests_max: usize) -> bool {
+    pressure::follow(core, index);
     let Some(connection) = core.table.get(index) else { return false };
     if let Some(stopping) = core.ends.stopping(connection.topology) {
         return stop(core, index, stopping, requests_max);

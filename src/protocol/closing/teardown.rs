@@ -2,7 +2,6 @@
 //! its place in the table.
 
 use super::confirmed_close;
-use crate::clock::ClockTime;
 use crate::flow::Control;
 use crate::io::{KEEP_ALIVE_TIMEOUT, Linger};
 use crate::liveness::Silence;
@@ -158,14 +157,6 @@ pub(super) fn remove_accepted(core: &mut Core, index: ConnectionIx) {
     if let Some(connection) = core.table.remove(index) {
         core.rotation.remove_peer(connection.account);
     }
-}
-
-/// Returns when a turn must end a closed socket whose peer has not closed. That time is real, so it can lie before
-/// the time of a host's turn.
-#[inline]
-pub(crate) fn socket_closes_at(core: &Core) -> Option<ClockTime> {
-    let (at, now) = (core.io.closes_at()?, core.watch.moment().now);
-    Some(if at.as_clock() > now { at.as_clock() } else { now.plus(at.since(core.clock.now())) })
 }
 
 /// Adds the traffic of a connection to its topology's totals, before the connection is freed.

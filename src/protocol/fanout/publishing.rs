@@ -126,8 +126,15 @@ pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
     }
     let (served, waiting) = core.io.progress();
     if core.io.shared.is_strict() && waiting > 0 {
-        let since = core.schedule.beacon.map_or(core.watch.moment().now, |(since, _)| since);
-        (core.schedule.beacon, core.io.shared.has_beacon) = (Some((since, served + waiting)), true);
+        (*core.sending.beacon, core.io.shared.has_beacon) = (Some(served + waiting), true);
+    }
+}
+
+/// Takes a step of the writes that a beacon waits for.
+pub(crate) fn write_beacon(core: &mut Core) {
+    core.io.flush_old(core.io.shared.quota());
+    if !core.io.has_output() || core.sending.beacon.is_none_or(|complete| core.io.progress().0 >= complete) {
+        (*core.sending.beacon, core.io.shared.has_beacon) = (None, false);
     }
 }
 
@@ -201,7 +208,7 @@ pub(crate) fn note(core: &mut Core, socket: SocketIx, count: usize) {
 /// Reports the number of subscribers, and lets the new ones of a numbered channel become ready.
 pub(crate) fn settle(core: &mut Core) {
     let now = core.watch.moment().now;
-    let mut changed = std::mem::take(&mut core.sending.changed);
+    let mut changed = std::mem::take(&mut *core.sending.changed);
     changed.retain(|&index| {
         let Some((socket, state)) = core.topologies.publishing(index) else { return false };
         let Some((since, _)) = state.changed.take_if(|(_, next)| *next <= now) else { return true };
@@ -221,7 +228,7 @@ pub(crate) fn settle(core: &mut Core) {
         }
         goes_on
     });
-    core.sending.changed = changed;
+    *core.sending.changed = changed;
 }
 
 /// Takes the next number of subscribers that is due. Each subscriber gets its time before the host counts on it.

@@ -120,7 +120,7 @@ fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_
         }
         return None;
     }
-    let Core { table, topologies, events, watch, .. } = core;
+    let Core { table, topologies, events, watch, rotation, .. } = core;
     let connection = table.get(index)?;
     let (source, (state, totals)) =
         (connection.source.as_ref()?, topologies.get_mut(connection.topology).subscriber_accounts()?);
@@ -130,7 +130,8 @@ fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_
     let report = |(topic, missed): Gap| {
         totals.missed_records = totals.missed_records.saturating_add(missed);
         core.stats.counters.published_missed = core.stats.counters.published_missed.saturating_add(missed);
-        events.push_back(HostEvent::Gap { source: source.clone(), topic, missed });
+        events.push(HostEvent::Gap { source: source.clone(), topic, missed });
+        rotation.await_event(connection.account, events.last());
     };
     match content {
         Content::Records { topic, first, count } => {
@@ -188,7 +189,7 @@ pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8],
     } else if state.channel.is_some() {
         totals.missed_records = totals.missed_records.saturating_add(missed);
         core.stats.counters.published_missed = core.stats.counters.published_missed.saturating_add(missed);
-        core.events.push_back(HostEvent::Gap { source: source.clone(), topic: topic.into(), missed });
+        core.events.push(HostEvent::Gap { source: source.clone(), topic: topic.into(), missed });
     } else {
         core.stats.counters.unadmitted += missed;
     }
@@ -219,7 +220,9 @@ pub(crate) fn take_latest(core: &mut Core, index: ConnectionIx, spares: &mut Rec
     let (record, missed) = (spares.take_from(&mut kept.record), std::mem::take(&mut kept.skipped));
     if let Some(source) = connection.source.clone().filter(|_| missed > 0) {
         let topology = connection.topology;
-        report_skipped(core, topology, source, (topic, missed));
+        if let Some(gap) = gap_of_skipped(core, topology, source, (topic, missed)) {
+            core.explain(index, gap);
+        }
     }
     Some(record)
 }
@@ -231,18 +234,24 @@ pub(crate) fn note_skipped(core: &mut Core, publisher: &PublisherInfo, topic: &[
     totals.skipped_records = totals.skipped_records.saturating_add(records);
     core.stats.counters.published_skipped = core.stats.counters.published_skipped.saturating_add(records);
     if state.channel.is_some() && core.host.state != HostState::Stopped {
-        report_skipped(core, index, Arc::new(publisher.clone()), (topic.into(), records));
+        if let Some(gap) = gap_of_skipped(core, index, Arc::new(publisher.clone()), (topic.into(), records)) {
+            core.emit(gap);
+        }
     }
 }
 
-/// Reports skipped records as a gap, if the channel is numbered and the host still wants their topic.
-fn report_skipped(core: &mut Core, topology: TopologyIx, source: Arc<PublisherInfo>, (topic, missed): Gap) {
-    let Some((state, totals)) = core.topologies.get_mut(topology).subscriber_accounts() else { return };
-    if state.channel.is_some() && state.filters.fit(&topic) {
-        totals.missed_records = totals.missed_records.saturating_add(missed);
-        core.stats.counters.published_missed = core.stats.counters.published_missed.saturating_add(missed);
-        core.emit(HostEvent::Gap { source, topic, missed });
-    }
+/// Counts skipped records as a gap and returns its event, if the channel is numbered and the host still wants their topic.
+fn gap_of_skipped(
+    core: &mut Core,
+    topology: TopologyIx,
+    source: Arc<PublisherInfo>,
+    (topic, missed): Gap,
+) -> Option<HostEvent> {
+    let (state, totals) = core.topologies.get_mut(topology).subscriber_accounts()?;
+    state.channel.filter(|_| state.filters.fit(&topic))?;
+    totals.missed_records = totals.missed_records.saturating_add(missed);
+    core.stats.counters.published_missed = core.stats.counters.published_missed.saturating_add(missed);
+    Some(HostEvent::Gap { source, topic, missed })
 }
 
 /// Returns the run of an ended connection, if it is numbered and no other connection may bring its records.

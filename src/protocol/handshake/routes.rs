@@ -25,7 +25,6 @@ pub(crate) fn sender(core: &mut Core, socket: SocketIx, inbound: &mut Inbound) -
     if let Some(known) = core.table.routes_at(socket)?.find(route) {
         return (!is_taken_over(core, known, inbound)).then_some(known);
     }
-    core.schedule.note_change();
     let index = add(core, socket, Route::from_slice(route), inbound)?;
     note_fd(core, index, socket, inbound.fd());
     Some(index)

@@ -9,14 +9,13 @@
 use std::time::Duration;
 
 use super::records;
-use crate::clock::RealTime;
 use crate::flow::Overrun;
 use crate::io::{Inbound, Io, Reading, Received, Records, Rest, Walk};
 use crate::protocol::closing::scan;
 use crate::protocol::flushing;
 use crate::protocol::handshake::{monitor, newcomers, routes};
 use crate::protocol::session;
-use crate::protocol::transfer::{credit, egress, writable};
+use crate::protocol::transfer::{credit, egress};
 use crate::rotation::{Load, Offer, Offered, Pass};
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -37,6 +36,9 @@ pub(crate) trait Handler {
 
     fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>);
 
+    /// Does what must come before a record for the host, or ends the share of its peer.
+    fn make_way(&mut self, _: &mut Core, _: ConnectionIx) {}
+
     /// Handles the next records of a pack for as long as they are like the last one. Returns whether any are left.
     fn handle_alike(&mut self, _: &mut Core, _: ConnectionIx, _: &mut Walk<'_>) -> bool {
         true
@@ -49,9 +51,7 @@ impl Handler for ControlOnly {
     const HAS_HOST: bool = false;
 
     fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
-        if core.ends.scan.is_under_way() {
-            scan::catch_up(core, index);
-        }
+        scan::catch_up(core, index);
         let step = records::take(core, index, received);
         debug_assert_eq!(step, records::ForHost::Nothing);
     }
@@ -61,7 +61,6 @@ impl Handler for ControlOnly {
 #[inline(always)]
 pub(crate) fn take_input(core: &mut Core) -> bool {
     if core.io.has_news() {
-        core.schedule.note_change();
         monitor::drain_events(core);
         newcomers::take_arrivals(core);
     }
@@ -72,12 +71,9 @@ pub(crate) fn take_input(core: &mut Core) -> bool {
 /// Takes what the last poll has found, and notes whether the poll is complete.
 #[inline(always)]
 pub(crate) fn take_poll(core: &mut Core) {
-    // A poll can take several turns. Its last sockets have then waited since its beginning, which decides when they are overdue.
-    let since = core.schedule.polls_since.unwrap_or(core.watch.moment().now);
-    core.rotation.begin_poll(since);
+    core.rotation.begin_poll(core.watch.moment().now);
     let is_complete = take_input(core) && !core.io.has_unpolled();
     core.rotation.polled(is_complete);
-    core.schedule.polls_since = (!is_complete).then_some(since);
 }
 
 /// Goes on with a poll that is not complete. The next turn reports a failure.
@@ -181,20 +177,14 @@ pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, hand
     }
 }
 
-/// Reads the sockets of peers with credit into the holds, from `now` until `end`.
-pub(crate) fn read_ahead(core: &mut Core, now: RealTime, end: RealTime) {
-    let pass = core.rotation.begin_ahead(now, end);
-    while read_next_ahead(core, &pass) {}
-}
-
-/// Reads the next socket of that pass. Returns false if the pass is over.
-pub(crate) fn read_next_ahead(core: &mut Core, pass: &Pass) -> bool {
-    let Some(owner) = core.rotation.next_ahead(pass) else { return false };
+/// Reads the sockets of peers with credit into the holds, as far as the pass goes.
+pub(crate) fn read_ahead(core: &mut Core, pass: &Pass) {
     let mut records = core.receiving.records.take().unwrap_or_default();
-    read(core, SocketIx::of_number(owner), &mut records, &mut ControlOnly);
+    while let Some(owner) = core.rotation.next_ahead(pass) {
+        read(core, SocketIx::of_number(owner), &mut records, &mut ControlOnly);
+        flush(core);
+    }
     core.receiving.records = Some(records);
-    flush(core);
-    true
 }
 
 /// Looks for grants and free slots between turns. Without this, a host that sends much and turns seldom would
@@ -202,7 +192,6 @@ pub(crate) fn read_next_ahead(core: &mut Core, pass: &Pass) -> bool {
 #[cold]
 pub(crate) fn look_for_grants(core: &mut Core) {
     core.sending.is_blocked = false;
-    core.schedule.note_change();
     let now = core.clock.now();
     if now.since(core.sending.looked_at) < GRANT_LOOK_INTERVAL || core.io.wait(Some(Duration::ZERO)).is_err()
     {
@@ -212,10 +201,10 @@ pub(crate) fn look_for_grants(core: &mut Core) {
     flushing::flush_full(core);
     mark_readable(core);
     core.rotation.begin(now);
-    read_ahead(core, now, now.plus(core.config.share_time_max));
+    let pass = core.rotation.begin_ahead(now, now.plus(core.config.share_time_max));
+    read_ahead(core, &pass);
     // The next turn must not report these records as its own.
     core.rotation.take_report();
-    writable::emit_channels(core);
     // The poll has consumed any earlier wake-up.
     core.io.wake();
 }
@@ -226,15 +215,6 @@ pub(crate) fn look_for_grants(core: &mut Core) {
 pub(crate) fn step_done(core: &mut Core) {
     let clock = &core.clock;
     core.rotation.done(|| clock.now());
-    flush_in_time(core);
-}
-
-/// Ends one step between two records of a received pack. Then sends the unfinished outgoing packs that have
-/// waited long enough for more records.
-#[inline]
-pub(crate) fn pack_step_done(core: &mut Core) {
-    let clock = &core.clock;
-    core.rotation.step(|| clock.now());
     flush_in_time(core);
 }
 
@@ -278,10 +258,6 @@ fn offer<H: Handler>(
     }
     // The whole frame is charged now, because it takes memory whether it is handled or held. Each record refunds its part.
     if has_credit {
-        if connection.window.is_closing {
-            // Its allowance can make the budget short.
-            core.schedule.note_change();
-        }
         let cost = cost_of_packed(left.bytes, left.records);
         if let Err(overrun) = credit::charge(&mut core.sending, &mut core.receiving.budget, connection, cost)
         {
@@ -305,7 +281,11 @@ fn offer_plain<H: Handler>(
     records: &mut Records,
     handler: &mut H,
 ) {
-    let (Some(connection), received) = (core.table.get_mut(index), records.inbound.look()) else { return };
+    let received = records.inbound.look();
+    if pack::is_application(received.head) {
+        handler.make_way(core, index);
+    }
+    let Some(connection) = core.table.get_mut(index) else { return };
     let (account, may_bring_work, has_ended) =
         (connection.account, connection.may_bring_work(), connection.has_ended());
     connection.ledger.read += u64::from(may_bring_work && pack::is_application(received.head));
@@ -361,6 +341,7 @@ fn handle_share<H: Handler>(
 ) -> Option<Offered> {
     let mut is_first = true;
     loop {
+        handler.make_way(core, index);
         // The last handler may have paused the host, filled the queue of replies or closed this connection.
         let connection = core.table.get(index)?;
         let (account, record) = (connection.account, walk.record());
@@ -378,7 +359,7 @@ fn handle_share<H: Handler>(
         if !walk.go_on() {
             return None;
         }
-        pack_step_done(core);
+        step_done(core);
         if !handler.handle_alike(core, index, walk) {
             return None;
         }

@@ -111,7 +111,7 @@ pub(crate) fn is_usual(topologies: &Topologies, connection: &Connection, receive
         && !received.exceeds(topology.bytes_max as usize)
 }
 
-/// Counts such a message. What the first of a run does holds for all, because a run ends when a grant leaves.
+/// Counts such a message. The first of a run lists the confirmation for all.
 #[inline(always)]
 pub(crate) fn count_usual(core: &mut Core, index: ConnectionIx, is_first: bool) {
     let (now, Some(connection)) = (core.watch.moment().now, core.table.get_mut(index)) else { return };
@@ -121,6 +121,7 @@ pub(crate) fn count_usual(core: &mut Core, index: ConnectionIx, is_first: bool) 
         confirmation::count_message(&mut core.sending, connection, true, now);
     } else {
         connection.ledger.dispositions.add(true);
+        connection.ledger.owes_confirmation = connection.has_credit();
     }
 }
 
@@ -142,7 +143,6 @@ pub(crate) fn bytes_max(core: &Core, index: ConnectionIx) -> usize {
 /// Parses a record and handles it as the connection's phase demands.
 #[inline(never)]
 pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Received<'a>) -> ForHost<'a> {
-    core.schedule.note_change();
     let Some(connection) = core.table.get(index) else { return ForHost::Nothing };
     let (phase, topology) = (connection.phase(), connection.topology);
     let bytes_max = core.topologies.get(topology).bytes_max as usize;
@@ -368,7 +368,6 @@ fn piece<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes_max: usiz
 /// that was sent before its sender knew that this host leaves.
 #[cold]
 fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: Record<'_>) -> bool {
-    core.schedule.note_change();
     let Some(connection) = core.table.get_mut(owner) else { return true };
     connection.ledger.too_late += u64::from(state == HostState::Stopped && record.is_message());
     if state.is_leaving() && last_call::is_earlier_call(connection) {
@@ -549,7 +548,6 @@ fn peer_ended(core: &mut Core, index: ConnectionIx, reason: LostReason, failure:
 /// Ends a connection whose peer broke the protocol. An accepted connection gets the reason `told`, if there
 /// is one, and is fenced. A dialled connection is closed.
 pub(super) fn broken(core: &mut Core, index: ConnectionIx, told: Option<RejectReason>) {
-    core.schedule.note_change();
     core.stats.counters.protocol_errors += 1;
     if let Some(reason) = told {
         lifecycle::reject(core, index, reason);

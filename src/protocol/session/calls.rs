@@ -163,7 +163,6 @@ pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
     let state = core.sessions.groups.get(core.sessions.links.get(key)?.group)?.state(core.host.state);
     let is_refused = state.is_shutting_down();
     if is_refused {
-        core.schedule.note_change();
         core.stats.counters.work_refused += 1;
         decline(core, key, sequence, DeclineReason::ShuttingDown);
         forget(core, token);
@@ -212,7 +211,6 @@ pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
     let leaving =
         core.sessions.links.key_at(owner).filter(|key| core.sessions.is_leaving(*key, core.host.state));
     if let Some(key) = leaving.filter(|_| !core.sessions.replies.has_any(owner)) {
-        core.schedule.note_change();
         core.sessions.draining.insert(key);
     }
     true

@@ -97,6 +97,9 @@ fn close_as(
     if end == SessionEnd::UnfinishedFrame {
         input::discard(core, key);
     }
+    if core.sessions.requests.has_any(key.index()) {
+        core.emit(HostEvent::Abandoned(key));
+    }
     core.emit(HostEvent::Session(SessionNews::Closed(session, end, text)));
     true
 }
@@ -220,7 +223,6 @@ pub(super) fn check_linger(core: &mut Core, key: Key) {
 
 /// Handles the end of a socket's input.
 pub(crate) fn input_ended(core: &mut Core, key: Key) {
-    core.schedule.note_change();
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     link.input_end = InputEnd::Read;
     let is_flushed = link.output.is_empty();

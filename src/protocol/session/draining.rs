@@ -9,8 +9,8 @@ use crate::clock::Watch;
 use crate::collections::slots::Key;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
-use crate::state::sessions::Group;
-use crate::state::sessions::Sessions;
+use crate::state::schedule::{DueReason, Need};
+use crate::state::sessions::{Group, Sessions};
 use crate::wire::session::CloseReason;
 
 /// Held requests get their errors before the notice, unless that takes longer.
@@ -32,9 +32,9 @@ pub(super) fn end_if_read(core: &mut Core, key: Key) {
 }
 
 /// Returns when the first drain of a listener is reported.
-#[inline]
-pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
-    ends(&core.sessions, &core.watch).flatten().min()
+pub(crate) fn need(Core { sessions, watch, .. }: &Core) -> Need {
+    Need::timer(DueReason::Session, ends(sessions, watch).flatten().min())
+        .watching(!sessions.drains.is_empty())
 }
 
 /// Sends the notice to an accepted session of a leaving host or listener, unless it has an open request.
@@ -43,6 +43,9 @@ pub(super) fn end(core: &mut Core, key: Key) {
         return;
     }
     // The answer to an upgrade must leave first, or the notice would replace it.
+    if output::withholds_answer(core, key) {
+        return;
+    }
     output::flush(core, key);
     let Some((link, _)) = core.sessions.open(key) else { return };
     let now = core.watch.moment().watched;

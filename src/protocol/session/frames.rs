@@ -90,7 +90,6 @@ pub(crate) fn is_heartbeat(frame: &Frame<'_>) -> bool {
 
 #[cold]
 fn control(core: &mut Core, key: Key, name: &str, payload: &[u8]) {
-    core.schedule.note_change();
     match name {
         PING | PONG if !payload.is_empty() => broken(core, key, "a heartbeat has a payload"),
         PING => output::pong(core, key),
@@ -108,7 +107,6 @@ fn control(core: &mut Core, key: Key, name: &str, payload: &[u8]) {
 /// Closes a session whose other end has broken the protocol. Its further input is not read as frames.
 #[cold]
 pub(crate) fn broken(core: &mut Core, key: Key, text: &'static str) {
-    core.schedule.note_change();
     core.stats.counters.protocol_errors +=
         u64::from(closing::close(core, key, SessionEnd::Protocol, text.into()));
     input::discard(core, key);

@@ -117,7 +117,8 @@ pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
     if let Role::Dialler { has_failed, .. } = &mut group.role {
         *has_failed = false;
     }
-    let at = moment.now.plus(group.limits.ping_interval);
+    let (at, account) = (moment.now.plus(group.limits.ping_interval), link.account);
     core.sessions.pings.set(key.index(), (at, key));
     core.emit(HostEvent::Session(SessionNews::Opened(session)));
+    core.rotation.await_event(account, core.events.last());
 }

@@ -42,7 +42,7 @@ fn flush_all_new(core: &mut Core) {
 
 /// Lists a session for the next flush.
 #[inline]
-pub(super) fn flush_soon(sessions: &mut Sessions, key: Key) {
+pub(crate) fn flush_soon(sessions: &mut Sessions, key: Key) {
     if sessions.links.get_mut(key).is_some_and(|link| !std::mem::replace(&mut link.is_unflushed, true)) {
         sessions.unflushed.push(key);
     }
@@ -83,7 +83,9 @@ pub(super) struct Shared<'a> {
 
 impl<'a> Shared<'a> {
     pub(super) fn new(packet: &'a Packet<'a>, core: &Core) -> Self {
-        Self { packet, bytes: Vec::new(), frame_at: 0, masked: Vec::new(), quota: core.io.shared.quota() }
+        // Otherwise the first sessions of each call would go before those that wait for a strict budget.
+        let quota = if core.sessions.unflushed.is_in_pass() { Quota::NONE } else { core.io.shared.quota() };
+        Self { packet, bytes: Vec::new(), frame_at: 0, masked: Vec::new(), quota }
     }
 
     fn bytes_for(&mut self, websocket: Option<&mut WebSocket>, pool: &mut Pool) -> &[u8] {
@@ -115,7 +117,11 @@ impl<'a> Shared<'a> {
         }
     }
 
+    /// Ends the call. What it could not write waits behind all earlier output.
     pub(super) fn release(self, core: &mut Core) {
+        if !core.io.shared.allows(self.quota) {
+            core.sessions.unflushed.begin_pass();
+        }
         for buffer in [self.bytes, self.masked].into_iter().filter(|buffer| buffer.capacity() > 0) {
             core.io.pool().give_back(buffer);
         }
@@ -308,9 +314,10 @@ pub(super) fn flush(core: &mut Core, key: Key) {
 
 #[inline(always)]
 fn write_queue(core: &mut Core, key: Key, unlists: bool) {
+    let is_withheld = !core.events.is_empty() && withholds_answer(core, key);
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     link.is_unflushed &= !unlists;
-    if link.output.is_empty() {
+    if link.output.is_empty() || is_withheld {
         return;
     }
     let (quota, now) = (core.io.shared.quota(), core.watch.moment().watched);
@@ -328,6 +335,15 @@ fn write_queue(core: &mut Core, key: Key, unlists: bool) {
     {
         note_flushed(core, key);
     }
+}
+
+/// Returns whether the answer to an upgrade waits until the host has heard of the session, because the host may refuse it.
+#[cold]
+pub(super) fn withholds_answer(core: &Core, key: Key) -> bool {
+    core.sessions.links.get(key).is_some_and(|link| {
+        let is_accepted = link.websocket.as_ref().is_some_and(|websocket| !websocket.is_client());
+        is_accepted && link.output.is_unbegun() && core.awaits_event(link.account)
+    })
 }
 
 /// Writes once. Returns whether the socket has taken anything.
@@ -383,7 +399,6 @@ fn note_broken(link: &mut SessionLink, rotation: &mut Rotation<Inbound>, pool: &
 /// Follows a flush of a link that is ending, or has been short of room.
 #[inline(never)]
 fn note_flushed(core: &mut Core, key: Key) {
-    core.schedule.note_change();
     let (moment, Some(link)) = (core.watch.moment(), core.sessions.links.get_mut(key)) else { return };
     if link.lingers_until.is_some() && link.output.is_empty() {
         link.note_last_write(moment.watched);

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::scan;
 use super::{accepting, closing, dialling, draining, handshake, output};
-use crate::clock::{ClockTime, WATCH_AGAIN, WatchTime};
+use crate::clock::{WATCH_AGAIN, WatchTime};
 use crate::io::tcp::Wakeup;
 use crate::rotation::Looked;
 use crate::state::Core;
-
+use crate::state::schedule::{DueReason, Need};
 use crate::state::session_view::SessionEnd;
 use crate::state::sessions::{InputEnd, Stage};
 
@@ -20,7 +20,6 @@ pub(crate) fn take_wakeups(core: &mut Core) {
     while let Some(Wakeup { number, is_readable, has_ended }) = core.io.next_tcp_wakeup() {
         let Some((key, mut link)) = core.sessions.links.entry_at(number) else { continue };
         if link.stage == Stage::Connecting {
-            core.schedule.note_change();
             dialling::check(core, key, false);
             let Some(connected) =
                 core.sessions.links.get_mut(key).filter(|link| link.stage != Stage::Connecting)
@@ -75,13 +74,14 @@ pub(crate) fn beat(core: &mut Core) {
     draining::end(core, key);
     output::flush(core, key);
     let (moment, is_asking) = (core.watch.moment(), core.sessions.replies.has_any(key.index()));
+    let awaits_host = core.sessions.links.get(key).is_some_and(|link| core.awaits_event(link.account));
     let Some((link, _)) = core.sessions.open(key).filter(|(link, _)| !link.is_ending()) else { return };
     link.count_progress(moment.watched);
     if is_asking || link.is_holding {
         link.used_at = moment.watched;
     }
     // Its pongs lie behind what the engine does not read.
-    if link.is_unread {
+    if link.is_unread || awaits_host {
         (link.heard_at, link.used_at, link.pings) = (moment.watched, moment.watched, 0);
     }
     let limits = &link.limits;
@@ -103,7 +103,10 @@ pub(crate) fn beat(core: &mut Core) {
     let looked = core.rotation.look(link.account, None, || handshake::has_arrived(link));
     let is_read = looked == Some(Looked::Empty);
     // In a rush, a login can wait long for its first share, or for memory.
-    if !is_read && !link.has_spoken && !link.had_last_share || link.is_unread && !link.is_holding {
+    if !is_read && !link.has_spoken && !link.had_last_share
+        || link.is_unread && !link.is_holding
+        || awaits_host
+    {
         link.anonymous_since = link.anonymous_since.map(|_| moment.watched);
     }
     let is_over = lasts(link.anonymous_since, limits.login_time_max);
@@ -131,14 +134,15 @@ pub(crate) fn beat(core: &mut Core) {
     closing::close(core, key, end, text.into());
 }
 
-/// Returns when the first session needs its ping.
-#[inline]
-pub(crate) fn pings_at(core: &Core) -> Option<ClockTime> {
-    core.sessions.pings.first().map(|((at, _), _)| at)
+/// Returns when the first session needs its ping, or the next turn must come so that no time of a link goes unwatched.
+pub(crate) fn need_of_pings(Core { sessions, watch, .. }: &Core) -> Need {
+    let watch_at = (!sessions.links.is_empty()).then(|| watch.moment().now.plus(WATCH_AGAIN));
+    Need::timer(
+        DueReason::Session,
+        sessions.pings.first().map(|((at, _), _)| at).into_iter().chain(watch_at).min(),
+    )
 }
 
-/// Returns when the next turn must come, so that no time of a link goes unwatched.
-#[inline]
-pub(crate) fn watch_at(core: &Core) -> Option<ClockTime> {
-    (!core.sessions.links.is_empty()).then(|| core.watch.moment().now.plus(WATCH_AGAIN))
+pub(crate) fn need_of_limits(core: &Core) -> Need {
+    Need::timer(DueReason::Session, core.sessions.limits.first().map(|((at, _), _)| at))
 }

@@ -9,7 +9,7 @@ use crate::state::connection::sending::Sending;
 use crate::state::connection::{Connection, Side};
 use crate::state::ids::TopologyIx;
 use crate::state::peer::{Confirmation, ConnectionId};
-use crate::state::schedule::ITEMS_PER_STEP;
+use crate::state::schedule::{DueReason, ITEMS_PER_STEP, Need};
 
 /// How long a handled message may stay unconfirmed. One grant then confirms all messages of this time.
 const DELAY: Duration = Duration::from_millis(50);
@@ -102,7 +102,6 @@ pub(crate) fn send_due(core: &mut Core) {
 }
 
 /// Returns when the next confirmation is due.
-#[inline]
-pub(crate) fn due_at(core: &Core) -> Option<ClockTime> {
-    core.sending.confirmations.front().map(|&(at, _)| at)
+pub(crate) fn need(core: &Core) -> Need {
+    Need::timer(DueReason::Confirmation, core.sending.confirmations.front().map(|&(at, _)| at))
 }

@@ -90,20 +90,6 @@ pub(crate) fn grant_soon(sending: &mut Sending, connection: &mut Connection) {
     }
 }
 
-/// Grants the credit that is owed since a pause.
-pub(super) fn resume(core: &mut Core) {
-    let mut owed = std::mem::take(&mut core.sending.owed_credit);
-    owed.retain(|&id| {
-        let is_paused = core.table.find(id).is_some_and(|connection| egress::is_paused(core, connection));
-        if let Some(connection) = core.table.find_mut(id).filter(|it| !is_paused && it.listed.owed_credit) {
-            connection.listed.owed_credit = false;
-            grant_soon(&mut core.sending, connection);
-        }
-        is_paused
-    });
-    core.sending.owed_credit = owed;
-}
-
 /// Takes back the credit that a peer has released, and grants the smaller window. Returns whether that is valid.
 pub(crate) fn take_back(core: &mut Core, index: ConnectionIx, cost: u64) -> bool {
     let Some(connection) = core.table.get_mut(index) else { return true };
@@ -131,8 +117,4 @@ pub(crate) fn release(core: &mut Core, index: ConnectionIx) {
     connection.sent.note_blocked(false, || core.watch.moment().now);
     connection.listed.owed_credit = false;
     core.rotation.set_credit(connection.account, false);
-    // Peers that come and go in a long pause must not pile up their entries.
-    if core.sending.owed_credit.len() > 2 * core.table.len() {
-        core.sending.owed_credit.retain(|id| core.table.find(*id).is_some_and(|it| it.listed.owed_credit));
-    }
 }

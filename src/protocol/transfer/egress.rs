@@ -153,7 +153,6 @@ fn flush_with_controls(
     index: ConnectionIx,
     socket: SocketId,
 ) -> Result<Controls, TransportLost> {
-    core.schedule.note_change();
     let mut left = Controls::default();
     let Some(connection) = core.table.get(index) else { return Ok(left) };
     let deferred = deferred(core, connection);
@@ -233,15 +232,12 @@ fn note_controls(
         connection.ledger.announced = connection.ledger.accepted;
     }
     let owes_credit = is_paused && (left.contains(Control::Grant) || left.contains(Control::Greeting));
-    if owes_credit && !std::mem::replace(&mut connection.listed.owed_credit, true) {
-        sending.owed_credit.push(connection.id);
-    }
+    connection.listed.owed_credit |= owes_credit;
 }
 
 /// Updates the lists and the host after a flush that has left something behind, or has made room.
 #[inline(never)]
 fn note_room(core: &mut Core, index: ConnectionIx) {
-    core.schedule.note_change();
     let Core { table, sending, clock, watch, .. } = core;
     let Some(connection) = table.get_mut(index) else { return };
     let (moment, is_blocked) = (watch.moment(), connection.queue.has_payload());

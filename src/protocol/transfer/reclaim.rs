@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::egress;
-use crate::clock::ClockTime;
 use crate::collections::worklist::SCANNED_MAX;
 use crate::flow::Control;
 use crate::state::Core;
+use crate::state::schedule::{DueReason, Need};
 
 /// How often the engine looks, while there is anything to take back.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -16,13 +16,14 @@ const IDLE_TIME: Duration = Duration::from_secs(5);
 const IDLE_TIME_WHEN_SHORT: Duration = Duration::from_millis(50);
 
 /// Returns when [`ask_idle_senders`] has work.
-#[inline]
-pub(crate) fn credit_due_at(core: &Core) -> Option<ClockTime> {
-    let interval = || if core.receiving.budget.is_short() { IDLE_TIME_WHEN_SHORT } else { INTERVAL };
-    match &core.sending.grown {
-        grown if grown.is_empty() => None,
-        grown if grown.is_in_pass() => Some(core.watch.moment().now),
-        _ => Some(core.sending.reclaimed_at.plus(interval())),
+pub(crate) fn need_of_credit(Core { sending, receiving, watch, .. }: &Core) -> Need {
+    let interval = if receiving.budget.is_short() { IDLE_TIME_WHEN_SHORT } else { INTERVAL };
+    let at =
+        if sending.grown.is_in_pass() { watch.moment().now } else { sending.reclaimed_at.plus(interval) };
+    if sending.grown.is_empty() {
+        Need::NONE
+    } else {
+        Need::timer(DueReason::Reclaim, Some(at)).watching(true)
     }
 }
 
@@ -50,12 +51,12 @@ pub(crate) fn ask_idle_senders(core: &mut Core) {
 }
 
 /// Returns when [`free_buffers`] has work.
-#[inline]
-pub(crate) fn buffers_due_at(core: &Core) -> Option<ClockTime> {
-    if core.io.shared.pool.has_discarded() {
-        return Some(core.watch.moment().now);
-    }
-    core.io.shared.has_excess().then(|| core.sending.trimmed_at.plus(INTERVAL))
+pub(crate) fn need_of_buffers(Core { io, sending, watch, .. }: &Core) -> Need {
+    let at = io.shared.has_excess().then(|| sending.trimmed_at.plus(INTERVAL));
+    Need::timer(
+        DueReason::Reclaim,
+        if io.shared.pool.has_discarded() { Some(watch.moment().now) } else { at },
+    )
 }
 
 /// Frees some of the buffers that are not needed.

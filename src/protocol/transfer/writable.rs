@@ -1,7 +1,7 @@
 //! Whether a queue takes a call, and the event for a host whose call was refused.
 //!
 //! A call to one peer waits on its connection (`wants_room`). A call to a channel depends on all members, so its
-//! obstacle is listed, and checked after each turn and each outbox.
+//! obstacle is listed, and checked whenever the next turn is planned.
 
 use super::egress;
 use crate::config::Config;
@@ -12,6 +12,7 @@ use crate::state::connection::sending::Obstacle;
 use crate::state::connection::{Connection, Side};
 use crate::state::events::HostEvent;
 use crate::state::ids::TopologyIx;
+use crate::state::schedule::Need;
 use crate::state::topology::{handover, selection};
 
 /// How many messages and requests a mesh node may queue to itself for each frame that `queue_frames_max`
@@ -50,19 +51,20 @@ pub(crate) fn note_refused(
     }
 }
 
-/// Notifies the host of each channel on which a refused call could have another result now.
-#[inline]
-pub(crate) fn emit_channels(core: &mut Core) {
-    if !core.sending.refused.is_empty() {
-        review_refused(core);
-    }
+/// Returns whether a refused call to a channel could have another result now.
+pub(crate) fn need(core: &Core) -> Need {
+    let refused = &core.sending.refused;
+    let is_free = refused
+        .iter()
+        .any(|(topology, channel, obstacle)| !still_stands(core, *topology, channel, *obstacle));
+    Need::work(is_free).watching(!refused.is_empty())
 }
 
-#[cold]
-fn review_refused(core: &mut Core) {
+/// Notifies the host of each such channel.
+pub(crate) fn review_refused(core: &mut Core) {
     let mut at = 0;
     while let Some((topology, channel, obstacle)) = core.sending.refused.get(at) {
-        if core.host.state.admits() && still_stands(core, *topology, channel, *obstacle) {
+        if still_stands(core, *topology, channel, *obstacle) {
             at += 1;
             continue;
         }
@@ -82,6 +84,7 @@ fn review_refused(core: &mut Core) {
 fn still_stands(core: &Core, topology: TopologyIx, channel: &ChannelName, obstacle: Obstacle) -> bool {
     let (end, table) = (&core.topologies.get(topology).end, &core.table);
     match obstacle {
+        _ if !core.host.state.admits() => false,
         Obstacle::AllFull => selection::are_all(end, table, channel, |member| {
             !is_writable(&core.config, &core.loopback, member)
         }),

@@ -44,7 +44,7 @@ fn lent_pack() -> (Rotation<u32>, SocketKey, Loan) {
     let served = rotation.next_socket(&running).unwrap();
     let held = rotation.next_held(&served).unwrap();
     assert_eq!(held.bytes, 7);
-    rotation.step(|| now(40));
+    rotation.done(|| now(40));
     (rotation, socket, held.loan)
 }
 
@@ -62,7 +62,6 @@ fn after_a_pause_the_socket_that_was_served_only_during_the_pause_comes_first() 
     assert_eq!(rotation.next_socket(&running).unwrap().socket, second);
     rotation.resume(first);
     rotation.resume(second);
-    rotation.begin_with_longest_wait();
     let running = rotation.begin(now(0));
     assert_eq!(rotation.next_socket(&running).unwrap().socket, second);
 }
@@ -246,13 +245,13 @@ fn a_held_pack_is_handled_until_the_time_for_holds_is_over_or_the_host_pauses() 
     let (mut rotation, _, loan) = lent_pack();
     for micros in [80, 120] {
         assert!(rotation.may_go_on(&loan, 7));
-        rotation.step(|| now(micros));
+        rotation.done(|| now(micros));
     }
     assert!(!rotation.may_go_on(&loan, 7), "the holds of a shared socket get half of the turn's 200 µs");
 
     let (mut rotation, socket, loan) = lent_pack();
     assert!(rotation.may_go_on(&loan, 7));
-    rotation.step(|| now(80));
+    rotation.done(|| now(80));
     rotation.pause(socket, PAUSE);
     assert!(!rotation.may_go_on(&loan, 7), "the host is paused");
 }
@@ -261,14 +260,14 @@ fn a_held_pack_is_handled_until_the_time_for_holds_is_over_or_the_host_pauses() 
 fn the_rest_of_a_pack_waits_if_the_host_is_paused_or_the_sockets_service_has_ended() {
     let (mut rotation, _, [peer, _]) = reading();
     assert_eq!(rotation.offer(peer, 7, true), Offer::Deliver);
-    rotation.step(|| now(1));
+    rotation.done(|| now(1));
     assert_eq!(rotation.offer_more(peer, 7, true), Offer::Deliver);
-    rotation.step(|| now(2));
+    rotation.done(|| now(2));
     assert!(matches!(rotation.offer_more(peer, 7, false), Offer::Hold(_)));
 
     let (mut rotation, _, [peer, _]) = reading();
     assert_eq!(rotation.offer(peer, 7, true), Offer::Deliver);
-    rotation.step(|| now(200));
+    rotation.done(|| now(200));
     assert!(!rotation.may_read(), "the turn's time for receiving is used up");
     assert!(matches!(rotation.offer_more(peer, 7, true), Offer::Hold(_)));
 }

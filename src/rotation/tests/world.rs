@@ -296,7 +296,6 @@ impl World {
             }
             Deed::ResumeHost => {
                 (0..self.sockets.len()).for_each(|socket| self.act(Deed::Resume(socket)));
-                self.rotation.begin_with_longest_wait();
             }
         }
     }
@@ -342,7 +341,7 @@ impl World {
 
     fn step(&mut self) {
         let Self { rotation, clock, readings, .. } = self;
-        rotation.step(|| {
+        rotation.done(|| {
             *readings += 1;
             Self::now(*clock)
         });

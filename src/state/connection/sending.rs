@@ -8,6 +8,7 @@ use crate::flow::Steps;
 use crate::name::ChannelName;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::ConnectionId;
+use crate::task::{Agenda, Task, Tracked};
 
 /// Why a call to a channel met `WouldBlock`. `members` is a digest of the members that took calls then: with
 /// other members, a key may have another owner.
@@ -30,14 +31,14 @@ pub(crate) struct Mark {
     pub(crate) messages: u64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Sending {
     /// Connections whose queues will be flushed soon.
-    pub(crate) open: Worklist<ConnectionIx>,
+    pub(crate) open: Tracked<Worklist<ConnectionIx>>,
     /// Which list of writes the next step begins with.
     pub(crate) next_list: usize,
     /// Connections whose sockets were full at the last flush.
-    pub(crate) full: Worklist<ConnectionId>,
+    pub(crate) full: Tracked<Worklist<ConnectionId>>,
     /// When payload for a full socket last made progress. Progress sets this to `None`, and the next turn sets it
     /// to its own time.
     pub(crate) moved_at: Option<ClockTime>,
@@ -49,29 +50,53 @@ pub(crate) struct Sending {
     pub(crate) is_blocked: bool,
     /// When a turn or a call between turns last looked for grants.
     pub(crate) looked_at: RealTime,
-    /// Connections that get their credit when the host's pause ends.
-    pub(crate) owed_credit: Vec<ConnectionId>,
     /// Connections whose senders have credit that they could give back.
-    pub(crate) grown: Worklist<ConnectionId>,
+    pub(crate) grown: Tracked<Worklist<ConnectionId>>,
     /// When the engine last looked for unused credit, and when for unused buffers.
     pub(crate) reclaimed_at: ClockTime,
     pub(crate) trimmed_at: ClockTime,
     /// When each connection must confirm the messages that it has handled, the earliest first.
-    pub(crate) confirmations: VecDeque<(ClockTime, ConnectionId)>,
+    pub(crate) confirmations: Tracked<VecDeque<(ClockTime, ConnectionId)>>,
     /// Channels on which a call was refused, until the host has heard that it is worth trying again.
-    pub(crate) refused: Vec<(TopologyIx, ChannelName, Obstacle)>,
+    pub(crate) refused: Tracked<Vec<(TopologyIx, ChannelName, Obstacle)>>,
     /// Connections that tell their peers of given-up requests in the next turn.
-    pub(crate) cancelling: VecDeque<ConnectionId>,
+    pub(crate) cancelling: Tracked<VecDeque<ConnectionId>>,
     /// Publishers whose open batch will be sent soon.
-    pub(crate) batches: Vec<TopologyIx>,
+    pub(crate) batches: Tracked<Vec<TopologyIx>>,
     /// Publishers whose subscribers have changed lately.
-    pub(crate) changed: Vec<TopologyIx>,
-    /// The channel of the last call that had only one server, its connection, and the count of changes at which that held.
-    pub(crate) only_server: Option<(ChannelName, ConnectionIx, u64)>,
+    pub(crate) changed: Tracked<Vec<TopologyIx>>,
+    /// While a beacon waits for a strict budget: the count of writes that completes it.
+    pub(crate) beacon: Tracked<Option<u64>>,
     /// The buffer for the head of the record that is being sent.
     pub(crate) head: Vec<u8>,
 
     pub(crate) steps: Steps,
+}
+
+impl Sending {
+    pub(crate) fn new(agenda: &Agenda) -> Self {
+        Self {
+            open: agenda.list(&[Task::Writes]),
+            next_list: 0,
+            full: agenda.list(&[Task::FullQueues]),
+            moved_at: None,
+            flush_at: RealTime::START,
+            is_deferred: false,
+            is_blocked: false,
+            looked_at: RealTime::START,
+            grown: agenda.list(&[Task::Credit]),
+            reclaimed_at: ClockTime::START,
+            trimmed_at: ClockTime::START,
+            confirmations: agenda.list(&[Task::Confirmations]),
+            refused: agenda.list(&[Task::Refusals]),
+            cancelling: agenda.list(&[Task::Cancels]),
+            batches: agenda.list(&[Task::Writes]),
+            changed: agenda.list(&[Task::Subscribers]),
+            beacon: agenda.list(&[Task::Beacons]),
+            head: Vec::new(),
+            steps: Steps::default(),
+        }
+    }
 }
 
 /// The lists of [`Sending`] that a connection is on.
@@ -80,6 +105,7 @@ pub(crate) struct Sending {
 pub(crate) struct Listed {
     pub(crate) open: bool,
     pub(crate) full: bool,
+    /// It gets its credit from the scan that follows the host's pause.
     pub(crate) owed_credit: bool,
     pub(crate) grown: bool,
     /// On the list of `Ends`.

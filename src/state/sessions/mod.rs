@@ -23,6 +23,7 @@ use crate::config::Config;
 
 use crate::requests::incoming::Replies;
 use crate::requests::outgoing::Requests;
+use crate::task::{Agenda, Task, Tracked};
 use crate::wire::HostState;
 
 /// The rotation knows a session by its index plus this number, and a socket of the table by a lower one.
@@ -41,24 +42,24 @@ pub(crate) struct Sessions {
     pub(crate) closing: usize,
     /// Sessions have a number of their own, so their requests and tokens are never taken for those of peers.
     pub(crate) engine: EngineNumber,
-    pub(crate) requests: Requests,
+    pub(crate) requests: Tracked<Requests>,
     pub(crate) replies: Replies,
     /// The next ping of each open session.
-    pub(crate) pings: TimerHeap<(ClockTime, Key)>,
+    pub(crate) pings: Tracked<TimerHeap<(ClockTime, Key)>>,
     /// The time limit of each link that dials, is no session yet, or waits for the other end's close.
-    pub(crate) limits: TimerHeap<(ClockTime, Key)>,
+    pub(crate) limits: Tracked<TimerHeap<(ClockTime, Key)>>,
     /// When each dialler dials, and each listener opens or closes its port.
-    pub(crate) wakes: TimerHeap<(ClockTime, Key)>,
+    pub(crate) wakes: Tracked<TimerHeap<(ClockTime, Key)>>,
     /// Once the engine stops: when all sockets close.
     pub(crate) closes_at: Option<ClockTime>,
     /// The scan that brings each link up to date with its listener or dialler, and with the host.
-    pub(crate) scan: Scan,
+    pub(crate) scan: Tracked<Scan>,
     /// Sessions whose output will be written soon.
-    pub(crate) unflushed: Worklist<Key>,
+    pub(crate) unflushed: Tracked<Worklist<Key>>,
     /// Sessions that a leaving host closes now, unless they have an open request or unread input.
-    pub(crate) draining: BTreeSet<Key>,
+    pub(crate) draining: Tracked<BTreeSet<Key>>,
     /// Listeners that the host drains, with their deadlines, until it has heard that they are done.
-    pub(crate) drains: Vec<(Key, Option<ClockTime>)>,
+    pub(crate) drains: Tracked<Vec<(Key, Option<ClockTime>)>>,
 
     /// Whether the host has ever drained a listener.
     pub(crate) has_drained: bool,
@@ -68,23 +69,26 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config, agenda: &Agenda) -> Self {
         let engine = EngineNumber::next();
         Self {
             groups: Slots::new(),
             links: Slots::new(),
             closing: 0,
             engine,
-            requests: Requests::new(config.requests_max, engine),
+            requests: agenda.track(
+                &[Task::SessionTimeOuts, Task::LateResponses],
+                Requests::new(config.requests_max, engine),
+            ),
             replies: Replies::new(config.replies_max, engine),
-            pings: TimerHeap::new(),
-            limits: TimerHeap::new(),
-            wakes: TimerHeap::new(),
+            pings: agenda.track(&[Task::Pings], TimerHeap::new()),
+            limits: agenda.track(&[Task::Pings, Task::SessionLimits], TimerHeap::new()),
+            wakes: agenda.track(&[Task::Ports], TimerHeap::new()),
             closes_at: None,
-            scan: Scan::default(),
-            unflushed: Worklist::default(),
-            draining: BTreeSet::new(),
-            drains: Vec::new(),
+            scan: agenda.list(&[Task::SessionScan]),
+            unflushed: agenda.list(&[Task::Writes]),
+            draining: agenda.list(&[Task::LeavingSessions]),
+            drains: agenda.list(&[Task::SessionDrains]),
             has_drained: false,
 
             scratch: None,

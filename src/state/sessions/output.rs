@@ -58,6 +58,11 @@ impl Output {
         self.backlog.capacity() + self.latest.as_ref().map_or(0, |latest| latest.memory())
     }
 
+    /// Returns whether the socket has taken nothing yet.
+    pub(crate) fn is_unbegun(&self) -> bool {
+        self.written == 0
+    }
+
     /// Returns whether the stream so far has this length, and the socket has taken none of it.
     pub(crate) fn is_only(&self, bytes: usize) -> bool {
         self.written == 0 && self.len() == bytes

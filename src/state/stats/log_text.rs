@@ -71,6 +71,7 @@ fn place(event: &HostEvent) -> Option<(About, Level)> {
         }
         HostEvent::Failed { failure: Failure::NoSocket, .. }
         | HostEvent::Ended { .. }
+        | HostEvent::Abandoned(_)
         | HostEvent::Session(SessionNews::Writable(_) | SessionNews::Ended(..))
         | HostEvent::Gap { .. }
         | HostEvent::PeerWritable(_)
@@ -202,6 +203,7 @@ impl LogText<'_> {
             // These are not logged, or only as details.
             HostEvent::Gap { .. }
             | HostEvent::Ended { .. }
+            | HostEvent::Abandoned(_)
             | HostEvent::PeerWritable(_)
             | HostEvent::ChannelWritable(..)
             | HostEvent::Session(_) => Ok(()),

@@ -1,0 +1,187 @@
+//! The names of all tasks, and how work announces itself. This module must not know what a task does.
+
+use std::ops::{BitAnd, BitOr, Deref, DerefMut};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// A kind of work, in the order of a turn. `protocol/tasks.rs` has a row for each.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Task {
+    #[default]
+    Polling,
+    Writes,
+    Links,
+    ClosedLinks,
+    Ports,
+    Publishers,
+    Openings,
+    Authentication,
+    Descriptors,
+    Scan,
+    Events,
+    FullQueues,
+    OwnCalls,
+    Receiving,
+    ReadingAhead,
+    Accepts,
+    Tls,
+    HalfClosed,
+    Probes,
+    Beacons,
+    Verdicts,
+    TimeOuts,
+    LateReplies,
+    Cancels,
+    Subscribers,
+    LateHandshakes,
+    Handshakes,
+    Reminders,
+    Certificates,
+    Dials,
+    Confirmations,
+    Credit,
+    Buffers,
+    Pings,
+    SessionLimits,
+    SessionTimeOuts,
+    LateResponses,
+    SessionScan,
+    LeavingSessions,
+    SessionDrains,
+    Closes,
+    Sweep,
+    Drains,
+    Refusals,
+    Stop,
+}
+
+impl Task {
+    pub(crate) const COUNT: usize = Self::Stop as usize + 1;
+}
+
+/// A set of tasks. It yields their numbers in the order of a turn.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Tasks(u64);
+
+impl Tasks {
+    pub(crate) const NONE: Self = Self(0);
+    pub(crate) const ALL: Self = Self((1 << Task::COUNT) - 1);
+
+    pub(crate) const fn of(tasks: &[Task]) -> Self {
+        match tasks {
+            [] => Self::NONE,
+            [first, rest @ ..] => Self(1 << *first as u32 | Self::of(rest).0),
+        }
+    }
+
+    pub(crate) const fn of_number(number: usize) -> Self {
+        Self(1 << number)
+    }
+
+    /// Returns all tasks from the one with this number on.
+    pub(crate) const fn from_number(number: usize) -> Self {
+        Self(Self::ALL.0 >> number << number)
+    }
+
+    pub(crate) const fn without(self, others: Self) -> Self {
+        Self(self.0 & !others.0)
+    }
+
+    pub(crate) const fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    pub(crate) const fn contains(self, task: Task) -> bool {
+        self.0 >> task as u32 & 1 == 1
+    }
+
+    pub(crate) const fn set(&mut self, task: Task, is_in: bool) {
+        self.0 = self.0 & !(1 << task as u32) | (is_in as u64) << task as u32;
+    }
+}
+
+impl BitOr for Tasks {
+    type Output = Self;
+
+    fn bitor(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+}
+
+impl BitAnd for Tasks {
+    type Output = Self;
+
+    fn bitand(self, other: Self) -> Self {
+        Self(self.0 & other.0)
+    }
+}
+
+impl Iterator for Tasks {
+    type Item = usize;
+
+    #[inline]
+    fn next(&mut self) -> Option<usize> {
+        let number = (self.0 != 0).then(|| self.0.trailing_zeros() as usize)?;
+        self.0 &= self.0 - 1;
+        Some(number)
+    }
+}
+
+/// The tasks that may have work. All lists and timers of an engine share it with the scheduler.
+///
+/// Only the engine's thread uses it, so a plain load and a store suffice. With `Rc` and `Cell`, the engine would not be `Send`.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Agenda(Arc<AtomicU64>);
+
+impl Agenda {
+    #[inline]
+    pub(crate) fn tasks(&self) -> Tasks {
+        Tasks(self.0.load(Relaxed))
+    }
+
+    #[inline]
+    pub(crate) fn replace(&self, tasks: Tasks) {
+        self.0.store(tasks.0, Relaxed);
+    }
+
+    #[inline]
+    pub(crate) fn announce(&self, tasks: Tasks) {
+        self.replace(self.tasks() | tasks);
+    }
+
+    /// Returns a container that announces these tasks now, and with each write.
+    pub(crate) fn track<T>(&self, tasks: &[Task], content: T) -> Tracked<T> {
+        self.announce(Tasks::of(tasks));
+        Tracked { content, agenda: self.clone(), tasks: Tasks::of(tasks) }
+    }
+
+    /// Does the same for one that begins empty.
+    pub(crate) fn list<T: Default>(&self, tasks: &[Task]) -> Tracked<T> {
+        self.track(tasks, T::default())
+    }
+}
+
+/// A list, timer or other state on which tasks depend. Each mutable access announces them, so no caller can forget that.
+#[derive(Debug)]
+pub(crate) struct Tracked<T> {
+    content: T,
+    agenda: Agenda,
+    tasks: Tasks,
+}
+
+impl<T> Deref for Tracked<T> {
+    type Target = T;
+
+    #[inline]
+    fn deref(&self) -> &T {
+        &self.content
+    }
+}
+
+impl<T> DerefMut for Tracked<T> {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut T {
+        self.agenda.announce(self.tasks);
+        &mut self.content
+    }
+}

@@ -1,0 +1,247 @@
+//! Runs the tasks of a turn: one lap within the budget, and then work for peers within the allowance.
+
+use super::events::{self, AnyHost};
+use super::receive;
+use crate::clock::{ClockTime, RealTime};
+use crate::protocol::closing::host_state;
+use crate::protocol::receiving::intake;
+use crate::protocol::tasks::{self, LIVENESS, Row, TABLE, TURNOVER, WRITES};
+use crate::rotation::RotationEnd;
+use crate::state::Core;
+use crate::state::schedule::{Asking, WAIT_MAX};
+use crate::task::{Task, Tasks};
+
+/// These run again after the lap, so that what a turn has caused needs no further turn.
+const TAIL: [Task; 4] = [Task::Writes, Task::Refusals, Task::Events, Task::Writes];
+
+/// The time of a turn.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Budget {
+    pub(crate) begun: RealTime,
+    /// The end that the host has set, if it has.
+    pub(crate) end: Option<RealTime>,
+    /// Whether the turn has made no call of the system since it began.
+    pub(crate) is_fresh: bool,
+    /// Whether it follows another turn of the same call.
+    pub(crate) is_repeated: bool,
+}
+
+impl Budget {
+    pub(crate) const fn of_call(begun: RealTime, end: Option<RealTime>) -> Self {
+        Self { begun, end, is_fresh: false, is_repeated: false }
+    }
+}
+
+/// What the tasks of a turn have done.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Done {
+    /// Why receiving ended.
+    pub(super) end: RotationEnd,
+    pub(super) was_overdue: bool,
+    /// The reading of the clock that followed their last step, if there was one.
+    pub(super) at: Option<RealTime>,
+}
+
+struct Lap<'a> {
+    core: &'a mut Core,
+    host: &'a mut dyn AnyHost,
+    budget: Budget,
+    /// The time of the turn, and when its steps must end.
+    now: ClockTime,
+    end: RealTime,
+    /// The tasks that get their next step whatever the time.
+    owed: Tasks,
+    has_stepped: bool,
+    is_beyond_budget: bool,
+    /// Whether a task was left with work, and the first that has not had the whole budget.
+    is_cut: bool,
+    cursor: Option<Task>,
+    done: Done,
+}
+
+/// Returns the tasks that may have work. The rings of the rotation need no announcement, because each is one word.
+#[inline]
+pub(super) fn pending(core: &Core) -> Tasks {
+    let mut input = Tasks::NONE;
+    input.set(Task::Receiving, core.rotation.work_left());
+    input.set(Task::ReadingAhead, core.rotation.has_unread());
+    core.schedule.agenda.tasks() | input
+}
+
+pub(super) fn run(core: &mut Core, budget: Budget, host: &mut dyn AnyHost) -> Done {
+    let (now, first) = (core.watch.moment().now, Tasks::from_number(core.schedule.cursor as usize));
+    let end = budget.end.unwrap_or_else(|| budget.begun.plus_nanos(core.rotation.turn_nanos()));
+    let mut lap = Lap {
+        core,
+        host,
+        budget,
+        now,
+        end,
+        owed: Tasks::ALL,
+        has_stepped: false,
+        is_beyond_budget: false,
+        is_cut: false,
+        cursor: None,
+        done: Done { at: budget.is_fresh.then_some(budget.begun), ..Done::default() },
+    };
+    for mut rest in [first, Tasks::ALL.without(first)] {
+        // A step can give work to the tasks behind it.
+        while let Some(number) = (pending(lap.core) & rest).next() {
+            rest = rest & Tasks::from_number(number + 1);
+            lap.visit(&TABLE[number]);
+        }
+    }
+    for task in TAIL {
+        if lap.core.schedule.agenda.tasks().contains(task) {
+            lap.visit(&TABLE[task as usize]);
+        }
+    }
+    lap.core.schedule.cursor = lap.cursor.unwrap_or_default();
+    if lap.is_cut {
+        lap.use_allowance();
+    }
+    lap.done
+}
+
+impl Lap<'_> {
+    /// Gives a task its part of the lap.
+    fn visit(&mut self, row: &Row) {
+        let need = tasks::ask(self.core, row);
+        if need.at > self.now && !need.has_passes() {
+            return;
+        }
+        let (is_first, mut end) = (!self.has_stepped, self.end);
+        if row.task == Task::Tls {
+            let time = self.core.tuning.tls_time_max;
+            self.end = self.budget.end.unwrap_or(end.plus(time));
+            end = self.end.min(self.time().plus(time));
+        }
+        if !self.take_steps(row, end) {
+            self.is_cut = true;
+            self.cursor = self.cursor.or((!is_first).then_some(row.task));
+        }
+    }
+
+    /// Takes the steps of a task until `end`. Returns whether it is done for this turn.
+    fn take_steps(&mut self, row: &Row, end: RealTime) -> bool {
+        let is_done = match row.step {
+            Some(step) => self.repeat(row.task, end, |lap| {
+                step(lap.core);
+                let need = (row.need)(lap.core);
+                need.asking == Asking::InPass || need.at <= lap.now && !need.has_passes()
+            }),
+            None => self.run_own(row.task, end),
+        };
+        let need = (row.need)(self.core);
+        self.core.schedule.note(row.task, if is_done { need.after_pass() } else { need }, self.now);
+        if !is_done {
+            self.core.schedule.leave(row.task, self.now);
+        }
+        is_done
+    }
+
+    /// Repeats a step for as long as it returns true, and there is time. Returns whether the step has ended that.
+    #[inline]
+    fn repeat(&mut self, task: Task, end: RealTime, mut step: impl FnMut(&mut Self) -> bool) -> bool {
+        while self.may_step(task, end) {
+            self.done.at = None;
+            if !step(self) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Runs a task that needs the host, or reads the clock itself.
+    fn run_own(&mut self, task: Task, end: RealTime) -> bool {
+        if task == Task::Events {
+            // Those that the handlers cause meanwhile wait for the other tasks.
+            let last = self.core.events.last();
+            return self.repeat(task, end, |lap| {
+                events::deliver_next(lap.core, lap.host);
+                !lap.core.events.is_delivered(last)
+            });
+        }
+        let mut ended = RotationEnd::TurnTime;
+        if self.may_step(task, end) {
+            let times = (self.time(), end);
+            ended = match task {
+                Task::OwnCalls => receive::own_calls(self.core, times, self.host),
+                Task::Receiving => receive::run(self.core, self.budget.begun, times, self.host),
+                _ => receive::read_ahead(self.core, times, self.is_beyond_budget),
+            };
+            self.done.at = Some(self.core.rotation.now());
+        }
+        if task != Task::ReadingAhead {
+            self.done.end = self.done.end.max(ended);
+        }
+        ended != RotationEnd::TurnTime
+    }
+
+    /// Returns whether a task may take a step now, and counts that step.
+    #[inline]
+    fn may_step(&mut self, task: Task, end: RealTime) -> bool {
+        if !self.owed.contains(task) && self.time() >= end {
+            return false;
+        }
+        self.has_stepped = true;
+        if self.core.tuning.strict_budget {
+            self.owed = Tasks::NONE;
+        } else if !WRITES.contains(task) {
+            self.owed.set(task, false);
+        }
+        true
+    }
+
+    /// Returns the time after the last step.
+    #[inline]
+    fn time(&mut self) -> RealTime {
+        *self.done.at.get_or_insert_with(|| self.core.clock.now())
+    }
+
+    /// Lets work for peers go beyond the budget, as far as its wait allows.
+    #[cold]
+    fn use_allowance(&mut self) {
+        let is_strict = self.core.tuning.strict_budget;
+        let deadline = host_state::deadline(self.core).filter(|until| *until <= self.now);
+        let (mut urgent, begun) = (LIVENESS, self.time());
+        urgent.set(Task::Stop, deadline.is_some());
+        (self.owed, self.is_beyond_budget) = (Tasks::NONE, true);
+        self.done.was_overdue = self.spend(urgent, begun, u64::MAX);
+        if !is_strict {
+            // A host that turns without a break gains nothing by longer turns.
+            self.spend(TURNOVER, begun, self.core.schedule.pace.away / 2);
+        }
+        let next_turn = self.now.plus_nanos(self.core.schedule.pace.nanos);
+        if let Some(until) = deadline.filter(|until| !is_strict || next_turn >= until.plus(WAIT_MAX)) {
+            self.complete_stop(until);
+        }
+    }
+
+    /// Runs those of `tasks` that are due, each until its allowance is over, or at `most` so many nanoseconds, both counted from
+    /// `begun`. Returns whether any took a step.
+    fn spend(&mut self, tasks: Tasks, begun: RealTime, most: u64) -> bool {
+        self.has_stepped = false;
+        for row in tasks.map(|number| &TABLE[number]) {
+            let allowance = self.core.schedule.allowance(row.task, self.now).min(most);
+            if allowance > 0 {
+                tasks::ask(self.core, row);
+                if self.core.schedule.is_due(row.task, self.now) {
+                    self.take_steps(row, begun.plus_nanos(allowance));
+                }
+            }
+        }
+        self.has_stepped
+    }
+
+    /// Completes the stop of a host whose deadline has passed, up to its last event: its process may be ended soon.
+    fn complete_stop(&mut self, until: ClockTime) {
+        self.core.unbudgeted(|core| {
+            host_state::stop(core, until);
+            host_state::finish_stops(core, self.now);
+        });
+        intake::take_input(self.core);
+        events::deliver_to_the_last(self.core, self.host);
+        self.done = Done { was_overdue: true, at: None, ..self.done };
+    }
+}
