@@ -119,6 +119,16 @@ const _: () = {
     }
 };
 
+/// Returns the tasks that may have work. Those of the rotation need no announcement, because each has one word that tells.
+#[inline]
+pub(crate) fn pending(core: &Core) -> Tasks {
+    let mut input = Tasks::NONE;
+    input.set(Task::Polling, core.rotation.is_blind());
+    input.set(Task::Receiving, core.rotation.work_left());
+    input.set(Task::ReadingAhead, core.rotation.has_unread());
+    core.schedule.agenda.tasks() | input
+}
+
 /// Asks a task what it needs, and notes that.
 #[inline]
 pub(crate) fn ask(core: &mut Core, row: &Row) -> Need {
@@ -133,7 +143,7 @@ pub(crate) fn ask(core: &mut Core, row: &Row) -> Need {
 /// finds input, the next turn is due now.
 #[inline]
 pub(crate) fn next_due(core: &mut Core) -> Due {
-    for number in core.schedule.agenda.tasks() {
+    for number in pending(core) {
         ask(core, &TABLE[number]);
     }
     debug_assert_eq!(
@@ -142,11 +152,7 @@ pub(crate) fn next_due(core: &mut Core) -> Due {
     );
     let (now, due) = (now(core), core.schedule.next_due(now(core)));
     let is_left = due.is_some_and(|(at, reason)| at < now || reason == DueReason::WorkLeft);
-    if !is_left && (core.rotation.work_left() || core.io.has_input()) {
-        Some((now, DueReason::WorkLeft))
-    } else {
-        due
-    }
+    if !is_left && core.io.has_input() { Some((now, DueReason::WorkLeft)) } else { due }
 }
 
 #[inline]

@@ -42,6 +42,7 @@ pub(crate) struct Held<R> {
     /// The number that the caller gave the peer.
     pub(crate) owner: u32,
     /// The size that the caller gave for the record.
+    #[cfg(test)]
     pub(crate) bytes: u64,
     /// The record.
     pub(crate) record: R,
@@ -233,7 +234,13 @@ impl<R> Rotation<R> {
         let (key, owner) = self.next_holder(socket)?;
         let (record, bytes) = self.peers[key.index()].hold.as_mut()?.lend()?;
         self.charge_record(key, bytes);
-        Some(Held { loan: Loan(key), owner, bytes, record })
+        Some(Held {
+            loan: Loan(key),
+            owner,
+            #[cfg(test)]
+            bytes,
+            record,
+        })
     }
 
     /// Passes over the hold of that peer until [`note_room`](Self::note_room). Only a peer with credit may wait, because any other

@@ -236,7 +236,7 @@ impl Schedule {
     pub(crate) fn misses(&self, task: Task, need: Need) -> bool {
         let (at, reason) = self.times[task as usize];
         !self.agenda.tasks().contains(task)
-            && (need.asking != Asking::Announced
+            && (need.has_passes()
                 || need.at < at
                 || need.at < ClockTime::END && need.reason.is_some() && reason.is_none())
     }

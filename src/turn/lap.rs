@@ -59,15 +59,6 @@ struct Lap<'a> {
     done: Done,
 }
 
-/// Returns the tasks that may have work. The rings of the rotation need no announcement, because each is one word.
-#[inline]
-pub(super) fn pending(core: &Core) -> Tasks {
-    let mut input = Tasks::NONE;
-    input.set(Task::Receiving, core.rotation.work_left());
-    input.set(Task::ReadingAhead, core.rotation.has_unread());
-    core.schedule.agenda.tasks() | input
-}
-
 pub(super) fn run(core: &mut Core, budget: Budget, host: &mut dyn AnyHost) -> Done {
     let (now, first) = (core.watch.moment().now, Tasks::from_number(core.schedule.cursor as usize));
     let end = budget.end.unwrap_or_else(|| budget.begun.plus_nanos(core.rotation.turn_nanos()));
@@ -86,7 +77,7 @@ pub(super) fn run(core: &mut Core, budget: Budget, host: &mut dyn AnyHost) -> Do
     };
     for mut rest in [first, Tasks::ALL.without(first)] {
         // A step can give work to the tasks behind it.
-        while let Some(number) = (pending(lap.core) & rest).next() {
+        while let Some(number) = (tasks::pending(lap.core) & rest).next() {
             rest = rest & Tasks::from_number(number + 1);
             lap.visit(&TABLE[number]);
         }

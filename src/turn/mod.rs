@@ -109,7 +109,7 @@ pub(crate) fn run(core: &mut Core, now: ClockTime, budget: Budget, host: &mut dy
     (core.schedule.polled_at, core.sending.is_deferred) = (budget.begun, false);
     intake::take_poll(core);
     scan::open_prepared(core);
-    let done = if lap::pending(core).is_empty() { Done::default() } else { lap::run(core, budget, host) };
+    let done = if tasks::pending(core).is_empty() { Done::default() } else { lap::run(core, budget, host) };
     let next = tasks::next_due(core);
     if cfg!(debug_assertions) {
         core.table.verify();
