@@ -190,7 +190,7 @@ impl Engine {
         self.register(|core| session::unregister(core, channel))
     }
 
-    /// Changes the registrations, and makes a turn due. A refusal that has opened no socket wakes nobody.
+    /// Changes the registrations, and makes a turn due. A refusal wakes nobody, unless it has consumed the signal of other work.
     fn register<T>(
         &mut self,
         change: impl FnOnce(&mut Core) -> Result<T, RegisterError>,

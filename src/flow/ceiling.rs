@@ -39,6 +39,7 @@ impl Steps {
 pub(super) struct Carried {
     pub(super) cost: u64,
     pub(super) frames: u64,
+    pub(super) records: u64,
     pub(super) steps: u64,
 }
 
@@ -59,16 +60,17 @@ impl CeilingWatch {
     /// the connection for long enough.
     pub(super) fn note(&mut self, now: ClockTime, carried: Carried, size: u64, round_trip: Duration) -> bool {
         let (began, before) = self.began;
-        let (took, cost, frames) =
-            (now.since(began), carried.cost - before.cost, carried.frames - before.frames);
+        let (took, cost) = (now.since(began), carried.cost - before.cost);
+        let (frames, records) = (carried.frames - before.frames, carried.records - before.records);
         if took < PERIOD {
             return false;
         }
         let trips = took.as_nanos().checked_div(round_trip.as_nanos()).unwrap_or(0) as u64;
-        // One record in each cycle has waited for no credit, however large it is.
+        // One frame or one record in each cycle has waited for no credit, however large it is.
         let carries_a_window = |cycles: u64| {
             cycles >= CYCLES_MIN.into()
                 && 2 * frames >= 3 * cycles
+                && !(cycles * 2 / 3..cycles * 3 / 2).contains(&records)
                 && (size * 2 / 3..size * 4).contains(&(cost / cycles))
         };
         let is_limited = carries_a_window(carried.steps - before.steps) || carries_a_window(trips);

@@ -187,7 +187,7 @@ impl Link {
     fn grant(&mut self) -> Option<Grant> {
         std::mem::take(&mut self.is_grant_due).then(|| {
             let (limit, consumed) = self.window.grant(&self.watch.moment(), false, &mut self.budget);
-            self.window.watch_ceiling(self.watch.moment().now, self.round_trip, 0);
+            self.window.watch_ceiling(self.watch.moment().now, self.round_trip, (0, u64::MAX));
             Grant { limit, consumed, ..Grant::default() }
         })
     }

@@ -150,12 +150,17 @@ impl Window {
     }
 
     /// Notes that a grant has left. Returns true once, when the ceiling has limited the connection for seconds.
-    pub(crate) fn watch_ceiling(&mut self, now: ClockTime, round_trip: Duration, steps: u64) -> bool {
+    pub(crate) fn watch_ceiling(
+        &mut self,
+        now: ClockTime,
+        round_trip: Duration,
+        (steps, records): (u64, u64),
+    ) -> bool {
         if self.is_limited || self.size < self.ceiling.into() {
             self.at_ceiling = None;
             return false;
         }
-        let carried = Carried { cost: self.consumed, frames: self.overhead / FRAME_CHARGE, steps };
+        let carried = Carried { cost: self.consumed, frames: self.overhead / FRAME_CHARGE, records, steps };
         let watch = self.at_ceiling.get_or_insert_with(|| CeilingWatch::new(now, carried));
         self.is_limited = watch.note(now, carried, self.size, round_trip);
         self.is_limited

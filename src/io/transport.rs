@@ -390,6 +390,19 @@ impl Io {
         self.close_as(socket, linger, false);
     }
 
+    /// Closes a listener that was just opened. It has no event, so a host that tries again after each wait does not spin.
+    pub(crate) fn discard(&mut self, socket: SocketId) {
+        match &mut self.sockets {
+            Sockets::Libzmq(sockets) => sockets.discard(self.shared.registry(), socket),
+            Sockets::Direct(sockets) => sockets.discard(&mut self.shared, socket),
+        }
+    }
+
+    /// Returns whether such a socket has not ended yet. [`Io::step`] looks for that.
+    pub(crate) fn has_discarded(&self) -> bool {
+        matches!(&self.sockets, Sockets::Libzmq(sockets) if sockets.has_discarded())
+    }
+
     /// Does the same as [`Io::close`]. `is_confirmed` says that the peer has taken everything but the notice of this
     /// end. An engine that is dropped then need not wait for the peer's close.
     pub(crate) fn close_as(&mut self, socket: SocketId, linger: Linger, is_confirmed: bool) {
@@ -406,7 +419,8 @@ impl Io {
                 while sockets.has_unheard() {
                     sockets.hear_next(self.shared.registry());
                 }
-                time_max
+                sockets.free_discarded(self.shared.registry());
+                if sockets.has_discarded() { time_max.min(Duration::from_millis(1)) } else { time_max }
             }
             Sockets::Direct(sockets) => sockets.wind_down(&mut self.shared).min(time_max),
         };

@@ -79,8 +79,9 @@ fn withdraw(core: &mut Core, index: ConnectionIx, request: RequestId, place: Pla
         core.requests.renumber(index.number(), |serial| withdrawn.before(serial));
         withdrawn.mark_applied();
     }
-    // What waited behind the request may leave now.
+    // What waited behind the request may leave now. The queue has room even if its socket is full, and gets no flush.
     egress::flush_soon(&mut core.sending, connection);
+    egress::note_room(core, index);
     true
 }
 

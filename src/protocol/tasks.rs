@@ -64,7 +64,7 @@ const fn of_turn(task: Task, need: fn(&Core) -> Need) -> Row {
 pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::Polling, |core| Need::work(core.io.has_news() || core.rotation.is_blind()), intake::poll_on),
     row(Task::Writes, |core| Need::work(flushing::has_waiting(core)), write),
-    row(Task::Links, |core| Need::work(core.io.has_steps()), |core| in_io(core, Io::step)),
+    row(Task::Links, links, |core| in_io(core, Io::step)),
     row(Task::ClosedLinks, closed_links, |core| in_io(core, Io::end_overdue)),
     row(Task::Ports, ports, session::timers::wake),
     row(Task::Publishers, publishers, |core| in_io(core, Io::tend)),
@@ -177,6 +177,10 @@ fn in_io(core: &mut Core, step: fn(&mut Io)) {
 fn write(core: &mut Core) {
     flushing::flush_waiting(core);
     intake::take_input(core);
+}
+
+fn links(core: &Core) -> Need {
+    Need::NONE.passing(core.io.has_discarded(), false).or_work(core.io.has_steps())
 }
 
 /// The time of a closed link is real, so it is converted anew in each turn. After `Event::Stopped` no timer is left (contract §7).

@@ -7,7 +7,7 @@ use super::{client_server, intents, keys, registry, verify};
 use crate::config::{SERVES_MAX, check_window};
 use crate::endpoint::{BindEndpoint, Endpoint, Lanes};
 use crate::error::RegisterError;
-use crate::io::{Linger, Listen, Mechanism};
+use crate::io::{Listen, Mechanism};
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, Generation, MeshName, Registration, Rid, SecurityId, TopologyName, Weight};
 use crate::protocol;
@@ -340,8 +340,9 @@ fn listen(
             Err(error) => {
                 for socket in opened {
                     let Some((id, key)) = core.table.close_socket(socket, None) else { continue };
+                    core.table.remove_socket(id);
                     core.rotation.remove_socket(key);
-                    core.io.close(id, Linger::None);
+                    core.io.discard(id);
                 }
                 return Err(RegisterError::Io { endpoint: endpoint.clone(), error });
             }

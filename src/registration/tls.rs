@@ -113,7 +113,7 @@ pub(crate) fn replace_shared(core: &mut Core, settings: Tls) -> Result<(), Regis
 }
 
 /// Ends every connection that the present settings would not let in. Returns how many peers, publishers,
-/// subscribers and sessions that were.
+/// subscribers and sessions that were. They get no further record from now on, and turns do the system calls.
 pub(crate) fn close_untrusted(core: &mut Core) -> usize {
     let is_checked =
         |connection: &Connection| !matches!(connection.side, Side::Loopback) && !connection.awaits_sweep();
@@ -123,10 +123,11 @@ pub(crate) fn close_untrusted(core: &mut Core) -> usize {
     for index in untrusted {
         let Some(connection) = core.table.get(index).filter(|it| is_checked(it)) else { continue };
         let is_known = connection.stands() || connection.may_deliver();
-        lifecycle::reject(core, index, RejectReason::NotAdmitted);
         if is_known {
+            // The sweep sends its reject.
             lifecycle::end(core, index, End::Lost(LostReason::Untrusted));
         } else {
+            lifecycle::reject(core, index, RejectReason::NotAdmitted);
             lifecycle::end_locally(core, index, LostReason::Untrusted);
         }
         count += usize::from(is_known);

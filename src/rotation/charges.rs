@@ -61,7 +61,7 @@ impl<R> Rotation<R> {
 
     /// Charges records. `step` gets their peer's stride, and tells the meter.
     #[inline(always)]
-    fn charge(&mut self, key: AccountKey, load: Load, step: impl FnOnce(&mut Meter, u8) -> bool) {
+    pub(super) fn charge(&mut self, key: AccountKey, load: Load, step: impl FnOnce(&mut Meter, u8) -> bool) {
         let Some(peer) = peer_mut(&mut self.peers, key) else { return };
         self.metered = Some(step(&mut self.meter, peer.stride));
         self.report.records += load.records;

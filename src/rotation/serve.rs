@@ -41,9 +41,6 @@ pub(crate) struct Held<R> {
     pub(crate) loan: Loan,
     /// The number that the caller gave the peer.
     pub(crate) owner: u32,
-    /// The size that the caller gave for the record.
-    #[cfg(test)]
-    pub(crate) bytes: u64,
     /// The record.
     pub(crate) record: R,
 }
@@ -234,13 +231,7 @@ impl<R> Rotation<R> {
         let (key, owner) = self.next_holder(socket)?;
         let (record, bytes) = self.peers[key.index()].hold.as_mut()?.lend()?;
         self.charge_record(key, bytes);
-        Some(Held {
-            loan: Loan(key),
-            owner,
-            #[cfg(test)]
-            bytes,
-            record,
-        })
+        Some(Held { loan: Loan(key), owner, record })
     }
 
     /// Passes over the hold of that peer until [`note_room`](Self::note_room). Only a peer with credit may wait, because any other
@@ -339,7 +330,8 @@ impl<R> Rotation<R> {
     /// If it is beyond the peer's share and no other peer has input, the socket's service ends.
     pub(crate) fn offer_control(&mut self, key: AccountKey, bytes: u64) {
         if self.note_read(key) {
-            self.charge_record(key, bytes);
+            // Its time says nothing of the handler's, so it must not lengthen the peer's stride.
+            self.charge(key, Load::of_one(bytes), |meter, _| meter.step());
             if let Some(cap) = self.peers[key.index()].share.spent(self.number) {
                 self.stop_spent(key.index(), cap);
             }

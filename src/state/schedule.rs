@@ -147,16 +147,16 @@ pub(crate) struct Schedule {
     pub(crate) wanted_at: Option<ClockTime>,
     /// A time before the poll of the present turn.
     pub(crate) polled_at: RealTime,
-    pub(crate) pace: Pace,
+    pub(crate) calls: Calls,
 }
 
 /// How the host calls for turns. The turns of one `turn_for` are one call.
 #[derive(Debug, Default)]
-pub(crate) struct Pace {
+pub(crate) struct Calls {
     called_at: ClockTime,
     last_gap: u64,
     /// For how many nanoseconds the host leaves work waiting.
-    pub(crate) nanos: u64,
+    pub(crate) gap: u64,
     /// When the last call really began and ended, and for how many nanoseconds before it the host was away.
     begun: RealTime,
     pub(crate) ended: RealTime,
@@ -179,7 +179,7 @@ impl Schedule {
             cursor: Task::default(),
             wanted_at: None,
             polled_at: RealTime::START,
-            pace: Pace::default(),
+            calls: Calls::default(),
         }
     }
 
@@ -213,8 +213,8 @@ impl Schedule {
         if self.left.contains(task) {
             self.left.set(task, self.is_due(task, now));
             // A task that never catches up has waited only as long as its oldest item.
-            let since = &mut self.left_since[task as usize];
-            *since = need.at.min(now).max(*since);
+            let oldest = if is_work { need.at } else { self.times[task as usize].0 };
+            self.left_since[task as usize] = self.left_since[task as usize].max(oldest);
         }
     }
 
@@ -257,19 +257,19 @@ impl Schedule {
 
     /// Takes the beginning of a call.
     ///
-    /// An idle host sleeps for long, and a busy one may be late once. So the pace slows down only if the host has left work
+    /// An idle host sleeps for long, and a busy one may be late once. So a long gap counts only if the host has left work
     /// waiting after a long gap, for another long gap.
     #[inline]
     pub(crate) fn note_call(&mut self, moment: &Moment, begun: RealTime) {
-        let pace = &mut self.pace;
-        let gap = moment.now.nanos_since(std::mem::replace(&mut pace.called_at, moment.now));
-        let last_gap = std::mem::replace(&mut pace.last_gap, gap);
-        pace.nanos = gap.min(if self.left.is_empty() { pace.nanos } else { last_gap });
-        pace.away = pace.nanos.saturating_sub(pace.ended.nanos_since(pace.begun));
-        pace.begun = begun;
+        let calls = &mut self.calls;
+        let gap = moment.now.nanos_since(std::mem::replace(&mut calls.called_at, moment.now));
+        let last_gap = std::mem::replace(&mut calls.last_gap, gap);
+        calls.gap = gap.min(if self.left.is_empty() { calls.gap } else { last_gap });
+        calls.away = calls.gap.saturating_sub(calls.ended.nanos_since(calls.begun));
+        calls.begun = begun;
         if gap > nanos(WATCH_STEP) {
             // The work of a stall falls due all at once, and needs its time. A wait that has had this excuse gets no second one.
-            let woke_at = std::mem::replace(&mut pace.woke_at, moment.now);
+            let woke_at = std::mem::replace(&mut calls.woke_at, moment.now);
             self.left_since
                 .iter_mut()
                 .filter(|since| **since > woke_at)
@@ -282,12 +282,12 @@ impl Schedule {
         self.left.contains(task).then(|| now.since(self.left_since[task as usize]))
     }
 
-    /// Returns how many nanoseconds a task may take beyond the budget. What it leaves waits for one more pace.
+    /// Returns how many nanoseconds a task may take beyond the budget. What it leaves waits for one more gap.
     pub(crate) fn allowance(&self, task: Task, now: ClockTime) -> u64 {
-        let wait = nanos(self.waited(task, now).unwrap_or_default()).saturating_add(self.pace.nanos);
+        let wait = nanos(self.waited(task, now).unwrap_or_default()).saturating_add(self.calls.gap);
         if wait >= nanos(WAIT_MAX) {
             return u64::MAX;
         }
-        self.pace.nanos * wait.saturating_sub(nanos(WAIT_MIN)) / (nanos(WAIT_MAX) - nanos(WAIT_MIN))
+        self.calls.gap * wait.saturating_sub(nanos(WAIT_MIN)) / (nanos(WAIT_MAX) - nanos(WAIT_MIN))
     }
 }

@@ -47,7 +47,7 @@ impl<'a> ToHost<'a> {
     pub(super) fn make_way(&mut self, core: &mut Core, account: AccountKey, catch_up: &dyn Fn(&mut Core)) {
         catch_up(core);
         let last = core.events.last();
-        while self.are_events_first && !core.events.is_delivered(last) && core.rotation.has_time() {
+        while self.are_events_first && !core.events.is_delivered(last) && has_time(core) {
             deliver_next(core, self.host);
             core.rotation.note_time(core.clock.now());
             catch_up(core);
@@ -67,6 +67,12 @@ impl<'a> ToHost<'a> {
             core.rotation.await_event(account, core.events.last());
         }
     }
+}
+
+/// Reads the clock, because the last records may not have been measured.
+fn has_time(core: &mut Core) -> bool {
+    core.rotation.note_time(core.clock.now());
+    core.rotation.has_time()
 }
 
 /// Passes every event to the host, including those that its own calls cause. Use this when the engine stops,

@@ -12,7 +12,7 @@ use crate::state::schedule::{Asking, WAIT_MAX};
 use crate::task::{Task, Tasks};
 
 /// These run again after the lap, so that what a turn has caused needs no further turn.
-const TAIL: [Task; 4] = [Task::Writes, Task::Refusals, Task::Events, Task::Writes];
+const TAIL: [Task; 5] = [Task::Writes, Task::Refusals, Task::Stop, Task::Events, Task::Writes];
 
 /// The time of a turn.
 #[derive(Debug, Clone, Copy)]
@@ -37,6 +37,8 @@ impl Budget {
 pub(super) struct Done {
     /// Why receiving ended.
     pub(super) end: RotationEnd,
+    /// Whether a task was left with work.
+    is_cut: bool,
     pub(super) was_overdue: bool,
     /// The reading of the clock that followed their last step, if there was one.
     pub(super) at: Option<RealTime>,
@@ -53,13 +55,42 @@ struct Lap<'a> {
     owed: Tasks,
     has_stepped: bool,
     is_beyond_budget: bool,
-    /// Whether a task was left with work, and the first that has not had the whole budget.
-    is_cut: bool,
+    /// The first task that the time has cut short, unless that has taken the turn's first step.
     cursor: Option<Task>,
     done: Done,
 }
 
 pub(super) fn run(core: &mut Core, budget: Budget, host: &mut dyn AnyHost) -> Done {
+    match host_state::deadline(core).filter(|until| is_last_turn(core, *until)) {
+        None => run_lap(core, budget, host),
+        Some(until) => core.unbudgeted(|core| run_last(core, budget, until, host)),
+    }
+}
+
+/// Returns whether this turn must complete the stop of a host with this deadline. Only a strict budget may put that off.
+#[cold]
+fn is_last_turn(core: &Core, until: ClockTime) -> bool {
+    let now = core.watch.moment().now;
+    until <= now
+        && (!core.tuning.strict_budget || now.plus_nanos(core.schedule.calls.gap) >= until.plus(WAIT_MAX))
+}
+
+/// Runs a lap, and completes the stop up to its last event: the host's process may be ended soon.
+#[cold]
+fn run_last(core: &mut Core, budget: Budget, until: ClockTime, host: &mut dyn AnyHost) -> Done {
+    let done = run_lap(core, budget, host);
+    // A handler may have taken the drain back.
+    if !done.is_cut || host_state::deadline(core) != Some(until) {
+        return done;
+    }
+    host_state::stop(core, until);
+    host_state::finish_stops(core, core.watch.moment().now);
+    intake::take_input(core);
+    events::deliver_to_the_last(core, host);
+    Done { was_overdue: true, at: None, ..done }
+}
+
+fn run_lap(core: &mut Core, budget: Budget, host: &mut dyn AnyHost) -> Done {
     let (now, first) = (core.watch.moment().now, Tasks::from_number(core.schedule.cursor as usize));
     let end = budget.end.unwrap_or_else(|| budget.begun.plus_nanos(core.rotation.turn_nanos()));
     let mut lap = Lap {
@@ -71,7 +102,6 @@ pub(super) fn run(core: &mut Core, budget: Budget, host: &mut dyn AnyHost) -> Do
         owed: Tasks::ALL,
         has_stepped: false,
         is_beyond_budget: false,
-        is_cut: false,
         cursor: None,
         done: Done { at: budget.is_fresh.then_some(budget.begun), ..Done::default() },
     };
@@ -88,7 +118,7 @@ pub(super) fn run(core: &mut Core, budget: Budget, host: &mut dyn AnyHost) -> Do
         }
     }
     lap.core.schedule.cursor = lap.cursor.unwrap_or_default();
-    if lap.is_cut {
+    if lap.done.is_cut {
         lap.use_allowance();
     }
     lap.done
@@ -108,7 +138,7 @@ impl Lap<'_> {
             end = self.end.min(self.time().plus(time));
         }
         if !self.take_steps(row, end) {
-            self.is_cut = true;
+            self.done.is_cut = true;
             self.cursor = self.cursor.or((!is_first).then_some(row.task));
         }
     }
@@ -193,19 +223,13 @@ impl Lap<'_> {
     /// Lets work for peers go beyond the budget, as far as its wait allows.
     #[cold]
     fn use_allowance(&mut self) {
-        let is_strict = self.core.tuning.strict_budget;
-        let deadline = host_state::deadline(self.core).filter(|until| *until <= self.now);
         let (mut urgent, begun) = (LIVENESS, self.time());
-        urgent.set(Task::Stop, deadline.is_some());
+        urgent.set(Task::Stop, host_state::deadline(self.core).is_some_and(|until| until <= self.now));
         (self.owed, self.is_beyond_budget) = (Tasks::NONE, true);
         self.done.was_overdue = self.spend(urgent, begun, u64::MAX);
-        if !is_strict {
+        if !self.core.tuning.strict_budget {
             // A host that turns without a break gains nothing by longer turns.
-            self.spend(TURNOVER, begun, self.core.schedule.pace.away / 2);
-        }
-        let next_turn = self.now.plus_nanos(self.core.schedule.pace.nanos);
-        if let Some(until) = deadline.filter(|until| !is_strict || next_turn >= until.plus(WAIT_MAX)) {
-            self.complete_stop(until);
+            self.spend(TURNOVER, begun, self.core.schedule.calls.away / 2);
         }
     }
 
@@ -223,16 +247,5 @@ impl Lap<'_> {
             }
         }
         self.has_stepped
-    }
-
-    /// Completes the stop of a host whose deadline has passed, up to its last event: its process may be ended soon.
-    fn complete_stop(&mut self, until: ClockTime) {
-        self.core.unbudgeted(|core| {
-            host_state::stop(core, until);
-            host_state::finish_stops(core, self.now);
-        });
-        intake::take_input(self.core);
-        events::deliver_to_the_last(self.core, self.host);
-        self.done = Done { was_overdue: true, at: None, ..self.done };
     }
 }

@@ -115,7 +115,7 @@ pub(crate) fn run(core: &mut Core, now: ClockTime, budget: Budget, host: &mut dy
         core.table.verify();
     }
     let ended = done.at.unwrap_or_else(|| core.clock.now());
-    (core.schedule.wanted_at, core.schedule.pace.ended) = (next.map(|(at, _)| at), ended);
+    (core.schedule.wanted_at, core.schedule.calls.ended) = (next.map(|(at, _)| at), ended);
     (core.sending.looked_at, core.sending.is_blocked) = (budget.begun, false);
     core.stats.turns.add(ended.nanos_since(budget.begun));
     core.stats.counters.turns_overdue += u64::from(done.was_overdue);

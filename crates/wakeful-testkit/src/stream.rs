@@ -40,6 +40,8 @@ pub struct Tally {
     pub last_lost: Option<Peer>,
     /// Each event that has no count of its own.
     pub others: Vec<OwnedEvent>,
+    /// How many messages had come before the last of those.
+    pub messages_before: u64,
     pub has_stopped: bool,
     /// The real time that each message takes.
     pub cost: Duration,
@@ -80,7 +82,10 @@ impl Host for Tally {
                 self.last_lost = Some(peer.clone());
             }
             Event::Stopped { .. } => self.has_stopped = true,
-            other => self.others.push(other.into()),
+            other => {
+                self.others.push(other.into());
+                self.messages_before = self.messages;
+            }
         }
     }
 }

@@ -20,6 +20,7 @@ pub const BOTH: [Transport; 2] = [Transport::Libzmq, Transport::Direct];
 
 thread_local! {
     static PINNED: Cell<Option<Transport>> = const { Cell::new(None) };
+    static IS_LENIENT: Cell<bool> = const { Cell::new(false) };
     static HAS_DIRECT: Cell<bool> = const { Cell::new(false) };
     static MADE: Cell<usize> = const { Cell::new(0) };
 }
@@ -32,6 +33,16 @@ pub fn pin(transport: Transport) {
 /// Keeps a test on libzmq, because it is about something that only libzmq has.
 pub fn only_libzmq(_why: &str) {
     pin(Transport::Libzmq);
+}
+
+/// Keeps a test from a strict budget, because it is about writes that leave without a turn.
+pub fn without_strict_budget(_why: &str) {
+    IS_LENIENT.set(true);
+}
+
+/// Returns whether the engines of this test have a strict budget, because the whole run does.
+pub fn is_strict() -> bool {
+    !IS_LENIENT.get() && std::env::var_os(STRICT).is_some()
 }
 
 /// Returns whether the engines of this test use TLS, because the whole run does.
@@ -65,7 +76,7 @@ pub fn name(transport: Transport) -> &'static str {
 }
 
 pub fn builder(config: Config) -> EngineBuilder {
-    let builder = Engine::builder(config).transport(next()).strict_budget(std::env::var_os(STRICT).is_some());
+    let builder = Engine::builder(config).transport(next()).strict_budget(is_strict());
     if is_under_tls() { builder.tls(USUAL.1.trusting(&USUAL.0)) } else { builder }
 }
 

@@ -59,18 +59,25 @@ impl Direct {
         }
         self.closing.remove(index);
         self.links.disconnect(shared, index);
+        self.unsubscribe(shared, index);
         let Some((key, link)) = self.links.all.key_at(index).zip(self.links.all.remove_at(index)) else {
             return;
         };
         let Some(listener) = link.listener else {
             return self.heard.push_back((SocketId(key), SocketEvent::Stopped));
         };
-        let publisher = self.listeners.get_mut(listener).and_then(|listener| listener.publisher.as_mut());
-        if let Some((publisher, number)) = publisher.zip(link.subscriber) {
+        self.remove_if_done(listener);
+    }
+
+    /// Takes a link from its publisher. Returns whether it had one.
+    pub(super) fn unsubscribe(&mut self, shared: &mut Shared, index: u32) -> bool {
+        let link = &mut self.links.all[index];
+        let Some((listener, number)) = link.listener.zip(link.subscriber.take()) else { return false };
+        if let Some(publisher) = self.listeners.get_mut(listener).and_then(|it| it.publisher.as_mut()) {
             publisher.remove(number, &mut shared.pool);
             self.schedule(listener);
         }
-        self.remove_if_done(listener);
+        true
     }
 
     /// Frees a closed listener that has no handshakes and no subscribers left.
@@ -137,6 +144,12 @@ impl Direct {
         self.remove_if_done(key);
         if self.listeners.contains(key) {
             self.scan.begin(self.links.all.end());
+        }
+    }
+
+    pub(in crate::io) fn discard(&mut self, shared: &mut Shared, socket: SocketId) {
+        if let Some(acceptor) = self.listeners.remove(key_of_listener(socket)).and_then(|it| it.acceptor()) {
+            shared.acceptors.close(shared.poller.registry(), acceptor);
         }
     }
 

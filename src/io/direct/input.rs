@@ -139,8 +139,10 @@ impl Input {
         let span = span(have, room.len().min(most), stride);
         let read = stream.read(&mut room[..span]);
         self.end += read.unwrap_or(0);
-        // A short read has emptied the socket. That saves the read which would only say so.
-        let is_short = read != Some(span);
+        // A short read has emptied the socket. That saves the read which would only say so. But the rest of a message may have
+        // waited for the receive window that this read has opened.
+        let is_short =
+            read.is_none_or(|bytes| bytes == 0 || (needed.saturating_sub(have)..span).contains(&bytes));
         let is_cut_short = is_short && stream.holds_input();
         if is_short && !is_cut_short && self.unread == Unread::Maybe {
             self.unread = Unread::Nothing;

@@ -8,8 +8,9 @@ use crate::io::shared::Shared;
 
 use super::handshake::Awaited;
 use super::input::Unread;
-use super::link::{Link, Stage};
+use super::link::{Link, Stage, Writing};
 use super::{Direct, key_of_listener};
+use crate::clock::RealTime;
 use crate::collections::slots::Key;
 use crate::io::socket::{Handshake as Failure, SocketId};
 use crate::io::stream::Stream;
@@ -93,7 +94,7 @@ impl Direct {
     }
 
     /// Closes each accepted link that the caller does not know, and whose peer its listener no longer trusts. Returns
-    /// how many of them were subscribers.
+    /// how many of them were subscribers. Those get no further record, and a later step closes their sockets.
     pub(in crate::io) fn close_untrusted(&mut self, shared: &mut Shared) -> usize {
         let is_untrusted = |link: &Link| {
             let tls = link.listener.and_then(|key| self.listeners.get(key)?.tls.as_ref());
@@ -101,11 +102,18 @@ impl Direct {
             is_unknown && tls.is_some_and(|tls| !is_trusted(link, tls))
         };
         let untrusted = self.links.all.iter().filter(|(_, link)| is_untrusted(link));
-        let untrusted: Vec<_> = untrusted.map(|(key, link)| (key, link.subscriber.is_some())).collect();
-        for (key, _) in &untrusted {
-            self.remove(shared, key.index());
+        let untrusted: Vec<_> = untrusted.map(|(key, _)| key.index()).collect();
+        let mut subscribers = 0;
+        for index in untrusted {
+            if self.unsubscribe(shared, index) {
+                subscribers += 1;
+                self.links.all[index].stage = Stage::Closing { writing: Writing::Shut, is_confirmed: true };
+                self.closing.set(index, RealTime::START);
+            } else {
+                self.remove(shared, index);
+            }
         }
-        untrusted.iter().filter(|(_, is_subscriber)| *is_subscriber).count()
+        subscribers
     }
 }
 

@@ -70,6 +70,8 @@ pub(super) struct Libzmq {
     heard: Tracked<VecDeque<(SocketId, SocketEvent)>>,
     /// Sockets whose monitors may have events.
     unheard: Tracked<VecDeque<u32>>,
+    /// Sockets that were closed before their first use. The poller does not watch their monitors.
+    discarded: Tracked<Vec<Key>>,
 }
 
 impl Libzmq {
@@ -83,6 +85,7 @@ impl Libzmq {
             listed: VecDeque::new(),
             heard: agenda.list(&[Task::Polling]),
             unheard: agenda.list(&[Task::Links]),
+            discarded: agenda.list(&[Task::Links]),
         }
     }
 
@@ -133,9 +136,32 @@ impl Libzmq {
 
     /// Reads some events of the monitor that has waited longest. If it has more, it goes back on the list.
     pub(super) fn hear_next(&mut self, registry: &Registry) {
-        let Some(index) = self.unheard.pop_front() else { return };
+        let Some(index) = self.unheard.pop_front() else { return self.free_discarded(registry) };
         if self.sockets.at_mut(index).is_some_and(|socket| mem::take(&mut socket.is_unheard)) {
             self.hear_up_to(registry, index, MONITOR_EVENTS_PER_STEP);
+        }
+    }
+
+    pub(super) fn has_discarded(&self) -> bool {
+        !self.discarded.is_empty()
+    }
+
+    /// Closes a socket that the caller has not used. It has no further event, and its end wakes nobody.
+    pub(super) fn discard(&mut self, registry: &Registry, id: SocketId) {
+        self.close(registry, id, Linger::None);
+        let Some(socket) = self.socket_mut(id) else { return };
+        socket.known = false;
+        forget(registry, &socket.reader);
+        self.discarded.push(id.0);
+    }
+
+    /// Frees those of them that have ended.
+    pub(super) fn free_discarded(&mut self, registry: &Registry) {
+        for key in mem::take(&mut *self.discarded) {
+            self.hear_up_to(registry, key.index(), MONITOR_EVENTS_MAX);
+            if self.sockets.contains(key) {
+                self.discarded.push(key);
+            }
         }
     }
 
@@ -334,6 +360,7 @@ impl Libzmq {
     /// Opens a socket and its monitor. Registers both with the poller before anything can happen to the socket.
     fn open(&mut self, registry: &Registry, plan: &Plan<'_>) -> Result<Key, IoError> {
         self.opened = self.opened.wrapping_add(1);
+        self.free_discarded(registry);
         // libzmq aborts the process if it starts a context and runs out of file descriptors. So check first.
         let context = if self.contexts.have_room() { 0 } else { DESCRIPTORS_PER_CONTEXT };
         let authentication = if plan.needs_zap() { DESCRIPTORS_PER_ZAP_SOCKET } else { 0 };
@@ -375,7 +402,7 @@ impl Libzmq {
                 Ok((SocketId(key), begun))
             }
             Err(error) => {
-                self.close(registry, SocketId(key), Linger::None);
+                self.discard(registry, SocketId(key));
                 Err(error)
             }
         }

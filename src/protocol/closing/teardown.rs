@@ -53,6 +53,9 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
     let (peer, has_credit) = (connection.peer.clone(), connection.has_credit());
     let (topology, delivery, confirmed) =
         (connection.topology, connection.ledger.delivery(), connection.ledger.confirmed);
+    if how == End::Lost(LostReason::Untrusted) {
+        lifecycle::reject(core, index, RejectReason::NotAdmitted);
+    }
     credit::release(core, index);
     // A host that waits for room must learn that its next call fails.
     for lane in core.table.pair(index) {

@@ -179,7 +179,10 @@ pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
         output::append_control(core, key, WebSocket::emit_close);
     }
     let is_crowded = !core.sessions.begin_closing(key);
-    output::flush(core, key);
+    // One call can close many sessions.
+    if !core.io.shared.is_strict() {
+        output::flush(core, key);
+    }
     await_close(core, key, time);
     let link = &mut core.sessions.links[key.index()];
     link.is_rationed = true;

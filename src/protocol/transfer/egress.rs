@@ -237,7 +237,7 @@ fn note_controls(
 
 /// Updates the lists and the host after a flush that has left something behind, or has made room.
 #[inline(never)]
-fn note_room(core: &mut Core, index: ConnectionIx) {
+pub(crate) fn note_room(core: &mut Core, index: ConnectionIx) {
     let Core { table, sending, clock, watch, .. } = core;
     let Some(connection) = table.get_mut(index) else { return };
     let (moment, is_blocked) = (watch.moment(), connection.queue.has_payload());
@@ -268,7 +268,7 @@ fn note_granted(core: &mut Core, index: ConnectionIx) {
         }
         core.sending.grown.push(connection.id);
     }
-    if connection.window.watch_ceiling(now, round_trip, core.sending.steps.count) {
+    if connection.window.watch_ceiling(now, round_trip, (core.sending.steps.count, connection.ledger.read)) {
         let (name, bytes) = (&core.topologies.get(connection.topology).name, connection.window.ceiling);
         let application = core.table.get(core.table.application_lane_of(index));
         let Some(peer) = application.and_then(|it| Some(it.peer.as_ref()?.rid())) else { return };

@@ -43,7 +43,7 @@ fn lent_pack() -> (Rotation<u32>, SocketKey, Loan) {
     let running = rotation.begin(now(0));
     let served = rotation.next_socket(&running).unwrap();
     let held = rotation.next_held(&served).unwrap();
-    assert_eq!(held.bytes, 7);
+    assert_eq!(rotation.counters(peer).unwrap().bytes, 7);
     rotation.done(|| now(40));
     (rotation, socket, held.loan)
 }
@@ -420,8 +420,7 @@ fn a_turn_handles_one_record_even_if_other_work_used_up_its_time() {
     let peer = world.dedicated();
     world.send(peer, 2, 10, 100);
     let rotation = &mut world.rotation;
-    let running = rotation.begin(now(0));
-    rotation.charge_nobody(Load::default(), now(5_000));
+    let running = rotation.begin_until(now(5_000), now(0));
     let served = rotation.next_socket(&running).unwrap();
     assert!(rotation.next_held(&served).is_none() && rotation.may_read());
     assert_eq!(rotation.offer(world.peers[peer].key, 10, true), Offer::Deliver);

@@ -180,6 +180,13 @@ fn run(caps: Caps, piece: u64, ops: Vec<Op>) -> World {
             Op::Act(act) => {
                 let deed = deed(&world, act);
                 world.act(deed);
+                order.update(&world);
+                // A socket whose pause ends may go first, but the cycle stays.
+                if let Deed::Resume(socket) = deed {
+                    let first = order.queue.iter().position(|each| *each == socket);
+                    let goes_first = world.ready_order().front() == Some(&socket);
+                    order.queue.rotate_left(first.filter(|_| goes_first).unwrap_or(0));
+                }
             }
             Op::AddPeer { socket } => {
                 let socket = socket % world.sockets.len();

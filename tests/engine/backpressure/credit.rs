@@ -246,6 +246,7 @@ fn two_hosts_that_flood_each_other_with_requests_do_not_deadlock() {
 
 #[test]
 fn a_sender_that_retries_without_a_turn_still_gets_credit() {
+    transport::without_strict_budget("the sender never turns");
     let [receiver, mut sender] = TCP[0].pair();
     run(&mut [receiver], |[receiver]| {
         sender.fill(u64::MAX, 1_000);

@@ -3,12 +3,15 @@
 use std::io::Read;
 use std::net::TcpStream;
 
-use wakeful::{Endpoint, Event, OwnedEvent, Report, SessionDialler, SessionEvent, Transport, host_fn};
+use wakeful::{
+    Endpoint, Event, OwnedEvent, Publisher, Report, SessionDialler, SessionEvent, Transport, host_fn,
+};
+use wakeful_testkit::fanout::{RawSubscriber, ticks};
 use wakeful_testkit::raw::{ACK, ADMIT, Raw, channel_request, probe};
 use wakeful_testkit::steps::{lost, next_token};
-use wakeful_testkit::{CHANNEL, Node, arrive, channel, ms, s, settle, transport, wait_until};
+use wakeful_testkit::{CHANNEL, Node, any, arrive, channel, ms, s, settle, transport, wait_until};
 
-use super::{crowded, hasty};
+use super::{builder, crowded, hasty};
 use crate::sessions::kit::{HI, PING, Rig, endpoint, listener, message, unless_blocked};
 
 const MANY: usize = 100;
@@ -42,6 +45,38 @@ fn no_probe_waits_500_ms_for_the_budget() {
     let (mut node, mut clients) = crowded(hasty(true), MANY);
     idle(&mut node, 5);
     catches_up(&mut node, || clients.iter_mut().map(|client| client.probes().len()).sum());
+}
+
+#[test]
+fn the_allowance_begins_after_100_ms_of_waiting_and_a_stall_does_not_count() {
+    let (mut node, mut clients) = crowded(hasty(true), MANY);
+    idle(&mut node, 5);
+    // The stall comes while the probes wait. A turn without time sends a few of them.
+    for gap in [ms(0), ms(1), s(6), ms(40)] {
+        let report = node.pass(gap);
+        assert!(report.work_left && !report.was_overdue, "{gap:?}");
+    }
+    assert!(node.pass(ms(40)).was_overdue);
+    let _ = node.pass(ms(400));
+    for client in &mut clients {
+        wait_until("a probe, without a further turn", || !client.probes().is_empty());
+    }
+}
+
+#[test]
+fn a_strict_host_that_turns_rarely_stops_in_its_first_turn_after_the_deadline() {
+    transport::pin(Transport::Direct);
+    let mut node = Node::of(builder(true).build().unwrap());
+    let at = node.engine.bind_publisher(Publisher::new(ticks(), any())).unwrap();
+    let subscriber = RawSubscriber::new(&(&at).try_into().unwrap(), &[b"t"], 1);
+    subscriber.join(&mut node, b"t");
+    let mut rig = Rig::on(node, listener());
+    let (_socket, session) = rig.open();
+    rig.fill(session);
+    (0..20).for_each(|_| rig.node.engine.publish(&ticks(), b"t", &[&vec![7; 1_000_000]]).unwrap());
+    rig.node.engine.drain(rig.node.now + ms(50)).unwrap();
+    let _ = rig.node.pass(ms(2_500));
+    assert!(matches!(rig.node.inbox.events.last(), Some(OwnedEvent::Stopped { .. })));
 }
 
 #[test]

@@ -14,16 +14,16 @@ fn silent(node: &Node) -> usize {
 }
 
 #[test]
-fn a_turn_without_time_accepts_eight_connections_or_under_a_strict_budget_one() {
+fn a_turn_without_time_accepts_one_connection() {
     transport::pin(Transport::Direct);
-    for (is_strict, count) in [(false, 8), (true, 1)] {
+    for is_strict in [false, true] {
         let (mut node, _strangers) = besieged(builder(is_strict), CROWD);
         let mut rig = Rig::on(Node::of(builder(is_strict).build().unwrap()), listener());
         rig.is_quiet();
         let _clients: Vec<TcpStream> = (0..CROWD).map(|_| rig.connect()).collect();
         arrive();
         assert!(node.least_turn().work_left && rig.node.least_turn().work_left);
-        assert_eq!((silent(&node), rig.node.engine.snapshot().sessions.len()), (count, count));
+        assert_eq!((silent(&node), rig.node.engine.snapshot().sessions.len()), (1, 1));
         until(&mut [&mut node, &mut rig.node], "all are accepted", |nodes| {
             silent(nodes[0]) == CROWD && nodes[1].engine.snapshot().sessions.len() == CROWD
         });

@@ -1,18 +1,22 @@
 //! Calls that reach many peers, with and without a strict budget.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::time::Instant;
 
-use wakeful::{Endpoint, OwnedEvent, Packet, Publisher, Registration, Report, Subscriber, Transport, Weight};
+use wakeful::{
+    Client, DueReason, Endpoint, OwnedEvent, Packet, Pressure, Publisher, Registration, Report, SendError,
+    Server, Subscriber, Target, Transport, Weight,
+};
 use wakeful_testkit::fanout::{RawSubscriber, published, ticks};
+use wakeful_testkit::mesh::named;
 use wakeful_testkit::raw::{REPLY, Raw, UPDATE, channel_request};
-use wakeful_testkit::steps::{lost, next_token};
+use wakeful_testkit::steps::{lost, meet, next_token, texts};
 use wakeful_testkit::{
-    CHANNEL, Node, Watchdog, any, arrive, channel, ms, s, settle, transport, until, wait_until,
+    CHANNEL, Node, Watchdog, any, arrive, channel, ms, rid, s, settle, transport, until, wait_until,
 };
 
-use super::{CROWD, builder, crowded, hasty};
+use super::{CROWD, builder, crowded, hasty, serving};
 use crate::sessions::kit::{HI, LARGEST, PING, Rig, closing, listener, message, unless_blocked};
 
 /// Makes a call with each budget. `reached` counts the peers that have got it since the last count.
@@ -79,6 +83,69 @@ fn a_push_to_many_reaches_a_few_sessions_at_once_and_the_others_with_turns_or_a_
             clients.iter().filter(|it| read(&it.0) == Some(message(b"hi").len())).count()
         },
     );
+}
+
+#[test]
+fn states_that_exceed_the_budget_reach_all_sessions_equally_often() {
+    let mut rig = Rig::on(Node::of(builder(true).build().unwrap()), listener().heartbeat(s(60), s(600)));
+    let clients: Vec<_> = (0..CROWD).map(|_| rig.open()).collect();
+    for _ in 0..400 {
+        assert_eq!(rig.node.engine.push_latest_many(clients.iter().map(|it| it.1), HI), Ok(CROWD));
+        let _ = rig.node.least_turn();
+    }
+    arrive();
+    let states = |mut socket: &TcpStream| socket.read(&mut [0; 16 << 10]).unwrap() / message(b"hi").len();
+    let mut counts: Vec<usize> = clients.iter().map(|it| states(&it.0)).collect();
+    counts.sort_unstable();
+    assert!(counts[0] >= 10 && counts[CROWD - 1] <= counts[0] + 2, "{counts:?}");
+}
+
+#[test]
+fn a_pause_and_its_end_take_effect_at_once_for_a_peer_that_the_scan_has_not_reached() {
+    transport::pin(Transport::Direct);
+    // These connections never open, and come first in the table.
+    let mute = TcpListener::bind("0.0.0.0:0").unwrap();
+    let port = mute.local_addr().unwrap().port();
+    let servers =
+        (0..600).map(|at| format!("tcp://127.0.{}.{}:{port}", 1 + at / 200, 1 + at % 200).parse().unwrap());
+    let (mut node, at) = serving(builder(true));
+    node.engine.connect(servers.fold(Client::new(named("back"), rid("gateway")), Client::server)).unwrap();
+    while node.turn().work_left {}
+    let mut client = Node::client("client", &at);
+    meet(&mut node, &mut client);
+    for text in ["first", "second"] {
+        client.send(text);
+        arrive();
+        node.engine.set_pressure(Pressure::Paused);
+        assert_eq!(node.engine.next_due().unwrap().reason, DueReason::WorkLeft);
+        while node.least_turn().work_left {}
+        assert_eq!(texts(&node.events()), [""; 0]);
+        node.engine.set_pressure(Pressure::Running);
+        while node.least_turn().work_left {}
+        assert_eq!(texts(&node.events()), [text]);
+    }
+}
+
+#[test]
+fn room_that_a_cancellation_makes_behind_a_full_socket_is_reported() {
+    transport::pin(Transport::Direct);
+    let mut server = Node::without_credit();
+    let at = server.serve(Server::new(channel(), rid("server"), any()));
+    let mut client = Node::of(builder(true).build().unwrap()).dialling("client", &at);
+    meet(&mut server, &mut client);
+    let mut requests = Vec::new();
+    wait_until("a full socket", || {
+        let before = requests.len();
+        requests.extend(std::iter::from_fn(|| client.engine.request(&channel(), &[LARGEST], s(60)).ok()));
+        client.events();
+        settle(&mut [&mut client]);
+        requests.len() == before && client.inbox.events.is_empty()
+    });
+    let peer = client.engine.snapshot().connections[0].peer.connection();
+    assert_eq!(client.engine.send(Target::Peer(peer), &[LARGEST]), Err(SendError::WouldBlock));
+    assert!(requests.iter().all(|request| client.engine.cancel(*request)));
+    settle(&mut [&mut client]);
+    assert!(client.events().iter().any(|event| matches!(event, OwnedEvent::Writable { peer: Some(_), .. })));
 }
 
 #[test]

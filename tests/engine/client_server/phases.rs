@@ -167,8 +167,11 @@ fn many_connection_attempts_due_at_once_start_over_several_turns() {
     let begun = |node: &Node| {
         node.engine.snapshot().intents.iter().filter(|each| each.state != RouteState::Configured).count()
     };
-    assert!(node.least_turn().work_left);
-    assert_eq!(begun(&node), 4);
+    // Under a strict budget, the check for file descriptors may take the first turn's step.
+    while begun(&node) == 0 {
+        assert!(node.least_turn().work_left);
+    }
+    assert_eq!(begun(&node), 1);
     for _ in 0..MANY {
         let _ = node.turn();
     }

@@ -232,6 +232,7 @@ fn a_wrong_or_missing_secret_gives_the_same_failure_between_any_two_transports()
 /// Linux's default buffer would take 208 KiB.
 #[test]
 fn a_unix_socket_takes_more_than_its_default_between_two_turns() {
+    transport::without_strict_budget("one call writes the whole record");
     transport::pin(Transport::Direct);
     let mut ends = ALL[2].pair();
     run(&mut ends, |[receiver, sender]| {

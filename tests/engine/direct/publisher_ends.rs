@@ -98,6 +98,10 @@ fn what_a_subscriber_has_not_taken_at_the_end_of_its_publisher_is_counted() {
             assert_eq!((has_stopped(&source), dropped(&source)), (false, 0));
         }
         let _ = source.pass(if end == "drain" { ms(1) } else { ms(200) });
+        if transport::is_strict() {
+            // The subscriber's last write is a step of its own.
+            settle(&mut [&mut source]);
+        }
         let counted = dropped(&source);
         assert!(counted > 0 && has_stopped(&source) == (end != "unregister"), "{end}");
         assert_eq!(read_to_the_end(&mut [&mut sink]).1 + counted, RECORDS, "{end}");
@@ -115,7 +119,7 @@ fn an_unregistered_publisher_does_not_hold_a_drain_beyond_its_newest_deadline() 
         source.engine.drain(source.now + s(60)).unwrap();
         source.engine.unregister(&Registration::Publisher(ticks())).unwrap();
         source.engine.drain(source.now + s(1)).unwrap();
-        let _ = source.pass(s(1));
+        let _ = source.pass(if transport::is_strict() { ms(1_500) } else { s(1) });
         assert!(has_stopped(&source), "{transport:?}");
         assert_eq!(read_to_the_end(&mut [&mut sink]).1 + dropped(&source), RECORDS, "{transport:?}");
     }

@@ -7,7 +7,7 @@ use wakeful_testkit::fanout::{
     PAYLOAD, RawPublisher, RawSubscriber, Record, Stage, TOPIC, published, publisher_node, ticks,
 };
 use wakeful_testkit::steps::reasons;
-use wakeful_testkit::{Node, Sleeps, any, arrive, ms, s, seeded, settle, until};
+use wakeful_testkit::{Node, Sleeps, any, arrive, ms, s, seeded, settle, transport, until};
 
 /// A raw publisher fills the queue of a subscriber that is not turned for 60 s. No publisher is lost, and
 /// records of both publishers arrive when the host turns again. Reported in zeromq/libzmq#4767.
@@ -128,6 +128,10 @@ fn a_frozen_subscriber_does_not_delay_a_healthy_one() {
     for number in 0..2_000_u32 {
         let record = [b"t".to_vec(), number.to_be_bytes().to_vec(), vec![0; 8_192]];
         calls.watch(|| node.engine.publish(&ticks(), &record[0], &[&record[1], &record[2]])).unwrap();
+        if transport::is_strict() {
+            // The step of the call may have gone to the other subscriber.
+            node.engine.flush();
+        }
         assert_eq!(healthy.up_to(&record), Vec::<Record>::new());
     }
     calls.assert_seldom();

@@ -189,7 +189,7 @@ fn messages_of_a_closed_connection_are_delivered_only_after_its_first_probe() {
 }
 
 #[test]
-fn a_turn_without_time_closes_a_few_connections_and_reports_that_work_is_left() {
+fn a_turn_without_time_closes_one_connection_and_reports_that_work_is_left() {
     const CROWD: usize = 12;
     let mut scene = ExposedServer::new();
     let strangers: Vec<Raw> = (0..CROWD).map(|at| scene.ready(&format!("one-{at}"))).collect();
@@ -207,9 +207,12 @@ fn a_turn_without_time_closes_a_few_connections_and_reports_that_work_is_left() 
             |event: &OwnedEvent| matches!(event, OwnedEvent::Lost { reason: LostReason::Closed, .. });
         (scene.server.events().iter().filter(|event| is_lost(event)).count(), work_left)
     };
-    assert_eq!(turn(), (8, true));
-    assert_eq!(turn().0, CROWD - 8);
-    assert_eq!(turn().0, 0);
+    let turns: Vec<_> = (0..5 * CROWD).map(|_| turn()).collect();
+    let last = turns.iter().rposition(|(lost, _)| *lost > 0).unwrap();
+    assert!(
+        turns.iter().all(|(lost, _)| *lost <= 1) && turns[..last].iter().all(|(_, work_left)| *work_left)
+    );
+    assert_eq!(turns.iter().map(|(lost, _)| lost).sum::<usize>(), CROWD);
     scene.neighbour_is_served();
     drop(strangers);
     scene.all_gone();

@@ -62,7 +62,7 @@ fn a_host_with_a_slow_handler_hears_of_a_dead_peer_before_its_backlog() {
         ends[0].engine.set_pressure(Pressure::Running);
         proxy.tear();
         run(&mut ends, |[receiver, _]| !disconnections(receiver).is_empty());
-        let handled = ends[0].host.messages;
+        let handled = ends[0].host.messages_before;
         assert!(handled < 900 && disconnections(&ends[0]) == [(LostReason::Transport, 999 - handled)]);
     }
 }

@@ -55,8 +55,8 @@ impl Flooded {
         Self { node, at, kind, flood, payload, flooders, quiet, lost: Vec::new(), began }
     }
 
-    /// Turns once, `later` in virtual time, or in real time if it is `None`. Then the flooders answer the
-    /// probes that are due.
+    /// Turns once, `later` in virtual time, or in real time if it is `None`. Then the flooders answer their
+    /// probes.
     fn turn(&mut self, later: Option<Duration>) {
         let Self { node, flooders, lost, flood, .. } = self;
         let mut host = |event: Event<'_>, _: &mut Outbox<'_>| match event {
@@ -75,15 +75,12 @@ impl Flooded {
             let _ = node.engine.turn(&mut host);
             return self.flooders.iter_mut().for_each(|flooder| _ = flooder.peer.answer());
         };
-        let points = |node: &Node| (node.now - self.began).as_nanos() / CHECK_INTERVAL.as_nanos();
-        let before = points(node);
         node.now += span;
         // Virtual time must not run ahead of ZeroMQ's threads.
         arrive();
         let _ = node.engine.turn_at(node.now, &mut host);
-        if points(node) > before {
-            self.flooders.iter_mut().for_each(|flooder| flooder.peer.answer_next());
-        }
+        arrive();
+        self.flooders.iter_mut().for_each(|flooder| _ = flooder.peer.answer());
     }
 
     fn fill(&mut self) {
@@ -201,6 +198,7 @@ fn an_answer_on_a_lane_that_no_turn_has_reached_prevents_the_verdict() {
     let mut busy: Vec<_> = raws.into_iter().map(Peer::Mesh).collect();
     let mut quiet = busy.pop().unwrap();
     for span in [s(5), s(5), CHECK_INTERVAL - SECOND_LOOK] {
+        settle(&mut [&mut node]);
         busy.iter_mut().for_each(Peer::answer_next);
         settle(&mut [&mut node]);
         for _ in 0..5 {

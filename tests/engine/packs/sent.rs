@@ -560,6 +560,9 @@ fn waiting_packs_leave_before_the_end_of_their_connection_is_announced() {
     let digits = 200;
     check("unregister", full(digits), &|client| {
         client.engine.unregister(&Registration::Client(channel())).unwrap();
+        if transport::is_strict() {
+            let _ = client.turn();
+        }
     });
     let close = |node: &mut Node| {
         let peer = node.engine.snapshot().connections[0].peer.connection();

@@ -220,7 +220,7 @@ fn with_curve_keys_and_a_secret_exclude_each_other() {
 }
 
 #[test]
-fn a_turn_without_time_answers_a_few_authentication_requests() {
+fn a_turn_without_time_answers_one_authentication_request() {
     transport::only_libzmq("its thread queues the requests between turns");
     let (mut server, at) = ClientServer.listener("right");
     let _ = server.turn();
@@ -234,10 +234,13 @@ fn a_turn_without_time_answers_a_few_authentication_requests() {
         stream.read_exact(&mut [0; 64]).unwrap();
         stream
     });
-    for answered in [8, 16] {
+    let mut answered = 0;
+    for _ in 0..20 {
         assert!(server.least_turn().work_left);
-        assert_eq!(server.engine.snapshot().counters.secrets_refused, answered);
+        let before = std::mem::replace(&mut answered, server.engine.snapshot().counters.secrets_refused);
+        assert!(answered <= before + 1, "{before}, {answered}");
     }
+    assert!(answered >= 5, "{answered}");
     until(&mut [&mut server], "all answers", |nodes| {
         nodes[0].engine.snapshot().counters.secrets_refused == 150
     });

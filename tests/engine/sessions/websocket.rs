@@ -7,7 +7,7 @@ use wakeful::{
     CloseReason, Event, Failure, Packet, RegisterError, Server, SessionDialler, SessionEnd, SessionEvent,
     SessionOutcome, host_fn,
 };
-use wakeful_testkit::{Dice, Node, channel, ms, rid, s, wait_until};
+use wakeful_testkit::{Dice, Node, channel, ms, rid, s, seeded, transport, wait_until};
 
 use super::client::*;
 use super::kit::*;
@@ -101,6 +101,25 @@ fn a_host_that_refuses_a_session_fails_its_upgrade() {
         let answer = String::from_utf8(rig.read(&socket, usize::MAX)).unwrap();
         assert!(is_answer(&answer, status, "<b>banned") && answer.contains("text/plain"), "{answer}");
     }
+}
+
+#[test]
+fn an_upgrade_is_not_answered_before_the_host_has_heard_of_it() {
+    let mut rig =
+        Rig::on(Node::of(transport::builder(seeded()).strict_budget(true).build().unwrap()), WS.listener());
+    let (socket, mut has_closed) = (rig.connect(), false);
+    rig.write(&socket, UPGRADE.as_bytes());
+    // Each turn takes one step, and writes come before events.
+    wait_until("the close", || {
+        let mut host = host_fn(|event, outbox| {
+            if let Event::Session(SessionEvent::Opened { session, .. }) = event {
+                has_closed = outbox.close_session(session.id(), CloseReason::ClientClose, "no");
+            }
+        });
+        let _ = rig.node.engine.turn_for(std::time::Duration::ZERO, &mut host);
+        has_closed
+    });
+    assert!(is_answer(&String::from_utf8(rig.read(&socket, usize::MAX)).unwrap(), 403, "no"));
 }
 
 #[test]

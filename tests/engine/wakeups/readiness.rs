@@ -321,3 +321,25 @@ fn a_host_that_tries_a_taken_port_in_each_turn_does_not_wake_itself() {
     assert!(matches!(refused, Err(wakeful::RegisterError::Io { .. })), "{refused:?}");
     assert!(!node.look());
 }
+
+/// A host that tries again after each wait would spin.
+#[test]
+fn a_refused_listener_ends_no_wait_and_leaves_no_socket() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let at = || format!("tcp://{}", taken.local_addr().unwrap()).parse().unwrap();
+    let mut engine = transport::engine(seeded());
+    for is_mesh in [false, true] {
+        let is_refused = if is_mesh {
+            let lanes = wakeful::Lanes { application: any(), completion: at() };
+            engine.join(wakeful_testkit::mesh::plain("node").listen(lanes)).is_err()
+        } else {
+            engine.serve(wakeful::Server::new(channel(), rid("server"), at())).is_err()
+        };
+        let begun = std::time::Instant::now();
+        engine.wait(Some(ms(50))).unwrap();
+        assert!(is_refused && begun.elapsed() >= ms(50), "mesh: {is_mesh}");
+        wakeful_testkit::wait_until("no socket is left", || {
+            !engine.turn(&mut wakeful::Inbox::default()).work_left && engine.sockets().open == 0
+        });
+    }
+}

@@ -89,7 +89,10 @@ fn a_failed_listen_returns_a_typed_error_and_leaves_no_socket() {
     }
     assert_eq!(std::fs::read(&file.0).unwrap(), b"precious");
 
-    wait(io, "the failed sockets to be removed", |io| (io.sockets() == 2).then_some(()));
+    wait(io, "the failed sockets to be removed", |io| {
+        io.step();
+        (io.sockets() == 2).then_some(())
+    });
     while let Some((socket, _)) = io.next_event() {
         assert!(socket == tcp || socket == ipc, "an event came from a socket that failed to open");
     }
