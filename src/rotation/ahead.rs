@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use super::serve::{Running, Serving};
-use super::socket::SocketAccount;
+use super::socket::{SocketAccount, Stop};
 use super::{AccountKey, Rotation, SocketKey};
-use crate::clock::{ClockTime, RealTime, nanos};
+use crate::clock::{ClockTime, RealTime};
 
 /// A socket is read ahead until it is empty. A peer with credit could keep it from that with control records. So it goes behind
-/// the others after the first time, which a whole window needs, and the second for each peer behind it.
-const SOCKET_TIME_MAX: (Duration, Duration) = (Duration::from_millis(5), Duration::from_micros(50));
+/// the others after so many readings of the clock: the first number for a whole window, and the second for each peer behind it.
+const READINGS_MAX: (u32, u32) = (256, 4);
 
 /// A pass that has begun. It takes each socket at most once.
 #[derive(Debug)]
@@ -26,6 +26,12 @@ pub(crate) struct Pass {
 #[derive(Debug)]
 #[must_use = "the rotation has no time left until it is resumed"]
 pub(crate) struct RestOfRotation(RealTime);
+
+impl SocketAccount {
+    fn has_had_its_readings(&self) -> bool {
+        self.ahead_readings >= READINGS_MAX.0 + READINGS_MAX.1 * self.credited
+    }
+}
 
 impl<R> Rotation<R> {
     /// Sets whether credit bounds the hold of this peer.
@@ -84,15 +90,10 @@ impl<R> Rotation<R> {
     /// pass goes on there.
     pub(crate) fn next_ahead(&mut self, pass: &Pass) -> Option<u32> {
         let now = self.now();
-        let time_left = |socket: &SocketAccount| {
-            nanos(SOCKET_TIME_MAX.0 + SOCKET_TIME_MAX.1 * socket.credited).saturating_sub(socket.ahead_nanos)
-        };
-        if let Some(last) = self.serving.take().filter(|serving| serving.is_ahead) {
-            self.sockets[last.socket].ahead_nanos += now.nanos_since(self.ahead_since);
-            if self.unread.head() == Some(last.socket)
-                && (now < pass.end || time_left(&self.sockets[last.socket]) == 0)
-            {
-                self.pass_over(last.socket);
+        let last = self.serving.take().filter(|serving| serving.is_ahead).map(|serving| serving.socket);
+        if let Some(index) = last.filter(|index| self.unread.head() == Some(*index)) {
+            if now < pass.end || self.sockets[index].has_had_its_readings() {
+                self.pass_over(index);
             }
         }
         while now < pass.end {
@@ -103,7 +104,7 @@ impl<R> Rotation<R> {
             }
             if socket.must_not_read().is_none() && !(pass.is_urgent && socket.is_ending) {
                 socket.was_too_late = false;
-                (self.ahead_since, self.turn_end) = (now, pass.end.min(now.plus_nanos(time_left(socket))));
+                self.turn_end = pass.end;
                 self.serving = Some(Serving::ahead(index, !socket.is_dedicated()));
                 return Some(socket.owner);
             }
@@ -112,9 +113,17 @@ impl<R> Rotation<R> {
         None
     }
 
+    /// Counts a reading of the clock for the socket that is read ahead.
+    pub(super) fn note_reading_ahead(&mut self, index: u32) {
+        self.sockets[index].ahead_readings += 1;
+        if self.sockets[index].has_had_its_readings() {
+            self.stop(Stop::TurnTime);
+        }
+    }
+
     /// Lets the first socket wait anew behind all others, although it still has input.
     fn pass_over(&mut self, index: u32) {
-        (self.sockets[index].unread_since, self.sockets[index].ahead_nanos) = (self.polled_at, 0);
+        (self.sockets[index].unread_since, self.sockets[index].ahead_readings) = (self.polled_at, 0);
         self.unread.start_after(&mut self.sockets, index);
     }
 }

@@ -83,6 +83,9 @@ impl<R> Rotation<R> {
         if self.meter.now() >= self.turn_end {
             self.stop(Stop::TurnTime);
         }
+        if let Some(serving) = self.serving.as_ref().filter(|serving| serving.is_ahead) {
+            self.note_reading_ahead(serving.socket);
+        }
     }
 
     #[inline(never)]

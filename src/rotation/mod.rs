@@ -128,8 +128,6 @@ pub(crate) struct Rotation<R> {
     /// The sockets to read ahead, the longest wait first, and the number of the pass over them.
     unread: Ring<1>,
     ahead: u64,
-    /// When the reading ahead of the present socket began.
-    ahead_since: RealTime,
     /// Since when the input that is marked now may have waited for a turn's budget.
     polled_at: ClockTime,
     /// Whether sockets may have input that is not marked yet.
@@ -154,7 +152,6 @@ impl<R> Rotation<R> {
             report: RotationReport::default(),
             unread: Ring::EMPTY,
             ahead: 0,
-            ahead_since: RealTime::START,
             polled_at: ClockTime::START,
             is_blind: false,
         }
@@ -483,7 +480,7 @@ impl<R> Rotation<R> {
         change(socket);
         let (is_ready, is_unread) = (socket.wants_service(), socket.wants_reading_ahead());
         if is_unread && !socket.unread.is_in() {
-            (socket.unread_since, socket.ahead_nanos) = (self.polled_at, 0);
+            (socket.unread_since, socket.ahead_readings) = (self.polled_at, 0);
         }
         let ring = self.ready.ring(socket.is_awaited);
         let is_done = ring.settle_only(&mut socket.neighbours, index, is_ready);

@@ -97,8 +97,8 @@ pub(super) struct SocketAccount {
     pub(super) unread: Neighbours,
     pub(super) unread_since: ClockTime,
     pub(super) ahead: u64,
-    /// For how long it was read ahead since then.
-    pub(super) ahead_nanos: u64,
+    /// How often the clock was read since then, while it was read ahead.
+    pub(super) ahead_readings: u32,
     /// Whether its one peer has not said yet whether it has credit.
     pub(super) is_opening: bool,
     /// Whether its unread input is the last.
@@ -147,7 +147,7 @@ impl SocketAccount {
             unread: Neighbours::OUT,
             unread_since: ClockTime::START,
             ahead: 0,
-            ahead_nanos: 0,
+            ahead_readings: 0,
             is_opening: false,
             is_ending: false,
             served: 0,

@@ -12,7 +12,7 @@ use crate::state::schedule::{Asking, WAIT_MAX};
 use crate::task::{Task, Tasks};
 
 /// These run again after the lap, so that what a turn has caused needs no further turn.
-const TAIL: [Task; 5] = [Task::Writes, Task::Refusals, Task::Stop, Task::Events, Task::Writes];
+const TAIL: [Task; 4] = [Task::Writes, Task::Refusals, Task::Events, Task::Writes];
 
 /// The time of a turn.
 #[derive(Debug, Clone, Copy)]

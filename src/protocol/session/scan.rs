@@ -1,7 +1,7 @@
 //! The scan over all sessions. A drain, a stop or the removal of a listener counts at once. The scan then brings each link
 //! up to date, in steps.
 
-use super::{closing, draining};
+use super::{closing, draining, output};
 use crate::clock::ClockTime;
 use crate::collections::slots::Key;
 use crate::collections::worklist::SCANNED_MAX;
@@ -29,7 +29,10 @@ pub(crate) fn follow(core: &mut Core, key: Key) -> bool {
     let is_leaving = core.sessions.is_leaving(key, core.host.state);
     match link.stage {
         Stage::Connecting | Stage::Opening(_) if is_removed => closing::remove(core, key),
-        _ if is_removed => _ = closing::close(core, key, SessionEnd::Stopped, "".into()),
+        _ if is_removed => {
+            closing::close(core, key, SessionEnd::Stopped, "".into());
+            output::flush(core, key);
+        }
         _ if is_leaving => draining::end_if_read(core, key),
         _ => {}
     }

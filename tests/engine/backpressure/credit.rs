@@ -111,11 +111,8 @@ fn a_pause_that_ends_within_a_handshake_leaves_both_ends_their_credit() {
             }
             let was_ready = ends.iter().all(|end| end.host.ready == 1);
             ends[paused].engine.set_pressure(Pressure::Running);
-            let mut ends = ready(ends);
-            for end in &ends {
-                let windows = 65_536 * (1 + u64::from(way.is_mesh));
-                assert_eq!(end.status().flow.send_window, windows, "{way:?}, end {paused}, {steps} steps");
-            }
+            let (mut ends, windows) = (ready(ends), 65_536 * (1 + u64::from(way.is_mesh)));
+            run(&mut ends, |ends| ends.iter().all(|end| end.status().flow.send_window == windows));
             ends[0].host.reply_bytes = Some(8);
             ends[1].ask(13);
             run(&mut ends, |[_, caller]| caller.host.replies == 13);

@@ -128,21 +128,22 @@ fn the_requests_of_a_broken_session_keep_the_budget_and_end_before_it() {
 #[test]
 fn sessions_that_are_refilled_at_each_writable_starve_no_record_and_no_time_out() {
     for is_strict in [false, true] {
-        let (mut node, clients) = crowded(builder(is_strict), 1);
+        let ((mut node, clients), watchdog) = (crowded(builder(is_strict), 1), Watchdog::new());
         let _server = unanswered(&mut node, 1, ms(500));
         let mut rig = Rig::on(node, listener().queue_bytes_max(64 << 10).unsent_bytes_max(16 << 10));
         let sessions: Vec<_> = (0..65).map(|_| rig.open()).collect();
         let fill =
             |id, outbox: &mut Outbox<'_>| while outbox.push(id, Packet::new("m", &[7; 8_000])).is_ok() {};
         sessions.iter().for_each(|(_, id)| fill(*id, &mut rig.outbox()));
-        let (mut writable, mut came) = (0, Vec::new());
-        for turn in 0..13 {
+        let (mut writable, mut came, due) = (0, Vec::new(), rig.node.now + ms(500));
+        // Each session is refilled at most three times between the cause and the two events.
+        while writable < 6 * sessions.len() && came.len() < 2 {
             for (socket, _) in &sessions {
                 while unless_blocked((&*socket).read(&mut [0; 16 << 10])).is_some() {}
             }
-            if turn == 10 {
+            if writable >= 2 * sessions.len() && rig.node.now < due {
                 clients[0].message("between");
-                rig.node.now += ms(500);
+                (rig.node.now, writable) = (due, 3 * sessions.len());
                 arrive();
             }
             let mut host = host_fn(|event, outbox| match event {
@@ -157,9 +158,10 @@ fn sessions_that_are_refilled_at_each_writable_starve_no_record_and_no_time_out(
                 _ => {}
             });
             let _ = rig.node.engine.turn_at(rig.node.now, &mut host);
+            watchdog.check("the sessions are refilled");
         }
         came.sort_unstable();
-        assert!(writable > 2 * sessions.len() && came == ["message", "time-out"], "{writable}, {came:?}");
+        assert_eq!(came, ["message", "time-out"], "strict: {is_strict}");
     }
 }
 

@@ -164,6 +164,7 @@ fn a_removed_peer_has_15_s_to_answer() {
     pass_seconds(&mut ends, 14);
     assert_eq!(ends[1].host.failed, 0);
     pass_seconds(&mut ends, 1);
+    run(&mut ends, |[_, caller]| !caller.host.lost.is_empty());
     assert_eq!((ends[1].host.failed, ends[1].host.lost[0].0), (1, LostReason::Retired));
 }
 
