@@ -123,11 +123,12 @@ pub(super) fn end_requests(core: &mut Core, index: ConnectionIx, most: usize) ->
         && core.replies.forget_some(index.number(), most.saturating_mul(ITEMS_PER_STEP))
 }
 
-/// Returns when [`advance`] has work. The looks for last calls follow watched time, which makes turns due by itself.
+/// Returns when [`advance`] has work.
 pub(crate) fn need(core: &Core) -> Need {
-    let Ends { confirming, last_calls, touched, .. } = &core.ends;
-    let has_work = !touched.is_empty() || last_calls.due(core.watch.moment().watched).is_some();
-    Need::timer(DueReason::Closing, confirming.earliest()).or_work(has_work).watching(!last_calls.is_empty())
+    let (Ends { confirming, last_calls, touched, .. }, moment) = (&core.ends, core.watch.moment());
+    let closes = confirming.earliest().map(|at| (at, DueReason::Closing));
+    let looks = last_calls.earliest().map(|until| (moment.watches(until), DueReason::Watch));
+    Need::due(closes.into_iter().chain(looks).min()).or_work(!touched.is_empty()).watching(looks.is_some())
 }
 
 pub(crate) fn step(core: &mut Core) {
