@@ -227,8 +227,8 @@ impl Engine {
     /// Call it when the engine's file descriptor is readable and when [`Engine::next_due`] has come.
     ///
     /// Its budget is [`EngineBuilder::receiving_time_max`]. Work that does not fit stays due, and the next turn goes on with it.
-    /// `docs/loop.md` says how closely a turn keeps its budget. The 500 ms after which work is [overdue](Report::was_overdue)
-    /// count from the first turn that could have done it. A connection that has ended gets no further call, even while its
+    /// `docs/loop.md` says how closely a turn keeps its budget. The wait after which work is [overdue](Report::was_overdue)
+    /// counts from the first turn that could have done it. A connection that has ended gets no further call, even while its
     /// clean-up waits.
     ///
     /// A host that turns at a low fixed rate, although work is left, takes long for large jobs. If a publisher on libzmq turns

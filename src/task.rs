@@ -96,7 +96,7 @@ impl Tasks {
     }
 
     pub(crate) const fn set(&mut self, task: Task, is_in: bool) {
-        self.0 = self.0 & !(1 << task as u32) | (is_in as u64) << task as u32;
+        self.0 = if is_in { self.0 | 1 << task as u32 } else { self.0 & !(1 << task as u32) };
     }
 }
 
@@ -162,11 +162,19 @@ impl Agenda {
 }
 
 /// A list, timer or other state on which tasks depend. Each mutable access announces them, so no caller can forget that.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Tracked<T> {
     content: T,
     agenda: Agenda,
     tasks: Tasks,
+}
+
+impl<T> Tracked<T> {
+    /// Announces its tasks, for a change that its owner keeps elsewhere.
+    #[inline]
+    pub(crate) fn announce(&self) {
+        self.agenda.announce(self.tasks);
+    }
 }
 
 impl<T> Deref for Tracked<T> {
@@ -181,7 +189,7 @@ impl<T> Deref for Tracked<T> {
 impl<T> DerefMut for Tracked<T> {
     #[inline]
     fn deref_mut(&mut self) -> &mut T {
-        self.agenda.announce(self.tasks);
+        self.announce();
         &mut self.content
     }
 }

@@ -4,6 +4,8 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
+use crate::task::{Agenda, Task, Tracked};
+
 /// glibc maps a block of this size by itself.
 pub(crate) const MAPPED_BYTES: usize = 128 << 10;
 /// Buffers are kept by the power of two of their size, up to 128 MiB.
@@ -69,7 +71,7 @@ struct Stack<T> {
 }
 
 impl<T> Stack<T> {
-    #[inline]
+    #[inline(always)]
     fn take(&mut self) -> Option<T> {
         let spare = self.spares.pop();
         self.unused = self.unused.min(self.spares.len());
@@ -97,7 +99,7 @@ pub(crate) struct Pool {
     /// The one read buffer that may wait although little of it is used.
     waiting: Option<ReadBuffer>,
     /// What waits to be freed. Giving 64 MiB back to the system takes milliseconds.
-    discarded: Vec<Block>,
+    discarded: Tracked<Vec<Block>>,
     discarded_bytes: usize,
 }
 
@@ -122,6 +124,10 @@ fn read_class_of(bytes: usize) -> Option<(usize, usize)> {
 }
 
 impl Pool {
+    pub(crate) fn new(agenda: &Agenda) -> Self {
+        Self { discarded: agenda.list(&[Task::Buffers]), ..Self::default() }
+    }
+
     /// Returns an empty buffer for content of unknown size: the largest of the small ones.
     #[inline(always)]
     pub(crate) fn take(&mut self) -> Vec<u8> {
@@ -163,7 +169,7 @@ impl Pool {
         buffer
     }
 
-    #[inline(always)]
+    #[inline]
     pub(crate) fn give_back(&mut self, mut buffer: Vec<u8>) {
         buffer.clear();
         let is_largest = || (self.stocked & SMALL_CLASSES) as usize / 4 < buffer.capacity();
@@ -189,6 +195,7 @@ impl Pool {
             self.bytes[is_large] += size;
             self.stocked |= 1 << class;
             self.empty[class].spares.push(Block(buffer));
+            self.discarded.announce();
         }
     }
 
@@ -212,7 +219,7 @@ impl Pool {
     }
 
     /// Gives up a share of a read buffer. The last share brings the buffer back.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn give_back_read(&mut self, buffer: ReadBuffer) {
         if Arc::strong_count(&buffer) > 1 {
             return;
@@ -224,6 +231,9 @@ impl Pool {
         {
             self.read_bytes += size;
             self.read[class].spares.push(buffer);
+            if self.has_excess() {
+                self.discarded.announce();
+            }
         } else {
             self.release(buffer);
         }

@@ -237,7 +237,7 @@ impl EngineBuilder {
     /// calls are a drain, a new state, weight or list, [`Engine::push_many`] and [`Engine::publish`], and so are the calls of
     /// one outbox, or all deferred ones. The order on each connection stays, and [`Engine::flush`] writes everything.
     ///
-    /// Without this setting, a call or the next turn writes all that the sockets take, and each kind of work takes a few steps
+    /// Without this setting, a call or the next turn writes all that the sockets take, and each kind of work takes one step
     /// in each turn even if the budget is spent. `docs/loop.md` has the promise.
     ///
     /// One write has about 64 KiB, with three exceptions. A probe or a beacon takes the rest of the record before it along. A
@@ -300,7 +300,7 @@ impl EngineBuilder {
     /// [`Engine::turn`], but not to that of [`Engine::turn_for`]. Default 2 ms; 100 µs to 100 ms. A step that has begun is finished, and
     /// takes about as long as one signature.
     ///
-    /// Unless the budget is strict, a turn after one that has left work gets a tenth of the time between the two, if that is more.
+    /// Unless the budget is strict, handshakes that have waited for 100 ms also get the allowance of `docs/loop.md`.
     #[cfg(feature = "tls")]
     pub fn tls_time_max(mut self, time: Duration) -> Self {
         self.tuning.tls_time_max = time;

@@ -1,5 +1,7 @@
 //! The memory that all receive windows of an engine may promise beyond their smallest size.
 
+use crate::task::{Agenda, Task, Tracked};
+
 /// One step of growth takes at most this part of what is left, so that later connections can grow, too.
 const STEP_PARTS: u64 = 16;
 /// No window grows into this part of the budget. It stays for the last records of closing peers.
@@ -18,23 +20,24 @@ pub(crate) enum CreditKind {
 #[derive(Debug)]
 pub(crate) struct Budget {
     total: u64,
-    free: u64,
+    /// Unused credit is due back sooner when this falls.
+    free: Tracked<u64>,
     /// What the lasting windows have.
     lasting: u64,
 }
 
 impl Budget {
-    pub(crate) fn new(bytes: u64) -> Self {
-        Self { total: bytes, free: bytes, lasting: 0 }
+    pub(crate) fn new(bytes: u64, agenda: &Agenda) -> Self {
+        Self { total: bytes, free: agenda.track(&[Task::Credit], bytes), lasting: 0 }
     }
 
     pub(crate) fn free(&self) -> u64 {
-        self.free
+        *self.free
     }
 
     /// Returns whether so little is free that unused credit should come back at once.
     pub(crate) fn is_short(&self) -> bool {
-        self.free < self.total / 4
+        *self.free < self.total / 4
     }
 
     /// Returns the most that a window may have after its next step, if it has `own` now.
@@ -48,7 +51,7 @@ impl Budget {
 
     /// Changes the part of one window.
     pub(super) fn rebook(&mut self, before: u64, after: u64, credit_kind: CreditKind) {
-        self.free = self.free + before - after;
+        *self.free = *self.free + before - after;
         if credit_kind == CreditKind::Lasting {
             self.lasting = self.lasting + after - before;
         }

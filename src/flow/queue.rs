@@ -234,43 +234,36 @@ impl SendQueue {
         Some(&mut last.bytes)
     }
 
-    /// Does the same with `write`, and also begins a pack in an empty queue. `serial` counts the records of the connection.
+    /// Does the same, and also begins a pack in an empty queue. `serial` counts the records of the connection.
     #[inline(always)]
-    pub(crate) fn pack(
-        &mut self,
-        serial: u64,
-        packed: usize,
-        pool: &mut Pool,
-        write: impl FnOnce(&mut Vec<u8>),
-    ) -> bool {
+    pub(crate) fn pack(&mut self, serial: u64, packed: usize, pool: &mut Pool) -> Option<&mut Vec<u8>> {
         if self.has_payload() || !self.packs(packed) {
-            return self.join(packed).map(write).is_some();
+            return self.join(packed);
         }
-        self.add_entry(serial, packed, pool, write);
-        true
+        self.add_entry(serial, packed, pool)
     }
 
     /// Copies any record of this packed size into the queue.
     pub(crate) fn push(&mut self, serial: u64, head: &[u8], parts: &[&[u8]], packed: usize, pool: &mut Pool) {
         let write = |pack: &mut Vec<u8>| pack::put(pack, head, parts);
         if self.join(packed).map(write).is_none() {
-            self.add_entry(serial, packed, pool, write);
+            self.add_entry(serial, packed, pool).map(write);
         }
     }
 
     #[inline(always)]
-    fn add_entry(&mut self, serial: u64, packed: usize, pool: &mut Pool, write: impl FnOnce(&mut Vec<u8>)) {
+    fn add_entry(&mut self, serial: u64, packed: usize, pool: &mut Pool) -> Option<&mut Vec<u8>> {
         let (mut bytes, is_small) = (pool.take_for(FIRST_AT + packed), self.is_small(packed));
         if bytes.capacity() < FIRST_AT + packed {
             bytes.reserve_exact(FIRST_AT + packed);
         }
         bytes.extend_from_slice(&pack::BEGINNING);
-        write(&mut bytes);
         let mut entry = Entry::new(bytes, serial, self.packs(packed));
         entry.count(packed, is_small);
         self.entries.push_back(entry);
         self.load.add(packed, is_small);
         self.bytes += packed as u64;
+        self.entries.back_mut().map(|entry| &mut entry.bytes)
     }
 
     /// Removes a request, unless it has begun to leave. Returns whether it did.

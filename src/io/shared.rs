@@ -30,7 +30,7 @@ pub(crate) struct Shared {
     pub(super) poller: Poller,
     pub(crate) acceptors: Acceptors,
     pub(crate) agenda: Agenda,
-    pub(crate) pool: Tracked<Pool>,
+    pub(crate) pool: Pool,
     pub(crate) anchors: Tracked<Anchors>,
     /// [`STEP_BYTES`], or `usize::MAX` while writing is not under the budget.
     pub(crate) step_bytes: usize,
@@ -49,7 +49,7 @@ impl Shared {
         Ok(Self {
             poller: Poller::new(is_strict)?,
             acceptors: Acceptors::new(&agenda),
-            pool: agenda.list(&[Task::Buffers]),
+            pool: Pool::new(&agenda),
             anchors: agenda.list(&[Task::Buffers]),
             agenda,
             step_bytes: if is_strict { STEP_BYTES } else { usize::MAX },
@@ -78,7 +78,7 @@ impl Shared {
 
     /// Frees all spare memory at once.
     pub(crate) fn free_spares(&mut self) {
-        (*self.pool, *self.anchors) = Default::default();
+        (self.pool, *self.anchors) = (Pool::new(&self.agenda), Anchors::default());
     }
 
     /// Returns whether writing is under the budget.

@@ -369,15 +369,14 @@ impl Socket {
     /// Reads or writes. The system tells of a reset only once, so this notes it.
     #[inline(always)]
     fn transfer(&mut self, mut call: impl FnMut(&mut Self) -> io::Result<usize>) -> Option<usize> {
-        transfer(
-            #[inline(always)]
-            || call(self).inspect_err(|error| self.is_reset |= error.kind() == ErrorKind::ConnectionReset),
-        )
+        transfer(|| {
+            call(self).inspect_err(|error| self.is_reset |= error.kind() == ErrorKind::ConnectionReset)
+        })
     }
 }
 
 impl Wire for Socket {
-    #[inline]
+    #[inline(always)]
     fn read(&mut self, into: &mut [u8]) -> Option<usize> {
         #[cfg(test)]
         if let Some(memory) = &mut self.memory {

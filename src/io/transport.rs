@@ -138,12 +138,16 @@ impl Io {
     #[inline]
     pub(crate) fn wait(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
         let Self { shared: Shared { poller, acceptors, .. }, sockets, tcp_wakeups } = self;
-        let polled = poller.wait(timeout, |event| match (tcp::Wakeup::of(event), &mut *sockets) {
-            (Some(wakeup), _) => tcp_wakeups.push(wakeup),
-            _ if acceptors.woken(event.token()) => {}
-            (None, Sockets::Libzmq(sockets)) => sockets.woken(event.token()),
-            (None, Sockets::Direct(sockets)) => sockets.woken(event),
-        });
+        let polled = poller.wait(
+            timeout,
+            #[inline(always)]
+            |event| match (tcp::Wakeup::of(event), &mut *sockets) {
+                (Some(wakeup), _) => tcp_wakeups.push(wakeup),
+                _ if acceptors.woken(event.token()) => {}
+                (None, Sockets::Libzmq(sockets)) => sockets.woken(event.token()),
+                (None, Sockets::Direct(sockets)) => sockets.woken(event),
+            },
+        );
         match sockets {
             Sockets::Libzmq(sockets) => sockets.polled(),
             Sockets::Direct(sockets) => sockets.is_blind = polled.is_err(),

@@ -29,13 +29,9 @@ const LOST: SendError = SendError::RouteNotConnected(NoRoute::Lost);
 /// messages of a burst need.
 #[inline(always)]
 pub(crate) fn join_only_server(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> bool {
-    only_server(core, to)
-        .filter(|_| check_parts(parts, 1).is_ok())
-        .and_then(|index| core.table.get_mut(index))
-        .is_some_and(
-            #[inline(always)]
-            |only| join(&mut core.sending, only, &message(to, None), parts),
-        )
+    let Some(index) = only_server(core, to).filter(|_| check_parts(parts, 1).is_ok()) else { return false };
+    let Some(only) = core.table.get_mut(index) else { return false };
+    join(&mut core.sending, only, &message(to, None), parts)
 }
 
 /// Returns the connection for a call to a channel with one server, if that takes calls, and the host neither leaves nor has
@@ -304,10 +300,7 @@ fn send_answer(
     is_in_handler: bool,
 ) -> Result<(), SendError> {
     send_payload(core, lane, record, parts, size(record, parts), is_in_handler)?;
-    if core.table.get(lane).is_some_and(
-        #[inline(always)]
-        |it| it.queue.is_full() && it.has_credit(),
-    ) {
+    if core.table.get(lane).is_some_and(|it| it.queue.is_full() && it.has_credit()) {
         egress::hold_requests(&mut core.table, lane);
     }
     Ok(())
@@ -453,13 +446,8 @@ fn send_payload(
         }
     }
     let (serial, pool) = (connection.ledger.accepted + 1, core.io.pool());
-    if connection.queue.pack(
-        serial,
-        packed,
-        pool,
-        #[inline(always)]
-        |open| pack::put_record(open, record, parts),
-    ) {
+    if let Some(open) = connection.queue.pack(serial, packed, pool) {
+        pack::put_record(open, record, parts);
         egress::flush_soon(&mut core.sending, connection);
     } else if egress::accept(core, index, *record, parts, packed).is_ok() {
         connection = core.table.get_mut(index).ok_or(LOST)?;

@@ -12,6 +12,7 @@ use crate::io::{LOOK_BYTES, Quota};
 use crate::state::Core;
 use crate::state::ids::ConnectionIx;
 use crate::state::schedule::{DueReason, Need};
+use crate::task::Task;
 
 /// How long payload without a slot waits for the next try. Any other call on the socket can consume the
 /// wake-up for the free slot, so the engine uses a timer.
@@ -42,6 +43,8 @@ pub(crate) fn flush_new(core: &mut Core) {
         publishing::send_batches(core);
         core.io.flush_new(quota);
     }
+    // This saves the turn a look at the task.
+    core.schedule.note(Task::Writes, Need::work(has_waiting(core)), core.watch.moment().now);
 }
 
 #[inline(always)]

@@ -131,21 +131,33 @@ pub(crate) fn pending(core: &Core) -> Tasks {
 
 /// Asks a task what it needs, and notes that.
 #[inline]
-pub(crate) fn ask(core: &mut Core, row: &Row) -> Need {
-    let need = (row.need)(core);
-    core.schedule.note(row.task, need, now(core));
-    need
+pub(crate) fn ask(core: &mut Core, row: &Row) {
+    core.schedule.note(row.task, (row.need)(core), now(core));
 }
 
 /// Returns when the next turn is due at the latest, and why.
 ///
 /// This checks the sockets for input, which can consume the signal of ZeroMQ's edge-triggered file descriptor. So if it
 /// finds input, the next turn is due now.
-#[inline]
+#[inline(always)]
 pub(crate) fn next_due(core: &mut Core) -> Due {
-    for number in pending(core) {
+    let pending = pending(core);
+    if !pending.is_empty() {
+        ask_all(core, pending);
+    }
+    first_due(core)
+}
+
+#[inline(never)]
+fn ask_all(core: &mut Core, tasks: Tasks) {
+    for number in tasks {
         ask(core, &TABLE[number]);
     }
+}
+
+/// Does the same if no task is pending.
+#[inline]
+pub(crate) fn first_due(core: &mut Core) -> Due {
     debug_assert_eq!(
         TABLE.iter().find(|row| core.schedule.misses(row.task, (row.need)(core))).map(|it| it.task),
         None

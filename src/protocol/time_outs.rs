@@ -1,14 +1,14 @@
 //! The time-outs of this host's requests, to peers and on sessions. A request whose connection has input first waits for a look
 //! at that input, as a verdict does.
 
-use super::deadlines;
+use super::{deadlines, session};
 use crate::clock::ClockTime;
 use crate::requests::RequestId;
 use crate::requests::outgoing::Requests;
 use crate::requests::overdue::Backlog;
 use crate::state::Core;
 use crate::state::connection::Side;
-use crate::state::events::{HostEvent, SessionNews, Source, Unanswered};
+use crate::state::events::{Source, Unanswered};
 use crate::state::ids::ConnectionIx;
 use crate::state::schedule::{DueReason, ITEMS_PER_STEP, Need};
 
@@ -74,13 +74,9 @@ impl Asked {
 
     fn time_out(self, core: &mut Core, request: RequestId) {
         match self {
-            Self::Peers => _ = deadlines::give_up(core, request, Unanswered::TimedOut),
-            Self::Sessions => {
-                if core.sessions.requests.cancel(request).is_some() {
-                    core.emit(HostEvent::Session(SessionNews::Ended(request, Unanswered::TimedOut)));
-                }
-            }
-        }
+            Self::Peers => deadlines::give_up(core, request, Unanswered::TimedOut),
+            Self::Sessions => session::calls::give_up(core, request, Unanswered::TimedOut),
+        };
     }
 
     /// Returns the input among which the replies of a connection come, unless there is none that the host may get now.

@@ -10,6 +10,8 @@ use super::pending::{Pending, Quota};
 use crate::clock::ClockTime;
 use crate::collections::slots::{EngineNumber, Key};
 use crate::collections::timer_heap::TimerHeap;
+use crate::collections::worklist::Worklist;
+use crate::task::Tracked;
 
 /// The id of one request of this engine. It stays valid after the request has completed.
 ///
@@ -54,11 +56,11 @@ pub(crate) struct Requests {
 
 impl Requests {
     /// Allows `most` pending requests at a time.
-    pub(crate) const fn new(most: u32, engine: EngineNumber) -> Self {
+    pub(crate) const fn new(most: u32, engine: EngineNumber, overdue: Tracked<Worklist<u32>>) -> Self {
         Self {
             pending: Pending::new(most, Quota::All),
             deadlines: TimerHeap::new(),
-            overdue: Overdue::new(),
+            overdue: Overdue::new(overdue),
             engine,
         }
     }

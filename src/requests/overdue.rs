@@ -7,6 +7,7 @@ use crate::clock::ClockTime;
 use crate::collections::slots::Key;
 use crate::collections::worklist::Worklist;
 use crate::rotation::EMPTIED_MIN;
+use crate::task::Tracked;
 
 /// Nothing tells how much a socket holds. So a look reads at most one record for each pending request, and so many more.
 const FURTHER_RECORDS_MAX: u64 = 1_024;
@@ -52,12 +53,12 @@ pub(crate) struct Overdue {
     /// By the number of the connection.
     looks: Vec<Look>,
     /// The connections that have overdue requests.
-    pub(crate) owners: Worklist<u32>,
+    pub(crate) owners: Tracked<Worklist<u32>>,
 }
 
 impl Overdue {
-    pub(super) const fn new() -> Self {
-        Self { looks: Vec::new(), owners: Worklist::new() }
+    pub(super) const fn new(owners: Tracked<Worklist<u32>>) -> Self {
+        Self { looks: Vec::new(), owners }
     }
 
     pub(super) fn add(&mut self, owner: u32, key: Key, now: ClockTime) {

@@ -56,7 +56,12 @@ impl<R> Rotation<R> {
     /// Charges a record that is about to be handled.
     #[inline(always)]
     pub(super) fn charge_record(&mut self, key: AccountKey, bytes: u64) {
-        self.charge(key, Load::of_one(bytes), |meter, stride| meter.step_handled(key, bytes, stride));
+        self.charge(
+            key,
+            Load::of_one(bytes),
+            #[inline(always)]
+            |meter, stride| meter.step_handled(key, bytes, stride),
+        );
     }
 
     /// Charges records. `step` gets their peer's stride, and tells the meter.

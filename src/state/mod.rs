@@ -133,15 +133,17 @@ impl Core {
             sessions: Sessions::new(&config, &agenda),
             rotation: Rotation::new(config.caps()),
             receiving: Receiving {
-                budget: Budget::new(tuning.window_budget_bytes),
+                budget: Budget::new(tuning.window_budget_bytes, &agenda),
                 records: None,
                 last_peer: None,
                 unplaced_rejects: (now, 0),
             },
             sending: Sending::new(&agenda),
             loopback: agenda.list(&[Task::OwnCalls]),
-            requests: agenda
-                .track(&[Task::TimeOuts, Task::LateReplies], Requests::new(config.requests_max, engine)),
+            requests: agenda.track(
+                &[Task::TimeOuts],
+                Requests::new(config.requests_max, engine, agenda.list(&[Task::LateReplies])),
+            ),
             replies: Replies::new(config.replies_max, engine),
             events: Events::new(&agenda),
             stats: Stats { losses: VecDeque::with_capacity(LOSSES_KEPT), ..Stats::default() },
@@ -429,6 +431,12 @@ impl Core {
         for lane in self.table.pair(index).filter_map(|lane| self.table.get(lane)) {
             self.rotation.await_event(lane.account, self.events.last());
         }
+    }
+
+    /// Returns whether anything may have to come before the next record of a connection.
+    #[inline]
+    pub(crate) fn is_in_the_way(&self) -> bool {
+        !self.events.is_empty() || self.ends.scan.is_under_way()
     }
 
     /// Returns whether the records of a peer wait for an event.

@@ -80,7 +80,7 @@ impl Need {
     }
 
     pub(crate) const fn timer(reason: DueReason, at: Option<ClockTime>) -> Self {
-        Self { reason: Some(reason), ..Self::some_time(at) }
+        if at.is_some() { Self { reason: Some(reason), ..Self::some_time(at) } } else { Self::NONE }
     }
 
     pub(crate) fn due(due: Due) -> Self {
@@ -194,22 +194,27 @@ impl Schedule {
     }
 
     /// Takes the answer of a task. It stays on the agenda for as long as it must be asked again.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn note(&mut self, task: Task, need: Need, now: ClockTime) {
+        let rests = need.at > now && need.asking == Asking::Announced;
+        let mut agenda = self.agenda.tasks();
+        agenda.set(task, !rests);
+        self.agenda.replace(agenda);
+        let was_resting = !(self.ready | self.left).contains(task);
+        if !(rests && was_resting && self.times[task as usize] == (need.at, need.reason)) {
+            self.update(task, need, now);
+        }
+    }
+
+    #[inline(never)]
+    fn update(&mut self, task: Task, need: Need, now: ClockTime) {
         let is_work = need.reason == Some(DueReason::WorkLeft) && need.at <= now;
-        let time = if is_work || need.at == ClockTime::END {
-            (ClockTime::END, None)
-        } else {
-            (need.at, need.reason)
-        };
+        let time = if is_work { (ClockTime::END, None) } else { (need.at, need.reason) };
         let before = self.times[task as usize];
         if time != before && !(need.has_passes() && before.0 < time.0) {
             self.arm(task, time);
         }
         self.ready.set(task, is_work);
-        let mut agenda = self.agenda.tasks();
-        agenda.set(task, need.asking != Asking::Announced || need.at <= now);
-        self.agenda.replace(agenda);
         if self.left.contains(task) {
             self.left.set(task, self.is_due(task, now));
             // A task that never catches up has waited only as long as its oldest item.
@@ -219,11 +224,18 @@ impl Schedule {
     }
 
     fn arm(&mut self, task: Task, time: (ClockTime, Option<DueReason>)) {
-        self.times[task as usize] = time;
+        let before = std::mem::replace(&mut self.times[task as usize], time);
         self.armed.set(task, time.0 < ClockTime::END);
-        let times = self.armed.map(|number| self.times[number]);
-        self.first = times.clone().map(|(at, _)| at).min().unwrap_or(ClockTime::END);
-        self.first_due = times.filter_map(|(at, reason)| Some((at, reason?))).min();
+        let mut candidates = Tasks::of_number(task as usize);
+        if before.0 < ClockTime::END && self.first_due.is_none_or(|(first, _)| before.0 <= first) {
+            (self.first, self.first_due, candidates) = (ClockTime::END, None, self.armed);
+        }
+        for (at, reason) in candidates.map(|number| self.times[number]) {
+            self.first = self.first.min(at);
+            if let Some(reason) = reason.filter(|it| self.first_due.is_none_or(|first| (at, *it) < first)) {
+                self.first_due = Some((at, reason));
+            }
+        }
     }
 
     /// Returns whether a task had work at its last answer, or its time has come.

@@ -12,7 +12,8 @@ use crate::state::schedule::{Asking, WAIT_MAX};
 use crate::task::{Task, Tasks};
 
 /// These run again after the lap, so that what a turn has caused needs no further turn.
-const TAIL: [Task; 4] = [Task::Writes, Task::Refusals, Task::Events, Task::Writes];
+const TAIL: [Tasks; 3] =
+    [Tasks::of(&[Task::Writes, Task::Refusals]), Tasks::of(&[Task::Events]), Tasks::of(&[Task::Writes])];
 
 /// The time of a turn.
 #[derive(Debug, Clone, Copy)]
@@ -60,6 +61,7 @@ struct Lap<'a> {
     done: Done,
 }
 
+#[inline]
 pub(super) fn run(core: &mut Core, budget: Budget, host: &mut dyn AnyHost) -> Done {
     match host_state::deadline(core).filter(|until| is_last_turn(core, *until)) {
         None => run_lap(core, budget, host),
@@ -105,16 +107,19 @@ fn run_lap(core: &mut Core, budget: Budget, host: &mut dyn AnyHost) -> Done {
         cursor: None,
         done: Done { at: budget.is_fresh.then_some(budget.begun), ..Done::default() },
     };
-    for mut rest in [first, Tasks::ALL.without(first)] {
-        // A step can give work to the tasks behind it.
-        while let Some(number) = (tasks::pending(lap.core) & rest).next() {
+    let mut pending = tasks::pending(lap.core);
+    for mut rest in [first, Tasks::ALL.without(first), TAIL[0], TAIL[1], TAIL[2]] {
+        while let Some(number) = (pending & rest).next() {
             rest = rest & Tasks::from_number(number + 1);
-            lap.visit(&TABLE[number]);
+            // A step can give work to other tasks.
+            if lap.visit(&TABLE[number]) {
+                pending = tasks::pending(lap.core);
+            } else {
+                pending = pending.without(Tasks::of_number(number));
+            }
         }
-    }
-    for task in TAIL {
-        if lap.core.schedule.agenda.tasks().contains(task) {
-            lap.visit(&TABLE[task as usize]);
+        if pending.is_empty() {
+            break;
         }
     }
     lap.core.schedule.cursor = lap.cursor.unwrap_or_default();
@@ -125,25 +130,31 @@ fn run_lap(core: &mut Core, budget: Budget, host: &mut dyn AnyHost) -> Done {
 }
 
 impl Lap<'_> {
-    /// Gives a task its part of the lap.
-    fn visit(&mut self, row: &Row) {
-        let need = tasks::ask(self.core, row);
+    /// Asks a task, and gives it its part of the lap if it has a step to take. Returns whether it had.
+    fn visit(&mut self, row: &Row) -> bool {
+        let need = (row.need)(self.core);
         if need.at > self.now && !need.has_passes() {
-            return;
+            self.core.schedule.note(row.task, need, self.now);
+            return false;
         }
-        let (is_first, mut end) = (!self.has_stepped, self.end);
-        if row.task == Task::Tls {
-            let time = self.core.tuning.tls_time_max;
-            self.end = self.budget.end.unwrap_or(end.plus(time));
-            end = self.end.min(self.time().plus(time));
-        }
+        let is_first = !self.has_stepped;
+        let end = if row.task == Task::Tls { self.end_of_tls() } else { self.end };
         if !self.take_steps(row, end) {
             self.done.is_cut = true;
             self.cursor = self.cursor.or((!is_first).then_some(row.task));
         }
+        true
+    }
+
+    /// Adds the time for handshakes of TLS to the budget, unless the host has set that. Returns when their steps must end.
+    fn end_of_tls(&mut self) -> RealTime {
+        let time = self.core.tuning.tls_time_max;
+        self.end = self.budget.end.unwrap_or(self.end.plus(time));
+        self.end.min(self.time().plus(time))
     }
 
     /// Takes the steps of a task until `end`. Returns whether it is done for this turn.
+    #[inline(always)]
     fn take_steps(&mut self, row: &Row, end: RealTime) -> bool {
         let is_done = match row.step {
             Some(step) => self.repeat(row.task, end, |lap| {
@@ -174,6 +185,7 @@ impl Lap<'_> {
     }
 
     /// Runs a task that needs the host, or reads the clock itself.
+    #[inline(always)]
     fn run_own(&mut self, task: Task, end: RealTime) -> bool {
         if task == Task::Events {
             // Those that the handlers cause meanwhile wait for the other tasks.

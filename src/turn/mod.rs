@@ -94,7 +94,7 @@ pub struct NextDue {
 }
 
 /// Runs one turn at `now`. The caller has polled since the budget began.
-#[inline]
+#[inline(always)]
 pub(crate) fn run(core: &mut Core, now: ClockTime, budget: Budget, host: &mut dyn AnyHost) -> Report {
     let moment = core.watch.advance(now);
     core.io.begin_turn(&moment, budget.begun);
@@ -109,8 +109,11 @@ pub(crate) fn run(core: &mut Core, now: ClockTime, budget: Budget, host: &mut dy
     (core.schedule.polled_at, core.sending.is_deferred) = (budget.begun, false);
     intake::take_poll(core);
     scan::open_prepared(core);
-    let done = if tasks::pending(core).is_empty() { Done::default() } else { lap::run(core, budget, host) };
-    let next = tasks::next_due(core);
+    let (done, next) = if tasks::pending(core).is_empty() {
+        (Done::default(), tasks::first_due(core))
+    } else {
+        (lap::run(core, budget, host), tasks::next_due(core))
+    };
     if cfg!(debug_assertions) {
         core.table.verify();
     }
@@ -149,7 +152,7 @@ fn note_long_gap(core: &mut Core) {
 
 /// Returns when the next turn is due, for a host that asks between turns. Work that its calls have added since the last turn is
 /// reported with the time of that turn. But the next turn is late only from now on.
-#[inline]
+#[inline(always)]
 pub(crate) fn next_due_between_turns(core: &mut Core, now: RealTime) -> Due {
     let (next, now) = (tasks::next_due(core), now.as_clock());
     if core.schedule.wanted_at.is_none_or(|wanted| wanted > now) {

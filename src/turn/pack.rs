@@ -38,21 +38,16 @@ impl Run<'_, '_> {
     pub(super) fn deliver<H: Host + ?Sized>(self, host: &mut H) -> (u32, u64, bool) {
         let Self { core, walk, index, peer, channel, head, part_bytes_max, most } = self;
         let (mut outbox, mut is_first) = (Outbox::in_turn(core), true);
-        walk.take_run(
-            head.len(),
-            (most.records, most.bytes),
-            #[inline(always)]
-            |next, parts| {
-                let is_alike =
-                    is_same_head(head, next) && parts.get(0).is_some_and(|part| part.len() <= part_bytes_max);
-                if !(is_alike && (outbox.core.schedule.agenda.tasks() & CHANGES).is_empty()) {
-                    return false;
-                }
-                records::count_usual(outbox.core, index, std::mem::take(&mut is_first));
-                host.on_event(Event::Message { peer, channel, parts }, &mut outbox);
-                true
-            },
-        )
+        walk.take_run(head.len(), (most.records, most.bytes), |next, parts| {
+            let is_alike =
+                is_same_head(head, next) && parts.get(0).is_some_and(|part| part.len() <= part_bytes_max);
+            if !(is_alike && (outbox.core.schedule.agenda.tasks() & CHANGES).is_empty()) {
+                return false;
+            }
+            records::count_usual(outbox.core, index, std::mem::take(&mut is_first));
+            host.on_event(Event::Message { peer, channel, parts }, &mut outbox);
+            true
+        })
     }
 }
 
@@ -65,7 +60,7 @@ pub(super) fn serve_like_messages(
     host: &mut ToHost<'_>,
 ) -> bool {
     let head = walk.record().head;
-    if walk.record().parts.len() != 1 || !core.events.is_empty() || core.ends.scan.is_under_way() {
+    if walk.record().parts.len() != 1 || core.is_in_the_way() {
         return true;
     }
     let usual = core

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::LONG_GAP;
 use super::events::ToHost;
-use super::receive::{is_in_the_way, make_way};
+use super::receive::make_way;
 use crate::clock::{Moment, nanos};
 use crate::host::Event;
 use crate::io::{Inbound, Reading, Received, Records, Rest, SocketId};
@@ -153,9 +153,9 @@ fn handle(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mu
     let received = records.inbound.look();
     let only = match subscribing::take(core, index, &received) {
         None => return core.rotation.charge_read(account, received.bytes as u64),
-        Some(Published::Record) => (!is_in_the_way(core)).then_some(received),
+        Some(Published::Record) => (!core.is_in_the_way()).then_some(received),
         // With many topics, most batches have one record. That needs no walk.
-        Some(Published::Batch { records: 1 }) if !is_in_the_way(core) => {
+        Some(Published::Batch { records: 1 }) if !core.is_in_the_way() => {
             let Some(only) = received.parts.get(0).and_then(|batch| pack::cut(batch, RECORDS_AT)) else {
                 return;
             };

@@ -20,39 +20,33 @@ use crate::state::table::{Attached, SocketEntry, Traffic};
 use crate::wire::{Command, Outcome, pack};
 
 impl Handler for ToHost<'_> {
-    const HAS_HOST: bool = true;
+    fn has_host(&self) -> bool {
+        true
+    }
 
-    #[inline]
     fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
         handle(core, index, received, self);
     }
 
-    #[inline]
     fn make_way(&mut self, core: &mut Core, index: ConnectionIx) {
         make_way(core, index, self);
     }
 
-    #[inline]
     fn handle_alike(&mut self, core: &mut Core, index: ConnectionIx, walk: &mut Walk<'_>) -> bool {
         serve_like_messages(core, index, walk, self)
     }
 }
 
-/// Returns whether anything may have to come before the next record of a connection.
-#[inline]
-pub(super) fn is_in_the_way(core: &Core) -> bool {
-    !core.events.is_empty() || core.ends.scan.is_under_way()
-}
-
-/// Does that, or ends the share of the connection.
+/// Does what must come before the next record of a connection, or ends its share.
 #[inline]
 pub(super) fn make_way(core: &mut Core, index: ConnectionIx, host: &mut ToHost<'_>) {
-    if let Some(connection) = is_in_the_way(core).then(|| core.table.get(index)).flatten() {
+    if let Some(connection) = core.is_in_the_way().then(|| core.table.get(index)).flatten() {
         host.make_way(core, connection.account, &|core| scan::catch_up(core, index));
     }
 }
 
 /// Runs the turn's rotation from `now` until `end`, and returns why it ended. The turn's poll came after `begun`.
+#[inline]
 pub(super) fn run(
     core: &mut Core,
     begun: RealTime,

@@ -11,7 +11,7 @@ use crate::protocol::fanout::{publishing, subscribing};
 use crate::protocol::transfer::confirmation;
 use crate::protocol::{calls, deadlines, flushing, session};
 use crate::requests::{ReplyError, ReplyToken, RequestId};
-use crate::state::events::{HostEvent, SessionNews, Unanswered};
+use crate::state::events::Unanswered;
 use crate::state::peer::{Confirmation, ConnectionId, Peer, PublisherInfo, Receipt};
 use crate::state::topology::routing::Target;
 use crate::wire::{DeclineReason, Outcome};
@@ -166,11 +166,8 @@ calls!(
     /// was already told to expect it. In all other cases, the next turn tells the peer of the cancellation.
     pub fn cancel(&mut self, request: RequestId) -> bool {
         let outbox = &mut self.lend();
-        if outbox.core.sessions.requests.cancel(request).is_some() {
-            outbox.core.emit(HostEvent::Session(SessionNews::Ended(request, Unanswered::Cancelled)));
-            return true;
-        }
-        deadlines::give_up(outbox.core, request, Unanswered::Cancelled)
+        session::calls::give_up(outbox.core, request, Unanswered::Cancelled)
+            || deadlines::give_up(outbox.core, request, Unanswered::Cancelled)
     }
 
     /// Publishes a record: a topic and 0 to 254 parts. Every topic is allowed except exactly the five bytes

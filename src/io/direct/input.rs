@@ -80,12 +80,7 @@ impl Input {
     #[inline(always)]
     pub(super) fn hand_over_whole(&mut self, frame_bytes_max: u32, to: &mut Framed, pool: &mut Pool) -> bool {
         let message = self.decoder.single(self.bytes(), frame_bytes_max);
-        message
-            .map(
-                #[inline(always)]
-                |message| self.hand_over(message, to, pool),
-            )
-            .is_some()
+        message.map(|message| self.hand_over(message, to, pool)).is_some()
     }
 
     /// Passes on the message that was just decoded.

@@ -502,11 +502,7 @@ impl Links {
 #[inline(always)]
 fn write_all(link: &mut Link, out: &mut Vec<u8>, shared: &mut Shared) -> Result<(), Option<usize>> {
     shared.count_write(out.len());
-    let written = write_once(
-        link,
-        #[inline(always)]
-        |stream| stream.write(out),
-    );
+    let written = write_once(link, |stream| stream.write(out));
     if written != Some(out.len()) {
         return Err(written);
     }

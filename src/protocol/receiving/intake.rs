@@ -32,7 +32,7 @@ const GRANT_LOOK_INTERVAL: Duration = Duration::from_millis(1);
 /// Takes the records that need not be held.
 pub(crate) trait Handler {
     /// Whether it takes records for the host. If not, it gets only control records.
-    const HAS_HOST: bool;
+    fn has_host(&self) -> bool;
 
     fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>);
 
@@ -48,7 +48,9 @@ pub(crate) trait Handler {
 struct ControlOnly;
 
 impl Handler for ControlOnly {
-    const HAS_HOST: bool = false;
+    fn has_host(&self) -> bool {
+        false
+    }
 
     fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
         scan::catch_up(core, index);
@@ -139,7 +141,7 @@ fn flush_in_time(core: &mut Core) {
 }
 
 /// Reads the socket that is being served, as long as the rotation allows.
-pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, handler: &mut impl Handler) {
+pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, handler: &mut dyn Handler) {
     let Some(entry) = core.table.socket(index) else { return };
     let (socket, only) = match entry.attached {
         Attached::Dialled { connection } | Attached::Accepted { connection, .. } => {
@@ -225,12 +227,12 @@ pub(crate) fn load_of(rest: Rest) -> Load {
 
 /// Handles one frame that was read, or holds it until its peer's next share.
 #[inline(always)]
-fn offer<H: Handler>(
+fn offer(
     core: &mut Core,
     socket: SocketIx,
     from: Option<ConnectionIx>,
     records: &mut Records,
-    handler: &mut H,
+    handler: &mut dyn Handler,
 ) {
     let Some((index, connection)) = from.and_then(|index| Some((index, core.table.get_mut(index)?))) else {
         core.rotation.note_unknown_sender();
@@ -274,15 +276,15 @@ fn offer<H: Handler>(
 
 /// Does the same for a frame that is no pack, from a peer without credit.
 #[inline(never)]
-fn offer_plain<H: Handler>(
+fn offer_plain(
     core: &mut Core,
     socket: SocketIx,
     index: ConnectionIx,
     records: &mut Records,
-    handler: &mut H,
+    handler: &mut dyn Handler,
 ) {
     let received = records.inbound.look();
-    if pack::is_application(received.head) {
+    if core.is_in_the_way() && pack::is_application(received.head) {
         handler.make_way(core, index);
     }
     let Some(connection) = core.table.get_mut(index) else { return };
@@ -293,7 +295,7 @@ fn offer_plain<H: Handler>(
     // While the host is paused, held records count against the bound of the whole socket. So the engine holds
     // only records that can still reach the host. Control records are handled even during a pause, because
     // they keep connections alive.
-    let can_take = !((is_paused || !H::HAS_HOST) && may_bring_work && is_for_the_host(&received));
+    let can_take = !((is_paused || !handler.has_host()) && may_bring_work && is_for_the_host(&received));
     match core.rotation.offer(account, received.bytes as u64, can_take) {
         Offer::Deliver => handler.handle(core, index, &received),
         Offer::Hold(offered) if may_bring_work || !(is_paused || has_ended) => {
@@ -333,19 +335,22 @@ fn refuse(core: &mut Core, index: ConnectionIx, frame: Rest, overrun: Overrun) {
 
 /// Handles the records of a frame as far as its peer's share allows. Returns the first one that must be held.
 #[inline(always)]
-fn handle_share<H: Handler>(
+fn handle_share(
     core: &mut Core,
     index: ConnectionIx,
     walk: &mut Walk<'_>,
-    handler: &mut H,
+    handler: &mut dyn Handler,
 ) -> Option<Offered> {
     let mut is_first = true;
     loop {
-        handler.make_way(core, index);
+        if core.is_in_the_way() {
+            handler.make_way(core, index);
+        }
         // The last handler may have paused the host, filled the queue of replies or closed this connection.
         let connection = core.table.get(index)?;
         let (account, record) = (connection.account, walk.record());
-        let can_take = H::HAS_HOST && !egress::is_paused(core, connection) && !connection.must_hold(record);
+        let can_take =
+            handler.has_host() && !egress::is_paused(core, connection) && !connection.must_hold(record);
         let offered = if std::mem::take(&mut is_first) {
             core.rotation.offer(account, record.bytes as u64, can_take)
         } else {

@@ -9,8 +9,9 @@ use crate::collections::slots::Key;
 use crate::error::{NoRoute, SendError};
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
+use crate::state::events::{HostEvent, SessionNews, Unanswered};
 use crate::state::session_view::SessionId;
-use crate::state::sessions::Sessions;
+use crate::state::sessions::{Sessions, Stage};
 use crate::wire::session::{self, Codec, Frame, Kind, Packet};
 use crate::wire::{DeclineReason, Outcome};
 
@@ -293,4 +294,15 @@ fn admit(sessions: &mut Sessions, key: Key, bytes: usize, has_room: bool) -> Res
     }
     group.totals.sent.count(bytes);
     Ok(link.output.wants_ping())
+}
+
+/// Ends a request, and returns whether it was pending. Those of a closed session have their end among the events already.
+pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> bool {
+    let link = core.sessions.requests.place_of(request).and_then(|(owner, _)| core.sessions.links.at(owner));
+    let is_pending = link.is_some_and(|link| link.stage == Stage::Open);
+    if is_pending {
+        core.sessions.requests.cancel(request);
+        core.emit(HostEvent::Session(SessionNews::Ended(request, why)));
+    }
+    is_pending
 }

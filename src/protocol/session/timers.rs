@@ -17,27 +17,31 @@ use crate::state::sessions::{InputEnd, Stage};
 /// none is taken as proof.
 #[inline(always)]
 pub(crate) fn take_wakeups(core: &mut Core) {
-    while let Some(Wakeup { number, is_readable, has_ended }) = core.io.next_tcp_wakeup() {
-        let Some((key, mut link)) = core.sessions.links.entry_at(number) else { continue };
-        if link.stage == Stage::Connecting {
-            dialling::check(core, key, false);
-            let Some(connected) =
-                core.sessions.links.get_mut(key).filter(|link| link.stage != Stage::Connecting)
-            else {
-                continue;
-            };
-            link = connected;
-        }
-        if has_ended {
-            link.input_end = link.input_end.max(InputEnd::Reported);
-        }
-        // A handshake of TLS may wait for room, too.
-        if is_readable || link.stream.is_handshaking() {
-            core.rotation.mark(link.socket);
-        }
-        if !link.output.is_empty() {
-            output::flush_soon(&mut core.sessions, key);
-        }
+    while let Some(wakeup) = core.io.next_tcp_wakeup() {
+        take_wakeup(core, wakeup);
+    }
+}
+
+#[inline(always)]
+fn take_wakeup(core: &mut Core, Wakeup { number, is_readable, has_ended }: Wakeup) {
+    let Some((key, mut link)) = core.sessions.links.entry_at(number) else { return };
+    if link.stage == Stage::Connecting {
+        dialling::check(core, key, false);
+        let Some(connected) = core.sessions.links.get_mut(key).filter(|link| link.stage != Stage::Connecting)
+        else {
+            return;
+        };
+        link = connected;
+    }
+    if has_ended {
+        link.input_end = link.input_end.max(InputEnd::Reported);
+    }
+    // A handshake of TLS may wait for room, too.
+    if is_readable || link.stream.is_handshaking() {
+        core.rotation.mark(link.socket);
+    }
+    if !link.output.is_empty() {
+        output::flush_soon(&mut core.sessions, key);
     }
 }
 

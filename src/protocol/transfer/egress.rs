@@ -85,11 +85,7 @@ pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
     let (was_socket_full, Connection { queue, side, bound_as, .. }) =
         (connection.queue.is_socket_full(), &mut *connection);
     let mut flush = Flush::new(io, socket, side.address(bound_as.as_ref()));
-    queue.flush_payload(
-        io,
-        #[inline(always)]
-        |io, outgoing| flush.send(io, outgoing),
-    )?;
+    queue.flush_payload(io, |io, outgoing| flush.send(io, outgoing))?;
     flush.progress.note(was_socket_full, sending, connection);
     ends.touch(connection);
     let is_awaited =

@@ -20,11 +20,7 @@ pub(crate) fn need_of_credit(Core { sending, receiving, watch, .. }: &Core) -> N
     let interval = if receiving.budget.is_short() { IDLE_TIME_WHEN_SHORT } else { INTERVAL };
     let at =
         if sending.grown.is_in_pass() { watch.moment().now } else { sending.reclaimed_at.plus(interval) };
-    if sending.grown.is_empty() {
-        Need::NONE
-    } else {
-        Need::timer(DueReason::Reclaim, Some(at)).watching(true)
-    }
+    Need::timer(DueReason::Reclaim, (!sending.grown.is_empty()).then_some(at))
 }
 
 /// Asks the next idle senders for their credit.

@@ -25,7 +25,7 @@ const B: u32 = 1;
 
 #[test]
 fn swapped_replies_complete_their_own_requests() {
-    let mut requests = Requests::new(8, EngineNumber::next());
+    let mut requests = Requests::new(8, EngineNumber::next(), Tracked::default());
     let [first, second] = [1_000, 1_000].map(|millis| requests.begin(A, at(millis)).unwrap());
     assert_ne!(first.correlation(), second.correlation());
     assert_eq!(requests.complete(second.correlation(), A), Some(second));
@@ -37,7 +37,7 @@ fn swapped_replies_complete_their_own_requests() {
 
 #[test]
 fn a_late_reply_completes_neither_its_own_request_nor_a_later_one() {
-    let mut requests = Requests::new(1, EngineNumber::next());
+    let mut requests = Requests::new(1, EngineNumber::next(), Tracked::default());
     let late = requests.begin(A, at(10)).unwrap();
     assert_eq!(expired(&mut requests, 9), None);
     assert_eq!(expired(&mut requests, 10), Some(late));
@@ -49,7 +49,7 @@ fn a_late_reply_completes_neither_its_own_request_nor_a_later_one() {
 
 #[test]
 fn a_reply_from_another_connection_completes_nothing() {
-    let mut requests = Requests::new(8, EngineNumber::next());
+    let mut requests = Requests::new(8, EngineNumber::next(), Tracked::default());
     let id = requests.begin(A, at(10)).unwrap();
     assert_eq!(requests.complete(id.correlation(), B), None);
     assert_eq!(requests.complete(0, A), None);
@@ -59,7 +59,7 @@ fn a_reply_from_another_connection_completes_nothing() {
 
 #[test]
 fn a_lost_connection_ends_each_of_its_own_requests_once() {
-    let mut requests = Requests::new(2_000, EngineNumber::next());
+    let mut requests = Requests::new(2_000, EngineNumber::next(), Tracked::default());
     let mut begin = |owner| requests.begin(owner, at(10)).unwrap();
     let ids: Vec<[RequestId; 2]> = (0..1_000).map(|_| [begin(A), begin(B)]).collect();
     for [of_a, _] in &ids {
@@ -72,7 +72,7 @@ fn a_lost_connection_ends_each_of_its_own_requests_once() {
 
 #[test]
 fn a_request_that_the_transport_refused_leaves_nothing_behind() {
-    let mut requests = Requests::new(1, EngineNumber::next());
+    let mut requests = Requests::new(1, EngineNumber::next(), Tracked::default());
     let id = requests.begin(A, at(10)).unwrap();
     assert_eq!(requests.begin(B, at(10)), Err(Full { most: 1 }));
     requests.abandon(id);
@@ -83,7 +83,7 @@ fn a_request_that_the_transport_refused_leaves_nothing_behind() {
 
 #[test]
 fn shutdown_ends_all_requests_in_the_order_of_their_deadlines() {
-    let mut requests = Requests::new(8, EngineNumber::next());
+    let mut requests = Requests::new(8, EngineNumber::next(), Tracked::default());
     let ids = [30, 10, 20].map(|millis| requests.begin(A, at(millis)).unwrap());
     let far = requests.begin(B, ClockTime::START.plus(Duration::MAX)).unwrap();
     assert_eq!(drained(&mut requests).collect::<Vec<_>>(), [ids[1], ids[2], ids[0], far]);
@@ -92,7 +92,7 @@ fn shutdown_ends_all_requests_in_the_order_of_their_deadlines() {
 
 #[test]
 fn a_steady_state_allocates_nothing_and_dead_deadlines_do_not_pile_up() {
-    let mut requests = Requests::new(1_000, EngineNumber::next());
+    let mut requests = Requests::new(1_000, EngineNumber::next(), Tracked::default());
     let mut ring: Vec<RequestId> = (0..1_000).map(|_| requests.begin(A, at(1_000)).unwrap()).collect();
     let mut exchange = |times: usize| {
         for turn in 0..times {
@@ -227,7 +227,7 @@ proptest! {
         most in 1..40_u32,
         steps in prop::collection::vec(any_step(), 0..300),
     ) {
-        let (mut requests, mut model, mut now) = (Requests::new(most, EngineNumber::next()), Model::default(), 0);
+        let (mut requests, mut model, mut now) = (Requests::new(most, EngineNumber::next(), Tracked::default()), Model::default(), 0);
         for step in steps {
             race(&mut requests, &mut model, &mut now, most as usize, &step);
             requests.pending.verify();

@@ -77,8 +77,8 @@ impl Sessions {
             closing: 0,
             engine,
             requests: agenda.track(
-                &[Task::SessionTimeOuts, Task::LateResponses],
-                Requests::new(config.requests_max, engine),
+                &[Task::SessionTimeOuts],
+                Requests::new(config.requests_max, engine, agenda.list(&[Task::LateResponses])),
             ),
             replies: Replies::new(config.replies_max, engine),
             pings: agenda.track(&[Task::Pings], TimerHeap::new()),

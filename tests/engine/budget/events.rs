@@ -115,10 +115,10 @@ fn the_requests_of_a_broken_session_keep_the_budget_and_end_before_it() {
         node.engine.dial_session(SessionDialler::new(channel(), endpoint(server.address))).unwrap();
         let mut rig = Rig { node, address: server.address };
         let (id, _) = (rig.opened(), server.opened());
-        for _ in 0..MANY {
-            rig.outbox().session_request(id, HI, ms(50)).unwrap();
-        }
+        let requests: Vec<_> =
+            (0..MANY).map(|_| rig.outbox().session_request(id, HI, ms(50)).unwrap()).collect();
         assert!(rig.node.engine.reset_session(id));
+        assert!(!rig.node.engine.cancel(requests[MANY - 1]), "it has ended with its session");
         // Their time-outs are due, too.
         rig.node.now += ms(50);
         ends_beside(&mut rig.node, is_strict, &mut clients[0]);
