@@ -1,65 +1,89 @@
-//! The budget of a host's turns, and what the engine's own work costs.
+//! The budget of a host's turns, and what the engine's own work and the host's handler cost.
 
 use std::simulated;
-use std::time::{Duration, Instant};
 
-use wakeful::{Engine, Host, Report, host_fn};
-
+use crate::node::{MILLI, SECOND};
 use crate::run::draws::{MICRO, between, one_in};
 
-/// The engine reads the clock after this many records of a fast peer, and after each record of a slow one.
-pub const UNTIMED_MAX: u64 = 16;
-/// The most calls of the system or of libzmq in one step, with the poll of its turn.
-const STEP_CALLS_MAX: u64 = 40;
+/// The longest call of a handler that is drawn here.
+const HANDLER_MAX: u64 = 20 * MILLI;
 
+/// All times are in nanoseconds.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Budget {
     pub is_strict: bool,
-    /// Whether the host calls `turn_for` without any time.
-    pub is_zero: bool,
-    /// The nanoseconds of one call of the system or of libzmq. A step without any reads the clock, which costs a quarter.
+    /// The argument of `turn_for`, if the host calls that.
+    pub given: Option<u64>,
+    /// One call of the system or of libzmq. A step without any reads the clock, which costs a quarter.
     pub call: u64,
+    pub toll: Toll,
 }
 
 impl Budget {
     pub fn draw() -> Self {
         let call = if one_in(3) { between(MICRO, 20 * MICRO) } else { between(100, MICRO) };
-        Self { is_strict: one_in(2), is_zero: one_in(8), call }
+        Self { is_strict: one_in(2), given: one_in(8).then_some(0), call, toll: Toll::draw() }
     }
 
-    /// Runs one turn at the time `shown`. `time` is the engine's `receiving_time_max`, and `cost` that of the handler for one
-    /// record. Also returns a failure if a strict budget was passed by more than one step.
-    pub fn turn(
-        self,
-        engine: &mut Engine,
-        (shown, time, cost): (u64, Duration, u64),
-        host: &mut impl Host,
-    ) -> (Report, Option<String>) {
-        let begun = simulated::now();
-        // Only `turn_at` takes the time of a clock that goes wrong.
-        let time = if self.is_zero && shown == begun { 0 } else { time.as_nanos() as u64 };
-        let mut own = simulated::set_cost(self.call);
-        // The calls of a handler are no work of the turn.
-        let host = &mut host_fn(|event, outbox| {
-            own += simulated::set_cost(0);
-            host.on_event(event, outbox);
-            simulated::set_cost(self.call);
-        });
-        let report = if time == 0 {
-            engine.turn_for(Duration::ZERO, host)
-        } else {
-            engine.turn_at(Instant::at(shown), host)
-        };
-        let (took, own) = (simulated::now() - begun, own + simulated::set_cost(0));
-        let (took, bound) = match self.is_strict && !report.was_overdue {
-            true => (took, time + (UNTIMED_MAX + 1) * cost + STEP_CALLS_MAX * self.call),
-            // A rotation that begins late still has the time of a share.
-            false => (took - own, 2 * time + (UNTIMED_MAX + 1) * cost),
-        };
-        (
-            report,
-            (took > bound)
-                .then(|| format!("a turn took {took} ns, but its bound is {bound} ns, with {self:?}")),
-        )
+    pub fn is_zero(&self) -> bool {
+        self.given == Some(0)
     }
+}
+
+/// What each call of the handler costs, besides the time that its host spends itself.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Toll {
+    pub event: u64,
+    pub record: u64,
+    /// The most that a host pays in one second. Further calls are free, so such a host has spikes and no overload.
+    per_second: u64,
+    /// The beginning of the present second, and what was paid since.
+    paid: (u64, u64),
+}
+
+impl Toll {
+    /// The usual `per_second`.
+    const SPIKE: u64 = 4 * HANDLER_MAX;
+
+    fn draw() -> Self {
+        let cost = |one| if one_in(one) { draw_cost() } else { 0 };
+        Self { event: cost(2), record: cost(4), per_second: Self::SPIKE, paid: (0, 0) }
+    }
+
+    /// Returns that of a host whose events are always slow.
+    pub fn steady(event: u64) -> Self {
+        Self { event, per_second: u64::MAX, ..Self::default() }
+    }
+
+    /// Returns whether events can keep the host busy for long.
+    pub fn is_steady(&self) -> bool {
+        self.per_second == u64::MAX
+    }
+
+    /// Drops the costs that would take more than half of the turns of a host with this time between them.
+    pub fn fit(&mut self, interval: u64) {
+        let least = 2 * Self::SPIKE * interval / SECOND;
+        [&mut self.event, &mut self.record]
+            .into_iter()
+            .filter(|cost| **cost < least)
+            .for_each(|cost| *cost = 0);
+    }
+
+    /// Lets the time of one call pass.
+    pub fn pay(&mut self, is_record: bool) {
+        let (now, cost) = (simulated::now(), if is_record { self.record } else { self.event });
+        if now >= self.paid.0 + SECOND {
+            self.paid = (now, 0);
+        }
+        if self.paid.1 + cost <= self.per_second {
+            self.paid.1 += cost;
+            simulated::set_now(now + cost);
+        }
+    }
+}
+
+/// Draws the cost of a slow handler: below a turn's budget, near it, or far above it.
+pub fn draw_cost() -> u64 {
+    let most = HANDLER_MAX / 10_u64.pow(between(0, 2) as u32);
+    between(most / 10, most)
 }

@@ -3,6 +3,7 @@
 mod answers;
 mod calls;
 mod deferring;
+mod echoes;
 mod ends;
 mod gateway;
 mod style;
@@ -20,6 +21,7 @@ use crate::ledger::{self, Ledger, Source, TOPICS, Way};
 use crate::names::{node_at, number_of};
 use crate::node::SECOND;
 use crate::payload;
+use crate::promises::Expected;
 use answers::Owed;
 use calls::{Asked, Call, Keyed, To};
 use deferring::Deferred;
@@ -74,6 +76,9 @@ pub struct Seen {
     pub early_gaps: BTreeMap<(usize, u8), bool>,
     pub ended: BTreeSet<ConnectionId>,
     pub requests: BTreeMap<RequestId, Asked>,
+    pub expected: Expected,
+    /// Whether the host may answer events with calls. It does not while the run is quiet, or while it stops.
+    pub may_echo: bool,
     /// The requests to answer.
     pub owed: Vec<Owed>,
     pub deferred: Vec<Deferred>,
@@ -87,8 +92,13 @@ pub struct Seen {
     pub calls_to_itself: u64,
     /// The nodes behind connections whose first event may still wait.
     pub unreported: BTreeMap<ConnectionId, usize>,
+    /// The calls of this turn on connections that are not even among those: the number of each, and its receipt if it is a
+    /// message.
+    pub unbooked: Vec<(u64, ConnectionId, Option<u64>)>,
     /// The drain of the role's registration alone.
     pub drain: Option<Drain>,
+    /// Whether the host has ended such a drain while its event may have been waiting.
+    pub has_stale_drain: bool,
     /// The number of the last record. The upper half is the number of the process.
     pub sent: u64,
     /// The size of its largest record or reply.
@@ -266,6 +276,7 @@ impl Host for Seen {
                 {
                     self.fail(format!("{peer} was admitted twice on one connection"));
                 }
+                self.book_calls();
             }
             Event::Ready { peer } => {
                 self.note(format_args!("ready {peer}"));
@@ -336,8 +347,12 @@ impl Host for Seen {
             Event::Completed { request, outcome } => {
                 self.completed(request, outcome);
                 self.pass_back(request, matches!(outcome, Completion::Reply(_)));
+                self.ask_again(outbox);
             }
-            Event::Writable { peer, .. } => self.writable(peer),
+            Event::Writable { peer, .. } => {
+                let refused = self.writable(peer);
+                self.refill(refused, outbox);
+            }
             Event::PublisherReady { publisher } => {
                 self.note(format_args!("publisher ready {publisher}"));
                 let node = node_at(publisher.endpoint());

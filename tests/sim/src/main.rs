@@ -16,6 +16,7 @@ mod node;
 mod payload;
 mod plain_server;
 mod plants;
+mod promises;
 mod run;
 mod sessions;
 

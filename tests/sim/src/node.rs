@@ -9,9 +9,10 @@ use std::simulated;
 
 use wakeful::{Config, ConnectionId, Engine, HostState, LostReason, Silence};
 
-use crate::budget::{Budget, UNTIMED_MAX};
+use crate::budget::Budget;
 use crate::host::{Drain, Role, Seen, Style};
 use crate::names::{channel, number_of};
+use crate::promises::{Promises, UNTIMED_MAX};
 use crate::{ledger, logger, network};
 use clock::HostClock;
 pub use registration::Sizes;
@@ -32,8 +33,7 @@ pub struct Node {
     pub style: Style,
     pub seen: Seen,
     pub engine: Option<Engine>,
-    /// The number of the engine's poller.
-    pub poller: u64,
+    pub promises: Promises,
     pub config: Config,
     /// The number of processes that this node has started.
     pub life: u64,
@@ -62,6 +62,8 @@ pub struct Node {
     pub turned_at: u64,
     /// Whether the last turn left work for the next one.
     has_work_left: bool,
+    /// The last time at which the host was working off slow events. A later event waits behind them.
+    pub behind_events_at: u64,
     /// The time when the last turn ends.
     pub busy_until: u64,
     /// The time of the next burst of records.
@@ -106,7 +108,7 @@ impl Node {
             style,
             seen: Seen { number, ..Seen::default() },
             engine: None,
-            poller: 0,
+            promises: Promises::default(),
             config,
             life: 0,
             generation: 1,
@@ -125,6 +127,7 @@ impl Node {
             wakes_at: 0,
             turned_at: 0,
             has_work_left: false,
+            behind_events_at: 0,
             busy_until: 0,
             says_at: u64::MAX,
             said_at: 0,
@@ -192,7 +195,7 @@ impl Node {
         };
         logger::restart(self.number);
         tap::with(|tap| tap.restart(self.number));
-        self.engine = Some(
+        let engine = self.engine.insert(
             Engine::builder(self.config.clone())
                 .flow_control(has_credit(self.number, self.number))
                 .window_budget_bytes(self.sizes.window_budget)
@@ -202,9 +205,8 @@ impl Node {
                 .build()
                 .expect("the config is within its bounds"),
         );
-        self.poller = mio::last_made();
-        // This host watches the descriptor, so it must ask for it.
-        self.engine.as_ref().map(std::os::fd::AsRawFd::as_raw_fd);
+        self.promises = Promises::new(engine, self.budget, self.config.receiving_time_max);
+        self.seen.expected = self.promises.expected.clone();
         (self.is_stopped, self.is_paused, self.is_drained, self.is_preparing) = (false, false, false, false);
         (self.silent_since, self.leaves_by) = (None, None);
         self.register(now);
@@ -266,7 +268,7 @@ impl Node {
                 |topic| engine.reach(&channel(), &[topic as u8]).map_or(0, |it| it.subscribers as u64);
             self.seen.reach = std::array::from_fn(reach);
             if has_events {
-                self.seen.unreported = peers(engine);
+                self.seen.unreported.extend(peers(engine));
             }
             self.seen.say(&mut engine.outbox(), other);
         }
@@ -307,11 +309,12 @@ impl Node {
         if self.is_drained || !self.is_registered {
             ledger::with(|ledger| ledger.may_refuse(self.number));
         }
+        seen.may_echo = self.says_at != u64::MAX;
         let had_stopped = seen.has_stopped;
-        let (report, excess) =
-            self.budget.turn(engine, (shown, self.config.receiving_time_max, self.style.cost), seen);
-        if let Some(excess) = excess {
-            seen.fail(format!("{excess}; records by sender: {:?}", seen.brought));
+        seen.expected.stop_at(self.leaves_by.filter(|_| !seen.gateway.is_leaving));
+        let (report, broken) = self.promises.turn(engine, shown, seen);
+        if let Some(broken) = broken {
+            seen.fail(broken);
         }
         if seen.has_stopped && !had_stopped {
             seen.check_counters(&engine.snapshot().counters);
@@ -350,7 +353,7 @@ impl Node {
             seen.fail(format!("a paused host got records: {:?}", seen.brought));
         }
         if !report.work_left {
-            seen.late_turns = 0;
+            (seen.late_turns, seen.has_stale_drain) = (0, false);
             tap::with(|tap| tap.settle(self.number, self.is_paused));
             if seen.early_gaps.values().any(|is_lost| !is_lost) {
                 seen.fail("a gap came before the first record of its topic, and no end has followed".into());
@@ -364,10 +367,11 @@ impl Node {
             if seen.gateway.is_paused {
                 self.held_front_at = now;
             }
-            if report.work_left {
-                seen.unreported = peers(engine);
-            }
             seen.forward(&mut engine.outbox());
+        }
+        if !seen.unbooked.is_empty() {
+            seen.unreported.extend(peers(engine));
+            seen.book_calls();
         }
         // The engine and the host have moved the simulated clock by the cost of their work.
         let took = simulated::now() - own;
@@ -379,6 +383,9 @@ impl Node {
         let wait = [due, owed].into_iter().flatten().min();
         self.wakes_at = wait.map_or(u64::MAX, |wait| soonest.max(now + wait));
         self.has_work_left = report.work_left;
+        if self.budget.toll.is_steady() && self.promises.had_event() {
+            self.behind_events_at = self.busy_until;
+        }
         if report.work_left {
             self.wakes_at = soonest;
         }
@@ -398,7 +405,10 @@ impl Node {
     pub fn stop(&mut self, now: u64) {
         self.enter(now);
         let Self { engine: Some(engine), seen, .. } = self else { return };
-        engine.stop(seen);
+        seen.may_echo = false;
+        if let Some(broken) = self.promises.stop(engine, seen) {
+            seen.fail(broken);
+        }
         if !seen.has_stopped {
             seen.fail("the engine stopped, but the host was not notified".into());
         }

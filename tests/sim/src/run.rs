@@ -235,7 +235,9 @@ impl Run {
             below(2)
         } else if self.theme == Theme::Rollout {
             1
-        } else if self.theme == Theme::Surge || self.is_flooded(self.nodes.len() - 1) && one_in(2) {
+        } else if matches!(self.theme, Theme::Surge | Theme::Storm)
+            || self.is_flooded(self.nodes.len() - 1) && one_in(2)
+        {
             // Behind a backlog, some checks hold only in a run without faults.
             below(3)
         } else {
@@ -344,7 +346,7 @@ impl Run {
     fn wake_hosts(&mut self) {
         let now = self.now;
         for node in &mut self.nodes {
-            if node.engine.is_some() && !node.is_stopped && mio::is_readable(node.poller) {
+            if node.engine.is_some() && !node.is_stopped && mio::is_readable(node.promises.poller) {
                 let soonest = (now + node.style.reaction).max(node.turned_at + node.style.interval);
                 node.wakes_at = node.wakes_at.min(soonest);
             }

@@ -4,6 +4,8 @@ mod drain;
 mod gateway;
 mod host;
 mod ledger;
+mod scene;
+mod storm;
 
 use std::panic::{self, AssertUnwindSafe};
 use std::simulated;
@@ -16,6 +18,7 @@ use crate::budget::Budget;
 use crate::logger;
 use crate::names::{channel, endpoint};
 use crate::node::{MILLI, SECOND};
+use crate::promises::Promises;
 use crate::run::draws::{MICRO, below, between, one_in};
 use crate::run::{self, Outcome, STEPS_MAX};
 use host::Player;
@@ -47,10 +50,9 @@ enum Fault {
 struct Node {
     engine: Engine,
     host: Player,
-    poller: u64,
+    promises: Promises,
     /// The delay from a wake-up to the turn.
     reaction: u64,
-    budget: Budget,
     wakes_at: u64,
     busy_until: u64,
 }
@@ -62,31 +64,32 @@ impl Node {
         if one_in(3) {
             config.share_bytes_max = 4 << 10;
         }
-        let budget = Budget::draw();
+        let (mut budget, time) = (Budget::draw(), config.receiving_time_max);
+        let reaction = between(MICRO, if one_in(3) && !budget.is_zero() { 16 * MILLI } else { 50 * MICRO });
+        budget.toll.fit(reaction);
         let mut engine = Engine::builder(config).strict_budget(budget.is_strict).build().unwrap();
-        // This host watches the descriptor, so it must ask for it.
-        std::os::fd::AsRawFd::as_raw_fd(&engine);
+        let promises = Promises::new(&engine, budget, time);
         let buffer_bytes = tcp::with(|network| network.buffer_bytes as u64);
         let queue = between(1 << 10, 4 * buffer_bytes) as u32;
-        let mut host = Player::draw(number, buffer_bytes);
+        let mut host = Player::draw(number, buffer_bytes, promises.expected.clone());
         if number == 0 {
             let bind = endpoint(0).as_str().parse().unwrap();
             host.drain.listen(&mut engine, SessionListener::new(channel(), bind).queue_bytes_max(queue));
         } else {
             engine.dial_session(SessionDialler::new(channel(), endpoint(0)).queue_bytes_max(queue)).unwrap();
         }
-        let reaction = between(MICRO, if one_in(3) && !budget.is_zero { 16 * MILLI } else { 50 * MICRO });
-        Self { engine, host, poller: mio::last_made(), reaction, budget, wakes_at: 0, busy_until: 0 }
+        Self { engine, host, promises, reaction, wakes_at: 0, busy_until: 0 }
     }
 
     fn turn(&mut self, now: u64, ledger: &mut Ledger) {
         let Self { engine, host, .. } = self;
         enter(host.number, now);
         host.watch(now, ledger);
-        let times = (now, Config::default().receiving_time_max, host.cost);
-        let (report, excess) =
-            self.budget.turn(engine, times, &mut host_fn(|event, outbox| host.take(event, outbox, ledger)));
-        assert_eq!(excess, None);
+        let (report, broken) =
+            self.promises.turn(engine, now, &mut host_fn(|event, outbox| host.take(event, outbox, ledger)));
+        if let Some(broken) = broken {
+            panic!("node {}: {broken}", host.number);
+        }
         host.has_work_left = report.work_left;
         let acts_at = host.act(engine, ledger);
         self.busy_until = simulated::now() + self.reaction;
@@ -109,8 +112,10 @@ pub fn run(seed: u64, is_traced: bool) -> Outcome {
     });
     let (mut nodes, mut ledger) = (Vec::new(), Ledger { is_traced, ..Ledger::default() });
     let played = panic::catch_unwind(AssertUnwindSafe(|| {
-        if seed % 20 == 7 {
-            return gateway::play();
+        match seed % 20 {
+            7 => return gateway::play(),
+            3 | 13 => return storm::play(&mut ledger),
+            _ => {}
         }
         nodes.extend((0..between(2, 5) as usize).map(Node::start));
         draw_faults(nodes.len() as u64, &mut ledger);
@@ -161,7 +166,7 @@ fn play(nodes: &mut [Node], ledger: &mut Ledger) {
             if node.wakes_at.max(node.busy_until) <= now {
                 node.turn(now, ledger);
             }
-            if mio::is_readable(node.poller) {
+            if mio::is_readable(node.promises.poller) {
                 node.wakes_at = node.wakes_at.min(now + node.reaction);
             }
             next = next.min(node.wakes_at.max(node.busy_until));
@@ -211,11 +216,12 @@ fn finish(nodes: &mut Vec<Node>, ledger: &mut Ledger) {
     }
     while !nodes.is_empty() {
         let at = below(nodes.len() as u64) as usize;
-        let Node { engine, host, .. } = &mut nodes[at];
+        let Node { engine, host, promises, .. } = &mut nodes[at];
         enter(host.number, ledger::now());
         host.say(&mut engine.outbox(), ledger);
         host.is_stopping = true;
-        engine.stop(&mut host_fn(|event, outbox| host.take(event, outbox, ledger)));
+        let broken = promises.stop(engine, &mut host_fn(|event, outbox| host.take(event, outbox, ledger)));
+        assert_eq!(broken, None);
         host.check_stopped();
         let is_left = tcp::with(|network| network.is_used_by(host.number));
         assert!(!is_left, "a socket outlives the stop");

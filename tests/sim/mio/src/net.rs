@@ -54,6 +54,7 @@ impl TcpListener {
         owner()?;
         let end = tcp::with(|network| network.ports.get_mut(&self.0)?.backlog.pop_front())
             .ok_or(ErrorKind::WouldBlock)?;
+        simulated::count_read(true);
         tcp::with(|network| network.ends[end].is_held = true);
         Ok((TcpStream(end), address(end ^ 1)))
     }
@@ -82,7 +83,7 @@ pub struct TcpStream(usize);
 impl TcpStream {
     /// Begins to connect.
     pub fn connect(to: SocketAddr) -> Result<Self> {
-        simulated::call();
+        simulated::call_with_effect();
         let mut new = End::default();
         (new.process, new.dials, new.is_held) = (owner()?, Some(to), true);
         tcp::with(|network| {
@@ -139,7 +140,7 @@ impl TcpStream {
 
     /// Ends the output behind the bytes that wait.
     pub fn shutdown(&self, how: Shutdown) -> Result<()> {
-        simulated::call();
+        simulated::call_with_effect();
         assert_eq!(how, Shutdown::Write, "no other shutdown is simulated");
         tcp::with(|network| {
             network.ends[self.0].is_shut = true;
@@ -151,7 +152,9 @@ impl TcpStream {
 
 impl Read for TcpStream {
     fn read(&mut self, into: &mut [u8]) -> Result<usize> {
-        let bytes = self.peek(into)?;
+        let peeked = self.peek(into);
+        simulated::count_read(matches!(peeked, Ok(1..)));
+        let bytes = peeked?;
         tcp::with(|network| {
             let End { input, arrived, .. } = &mut network.ends[self.0];
             input.drain(..bytes);
@@ -175,7 +178,9 @@ impl Write for &TcpStream {
             if end.stage != Stage::Up || end.is_shut {
                 return Err(ErrorKind::BrokenPipe.into());
             }
-            Some(network.write(self.0, slices)).filter(|taken| *taken > 0).ok_or(ErrorKind::WouldBlock.into())
+            let taken = network.write(self.0, slices);
+            simulated::count_write(taken > 0, taken == slices.iter().map(|slice| slice.len()).sum());
+            Some(taken).filter(|taken| *taken > 0).ok_or(ErrorKind::WouldBlock.into())
         })
     }
 
@@ -196,7 +201,7 @@ impl Write for TcpStream {
 
 impl Drop for TcpStream {
     fn drop(&mut self) {
-        simulated::call();
+        simulated::call_with_effect();
         tcp::with(|network| network.close(self.0));
     }
 }

@@ -64,6 +64,13 @@ pub struct End {
     is_scheduled: bool,
 }
 
+impl End {
+    /// Returns whether its program has the socket, and neither end has ended its output.
+    pub fn is_open(&self) -> bool {
+        self.is_held && self.stage == Stage::Up && !self.is_shut && !self.has_input_ended
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Port {
     pub(crate) process: Process,

@@ -7,7 +7,7 @@ use wakeful::{Completion, ConnectionId, DeclineReason, Outbox, RequestId, SendEr
 
 use super::{Role, Seen};
 use crate::ledger::{self, End, Source, TOPICS, Way};
-use crate::names::{channel, mesh, rid, stock, work};
+use crate::names::{channel, mesh, number_of, rid, stock, work};
 use crate::node::SECOND;
 use crate::payload::{self, NUMBER_BYTES};
 use crate::plain_server::PLAIN_SERVER;
@@ -77,7 +77,7 @@ impl Seen {
                 }
                 self.publish(outbox, topic, bytes)
             } else {
-                let is_short = style.short_patience > 0 && one_in(2);
+                let is_short = style.short_patience > 0 && (at >= burst || one_in(2));
                 let patience =
                     (at < style.asks).then_some(if is_short { style.short_patience } else { PATIENCE });
                 let to = self.draw_target(other, patience.is_some());
@@ -88,11 +88,11 @@ impl Seen {
             }
         }
         if style.cancels {
-            self.cancel_some(outbox);
+            self.cancel(outbox, 4);
         }
     }
 
-    fn draw_target(&self, other: usize, is_request: bool) -> To {
+    pub(super) fn draw_target(&self, other: usize, is_request: bool) -> To {
         let is_mesh = matches!(self.role, Role::Mesh { .. });
         let peers = self.ready().count() as u64;
         match self.ready().nth(below(peers) as usize) {
@@ -163,6 +163,7 @@ impl Seen {
         let sent = match call.patience {
             Some(patience) => outbox.request(target, &parts, Duration::from_nanos(patience)).map(|request| {
                 let peer = outbox.peer_of_request(request).expect("a pending request has its peer");
+                self.unreported.insert(peer.connection(), number_of(peer.rid()));
                 (peer.connection(), Some(request), None)
             }),
             None => outbox.send_with_receipt(target, &parts).map(|it| (it.connection, None, Some(it.number))),
@@ -171,25 +172,45 @@ impl Seen {
             self.refused.entry(call.to).or_insert((simulated::now(), call));
         }
         let (connection, request, receipt) = sent.inspect_err(|error| self.check_refusal(*error))?;
-        // A host gets no event for the connection of its node to itself.
-        let known = self.connections.get(&connection).map(|known| known.node);
-        let to = known.or_else(|| self.unreported.get(&connection).copied()).unwrap_or(self.number);
-        self.calls_to_itself += u64::from(to == self.number);
-        let way = Way::Call { to, connection };
-        let messages = ledger::with(|ledger| ledger.accept(self.number, self.sent, way, request.is_some()));
-        if receipt.is_some_and(|number| number != messages) {
-            self.fail(format!("message {messages} to node {to} has the receipt {receipt:?}"));
+        if self.node_behind(connection).is_none() && is_mesh {
+            // A host gets no event for the connection of its node to itself.
+            self.unreported.insert(connection, if let To::Node(node) = call.to { node } else { self.number });
         }
+        self.unbooked.push((self.sent, connection, receipt));
+        self.book_calls();
         if let (To::Key(key), true) = (call.to, self.style.keeps_key_order) {
             self.check_key_order(key, connection, request, outbox);
         }
         if let Some((request, patience)) = request.zip(call.patience) {
             let until = simulated::now().max(self.last_turn.unwrap_or_default()) + patience;
+            self.expected.request(request, until);
+            let way = Way::Call { to: self.unreported[&connection], connection };
             let is_patient = patience == PATIENCE;
             self.requests
                 .insert(request, Asked { number: self.sent, until, way, is_patient, is_cancelled: false });
         }
         Ok((connection, request))
+    }
+
+    fn node_behind(&self, connection: ConnectionId) -> Option<usize> {
+        let known = self.connections.get(&connection).map(|known| known.node);
+        known.or_else(|| self.unreported.get(&connection).copied())
+    }
+
+    /// Enters the accepted calls in the ledger, as far as their receivers are known.
+    pub fn book_calls(&mut self) {
+        for (number, connection, receipt) in std::mem::take(&mut self.unbooked) {
+            let Some(to) = self.node_behind(connection) else {
+                self.unbooked.push((number, connection, receipt));
+                continue;
+            };
+            self.calls_to_itself += u64::from(to == self.number);
+            let way = Way::Call { to, connection };
+            let messages = ledger::with(|ledger| ledger.accept(self.number, number, way, receipt.is_none()));
+            if receipt.is_some_and(|number| number != messages) {
+                self.fail(format!("message {messages} to node {to} has the receipt {receipt:?}"));
+            }
+        }
     }
 
     /// Checks that a key moves only when its old owner has finished its calls, or is lost.
@@ -227,10 +248,10 @@ impl Seen {
         }
     }
 
-    /// Cancels a quarter of the pending requests: some that have just been accepted, and older ones.
-    fn cancel_some(&mut self, outbox: &mut Outbox<'_>) {
+    /// Cancels one in `many` of the pending requests: some that have just been accepted, and older ones.
+    pub(super) fn cancel(&mut self, outbox: &mut Outbox<'_>, many: u64) {
         for (request, asked) in &mut self.requests {
-            if one_in(4) && outbox.cancel(*request) {
+            if one_in(many) && self.expected.cancel(outbox, *request) {
                 asked.is_cancelled = true;
                 let _ = ledger::with(|ledger| ledger.end(self.number, asked.number, End::Cancelled));
             }

@@ -97,7 +97,10 @@ impl Seen {
     pub(super) fn drained(&mut self, is_complete: bool) {
         self.note(format_args!("drained, complete: {is_complete}"));
         let Some(drain) = self.drain.as_mut().filter(|drain| drain.is_complete.is_none()) else {
-            return self.fail("a drain ended twice, or had not begun".into());
+            if !std::mem::take(&mut self.has_stale_drain) {
+                self.fail("a drain ended twice, or had not begun".into());
+            }
+            return;
         };
         drain.is_complete = Some(is_complete);
         drain.is_cut_short =

@@ -80,6 +80,8 @@ pub struct Style {
     pub short_patience: u64,
     /// Whether the host cancels some of its requests.
     pub cancels: bool,
+    /// How many events the host answers with calls that cause more events.
+    pub echoes: u64,
     /// The number of keys that the host calls by. Zero: it calls by channel, by RID and by peer.
     pub keys: u8,
     /// Whether the calls of a key must stay in order when it moves.

@@ -6,7 +6,7 @@ use std::simulated;
 use wakeful::{ConnectionId, Engine, NoRoute, Peer, SendError};
 
 use super::Seen;
-use super::calls::To;
+use super::calls::{Call, To};
 use crate::names::number_of;
 use crate::node::SECOND;
 
@@ -14,18 +14,19 @@ use crate::node::SECOND;
 const RETRY_AFTER: u64 = SECOND;
 
 impl Seen {
-    /// Ends the waits that an event is for. It names a peer, or else the channel.
-    pub(super) fn writable(&mut self, peer: Option<&Peer>) {
-        self.refused.retain(|to, _| match (*to, peer) {
-            // The host does not know the owner of a key.
-            (To::Key(_), _) | (To::Channel, None) => false,
-            (To::Node(node), Some(peer)) => node != number_of(peer.rid()),
-            (To::Peer(connection), Some(peer)) => connection != peer.connection(),
-            _ => true,
-        });
+    /// Ends the waits that an event is for. It names a peer, or else the channel. Returns one of their calls.
+    pub(super) fn writable(&mut self, peer: Option<&Peer>) -> Option<Call> {
         if let Some(peer) = peer {
             self.release_answers(peer.connection());
         }
+        let ended = self.refused.extract_if(.., |to, _| match (*to, peer) {
+            // The host does not know the owner of a key.
+            (To::Key(_), _) | (To::Channel, None) => true,
+            (To::Node(node), Some(peer)) => node == number_of(peer.rid()),
+            (To::Peer(connection), Some(peer)) => connection == peer.connection(),
+            _ => false,
+        });
+        ended.last().map(|(_, (_, call))| call)
     }
 
     /// Lets the refused answers on a connection be tried again.

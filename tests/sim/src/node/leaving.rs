@@ -15,7 +15,7 @@ impl Node {
     pub fn leave(&mut self, now: u64, within: Option<u64>) {
         let shown = self.clock.at(self.own(now));
         let by = within.map(|within| shown + within);
-        let may_begin = !self.is_drained && !self.also_serves;
+        let may_begin = !self.is_drained && !self.also_serves && !self.seen.has_stale_drain;
         let alone = match within {
             Some(within) => self.role.is_gateway().then_some(within * 3 / 4),
             None => one_in(2).then(|| between(MILLI, 30_000 * MILLI)),
@@ -44,6 +44,12 @@ impl Node {
         self.seen.drain =
             has_begun.then_some(Drain { until, is_complete: None, has_lost: false, is_cut_short: false });
         has_begun
+    }
+
+    /// Forgets the drain of the registration, which the host has ended.
+    pub(super) fn forget_drain(&mut self) {
+        let is_awaited = self.seen.drain.take().is_some_and(|drain| drain.is_complete.is_none());
+        self.seen.has_stale_drain |= is_awaited && self.has_work_left;
     }
 
     /// Lets a gateway that leaves drain its engine, once it has forwarded all orders or its front's time is over.
@@ -89,7 +95,8 @@ impl Node {
                 self.disturbed_at = now;
             }
             (self.is_drained, self.leaves_by) = (false, None);
-            (self.seen.drain, self.seen.gateway.is_leaving) = (None, false);
+            self.seen.gateway.is_leaving = false;
+            self.forget_drain();
         }
         has_resumed
     }

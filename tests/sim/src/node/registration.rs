@@ -144,7 +144,8 @@ impl Node {
         let registration = self.registration();
         if let Some(Ok(())) = self.call(now, |engine| engine.unregister(&registration)) {
             ledger::with(|ledger| ledger.unregister(self.number));
-            (self.is_registered, self.seen.drain) = (false, None);
+            self.is_registered = false;
+            self.forget_drain();
             self.seen.keyed.clear();
             self.is_paused &= !self.pauses_registration;
         }

@@ -103,7 +103,7 @@ impl Run {
     pub(super) fn is_flooded(&self, at: usize) -> bool {
         self.nodes
             .get(at)
-            .is_some_and(|node| node.style.cost > MILLI || node.budget.is_zero && node.style.interval > 0)
+            .is_some_and(|node| node.style.cost > MILLI || node.budget.is_zero() && node.style.interval > 0)
     }
 
     /// Returns the last time at which a fault disturbed two nodes or the path between them. That is now if a
@@ -214,6 +214,7 @@ impl Run {
                 let fell_at = fell((on, at)).max(fell((at, on)));
                 let since =
                     mute_since.max(fell_at).max(disturbed_at).max(evidence_at + self.nodes[at].behind);
+                let since = since.max((self.nodes[at].behind_events_at + SECOND).saturating_sub(VERDICT_MAX));
                 if self.is_flooded(at) {
                     continue;
                 }
@@ -243,7 +244,12 @@ impl Run {
             };
             // A blocked path can lose the end of a connection.
             let was_blocked = |path| self.walls.contains_key(&path) || self.disturbed.contains_key(&path);
-            let since = peer.killed_at.max(node.woke_at).max(node.stood_at).max(self.lagged_until);
+            let since = peer
+                .killed_at
+                .max(node.woke_at)
+                .max(node.stood_at)
+                .max(self.lagged_until)
+                .max(node.behind_events_at);
             known.is_ready
                 && known.ready_at + node.behind < peer.killed_at
                 && !(was_blocked((at, on)) || was_blocked((on, at)))

@@ -7,7 +7,7 @@ use wakeful::Config;
 use zmq::world::Habits;
 
 use super::faults::Fault;
-use crate::budget::Budget;
+use crate::budget::{Budget, Toll, draw_cost};
 use crate::fuzz::{self, Fuzzer};
 use crate::host::{Role, Style};
 use crate::ledger::TOPICS;
@@ -53,11 +53,13 @@ pub(super) enum Theme {
     /// The only faults are changes of lists, filters and weights. They must cause no verdict, and leave no message
     /// unconfirmed.
     Changes,
+    /// Thousands of requests end together, and each of these events takes its time.
+    Storm,
 }
 
 impl Theme {
     pub(super) fn draw(is_fuzzing: bool) -> Self {
-        match below(if is_fuzzing { 8 } else { 17 }) {
+        match below(if is_fuzzing { 8 } else { 18 }) {
             0..=3 => Self::Plain,
             4..=7 => Self::Mixed,
             8 => Self::SlowHandlers,
@@ -66,14 +68,15 @@ impl Theme {
             11 => Self::Rollout,
             12 => Self::Surge,
             13 | 14 => Self::Crowded,
-            _ => Self::Changes,
+            16 => Self::Changes,
+            _ => Self::Storm,
         }
     }
 
     /// Returns whether peers without an engine take part. They have no credit, so overload can cost them their
     /// connections.
     pub(super) fn has_strangers(self) -> bool {
-        !matches!(self, Self::SlowHandlers | Self::LargeRecords | Self::Surge | Self::Crowded)
+        !matches!(self, Self::SlowHandlers | Self::LargeRecords | Self::Surge | Self::Crowded | Self::Storm)
     }
 
     /// Returns whether a record may wait longer than a deadline for its handler.
@@ -107,6 +110,7 @@ fn draw_style(role: &Role) -> Style {
         asks: if one_in(2) { between(1, 3) as u32 } else { 0 },
         short_patience: if one_in(4) { between(MILLI, 2 * SECOND) } else { 0 },
         cancels: one_in(4),
+        echoes: if one_in(2) { below(60) } else { 0 },
         keys: if one_in(3) { between(1, 4) as u8 } else { 0 },
         keeps_key_order: one_in(2),
         closes_early: one_in(3),
@@ -169,6 +173,19 @@ fn adapt(style: Style, role: &Role, theme: Theme) -> Style {
                 ..style
             }
         }
+        // No answer comes before a short time-out.
+        Theme::Storm => Style {
+            every: if role.speaks() { between(SECOND, 8 * SECOND) } else { 0 },
+            burst: style.burst.min(4),
+            surge: if one_in(3) { 0 } else { between(500, 3_000) as u32 },
+            asks: u32::MAX,
+            short_patience: between(MILLI, 500 * MILLI),
+            answers_after: between(SECOND, 5 * SECOND),
+            bytes: 8,
+            odd_bytes: 300,
+            interval: style.interval.min(MILLI),
+            ..style
+        },
         Theme::Pauses | Theme::Rollout | Theme::Changes => Style { discards: false, ..style },
         Theme::Mixed | Theme::Plain => style,
     }
@@ -204,7 +221,7 @@ fn draw_roles(theme: Theme, is_described: bool) -> Vec<Role> {
     let topology = match (theme, below(5)) {
         (Theme::Surge | Theme::LargeRecords, _) if one_in(2) => 1,
         // A publisher has no queue that fills, and a gateway needs credit for its pauses.
-        (Theme::Crowded, 1) | (Theme::Mixed, 2) => 0,
+        (Theme::Crowded, 1) | (Theme::Mixed, 2) | (Theme::Storm, 1 | 2) => 0,
         (_, topology) => topology,
     };
     match topology {
@@ -272,8 +289,14 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
         (node.is_described, node.is_numbered) = (is_described, is_numbered);
         (node.sizes, node.defers_flush) = (draw_sizes(), one_in(4));
         node.budget = Budget::draw();
+        node.budget.toll.fit(node.style.interval);
+        if theme == Theme::Storm {
+            node.budget.toll = Toll::steady(draw_cost());
+            // Its events take at most about 20 s, which is more than the deadline of a peer.
+            node.style.surge = node.style.surge.min((20 * SECOND / node.budget.toll.event) as u32);
+        }
         // One step in 16 ms is too little for a host's records. Only peers with credit survive that.
-        if node.budget.is_zero {
+        if node.budget.is_zero() {
             let may_starve = !theme.has_strangers() && !node.role.is_fanout();
             node.style.interval = if may_starve { node.style.interval.min(16 * MILLI) } else { 0 };
         }
@@ -422,7 +445,7 @@ fn draw_congestion(nodes: &[Node], at: u64) -> Vec<(u64, Fault)> {
 pub(super) fn draw_faults(theme: Theme, nodes: &[Node], span: u64) -> Vec<(u64, Fault)> {
     let count = nodes.len();
     // A surge comes early, and a fault should meet its backlog.
-    let span = if theme == Theme::Surge { span.min(25 * SECOND) } else { span };
+    let span = if matches!(theme, Theme::Surge | Theme::Storm) { span.min(25 * SECOND) } else { span };
     let node = below(count as u64) as usize;
     match theme {
         Theme::Pauses => return vec![(below(span), Fault::Pause { node, lasts: draw_span() })],

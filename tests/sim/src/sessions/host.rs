@@ -15,6 +15,7 @@ use super::drain::Drain;
 use super::ledger::{Ledger, now};
 use crate::names::number_in;
 use crate::node::{MILLI, SECOND};
+use crate::promises::Expected;
 use crate::run::draws::{MICRO, below, between, one_in};
 
 /// The default of the heartbeat.
@@ -98,6 +99,7 @@ struct Asked {
     patience: u64,
     /// How many packets the host had got before the time-out.
     handled_before: u64,
+    is_cancelled: bool,
 }
 
 #[derive(Default)]
@@ -120,15 +122,20 @@ pub(super) struct Player {
     /// Until this time, the host sends as often as a game does.
     hurries_until: u64,
     large_bytes: u64,
-    pub(super) cost: u64,
+    cost: u64,
+    expected: Expected,
+    /// How many more events the host answers with calls.
+    echoes: u64,
     pub(super) has_work_left: bool,
     answers_after: u64,
 }
 
 impl Player {
-    pub(super) fn draw(number: usize, buffer_bytes: u64) -> Self {
+    pub(super) fn draw(number: usize, buffer_bytes: u64, expected: Expected) -> Self {
         Self {
             number,
+            expected,
+            echoes: if one_in(2) { below(100) } else { 0 },
             says_at: if one_in(4) { u64::MAX } else { 0 },
             large_bytes: if one_in(2) { buffer_bytes * 5 / 2 } else { 8 },
             cost: if one_in(3) { below(500 * MICRO) } else { 0 },
@@ -198,14 +205,35 @@ impl Player {
                 ));
                 self.reply(outbox);
             }
-            SessionEvent::Completed { request, outcome, .. } => self.completed(request, outcome, ledger),
-            SessionEvent::Writable { session, .. } => self.known(session).is_blocked = false,
+            SessionEvent::Completed { request, outcome, .. } => {
+                let session = self.completed(request, outcome, ledger);
+                self.echo(session, outbox, ledger);
+            }
+            SessionEvent::Writable { session, .. } => {
+                self.known(session).is_blocked = false;
+                self.echo(session.id(), outbox, ledger);
+            }
             SessionEvent::Closed { session, end, .. } => self.closed(session, end, ledger),
             SessionEvent::Failed { failure, .. } => {
                 ledger.note(format_args!("node {}: {failure}", self.number))
             }
             SessionEvent::Drained { is_complete, .. } => self.drain.reported(is_complete, self.open.len()),
             other => panic!("nothing explains {other:?}"),
+        }
+    }
+
+    /// Answers an event with calls that cause more events: a burst, or the cancellation of all requests.
+    fn echo(&mut self, session: SessionId, outbox: &mut Outbox<'_>, ledger: &mut Ledger) {
+        if self.echoes == 0 || self.is_stopping || now() >= QUIET_AT {
+            return;
+        }
+        self.echoes -= 1;
+        if one_in(8) {
+            for (request, asked) in &mut self.asked {
+                asked.is_cancelled |= self.expected.cancel(outbox, *request);
+            }
+        } else if self.open.get(&session).is_some_and(|open| !open.is_blocked) {
+            self.burst(session, outbox, ledger);
         }
     }
 
@@ -243,10 +271,17 @@ impl Player {
         assert!(is_new, "a session opened twice");
     }
 
-    fn completed(&mut self, request: RequestId, outcome: SessionOutcome<Packet<'_>>, ledger: &Ledger) {
+    /// Returns the session of the request.
+    fn completed(
+        &mut self,
+        request: RequestId,
+        outcome: SessionOutcome<Packet<'_>>,
+        ledger: &Ledger,
+    ) -> SessionId {
         let asked = self.asked.remove(&request).expect("a request ends once");
         let was_handled = ledger.handled.contains(&number_in(&asked.payload).unwrap());
         let is_right = match outcome {
+            _ if asked.is_cancelled => matches!(outcome, SessionOutcome::Unanswered(Unanswered::Cancelled)),
             SessionOutcome::Response(packet) => was_handled && packet.payload() == asked.payload,
             SessionOutcome::Error(_) => !was_handled && ledger.has_drained,
 
@@ -262,6 +297,7 @@ impl Player {
             _ => false,
         };
         assert!(is_right, "a request of socket {} has ended wrongly: {outcome:?}", asked.socket);
+        asked.session
     }
 
     fn closed(&mut self, session: &Session, end: SessionEnd, ledger: &mut Ledger) {
@@ -392,48 +428,39 @@ impl Player {
         for id in &self.closed {
             assert!(outbox.push(*id, Packet::new("late", b"")).is_err(), "a closed session took a packet");
         }
-        let free: Vec<_> = self
-            .open
-            .iter()
-            .filter(|(_, open)| !open.is_blocked)
-            .map(|(id, open)| (*id, open.socket))
-            .collect();
-        for (session, socket) in free {
-            for _ in 0..between(1, if one_in(16) { 150 } else { 4 }) {
-                ledger.packets += 1;
-                let bytes = between(8, if one_in(8) { self.large_bytes } else { 40 }) as usize;
-                let mut payload = ledger.packets.to_be_bytes().repeat(bytes.div_ceil(8));
-                payload.truncate(bytes);
-                let (packet, is_request) = (Packet::new("move", &payload), self.number != 0 && one_in(4));
-                let sent = if is_request {
-                    let patience = if one_in(4) { between(MILLI, SECOND) } else { PATIENCE };
-                    outbox.session_request(session, packet, Duration::from_nanos(patience)).map(|request| {
-                        self.asked.insert(
-                            request,
-                            Asked {
-                                session,
-                                socket,
-                                payload: payload.clone(),
-                                at: now(),
-                                patience,
-                                handled_before: self.handled,
-                            },
-                        );
-                    })
-                } else if one_in(3) {
-                    outbox
-                        .push_many([session], packet)
-                        .and_then(|taken| (taken == 1).then_some(()).ok_or(SendError::WouldBlock))
-                } else {
-                    outbox.push(session, packet)
-                };
-                if let Err(error) = sent {
-                    self.refused(session, error);
-                    break;
-                }
-                self.open.get_mut(&session).unwrap().note_sent(self.watched, &payload);
-                ledger.of(socket).sent.push_back((payload, is_request));
+        let free: Vec<_> = self.open.iter().filter(|(_, open)| !open.is_blocked).map(|(id, _)| *id).collect();
+        free.into_iter().for_each(|session| self.burst(session, outbox, ledger));
+    }
+
+    fn burst(&mut self, session: SessionId, outbox: &mut Outbox<'_>, ledger: &mut Ledger) {
+        let socket = self.open[&session].socket;
+        for _ in 0..between(1, if one_in(16) { 150 } else { 4 }) {
+            ledger.packets += 1;
+            let bytes = between(8, if one_in(8) { self.large_bytes } else { 40 }) as usize;
+            let mut payload = ledger.packets.to_be_bytes().repeat(bytes.div_ceil(8));
+            payload.truncate(bytes);
+            let (packet, is_request) = (Packet::new("move", &payload), self.number != 0 && one_in(4));
+            let sent = if is_request {
+                let patience = if one_in(4) { between(MILLI, SECOND) } else { PATIENCE };
+                outbox.session_request(session, packet, Duration::from_nanos(patience)).map(|request| {
+                    self.expected.request(request, simulated::now() + patience);
+                    let (payload, at, handled_before) = (payload.clone(), now(), self.handled);
+                    let asked =
+                        Asked { session, socket, payload, at, patience, handled_before, is_cancelled: false };
+                    self.asked.insert(request, asked);
+                })
+            } else if one_in(3) {
+                outbox
+                    .push_many([session], packet)
+                    .and_then(|taken| (taken == 1).then_some(()).ok_or(SendError::WouldBlock))
+            } else {
+                outbox.push(session, packet)
+            };
+            if let Err(error) = sent {
+                return self.refused(session, error);
             }
+            self.open.get_mut(&session).unwrap().note_sent(self.watched, &payload);
+            ledger.of(socket).sent.push_back((payload, is_request));
         }
     }
 

@@ -17,10 +17,37 @@ pub mod simulated {
         static SLEEP: Cell<fn(Duration)> = const { Cell::new(pass) };
         static NOW: Cell<u64> = const { Cell::new(0) };
         static COST: Cell<u64> = const { Cell::new(0) };
-        static SPENT: Cell<u64> = const { Cell::new(0) };
+        static TALLY: Cell<Tally> = Cell::default();
         static DRAWN: Cell<u64> = const { Cell::new(0) };
         static PLANTED: Cell<Option<usize>> = const { Cell::new(None) };
         static SCARCE: Cell<bool> = const { Cell::new(false) };
+    }
+
+    /// Counts calls of the system and of libzmq.
+    #[derive(Debug, Default, Clone, Copy)]
+    pub struct Tally {
+        /// The tries to read.
+        pub reads: u64,
+        /// The tries to write.
+        pub writes: u64,
+        /// The writes that found too little room.
+        pub refused: u64,
+        /// The calls that have moved bytes, or have opened or closed a socket.
+        pub moves: u64,
+    }
+
+    /// Changes the tally, unless calls are free: those are the host's.
+    fn count(change: impl FnOnce(&mut Tally)) {
+        let mut tally = TALLY.get();
+        change(&mut tally);
+        if COST.get() > 0 {
+            TALLY.set(tally);
+        }
+    }
+
+    /// Returns the tally since the last time.
+    pub fn take_tally() -> Tally {
+        TALLY.take()
     }
 
     /// Returns the time on the running node's clock, in nanoseconds.
@@ -33,15 +60,34 @@ pub mod simulated {
         NOW.set(nanos);
     }
 
-    /// Sets what a call of the system costs from now on, in nanoseconds. Returns what was spent since the last time.
-    pub fn set_cost(nanos: u64) -> u64 {
+    /// Sets what a call of the system costs from now on, in nanoseconds.
+    pub fn set_cost(nanos: u64) {
         COST.set(nanos);
-        SPENT.take()
     }
 
     /// Lets the time of one call of the system pass.
     pub fn call() {
         spend(COST.get());
+    }
+
+    /// Does the same for a call that opens or closes a socket.
+    pub fn call_with_effect() {
+        call();
+        count(|tally| tally.moves += 1);
+    }
+
+    /// Counts a read, and whether it has brought anything.
+    pub fn count_read(has_moved: bool) {
+        count(|tally| (tally.reads, tally.moves) = (tally.reads + 1, tally.moves + u64::from(has_moved)));
+    }
+
+    /// Counts a write, and whether any of it was taken, and all of it.
+    pub fn count_write(has_moved: bool, is_whole: bool) {
+        count(|tally| {
+            tally.writes += 1;
+            tally.moves += u64::from(has_moved);
+            tally.refused += u64::from(!is_whole);
+        });
     }
 
     /// Reads the clock as a program does, which takes a quarter of that time.
@@ -52,7 +98,6 @@ pub mod simulated {
     }
 
     fn spend(nanos: u64) {
-        SPENT.set(SPENT.get() + nanos);
         set_now(now() + nanos);
     }
 

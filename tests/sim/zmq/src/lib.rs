@@ -399,6 +399,7 @@ impl Socket {
         let frame = world::with(|world| world.receive(self.number));
         if !matches!(frame, Ok((_, true, _))) {
             std::simulated::call();
+            std::simulated::count_read(frame.is_ok());
         }
         frame
     }
@@ -428,9 +429,14 @@ impl Socket {
 
     /// Sends a frame.
     pub fn send(&self, frame: impl AsRef<[u8]>, flags: i32) -> Result<()> {
-        if flags & SNDMORE == 0 {
+        let has_more = flags & SNDMORE != 0;
+        if !has_more {
             std::simulated::call();
         }
-        world::with(|world| world.send(self.number, frame.as_ref(), flags & SNDMORE != 0))
+        let sent = world::with(|world| world.send(self.number, frame.as_ref(), has_more));
+        if !has_more || sent.is_err() {
+            std::simulated::count_write(sent.is_ok(), sent.is_ok());
+        }
+        sent
     }
 }

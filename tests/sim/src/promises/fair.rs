@@ -1,0 +1,126 @@
+//! Each ready task gets a step within one lap, and each connection within one rotation.
+
+use std::collections::BTreeMap;
+
+use mio::tcp;
+use wakeful::{Engine, StopReason};
+
+use super::expected::Owed;
+use super::ordered::Ordered;
+use super::{Kind, Source, Turn, require};
+
+/// The most turns of a lap under a strict budget: two for each task that is busy in a run. Otherwise each turn is a lap.
+pub(super) const LAP_TURNS_MAX: u64 = 24;
+/// A time-out takes a step, a look at its connection a second one, and its event a third.
+const TIME_OUT_LAPS: u64 = 3;
+/// The most events that can be ahead of a time-out: those at which their source waits, and one for each session of a run.
+const AHEAD_MAX: u64 = 1_024 + 256;
+/// The shares of one connection between two looks at the others. A rotation that the budget cuts begins anew, in two rings.
+const SHARES_MAX: u64 = 8;
+
+/// The turns in a row in which a task has had work, and no step.
+#[derive(Debug, Default)]
+struct Wait(u64);
+
+impl Wait {
+    fn check(&mut self, goes_on: bool, most: u64, who: &str) -> Result<(), String> {
+        self.0 = if goes_on { self.0 + 1 } else { 0 };
+        require(self.0 < most, || format!("{who} has had no step for {} turns", self.0))
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Fair {
+    receiving: Wait,
+    events: Wait,
+    time_outs: Wait,
+    /// The other events since a time-out fell due.
+    ahead: u64,
+    /// In how many turns each source has brought records, since the last look and the last event.
+    shares: BTreeMap<Source, u64>,
+    /// The sources that had input at that look, and how far each had been served.
+    waiting: BTreeMap<Source, u64>,
+}
+
+impl Fair {
+    pub(super) fn check(
+        &mut self,
+        turn: &Turn<'_>,
+        engine: &Engine,
+        owed: Owed,
+        known: &Ordered,
+    ) -> Result<(), String> {
+        let (report, lap) = (turn.report, if turn.budget.is_strict { LAP_TURNS_MAX } else { 1 });
+        let has_received = report.records + report.held > 0 || turn.tally.reads > 0;
+        let is_left = report.stopped == StopReason::TurnTime;
+        // A step may find nothing to do.
+        self.receiving.check(is_left && !has_received, lap + 2, "receiving")?;
+
+        let events = turn.events().count() as u64;
+        self.events.check(owed.has_event && events == 0, lap, "the event of a cancelled request")?;
+
+        let has_input = report.records > 0 || report.stopped != StopReason::Empty;
+        let is_due = owed.time_out_at.is_some_and(|at| at <= turn.at);
+        let has_ended = turn.events().any(|kind| matches!(kind, Kind::Unanswered(_)));
+        self.time_outs.check(is_due && events == 0 && !has_input, TIME_OUT_LAPS * lap, "a time-out")?;
+        self.ahead =
+            if is_due && !has_ended && (owed.is_mute || !has_input) { self.ahead + events } else { 0 };
+        require(self.ahead <= AHEAD_MAX, || format!("{} events have overtaken a time-out", self.ahead))?;
+
+        self.check_rotation(turn, engine, known)
+    }
+
+    /// Checks that no connection has input and stands still, while another one gets many shares.
+    fn check_rotation(&mut self, turn: &Turn<'_>, engine: &Engine, known: &Ordered) -> Result<(), String> {
+        // Records may wait for an event.
+        if turn.events().next().is_some() || !turn.report.work_left {
+            self.shares.clear();
+            self.waiting.clear();
+            return Ok(());
+        }
+        let sources = turn
+            .calls
+            .iter()
+            .filter_map(|it| if let Kind::Record(from) = it.kind { Some(from) } else { None });
+        let mut sources: Vec<_> = sources.collect();
+        sources.sort_unstable();
+        sources.dedup();
+        sources.iter().for_each(|source| *self.shares.entry(*source).or_default() += 1);
+        let Some(leader) = sources.into_iter().find(|it| self.shares[it] >= SHARES_MAX) else {
+            return Ok(());
+        };
+        self.shares.clear();
+        let before = std::mem::replace(&mut self.waiting, rivals_of(leader, engine, known));
+        match self.waiting.iter().find(|(source, served)| before.get(source) == Some(served)) {
+            Some((source, _)) => {
+                Err(format!("{source:?} has input, and waited for {SHARES_MAX} shares of {leader:?}"))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns the sources with input that nothing holds back, and how far each was served. A pause concerns a whole topology, and
+/// replies without room hold back requests.
+fn rivals_of(leader: Source, engine: &Engine, known: &Ordered) -> BTreeMap<Source, u64> {
+    let snapshot = engine.snapshot();
+    let source = |peer: &wakeful::Peer| Source::Peer(peer.connection());
+    let topology =
+        snapshot.connections.iter().find(|it| source(&it.peer) == leader).map(|it| it.peer.topology());
+    let peers = snapshot
+        .connections
+        .iter()
+        .filter(|it| Some(it.peer.topology()) == topology && it.unhandled > 0 && it.flow.queued == 0);
+    let sessions = known.accepted().filter_map(|(session, socket, records)| {
+        tcp::with(|network| {
+            let end = &network.ends[socket];
+            let is_waiting = end.is_held && !end.input.is_empty() && end.output.is_empty();
+            is_waiting.then(|| (session, (end.arrived - end.input.len()) as u64 + records))
+        })
+    });
+    peers
+        .map(|it| (source(&it.peer), it.received.records))
+        .chain(sessions)
+        .filter(|it| it.0 != leader)
+        .collect()
+}

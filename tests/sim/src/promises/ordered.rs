@@ -1,0 +1,134 @@
+//! Events keep their order. A record comes after the events that explain it, and before the last event of its connection. The
+//! ledgers check the order of the records themselves, and their gaps.
+
+use std::collections::BTreeMap;
+
+use wakeful::{Engine, Event, Outbox, SessionEvent, TopologyName};
+
+use super::{Expected, Kind, Source, process};
+use crate::names::{node_at, number_of};
+
+/// A source between its first event and its last.
+#[derive(Debug, Default)]
+struct Open {
+    is_ready: bool,
+    /// The socket of a session that was accepted.
+    socket: Option<usize>,
+    records: u64,
+    /// How many records `Disconnected` has announced, counted from the first one.
+    announced: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Ordered {
+    open: BTreeMap<Source, Open>,
+    pub(super) has_stopped: bool,
+    wrong: Option<String>,
+    /// A source that has ended with fewer records than were announced.
+    short: Option<Source>,
+}
+
+impl Ordered {
+    /// Takes an event before the host gets it.
+    pub(super) fn see(&mut self, event: &Event<'_>, kind: Kind, outbox: &Outbox<'_>, expected: &Expected) {
+        match kind {
+            Kind::Record(source) => self.record(source, event, outbox),
+            Kind::Answer(request) | Kind::Unanswered(request) => {
+                if !expected.end(request) {
+                    self.fail("a cancelled request has ended before one that was cancelled earlier".into());
+                }
+            }
+            Kind::Incidental | Kind::Event => self.event(event),
+        }
+    }
+
+    fn record(&mut self, source: Source, event: &Event<'_>, outbox: &Outbox<'_>) {
+        let Some(open) = self.open.get_mut(&source) else {
+            // A node has no connection to itself.
+            let is_own = matches!(event, Event::Message { peer, .. } | Event::Request { peer, .. } if number_of(peer.rid()) == process());
+            if !is_own {
+                self.fail(format!("a record of {source:?} came before its first event, or after its last"));
+            }
+            return;
+        };
+        open.records += 1;
+        if !open.is_ready && matches!(source, Source::Peer(connection) if outbox.is_ready(connection)) {
+            self.fail(format!("a record of {source:?} has overtaken Ready"));
+        }
+    }
+
+    fn event(&mut self, event: &Event<'_>) {
+        let ready = |socket| Open { is_ready: true, socket, ..Open::default() };
+        match event {
+            Event::Admitted { peer } => {
+                _ = self.open.insert(Source::Peer(peer.connection()), Open::default())
+            }
+            Event::Ready { peer } => self.of(Source::Peer(peer.connection()), |open| open.is_ready = true),
+            Event::Disconnected { peer, unhandled, .. } => self.of(Source::Peer(peer.connection()), |open| {
+                // Only a client sends no replies, which name no source and may be dropped.
+                let is_client =
+                    matches!(peer.topology(), TopologyName::ClientServer(_)) && peer.endpoint().is_none();
+                (open.is_ready, open.announced) = (false, open.records + unhandled * u64::from(is_client));
+            }),
+            Event::StateChanged { peer, .. } | Event::Missed { peer, .. } => {
+                self.of(Source::Peer(peer.connection()), |_| {});
+            }
+            Event::Lost { peer, .. } => {
+                let (source, given_up) =
+                    (Source::Peer(peer.connection()), peer.unhandled().unwrap_or_default());
+                if self.open.remove(&source).is_some_and(|open| open.records + given_up < open.announced) {
+                    self.short = Some(source);
+                }
+            }
+            Event::PublisherReady { publisher } => {
+                self.open.insert(Source::Publisher(node_at(publisher.endpoint())), Open::default());
+            }
+            Event::PublisherLost { publisher, .. } => {
+                self.open.remove(&Source::Publisher(node_at(publisher.endpoint())));
+            }
+            Event::Session(SessionEvent::Opened { session, .. }) => {
+                let socket =
+                    (!session.is_dialled()).then(|| usize::from(session.remote_address().port()) ^ 1);
+                self.open.insert(Source::Session(session.id()), ready(socket));
+            }
+            Event::Session(SessionEvent::Writable { session, .. }) => {
+                self.of(Source::Session(session.id()), |_| {});
+            }
+            Event::Session(SessionEvent::Closed { session, .. }) => {
+                self.open.remove(&Source::Session(session.id()));
+            }
+            Event::Stopped { .. } => self.has_stopped = true,
+            _ => {}
+        }
+    }
+
+    /// Applies an event to its source, which must be open.
+    fn of(&mut self, source: Source, change: impl FnOnce(&mut Open)) {
+        match self.open.get_mut(&source) {
+            Some(open) => change(open),
+            None => self.fail(format!("an event of {source:?} came before its first one, or after its last")),
+        }
+    }
+
+    fn fail(&mut self, wrong: String) {
+        self.wrong.get_or_insert(wrong);
+    }
+
+    pub(super) fn check(&mut self, engine: &Engine) -> Result<(), String> {
+        // An engine that takes no work refuses records itself.
+        if let Some(source) = self.short.take().filter(|_| engine.snapshot().counters.work_refused == 0) {
+            self.fail(format!("records of {source:?} have overtaken Disconnected"));
+        }
+        self.wrong.take().map_or(Ok(()), Err)
+    }
+
+    /// Returns each open session that was accepted, its socket, and the number of its records.
+    pub(super) fn accepted(&self) -> impl Iterator<Item = (Source, usize, u64)> {
+        self.open.iter().filter_map(|(source, open)| Some((*source, open.socket?, open.records)))
+    }
+
+    /// Returns whether the host knows a ready peer or an open session.
+    pub(super) fn has_ready(&self) -> bool {
+        self.open.values().any(|open| open.is_ready)
+    }
+}
