@@ -23,7 +23,7 @@ use crate::node::SECOND;
 use crate::payload;
 use crate::promises::Expected;
 use answers::Owed;
-use calls::{Asked, Call, Keyed, To};
+use calls::{Asked, Call, Keyed, To, Unbooked};
 use deferring::Deferred;
 pub use ends::Drain;
 use gateway::Gateway;
@@ -92,9 +92,8 @@ pub struct Seen {
     pub calls_to_itself: u64,
     /// The nodes behind connections whose first event may still wait.
     pub unreported: BTreeMap<ConnectionId, usize>,
-    /// The calls of this turn on connections that are not even among those: the number of each, and its receipt if it is a
-    /// message.
-    pub unbooked: Vec<(u64, ConnectionId, Option<u64>)>,
+    /// The calls of this turn on connections that are not even among those.
+    pub unbooked: Vec<Unbooked>,
     /// The drain of the role's registration alone.
     pub drain: Option<Drain>,
     /// Whether the host has ended such a drain while its event may have been waiting.
@@ -105,6 +104,8 @@ pub struct Seen {
     pub largest: usize,
     /// The watched time so far, in nanoseconds.
     pub watched: u64,
+    /// The watched time of the last turn that left no work. No event has waited longer.
+    pub caught_up_at: u64,
     /// The engine's time in the last turn: the latest time that the host's clock has shown.
     pub last_turn: Option<u64>,
     /// The time of the last turn, on the node's own clock.

@@ -64,6 +64,8 @@ struct Record {
     /// The tick of the [departures](tap::Departures) at the call.
     tick: u64,
     is_request: bool,
+    /// The earliest time of its sender's engine at which it can time out.
+    until: u64,
     /// `None` until a host gets it.
     fate: Option<Fate>,
     /// How the request ended, at which time, and at which tick.
@@ -105,6 +107,8 @@ pub struct Ledger {
     refused_at: BTreeMap<usize, u64>,
     /// The last time at which each node has ended its registration, and with it all its requests.
     unregistered_at: BTreeMap<usize, u64>,
+    /// The time of each engine whose last turn has left work, and so perhaps the events of time-outs.
+    pub behind_at: BTreeMap<usize, u64>,
 }
 
 std::thread_local! {
@@ -135,9 +139,11 @@ impl Source {
 
 impl Record {
     /// Returns whether a host knows why this call may reach no handler: the request has ended, or the receiver
-    /// refused work after the call.
-    fn is_excused(&self, refused_at: Option<&u64>) -> bool {
-        self.end.is_some() || refused_at.is_some_and(|refused_at| *refused_at >= self.at)
+    /// refused work after the call. Or it will know when it gets to the event of a time-out.
+    fn is_excused(&self, refused_at: Option<&u64>, behind_at: Option<&u64>) -> bool {
+        self.end.is_some()
+            || behind_at.is_some_and(|at| *at >= self.until)
+            || refused_at.is_some_and(|refused_at| *refused_at >= self.at)
     }
 
     /// Returns whether the caller gave up before the request began to leave, and no `lastCall` has counted it.
@@ -152,15 +158,25 @@ impl Record {
 }
 
 impl Ledger {
-    /// Notes that a call has accepted a record. Returns how many messages its stream has now.
-    pub fn accept(&mut self, from: usize, number: u64, way: Way, is_request: bool) -> u64 {
+    /// Notes that a call has accepted a record. A request can time out from `until` on. Returns how many messages its stream
+    /// has now.
+    pub fn accept(&mut self, from: usize, number: u64, way: Way, until: Option<u64>) -> u64 {
+        let is_request = until.is_some();
         let (source, (at, tick)) = (Source::of(from, number, way), moment());
         let stream = self.streams.entry(source).or_default();
         if let Way::Call { to, .. } = way {
             stream.readers.entry(to).or_default();
         }
         self.places.insert((from, number), (source, stream.records.len()));
-        stream.records.push(Record { number, at, tick, is_request, fate: None, end: None });
+        stream.records.push(Record {
+            number,
+            at,
+            tick,
+            is_request,
+            until: until.unwrap_or(u64::MAX),
+            fate: None,
+            end: None,
+        });
         stream.messages += u64::from(!is_request);
         stream.messages
     }
@@ -232,7 +248,12 @@ impl Ledger {
             Way::Call { .. } => {
                 let has_ended =
                     |it: &Record| it.is_request && self.unregistered_at.get(&from) >= Some(&it.at);
-                passed.iter().filter(|it| !it.is_excused(self.refused_at.get(&to)) && !has_ended(it)).count()
+                passed
+                    .iter()
+                    .filter(|it| {
+                        !it.is_excused(self.refused_at.get(&to), self.behind_at.get(&from)) && !has_ended(it)
+                    })
+                    .count()
             }
             Way::Topic { is_numbered: false, .. } => 0,
             Way::Topic { topic, .. } => {
@@ -292,7 +313,7 @@ impl Ledger {
         let wrong = match end {
             End::Answered if record.fate.is_none() => Some("was answered, though no host has got it"),
             End::Refused if record.fate.is_some() => Some("was declined after a host had got it"),
-            End::Refused if !stream.is_orphaned && !record.is_excused(self.refused_at.get(&to)) => {
+            End::Refused if !stream.is_orphaned && !record.is_excused(self.refused_at.get(&to), None) => {
                 Some("was declined by a node that serves")
             }
             _ => None,
@@ -322,7 +343,7 @@ impl Ledger {
         let (record, Way::Call { to, .. }) = (&self.streams[&source].records[place], source.way) else {
             return false;
         };
-        record.fate.map_or(record.is_excused(self.refused_at.get(&to)), |fate| fate != Fate::Deferred)
+        record.fate.map_or(record.is_excused(self.refused_at.get(&to), None), |fate| fate != Fate::Deferred)
     }
 
     /// Checks the engine's account of a connection. The pending messages are the last ones. Of those before them,
@@ -371,7 +392,10 @@ impl Ledger {
             }
             let until = due_until(source, to)?;
             let refused_at = self.refused_at.get(&to).filter(|_| matches!(source.way, Way::Call { .. }));
-            let mut due = open.iter().take_while(|it| it.at < until).filter(|it| !it.is_excused(refused_at));
+            let mut due = open
+                .iter()
+                .take_while(|it| it.at < until)
+                .filter(|it| !it.is_excused(refused_at, self.behind_at.get(&source.from)));
             let (first, more) = (due.next()?.number, due.count());
             Some(format!(
                 "record {first} and {more} more are neither handled nor counted at node {to}: {source:?}"

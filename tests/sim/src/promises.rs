@@ -102,6 +102,8 @@ struct Turn<'a> {
     /// The engine's calls of the system.
     tally: Tally,
     report: Report,
+    /// How many publishers the host knew before it.
+    publishers: usize,
 }
 
 impl Turn<'_> {
@@ -152,6 +154,7 @@ impl Promises {
         let is_right = at == begun && shown == begun;
         let given = budget.given.filter(|_| is_right);
         let is_idle = is_right && self.quiet.is_idle(engine, *poller, at);
+        let publishers = ordered.publishers();
         calls.clear();
         simulated::take_tally();
         simulated::set_cost(budget.call);
@@ -173,9 +176,9 @@ impl Promises {
         let (took, tally) = (simulated::now() - begun, simulated::take_tally());
         let (time, gap) = (given.unwrap_or(self.time), at - self.at.replace(at).unwrap_or(at));
         let last_at = at + given.unwrap_or_default().min(took);
-        let turn = &Turn { budget: *budget, time, took, at, last_at, gap, calls, tally, report };
+        let turn = &Turn { budget: *budget, time, took, at, last_at, gap, calls, tally, report, publishers };
         let checks = [
-            ("bounded", self.bounded.check(turn, owed.stop_at)),
+            ("bounded", self.bounded.check(turn, engine, owed.stop_at)),
             ("fair", self.fair.check(turn, engine, owed, ordered)),
             ("ordered", ordered.check(engine)),
             ("alive", self.alive.check(turn, engine, owed.stop_at, ordered)),

@@ -44,6 +44,15 @@ pub struct Asked {
     is_cancelled: bool,
 }
 
+/// An accepted call that is not in the ledger yet. A message has a receipt, and a request its earliest time-out.
+#[derive(Debug, Clone, Copy)]
+pub struct Unbooked {
+    number: u64,
+    connection: ConnectionId,
+    receipt: Option<u64>,
+    until: Option<u64>,
+}
+
 /// The owner of a key, and the calls that went to it: the number of each, and its id if it is a request.
 #[derive(Debug)]
 pub struct Keyed {
@@ -128,7 +137,7 @@ impl Seen {
         outbox.publish(&channel(), &[topic], &parts).inspect_err(|error| self.check_refusal(*error))?;
         self.copies += self.reach[usize::from(topic)];
         let way = Way::Topic { run: self.registrations, topic, is_numbered: self.is_numbered };
-        ledger::with(|ledger| ledger.accept(self.number, self.sent, way, false));
+        ledger::with(|ledger| ledger.accept(self.number, self.sent, way, None));
         Ok(())
     }
 
@@ -176,7 +185,8 @@ impl Seen {
             // A host gets no event for the connection of its node to itself.
             self.unreported.insert(connection, if let To::Node(node) = call.to { node } else { self.number });
         }
-        self.unbooked.push((self.sent, connection, receipt));
+        let until = call.patience.map(|patience| self.last_turn.unwrap_or_default() + patience);
+        self.unbooked.push(Unbooked { number: self.sent, connection, receipt, until });
         self.book_calls();
         if let (To::Key(key), true) = (call.to, self.style.keeps_key_order) {
             self.check_key_order(key, connection, request, outbox);
@@ -199,14 +209,14 @@ impl Seen {
 
     /// Enters the accepted calls in the ledger, as far as their receivers are known.
     pub fn book_calls(&mut self) {
-        for (number, connection, receipt) in std::mem::take(&mut self.unbooked) {
+        for call @ Unbooked { number, connection, receipt, until } in std::mem::take(&mut self.unbooked) {
             let Some(to) = self.node_behind(connection) else {
-                self.unbooked.push((number, connection, receipt));
+                self.unbooked.push(call);
                 continue;
             };
             self.calls_to_itself += u64::from(to == self.number);
             let way = Way::Call { to, connection };
-            let messages = ledger::with(|ledger| ledger.accept(self.number, number, way, receipt.is_none()));
+            let messages = ledger::with(|ledger| ledger.accept(self.number, number, way, until));
             if receipt.is_some_and(|number| number != messages) {
                 self.fail(format!("message {messages} to node {to} has the receipt {receipt:?}"));
             }

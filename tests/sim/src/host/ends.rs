@@ -44,7 +44,12 @@ impl Seen {
         if let Some(drain) = &mut self.drain {
             drain.has_lost |= silence != Silence::NoAnswer && !has_credit(self.number, known.node);
         }
-        let evidence = tap::with(|tap| tap.evidence(self.number, known.node));
+        // The next connection can begin while this event waits. No verdict comes so soon after a beginning.
+        let since = self.caught_up_at.max(known.watched_at_ready + DEADLINE);
+        let evidence = tap::with(|tap| {
+            tap.earlier_evidence(self.number, known.node, since)
+                .unwrap_or(tap.evidence(self.number, known.node))
+        });
         let is_unread = network::has_unread(&evidence);
         self.verdicts.push((known.node, reason.name(), evidence.was_full));
         // A pause or the peer's own backlog can hold back an ACK that has arrived (contract §3). Then only the

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use wakeful::Engine;
+
 use super::{Kind, Source, Turn, WAIT_MAX, require};
 use crate::node::MILLI;
 use crate::run::draws::MICRO;
@@ -32,7 +34,12 @@ pub(super) struct Bounded {
 }
 
 impl Bounded {
-    pub(super) fn check(&mut self, turn: &Turn<'_>, stop_at: Option<u64>) -> Result<(), String> {
+    pub(super) fn check(
+        &mut self,
+        turn: &Turn<'_>,
+        engine: &Engine,
+        stop_at: Option<u64>,
+    ) -> Result<(), String> {
         let Turn { budget, time, took, at, last_at, gap, report, .. } = *turn;
         let wait = last_at - self.left_since.unwrap_or(at) + gap;
         let away = gap.saturating_sub(std::mem::replace(&mut self.took, took));
@@ -44,11 +51,9 @@ impl Bounded {
             return Ok(());
         }
         require(steps <= if budget.is_strict { 1 } else { HANDLING_TASKS }, || {
-            let events = turn.events().count();
-            let records = turn.calls.len() - events;
-            format!(
-                "{steps} steps of the handler ended after the budget, in a turn of {took} ns with {events} events and {records} records"
-            )
+            let late = turn.calls.iter().filter(|call| call.ended > time).take(20);
+            let late: String = late.map(|call| if call.kind.is_record() { 'r' } else { 'e' }).collect();
+            format!("{steps} steps of the handler ended after the budget ({late}), in a turn of {took} ns")
         })?;
         require(!report.was_overdue || wait > WAIT_MIN && took >= time, || {
             format!("a turn of {took} ns was overdue, after a wait of at most {wait} ns")
@@ -66,7 +71,9 @@ impl Bounded {
         let handling: u64 =
             turn.calls.iter().map(|call| call.ended.saturating_sub(call.begun.max(time))).sum();
         let (over, bound) = (took.saturating_sub(time + handling), allowance + calls * budget.call);
-        require(over <= bound, || {
+        // The step that ends the connection to a publisher reads what is left, to report it as gaps.
+        let ends_publisher = || engine.snapshot().sources.len() < turn.publishers;
+        require(over <= bound || over <= bound + turn.tally.reads * budget.call && ends_publisher(), || {
             format!(
                 "the engine worked {over} ns beyond the budget, and not at most {bound} ns; {:?}",
                 turn.tally

@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use mio::tcp;
-use wakeful::{Engine, StopReason};
+use wakeful::{ConnectionStatus, Engine, StopReason};
 
 use super::expected::Owed;
-use super::ordered::Ordered;
+use super::ordered::{Got, Ordered};
 use super::{Kind, Source, Turn, require};
 
 /// The most turns of a lap under a strict budget: two for each task that is busy in a run. Otherwise each turn is a lap.
 pub(super) const LAP_TURNS_MAX: u64 = 24;
+/// So many steps of receiving in a row may meet a socket that has nothing for the host.
+const IDLE_STEPS_MAX: u64 = 4;
 /// A time-out takes a step, a look at its connection a second one, and its event a third.
 const TIME_OUT_LAPS: u64 = 3;
 /// The most events that can be ahead of a time-out: those at which their source waits, and one for each session of a run.
@@ -31,7 +33,10 @@ impl Wait {
 
 #[derive(Debug, Default)]
 pub(super) struct Fair {
-    receiving: Wait,
+    /// The turns in a row that had no time for records.
+    unreceived: u64,
+    /// A source that had input after too many of them, and what the host had got of it.
+    starved: Option<(Source, Got)>,
     events: Wait,
     time_outs: Wait,
     /// The other events since a time-out fell due.
@@ -51,10 +56,7 @@ impl Fair {
         known: &Ordered,
     ) -> Result<(), String> {
         let (report, lap) = (turn.report, if turn.budget.is_strict { LAP_TURNS_MAX } else { 1 });
-        let has_received = report.records + report.held > 0 || turn.tally.reads > 0;
-        let is_left = report.stopped == StopReason::TurnTime;
-        // A step may find nothing to do.
-        self.receiving.check(is_left && !has_received, lap + 2, "receiving")?;
+        self.check_receiving(turn, engine, known, lap)?;
 
         let events = turn.events().count() as u64;
         self.events.check(owed.has_event && events == 0, lap, "the event of a cancelled request")?;
@@ -68,6 +70,33 @@ impl Fair {
         require(self.ahead <= AHEAD_MAX, || format!("{} events have overtaken a time-out", self.ahead))?;
 
         self.check_rotation(turn, engine, known)
+    }
+
+    /// Checks that receiving gets its steps. One that meets records that wait for their event shows nothing. Whether they did,
+    /// the host learns only afterwards.
+    fn check_receiving(
+        &mut self,
+        turn: &Turn<'_>,
+        engine: &Engine,
+        known: &Ordered,
+        lap: u64,
+    ) -> Result<(), String> {
+        let report = turn.report;
+        let is_left = report.stopped == StopReason::TurnTime
+            && report.records + report.held == 0
+            && turn.tally.reads == 0;
+        self.unreceived = if is_left { self.unreceived + 1 } else { 0 };
+        let most = IDLE_STEPS_MAX * lap;
+        if self.starved.is_none() && self.unreceived.checked_rem(most) == Some(0) && is_left {
+            let mut waiting = with_input(engine, known, None).into_keys();
+            self.starved = waiting.find_map(|source| Some((source, known.got(source)?)));
+        }
+        let Some((source, before)) = self.starved else { return Ok(()) };
+        let now = known.got(source).filter(|now| now.events == before.events);
+        self.starved.take_if(|_| now.is_none() || !report.work_left);
+        require(now.is_none_or(|now| now.records == before.records), || {
+            format!("{source:?} had input, but receiving had no step for {most} turns")
+        })
     }
 
     /// Checks that no connection has input and stands still, while another one gets many shares.
@@ -90,7 +119,7 @@ impl Fair {
             return Ok(());
         };
         self.shares.clear();
-        let before = std::mem::replace(&mut self.waiting, rivals_of(leader, engine, known));
+        let before = std::mem::replace(&mut self.waiting, with_input(engine, known, Some(leader)));
         match self.waiting.iter().find(|(source, served)| before.get(source) == Some(served)) {
             Some((source, _)) => {
                 Err(format!("{source:?} has input, and waited for {SHARES_MAX} shares of {leader:?}"))
@@ -100,17 +129,18 @@ impl Fair {
     }
 }
 
-/// Returns the sources with input that nothing holds back, and how far each was served. A pause concerns a whole topology, and
-/// replies without room hold back requests.
-fn rivals_of(leader: Source, engine: &Engine, known: &Ordered) -> BTreeMap<Source, u64> {
+/// Returns the sources with input that no reply without room holds back, and how far each was served. A pause concerns a whole
+/// topology, so with a `leader` only its own peers count.
+fn with_input(engine: &Engine, known: &Ordered, leader: Option<Source>) -> BTreeMap<Source, u64> {
     let snapshot = engine.snapshot();
-    let source = |peer: &wakeful::Peer| Source::Peer(peer.connection());
+    let source = |status: &ConnectionStatus| Source::Peer(status.peer.connection());
     let topology =
-        snapshot.connections.iter().find(|it| source(&it.peer) == leader).map(|it| it.peer.topology());
-    let peers = snapshot
-        .connections
-        .iter()
-        .filter(|it| Some(it.peer.topology()) == topology && it.unhandled > 0 && it.flow.queued == 0);
+        snapshot.connections.iter().find(|it| Some(source(it)) == leader).map(|it| it.peer.topology());
+    let peers = snapshot.connections.iter().filter(|it| {
+        // The last record may have come only in part, and others may only be announced.
+        let has_input = it.unhandled > 1 && it.flow.unhandled > 0;
+        has_input && it.flow.queued == 0 && (leader.is_none() || Some(it.peer.topology()) == topology)
+    });
     let sessions = known.accepted().filter_map(|(session, socket, records)| {
         tcp::with(|network| {
             let end = &network.ends[socket];
@@ -119,8 +149,8 @@ fn rivals_of(leader: Source, engine: &Engine, known: &Ordered) -> BTreeMap<Sourc
         })
     });
     peers
-        .map(|it| (source(&it.peer), it.received.records))
+        .map(|it| (source(it), it.received.records))
         .chain(sessions)
-        .filter(|it| it.0 != leader)
+        .filter(|it| Some(it.0) != leader)
         .collect()
 }

@@ -8,13 +8,20 @@ use wakeful::{Engine, Event, Outbox, SessionEvent, TopologyName};
 use super::{Expected, Kind, Source, process};
 use crate::names::{node_at, number_of};
 
+/// What the host has got of a source: its records, and the events for which they wait.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Got {
+    pub(super) records: u64,
+    pub(super) events: u64,
+}
+
 /// A source between its first event and its last.
 #[derive(Debug, Default)]
 struct Open {
     is_ready: bool,
     /// The socket of a session that was accepted.
     socket: Option<usize>,
-    records: u64,
+    got: Got,
     /// How many records `Disconnected` has announced, counted from the first one.
     announced: u64,
 }
@@ -51,7 +58,7 @@ impl Ordered {
             }
             return;
         };
-        open.records += 1;
+        open.got.records += 1;
         if !open.is_ready && matches!(source, Source::Peer(connection) if outbox.is_ready(connection)) {
             self.fail(format!("a record of {source:?} has overtaken Ready"));
         }
@@ -63,20 +70,28 @@ impl Ordered {
             Event::Admitted { peer } => {
                 _ = self.open.insert(Source::Peer(peer.connection()), Open::default())
             }
-            Event::Ready { peer } => self.of(Source::Peer(peer.connection()), |open| open.is_ready = true),
+            Event::Ready { peer } => self.of(Source::Peer(peer.connection()), |open| {
+                (open.is_ready, open.got.events) = (true, open.got.events + 1);
+            }),
             Event::Disconnected { peer, unhandled, .. } => self.of(Source::Peer(peer.connection()), |open| {
+                open.got.events += 1;
                 // Only a client sends no replies, which name no source and may be dropped.
                 let is_client =
                     matches!(peer.topology(), TopologyName::ClientServer(_)) && peer.endpoint().is_none();
-                (open.is_ready, open.announced) = (false, open.records + unhandled * u64::from(is_client));
+                (open.is_ready, open.announced) =
+                    (false, open.got.records + unhandled * u64::from(is_client));
             }),
-            Event::StateChanged { peer, .. } | Event::Missed { peer, .. } => {
+            Event::StateChanged { peer, .. } => {
+                self.of(Source::Peer(peer.connection()), |open| open.got.events += 1)
+            }
+            Event::Missed { peer, .. } => {
                 self.of(Source::Peer(peer.connection()), |_| {});
             }
             Event::Lost { peer, .. } => {
                 let (source, given_up) =
                     (Source::Peer(peer.connection()), peer.unhandled().unwrap_or_default());
-                if self.open.remove(&source).is_some_and(|open| open.records + given_up < open.announced) {
+                if self.open.remove(&source).is_some_and(|open| open.got.records + given_up < open.announced)
+                {
                     self.short = Some(source);
                 }
             }
@@ -124,7 +139,15 @@ impl Ordered {
 
     /// Returns each open session that was accepted, its socket, and the number of its records.
     pub(super) fn accepted(&self) -> impl Iterator<Item = (Source, usize, u64)> {
-        self.open.iter().filter_map(|(source, open)| Some((*source, open.socket?, open.records)))
+        self.open.iter().filter_map(|(source, open)| Some((*source, open.socket?, open.got.records)))
+    }
+
+    pub(super) fn got(&self, source: Source) -> Option<Got> {
+        self.open.get(&source).map(|open| open.got)
+    }
+
+    pub(super) fn publishers(&self) -> usize {
+        self.open.range(Source::Publisher(0)..).count()
     }
 
     /// Returns whether the host knows a ready peer or an open session.

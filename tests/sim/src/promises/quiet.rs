@@ -21,6 +21,8 @@ const BUSY_MAX: u64 = 8 * LAP_TURNS_MAX;
 #[derive(Debug, Default)]
 pub(super) struct Quiet {
     turns: u64,
+    /// When the engine wants the next turn. A host also turns for its own reasons.
+    asks_at: u64,
     empty: u64,
     busy: u64,
 }
@@ -67,7 +69,8 @@ impl Quiet {
         })?;
 
         let has_worked = !turn.calls.is_empty() || report.records + report.held > 0 || turn.tally.moves > 0;
-        if has_worked || !is_readable && next >= at + SOON {
+        let was_asked = std::mem::replace(&mut self.asks_at, if is_readable { at } else { next }) <= at;
+        if has_worked || !was_asked || self.asks_at >= at + SOON {
             (self.empty, self.busy) = (0, 0);
         } else if turn.took < turn.time {
             self.empty += 1;

@@ -288,6 +288,12 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
         node.fanout_queue = if one_in(2) { between(4, 16) as u32 } else { 1_000 };
         (node.is_described, node.is_numbered) = (is_described, is_numbered);
         (node.sizes, node.defers_flush) = (draw_sizes(), one_in(4));
+        // One small window in each turn must get the large records through in time.
+        if theme == Theme::LargeRecords
+            && (node.sizes.window_max as u64).min(node.sizes.window_budget) < 128 << 10
+        {
+            node.style.interval = node.style.interval.min(40 * MILLI);
+        }
         node.budget = Budget::draw();
         node.budget.toll.fit(node.style.interval);
         if theme == Theme::Storm {

@@ -35,11 +35,20 @@ impl Tap {
         self.evidence.get(&(of, on)).copied().unwrap_or_default()
     }
 
+    /// Returns that of the connection before, if it was replaced after the watched time `since`.
+    pub fn earlier_evidence(&self, of: Process, on: Process, since: u64) -> Option<Evidence> {
+        self.earlier_evidence
+            .get(&(of, on))
+            .filter(|(_, until)| *until > since)
+            .map(|(evidence, _)| *evidence)
+    }
+
     /// Returns the evidence of one end of a connection. It begins anew with each connection.
     fn evidence_at(&mut self, end: End) -> &mut Evidence {
         let evidence = self.evidence.entry((end.own, end.peer)).or_default();
         if evidence.end != end.number {
-            *evidence = Evidence { end: end.number, ..Evidence::default() };
+            let earlier = std::mem::replace(evidence, Evidence { end: end.number, ..Evidence::default() });
+            self.earlier_evidence.insert((end.own, end.peer), (earlier, self.watched));
         }
         evidence
     }

@@ -54,6 +54,8 @@ pub struct Tap {
     /// How often each process has dialled a listener, or was dialled.
     pub dials: BTreeMap<Process, u64>,
     evidence: BTreeMap<(Process, Process), Evidence>,
+    /// That of the connection before, and the watched time at which it was replaced.
+    earlier_evidence: BTreeMap<(Process, Process), (Evidence, u64)>,
     /// The processes that do not announce packs.
     plain: BTreeSet<Process>,
     /// The processes that offer credit.
