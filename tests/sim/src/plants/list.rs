@@ -85,9 +85,9 @@ pub const PLANTS: &[Plant] = &[
     // The credit that a pause has withheld is never granted.
     Plant {
         name: "lost-grant",
-        file: "protocol/transfer/credit.rs",
-        text: "connection.listed.owed_credit = false;\n            grant_soon(&mut core.sending, connection);",
-        by: "connection.listed.owed_credit = false; if !PLANTED { grant_soon(&mut core.sending, connection); }",
+        file: "protocol/transfer/pressure.rs",
+        text: "it.listed.owed_credit && !is_paused",
+        by: "!PLANTED && it.listed.owed_credit && !is_paused",
     },
     // The credit for the pieces of a large record never returns.
     Plant {
@@ -184,8 +184,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "lost-writable",
         file: "protocol/transfer/writable.rs",
-        text: "if core.host.state.admits() && still_stands(",
-        by: "if PLANTED && matches!(obstacle, Obstacle::OwnerFull { .. }) || core.host.state.admits() && still_stands(",
+        text: "_ if !core.host.state.admits() => false,",
+        by: "Obstacle::OwnerFull { .. } if PLANTED => true, _ if !core.host.state.admits() => false,",
     },
     // A key moves while its old owner still has its calls.
     Plant {
@@ -276,12 +276,47 @@ pub const PLANTS: &[Plant] = &[
         text: "let records = u64::from(self.store.records(message));",
         by: "let records = u64::from(!PLANTED) * u64::from(self.store.records(message));",
     },
-    // The engine's own steps take no notice of the budget.
+    // Not bounded: the engine's own steps take no notice of the budget.
     Plant {
         name: "direct-endless-steps",
-        file: "turn/budget.rs",
-        text: "let allows = *least > 0 || self.now < end;",
-        by: "let allows = PLANTED || *least > 0 || self.now < end;",
+        file: "turn/lap.rs",
+        text: "if !self.owed.contains(task) &&",
+        by: "if !(PLANTED && task != Task::Events) && !self.owed.contains(task) &&",
+    },
+    // Not bounded: events take no notice of the budget.
+    Plant {
+        name: "endless-events",
+        file: "turn/lap.rs",
+        text: "self.time() >= end {",
+        by: "!(PLANTED && task == Task::Events) && self.time() >= end {",
+    },
+    // Not fair: each turn begins with the first task.
+    Plant {
+        name: "session-fixed-lap",
+        file: "turn/lap.rs",
+        text: "lap.cursor.unwrap_or_default()",
+        by: "lap.cursor.filter(|_| !PLANTED).unwrap_or_default()",
+    },
+    // Not ordered: a record does not wait for the event that explains it.
+    Plant {
+        name: "hasty-record",
+        file: "turn/events.rs",
+        text: "if core.awaits_event(account)",
+        by: "if !PLANTED && core.awaits_event(account)",
+    },
+    // Not alive: work for peers gets no allowance.
+    Plant {
+        name: "session-no-allowance",
+        file: "turn/lap.rs",
+        text: "lap.use_allowance();",
+        by: "if !PLANTED { lap.use_allowance(); }",
+    },
+    // Not quiet: a time-out makes no turn due.
+    Plant {
+        name: "silent-time-out",
+        file: "protocol/time_outs.rs",
+        text: "self.requests(core).earliest())",
+        by: "self.requests(core).earliest()).due_only_if(!PLANTED)",
     },
     // A push overtakes the bytes that wait for the socket.
     Plant {
