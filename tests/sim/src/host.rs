@@ -26,6 +26,7 @@ use answers::Owed;
 use calls::{Asked, Call, Keyed, To, Unbooked};
 use deferring::Deferred;
 pub use ends::Drain;
+use ends::Moment;
 use gateway::Gateway;
 pub use style::{Role, Style};
 
@@ -48,6 +49,8 @@ pub struct Known {
     watched_at_ready: u64,
     /// The number in its last message or published record.
     last_number: u64,
+    /// The turns after its deadline whose events may still wait.
+    past_deadline: Vec<Moment>,
 }
 
 /// The host of a node. It remembers earlier events, and checks each new event against them.
@@ -104,8 +107,8 @@ pub struct Seen {
     pub largest: usize,
     /// The watched time so far, in nanoseconds.
     pub watched: u64,
-    /// The watched time of the last turn that left no work. No event has waited longer.
-    pub caught_up_at: u64,
+    /// The watched time since which each turn has left work. No event has waited longer.
+    pub behind_since: Option<u64>,
     /// The engine's time in the last turn: the latest time that the host's clock has shown.
     pub last_turn: Option<u64>,
     /// The time of the last turn, on the node's own clock.
@@ -192,6 +195,11 @@ impl Seen {
         }
     }
 
+    /// Returns the earliest watched time at which the present event can have happened.
+    fn watched_at_event(&self) -> u64 {
+        self.behind_since.unwrap_or(self.watched)
+    }
+
     pub fn known(&self, node: usize, ready_at: u64) -> Known {
         Known {
             node,
@@ -199,8 +207,9 @@ impl Seen {
             is_gone: false,
             ready_at,
             published_at: 0,
-            watched_at_ready: self.watched,
+            watched_at_ready: self.watched_at_event(),
             last_number: 0,
+            past_deadline: Vec::new(),
         }
     }
 
@@ -281,7 +290,7 @@ impl Host for Seen {
             }
             Event::Ready { peer } => {
                 self.note(format_args!("ready {peer}"));
-                let (watched, at) = (self.watched, simulated::now());
+                let (watched, at) = (self.watched_at_event(), simulated::now());
                 match self.connections.get_mut(&peer.connection()) {
                     Some(known) if !known.is_ready => {
                         (known.is_ready, known.watched_at_ready, known.ready_at) = (true, watched, at);

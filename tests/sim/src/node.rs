@@ -316,6 +316,7 @@ impl Node {
         if let Some(broken) = broken {
             seen.fail(broken);
         }
+        seen.turned(report.work_left);
         let behind_at = if report.work_left { shown.max(last) } else { 0 };
         ledger::with(|ledger| ledger.behind_at.insert(self.number, behind_at));
         if seen.has_stopped && !had_stopped {
@@ -355,7 +356,7 @@ impl Node {
             seen.fail(format!("a paused host got records: {:?}", seen.brought));
         }
         if !report.work_left {
-            (seen.late_turns, seen.has_stale_drain, seen.caught_up_at) = (0, false, seen.watched);
+            (seen.late_turns, seen.has_stale_drain) = (0, false);
             tap::with(|tap| tap.settle(self.number, self.is_paused));
             if seen.early_gaps.values().any(|is_lost| !is_lost) {
                 seen.fail("a gap came before the first record of its topic, and no end has followed".into());

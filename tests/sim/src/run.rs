@@ -33,6 +33,8 @@ const HEALING: u64 = 45 * SECOND;
 const QUIET: u64 = 30 * SECOND;
 /// In this time a subscriber gets two beacons.
 const BEACONS: u64 = 12 * SECOND;
+/// The calls of the system in a second that a host needs for its fuzzers.
+const FUZZED_CALLS: u64 = 10_000;
 /// The most steps of a run. No run needs as many.
 pub const STEPS_MAX: u64 = 3_000_000;
 
@@ -147,6 +149,12 @@ pub fn run(seed: u64, is_traced: bool, Mode { transport, is_fuzzing }: Mode) -> 
     let server = nodes.iter().any(is_wanted).then(|| PlainServer::new(SECOND));
     let has_fuzzers = has_strangers && !nodes[0].role.is_gateway();
     let fuzzers = if has_fuzzers { draw_fuzzers(&nodes[0].role, is_fuzzing) } else { Vec::new() };
+    if is_fuzzing {
+        // Peers without credit do not survive a host that has too few steps for the fuzzers' records.
+        let Node { budget, config, style, .. } = &mut nodes[0];
+        let time = config.receiving_time_max.as_nanos() as u64 * (SECOND / style.interval.max(1));
+        budget.call = budget.call.min((time / FUZZED_CALLS).max(100));
+    }
     for node in 0..nodes.len() {
         match (theme, below(3)) {
             (Theme::Mixed, 0) => tap::with(|tap| tap.make_plain(node)),

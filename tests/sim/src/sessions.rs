@@ -90,7 +90,7 @@ impl Node {
         if let Some(broken) = broken {
             panic!("node {}: {broken}", host.number);
         }
-        host.has_work_left = report.work_left;
+        host.turned(report.work_left, engine, ledger);
         let acts_at = host.act(engine, ledger);
         self.busy_until = simulated::now() + self.reaction;
         self.wakes_at = engine.next_due().map_or(u64::MAX, |due| due.at.nanos()).min(acts_at);

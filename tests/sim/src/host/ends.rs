@@ -1,5 +1,8 @@
 //! Checks the ends that a host hears of: of a connection, of a drain, and of its engine.
 
+use std::mem::take;
+
+use tap::Evidence;
 use wakeful::{Counters, LostReason, Peer, Silence};
 
 use super::{Deferred, Known, Seen};
@@ -24,6 +27,15 @@ pub struct Drain {
     pub is_cut_short: bool,
 }
 
+/// What a host could know of a silent peer in one turn.
+#[derive(Debug, Clone, Copy)]
+pub struct Moment {
+    evidence: Evidence,
+    is_unread: bool,
+    watched: u64,
+    has_slept: bool,
+}
+
 impl Known {
     /// Notes that the peer is gone. Returns what was known before.
     pub(super) fn go(&mut self) -> Self {
@@ -44,25 +56,60 @@ impl Seen {
         if let Some(drain) = &mut self.drain {
             drain.has_lost |= silence != Silence::NoAnswer && !has_credit(self.number, known.node);
         }
-        // The next connection can begin while this event waits. No verdict comes so soon after a beginning.
-        let since = self.caught_up_at.max(known.watched_at_ready + DEADLINE);
+        let now = self.moment_of(known);
+        let is_right = |moment: &&Moment| self.objection(known, silence, **moment).is_none();
+        let moment = known.past_deadline.iter().find(is_right).copied().unwrap_or(now);
+        self.verdicts.push((known.node, reason.name(), moment.evidence.was_full || now.evidence.was_full));
+        if let Some(wrong) = self.objection(known, silence, moment) {
+            self.fail(format!("the verdict {silence:?} on node {} came {wrong}: {moment:?}", known.node));
+        }
+    }
+
+    fn moment_of(&self, known: &Known) -> Moment {
+        // The next connection can begin in the turn of a verdict. No verdict comes so soon after a beginning.
+        let since = self.watched_at_event().max(known.watched_at_ready + DEADLINE);
         let evidence = tap::with(|tap| {
-            tap.earlier_evidence(self.number, known.node, since)
-                .unwrap_or(tap.evidence(self.number, known.node))
+            let earlier = tap.earlier_evidence(self.number, known.node, since);
+            earlier.unwrap_or(tap.evidence(self.number, known.node))
         });
-        let is_unread = network::has_unread(&evidence);
-        self.verdicts.push((known.node, reason.name(), evidence.was_full));
+        Moment {
+            evidence,
+            is_unread: network::has_unread(&evidence),
+            watched: self.watched,
+            has_slept: self.has_slept,
+        }
+    }
+
+    /// Notes whether a turn has left work. If so, it may have come to a verdict whose event still waits.
+    pub fn turned(&mut self, has_work_left: bool) {
+        self.behind_since = has_work_left.then(|| self.watched_at_event());
+        let (mut connections, mut publishers) = (take(&mut self.connections), take(&mut self.publishers));
+        for known in connections.values_mut().chain(publishers.values_mut()) {
+            if !has_work_left {
+                known.past_deadline.clear();
+            } else if self.watched >= known.watched_at_ready + DEADLINE {
+                let moment = self.moment_of(known);
+                let is_past = moment.watched >= moment.evidence.watched + DEADLINE;
+                known.past_deadline.extend(is_past.then_some(moment));
+            }
+        }
+        (self.connections, self.publishers) = (connections, publishers);
+    }
+
+    /// Returns what would be wrong with a verdict at this moment.
+    fn objection(&self, known: &Known, silence: Silence, moment: Moment) -> Option<&'static str> {
+        let Moment { evidence, is_unread, watched, has_slept } = moment;
         // A pause or the peer's own backlog can hold back an ACK that has arrived (contract §3). Then only the
         // time since the connection became ready counts.
         let is_held_back = matches!(silence, Silence::NoAnswerPaused | Silence::NoAnswerUnread)
             && !has_credit(self.number, known.node);
         let evidence_at = if is_held_back { 0 } else { evidence.watched };
-        let watched = self.watched - known.watched_at_ready.max(evidence_at);
+        let watched = watched - known.watched_at_ready.max(evidence_at);
         let wrong = match silence {
-            _ if known.node == FUZZER => return,
+            _ if known.node == FUZZER => return None,
             _ if watched < DEADLINE => "less than 15 s of watched time after the last evidence",
             // A sleep adds at most 1 s of watched time. So this much takes two sleeps after the first look.
-            _ if self.has_slept && watched < DEADLINE + 2 * SECOND => "in the first turn after a sleep",
+            _ if has_slept && watched < DEADLINE + 2 * SECOND => "in the first turn after a sleep",
             Silence::NoAnswer | Silence::NoRecord if is_unread => "though evidence was unread",
             Silence::NoAnswerPaused if !is_held_back => "though the peer has credit",
             Silence::NoAnswerUnread if !is_held_back && is_unread => {
@@ -70,13 +117,9 @@ impl Seen {
             }
             Silence::NoAnswer if evidence.probes < 3 => "after fewer than 3 probes",
             Silence::NotAskable if !evidence.was_full => "though the queue was never full",
-            _ => return,
+            _ => return None,
         };
-        self.fail(format!(
-            "the verdict {silence:?} on node {} came {wrong}: {:.3} s, {evidence:?}",
-            known.node,
-            watched as f64 / 1e9
-        ));
+        Some(wrong)
     }
 
     /// Checks the early event at the end of a transport. `known` is its peer before the event.

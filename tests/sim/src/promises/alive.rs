@@ -86,8 +86,8 @@ impl Alive {
             let duty = match status.asks {
                 0 if left + PROBES_APART <= PEER_DEADLINE && !is_blocked => Duty::Probe(0),
                 1 if nanos(status.asked_ago)? >= PROBES_APART && !is_blocked => Duty::Probe(1),
-                // Without credit, an answer can lie behind a backlog.
-                3.. if left == 0 && status.has_flow_control => Duty::Verdict,
+                // Without credit, an answer can lie behind a backlog. And the third probe may wait for room.
+                3.. if left == 0 && status.has_flow_control && !is_blocked => Duty::Verdict,
                 _ => return None,
             };
             Some((Source::Peer(status.peer.connection()), duty))

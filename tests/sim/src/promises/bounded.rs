@@ -68,6 +68,8 @@ impl Bounded {
             true => STEP_CALLS_MAX,
             false => LAP_CALLS_MAX + WRITE_CALLS_MAX * turn.tally.writes,
         };
+        // Before it takes a new peer, a listener on libzmq reads its monitor to the end.
+        let calls = calls + turn.tally.monitor_reads;
         let handling: u64 =
             turn.calls.iter().map(|call| call.ended.saturating_sub(call.begun.max(time))).sum();
         let (over, bound) = (took.saturating_sub(time + handling), allowance + calls * budget.call);

@@ -59,7 +59,8 @@ impl Fair {
         self.check_receiving(turn, engine, known, lap)?;
 
         let events = turn.events().count() as u64;
-        self.events.check(owed.has_event && events == 0, lap, "the event of a cancelled request")?;
+        // One step may find that a closed session has no request left to end.
+        self.events.check(owed.has_event && events == 0, 2 * lap, "the event of a cancelled request")?;
 
         let has_input = report.records > 0 || report.stopped != StopReason::Empty;
         let is_due = owed.time_out_at.is_some_and(|at| at <= turn.at);

@@ -52,7 +52,12 @@ impl Ordered {
     fn record(&mut self, source: Source, event: &Event<'_>, outbox: &Outbox<'_>) {
         let Some(open) = self.open.get_mut(&source) else {
             // A node has no connection to itself.
-            let is_own = matches!(event, Event::Message { peer, .. } | Event::Request { peer, .. } if number_of(peer.rid()) == process());
+            let is_own = match event {
+                Event::Message { peer, .. } | Event::Request { peer, .. } => {
+                    number_of(peer.rid()) == process()
+                }
+                _ => false,
+            };
             if !is_own {
                 self.fail(format!("a record of {source:?} came before its first event, or after its last"));
             }

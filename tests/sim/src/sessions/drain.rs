@@ -41,7 +41,7 @@ impl Drain {
     pub(super) fn act(
         &mut self,
         engine: &mut Engine,
-        turned_at: u64,
+        (turned_at, has_work_left): (u64, bool),
         open: usize,
         ledger: &mut Ledger,
     ) -> u64 {
@@ -59,6 +59,8 @@ impl Drain {
                 engine.drain_sessions(&channel(), deadline.map(Instant::at)).unwrap();
                 self.stage = Stage::Draining(deadline);
             }
+            // `Drained` may be waiting.
+            (Stage::Draining(_), false) if has_work_left => {}
             (Stage::Draining(_) | Stage::Reported, false) => {
                 engine.unregister_sessions(&channel()).unwrap();
                 (self.stage, ledger.removed_at) = (Stage::Removed, Some(now()));

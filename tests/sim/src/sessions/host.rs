@@ -54,19 +54,33 @@ struct Open {
     may_have_notice: bool,
     /// The watched time and the size of each frame that the host has sent.
     sent: Vec<(u64, u64)>,
+    /// The watched time at which the slowest link would have carried them all.
+    carried_at: u64,
+    /// Whether the engine has ended it while it was silent. Input may come before the event of that end.
+    was_silent: bool,
     /// The host sends nothing until `Writable`.
     is_blocked: bool,
 }
 
 impl Open {
     fn note_sent(&mut self, watched: u64, payload: &[u8]) {
-        self.sent.push((watched, HEADER_BYTES + payload.len() as u64));
+        let bytes = HEADER_BYTES + payload.len() as u64;
+        self.sent.push((watched, bytes));
+        self.carried_at = self.carried_at.max(watched) + bytes * SECOND / SLOWEST_RATE;
     }
 
     /// Returns how long the slowest link needs for the frames that may be ahead of the first unanswered ping.
     fn transit(&self) -> u64 {
         let recent = self.sent.iter().rev().take_while(|(at, _)| at + SILENCE >= self.read_at);
-        recent.map(|(_, bytes)| bytes).sum::<u64>() * SECOND / SLOWEST_RATE
+        let recent = recent.map(|(_, bytes)| bytes).sum::<u64>() * SECOND / SLOWEST_RATE;
+        recent.max(self.carried_at.saturating_sub(self.read_at))
+    }
+
+    /// Returns whether the engine may end the session as silent now.
+    fn is_silent(&self, watched: u64, ledger: &Ledger) -> bool {
+        watched >= self.heard.1 + SILENCE - 100 * MILLI
+            && tcp::with(|network| network.ends[self.socket].input.is_empty())
+            && ledger.muted(self.socket, self.heard.0) > SILENCE - SLACK
     }
 
     fn check_overdue(&self, watched: u64, ledger: &Ledger) {
@@ -126,7 +140,9 @@ pub(super) struct Player {
     expected: Expected,
     /// How many more events the host answers with calls.
     echoes: u64,
-    pub(super) has_work_left: bool,
+    has_work_left: bool,
+    /// The time and the watched time since which each turn has left work. No event has waited longer.
+    behind_since: Option<(u64, u64)>,
     answers_after: u64,
 }
 
@@ -262,7 +278,7 @@ impl Player {
             socket,
             arrived,
             opened_at: now(),
-            heard: (now(), watched),
+            heard: self.behind_since.unwrap_or((now(), watched)),
             read_at: watched,
             needed: (now(), watched),
             ..Open::default()
@@ -302,13 +318,13 @@ impl Player {
 
     fn closed(&mut self, session: &Session, end: SessionEnd, ledger: &mut Ledger) {
         let id = session.id();
-        let Open { socket, opened_at, heard, needed, spare_since, .. } =
-            self.open.remove(&id).expect("a session closes once");
+        let open = self.open.remove(&id).expect("a session closes once");
+        let is_silent = open.was_silent || open.is_silent(self.watched, ledger);
+        let Open { socket, opened_at, needed, spare_since, .. } = open;
         ledger.note(format_args!("node {}: socket {socket} closed: {end}", self.number));
         assert!(self.asked.values().all(|asked| asked.session != id), "a request outlives its session");
         let owed = self.owed.extract_if(.., |owed| owed.1 == id).count();
-        let (was_reset, is_read) =
-            tcp::with(|network| (network.ends[socket].was_reset, network.ends[socket].input.is_empty()));
+        let was_reset = tcp::with(|network| network.ends[socket].was_reset);
         let theirs = ledger.of(socket ^ 1).end;
         // A listener that drains holds a connection before it refuses it, and opens it if the drain has ended by then.
         let may_be_held = !session.is_dialled() && ledger.has_drained;
@@ -343,11 +359,7 @@ impl Player {
                     || (theirs.is_some() || is_refused)
                         && ledger.was_disturbed(socket, accepted_at.saturating_sub(SECOND))
             }
-            SessionEnd::Silent => {
-                is_read
-                    && self.watched >= heard.1 + SILENCE - 100 * MILLI
-                    && ledger.muted(socket, heard.0) > SILENCE - SLACK
-            }
+            SessionEnd::Silent => is_silent,
             SessionEnd::NotReading | SessionEnd::UnfinishedFrame => ledger.muted(socket, opened_at) > SILENCE,
             SessionEnd::Drained => {
                 ledger.check_drained(socket, spare_since.unwrap_or(needed.0));
@@ -366,6 +378,16 @@ impl Player {
         self.closed.push(id);
     }
 
+    /// Notes whether a turn has left work, and with it perhaps the event that ends a silent session.
+    pub(super) fn turned(&mut self, has_work_left: bool, engine: &Engine, ledger: &Ledger) {
+        self.has_work_left = has_work_left;
+        self.behind_since = has_work_left.then(|| self.behind_since.unwrap_or((now(), self.watched)));
+        for (id, open) in self.open.iter_mut().filter(|(_, open)| has_work_left && !open.was_silent) {
+            let has_ended = || engine.snapshot().sessions.iter().all(|it| it.session.id() != *id);
+            open.was_silent = open.is_silent(self.watched, ledger) && has_ended();
+        }
+    }
+
     /// Lets a client send often, so that its messages cross the notice of a drain.
     pub(super) fn hurry(&mut self, now: u64) {
         if self.number != 0 && self.says_at != u64::MAX {
@@ -375,7 +397,7 @@ impl Player {
 
     /// Makes the calls that are due. Returns when the next one is.
     pub(super) fn act(&mut self, engine: &mut Engine, ledger: &mut Ledger) -> u64 {
-        let drain_at = self.drain.act(engine, self.turned_at, self.open.len(), ledger);
+        let drain_at = self.drain.act(engine, (self.turned_at, self.has_work_left), self.open.len(), ledger);
         for open in self.open.values_mut() {
             open.may_have_notice = tcp::with(|network| {
                 network.ends[open.socket].is_shut || !network.ends[open.socket].output.is_empty()

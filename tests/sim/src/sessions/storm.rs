@@ -22,8 +22,6 @@ use crate::run::draws::{MICRO, below, between, one_in};
 
 const HUB: usize = 0;
 const NEIGHBOUR: usize = 1;
-/// The storm begins when all are connected, and not before this time.
-const BEGINS_AT: u64 = 500 * MILLI;
 const ENDS_AT: u64 = 300 * SECOND;
 /// The events of a run take the hub at most about so long, which is more than the deadline of a peer.
 const EVENTS_TIME: u64 = 20 * SECOND;
@@ -47,6 +45,8 @@ enum Fate {
 #[derive(Debug, Clone, Copy)]
 struct Plan {
     readers: usize,
+    /// The storm begins when all are connected, and not before this time. By then the hub has accepted them.
+    begins_at: u64,
     /// How often the hub fills the queue of a reader, in all.
     refills: u64,
     /// The packets that each of the first readers sends back at once.
@@ -66,8 +66,10 @@ impl Plan {
         let (is_stream, most) = (one_in(2), EVENTS_TIME / cost);
         let is_flood = !is_stream || one_in(4);
         let time_out = Fate::TimeOut(between(MILLI, 300 * MILLI));
+        let readers = if is_stream { between(30, 120) } else { between(1, 4) };
         Self {
-            readers: if is_stream { between(30, 120) } else { between(1, 4) } as usize,
+            readers: readers as usize,
+            begins_at: 500 * MILLI + readers * cost,
             refills: if is_stream { between(300, 1_500).min(most) } else { below(20) },
             chatter: if one_in(3) { between(100, 1_000) } else { 0 },
             requests: if is_flood { between(300, 3_000).min(most) } else { between(1, 8) },
@@ -97,7 +99,7 @@ pub(super) fn play(ledger: &mut Ledger) {
 
     let node = scene.start(budget);
     let pace = [0, 0, 0, MILLI, 16 * MILLI, between(50 * MILLI, 600 * MILLI)][below(6) as usize];
-    node.pace = (pace, BEGINS_AT..BEGINS_AT + between(SECOND, 8 * SECOND));
+    node.pace = (pace, plan.begins_at..plan.begins_at + between(SECOND, 8 * SECOND));
     ledger.note(format_args!("{plan:?}, {budget:?}, a pace of {:?}", node.pace));
     let mut hub = Hub::start(plan, &mut node.engine, node.promises.expected.clone());
     let mut neighbour = Neighbour::start(plan, &mut scene.start(Budget::draw()).engine);
@@ -211,8 +213,8 @@ impl Role for Hub {
         if !self.has_begun {
             let session =
                 self.session.filter(|_| self.is_ready && self.readers.len() == self.plan.readers)?;
-            if simulated::now() < BEGINS_AT {
-                return Some(Instant::at(BEGINS_AT));
+            if simulated::now() < self.plan.begins_at {
+                return Some(Instant::at(self.plan.begins_at));
             }
             self.has_begun = true;
             outbox.push(session, Packet::new("begin", b"")).unwrap();

@@ -28,6 +28,8 @@ pub mod simulated {
     pub struct Tally {
         /// The tries to read.
         pub reads: u64,
+        /// Those of them that were on a monitor of libzmq.
+        pub monitor_reads: u64,
         /// The tries to write.
         pub writes: u64,
         /// The writes that found too little room.
@@ -79,6 +81,11 @@ pub mod simulated {
     /// Counts a read, and whether it has brought anything.
     pub fn count_read(has_moved: bool) {
         count(|tally| (tally.reads, tally.moves) = (tally.reads + 1, tally.moves + u64::from(has_moved)));
+    }
+
+    /// Counts that read as one on a monitor.
+    pub fn count_monitor_read() {
+        count(|tally| tally.monitor_reads += 1);
     }
 
     /// Counts a write, and whether any of it was taken, and all of it.

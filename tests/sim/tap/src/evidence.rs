@@ -35,11 +35,11 @@ impl Tap {
         self.evidence.get(&(of, on)).copied().unwrap_or_default()
     }
 
-    /// Returns that of the connection before, if it was replaced after the watched time `since`.
+    /// Returns that of the connection before, if it was replaced at the watched time `since` or later.
     pub fn earlier_evidence(&self, of: Process, on: Process, since: u64) -> Option<Evidence> {
         self.earlier_evidence
             .get(&(of, on))
-            .filter(|(_, until)| *until > since)
+            .filter(|(_, until)| *until >= since)
             .map(|(evidence, _)| *evidence)
     }
 

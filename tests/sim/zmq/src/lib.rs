@@ -400,6 +400,9 @@ impl Socket {
         if !matches!(frame, Ok((_, true, _))) {
             std::simulated::call();
             std::simulated::count_read(frame.is_ok());
+            if world::with(|world| world.socket(self.number).kind == SocketType::PAIR) {
+                std::simulated::count_monitor_read();
+            }
         }
         frame
     }
