@@ -102,8 +102,8 @@ struct Turn<'a> {
     /// The engine's calls of the system.
     tally: Tally,
     report: Report,
-    /// How many publishers the host knew before it.
-    publishers: usize,
+    /// What the host knew before it.
+    known: ordered::Census,
 }
 
 impl Turn<'_> {
@@ -154,7 +154,7 @@ impl Promises {
         let is_right = at == begun && shown == begun;
         let given = budget.given.filter(|_| is_right);
         let is_idle = is_right && self.quiet.is_idle(engine, *poller, at);
-        let publishers = ordered.publishers();
+        let known = ordered.census();
         calls.clear();
         simulated::take_tally();
         simulated::set_cost(budget.call);
@@ -176,7 +176,7 @@ impl Promises {
         let (took, tally) = (simulated::now() - begun, simulated::take_tally());
         let (time, gap) = (given.unwrap_or(self.time), at - self.at.replace(at).unwrap_or(at));
         let last_at = at + given.unwrap_or_default().min(took);
-        let turn = &Turn { budget: *budget, time, took, at, last_at, gap, calls, tally, report, publishers };
+        let turn = &Turn { budget: *budget, time, took, at, last_at, gap, calls, tally, report, known };
         let checks = [
             ("bounded", self.bounded.check(turn, engine, owed.stop_at)),
             ("fair", self.fair.check(turn, engine, owed, ordered)),

@@ -31,6 +31,10 @@ pub(super) struct Alive {
     looked_at: u64,
     /// Whether a write has found no room since then.
     was_refused: bool,
+    /// Since when each turn has left work.
+    left_since: Option<u64>,
+    /// The longest time for which that can have delayed a probe. It postpones the verdict equally.
+    delay_max: u64,
     /// What was due and not done at that look, and the time of the first look that found it so.
     late: BTreeMap<(Source, Duty), u64>,
     /// How many bytes each session has written, and the time of the first look that found as many.
@@ -54,6 +58,9 @@ impl Alive {
                 format!("the engine has not stopped {} ns after its deadline", at - until)
             })?;
         }
+        let left_since = self.left_since.unwrap_or(at);
+        self.delay_max = self.delay_max.max((at - left_since).min(LATE_MAX + turn.gap));
+        self.left_since = turn.report.work_left.then_some(left_since);
         self.was_refused |= turn.tally.refused > 0;
         // The work of a stall falls due all at once, and its wait begins anew.
         if turn.gap > SECOND {
@@ -68,7 +75,8 @@ impl Alive {
             .into_iter()
             .map(|duty| (duty, self.late.get(&duty).copied().unwrap_or(turn.last_at)))
             .collect();
-        match self.late.iter().find(|(_, since)| at >= **since + LATE_MAX) {
+        let most = |duty| LATE_MAX + if duty == Duty::Verdict { self.delay_max } else { 0 };
+        match self.late.iter().find(|((_, duty), since)| at >= **since + most(*duty)) {
             Some(((source, duty), since)) => {
                 Err(format!("{duty:?} of {source:?} has waited {} ns", at - since))
             }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use wakeful::Engine;
+use wakeful::{Engine, RouteState};
 
 use super::{Kind, Source, Turn, WAIT_MAX, require};
 use crate::node::MILLI;
@@ -73,9 +73,15 @@ impl Bounded {
         let handling: u64 =
             turn.calls.iter().map(|call| call.ended.saturating_sub(call.begun.max(time))).sum();
         let (over, bound) = (took.saturating_sub(time + handling), allowance + calls * budget.call);
-        // The step that ends the connection to a publisher reads what is left, to report it as gaps.
-        let ends_publisher = || engine.snapshot().sources.len() < turn.publishers;
-        require(over <= bound || over <= bound + turn.tally.reads * budget.call && ends_publisher(), || {
+        // The step that ends the connection to a publisher reads what is left, to report it as gaps. One that ends the
+        // connection to a peer writes what is left.
+        let excused = || {
+            let snapshot = engine.snapshot();
+            let ready = snapshot.connections.iter().filter(|it| it.state == RouteState::Ready).count();
+            let reads = if snapshot.sources.len() < turn.known.publishers { turn.tally.reads } else { 0 };
+            reads + if ready < turn.known.peers { WRITE_CALLS_MAX * turn.tally.writes } else { 0 }
+        };
+        require(over <= bound || over <= bound + excused() * budget.call, || {
             format!(
                 "the engine worked {over} ns beyond the budget, and not at most {bound} ns; {:?}",
                 turn.tally

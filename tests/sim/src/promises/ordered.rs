@@ -15,6 +15,13 @@ pub(super) struct Got {
     pub(super) events: u64,
 }
 
+/// How many sources of two kinds are open.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Census {
+    pub(super) peers: usize,
+    pub(super) publishers: usize,
+}
+
 /// A source between its first event and its last.
 #[derive(Debug, Default)]
 struct Open {
@@ -151,8 +158,9 @@ impl Ordered {
         self.open.get(&source).map(|open| open.got)
     }
 
-    pub(super) fn publishers(&self) -> usize {
-        self.open.range(Source::Publisher(0)..).count()
+    pub(super) fn census(&self) -> Census {
+        let peers = self.open.keys().take_while(|source| matches!(source, Source::Peer(_))).count();
+        Census { peers, publishers: self.open.range(Source::Publisher(0)..).count() }
     }
 
     /// Returns whether the host knows a ready peer or an open session.
