@@ -386,7 +386,9 @@ impl Node {
         let wait = [due, owed].into_iter().flatten().min();
         self.wakes_at = wait.map_or(u64::MAX, |wait| soonest.max(now + wait));
         self.has_work_left = report.work_left;
-        if self.budget.toll.is_steady() && self.promises.had_event() {
+        // Without a budget, each event takes a whole turn.
+        let is_slow = self.budget.toll.is_steady() || self.budget.is_zero() && self.style.interval > 0;
+        if is_slow && self.promises.had_event() {
             self.behind_events_at = self.busy_until;
         }
         if report.work_left {
