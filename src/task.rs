@@ -116,6 +116,7 @@ impl BitAnd for Tasks {
     }
 }
 
+#[expect(clippy::copy_iterator, reason = "a loop is meant to use up a copy of the set")]
 impl Iterator for Tasks {
     type Item = usize;
 

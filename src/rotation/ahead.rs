@@ -96,8 +96,7 @@ impl<R> Rotation<R> {
                 self.pass_over(index);
             }
         }
-        while now < pass.end {
-            let index = self.unread.head()?;
+        while let Some(index) = self.unread.head().filter(|_| now < pass.end) {
             let socket = &mut self.sockets[index];
             if std::mem::replace(&mut socket.ahead, pass.number) == pass.number {
                 return None;

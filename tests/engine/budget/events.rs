@@ -62,7 +62,7 @@ fn ends_beside(node: &mut Node, is_strict: bool, client: &mut Raw) {
         let calls = slow_turn(node, |event, _| match event {
             Event::Completed { outcome: Completion::Unanswered(_), .. }
             | Event::Session(SessionEvent::Completed { outcome: SessionOutcome::Unanswered(_), .. }) => {
-                ended += 1
+                ended += 1;
             }
             Event::Session(SessionEvent::Closed { .. }) => {
                 panic!("the end of a session has passed its requests")
@@ -100,7 +100,7 @@ fn many_cancellations_for_a_slow_handler_keep_the_budget() {
         let mut has_cancelled = false;
         wait_until("the cancellations", || {
             slow_turn(&mut node, |_, outbox| {
-                has_cancelled = requests.iter().all(|it| outbox.cancel(*it)) || has_cancelled
+                has_cancelled = requests.iter().all(|it| outbox.cancel(*it)) || has_cancelled;
             });
             has_cancelled
         });
@@ -134,7 +134,9 @@ fn sessions_that_are_refilled_at_each_writable_starve_no_record_and_no_time_out(
         let sessions: Vec<_> = (0..65).map(|_| rig.open()).collect();
         let fill =
             |id, outbox: &mut Outbox<'_>| while outbox.push(id, Packet::new("m", &[7; 8_000])).is_ok() {};
-        sessions.iter().for_each(|(_, id)| fill(*id, &mut rig.outbox()));
+        for (_, id) in &sessions {
+            fill(*id, &mut rig.outbox());
+        }
         let (mut writable, mut came, due) = (0, Vec::new(), rig.node.now + ms(500));
         // Each session is refilled at most three times between the cause and the two events.
         while writable < 6 * sessions.len() && came.len() < 2 {
@@ -153,7 +155,7 @@ fn sessions_that_are_refilled_at_each_writable_starve_no_record_and_no_time_out(
                 }
                 Event::Message { .. } => came.push("message"),
                 Event::Completed { outcome: Completion::Unanswered(Unanswered::TimedOut), .. } => {
-                    came.push("time-out")
+                    came.push("time-out");
                 }
                 _ => {}
             });
@@ -179,7 +181,7 @@ fn a_record_waits_for_the_event_that_explains_it_and_other_records_do_not() {
     wait_until("all events", || {
         slow_turn(&mut rig.node, |event, _| match event {
             Event::Completed { .. } if story.last() != Some(&"cancelled".into()) => {
-                story.push("cancelled".into())
+                story.push("cancelled".into());
             }
             Event::Session(SessionEvent::Opened { .. }) => story.push("opened".into()),
             Event::Session(SessionEvent::Message { packet, .. }) => {

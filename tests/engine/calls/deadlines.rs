@@ -98,9 +98,8 @@ fn the_time_left_runs_down_on_the_clock_of_a_60_hz_server() {
 #[test]
 fn with_an_older_peer_at_either_end_every_request_is_handled_without_a_deadline() {
     for kind in KINDS {
-        for (caller, server) in [(Node::without_credit(), Node::new()), (Node::new(), Node::without_credit())]
-        {
-            let (mut caller, mut server) = kind.pair_of(caller, server, Policy::SkipExpired);
+        for [caller, server] in [[Node::without_credit, Node::new], [Node::new, Node::without_credit]] {
+            let (mut caller, mut server) = kind.pair_of(caller(), server(), Policy::SkipExpired);
             give_up_a_hundred(kind, &mut caller);
             kind.ask(&mut caller, s(1));
             for token in await_tokens(&mut [&mut server, &mut caller], 102) {

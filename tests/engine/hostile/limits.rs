@@ -42,9 +42,8 @@ fn an_http_request_is_closed_at_once_and_counted() {
     let mut publisher = Node::new();
     let at = Endpoint::try_from(&publisher.engine.bind_publisher(Publisher::new(channel(), any())).unwrap())
         .unwrap();
-    for listener in
-        [server(|it| it), server(|it| it.secret(secret())), Node::listens(listening("a")), (publisher, at)]
-    {
+    closes_and_counts((publisher, at), b"GET / HTTP/1.1\r\n\r\n");
+    for listener in [server(|it| it), server(|it| it.secret(secret())), Node::listens(listening("a"))] {
         closes_and_counts(listener, b"GET / HTTP/1.1\r\n\r\n");
     }
 }
