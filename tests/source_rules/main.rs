@@ -31,7 +31,7 @@ const ORDER: [(&str, &str); 10] = [
     ),
     (
         "src/protocol",
-        "certificates plain transfer lifecycle last_call notices calls deadlines time_outs session fanout flushing handshake \
+        "certificates plain transfer lifecycle last_call notices calls deadlines session time_outs fanout flushing handshake \
          closing receiving timers tasks",
     ),
     ("src/protocol/transfer", "egress credit confirmation pressure reclaim writable"),
