@@ -107,7 +107,9 @@ fn each_rotation_starts_after_the_connection_where_the_last_one_stopped() {
     scene.node.engine.outbox().set_pressure(Pressure::Paused);
     scene.hear();
     for (peer, raw) in scene.raws.iter_mut().enumerate() {
-        for request in raw.taken(raw::CHANNEL_REQUEST) {
+        let requests = raw.taken(raw::CHANNEL_REQUEST);
+        assert_eq!(requests.len(), EACH);
+        for request in requests {
             raw.send(&reply(request.number(), 0), &[&[peer as u8]]);
         }
     }

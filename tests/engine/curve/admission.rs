@@ -148,7 +148,7 @@ fn a_lost_peer_whose_key_is_revoked_delivers_no_more_records() {
         nodes[0].engine.snapshot().connections[0].held > 0
     });
     drop(client.into_engine());
-    until(&mut [&mut server], "the client is half-closed", |nodes| nodes[0].ready_peers() == 0);
+    until(&mut [&mut server], "the host has heard of the end", |nodes| !nodes[0].inbox.events.is_empty());
     server.engine.set_allowed_keys(&SERVER(), Some(&[own.public.into()])).unwrap();
     server.engine.set_pressure(Pressure::Running);
     settle(&mut [&mut server]);
