@@ -227,11 +227,15 @@ fn scan(core: &Core) -> Need {
     Need::work(core.ends.scan.is_under_way() || core.host.handlers == Handlers::JustPrepared)
 }
 
+/// Only events that an earlier turn has left hold back accepts, so a host that turns rarely takes all newcomers at once.
+fn has_many_newcomers(core: &Core) -> bool {
+    let waited = core.schedule.waited(Task::Events, now(core));
+    core.events.holds_back(Source::Accepts) && waited.is_some_and(|time| !time.is_zero())
+}
+
 fn accepts(core: &Core) -> Need {
     let acceptors = &core.io.shared.acceptors;
-    watch(acceptors.rested_at())
-        .or_work(acceptors.has_ready())
-        .unless(core.events.holds_back(Source::Accepts))
+    watch(acceptors.rested_at()).or_work(acceptors.has_ready()).unless(has_many_newcomers(core))
 }
 
 fn accept(core: &mut Core) {
@@ -250,7 +254,7 @@ fn accept_for(core: &mut Core, owner: Owner) {
 
 /// A listener under TLS accepts among these steps.
 fn tls(core: &Core) -> Need {
-    Need::work(core.io.shared.acceptors.has_handshakes()).unless(core.events.holds_back(Source::Accepts))
+    Need::work(core.io.shared.acceptors.has_handshakes()).unless(has_many_newcomers(core))
 }
 
 fn step_tls(core: &mut Core) {

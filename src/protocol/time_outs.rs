@@ -38,14 +38,16 @@ impl Asked {
     }
 
     pub(super) fn need(self, core: &Core) -> Need {
-        let reason = if let Self::Peers = self { DueReason::TimeOut } else { DueReason::Session };
-        Need::timer(reason, self.requests(core).earliest()).unless(core.events.holds_back(Source::TimeOuts))
+        let (reason, source) = match self {
+            Self::Peers => (DueReason::TimeOut, Source::TimeOuts),
+            Self::Sessions => (DueReason::Session, Source::SessionTimeOuts),
+        };
+        Need::timer(reason, self.requests(core).earliest()).unless(core.events.holds_back(source))
     }
 
     pub(super) fn need_of_looks(self, core: &Core) -> Need {
         let owners = &self.requests(core).overdue.owners;
-        let need = Need::work(!owners.is_empty()).passing(!owners.is_empty(), owners.is_in_pass());
-        need.unless(core.events.holds_back(Source::TimeOuts))
+        Need::work(!owners.is_empty()).passing(!owners.is_empty(), owners.is_in_pass())
     }
 
     /// Lets some requests time out, or wait for a look.
@@ -110,10 +112,11 @@ impl Asked {
             }
         };
         Some(Backlog {
-            handled: rotation.counters(account)?.served,
+            handled: core.rotation.counters(account)?.served,
             waiting: input.held.into(),
             has_more: input.is_readable,
-            chance: input.served,
+            // A connection has no chance while its records wait for an event.
+            chance: if core.awaits_event(account) { 0 } else { input.served },
             emptied: input.emptied,
             caught_up_at,
         })

@@ -110,6 +110,7 @@ pub(crate) enum Source {
     Accepts,
     Dials,
     TimeOuts,
+    SessionTimeOuts,
 }
 
 impl HostEvent {
@@ -122,10 +123,10 @@ impl HostEvent {
             Self::PublisherReady(_) | Self::Failed { .. } | Self::Session(SessionNews::Failed(..)) => {
                 opened(true)
             }
-            Self::Ended { why: Unanswered::TimedOut, .. }
-            | Self::Session(SessionNews::Ended(_, Unanswered::TimedOut)) => (Source::TimeOuts, 1),
+            Self::Ended { why: Unanswered::TimedOut, .. } => (Source::TimeOuts, 1),
+            Self::Session(SessionNews::Ended(_, Unanswered::TimedOut)) => (Source::SessionTimeOuts, 1),
             // The time-out of one of these requests would come behind the end of its session.
-            Self::Abandoned(_) => (Source::TimeOuts, BACKLOG_MAX),
+            Self::Abandoned(_) => (Source::SessionTimeOuts, BACKLOG_MAX),
             _ => return None,
         })
     }
@@ -136,12 +137,12 @@ impl HostEvent {
 pub(crate) struct Events {
     queue: Tracked<VecDeque<HostEvent>>,
     delivered: u64,
-    backlogs: [usize; 3],
+    backlogs: [usize; 4],
 }
 
 impl Events {
     pub(super) fn new(agenda: &Agenda) -> Self {
-        Self { queue: agenda.list(&[Task::Events]), delivered: 0, backlogs: [0; 3] }
+        Self { queue: agenda.list(&[Task::Events]), delivered: 0, backlogs: [0; 4] }
     }
 
     pub(super) fn reserve(&mut self, count: usize) {

@@ -2,7 +2,7 @@
 
 use crate::host::{Completion, Event, Host, Outbox, SessionEvent};
 use crate::protocol::flushing;
-use crate::protocol::session::{closing, output};
+use crate::protocol::session::{closing, output, scan};
 use crate::rotation::AccountKey;
 use crate::state::Core;
 use crate::state::events::{BACKLOG_MAX, HostEvent, SessionNews};
@@ -95,9 +95,10 @@ pub(super) fn deliver_next(core: &mut Core, host: &mut dyn AnyHost) {
         host.on_event(event, &mut Outbox::in_turn(core));
     }
     match &news {
-        // The answer to its upgrade has waited for this.
+        // The answer to its upgrade has waited for this, and so has the notice of a drain.
         HostEvent::Session(SessionNews::Opened(session)) if session.request.is_some() => {
             output::flush_soon(&mut core.sessions, session.id.key);
+            scan::follow(core, session.id.key);
         }
         _ => {}
     }

@@ -99,6 +99,7 @@ pub(crate) fn request(
     if group.is_listener() {
         return Err(SendError::Unsupported);
     }
+    link.has_asked = true;
     core.rotation.set_awaited(link.socket, true);
     let request =
         core.sessions.requests.begin(key.index(), deadline).map_err(|_| SendError::TooManyRequests)?;
@@ -299,7 +300,7 @@ fn admit(sessions: &mut Sessions, key: Key, bytes: usize, has_room: bool) -> Res
 /// Ends a request, and returns whether it was pending. Those of a closed session have their end among the events already.
 pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> bool {
     let link = core.sessions.requests.place_of(request).and_then(|(owner, _)| core.sessions.links.at(owner));
-    let is_pending = link.is_some_and(|link| link.stage == Stage::Open);
+    let is_pending = link.is_some_and(|link| link.stage == Stage::Open && link.has_asked);
     if is_pending {
         core.sessions.requests.cancel(request);
         core.emit(HostEvent::Session(SessionNews::Ended(request, why)));

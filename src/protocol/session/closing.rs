@@ -69,6 +69,7 @@ fn close_as(
         websocket.note_broken(&text);
     }
     link.wants_room = false;
+    let at_once = if link.has_asked { REQUESTS_AT_ONCE_MAX } else { 0 };
     group.open -= 1;
     group.totals.closed.count(end.name());
     if let Role::Dialler { backoff, .. } = &mut group.role {
@@ -81,7 +82,7 @@ fn close_as(
         let at = backoff.next_attempt(now);
         core.sessions.wake_group(group_key, at);
     }
-    for _ in 0..REQUESTS_AT_ONCE_MAX {
+    for _ in 0..at_once {
         let Some(ended) = end_request(core, key) else { break };
         core.emit(ended);
     }

@@ -64,6 +64,7 @@ pub(super) fn add(core: &mut Core, group: Key, stream: Stream, remote: SocketAdd
         is_unread: false,
         leaves_much: false,
         has_spoken: false,
+        has_asked: false,
         had_last_share: false,
         wants_room: false,
         has_latest: false,

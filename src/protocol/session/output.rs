@@ -216,6 +216,9 @@ pub(super) fn fits_in_place(sessions: &mut Sessions, key: Key, packet: &Packet<'
 
 /// Sends the ping of a heartbeat. A queue that is always full still holds one, or a client that only answers would seem silent.
 pub(super) fn ping(core: &mut Core, key: Key) {
+    if withholds_answer(core, key) {
+        return;
+    }
     pay_pongs(core, key);
     let has_room = has_room(core, key);
     let Some((link, _)) = core.sessions.open(key) else { return };

@@ -131,6 +131,8 @@ pub(crate) struct SessionLink {
     pub(crate) leaves_much: bool,
     /// Whether a share has had bytes of it since the opening, or since `had_last_share` was set.
     pub(crate) has_spoken: bool,
+    /// Whether the host has sent a request on it. Until then, those of its slot belong to an earlier session.
+    pub(crate) has_asked: bool,
     /// Whether its time for the login was once over while input waited for its share.
     pub(crate) had_last_share: bool,
     /// Whether a call was refused, and the host waits for room.

@@ -14,10 +14,10 @@ use wakeful_testkit::{Node, Watchdog, arrive, channel, mesh::named, ms, rid, s, 
 use super::{builder, crowded, hasty};
 use crate::sessions::kit::{HI, Rig, endpoint, listener, message, unless_blocked};
 
-const MANY: usize = 1_000;
+pub(super) const MANY: usize = 1_000;
 
 /// Runs a turn whose handler uses up the budget of `hasty` with each call. Returns the number of calls.
-fn slow_turn(node: &mut Node, mut handler: impl FnMut(Event<'_>, &mut Outbox<'_>)) -> usize {
+pub(super) fn slow_turn(node: &mut Node, mut handler: impl FnMut(Event<'_>, &mut Outbox<'_>)) -> usize {
     let mut calls = 0;
     let mut slow = host_fn(|event, outbox| {
         calls += 1;
@@ -29,7 +29,7 @@ fn slow_turn(node: &mut Node, mut handler: impl FnMut(Event<'_>, &mut Outbox<'_>
 }
 
 /// Gives a node a server that never answers, and asks that so many times.
-fn unanswered(node: &mut Node, count: usize, timeout: Duration) -> (Raw, Vec<RequestId>) {
+pub(super) fn unanswered(node: &mut Node, count: usize, timeout: Duration) -> (Raw, Vec<RequestId>) {
     let mut server = Raw::server("mute");
     (server.admission.name, server.admission.channels[0].0) = ("back".into(), "back".into());
     node.engine.connect(Client::new(named("back"), rid("gateway")).server(server.endpoint.clone())).unwrap();

@@ -1,5 +1,6 @@
 //! The budget of a turn. No test here measures time: a budget of zero shows what a turn does in any case.
 
+mod backlog;
 mod events;
 mod interleavings;
 mod looks;
