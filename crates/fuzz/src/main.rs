@@ -41,6 +41,8 @@ mod state {
     #[path = "dial/descriptor.rs"]
     pub mod descriptor;
 }
+#[path = "../../../src/task.rs"]
+mod task;
 #[path = "../../wakeful-cli/src/text.rs"]
 mod text;
 #[path = "../../wakeful-cli/src/time.rs"]
