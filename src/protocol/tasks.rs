@@ -129,6 +129,13 @@ pub(crate) fn pending(core: &Core) -> Tasks {
     core.schedule.agenda.tasks() | input
 }
 
+/// Returns whether there is none. That costs less than the set.
+#[inline]
+pub(crate) fn is_idle(Core { rotation, schedule, .. }: &Core) -> bool {
+    schedule.agenda.tasks().is_empty()
+        && !(rotation.is_blind() || rotation.work_left() || rotation.has_unread())
+}
+
 /// Asks a task what it needs, and notes that.
 #[inline]
 pub(crate) fn ask(core: &mut Core, row: &Row) {
@@ -141,16 +148,15 @@ pub(crate) fn ask(core: &mut Core, row: &Row) {
 /// finds input, the next turn is due now.
 #[inline(always)]
 pub(crate) fn next_due(core: &mut Core) -> Due {
-    let pending = pending(core);
-    if !pending.is_empty() {
-        ask_all(core, pending);
+    if !is_idle(core) {
+        ask_all(core);
     }
     first_due(core)
 }
 
 #[inline(never)]
-fn ask_all(core: &mut Core, tasks: Tasks) {
-    for number in tasks {
+fn ask_all(core: &mut Core) {
+    for number in pending(core) {
         ask(core, &TABLE[number]);
     }
 }

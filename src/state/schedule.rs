@@ -157,12 +157,19 @@ pub(crate) struct Calls {
     last_gap: u64,
     /// For how many nanoseconds the host leaves work waiting.
     pub(crate) gap: u64,
-    /// When the last call really began and ended, and for how many nanoseconds before it the host was away.
+    /// When the last call really began and ended, and the same for the one before it.
     begun: RealTime,
     pub(crate) ended: RealTime,
-    pub(crate) away: u64,
+    earlier: (RealTime, RealTime),
     /// The time of the last call after a stall.
     woke_at: ClockTime,
+}
+
+impl Calls {
+    /// Returns for how many nanoseconds of its gap the host was away.
+    pub(crate) fn away(&self) -> u64 {
+        self.gap.saturating_sub(self.earlier.1.nanos_since(self.earlier.0))
+    }
 }
 
 impl Schedule {
@@ -277,7 +284,7 @@ impl Schedule {
         let gap = moment.now.nanos_since(std::mem::replace(&mut calls.called_at, moment.now));
         let last_gap = std::mem::replace(&mut calls.last_gap, gap);
         calls.gap = gap.min(if self.left.is_empty() { calls.gap } else { last_gap });
-        calls.away = calls.gap.saturating_sub(calls.ended.nanos_since(calls.begun));
+        calls.earlier = (calls.begun, calls.ended);
         calls.begun = begun;
         if gap > nanos(WATCH_STEP) {
             // The work of a stall falls due all at once, and needs its time. A wait that has had this excuse gets no second one.

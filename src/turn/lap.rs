@@ -241,7 +241,7 @@ impl Lap<'_> {
         self.done.was_overdue = self.spend(urgent, begun, u64::MAX);
         if !self.core.tuning.strict_budget {
             // A host that turns without a break gains nothing by longer turns.
-            self.spend(TURNOVER, begun, self.core.schedule.calls.away / 2);
+            self.spend(TURNOVER, begun, self.core.schedule.calls.away() / 2);
         }
     }
 

@@ -109,7 +109,7 @@ pub(crate) fn run(core: &mut Core, now: ClockTime, budget: Budget, host: &mut dy
     (core.schedule.polled_at, core.sending.is_deferred) = (budget.begun, false);
     intake::take_poll(core);
     scan::open_prepared(core);
-    let (done, next) = if tasks::pending(core).is_empty() {
+    let (done, next) = if tasks::is_idle(core) {
         (Done::default(), tasks::first_due(core))
     } else {
         (lap::run(core, budget, host), tasks::next_due(core))
