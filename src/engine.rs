@@ -310,11 +310,11 @@ impl Engine {
     #[inline]
     fn has_just_polled(&self, now: ClockTime, begun: RealTime) -> bool {
         let (at, was_wait) = self.polled;
-        now == begun.as_clock()
+        (was_wait || self.core.rotation.work_left())
+            && now == begun.as_clock()
             && begun.is_within(POLL_INTERVAL, at)
             && !self.is_blind
             && !self.core.io.is_watched()
-            && (was_wait || self.core.rotation.work_left())
     }
 
     /// Sleeps until a socket is ready, the next turn is due, a signal arrives, a [`Waker`] is used, or `timeout` is
