@@ -195,6 +195,10 @@ impl<P: Probed> Scene<P> {
         let watchdog = Watchdog::new();
         loop {
             let is_over = turn_when_due(&mut self.node, end);
+            // A strict budget can spread the work of one moment over several turns.
+            while crate::transport::is_strict() && self.node.turn().work_left {
+                watchdog.check("the work of one moment is done");
+            }
             self.hear();
             if is_over {
                 return;

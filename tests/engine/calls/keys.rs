@@ -1,11 +1,11 @@
 //! A key moves to another member: a refused call hears of it, and the calls of the key can keep their order.
 
-use wakeful::{Client, Config, MeshNode, Pressure, SendError};
+use wakeful::{Client, MeshNode, Pressure, SendError};
 use wakeful_testkit::channel;
 use wakeful_testkit::mesh::weight;
 use wakeful_testkit::ms;
 use wakeful_testkit::stream::{End, TCP, Way, pass, ready, run};
-use wakeful_testkit::transport;
+use wakeful_testkit::{seeded, transport};
 
 /// Returns a caller, the paused owner of "key", and another server. The owner has handled one message.
 fn group(
@@ -15,7 +15,7 @@ fn group(
 ) -> ([End; 3], wakeful::Endpoint) {
     let [(one, first), (other, second)] = [(); 2].map(|()| way.receiver());
     let mut list = [first, second];
-    let caller = way.end(transport::engine(Config::default())).dialling_as(&list, client, node);
+    let caller = way.end(transport::engine(seeded())).dialling_as(&list, client, node);
     let mut ends = ready([caller, one, other]);
     ends[0].send_by_key(b"key", 8).unwrap();
     run(&mut ends, |[_, one, other]| one.host.messages + other.host.messages == 1);
