@@ -93,7 +93,6 @@ impl RealTime {
         Self(self.0.plus_nanos(nanos))
     }
 
-    #[inline]
     pub(crate) const fn nanos_since(self, earlier: Self) -> u64 {
         self.0.nanos_since(earlier.0)
     }
@@ -129,7 +128,6 @@ impl WatchTime {
         Duration::from_nanos(self.nanos_since(earlier))
     }
 
-    #[inline]
     pub(crate) const fn nanos_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
@@ -182,7 +180,6 @@ impl Clock {
     }
 
     /// Returns the instant at which this clock shows `time`.
-    #[inline]
     pub(crate) fn instant(&self, time: ClockTime) -> Instant {
         self.origin + time.since(ClockTime::START)
     }
@@ -313,7 +310,6 @@ impl Watch {
     }
 
     /// Returns the last turn's moment.
-    #[inline]
     pub(crate) fn moment(&self) -> Moment {
         self.moment
     }

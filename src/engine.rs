@@ -297,12 +297,7 @@ impl Engine {
             poll_error = self.poll(Some(Duration::ZERO)).err();
         }
         self.polled.1 = false;
-        let report = turn::run(&mut self.core, now, Budget { is_fresh, ..budget }, host);
-        if report.work_left {
-            self.core.io.wake();
-        }
-        self.core.io.show_wakeup();
-        Report { poll_error, ..report }
+        turn::run(&mut self.core, now, &Budget { is_fresh, ..budget }, poll_error, host)
     }
 
     /// Returns whether a turn can do without its own poll: it follows a wait at once, or continues the last turn.
@@ -457,7 +452,7 @@ impl Engine {
             if begun >= end || self.poll(Some(due.min(end.since(begun)))).is_err() {
                 break;
             }
-            let _ = turn::run(&mut self.core, now, Budget::of_call(begun, Some(end)), host);
+            let _ = self.run(now, Budget::of_call(begun, Some(end)), host);
         }
         sessions::stop(&mut self.core, now);
         host_state::finish_stops(&mut self.core, until);

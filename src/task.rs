@@ -1,6 +1,6 @@
 //! The names of all tasks, and how work announces itself. This module must not know what a task does.
 
-use std::ops::{BitAnd, BitOr, Deref, DerefMut};
+use std::ops::{BitAnd, Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -83,6 +83,10 @@ impl Tasks {
         Self(Self::ALL.0 >> number << number)
     }
 
+    pub(crate) const fn with(self, task: Task, is_added: bool) -> Self {
+        Self(self.0 | (is_added as u64) << task as u32)
+    }
+
     pub(crate) const fn without(self, others: Self) -> Self {
         Self(self.0 & !others.0)
     }
@@ -97,14 +101,6 @@ impl Tasks {
 
     pub(crate) const fn set(&mut self, task: Task, is_in: bool) {
         self.0 = if is_in { self.0 | 1 << task as u32 } else { self.0 & !(1 << task as u32) };
-    }
-}
-
-impl BitOr for Tasks {
-    type Output = Self;
-
-    fn bitor(self, other: Self) -> Self {
-        Self(self.0 | other.0)
     }
 }
 
@@ -140,14 +136,13 @@ impl Agenda {
         Tasks(self.0.load(Relaxed))
     }
 
-    #[inline]
     pub(crate) fn replace(&self, tasks: Tasks) {
         self.0.store(tasks.0, Relaxed);
     }
 
     #[inline]
     pub(crate) fn announce(&self, tasks: Tasks) {
-        self.replace(self.tasks() | tasks);
+        self.replace(Tasks(self.tasks().0 | tasks.0));
     }
 
     /// Returns a container that announces these tasks now, and with each write.
@@ -172,7 +167,6 @@ pub(crate) struct Tracked<T> {
 
 impl<T> Tracked<T> {
     /// Announces its tasks, for a change that its owner keeps elsewhere.
-    #[inline]
     pub(crate) fn announce(&self) {
         self.agenda.announce(self.tasks);
     }

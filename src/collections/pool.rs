@@ -71,7 +71,7 @@ struct Stack<T> {
 }
 
 impl<T> Stack<T> {
-    #[inline(always)]
+    #[inline]
     fn take(&mut self) -> Option<T> {
         let spare = self.spares.pop();
         self.unused = self.unused.min(self.spares.len());
@@ -116,7 +116,7 @@ fn class_of(bytes: usize) -> usize {
 
 /// Returns the class and the size of the smallest read buffer for `bytes`. Sizes lie a little above the powers of two,
 /// because payloads often are such a power, and have a head besides.
-#[inline(always)]
+#[inline]
 fn read_class_of(bytes: usize) -> Option<(usize, usize)> {
     let class = class_of(bytes - bytes / 65).max(10);
     let power = 1_usize.checked_shl(class as u32)?;
@@ -129,7 +129,7 @@ impl Pool {
     }
 
     /// Returns an empty buffer for content of unknown size: the largest of the small ones.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn take(&mut self) -> Vec<u8> {
         if self.next.capacity() > 0 {
             std::mem::take(&mut self.next.0)
@@ -139,7 +139,7 @@ impl Pool {
     }
 
     /// Returns an empty buffer that is likely to have room for this many bytes. Allocates nothing.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn take_for(&mut self, bytes: usize) -> Vec<u8> {
         if bytes <= 1 << SMALL_CLASS_MAX {
             return self.take();
@@ -201,7 +201,7 @@ impl Pool {
 
     /// Returns a read buffer of at least `bytes` that nobody shares, or `None` if there is no memory. A new one takes
     /// none until it is written to.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn take_read(&mut self, bytes: usize) -> Option<ReadBuffer> {
         let (class, size) = read_class_of(bytes)?;
         if let Some(spare) = self.read.get_mut(class).and_then(Stack::take) {
@@ -282,7 +282,6 @@ impl Pool {
     }
 
     /// Returns whether more is kept than an idle engine needs.
-    #[inline]
     pub(crate) fn has_excess(&self) -> bool {
         self.bytes[0] + self.read_bytes > IDLE_BYTES || self.bytes[1] > 0
     }
@@ -303,7 +302,6 @@ impl Pool {
         }
     }
 
-    #[inline]
     pub(crate) fn has_discarded(&self) -> bool {
         !self.discarded.is_empty()
     }

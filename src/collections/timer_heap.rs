@@ -39,7 +39,7 @@ impl<T: Copy + Ord> TimerHeap<T> {
     }
 
     /// Sets the time of an index, in place of any earlier one.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn set(&mut self, index: u32, at: T) {
         if index as usize >= self.places.len() {
             self.places.resize(index as usize + 1, ABSENT);

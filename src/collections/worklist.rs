@@ -27,7 +27,6 @@ impl<T: Copy> Worklist<T> {
         self.entries.reserve(2 * count);
     }
 
-    #[inline]
     pub(crate) fn push(&mut self, entry: T) {
         self.entries.push(entry);
     }
@@ -39,12 +38,10 @@ impl<T: Copy> Worklist<T> {
     }
 
     /// Adds all new entries to the pass.
-    #[inline]
     pub(crate) fn begin_pass(&mut self) {
         self.pass_end = self.entries.len();
     }
 
-    #[inline]
     pub(crate) fn is_in_pass(&self) -> bool {
         self.first < self.pass_end
     }
@@ -64,7 +61,7 @@ impl<T: Copy> Worklist<T> {
     }
 
     /// Takes a new entry: the first if no pass is under way, and otherwise the last.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn pop_new(&mut self) -> Option<T> {
         if !self.has_new() {
             None
@@ -86,17 +83,14 @@ impl<T: Copy> Worklist<T> {
         entry
     }
 
-    #[inline]
     pub(crate) fn has_new(&self) -> bool {
         self.pass_end < self.entries.len()
     }
 
-    #[inline]
     pub(crate) fn new_entries(&self) -> usize {
         self.entries.len() - self.pass_end
     }
 
-    #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
@@ -141,7 +135,6 @@ impl Scan {
         self.left == 0 || (self.lap, self.next) >= (lap, next)
     }
 
-    #[inline]
     pub(crate) fn is_under_way(&self) -> bool {
         self.left > 0
     }

@@ -59,7 +59,6 @@ impl Dispositions {
     }
 
     /// Makes it too late to defer the last message.
-    #[inline]
     pub(crate) fn fix(&mut self) {
         self.fixed = self.count;
     }

@@ -79,7 +79,7 @@ impl Entry {
     }
 
     /// Counts a record that was written.
-    #[inline(always)]
+    #[inline]
     pub(super) fn count(&mut self, packed: usize, is_small: bool) {
         self.records += 1;
         self.load.add(packed, is_small);
@@ -100,14 +100,13 @@ impl Entry {
         }
     }
 
-    #[inline]
     pub(super) fn rest(&self) -> &[u8] {
         &self.bytes[self.at..]
     }
 
     /// Sends the next frame. Returns its cost, or `None` if the entry must wait for credit. Under credit, a record of more
     /// than `piece_bytes_max` leaves in pieces.
-    #[inline(always)]
+    #[inline]
     pub(super) fn send(
         &mut self,
         credit: Option<&Credit>,
@@ -123,7 +122,7 @@ impl Entry {
     }
 
     /// Sends the next records of a pack, up to `end`.
-    #[inline(always)]
+    #[inline]
     fn send_pack(
         &mut self,
         end: usize,
@@ -216,7 +215,6 @@ impl Entry {
     }
 }
 
-#[inline]
 pub(super) fn frame_cost(packed: usize, records: u32) -> u64 {
     credit::cost_of_packed(packed as u64, records) + FRAME_CHARGE
 }

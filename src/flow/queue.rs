@@ -116,7 +116,6 @@ impl SendQueue {
         self.capacity.small_bytes = u64::from(self.capacity.small_bytes).min(bytes_max) as u32;
     }
 
-    #[inline]
     pub(crate) fn credit(&self) -> Option<&Credit> {
         self.credit.as_ref()
     }
@@ -135,7 +134,7 @@ impl SendQueue {
     }
 
     /// Returns whether the queue takes a record of this packed size.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn has_room(&self, packed: usize) -> bool {
         if self.is_small(packed) { self.takes_small() } else { self.takes_large() }
     }
@@ -147,23 +146,19 @@ impl SendQueue {
     }
 
     /// Returns whether the payload has reached the bound in bytes, and may find a slot.
-    #[inline]
     pub(crate) fn is_at_bound(&self) -> bool {
         self.bytes >= self.bytes_max && !self.is_socket_full
     }
 
     /// Returns whether the payload is still below that bound with a record of this packed size.
-    #[inline]
     pub(crate) fn stays_below_bound(&self, packed: usize) -> bool {
         self.bytes + (packed as u64) < self.bytes_max
     }
 
-    #[inline]
     fn takes_small(&self) -> bool {
         self.load.small < self.capacity.small && self.load.small_bytes < self.capacity.small_bytes
     }
 
-    #[inline]
     fn takes_large(&self) -> bool {
         self.load.large < self.capacity.large && self.bytes < self.bytes_max
     }
@@ -182,7 +177,6 @@ impl SendQueue {
             && (self.is_small(packed) || self.bytes <= self.bytes_max / 2)
     }
 
-    #[inline]
     pub(crate) fn has_payload(&self) -> bool {
         !self.entries.is_empty()
     }
@@ -194,7 +188,6 @@ impl SendQueue {
     }
 
     /// Returns whether the last flush ended for lack of a slot.
-    #[inline]
     pub(crate) fn is_socket_full(&self) -> bool {
         self.is_socket_full
     }
@@ -205,19 +198,17 @@ impl SendQueue {
     }
 
     /// Returns whether a record of this packed size joins a pack.
-    #[inline]
     pub(crate) fn packs(&self, packed: usize) -> bool {
         packed < self.packed_end
     }
 
-    #[inline]
     fn is_small(&self, packed: usize) -> bool {
         packed < self.small_end
     }
 
     /// Counts a record of this packed size as part of the last pack, if it joins that. Returns the pack, to which the caller
     /// must append it. Otherwise the caller should flush first.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn join(&mut self, packed: usize) -> Option<&mut Vec<u8>> {
         let (packs, is_small) = (self.packs(packed), self.is_small(packed));
         let last = self.entries.back_mut()?;
@@ -342,7 +333,7 @@ impl SendQueue {
     }
 
     /// Does the same for a queue without control records.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn flush_payload<T: AsMut<Pool>>(
         &mut self,
         transport: &mut T,
@@ -379,7 +370,7 @@ impl SendQueue {
         }
     }
 
-    #[inline(always)]
+    #[inline]
     fn send_payload<T: AsMut<Pool>>(
         &mut self,
         transport: &mut T,
@@ -401,7 +392,7 @@ impl SendQueue {
         Ok(())
     }
 
-    #[inline(always)]
+    #[inline]
     fn free(&mut self, entry: Entry, pool: &mut Pool) {
         self.load.take(entry.load);
         pool.give_back(entry.bytes);

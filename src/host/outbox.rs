@@ -57,7 +57,7 @@ impl<'a> Outbox<'a> {
         }
     }
 
-    #[inline(always)]
+    #[inline(never)]
     fn finish(&mut self) {
         if self.core.tuning.deferred_flush {
             self.core.sending.is_deferred = flushing::has_open(self.core);

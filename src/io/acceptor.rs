@@ -191,7 +191,6 @@ impl Acceptors {
         self.handshakes.push_back(step);
     }
 
-    #[inline]
     pub(crate) fn has_handshakes(&self) -> bool {
         !self.handshakes.is_empty()
     }

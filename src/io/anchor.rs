@@ -18,7 +18,6 @@ pub(super) struct Anchor(Option<zmq::Message>);
 
 impl Anchor {
     /// Returns whether a frame of this size could serve.
-    #[inline]
     pub(super) fn may_take(bytes: usize) -> bool {
         FRAME_BYTES.contains(&bytes)
     }

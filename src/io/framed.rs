@@ -37,7 +37,7 @@ impl Framed {
     }
 
     /// Does the same for the last message of a buffer.
-    #[inline(always)]
+    #[inline]
     pub(super) fn take(&mut self, buffer: ReadBuffer, at: usize, message: Message, pool: &mut Pool) {
         (self.at, self.message) = (at, message);
         if let Some(before) = self.buffer.replace(buffer) {
@@ -45,7 +45,7 @@ impl Framed {
         }
     }
 
-    #[inline(always)]
+    #[inline]
     fn bytes(&self) -> &[u8] {
         &self.buffer.as_ref().map_or(&self.own, |buffer| buffer)[self.at..][..self.message.encoded]
     }
@@ -59,7 +59,6 @@ impl Framed {
     }
 
     /// Returns the last frame.
-    #[inline(always)]
     pub(super) fn last(&self) -> &[u8] {
         &self.bytes()[self.message.encoded - self.message.last..]
     }
@@ -77,7 +76,7 @@ impl Framed {
         }
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn clear(&mut self, pool: &mut Pool) {
         (self.at, self.message) = (0, Message::default());
         if let Some(buffer) = self.buffer.take() {

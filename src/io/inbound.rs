@@ -71,25 +71,23 @@ impl<'a> Walk<'a> {
     }
 
     /// Checks a frame that begins like a pack, and stands at its first record. Returns `None` unless it is valid.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn of_pack(frame: &'a [u8], bytes_max: usize, records_max: u32) -> Option<Self> {
         let (first, left) = pack::open(frame, bytes_max, records_max).ok()?;
         Some(Self { record: Received::packed(first), pack: frame, at: pack::FIRST_AT, end: first.end, left })
     }
 
-    #[inline]
     pub(crate) fn is_pack(&self) -> bool {
         !self.pack.is_empty()
     }
 
     /// Returns the current record.
-    #[inline]
     pub(crate) fn record(&self) -> &Received<'a> {
         &self.record
     }
 
     /// Moves to the next record. Returns whether there is one.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn go_on(&mut self) -> bool {
         if self.left <= 1 {
             return false;
@@ -105,7 +103,7 @@ impl<'a> Walk<'a> {
     /// Passes on the head and the payload of the next records, from the current one on, for as long as `take` takes them. It gets
     /// only records with one part and a head of `head_length`, and no more once it has `most` records or bytes. Returns how many it
     /// took, their bytes, and whether any record is left.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn take_run(
         &mut self,
         head_length: usize,
@@ -170,7 +168,7 @@ pub(crate) struct Received<'a> {
 }
 
 impl<'a> Received<'a> {
-    #[inline(always)]
+    #[inline]
     pub(crate) fn packed(record: Packed<'a>) -> Self {
         let Packed { head, lengths, parts, .. } = record;
         let first = match pack::split_length(lengths) {
@@ -188,7 +186,6 @@ impl<'a> Received<'a> {
 
     /// Returns whether the record is larger than `bytes_max` (0: no limit), or has more frames than any
     /// record may have.
-    #[inline]
     pub(crate) fn exceeds(&self, bytes_max: usize) -> bool {
         self.is_truncated || (bytes_max != 0 && self.bytes > bytes_max)
     }
@@ -223,7 +220,7 @@ impl Inbound {
     }
 
     /// Returns the record if it is a single frame that begins like a pack.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn as_pack(&self) -> Option<&[u8]> {
         let frame = match &self.framed {
             Some(framed) => (framed.message.parts == 0).then(|| framed.last())?,
@@ -317,7 +314,7 @@ impl Inbound {
     }
 
     /// Lets go of the read buffer of the direct transport.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn release(&mut self, pool: &mut Pool) {
         if let Some(framed) = &mut self.framed {
             framed.clear(pool);

@@ -93,7 +93,6 @@ impl Poller {
         })
     }
 
-    #[inline]
     pub(super) fn registry(&self) -> &Registry {
         self.poll.registry()
     }
@@ -135,7 +134,6 @@ impl Poller {
         Ok(())
     }
 
-    #[inline]
     pub(super) fn has_more(&self) -> bool {
         self.has_more
     }
@@ -153,7 +151,6 @@ impl Poller {
         Waker(Arc::clone(&self.signal))
     }
 
-    #[inline]
     pub(super) fn is_woken(&self) -> bool {
         self.wakeup != Wakeup::Delivered
     }
@@ -166,7 +163,6 @@ impl Poller {
         }
     }
 
-    #[inline]
     pub(super) fn deliver_wakeup(&mut self) {
         self.wakeup = Wakeup::Delivered;
     }
@@ -186,7 +182,6 @@ impl Poller {
         }
     }
 
-    #[inline]
     pub(super) fn is_watched(&self) -> bool {
         self.is_watched.load(Ordering::Relaxed)
     }

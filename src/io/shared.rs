@@ -59,7 +59,6 @@ impl Shared {
         })
     }
 
-    #[inline]
     pub(super) fn registry(&self) -> &Registry {
         self.poller.registry()
     }
@@ -82,7 +81,6 @@ impl Shared {
     }
 
     /// Returns whether writing is under the budget.
-    #[inline]
     pub(crate) fn is_strict(&self) -> bool {
         self.step_bytes != usize::MAX
     }
@@ -104,18 +102,15 @@ impl Shared {
     }
 
     /// Returns whether a step may begin another write.
-    #[inline]
     pub(crate) fn allows(&self, quota: Quota) -> bool {
         self.written < quota.0
     }
 
-    #[inline]
     pub(crate) fn count_write(&mut self, bytes: usize) {
         self.count_work(WRITE_BYTES + bytes);
     }
 
     /// Counts other work of a step, which takes as long as writing so many bytes.
-    #[inline]
     pub(crate) fn count_work(&mut self, bytes: usize) {
         self.written += bytes as u64;
     }

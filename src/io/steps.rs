@@ -127,7 +127,6 @@ impl Io {
         self.own().is_some_and(|sockets| sockets.has_new_room)
     }
 
-    #[inline]
     pub(crate) fn forget_new_room(&mut self) {
         on_direct!(self, sockets => sockets.has_new_room = false);
     }

@@ -202,7 +202,7 @@ impl Stream {
 
     /// Returns how many bytes were read, which may be none. Returns `None` at the end of the input. A read that does
     /// not fill `into` has emptied the stream, unless it [holds input](Self::holds_input).
-    #[inline(always)]
+    #[inline]
     pub(crate) fn read(&mut self, into: &mut [u8]) -> Option<usize> {
         match &mut self.tls {
             None => self.socket.read(into),
@@ -212,7 +212,7 @@ impl Stream {
 
     /// Returns how many bytes were written, which may be none. Returns `None` if the connection has ended. After a
     /// part was written, the next write must go on behind it.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Option<usize> {
         match &mut self.tls {
             #[cfg(test)]
@@ -367,7 +367,7 @@ impl Socket {
     }
 
     /// Reads or writes. The system tells of a reset only once, so this notes it.
-    #[inline(always)]
+    #[inline]
     fn transfer(&mut self, mut call: impl FnMut(&mut Self) -> io::Result<usize>) -> Option<usize> {
         transfer(|| {
             call(self).inspect_err(|error| self.is_reset |= error.kind() == ErrorKind::ConnectionReset)
@@ -376,7 +376,7 @@ impl Socket {
 }
 
 impl Wire for Socket {
-    #[inline(always)]
+    #[inline]
     fn read(&mut self, into: &mut [u8]) -> Option<usize> {
         #[cfg(test)]
         if let Some(memory) = &mut self.memory {
@@ -449,7 +449,7 @@ fn unix_address(path: &str) -> io::Result<UnixAddr> {
     }
 }
 
-#[inline(always)]
+#[inline]
 fn transfer(mut call: impl FnMut() -> io::Result<usize>) -> Option<usize> {
     loop {
         match call().map_err(|error| error.kind()) {

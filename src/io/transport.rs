@@ -156,12 +156,10 @@ impl Io {
     }
 
     /// Returns whether the last poll has left wake-ups in the kernel.
-    #[inline]
     pub(crate) fn has_unpolled(&self) -> bool {
         self.shared.poller.has_more()
     }
 
-    #[inline]
     pub(crate) fn pool(&mut self) -> &mut Pool {
         &mut self.shared.pool
     }
@@ -176,7 +174,7 @@ impl Io {
 
     /// Passes each socket that may have input to `found`, with its owner. The socket belongs to the caller until [`Io::receive`]
     /// finds it empty. Returns whether that were all: libzmq must be asked about each, so a step may end sooner.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn take_readable(&mut self, mut found: impl FnMut(u32)) -> bool {
         match &mut self.sockets {
             Sockets::Libzmq(sockets) => {
@@ -230,7 +228,6 @@ impl Io {
     }
 
     /// Makes the file descriptor readable until the next poll. Further calls before that poll cost nothing.
-    #[inline]
     pub(crate) fn wake(&mut self) {
         self.shared.poller.wake();
     }
@@ -240,26 +237,22 @@ impl Io {
     }
 
     /// Returns whether a poll has found the use of a [`Waker`], and no wait of the host has ended since.
-    #[inline]
     pub(crate) fn is_woken(&self) -> bool {
         self.shared.poller.is_woken()
     }
 
     /// Makes the file descriptor readable again, if the poll of a turn has found the use of a [`Waker`]. The host may
     /// have looked for the other thread's work just before that use.
-    #[inline]
     pub(crate) fn show_wakeup(&mut self) {
         self.shared.poller.show_wakeup();
     }
 
     /// Notes that a wait of the host ends.
-    #[inline]
     pub(crate) fn deliver_wakeup(&mut self) {
         self.shared.poller.deliver_wakeup();
     }
 
     /// Returns whether a poller of the host may watch the file descriptor.
-    #[inline]
     pub(crate) fn is_watched(&self) -> bool {
         self.shared.poller.is_watched()
     }
@@ -304,7 +297,7 @@ impl Io {
     /// Sends one record, whole or not at all. A ROUTER needs `to`, the peer's routing id. `Ok` means only
     /// that the transport took the record. A route can look open for a moment after its connection has ended. A
     /// record that is sent in that moment is lost.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn send(
         &mut self,
         socket: SocketId,
@@ -377,7 +370,6 @@ impl Io {
         tcp::Tcp(&mut self.shared)
     }
 
-    #[inline]
     pub(crate) fn next_tcp_wakeup(&mut self) -> Option<tcp::Wakeup> {
         self.tcp_wakeups.pop_new()
     }

@@ -398,7 +398,6 @@ impl Liveness {
             || self.armed.head().is_some_and(|first| self.checks[first as usize].is_near_deadline(moment))
     }
 
-    #[inline]
     pub(crate) fn is_looking(&self) -> bool {
         self.cursor.is_some()
     }
@@ -450,14 +449,6 @@ impl Liveness {
             self.cursor = self.behind(index);
         }
         ring::leave([&mut self.armed, &mut self.suspects], &mut self.checks, index);
-    }
-
-    /// Returns when the next turn is due at the latest, and why. Returns `None` if there is nothing to send
-    /// and no peer to judge.
-    #[cfg(test)]
-    pub(crate) fn wanted(&self, moment: &Moment) -> Option<(ClockTime, Why)> {
-        let probe = self.probes_at().map(|at| (at, Why::Probe));
-        probe.into_iter().chain(self.looks_at(moment)).min_by_key(|(at, _)| *at)
     }
 
     /// Returns when the deadlines need the next turn, and why.

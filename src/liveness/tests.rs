@@ -18,6 +18,14 @@ const fn s(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
+impl Liveness {
+    /// Returns when the next turn is due at the latest, and why.
+    fn wanted(&self, moment: &Moment) -> Option<(ClockTime, Why)> {
+        let probe = self.probes_at().map(|at| (at, Why::Probe));
+        probe.into_iter().chain(self.looks_at(moment)).min_by_key(|(at, _)| *at)
+    }
+}
+
 impl CheckKey {
     fn id_of(self, sequence: u32) -> u64 {
         u64::from(self.generation) << 32 | u64::from(sequence)

@@ -27,7 +27,7 @@ const LOST: SendError = SendError::RouteNotConnected(NoRoute::Lost);
 
 /// Accepts a message of a client with one server, if it joins an open pack. Returns whether it has. This is all that most
 /// messages of a burst need.
-#[inline(always)]
+#[inline]
 pub(crate) fn join_only_server(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> bool {
     let Some(index) = only_server(core, to).filter(|_| check_parts(parts, 1).is_ok()) else { return false };
     let Some(only) = core.table.get_mut(index) else { return false };
@@ -36,7 +36,7 @@ pub(crate) fn join_only_server(core: &mut Core, to: Target<'_>, parts: &[&[u8]])
 
 /// Returns the connection for a call to a channel with one server, if that takes calls, and the host neither leaves nor has
 /// news for its peers.
-#[inline(always)]
+#[inline]
 fn only_server(core: &mut Core, to: Target<'_>) -> Option<ConnectionIx> {
     let Target::Channel(channel) = to else { return None };
     let may_call = core.host.state.admits() && !core.ends.scan.is_under_way();
@@ -45,7 +45,7 @@ fn only_server(core: &mut Core, to: Target<'_>) -> Option<ConnectionIx> {
 }
 
 /// Accepts a message if it joins the open pack of a connection. Returns whether it has.
-#[inline(always)]
+#[inline]
 fn join(sending: &mut Sending, connection: &mut Connection, record: &Record<'_>, parts: &[&[u8]]) -> bool {
     let bytes = size(record, parts);
     let packed = pack::packed_bytes(bytes, parts.len());
@@ -55,12 +55,10 @@ fn join(sending: &mut Sending, connection: &mut Connection, record: &Record<'_>,
         return false;
     }
     let Some(open) = connection.queue.join(packed) else { return false };
-    if !std::mem::replace(&mut connection.listed.open, true) {
-        sending.open.push(connection.id.index());
-    }
+    pack::put_record(open, record, parts);
+    egress::flush_soon(sending, connection);
     connection.sent.count(bytes);
     connection.ledger.accept(record);
-    pack::put_record(open, record, parts);
     true
 }
 
@@ -111,7 +109,7 @@ pub(crate) fn send_message_on(
     send_any(core, index, &record, parts).inspect_err(|error| note_refusal(core, to, index, *error))
 }
 
-#[inline(always)]
+#[inline]
 fn message<'a>(to: Target<'a>, named: Option<&'a ChannelName>) -> Record<'a> {
     to.channel()
         .or(named)
@@ -185,7 +183,7 @@ fn request(
 
 /// Returns the channel of a call to one peer of ClientServer. Refuses what a client cannot take. Messages to a
 /// client leave half of its queue to the replies.
-#[inline(always)]
+#[inline]
 fn peer_channel(
     core: &mut Core,
     to: Target<'_>,
@@ -307,7 +305,7 @@ fn send_answer(
 }
 
 /// Selects the connection for a call. It has `time_bytes` more for a peer that takes the time-out of a request.
-#[inline(always)]
+#[inline]
 fn pick(
     core: &mut Core,
     to: Target<'_>,
@@ -466,12 +464,12 @@ fn send_payload(
     Ok(())
 }
 
-#[inline(always)]
+#[inline]
 fn size(record: &Record<'_>, parts: &[&[u8]]) -> usize {
     record.head_bytes() + parts.iter().map(|part| part.len()).sum::<usize>()
 }
 
-#[inline(always)]
+#[inline]
 fn check_size(connection: &Connection, bytes: usize) -> Result<(), SendError> {
     let bytes_max = connection.peer_bytes_max;
     if bytes > bytes_max as usize { Err(SendError::TooLarge { bytes, bytes_max }) } else { Ok(()) }

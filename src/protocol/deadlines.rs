@@ -116,7 +116,7 @@ pub(super) fn given_up(core: &mut Core, index: ConnectionIx, body: &[u8]) {
 
 /// Opens the request that is being handled, or declines it: it has expired, it has waited too long, or too many
 /// wait for an answer already.
-#[inline(always)]
+#[inline]
 pub(super) fn open(
     core: &mut Core,
     index: ConnectionIx,
@@ -201,7 +201,7 @@ pub(crate) fn status(core: &Core, token: &ReplyToken, now: ClockTime) -> Option<
 }
 
 /// No answer can reach a caller whose connection has ended, so it has no time left.
-#[inline(always)]
+#[inline]
 fn status_on(connection: &Connection, asked: &Asked, now: ClockTime) -> StatusNanos {
     let mut status = connection.calls.deadlines.status(asked, now);
     if connection.has_ended() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::fanout::publishing;
 use super::lifecycle;
 use super::session::output;
-use crate::clock::RealTime;
+use crate::clock::ClockTime;
 use crate::collections::worklist::SCANNED_MAX;
 use crate::io::{LOOK_BYTES, Quota};
 use crate::state::Core;
@@ -44,10 +44,12 @@ pub(crate) fn flush_new(core: &mut Core) {
         core.io.flush_new(quota);
     }
     // This saves the turn a look at the task.
-    core.schedule.note(Task::Writes, Need::work(has_waiting(core)), core.watch.moment().now);
+    if !has_waiting(core) {
+        core.schedule.note(Task::Writes, Need::NONE, ClockTime::START);
+    }
 }
 
-#[inline(always)]
+#[inline]
 fn flush_listed(core: &mut Core, index: ConnectionIx) {
     core.io.shared.count_work(LOOK_BYTES);
     let Some(connection) = core.table.get_mut(index) else { return };
@@ -100,14 +102,6 @@ fn flush_connections(core: &mut Core, quota: Quota) {
 fn flush_sockets(core: &mut Core, quota: Quota) {
     publishing::send_batches(core);
     core.io.flush_old(quota);
-}
-
-/// Returns whether queues are open, and the last flush was at least `share_time_max` before `now`. The engine
-/// asks this while it receives. Handlers send while a whole socket is served, and their first record must not wait
-/// until the socket is done.
-#[inline]
-pub(crate) fn is_flush_due(core: &Core, now: RealTime) -> bool {
-    now >= core.sending.flush_at && has_open(core)
 }
 
 /// Takes a step of a pass that tries each queue once that found no slot before.

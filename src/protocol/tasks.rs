@@ -111,22 +111,13 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::Stop, host_state::need, stop),
 ];
 
-const _: () = {
-    let mut number = 0;
-    while number < Task::COUNT {
-        assert!(TABLE[number].task as usize == number, "the rows are in the order of their tasks");
-        number += 1;
-    }
-};
-
 /// Returns the tasks that may have work. Those of the rotation need no announcement, because each has one word that tells.
 #[inline]
-pub(crate) fn pending(core: &Core) -> Tasks {
-    let mut input = Tasks::NONE;
-    input.set(Task::Polling, core.rotation.is_blind());
-    input.set(Task::Receiving, core.rotation.work_left());
-    input.set(Task::ReadingAhead, core.rotation.has_unread());
-    core.schedule.agenda.tasks() | input
+pub(crate) fn pending(Core { rotation, schedule, .. }: &Core) -> Tasks {
+    (schedule.agenda.tasks())
+        .with(Task::Polling, rotation.is_blind())
+        .with(Task::Receiving, rotation.work_left())
+        .with(Task::ReadingAhead, rotation.has_unread())
 }
 
 /// Returns whether there is none. That costs less than the set.
@@ -139,6 +130,7 @@ pub(crate) fn is_idle(Core { rotation, schedule, .. }: &Core) -> bool {
 /// Asks a task what it needs, and notes that.
 #[inline]
 pub(crate) fn ask(core: &mut Core, row: &Row) {
+    debug_assert!(std::ptr::eq(row, &TABLE[row.task as usize]), "the rows are in the order of their tasks");
     core.schedule.note(row.task, (row.need)(core), now(core));
 }
 
@@ -168,12 +160,14 @@ pub(crate) fn first_due(core: &mut Core) -> Due {
         TABLE.iter().find(|row| core.schedule.misses(row.task, (row.need)(core))).map(|it| it.task),
         None
     );
-    let (now, due) = (now(core), core.schedule.next_due(now(core)));
-    let is_left = due.is_some_and(|(at, reason)| at < now || reason == DueReason::WorkLeft);
-    if !is_left && core.io.has_input() { Some((now, DueReason::WorkLeft)) } else { due }
+    match core.schedule.first_due {
+        Some((_, DueReason::WorkLeft)) => Some((now(core), DueReason::WorkLeft)),
+        Some(due) if due.0 < now(core) => Some(due),
+        _ if core.io.has_input() => Some((now(core), DueReason::WorkLeft)),
+        due => due,
+    }
 }
 
-#[inline]
 fn now(core: &Core) -> ClockTime {
     core.watch.moment().now
 }

@@ -82,7 +82,7 @@ pub(super) fn judge(core: &mut Core) {
 
 /// Returns when the time of the oldest handshake is over, or that its entry can go.
 pub(super) fn need_of_handshakes(core: &Core) -> Need {
-    let Some((until, id)) = core.timers.first_handshake() else { return Need::NONE };
+    let Some(&(until, id)) = core.timers.handshakes.front() else { return Need::NONE };
     let at = core.watch.moment().watches(until);
     Need::timer(DueReason::Watch, Some(at)).or_work(!is_opening(core, id)).watching(true)
 }
@@ -94,12 +94,12 @@ fn is_opening(core: &Core, id: ConnectionId) -> bool {
 /// Removes the entries of some handshakes that have ended, or handles one whose time is over.
 pub(super) fn end_handshake(core: &mut Core) {
     for _ in 0..SCANNED_MAX {
-        let Some((until, id)) = core.timers.first_handshake() else { return };
+        let Some(&(until, id)) = core.timers.handshakes.front() else { return };
         let is_opening = is_opening(core, id);
         if is_opening && until > core.watch.moment().watched {
             return;
         }
-        core.timers.remove_first_handshake();
+        core.timers.handshakes.pop_front();
         if is_opening {
             return look_at_handshake(core, id, None);
         }

@@ -71,13 +71,12 @@ impl Replies {
     }
 
     /// Adds a request from connection `owner`.
-    #[inline(always)]
     pub(crate) fn open(&mut self, owner: u32, correlation: u64) -> Result<ReplyToken, Full> {
         self.open_as(owner, correlation, None)
     }
 
     /// Does the same, and notes how it arrived.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn open_as(
         &mut self,
         owner: u32,
@@ -124,7 +123,6 @@ impl Replies {
         self.in_handler = token.map(|token| token.key);
     }
 
-    #[inline]
     pub(crate) fn is_in_handler(&self, token: &ReplyToken) -> bool {
         self.in_handler == Some(token.key)
     }
@@ -137,7 +135,7 @@ impl Replies {
 
     /// Returns the connection and the correlation, as `peek` does, and frees the request's place. For a
     /// reply, call this after the transport has accepted it.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn take(&mut self, token: &ReplyToken) -> Option<(u32, u64)> {
         self.pending.remove(self.own(token)?).map(|(owner, (correlation, _))| (owner, correlation))
     }
@@ -164,7 +162,6 @@ impl Replies {
     }
 
     /// Returns whether a request of this connection is pending.
-    #[inline]
     pub(crate) fn has_any(&self, owner: u32) -> bool {
         self.pending.count(owner) > 0
     }

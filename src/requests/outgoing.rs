@@ -72,13 +72,13 @@ impl Requests {
 
     /// Begins a request on connection `owner`. It ends at `deadline` at the latest. If the transport refuses
     /// the request after this call, call [`Requests::abandon`].
-    #[inline(always)]
+    #[inline]
     pub(crate) fn begin(&mut self, owner: u32, deadline: ClockTime) -> Result<RequestId, Full> {
         self.begin_at(owner, deadline, Place::default())
     }
 
     /// Does the same, and notes as which record of its connection the request was accepted.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn begin_at(
         &mut self,
         owner: u32,
@@ -94,7 +94,7 @@ impl Requests {
     ///
     /// Returns `None` if the reply is late, repeated, invented or from another connection. Such a reply
     /// completes nothing, and the caller counts and drops it.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn complete(&mut self, correlation: u64, owner: u32) -> Option<RequestId> {
         let key = Key::from_u64(correlation)?;
         let (asked, _) = self.pending.get(key)?;
@@ -203,13 +203,12 @@ impl Requests {
     }
 
     /// Returns whether no further request can begin.
-    #[inline]
     pub(crate) fn is_full(&self) -> bool {
         self.pending.is_full()
     }
 
     /// Ends a request, and returns its connection.
-    #[inline(always)]
+    #[inline]
     fn end(&mut self, key: Key) -> Option<u32> {
         let (owner, _) = self.pending.remove(key)?;
         self.deadlines.remove(key.index());

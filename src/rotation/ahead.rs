@@ -2,9 +2,7 @@
 //! handler. Records for the host go into the holds, so that the probes, ACKs and grants behind them are reached
 //! however slow the handlers are.
 
-use std::time::Duration;
-
-use super::serve::{Running, Serving};
+use super::serve::Serving;
 use super::socket::{SocketAccount, Stop};
 use super::{AccountKey, Rotation, SocketKey};
 use crate::clock::{ClockTime, RealTime};
@@ -19,13 +17,8 @@ pub(crate) struct Pass {
     number: u64,
     end: RealTime,
     /// Whether it leaves out the connections that have ended. No peer waits for their reading.
-    pub(crate) is_urgent: bool,
+    is_urgent: bool,
 }
-
-/// When the rotation ends whose time a pass has borrowed.
-#[derive(Debug)]
-#[must_use = "the rotation has no time left until it is resumed"]
-pub(crate) struct RestOfRotation(RealTime);
 
 impl SocketAccount {
     fn has_had_its_readings(&self) -> bool {
@@ -43,17 +36,6 @@ impl<R> Rotation<R> {
         socket.rebook(before, peer.limited_load(), self.hold_limits);
         let index = peer.socket;
         self.settle(index);
-    }
-
-    /// Begins a pass before the first socket of a rotation is served. It may take half of the time.
-    pub(crate) fn begin_ahead_of(&mut self, _: &Running) -> (Pass, RestOfRotation) {
-        let (now, end) = (self.now(), self.turn_end);
-        (self.begin_ahead(now, now.plus(end.since(now) / 2)), RestOfRotation(end))
-    }
-
-    /// Gives the rotation the rest of its time. It serves at least one socket.
-    pub(crate) fn resume_rotation(&mut self, RestOfRotation(end): RestOfRotation) {
-        self.turn_end = end.max(self.now().plus(Duration::from_nanos(1)));
     }
 
     /// Lets a dedicated socket be read ahead until [`set_credit`](Self::set_credit). A handshake needs no handler.
@@ -74,16 +56,20 @@ impl<R> Rotation<R> {
         self.unread.head().is_some()
     }
 
+    pub(crate) fn is_reading_ahead(&self) -> bool {
+        self.serving.as_ref().is_some_and(|serving| serving.is_ahead)
+    }
+
     /// Returns since when the first of them has waited.
     pub(crate) fn unread_since(&self) -> Option<ClockTime> {
         self.unread.head().map(|index| self.sockets[index].unread_since)
     }
 
     /// Begins a pass at `now` that lasts until `end`. It reads at least once.
-    pub(crate) fn begin_ahead(&mut self, now: RealTime, end: RealTime) -> Pass {
+    pub(crate) fn begin_ahead(&mut self, now: RealTime, end: RealTime, is_urgent: bool) -> Pass {
         self.meter.begin(now);
         (self.ahead, self.serving) = (self.ahead + 1, None);
-        Pass { number: self.ahead, end: end.max(self.now().plus_nanos(1)), is_urgent: false }
+        Pass { number: self.ahead, end: end.max(self.now().plus_nanos(1)), is_urgent }
     }
 
     /// Returns the owner of the next socket to read while [`may_read`](Self::may_read) allows it. If the time ends within a socket, the next

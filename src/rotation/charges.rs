@@ -16,13 +16,18 @@ impl<R> Rotation<R> {
     /// Ends one step: a record was handled or held, or the socket was empty. If the clock must be read, calls
     /// `now` and charges the time since the last clock reading to the peers served in that time. Otherwise
     /// charges no time yet.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn done(&mut self, now: impl FnOnce() -> RealTime) {
         let wants_reading = self.metered.take().unwrap_or_else(|| self.meter.step());
         // A socket's service ends with a clock reading, so that no peer is charged for another socket.
         if wants_reading || !self.is_serving() && self.has_unmeasured() {
             self.charge_time(now());
         }
+    }
+
+    /// Notes that the record being handled has needed no work, so that it shares a reading of the clock with the next.
+    pub(crate) fn note_trivial(&mut self) {
+        self.metered = None;
     }
 
     /// Ends the service of a socket. If steps are left without a clock reading, reads the clock now, so that no
@@ -35,7 +40,6 @@ impl<R> Rotation<R> {
     }
 
     /// Returns the last reading of the clock.
-    #[inline]
     pub(crate) fn now(&self) -> RealTime {
         self.meter.now()
     }
@@ -54,12 +58,12 @@ impl<R> Rotation<R> {
     }
 
     /// Charges a record that is about to be handled.
-    #[inline(always)]
+    #[inline]
     pub(super) fn charge_record(&mut self, key: AccountKey, bytes: u64) {
         self.charge(
             key,
             Load::of_one(bytes),
-            #[inline(always)]
+            #[inline]
             |meter, stride| meter.step_handled(key, bytes, stride),
         );
     }
@@ -103,7 +107,7 @@ impl<R> Rotation<R> {
         }
     }
 
-    #[inline(always)]
+    #[inline]
     fn pay(&mut self, (key, steps): (AccountKey, u8), reading: Measured) {
         let Some(peer) = peer_mut(&mut self.peers, key) else { return };
         peer.stride = reading.stride;

@@ -68,13 +68,11 @@ impl Meter {
     }
 
     /// Returns the last reading.
-    #[inline]
     pub(super) fn now(&self) -> RealTime {
         self.now
     }
 
     /// Returns whether any step came after the last reading.
-    #[inline]
     pub(super) fn has_steps(&self) -> bool {
         self.steps > 0
     }
@@ -125,7 +123,6 @@ impl Meter {
         if self.payer.1 > 0 { self.payer } else { (AccountKey::NONE, 0) }
     }
 
-    #[inline]
     pub(super) fn has_earlier_payers(&self) -> bool {
         !self.earlier.is_empty()
     }
@@ -136,7 +133,7 @@ impl Meter {
 
     /// Divides the time since the last reading equally among all steps. If the last step had to be measured alone, its peer
     /// is charged with all of the time: the earlier steps are assumed to be cheap.
-    #[inline(always)]
+    #[inline]
     pub(super) fn measure(&self, now: RealTime) -> Measured {
         // No record is worth more than four seconds, and so nothing overflows.
         let (elapsed, is_of_last) = (now.nanos_since(self.now).min(u32::MAX.into()), self.stride == 1);

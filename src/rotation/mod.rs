@@ -27,11 +27,11 @@
 //!
 //! | token | from | allows | used up by |
 //! |---|---|---|---|
-//! | [`Running`] | `begin_until` | `next_socket` | |
+//! | [`Running`](serve::Running) | `begin_until` | `next_socket` | |
 //! | [`ServedSocket`] | `next_socket` | `next_holder`, `next_held` | `leave` |
 //! | [`Loan`](serve::Loan) | `next_held` | `may_go_on` | `finish` or `give_back` |
 //! | [`Offered`] | `offer` or `offer_more` | | `hold`, `extend_hold` or `drop_offered` |
-//! | [`Pass`] | `begin_ahead` | `next_ahead` | |
+//! | [`Pass`](ahead::Pass) | `begin_ahead` | `next_ahead` | |
 //!
 //! Two rules are left to the caller. It must use up each `Loan` and `Offered`: the compiler cannot tell if one is dropped. And it
 //! ends each read and each record with `done`, so that the caps see the time.
@@ -51,7 +51,6 @@ mod socket;
 mod tests;
 
 pub(crate) use self::{
-    ahead::Pass,
     caps::{
         BYTES_DEFAULT, BYTES_MAX, BYTES_MIN, COUNT_CAP, Caps, HoldLimits, Load, TIME_DEFAULT, TIME_MAX,
         TIME_MIN, TURN_TIME_DEFAULT, TURN_TIME_MAX, TURN_TIME_MIN,
@@ -59,7 +58,7 @@ pub(crate) use self::{
     catch_up::{CatchUp, EMPTIED_MIN},
     peer::AccountCounters,
     report::RotationEnd,
-    serve::{Held, Offer, Offered, Running, ServedSocket},
+    serve::{Held, Offer, Offered, ServedSocket},
     socket::{Input, LookMark, Looked},
 };
 #[cfg(test)]
@@ -283,7 +282,6 @@ impl<R> Rotation<R> {
     }
 
     /// Notes whether the poll has found all sockets with input.
-    #[inline]
     pub(crate) fn polled(&mut self, is_complete: bool) {
         self.is_blind = !is_complete;
     }
@@ -319,19 +317,16 @@ impl<R> Rotation<R> {
     }
 
     /// Returns the cap of time of a share, in nanoseconds.
-    #[inline]
     pub(crate) fn share_nanos(&self) -> u64 {
         self.nanos.0
     }
 
     /// Returns the same for a turn.
-    #[inline]
     pub(crate) fn turn_nanos(&self) -> u64 {
         self.nanos.1
     }
 
     /// Returns whether another rotation would have work.
-    #[inline]
     pub(crate) fn work_left(&self) -> bool {
         !self.ready.is_empty()
     }

@@ -57,7 +57,7 @@ impl Share {
 
     /// Charges the share of `rotation`. If this charge is the first in that rotation to reach a cap, returns
     /// that cap.
-    #[inline(always)]
+    #[inline]
     fn charge(&mut self, rotation: u64, caps: &Caps, cost: Cost) -> Option<Cap> {
         if self.rotation != rotation {
             *self = Self { rotation, ..Self::UNTOUCHED };
@@ -266,7 +266,7 @@ impl<R> PeerAccount<R> {
 impl<R> PeerAccount<R> {
     /// Charges the peer's share of `rotation`. If this charge is the first in that rotation to reach a cap,
     /// counts that cap and returns it.
-    #[inline(always)]
+    #[inline]
     pub(super) fn charge(&mut self, rotation: u64, caps: &Caps, cost: Cost) -> Option<Cap> {
         #[cfg(test)]
         if caps.are_lifted() {

@@ -25,18 +25,18 @@ pub(super) struct Ready {
 impl Ready {
     pub(super) const EMPTY: Self = Self { work: Ring::EMPTY, answers: Ring::EMPTY, lead: 0, contest: None };
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.work.head().is_none() & self.answers.head().is_none()
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn ring(&mut self, is_awaited: bool) -> &mut Ring {
         if is_awaited { &mut self.answers } else { &mut self.work }
     }
 
     /// Moves a socket whose service begins to the tail of its ring.
-    #[inline(always)]
+    #[inline]
     pub(super) fn begin(&mut self, socket: &SocketAccount) {
         self.ring(socket.is_awaited).start_behind(socket.neighbours);
         if self.contest.is_none() {
@@ -61,7 +61,7 @@ impl Ready {
 
 impl<R> Rotation<R> {
     /// Returns the socket that is next, unless it was served already or the time is over.
-    #[inline(always)]
+    #[inline]
     pub(super) fn next_ready(&mut self) -> Option<u32> {
         if self.ready.contest.is_some() {
             self.ready.end_contest(self.meter.now());
@@ -91,7 +91,7 @@ impl<R> Rotation<R> {
     }
 
     /// Notes that the host awaits an answer of this peer, which has a socket of its own.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn await_answer(&mut self, peer: AccountKey) {
         if let Some(index) =
             self.peer(peer).map(|peer| peer.socket).filter(|it| !self.sockets[*it].is_awaited)

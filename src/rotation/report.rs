@@ -42,7 +42,6 @@ impl<R> Rotation<R> {
     }
 
     /// Returns what was received since the last call.
-    #[inline]
     pub(crate) fn take_report(&mut self) -> RotationReport {
         std::mem::take(&mut self.report)
     }

@@ -19,7 +19,6 @@ pub(super) struct Neighbours {
 impl Neighbours {
     pub(super) const OUT: Self = Self { prev: NONE, next: NONE };
 
-    #[inline]
     pub(super) fn is_in(self) -> bool {
         self.next != NONE
     }
@@ -65,7 +64,7 @@ impl<const N: u8> Ring<N> {
     }
 
     /// Puts an entry into the ring or takes it out, if it is the only one. Returns whether it is where it belongs now.
-    #[inline(always)]
+    #[inline]
     pub(super) fn settle_only(&mut self, neighbours: &mut Neighbours, index: u32, is_in: bool) -> bool {
         match (is_in, neighbours.is_in()) {
             (true, false) if self.head == NONE => {
@@ -104,7 +103,6 @@ impl<const N: u8> Ring<N> {
     }
 
     /// Makes the entry with these neighbours the tail and its successor the head.
-    #[inline]
     pub(super) fn start_behind(&mut self, neighbours: Neighbours) {
         self.head = neighbours.next;
     }

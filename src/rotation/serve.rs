@@ -118,7 +118,7 @@ impl Serving {
     }
 
     /// Begins to read the socket after its holds were served, unless there is a reason to stop.
-    #[inline(always)]
+    #[inline]
     fn begin_reading(&mut self, socket: &mut SocketAccount) {
         self.reading = true;
         if socket.full == 0 && !socket.is_paused() {
@@ -163,10 +163,16 @@ impl<R> Rotation<R> {
     pub(crate) fn begin_until(&mut self, now: RealTime, end: RealTime) -> Running {
         self.number += 1;
         self.meter.begin(now);
-        let now = self.meter.now();
-        self.turn_end = now.plus_nanos(end.nanos_since(now).min(self.nanos.1).max(1));
+        self.end_at(end);
         (self.serving, self.metered) = (None, None);
         Running(())
+    }
+
+    /// Sets that end anew, after a pass has read ahead.
+    #[inline]
+    pub(crate) fn end_at(&mut self, end: RealTime) {
+        let now = self.meter.now();
+        self.turn_end = now.plus_nanos(end.nanos_since(now).min(self.nanos.1).max(1));
     }
 
     /// Does the same for the whole time of a turn.
@@ -179,7 +185,7 @@ impl<R> Rotation<R> {
     ///
     /// The socket moves to the tail of the ready set before it is served. So the next rotation starts right
     /// after it, whatever happens meanwhile.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn next_socket(&mut self, _: &Running) -> Option<ServedSocket> {
         self.serving = None;
         let (index, now) = (self.next_ready()?, self.meter.now());
@@ -321,9 +327,12 @@ impl<R> Rotation<R> {
 
     /// Charges a record that the caller handles in any case. That suits a socket with one peer which no pause applies to: it is
     /// read only while its share lasts.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn charge_read(&mut self, key: AccountKey, bytes: u64) {
-        let _ = self.offer(key, bytes, true);
+        if let Some(serving) = &mut self.serving {
+            serving.parts = 0;
+            self.charge_record(key, bytes);
+        }
     }
 
     /// Charges a control record of a peer with credit. The caller handles it at once, even behind held records.
@@ -608,7 +617,6 @@ impl<R> Rotation<R> {
     }
 }
 
-#[inline]
 pub(super) fn peer_mut<R>(peers: &mut Slots<PeerAccount<R>>, key: AccountKey) -> Option<&mut PeerAccount<R>> {
     peers.get_mut(key.0)
 }

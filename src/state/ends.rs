@@ -13,7 +13,7 @@ use crate::collections::worklist::{Scan, ScanEnd, Worklist};
 use crate::io::SocketId;
 use crate::task::{Agenda, Task, Tracked};
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Ends {
     /// Connections that this host ends in order, by their application lanes, with their deadlines.
     pub(crate) confirming: Tracked<DueTimes<ClockTime>>,
@@ -62,15 +62,12 @@ impl Ends {
             last_calls: agenda.list(&[Task::Closes]),
             touched: agenda.list(&[Task::Closes]),
             half_closed: agenda.list(&[Task::HalfClosed]),
-            half_closed_at: None,
-            held_back_at: None,
             scan: agenda.list(&[Task::Scan]),
-            stops_scanned: ScanEnd::default(),
-            awaiting_close: BTreeSet::new(),
             closing: agenda.list(&[Task::Sweep]),
             draining: agenda.list(&[Task::Drains]),
             stopping: agenda.list(&[Task::Stop]),
             publishers: agenda.list(&[Task::Stop]),
+            ..Self::default()
         }
     }
 
@@ -130,7 +127,6 @@ impl<T: Copy + Ord> DueTimes<T> {
         }
     }
 
-    #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -169,7 +169,6 @@ impl Events {
         Some(event)
     }
 
-    #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
@@ -187,7 +186,6 @@ impl Events {
         number <= self.delivered
     }
 
-    #[inline]
     pub(crate) fn holds_back(&self, source: Source) -> bool {
         self.backlogs[source as usize] >= BACKLOG_MAX
     }

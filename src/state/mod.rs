@@ -230,7 +230,7 @@ impl Core {
     }
 
     /// Returns the state of this host as the peers of a topology see it. An unregistered topology has stopped.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn state_in(&self, topology: TopologyIx) -> HostState {
         self.topologies.get(topology).body.as_ref().map_or(self.host.state, AdmissionBody::state)
     }
@@ -254,7 +254,6 @@ impl Core {
 
     /// Returns the time of a call between turns: the present time or the last turn's time, whichever is
     /// later. The last turn's time can be later than the present time, because a host can set it.
-    #[inline]
     pub(crate) fn clock_now(&self) -> ClockTime {
         self.call_time(None)
     }
@@ -266,7 +265,6 @@ impl Core {
     }
 
     /// Returns whether the host has paused a topology, alone or with all others.
-    #[inline]
     pub(crate) fn is_paused(&self, topology: TopologyIx) -> bool {
         self.host.pressure == Pressure::Paused || self.topologies.get(topology).pressure == Pressure::Paused
     }

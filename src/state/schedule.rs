@@ -131,13 +131,12 @@ impl Need {
 #[derive(Debug)]
 pub(crate) struct Schedule {
     pub(crate) agenda: Agenda,
-    /// The tasks that have work left, and the times of the others.
-    ready: Tasks,
+    /// The tasks that have a time, and those times. That of work which is left lies in the past.
     armed: Tasks,
     times: [(ClockTime, Option<DueReason>); Task::COUNT],
     /// The earliest of these times, and the earliest that makes a turn due.
     first: ClockTime,
-    first_due: Due,
+    pub(crate) first_due: Due,
     /// The tasks that a turn has left although they were due, and the time of the first such turn.
     left: Tasks,
     left_since: [ClockTime; Task::COUNT],
@@ -157,26 +156,19 @@ pub(crate) struct Calls {
     last_gap: u64,
     /// For how many nanoseconds the host leaves work waiting.
     pub(crate) gap: u64,
-    /// When the last call really began and ended, and the same for the one before it.
+    /// For how many of them it was away.
+    pub(crate) away: u64,
+    /// When the last call really began and ended.
     begun: RealTime,
     pub(crate) ended: RealTime,
-    earlier: (RealTime, RealTime),
     /// The time of the last call after a stall.
     woke_at: ClockTime,
-}
-
-impl Calls {
-    /// Returns for how many nanoseconds of its gap the host was away.
-    pub(crate) fn away(&self) -> u64 {
-        self.gap.saturating_sub(self.earlier.1.nanos_since(self.earlier.0))
-    }
 }
 
 impl Schedule {
     pub(crate) fn new(agenda: Agenda) -> Self {
         Self {
             agenda,
-            ready: Tasks::NONE,
             armed: Tasks::NONE,
             times: [(ClockTime::END, None); Task::COUNT],
             first: ClockTime::END,
@@ -201,54 +193,39 @@ impl Schedule {
     }
 
     /// Takes the answer of a task. It stays on the agenda for as long as it must be asked again.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn note(&mut self, task: Task, need: Need, now: ClockTime) {
-        let rests = need.at > now && need.asking == Asking::Announced;
         let mut agenda = self.agenda.tasks();
-        agenda.set(task, !rests);
+        agenda.set(task, need.at <= now || need.asking != Asking::Announced);
         self.agenda.replace(agenda);
-        let was_resting = !(self.ready | self.left).contains(task);
-        if !(rests && was_resting && self.times[task as usize] == (need.at, need.reason)) {
-            self.update(task, need, now);
+        if self.times[task as usize] != (need.at, need.reason) {
+            self.arm(task, need, now);
         }
     }
 
     #[inline(never)]
-    fn update(&mut self, task: Task, need: Need, now: ClockTime) {
-        let is_work = need.reason == Some(DueReason::WorkLeft) && need.at <= now;
-        let time = if is_work { (ClockTime::END, None) } else { (need.at, need.reason) };
-        let before = self.times[task as usize];
-        if time != before && !(need.has_passes() && before.0 < time.0) {
-            self.arm(task, time);
+    fn arm(&mut self, task: Task, need: Need, now: ClockTime) {
+        let before = self.times[task as usize].0;
+        if need.has_passes() && before < need.at {
+            return;
         }
-        self.ready.set(task, is_work);
+        self.times[task as usize] = (need.at, need.reason);
+        self.armed.set(task, need.at < ClockTime::END);
         if self.left.contains(task) {
-            self.left.set(task, self.is_due(task, now));
+            self.left.set(task, need.at <= now);
             // A task that never catches up has waited only as long as its oldest item.
-            let oldest = if is_work { need.at } else { self.times[task as usize].0 };
-            self.left_since[task as usize] = self.left_since[task as usize].max(oldest);
+            self.left_since[task as usize] = self.left_since[task as usize].max(need.at);
+        }
+        if self.first_due.is_none_or(|(first, _)| before.min(need.at) <= first) {
+            let times = self.armed.map(|number| self.times[number]);
+            self.first = times.clone().map(|(at, _)| at).min().unwrap_or(ClockTime::END);
+            self.first_due = times.filter_map(|(at, reason)| Some((at, reason?))).min();
         }
     }
 
-    fn arm(&mut self, task: Task, time: (ClockTime, Option<DueReason>)) {
-        let before = std::mem::replace(&mut self.times[task as usize], time);
-        self.armed.set(task, time.0 < ClockTime::END);
-        let mut candidates = Tasks::of_number(task as usize);
-        if before.0 < ClockTime::END && self.first_due.is_none_or(|(first, _)| before.0 <= first) {
-            (self.first, self.first_due, candidates) = (ClockTime::END, None, self.armed);
-        }
-        for (at, reason) in candidates.map(|number| self.times[number]) {
-            self.first = self.first.min(at);
-            if let Some(reason) = reason.filter(|it| self.first_due.is_none_or(|first| (at, *it) < first)) {
-                self.first_due = Some((at, reason));
-            }
-        }
-    }
-
-    /// Returns whether a task had work at its last answer, or its time has come.
-    #[inline]
+    /// Returns whether a task has a step to take, by its last answer.
     pub(crate) fn is_due(&self, task: Task, now: ClockTime) -> bool {
-        self.ready.contains(task) || self.times[task as usize].0 <= now
+        self.times[task as usize].0 <= now
     }
 
     /// Returns whether the schedule would let a task with this need wait too long.
@@ -258,12 +235,6 @@ impl Schedule {
             && (need.has_passes()
                 || need.at < at
                 || need.at < ClockTime::END && need.reason.is_some() && reason.is_none())
-    }
-
-    /// Returns when the next turn is due, by the last answers of all tasks.
-    #[inline]
-    pub(crate) fn next_due(&self, now: ClockTime) -> Due {
-        if self.ready.is_empty() { self.first_due } else { Some((now, DueReason::WorkLeft)) }
     }
 
     /// Notes that a turn has had no time for the rest of a task.
@@ -284,7 +255,7 @@ impl Schedule {
         let gap = moment.now.nanos_since(std::mem::replace(&mut calls.called_at, moment.now));
         let last_gap = std::mem::replace(&mut calls.last_gap, gap);
         calls.gap = gap.min(if self.left.is_empty() { calls.gap } else { last_gap });
-        calls.earlier = (calls.begun, calls.ended);
+        calls.away = calls.gap.saturating_sub(calls.ended.nanos_since(calls.begun));
         calls.begun = begun;
         if gap > nanos(WATCH_STEP) {
             // The work of a stall falls due all at once, and needs its time. A wait that has had this excuse gets no second one.

@@ -118,7 +118,7 @@ impl Table {
         self.get(id.index()).filter(|connection| connection.id == id)
     }
 
-    #[inline(always)]
+    #[inline]
     pub(crate) fn find_mut(&mut self, id: ConnectionId) -> Option<&mut Connection> {
         self.get_mut(id.index()).filter(|connection| connection.id == id)
     }
@@ -337,7 +337,6 @@ impl Table {
     }
 
     /// Returns an intent. Intents are never removed, but a new intent can take the place of a retired one.
-    #[inline]
     pub(crate) fn intent(&self, intent: IntentIx) -> &Intent {
         &self.intents[intent.place()]
     }

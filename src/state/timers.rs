@@ -24,7 +24,7 @@ pub(crate) struct Timers {
     completions: VecDeque<(ClockTime, IntentIx)>,
     /// In the order in which the handshakes began. They also run out of time in this order, because all have
     /// the same time limit.
-    handshakes: VecDeque<(WatchTime, ConnectionId)>,
+    pub(crate) handshakes: VecDeque<(WatchTime, ConnectionId)>,
     /// Handshakes whose time is over, and that wait for a look at their input.
     pub(crate) overdue: Worklist<(ConnectionId, LookMark)>,
     /// In the order in which the reminders fall due: all have the same interval.
@@ -65,15 +65,6 @@ impl Timers {
             self.retries.pop();
             intent
         })
-    }
-
-    /// Returns the oldest handshake, and when its time is over.
-    pub(crate) fn first_handshake(&self) -> Option<(WatchTime, ConnectionId)> {
-        self.handshakes.front().copied()
-    }
-
-    pub(crate) fn remove_first_handshake(&mut self) {
-        self.handshakes.pop_front();
     }
 
     /// Sets a reminder: the time at which the engine sends another reject to a fenced connection. A reminder

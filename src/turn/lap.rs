@@ -48,7 +48,7 @@ pub(super) struct Done {
 struct Lap<'a> {
     core: &'a mut Core,
     host: &'a mut dyn AnyHost,
-    budget: Budget,
+    budget: &'a Budget,
     /// The time of the turn, and when its steps must end.
     now: ClockTime,
     end: RealTime,
@@ -62,7 +62,7 @@ struct Lap<'a> {
 }
 
 #[inline]
-pub(super) fn run(core: &mut Core, budget: Budget, host: &mut dyn AnyHost) -> Done {
+pub(super) fn run(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> Done {
     match host_state::deadline(core).filter(|until| is_last_turn(core, *until)) {
         None => run_lap(core, budget, host),
         Some(until) => core.unbudgeted(|core| run_last(core, budget, until, host)),
@@ -79,7 +79,7 @@ fn is_last_turn(core: &Core, until: ClockTime) -> bool {
 
 /// Runs a lap, and completes the stop up to its last event: the host's process may be ended soon.
 #[cold]
-fn run_last(core: &mut Core, budget: Budget, until: ClockTime, host: &mut dyn AnyHost) -> Done {
+fn run_last(core: &mut Core, budget: &Budget, until: ClockTime, host: &mut dyn AnyHost) -> Done {
     let done = run_lap(core, budget, host);
     // A handler may have taken the drain back.
     if !done.is_cut || host_state::deadline(core) != Some(until) {
@@ -92,7 +92,7 @@ fn run_last(core: &mut Core, budget: Budget, until: ClockTime, host: &mut dyn An
     Done { was_overdue: true, at: None, ..done }
 }
 
-fn run_lap(core: &mut Core, budget: Budget, host: &mut dyn AnyHost) -> Done {
+fn run_lap(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> Done {
     let (now, first) = (core.watch.moment().now, Tasks::from_number(core.schedule.cursor as usize));
     let end = budget.end.unwrap_or_else(|| budget.begun.plus_nanos(core.rotation.turn_nanos()));
     let mut lap = Lap {
@@ -133,13 +133,25 @@ impl Lap<'_> {
     /// Asks a task, and gives it its part of the lap if it has a step to take. Returns whether it had.
     fn visit(&mut self, row: &Row) -> bool {
         let need = (row.need)(self.core);
-        if need.at > self.now && !need.has_passes() {
+        // The time of a pass must stand before the pass begins, because it may be cut short.
+        if need.at > self.now || need.has_passes() {
             self.core.schedule.note(row.task, need, self.now);
-            return false;
+            if !need.has_passes() {
+                return false;
+            }
         }
         let is_first = !self.has_stepped;
-        let end = if row.task == Task::Tls { self.end_of_tls() } else { self.end };
-        if !self.take_steps(row, end) {
+        let is_done = match row.task {
+            Task::Events => self.deliver_events(),
+            Task::OwnCalls | Task::Receiving => self.receive(row.task),
+            Task::Tls => {
+                let end = self.end_of_tls();
+                self.take_steps(row, end)
+            }
+            _ => self.take_steps(row, self.end),
+        };
+        self.note(row, is_done);
+        if !is_done {
             self.done.is_cut = true;
             self.cursor = self.cursor.or((!is_first).then_some(row.task));
         }
@@ -153,23 +165,24 @@ impl Lap<'_> {
         self.end.min(self.time().plus(time))
     }
 
-    /// Takes the steps of a task until `end`. Returns whether it is done for this turn.
-    #[inline(always)]
-    fn take_steps(&mut self, row: &Row, end: RealTime) -> bool {
-        let is_done = match row.step {
-            Some(step) => self.repeat(row.task, end, |lap| {
-                step(lap.core);
-                let need = (row.need)(lap.core);
-                need.asking == Asking::InPass || need.at <= lap.now && !need.has_passes()
-            }),
-            None => self.run_own(row.task, end),
-        };
+    /// Notes what a task needs after its steps.
+    #[inline]
+    fn note(&mut self, row: &Row, is_done: bool) {
         let need = (row.need)(self.core);
         self.core.schedule.note(row.task, if is_done { need.after_pass() } else { need }, self.now);
         if !is_done {
             self.core.schedule.leave(row.task, self.now);
         }
-        is_done
+    }
+
+    /// Takes the steps of a task that runs no handler, until `end`. Returns whether it is done for this turn.
+    fn take_steps(&mut self, row: &Row, end: RealTime) -> bool {
+        let Some(step) = row.step else { return self.read_ahead(end) };
+        self.repeat(row.task, end, |lap| {
+            step(lap.core);
+            let need = (row.need)(lap.core);
+            need.asking == Asking::InPass || need.at <= lap.now && !need.has_passes()
+        })
     }
 
     /// Repeats a step for as long as it returns true, and there is time. Returns whether the step has ended that.
@@ -184,31 +197,37 @@ impl Lap<'_> {
         false
     }
 
-    /// Runs a task that needs the host, or reads the clock itself.
-    #[inline(always)]
-    fn run_own(&mut self, task: Task, end: RealTime) -> bool {
-        if task == Task::Events {
-            // Those that the handlers cause meanwhile wait for the other tasks.
-            let last = self.core.events.last();
-            return self.repeat(task, end, |lap| {
-                events::deliver_next(lap.core, lap.host);
-                !lap.core.events.is_delivered(last)
-            });
-        }
+    /// The events that the handlers cause meanwhile wait for the other tasks.
+    fn deliver_events(&mut self) -> bool {
+        let last = self.core.events.last();
+        self.repeat(Task::Events, self.end, |lap| {
+            events::deliver_next(lap.core, lap.host);
+            !lap.core.events.is_delivered(last)
+        })
+    }
+
+    /// The rotation reads the clock itself.
+    fn receive(&mut self, task: Task) -> bool {
         let mut ended = RotationEnd::TurnTime;
-        if self.may_step(task, end) {
-            let times = (self.time(), end);
+        if self.may_step(task, self.end) {
+            let times = (self.time(), self.end);
             ended = match task {
                 Task::OwnCalls => receive::own_calls(self.core, times, self.host),
-                Task::Receiving => receive::run(self.core, self.budget.begun, times, self.host),
-                _ => receive::read_ahead(self.core, times, self.is_beyond_budget),
+                _ => receive::run(self.core, self.budget.begun, times, self.host),
             };
             self.done.at = Some(self.core.rotation.now());
         }
-        if task != Task::ReadingAhead {
-            self.done.end = self.done.end.max(ended);
-        }
+        self.done.end = self.done.end.max(ended);
         ended != RotationEnd::TurnTime
+    }
+
+    fn read_ahead(&mut self, end: RealTime) -> bool {
+        self.may_step(Task::ReadingAhead, end) && {
+            let times = (self.time(), end);
+            intake::read_ahead(self.core, times, self.is_beyond_budget);
+            self.done.at = Some(self.core.rotation.now());
+            !self.core.rotation.has_unread() || self.core.rotation.now() < end
+        }
     }
 
     /// Returns whether a task may take a step now, and counts that step.
@@ -235,13 +254,13 @@ impl Lap<'_> {
     /// Lets work for peers go beyond the budget, as far as its wait allows.
     #[cold]
     fn use_allowance(&mut self) {
-        let (mut urgent, begun) = (LIVENESS, self.time());
-        urgent.set(Task::Stop, host_state::deadline(self.core).is_some_and(|until| until <= self.now));
+        let is_late = host_state::deadline(self.core).is_some_and(|until| until <= self.now);
+        let (urgent, begun) = (LIVENESS.with(Task::Stop, is_late), self.time());
         (self.owed, self.is_beyond_budget) = (Tasks::NONE, true);
         self.done.was_overdue = self.spend(urgent, begun, u64::MAX);
         if !self.core.tuning.strict_budget {
             // A host that turns without a break gains nothing by longer turns.
-            self.spend(TURNOVER, begun, self.core.schedule.calls.away() / 2);
+            self.spend(TURNOVER, begun, self.core.schedule.calls.away / 2);
         }
     }
 
@@ -254,7 +273,8 @@ impl Lap<'_> {
             if allowance > 0 {
                 tasks::ask(self.core, row);
                 if self.core.schedule.is_due(row.task, self.now) {
-                    self.take_steps(row, begun.plus_nanos(allowance));
+                    let is_done = self.take_steps(row, begun.plus_nanos(allowance));
+                    self.note(row, is_done);
                 }
             }
         }

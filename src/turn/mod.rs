@@ -94,8 +94,14 @@ pub struct NextDue {
 }
 
 /// Runs one turn at `now`. The caller has polled since the budget began.
-#[inline(always)]
-pub(crate) fn run(core: &mut Core, now: ClockTime, budget: Budget, host: &mut dyn AnyHost) -> Report {
+#[inline]
+pub(crate) fn run(
+    core: &mut Core,
+    now: ClockTime,
+    budget: &Budget,
+    poll_error: Option<IoError>,
+    host: &mut dyn AnyHost,
+) -> Report {
     let moment = core.watch.advance(now);
     core.io.begin_turn(&moment, budget.begun);
     core.sending.steps.note(moment.gap_nanos, || core.io.is_watched());
@@ -122,6 +128,11 @@ pub(crate) fn run(core: &mut Core, now: ClockTime, budget: Budget, host: &mut dy
     (core.sending.looked_at, core.sending.is_blocked) = (budget.begun, false);
     core.stats.turns.add(ended.nanos_since(budget.begun));
     core.stats.counters.turns_overdue += u64::from(done.was_overdue);
+    let work_left = next.is_some_and(|(at, _)| at <= moment.now);
+    if work_left {
+        core.io.wake();
+    }
+    core.io.show_wakeup();
     let received = core.rotation.take_report();
     Report {
         records: received.records,
@@ -132,9 +143,9 @@ pub(crate) fn run(core: &mut Core, now: ClockTime, budget: Budget, host: &mut dy
             RotationEnd::Round => StopReason::Shares,
             RotationEnd::TurnTime => StopReason::TurnTime,
         },
-        work_left: next.is_some_and(|(at, _)| at <= moment.now),
+        work_left,
         was_overdue: done.was_overdue,
-        poll_error: None,
+        poll_error,
         next: next.map(|(at, reason)| NextDue { at: core.clock.instant_again(at), reason }),
         unfinished: core.host.state.is_leaving().then(|| core.unfinished()),
     }

@@ -34,7 +34,7 @@ pub(crate) struct Run<'a, 'w> {
 
 impl Run<'_, '_> {
     /// Returns how many messages the host has got, their bytes, and whether the pack has records left.
-    #[inline(always)]
+    #[inline]
     pub(super) fn deliver<H: Host + ?Sized>(self, host: &mut H) -> (u32, u64, bool) {
         let Self { core, walk, index, peer, channel, head, part_bytes_max, most } = self;
         let (mut outbox, mut is_first) = (Outbox::in_turn(core), true);

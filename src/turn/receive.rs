@@ -12,18 +12,14 @@ use crate::protocol::receiving::records::ForHost;
 use crate::protocol::receiving::{intake, records};
 use crate::protocol::transfer::writable;
 use crate::protocol::{calls, flushing};
-use crate::rotation::{AccountKey, COUNT_CAP, Held, Load, RotationEnd, Running, ServedSocket};
+use crate::rotation::{AccountKey, COUNT_CAP, Held, Load, RotationEnd, ServedSocket};
 use crate::state::Core;
 use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::sessions::FIRST_OWNER;
 use crate::state::table::{Attached, SocketEntry, Traffic};
-use crate::wire::{Command, Outcome, pack};
+use crate::wire::{Outcome, pack};
 
 impl Handler for ToHost<'_> {
-    fn has_host(&self) -> bool {
-        true
-    }
-
     fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
         handle(core, index, received, self);
     }
@@ -45,7 +41,8 @@ pub(super) fn make_way(core: &mut Core, index: ConnectionIx, host: &mut ToHost<'
     }
 }
 
-/// Runs the turn's rotation from `now` until `end`, and returns why it ended. The turn's poll came after `begun`.
+/// Runs the turn's rotation from `now` until `end`, and returns why it ended. The turn's poll came after `begun`. These
+/// times are real, even if the host sets the time of the turn.
 #[inline]
 pub(super) fn run(
     core: &mut Core,
@@ -53,11 +50,11 @@ pub(super) fn run(
     (now, end): (RealTime, RealTime),
     host: &mut dyn AnyHost,
 ) -> RotationEnd {
-    // The caps use the real clock, even if the host sets the time of the turn. They limit how long the
-    // handling really takes.
     let (running, host) = (core.rotation.begin_until(now, end), &mut ToHost::new(core, host));
     if core.watch.moment().gap_nanos >= nanos(LONG_GAP) || begun >= core.sending.looked_at.plus(LONG_GAP) {
-        read_first(core, &running);
+        let time = end.nanos_since(now).min(core.rotation.turn_nanos());
+        intake::read_ahead(core, (now, now.plus_nanos(time / 2)), false);
+        core.rotation.end_at(end);
     }
     while let Some(service) = core.rotation.next_socket(&running) {
         intake::delay_flush(core);
@@ -73,18 +70,6 @@ pub(super) fn run(
         intake::flush(core);
     }
     core.rotation.end()
-}
-
-/// Reads ahead from `now` until `end`, and returns whether the time has ended that.
-pub(super) fn read_ahead(core: &mut Core, (now, end): (RealTime, RealTime), is_urgent: bool) -> RotationEnd {
-    let mut pass = core.rotation.begin_ahead(now, end);
-    pass.is_urgent = is_urgent;
-    intake::read_ahead(core, &pass);
-    if core.rotation.has_unread() && core.rotation.now() >= end {
-        RotationEnd::TurnTime
-    } else {
-        RotationEnd::Empty
-    }
 }
 
 /// Takes a socket without pending requests out of the ring of answers. A socket that is alone may stay.
@@ -103,14 +88,6 @@ fn note_answered(core: &mut Core, &ServedSocket { socket, owner }: &ServedSocket
     if !is_awaited {
         core.rotation.set_awaited(socket, false);
     }
-}
-
-/// Reads ahead before any handler runs, after a [`LONG_GAP`].
-#[cold]
-fn read_first(core: &mut Core, running: &Running) {
-    let (pass, rest) = core.rotation.begin_ahead_of(running);
-    intake::read_ahead(core, &pass);
-    core.rotation.resume_rotation(rest);
 }
 
 /// Handles records that mesh nodes of this engine sent to themselves, within the caps of one connection.
@@ -233,23 +210,7 @@ fn serve_held(core: &mut Core, held: Held<Inbound>, records: &mut Records, host:
 #[inline(never)]
 fn handle(core: &mut Core, index: ConnectionIx, received: &Received<'_>, host: &mut ToHost<'_>) {
     scan::catch_up(core, index);
-    // The compiler makes a copy for each of the commands of a round trip, without the branches for the others.
-    match Command::of_head(received.head) {
-        Some(Command::TimedRequest) => handle_as(core, index, Some(Command::TimedRequest), received, host),
-        Some(Command::Reply) => handle_as(core, index, Some(Command::Reply), received, host),
-        command => handle_as(core, index, command, received, host),
-    }
-}
-
-#[inline(always)]
-fn handle_as(
-    core: &mut Core,
-    index: ConnectionIx,
-    command: Option<Command>,
-    received: &Received<'_>,
-    host: &mut ToHost<'_>,
-) {
-    match records::take_payload(core, index, command, received) {
+    match records::take_payload(core, index, received) {
         Some(step) => deliver(core, index, step, received, host),
         None => dispatch(core, index, received, host),
     }

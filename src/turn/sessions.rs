@@ -67,7 +67,7 @@ fn catch_up(core: &mut Core, key: Key) {
     }
 }
 
-#[inline(always)]
+#[inline]
 fn serve_frames(core: &mut Core, key: Key, scratch: &mut [u8], host: &mut ToHost<'_>) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     let session = link.session.clone();
@@ -168,7 +168,7 @@ fn take_heartbeats(core: &mut Core, key: Key, rest: &mut Backlog) {
 }
 
 /// Ends a share that has nothing more to read.
-#[inline(always)]
+#[inline]
 fn emptied(core: &mut Core, key: Key, has_rest: bool) {
     if has_rest && !note_rest(core, key) {
         return;
@@ -196,7 +196,7 @@ fn note_rest(core: &mut Core, key: Key) -> bool {
 
 /// Reads once. Returns how many bytes came, and the place of the session's own among them. A short read has emptied
 /// the socket, unless the end of the input follows.
-#[inline(always)]
+#[inline]
 fn read(core: &mut Core, key: Key, mut into: &mut [u8], is_emptied: &mut bool) -> (usize, Range<usize>) {
     let Some(mut link) = core.sessions.links.get_mut(key) else { return (0, 0..0) };
     if link.is_rationed {
@@ -237,7 +237,7 @@ fn read(core: &mut Core, key: Key, mut into: &mut [u8], is_emptied: &mut bool) -
 
 /// Handles the whole frames of `input` while the share lasts. Returns how many bytes are used up. If that is all, and
 /// the input `is_last`, the step of the last frame ends with the service.
-#[inline(always)]
+#[inline]
 fn handle_frames(
     core: &mut Core,
     key: Key,
@@ -293,7 +293,7 @@ fn pass_over(core: &mut Core, account: AccountKey, bytes: usize) {
     step_done(core);
 }
 
-#[inline(always)]
+#[inline]
 fn handle(core: &mut Core, session: &Session, frame: Frame<'_>, host: &mut ToHost<'_>) {
     let (packet, mut slot) = (frame.packet, None);
     let event = match frames::take(core, session.id.key, &frame) {

@@ -107,7 +107,6 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the position of the next byte, counted from the start of the frame.
-    #[inline]
     pub(super) const fn at(&self) -> usize {
         self.at
     }
@@ -124,7 +123,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads `bytes` bytes.
-    #[inline(always)]
+    #[inline]
     pub(super) fn take(&mut self, what: &'static str, bytes: usize) -> Result<&'a [u8], DecodeError> {
         let taken = self.rest().get(..bytes).ok_or_else(|| Fault::Truncated { what }.at(self.at))?;
         self.at += bytes;
@@ -159,7 +158,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a number and converts it with `check`. An error names the first byte of the number.
-    #[inline(always)]
+    #[inline]
     pub(super) fn checked<N: Copy + Into<u64>, T>(
         &mut self,
         what: &'static str,
@@ -173,7 +172,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a `bytes8` (WIRE.md): one byte with the length, then that many bytes. The length must not be
     /// zero.
-    #[inline(always)]
+    #[inline]
     pub(super) fn bytes8(&mut self, what: &'static str) -> Result<&'a [u8], DecodeError> {
         let at = self.at;
         let length = self.u8(what)?;
@@ -218,7 +217,6 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns whether the whole frame was read.
-    #[inline]
     pub(super) fn is_at_end(&self) -> bool {
         self.at >= self.frame.len()
     }

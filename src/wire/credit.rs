@@ -59,19 +59,16 @@ impl Terms {
 pub(crate) const PIECE_HEAD: [u8; 5] = [0x5A, 0x4D, 1, Command::Piece.number(), 0];
 
 /// Returns what a record costs. `bytes` is the size of its head and parts together.
-#[inline]
 pub(crate) const fn cost(bytes: usize, parts: usize) -> u64 {
     pack::packed_bytes(bytes, parts) as u64 + RECORD_CHARGE
 }
 
 /// Returns what records cost that take `bytes` in a pack.
-#[inline]
 pub(crate) const fn cost_of_packed(bytes: u64, records: u32) -> u64 {
     bytes + records as u64 * RECORD_CHARGE
 }
 
 /// Returns whether a record with this head costs credit: an application record, or a piece of one.
-#[inline]
 pub(crate) fn is_charged(head: &[u8]) -> bool {
     pack::is_application(head) || head == PIECE_HEAD
 }

@@ -73,7 +73,6 @@ impl<'a> Packed<'a> {
 }
 
 /// Returns whether a frame begins like a pack.
-#[inline]
 pub(crate) fn is_pack(frame: &[u8]) -> bool {
     frame.starts_with(&BEGINNING)
 }
@@ -94,7 +93,7 @@ pub(crate) const FIRST_AT: usize = BODY_AT;
 
 /// Checks every length of a pack, and that it holds 1 to `records_max` application records. Returns the first, and
 /// their number. The engine handles no record of a pack that fails this check.
-#[inline(always)]
+#[inline]
 pub(crate) fn open(
     frame: &[u8],
     bytes_max: usize,
@@ -133,7 +132,7 @@ fn count(frame: &[u8], records_max: u32) -> Result<u32, DecodeError> {
 }
 
 /// Returns the application record that begins at `at`.
-#[inline(always)]
+#[inline]
 fn checked(frame: &[u8], at: usize) -> Result<Packed<'_>, DecodeError> {
     let record = cut(frame, at).ok_or_else(|| Fault::Truncated { what: "packed record" }.at(at))?;
     match record.head.get(COMMAND_AT) {
@@ -144,7 +143,7 @@ fn checked(frame: &[u8], at: usize) -> Result<Packed<'_>, DecodeError> {
 }
 
 /// Returns the record that begins at `at`, or `None` if the frame ends before the record does.
-#[inline(always)]
+#[inline]
 pub(crate) fn cut(frame: &[u8], at: usize) -> Option<Packed<'_>> {
     let (&[head_high, head_low, parts], rest) = frame.get(at..)?.split_first_chunk::<PREFIX>()?;
     let head_length = usize::from(u16::from_be_bytes([head_high, head_low]));
@@ -159,7 +158,7 @@ pub(crate) fn cut(frame: &[u8], at: usize) -> Option<Packed<'_>> {
 }
 
 /// Returns the first record of `records` and the bytes behind it, if it has one part and a head of this length.
-#[inline(always)]
+#[inline]
 pub(crate) fn cut_single(records: &[u8], head_length: usize) -> Option<(Packed<'_>, &[u8])> {
     let (front @ &[high, low, 1, a, b, c, d], rest) =
         records.split_first_chunk::<{ PREFIX + PART_LENGTH }>()?
@@ -237,7 +236,7 @@ fn put_lengths(pack: &mut Vec<u8>, head: usize, parts: &[&[u8]]) {
     }
 }
 
-#[inline(always)]
+#[inline]
 fn single_lengths(head: usize, part: &[u8]) -> [u8; PREFIX + PART_LENGTH] {
     let ([high, low], [a, b, c, d]) = ((head as u16).to_be_bytes(), (part.len() as u32).to_be_bytes());
     [high, low, 1, a, b, c, d]

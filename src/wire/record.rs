@@ -79,7 +79,7 @@ pub(crate) enum Allowed {
 
 impl Command {
     /// Returns the command of a head that begins as it must.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn of_head(head: &[u8]) -> Option<Self> {
         let &[0x5A, 0x4D, MAJOR, command, FLAGS, ..] = head else { return None };
         Self::from_number(command)
@@ -120,7 +120,7 @@ impl<'a> Record<'a> {
     }
 
     /// Does the same, but only for a valid application record. `command` is [that of the head](Command::of_head).
-    #[inline(always)]
+    #[inline]
     pub(crate) fn parse_payload(command: Command, head: &'a [u8], parts: usize) -> Option<Self> {
         let mut body = Reader::new(head, BODY_AT);
         let record = Self::read_payload(command, &mut body).ok()?;
@@ -226,7 +226,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns the command.
-    #[inline(always)]
+    #[inline]
     pub(crate) const fn command(&self) -> Command {
         match self {
             Self::Hello(_) => Command::Hello,
@@ -252,7 +252,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns the length of an application record's head.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn head_bytes(&self) -> usize {
         debug_assert!(self.carries_payload());
         BODY_AT
@@ -275,7 +275,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns the correlation of a request, its channel, and the milliseconds for which its caller waits.
-    #[inline(always)]
+    #[inline]
     pub(crate) const fn request(&self) -> Option<(Correlation, Option<Name<'a>>, u32)> {
         match *self {
             Self::NodeRequest { correlation } => Some((correlation, None, u32::MAX)),
@@ -286,7 +286,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns whether this is an application record, which goes to the host and not to the engine.
-    #[inline(always)]
+    #[inline]
     pub(crate) const fn carries_payload(&self) -> bool {
         self.command().number() >= Command::NodeSend.number()
     }
@@ -298,7 +298,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns whether only a peer with credit may send this record.
-    #[inline(always)]
+    #[inline]
     pub(crate) const fn needs_credit(&self) -> bool {
         matches!(
             self,
@@ -312,7 +312,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns how many payload parts may follow this head.
-    #[inline(always)]
+    #[inline]
     pub(crate) const fn parts(&self) -> RangeInclusive<usize> {
         match self {
             Self::NodeSend
@@ -327,7 +327,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns whether `sender` may send this record on this lane. Ignores the phase of the connection.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn allowed(&self, topology: TopologyKind, lane: Lane, sender: Sender) -> Allowed {
         let command = match self {
             // These go where the plain request goes.
@@ -389,7 +389,6 @@ pub(super) fn put_head(command: Command, out: &mut Vec<u8>) {
     out.extend_from_slice(&head_of(command));
 }
 
-#[inline]
 pub(super) const fn head_of(command: Command) -> [u8; BODY_AT] {
     [MAGIC[0], MAGIC[1], MAJOR, command.number(), FLAGS]
 }
@@ -399,12 +398,12 @@ fn probe_id(body: &mut Reader<'_>) -> Result<ProbeId, DecodeError> {
     body.checked("id", Reader::u64, ProbeId::new)
 }
 
-#[inline(always)]
+#[inline]
 fn correlation(body: &mut Reader<'_>) -> Result<Correlation, DecodeError> {
     body.checked("correlation", Reader::u64, Correlation::new)
 }
 
-#[inline(always)]
+#[inline]
 fn channel<'a>(body: &mut Reader<'a>) -> Result<Name<'a>, DecodeError> {
     Name::read(body, "channel")
 }

@@ -21,7 +21,7 @@ macro_rules! numbered {
             pub(crate) const ALL: &'static [Self] = &[$(Self::$variant),*];
 
             /// Returns the variant with this number, if there is one.
-            #[inline(always)]
+            #[inline]
             pub(crate) const fn from_number(number: u8) -> Option<Self> {
                 match number {
                     $($number => Some(Self::$variant),)*
@@ -30,7 +30,6 @@ macro_rules! numbered {
             }
 
             /// Returns the number on the wire.
-            #[inline]
             pub(crate) const fn number(self) -> u8 {
                 self as u8
             }
@@ -131,7 +130,6 @@ impl HostState {
     }
 
     /// Returns whether a host in this state takes new requests and messages.
-    #[inline]
     pub(crate) const fn takes_work(self) -> bool {
         matches!(self, Self::Serving)
     }
@@ -187,7 +185,6 @@ macro_rules! non_zero {
             }
 
             /// Returns the number.
-            #[inline]
             pub(crate) const fn get(self) -> u64 {
                 self.0.get()
             }
@@ -240,7 +237,6 @@ impl ProbeId {
     }
 
     /// Returns the id.
-    #[inline]
     pub(crate) const fn get(self) -> u64 {
         self.0.get()
     }
@@ -264,7 +260,6 @@ impl<'a> Name<'a> {
     }
 
     /// Takes the bytes of a name that was checked before.
-    #[inline]
     pub(super) fn understood(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
@@ -276,7 +271,6 @@ impl<'a> Name<'a> {
     }
 
     /// Returns the bytes of the name.
-    #[inline]
     pub(crate) fn as_bytes(self) -> &'a [u8] {
         self.0
     }

@@ -282,7 +282,7 @@ fn put_short(bytes: &[u8], put: &mut impl FnMut(&[u8])) {
     put(bytes);
 }
 
-#[inline(always)]
+#[inline]
 fn put_header(out: &mut Vec<u8>, flags: u8, length: usize) {
     if let Ok(length) = u8::try_from(length) {
         out.extend_from_slice(&[flags, length]);
@@ -293,7 +293,7 @@ fn put_header(out: &mut Vec<u8>, flags: u8, length: usize) {
 }
 
 /// Appends what comes before a frame of this length.
-#[inline(always)]
+#[inline]
 pub(crate) fn put_frame_header(out: &mut Vec<u8>, length: usize, has_more: bool) {
     put_header(out, if has_more { MORE } else { 0 }, length);
 }
@@ -305,7 +305,7 @@ pub(crate) const fn header_bytes(length: usize) -> usize {
 }
 
 /// Appends a whole message.
-#[inline(always)]
+#[inline]
 pub(crate) fn put_message(out: &mut Vec<u8>, head: &[u8], parts: &[&[u8]]) {
     put_frame_header(out, head.len(), !parts.is_empty());
     out.extend_from_slice(head);
@@ -326,7 +326,7 @@ pub(crate) const fn is_command(flags: u8) -> bool {
 }
 
 /// Returns the flags and the length of the frame that `bytes` begin with, and the size of its header.
-#[inline(always)]
+#[inline]
 fn header(bytes: &[u8]) -> Option<(u8, u64, usize)> {
     let (&flags, rest) = bytes.split_first()?;
     if flags & LONG == 0 {
@@ -389,7 +389,7 @@ pub(crate) struct Decoder {
 
 impl Decoder {
     /// Decodes the beginning of `input`. A frame may have `frame_bytes_max` bytes, and a message little more.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn next(&mut self, input: &[u8], frame_bytes_max: u32) -> Result<Decoded, Fault> {
         loop {
             let Some((flags, length, header)) = header(&input[self.at..]) else {
@@ -419,7 +419,7 @@ impl Decoder {
     }
 
     /// Does the same, but only for a whole message of one frame.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn single(&self, input: &[u8], frame_bytes_max: u32) -> Option<Message> {
         let (flags, length, header) = header(input)?;
         let is_single = self.at == 0 && flags & !LONG == 0 && length <= frame_bytes_max.into();

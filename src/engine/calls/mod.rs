@@ -42,11 +42,15 @@ impl Engine {
     /// check for a fork.
     #[inline]
     fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
+        if self.core.sending.is_deferred && calls::join_only_server(&mut self.core, to, parts) {
+            return Ok(());
+        }
+        self.send_any_message(to, parts)
+    }
+
+    fn send_any_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
         if !self.core.sending.is_deferred {
             return self.outbox().send_message(to, parts);
-        }
-        if calls::join_only_server(&mut self.core, to, parts) {
-            return Ok(());
         }
         let Some(picked) = calls::join_message(&mut self.core, to, parts).transpose() else { return Ok(()) };
         let mut outbox = self.outbox();

@@ -154,7 +154,6 @@ impl Direct {
     }
 
     /// Returns whether a closed listener may have links that [`Direct::close_some`] has not come to.
-    #[inline]
     pub(in crate::io) fn is_closing_listeners(&self) -> bool {
         self.scan.is_under_way()
     }

@@ -57,13 +57,11 @@ impl Input {
         self.buffer.as_ref().map_or(&[], |buffer| &buffer[self.at..self.end])
     }
 
-    #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.buffer.is_none()
     }
 
     /// Returns whether nothing is left here or in the socket.
-    #[inline]
     pub(super) fn is_used_up(&self) -> bool {
         self.buffer.is_none() && self.unread == Unread::Nothing
     }
@@ -77,7 +75,7 @@ impl Input {
     }
 
     /// Passes on the next message if it is a single frame that has come whole, as a pack is. Returns whether it has.
-    #[inline(always)]
+    #[inline]
     pub(super) fn hand_over_whole(&mut self, frame_bytes_max: u32, to: &mut Framed, pool: &mut Pool) -> bool {
         let message = self.decoder.single(self.bytes(), frame_bytes_max);
         message.map(|message| self.hand_over(message, to, pool)).is_some()
@@ -213,7 +211,7 @@ impl Input {
         Some(())
     }
 
-    #[inline(always)]
+    #[inline]
     fn replace(&mut self, buffer: Option<ReadBuffer>, end: usize, pool: &mut Pool) {
         if let Some(before) = std::mem::replace(&mut self.buffer, buffer) {
             pool.give_back_read(before);

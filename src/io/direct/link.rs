@@ -152,7 +152,6 @@ impl Link {
         self.stream().is_some_and(Stream::is_handshaking)
     }
 
-    #[inline]
     pub(super) fn has_rest(&self) -> bool {
         !self.output.rest.is_empty()
     }
@@ -321,7 +320,7 @@ impl Links {
     }
 
     /// Sends a message, whole or not at all. The link keeps what its socket does not take at once.
-    #[inline(always)]
+    #[inline]
     pub(super) fn send(
         &mut self,
         shared: &mut Shared,
@@ -499,7 +498,7 @@ impl Links {
 }
 
 /// Writes `out` and empties it. Otherwise returns the result of the write.
-#[inline(always)]
+#[inline]
 fn write_all(link: &mut Link, out: &mut Vec<u8>, shared: &mut Shared) -> Result<(), Option<usize>> {
     shared.count_write(out.len());
     let written = write_once(link, |stream| stream.write(out));
@@ -511,7 +510,7 @@ fn write_all(link: &mut Link, out: &mut Vec<u8>, shared: &mut Shared) -> Result<
 }
 
 /// Makes one write. Returns `None` if the link can write no more. Its end is reported when its input is read.
-#[inline(always)]
+#[inline]
 fn write_once(link: &mut Link, write: impl FnOnce(&mut Stream) -> Option<usize>) -> Option<usize> {
     let written = link.stream.as_mut().filter(|_| !link.output.is_broken).and_then(write);
     if written.is_none() {

@@ -134,7 +134,7 @@ impl Direct {
     }
 
     /// Handles one wake-up from the poller.
-    #[inline(always)]
+    #[inline]
     pub(super) fn woken(&mut self, event: &Event) {
         let (index, Links { all, listed, .. }) = (event.token().0 as u32, &mut self.links);
         let is_input =
@@ -191,7 +191,6 @@ impl Direct {
         self.gaps = self.gaps.wrapping_add((moment.gap_nanos >= nanos(ORDERLY)).into());
     }
 
-    #[inline]
     pub(super) fn has_steps(&self) -> bool {
         !self.links.busy.is_empty()
     }
@@ -260,7 +259,6 @@ impl Direct {
         self.openings.first().map(|((at, _), _)| self.moment.watches(at))
     }
 
-    #[inline]
     pub(super) fn has_requests(&self) -> bool {
         !self.undecided.is_empty()
     }
@@ -271,14 +269,14 @@ impl Direct {
     }
 
     /// Returns whether a socket is listed.
-    #[inline(always)]
+    #[inline]
     pub(super) fn has_listed(&self) -> bool {
         let is_listed =
             |index: &u32| self.links.all.at(*index).is_some_and(|link| link.listing == Listing::Listed);
         self.links.listed.iter().any(is_listed)
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn take_readable(&mut self, mut found: impl FnMut(u32)) {
         for &index in &self.links.listed {
             if let Some(link) = self.links.all.at_mut(index).filter(|link| link.listing == Listing::Listed) {
@@ -289,7 +287,6 @@ impl Direct {
         self.links.listed.clear();
     }
 
-    #[inline]
     pub(super) fn next_event(&mut self) -> Option<(SocketId, SocketEvent)> {
         self.heard.pop_front()
     }

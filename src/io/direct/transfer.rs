@@ -255,7 +255,7 @@ impl Direct {
         Ok(())
     }
 
-    #[inline(always)]
+    #[inline]
     pub(in crate::io) fn send(
         &mut self,
         shared: &mut Shared,

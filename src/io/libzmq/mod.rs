@@ -124,12 +124,10 @@ impl Libzmq {
         self.fresh = None;
     }
 
-    #[inline]
     pub(super) fn has_unheard(&self) -> bool {
         !self.unheard.is_empty()
     }
 
-    #[inline]
     pub(super) fn has_news(&self) -> bool {
         !self.heard.is_empty()
     }
@@ -166,12 +164,10 @@ impl Libzmq {
     }
 
     /// Returns whether a socket is listed, and may have input.
-    #[inline]
     pub(super) fn has_listed(&self) -> bool {
         !self.listed.is_empty()
     }
 
-    #[inline]
     pub(super) fn has_requests(&self) -> bool {
         self.contexts.has_requests()
     }
@@ -352,7 +348,6 @@ impl Libzmq {
         self.sockets.get(id.0)
     }
 
-    #[inline]
     fn socket_mut(&mut self, id: SocketId) -> Option<&mut Socket> {
         self.sockets.get_mut(id.0)
     }

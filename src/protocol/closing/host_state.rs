@@ -33,9 +33,8 @@ use crate::wire::HostState;
 pub(crate) fn abandon(core: &mut Core) {
     core.io.abandon();
     // Dropping closes only this process's copies of the descriptors.
-    for (_, link) in
-        std::mem::replace(&mut core.sessions, Sessions::new(&core.config, &core.schedule.agenda)).links.iter()
-    {
+    let sessions = std::mem::replace(&mut core.sessions, Sessions::new(&core.config, &core.schedule.agenda));
+    for (_, link) in sessions.links.iter() {
         core.rotation.remove_socket(link.socket);
     }
     let sockets: Vec<_> = core.table.sockets().map(|(_, entry)| entry.key).collect();

@@ -182,14 +182,12 @@ pub(crate) fn note_held_records(core: &mut Core, index: ConnectionIx) {
 #[cold]
 pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8], records: u32) {
     let Some(Connection { source: Some(source), topology, .. }) = core.table.get(index) else { return };
-    let Some((state, totals)) = core.topologies.get_mut(*topology).subscriber_accounts() else { return };
+    let Some((state, _)) = core.topologies.get_mut(*topology).subscriber_accounts() else { return };
     let missed = u64::from(records);
     if !state.filters.fit(topic) {
         core.stats.counters.unsubscribed += missed;
-    } else if state.channel.is_some() {
-        totals.missed_records = totals.missed_records.saturating_add(missed);
-        core.stats.counters.published_missed = core.stats.counters.published_missed.saturating_add(missed);
-        core.events.push(HostEvent::Gap { source: source.clone(), topic: topic.into(), missed });
+    } else if let Some(gap) = count_gap(core, *topology, source.clone(), (topic.into(), missed)) {
+        core.emit(gap);
     } else {
         core.stats.counters.unadmitted += missed;
     }
@@ -220,7 +218,7 @@ pub(crate) fn take_latest(core: &mut Core, index: ConnectionIx, spares: &mut Rec
     let (record, missed) = (spares.take_from(&mut kept.record), std::mem::take(&mut kept.skipped));
     if let Some(source) = connection.source.clone().filter(|_| missed > 0) {
         let topology = connection.topology;
-        if let Some(gap) = gap_of_skipped(core, topology, source, (topic, missed)) {
+        if let Some(gap) = count_gap(core, topology, source, (topic, missed)) {
             core.explain(index, gap);
         }
     }
@@ -234,14 +232,14 @@ pub(crate) fn note_skipped(core: &mut Core, publisher: &PublisherInfo, topic: &[
     totals.skipped_records = totals.skipped_records.saturating_add(records);
     core.stats.counters.published_skipped = core.stats.counters.published_skipped.saturating_add(records);
     if state.channel.is_some() && core.host.state != HostState::Stopped {
-        if let Some(gap) = gap_of_skipped(core, index, Arc::new(publisher.clone()), (topic.into(), records)) {
+        if let Some(gap) = count_gap(core, index, Arc::new(publisher.clone()), (topic.into(), records)) {
             core.emit(gap);
         }
     }
 }
 
-/// Counts skipped records as a gap and returns its event, if the channel is numbered and the host still wants their topic.
-fn gap_of_skipped(
+/// Counts records as a gap and returns its event, if the channel is numbered and the host still wants their topic.
+fn count_gap(
     core: &mut Core,
     topology: TopologyIx,
     source: Arc<PublisherInfo>,

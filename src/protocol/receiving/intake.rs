@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use super::records;
+use crate::clock::RealTime;
 use crate::flow::Overrun;
 use crate::io::{Inbound, Io, Reading, Received, Records, Rest, Walk};
 use crate::protocol::closing::scan;
@@ -16,7 +17,7 @@ use crate::protocol::flushing;
 use crate::protocol::handshake::{monitor, newcomers, routes};
 use crate::protocol::session;
 use crate::protocol::transfer::{credit, egress};
-use crate::rotation::{Load, Offer, Offered, Pass};
+use crate::rotation::{Load, Offer, Offered};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, SocketIx};
@@ -31,9 +32,6 @@ const GRANT_LOOK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Takes the records that need not be held.
 pub(crate) trait Handler {
-    /// Whether it takes records for the host. If not, it gets only control records.
-    fn has_host(&self) -> bool;
-
     fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>);
 
     /// Does what must come before a record for the host, or ends the share of its peer.
@@ -45,22 +43,18 @@ pub(crate) trait Handler {
     }
 }
 
+/// Reading ahead holds all other records.
 struct ControlOnly;
 
 impl Handler for ControlOnly {
-    fn has_host(&self) -> bool {
-        false
-    }
-
     fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
         scan::catch_up(core, index);
-        let step = records::take(core, index, received);
-        debug_assert_eq!(step, records::ForHost::Nothing);
+        records::take_control(core, index, received);
     }
 }
 
 /// Takes what a poll or a step of `io` has found: events, new connections, and sockets with input. Returns whether that was all.
-#[inline(always)]
+#[inline]
 pub(crate) fn take_input(core: &mut Core) -> bool {
     if core.io.has_news() {
         monitor::drain_events(core);
@@ -71,7 +65,7 @@ pub(crate) fn take_input(core: &mut Core) -> bool {
 }
 
 /// Takes what the last poll has found, and notes whether the poll is complete.
-#[inline(always)]
+#[inline]
 pub(crate) fn take_poll(core: &mut Core) {
     core.rotation.begin_poll(core.watch.moment().now);
     let is_complete = take_input(core) && !core.io.has_unpolled();
@@ -92,7 +86,7 @@ pub(crate) fn peek(io: &mut Io, table: &Table, socket: SocketIx) -> bool {
 }
 
 /// Tells the rotation which sockets have input. Returns whether that were all.
-#[inline(always)]
+#[inline]
 fn mark_readable(Core { io, table, rotation, .. }: &mut Core) -> bool {
     io.take_readable(
         #[inline(always)]
@@ -105,7 +99,7 @@ fn mark_readable(Core { io, table, rotation, .. }: &mut Core) -> bool {
 }
 
 /// Flushes the open queues while records are received, and counts the time of that at once.
-#[inline(always)]
+#[inline]
 pub(crate) fn flush(core: &mut Core) {
     if flushing::has_open(core) {
         flushing::flush_new(core);
@@ -115,7 +109,7 @@ pub(crate) fn flush(core: &mut Core) {
 
 /// Sends the answer to the first record of a service at once, because most requests come alone. If the service `ends` here,
 /// its last step counts the time of that.
-#[inline(always)]
+#[inline]
 pub(crate) fn flush_first(core: &mut Core, ends: bool) {
     if flushing::has_open(core) {
         flushing::flush_new(core);
@@ -129,15 +123,6 @@ pub(crate) fn flush_first(core: &mut Core, ends: bool) {
 #[inline]
 pub(crate) fn delay_flush(core: &mut Core) {
     core.sending.flush_at = core.rotation.now().plus_nanos(core.rotation.share_nanos());
-}
-
-#[inline(always)]
-fn flush_in_time(core: &mut Core) {
-    // Replies share a write as long as they can, but none may wait for all the handlers of a long turn.
-    if flushing::is_flush_due(core, core.rotation.now()) {
-        flush(core);
-        delay_flush(core);
-    }
 }
 
 /// Reads the socket that is being served, as long as the rotation allows.
@@ -179,8 +164,10 @@ pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, hand
     }
 }
 
-/// Reads the sockets of peers with credit into the holds, as far as the pass goes.
-pub(crate) fn read_ahead(core: &mut Core, pass: &Pass) {
+/// Reads the sockets of peers with credit into the holds, from `now` until `end`. If that `is_urgent`, it leaves out the
+/// connections that have ended.
+pub(crate) fn read_ahead(core: &mut Core, (now, end): (RealTime, RealTime), is_urgent: bool) {
+    let pass = &core.rotation.begin_ahead(now, end, is_urgent);
     let mut records = core.receiving.records.take().unwrap_or_default();
     while let Some(owner) = core.rotation.next_ahead(pass) {
         read(core, SocketIx::of_number(owner), &mut records, &mut ControlOnly);
@@ -203,8 +190,7 @@ pub(crate) fn look_for_grants(core: &mut Core) {
     flushing::flush_full(core);
     mark_readable(core);
     core.rotation.begin(now);
-    let pass = core.rotation.begin_ahead(now, now.plus(core.config.share_time_max));
-    read_ahead(core, &pass);
+    read_ahead(core, (now, now.plus(core.config.share_time_max)), false);
     // The next turn must not report these records as its own.
     core.rotation.take_report();
     // The poll has consumed any earlier wake-up.
@@ -217,7 +203,11 @@ pub(crate) fn look_for_grants(core: &mut Core) {
 pub(crate) fn step_done(core: &mut Core) {
     let clock = &core.clock;
     core.rotation.done(|| clock.now());
-    flush_in_time(core);
+    // Replies share a write as long as they can, but none may wait for all the handlers of a long turn.
+    if core.rotation.now() >= core.sending.flush_at && flushing::has_open(core) {
+        flush(core);
+        delay_flush(core);
+    }
 }
 
 /// Returns how many records and bytes the rest of a pack adds to the held records of its peer.
@@ -226,7 +216,7 @@ pub(crate) fn load_of(rest: Rest) -> Load {
 }
 
 /// Handles one frame that was read, or holds it until its peer's next share.
-#[inline(always)]
+#[inline]
 fn offer(
     core: &mut Core,
     socket: SocketIx,
@@ -295,7 +285,8 @@ fn offer_plain(
     // While the host is paused, held records count against the bound of the whole socket. So the engine holds
     // only records that can still reach the host. Control records are handled even during a pause, because
     // they keep connections alive.
-    let can_take = !((is_paused || !handler.has_host()) && may_bring_work && is_for_the_host(&received));
+    let can_take =
+        !((is_paused || core.rotation.is_reading_ahead()) && may_bring_work && is_for_the_host(&received));
     match core.rotation.offer(account, received.bytes as u64, can_take) {
         Offer::Deliver => handler.handle(core, index, &received),
         Offer::Hold(offered) if may_bring_work || !(is_paused || has_ended) => {
@@ -334,7 +325,7 @@ fn refuse(core: &mut Core, index: ConnectionIx, frame: Rest, overrun: Overrun) {
 }
 
 /// Handles the records of a frame as far as its peer's share allows. Returns the first one that must be held.
-#[inline(always)]
+#[inline]
 fn handle_share(
     core: &mut Core,
     index: ConnectionIx,
@@ -349,8 +340,9 @@ fn handle_share(
         // The last handler may have paused the host, filled the queue of replies or closed this connection.
         let connection = core.table.get(index)?;
         let (account, record) = (connection.account, walk.record());
-        let can_take =
-            handler.has_host() && !egress::is_paused(core, connection) && !connection.must_hold(record);
+        let can_take = !core.rotation.is_reading_ahead()
+            && !egress::is_paused(core, connection)
+            && !connection.must_hold(record);
         let offered = if std::mem::take(&mut is_first) {
             core.rotation.offer(account, record.bytes as u64, can_take)
         } else {
@@ -393,7 +385,7 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
 }
 
 /// Returns the records of a frame, if it is a valid pack by what this host has announced.
-#[inline(always)]
+#[inline]
 fn open_pack<'a>(topologies: &Topologies, connection: &Connection, inbound: &'a Inbound) -> Option<Walk<'a>> {
     let frame = inbound.as_pack().filter(|_| connection.may_bring_work())?;
     let bytes_max = topologies.get(connection.topology).bytes_max;

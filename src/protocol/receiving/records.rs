@@ -49,48 +49,55 @@ struct Violation;
 
 type Taken<'a> = Result<ForHost<'a>, Violation>;
 
-/// Handles one record that arrived on a connection.
-pub(crate) fn take<'a>(core: &mut Core, index: ConnectionIx, received: &Received<'a>) -> ForHost<'a> {
-    take_payload(core, index, Command::of_head(received.head), received)
-        .unwrap_or_else(|| dispatch(core, index, received))
+/// Handles a record that is not for the host.
+pub(super) fn take_control(core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
+    count(core, index, received);
+    let step = dispatch(core, index, received);
+    debug_assert_eq!(step, ForHost::Nothing);
 }
 
-/// Counts a record with this `command`, and handles it if it is a valid application record on a ready connection. Any other
-/// must go to [`dispatch`].
 #[inline(always)]
-pub(crate) fn take_payload<'a>(
-    core: &mut Core,
-    index: ConnectionIx,
-    command: Option<Command>,
-    received: &Received<'a>,
-) -> Option<ForHost<'a>> {
-    let connection = core.table.get_mut(index)?;
-    if matches!(command, Some(Command::NodeSend | Command::ChannelSend))
-        && is_usual(&core.topologies, connection, received)
-    {
-        count_usual(core, index, true);
-        refund_usual(core, index, cost(received.bytes, received.parts.len()));
-        return Some(ForHost::Message(Record::channel_of(received.head)));
-    }
+fn count(core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
+    let Some(connection) = core.table.get_mut(index) else { return };
     connection.note_record(core.watch.moment().now);
     core.ends.touch(connection);
     if connection.has_credit() && is_charged(received.head) {
         credit::refund(&mut core.sending, connection, cost(received.bytes, received.parts.len()));
     }
+}
+
+/// Counts a record, and handles it if it is a valid application record on a ready connection. Any other must go to [`dispatch`].
+#[inline]
+pub(crate) fn take_payload<'a>(
+    core: &mut Core,
+    index: ConnectionIx,
+    received: &Received<'a>,
+) -> Option<ForHost<'a>> {
+    let command = Command::of_head(received.head);
+    if matches!(command, Some(Command::NodeSend | Command::ChannelSend))
+        && is_usual(&core.topologies, core.table.get(index)?, received)
+    {
+        count_usual(core, index, true);
+        refund_usual(core, index, cost(received.bytes, received.parts.len()));
+        return Some(ForHost::Message(Record::channel_of(received.head)));
+    }
+    count(core, index, received);
     let record = Record::parse_payload(command?, received.head, received.parts.len())?;
+    let connection = core.table.get(index)?;
     let fits = !received.exceeds(core.topologies.get(connection.topology).bytes_max as usize);
     if !(fits && connection.is_live() && is_allowed(&core.topologies, connection, &record)) {
         return None;
     }
     let step = application(core, index, &record);
-    note_message(core, index, &record, &step, received.head);
+    if record.is_message() {
+        note_message(core, index, &step, received.head);
+    }
     Some(step)
 }
 
-/// Counts a record if it is a message, and remembers its head if the host gets it.
-#[inline(always)]
-fn note_message(core: &mut Core, index: ConnectionIx, record: &Record<'_>, step: &ForHost<'_>, head: &[u8]) {
-    if let Some(connection) = record.is_message().then(|| core.table.get_mut(index)).flatten() {
+/// Counts a message, and remembers its head if the host gets it.
+fn note_message(core: &mut Core, index: ConnectionIx, step: &ForHost<'_>, head: &[u8]) {
+    if let Some(connection) = core.table.get_mut(index) {
         let is_handled = matches!(step, ForHost::Message(_));
         confirmation::count_message(&mut core.sending, connection, is_handled, core.watch.moment().now);
         if is_handled {
@@ -101,7 +108,7 @@ fn note_message(core: &mut Core, index: ConnectionIx, record: &Record<'_>, step:
 
 /// Returns whether a record is a message with the head of the last one. While the connection is in use and the
 /// host takes work, a repeated head always has the same meaning.
-#[inline(always)]
+#[inline]
 pub(crate) fn is_usual(topologies: &Topologies, connection: &Connection, received: &Received<'_>) -> bool {
     let topology = topologies.get(connection.topology);
     connection.is_usual_head(received.head)
@@ -112,7 +119,7 @@ pub(crate) fn is_usual(topologies: &Topologies, connection: &Connection, receive
 }
 
 /// Counts such a message. The first of a run lists the confirmation for all.
-#[inline(always)]
+#[inline]
 pub(crate) fn count_usual(core: &mut Core, index: ConnectionIx, is_first: bool) {
     let (now, Some(connection)) = (core.watch.moment().now, core.table.get_mut(index)) else { return };
     connection.ledger.taken += 1;
@@ -126,7 +133,7 @@ pub(crate) fn count_usual(core: &mut Core, index: ConnectionIx, is_first: bool) 
 }
 
 /// Returns the credit for such messages.
-#[inline(always)]
+#[inline]
 pub(crate) fn refund_usual(core: &mut Core, index: ConnectionIx, cost: u64) {
     if let Some(connection) = core.table.get_mut(index).filter(|it| it.has_credit()) {
         credit::refund(&mut core.sending, connection, cost);
@@ -190,8 +197,8 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         // held, its connection must send nothing else.
         Phase::Dialling | Phase::AwaitingRecord | Phase::AwaitingReplacement => Err(Violation),
     };
-    if let Ok(step) = &taken {
-        note_message(core, index, record, step, received.head);
+    if let (Ok(step), true) = (&taken, record.is_message()) {
+        note_message(core, index, step, received.head);
     }
     taken.unwrap_or_else(|Violation| {
         // A reject is never answered (WIRE.md).
@@ -291,7 +298,7 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
 }
 
 /// Handles a message, a request or a reply.
-#[inline(always)]
+#[inline]
 fn application<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> ForHost<'a> {
     let Some(connection) = core.table.get_mut(index) else { return ForHost::Nothing };
     connection.ledger.taken += u64::from(connection.numbers(record));
@@ -486,6 +493,9 @@ fn answered(core: &mut Core, index: ConnectionIx, id: u64) {
             core.topologies.get_mut(topology).totals.round_trips.add(nanos(trip));
         }
         replacement::refuse_held(core, held);
+    } else {
+        // Each repeated probe gets an ACK. If each of those took a whole small budget, the awaited one would never be reached.
+        core.rotation.note_trivial();
     }
 }
 
@@ -557,7 +567,7 @@ pub(super) fn broken(core: &mut Core, index: ConnectionIx, told: Option<RejectRe
 }
 
 /// Returns the topology kind of a connection with service records.
-#[inline(always)]
+#[inline]
 fn topology(topologies: &Topologies, connection: &Connection) -> TopologyKind {
     if topologies.get(connection.topology).is_mesh() {
         TopologyKind::RouteMesh
@@ -567,7 +577,7 @@ fn topology(topologies: &Topologies, connection: &Connection) -> TopologyKind {
 }
 
 /// Returns which end sends the records that arrive on a connection.
-#[inline(always)]
+#[inline]
 fn sender(connection: &Connection) -> Sender {
     match connection.side {
         Side::Dialled { .. } | Side::Loopback => Sender::Acceptor,

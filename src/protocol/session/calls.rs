@@ -207,7 +207,7 @@ pub(super) fn decline(core: &mut Core, key: Key, sequence: NonZeroU64, reason: D
 }
 
 /// Ends an open request. Returns whether it was open.
-#[inline(always)]
+#[inline]
 pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
     let Some((owner, _)) = core.sessions.replies.take(token) else { return false };
     let leaving =
@@ -218,7 +218,7 @@ pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
     true
 }
 
-#[inline(always)]
+#[inline]
 fn asked(sessions: &Sessions, token: &ReplyToken) -> Result<(Key, NonZeroU64), SendError> {
     let (owner, sequence) = sessions.replies.peek(token).ok_or(SendError::RequestGone)?;
     sessions.links.key_at(owner).zip(NonZeroU64::new(sequence)).ok_or(SendError::RequestGone)
@@ -246,7 +246,7 @@ fn send_error(
 }
 
 /// Queues a frame. The answer to the request that is being handled `is_owed` its room.
-#[inline(always)]
+#[inline]
 fn send(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>, is_owed: bool) -> Result<(), SendError> {
     packet.check_metadata()?;
     let bytes = packet.payload().len();
@@ -281,7 +281,7 @@ fn make_way(
 }
 
 /// Counts a payload of `bytes`, or refuses it. Returns whether a ping must come first.
-#[inline(always)]
+#[inline]
 fn admit(sessions: &mut Sessions, key: Key, bytes: usize, has_room: bool) -> Result<bool, SendError> {
     let (link, group) = sessions.open(key).ok_or(LOST)?;
     let bytes_max = group.limits.payload_bytes_max;

@@ -18,10 +18,10 @@ const UNFLUSHED_MAX: usize = 256;
 const LATEST_UNSENT_BYTES: u32 = 16 << 10;
 
 /// Appends bytes, whatever the size of the queue. They leave with the next flush.
-#[inline(always)]
+#[inline]
 pub(super) fn append(core: &mut Core, key: Key, fill: impl FnOnce(Option<&mut WebSocket>, &mut Vec<u8>)) {
     if core.sessions.unflushed.new_entries() >= UNFLUSHED_MAX {
-        flush_all_new(core);
+        flush_new(core, core.io.shared.quota());
     }
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     let is_first = link.output.is_empty();
@@ -35,11 +35,6 @@ pub(super) fn append(core: &mut Core, key: Key, fill: impl FnOnce(Option<&mut We
     }
 }
 
-#[cold]
-fn flush_all_new(core: &mut Core) {
-    flush_new(core, core.io.shared.quota());
-}
-
 /// Lists a session for the next flush.
 #[inline]
 pub(crate) fn flush_soon(sessions: &mut Sessions, key: Key) {
@@ -49,12 +44,12 @@ pub(crate) fn flush_soon(sessions: &mut Sessions, key: Key) {
 }
 
 /// Appends a frame. Over WebSocket it is one message, which is what existing clients need.
-#[inline(always)]
+#[inline]
 pub(super) fn queue(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>) {
     append(
         core,
         key,
-        #[inline(always)]
+        #[inline]
         |websocket, out| match websocket {
             None => session::emit(kind, packet, out),
             Some(websocket) => {
@@ -157,7 +152,7 @@ pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut Shared<'_>, 
 }
 
 /// Writes a step of `frame`, or of the queue.
-#[inline(always)]
+#[inline]
 fn write(link: &mut SessionLink, frame: Option<&[u8]>, io: &mut io::Shared) -> Option<usize> {
     if link.has_latest && !std::mem::replace(&mut link.is_unsent_limited, true) {
         link.stream.limit_unsent(LATEST_UNSENT_BYTES);
@@ -185,7 +180,7 @@ pub(super) fn fits(link: &SessionLink, group: &Group, queued: usize) -> bool {
 }
 
 /// Returns whether an open session's queue takes another frame.
-#[inline(always)]
+#[inline]
 pub(super) fn has_room(core: &mut Core, key: Key) -> bool {
     let is_empty = |link: &SessionLink| {
         link.stage == Stage::Open && link.lingers_until.is_none() && link.output.is_empty()
@@ -274,7 +269,7 @@ fn charge(sessions: &mut Sessions, key: Key) {
 }
 
 /// Flushes the sessions that were listed since the last flush, as far as `quota` allows.
-#[inline(always)]
+#[inline]
 pub(crate) fn flush_new(core: &mut Core, quota: Quota) {
     while let Some(key) = core.io.shared.allows(quota).then(|| core.sessions.unflushed.pop_new()).flatten() {
         flush_listed(core, key);
@@ -303,7 +298,7 @@ pub(super) fn note_step(core: &mut Core, key: Key) {
     }
 }
 
-#[inline(always)]
+#[inline]
 fn flush_listed(core: &mut Core, key: Key) {
     core.io.shared.count_work(io::LOOK_BYTES);
     write_queue(core, key, true);

@@ -15,33 +15,29 @@ use crate::state::sessions::{InputEnd, Stage};
 
 /// Handles what the poller has reported. A report may be meant for an earlier socket with the same number, so
 /// none is taken as proof.
-#[inline(always)]
+#[inline]
 pub(crate) fn take_wakeups(core: &mut Core) {
-    while let Some(wakeup) = core.io.next_tcp_wakeup() {
-        take_wakeup(core, wakeup);
-    }
-}
-
-#[inline(always)]
-fn take_wakeup(core: &mut Core, Wakeup { number, is_readable, has_ended }: Wakeup) {
-    let Some((key, mut link)) = core.sessions.links.entry_at(number) else { return };
-    if link.stage == Stage::Connecting {
-        dialling::check(core, key, false);
-        let Some(connected) = core.sessions.links.get_mut(key).filter(|link| link.stage != Stage::Connecting)
-        else {
-            return;
-        };
-        link = connected;
-    }
-    if has_ended {
-        link.input_end = link.input_end.max(InputEnd::Reported);
-    }
-    // A handshake of TLS may wait for room, too.
-    if is_readable || link.stream.is_handshaking() {
-        core.rotation.mark(link.socket);
-    }
-    if !link.output.is_empty() {
-        output::flush_soon(&mut core.sessions, key);
+    while let Some(Wakeup { number, is_readable, has_ended }) = core.io.next_tcp_wakeup() {
+        let Some((key, mut link)) = core.sessions.links.entry_at(number) else { continue };
+        if link.stage == Stage::Connecting {
+            dialling::check(core, key, false);
+            let Some(connected) =
+                core.sessions.links.get_mut(key).filter(|link| link.stage != Stage::Connecting)
+            else {
+                continue;
+            };
+            link = connected;
+        }
+        if has_ended {
+            link.input_end = link.input_end.max(InputEnd::Reported);
+        }
+        // A handshake of TLS may wait for room, too.
+        if is_readable || link.stream.is_handshaking() {
+            core.rotation.mark(link.socket);
+        }
+        if !link.output.is_empty() {
+            output::flush_soon(&mut core.sessions, key);
+        }
     }
 }
 
@@ -141,10 +137,8 @@ pub(crate) fn beat(core: &mut Core) {
 /// Returns when the first session needs its ping, or the next turn must come so that no time of a link goes unwatched.
 pub(crate) fn need_of_pings(Core { sessions, watch, .. }: &Core) -> Need {
     let watch_at = (!sessions.links.is_empty()).then(|| watch.moment().now.plus(WATCH_AGAIN));
-    Need::timer(
-        DueReason::Session,
-        sessions.pings.first().map(|((at, _), _)| at).into_iter().chain(watch_at).min(),
-    )
+    let ping_at = sessions.pings.first().map(|((at, _), _)| at);
+    Need::timer(DueReason::Session, ping_at.into_iter().chain(watch_at).min())
 }
 
 pub(crate) fn need_of_limits(core: &Core) -> Need {

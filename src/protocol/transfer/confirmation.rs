@@ -39,7 +39,7 @@ fn list(sending: &mut Sending, connection: &mut Connection, now: ClockTime) {
 }
 
 /// Leaves the disposition of a connection's last message to the host.
-#[inline(always)]
+#[inline]
 pub(crate) fn defer(core: &mut Core, id: ConnectionId) -> Option<Confirmation> {
     let gets_confirmations = |it: &Connection| it.has_credit() || matches!(it.side, Side::Loopback);
     let connection = core.table.find_mut(id).filter(|it| it.stands() && gets_confirmations(it))?;
@@ -53,7 +53,7 @@ pub(crate) fn defer(core: &mut Core, id: ConnectionId) -> Option<Confirmation> {
 }
 
 /// Notes the disposition of a deferred message. Returns whether that may need a turn of which the host does not know.
-#[inline(always)]
+#[inline]
 pub(crate) fn settle(core: &mut Core, message: &Confirmation, is_handled: bool) -> bool {
     let Some(connection) = core.table.find_mut(message.connection) else { return false };
     if !connection.ledger.dispositions.settle(message.number, is_handled) || !connection.stands() {

@@ -75,7 +75,7 @@ pub(crate) fn charge(
 }
 
 /// Returns the credit of a record that is handled or discarded.
-#[inline(always)]
+#[inline]
 pub(crate) fn refund(sending: &mut Sending, connection: &mut Connection, cost: u64) {
     if connection.window.consume(cost) {
         grant_soon(sending, connection);

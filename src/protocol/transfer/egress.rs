@@ -116,7 +116,7 @@ impl<'a> Flush<'a> {
         Self { socket, to, quota: io.shared.quota(), progress: Progress::default() }
     }
 
-    #[inline(always)]
+    #[inline]
     fn send(&mut self, io: &mut Io, outgoing: Outgoing<'_>) -> Result<(), Refusal> {
         match outgoing {
             Outgoing::Payload(head, parts) if io.shared.allows(self.quota) => io
@@ -310,7 +310,6 @@ pub(crate) fn emit_writable(core: &mut Core, index: ConnectionIx) {
 }
 
 /// Returns whether the host's pause applies to this connection.
-#[inline]
 pub(crate) fn is_paused(core: &Core, connection: &Connection) -> bool {
     core.is_paused(connection.topology) && connection.lane == Lane::Application
 }

@@ -49,10 +49,7 @@ pub(crate) fn ask_idle_senders(core: &mut Core) {
 /// Returns when [`free_buffers`] has work.
 pub(crate) fn need_of_buffers(Core { io, sending, watch, .. }: &Core) -> Need {
     let at = io.shared.has_excess().then(|| sending.trimmed_at.plus(INTERVAL));
-    Need::timer(
-        DueReason::Reclaim,
-        if io.shared.pool.has_discarded() { Some(watch.moment().now) } else { at },
-    )
+    Need::timer(DueReason::Reclaim, io.shared.pool.has_discarded().then(|| watch.moment().now).or(at))
 }
 
 /// Frees some of the buffers that are not needed.

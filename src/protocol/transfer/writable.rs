@@ -19,7 +19,7 @@ use crate::state::topology::{handover, selection};
 /// allows. These records are never packed, so each needs a place of its own.
 const LOOPBACK_FRAMES: usize = 8;
 
-#[inline(always)]
+#[inline]
 pub(crate) fn has_room(connection: &Connection, packed: usize, loopback: &Loopback, config: &Config) -> bool {
     match connection.side {
         Side::Loopback => loopback.calls(connection.id.index()) < own_calls_max(config),

@@ -52,7 +52,7 @@ impl Loopback {
     }
 
     /// Returns whether a waiting record may be handled now.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn has_work(&self) -> bool {
         !self.nodes.is_empty() && (!self.replies.is_empty() || self.nodes.iter().any(OwnCalls::has_work))
     }

@@ -297,7 +297,6 @@ impl Connection {
     }
 
     /// Returns whether the last message had this head.
-    #[inline(always)]
     pub(crate) fn is_usual_head(&self, head: &[u8]) -> bool {
         is_same_head(&self.last_head, head)
     }
@@ -373,9 +372,9 @@ impl Connection {
 
 /// Returns whether two heads are equal and short enough to be remembered. Two loads cover such a head, which costs less than
 /// a call of `memcmp`.
-#[inline(always)]
+#[inline]
 pub(crate) fn is_same_head(one: &[u8], other: &[u8]) -> bool {
-    #[inline(always)]
+    #[inline]
     fn ends<const N: usize>(head: &[u8]) -> ([u8; N], [u8; N]) {
         (head.first_chunk().copied().unwrap_or([0; N]), head.last_chunk().copied().unwrap_or([0; N]))
     }

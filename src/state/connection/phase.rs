@@ -111,7 +111,6 @@ impl Kind {
 
 /// The phase and its data.
 impl Connection {
-    #[inline]
     pub(crate) const fn phase(&self) -> Phase {
         self.phase
     }
@@ -179,7 +178,6 @@ impl Connection {
 /// What the phase means.
 impl Connection {
     /// Returns whether the connection is ready, and neither end has begun to close it.
-    #[inline]
     pub(crate) fn is_in_use(&self) -> bool {
         matches!(self.phase, Phase::Ready) && !self.window.is_closing
     }

@@ -31,7 +31,7 @@ pub(crate) struct Mark {
     pub(crate) messages: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Sending {
     /// Connections whose queues will be flushed soon.
     pub(crate) open: Tracked<Worklist<ConnectionIx>>,
@@ -77,24 +77,15 @@ impl Sending {
     pub(crate) fn new(agenda: &Agenda) -> Self {
         Self {
             open: agenda.list(&[Task::Writes]),
-            next_list: 0,
             full: agenda.list(&[Task::FullQueues]),
-            moved_at: None,
-            flush_at: RealTime::START,
-            is_deferred: false,
-            is_blocked: false,
-            looked_at: RealTime::START,
             grown: agenda.list(&[Task::Credit]),
-            reclaimed_at: ClockTime::START,
-            trimmed_at: ClockTime::START,
             confirmations: agenda.list(&[Task::Confirmations]),
             refused: agenda.list(&[Task::Refusals]),
             cancelling: agenda.list(&[Task::Cancels]),
             batches: agenda.list(&[Task::Writes]),
             changed: agenda.list(&[Task::Subscribers]),
             beacon: agenda.list(&[Task::Beacons]),
-            head: Vec::new(),
-            steps: Steps::default(),
+            ..Self::default()
         }
     }
 }

@@ -29,7 +29,6 @@ impl Fit {
 }
 
 impl Backlog {
-    #[inline]
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.buffer[self.at..]
     }
@@ -38,12 +37,10 @@ impl Backlog {
         &mut self.buffer[self.at..]
     }
 
-    #[inline]
     pub(crate) fn len(&self) -> usize {
         self.buffer.len() - self.at
     }
 
-    #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.buffer.is_empty()
     }
@@ -53,7 +50,7 @@ impl Backlog {
     }
 
     /// Returns the buffer to append output to.
-    #[inline(always)]
+    #[inline]
     pub(super) fn tail(&mut self, pool: &mut Pool) -> &mut Vec<u8> {
         if self.buffer.capacity() == 0 {
             self.buffer = pool.take();

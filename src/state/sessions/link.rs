@@ -149,7 +149,6 @@ pub(crate) struct SessionLink {
 
 impl SessionLink {
     /// Returns whether a drain has sent its closing notice, and the host still gets the messages that crossed it.
-    #[inline]
     pub(crate) fn is_ending(&self) -> bool {
         self.stage == Stage::Open && self.lingers_until.is_some()
     }

@@ -123,7 +123,7 @@ impl Sessions {
     }
 
     /// Returns an open session, with its listener or dialler.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn open(&mut self, key: Key) -> Option<(&mut SessionLink, &mut Group)> {
         let link = self.links.get_mut(key).filter(|link| link.stage == Stage::Open)?;
         // A group outlives its open sessions.
@@ -132,7 +132,7 @@ impl Sessions {
     }
 
     /// Returns whether a session was accepted, its host or its listener leaves, and it has no closing notice yet.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn is_leaving(&self, key: Key, host: HostState) -> bool {
         if host.admits() && !self.has_drained {
             return false;

@@ -27,13 +27,12 @@ impl Output {
         self.backlog.len().wrapping_add_signed(self.growth)
     }
 
-    #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.backlog.is_empty()
     }
 
     /// Returns the bytes to write next.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn front(&mut self, pool: &mut Pool) -> &[u8] {
         if self.latest.is_some() { self.up_to_date(pool) } else { self.backlog.bytes() }
     }
@@ -49,7 +48,6 @@ impl Output {
         latest.first_stale.map_or(bytes, |stale| &bytes[..(stale - self.written) as usize])
     }
 
-    #[inline(always)]
     pub(crate) fn tail(&mut self, pool: &mut Pool) -> &mut Vec<u8> {
         self.backlog.tail(pool)
     }
@@ -68,7 +66,6 @@ impl Output {
         self.written == 0 && self.len() == bytes
     }
 
-    #[inline(always)]
     pub(super) fn end(&self) -> u64 {
         self.written + self.len() as u64
     }
@@ -81,7 +78,7 @@ impl Output {
     }
 
     /// Notes that the socket has taken the first bytes of the [front](Self::front).
-    #[inline(always)]
+    #[inline]
     pub(crate) fn consume(&mut self, bytes: usize, pool: &mut Pool) {
         self.written += bytes as u64;
         self.backlog.consume(bytes, pool);
@@ -129,13 +126,11 @@ impl Output {
         (self.pinged_at, self.growth) = (self.pinged_at.saturating_add_signed(growth as i64), latest.growth);
     }
 
-    #[inline(always)]
     fn since_ping(&self) -> u64 {
         self.end() - self.pinged_at
     }
 
     /// Returns whether a ping must come before the next frame.
-    #[inline(always)]
     pub(crate) fn wants_ping(&self) -> bool {
         self.since_ping() >= PING_DISTANCE
     }

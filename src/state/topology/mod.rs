@@ -435,7 +435,7 @@ impl Topologies {
     }
 
     /// Returns the selector of a channel's client, for a call.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn called(&mut self, name: &ChannelName) -> Option<&mut Topology> {
         let index = match &self.last_called {
             Some((last, index)) if last.is_clone_of(name) => *index,
@@ -476,12 +476,10 @@ impl Topologies {
     }
 
     /// Returns a topology. A topology keeps its index while anything is left of it.
-    #[inline]
     pub(crate) fn get(&self, index: TopologyIx) -> &Topology {
         &self.list[index.place()]
     }
 
-    #[inline]
     pub(crate) fn get_mut(&mut self, index: TopologyIx) -> &mut Topology {
         &mut self.list[index.place()]
     }

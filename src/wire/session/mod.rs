@@ -160,7 +160,7 @@ fn parse_header(header: &[u8]) -> Option<(Kind, Packet<'_>)> {
 }
 
 /// Returns the length of what [`emit`] appends.
-#[inline(always)]
+#[inline]
 pub(crate) fn frame_bytes(kind: Kind, packet: &Packet<'_>) -> usize {
     let (_, sequence, name) = fields(kind, packet);
     let metadata = if packet.metadata.is_empty() { 0 } else { 2 + packet.metadata.bytes() };
@@ -168,7 +168,7 @@ pub(crate) fn frame_bytes(kind: Kind, packet: &Packet<'_>) -> usize {
 }
 
 /// Returns the number of a kind, its sequence, and the name that it carries.
-#[inline(always)]
+#[inline]
 fn fields<'a>(kind: Kind, packet: &Packet<'a>) -> (u8, Option<NonZeroU64>, &'a str) {
     match kind {
         Kind::Send => (1, None, packet.name),
@@ -180,7 +180,7 @@ fn fields<'a>(kind: Kind, packet: &Packet<'a>) -> (u8, Option<NonZeroU64>, &'a s
 }
 
 /// Appends a frame. The packet is checked, and its payload fits the length field.
-#[inline(always)]
+#[inline]
 pub(crate) fn emit(kind: Kind, packet: &Packet<'_>, out: &mut Vec<u8>) {
     let (number, sequence, name) = fields(kind, packet);
     let has_metadata = !packet.metadata.is_empty();

@@ -74,6 +74,24 @@ fn a_peer_that_answers_is_not_judged_beside_a_busy_crowd() {
     }
 }
 
+/// A round takes 20 s, in which the client answers one probe four times.
+#[test]
+fn the_acks_of_a_repeated_probe_do_not_hide_that_of_the_next_one() {
+    transport::pin(Transport::Direct);
+    let (mut node, at) = serving(hasty(true));
+    let mut client = Raw::join("client", &at, &mut node);
+    let mut rig = Rig::on(node, listener().heartbeat(s(300), s(600)));
+    let crowd: Vec<_> = (0..20).map(|_| rig.open().0).collect();
+    for _ in 0..100 {
+        crowd.iter().for_each(|socket| rig.write(socket, &message(b"busy")));
+        client.answer();
+        arrive();
+        rig.node.now += s(1);
+        let _ = rig.node.least_turn();
+    }
+    assert_eq!(lost(&rig.node.events()), []);
+}
+
 #[test]
 fn a_busy_crowd_does_not_put_the_drain_of_a_server_off() {
     let (mut node, at) = serving(hasty(true));
@@ -331,10 +349,15 @@ fn a_drain_beside_a_busy_crowd_reads_the_calls_that_have_arrived() {
     (0..100).for_each(|_| client.message("early"));
     arrive();
     busy.rig.node.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
-    assert!(busy.brings(5_000, |event| {
+    let is_drained = |event: &Event<'_>| {
+        assert!(!matches!(event, Event::Lost { .. }));
         handled.set(handled.get() + usize::from(matches!(event, Event::Message { .. })));
         matches!(event, Event::Drained { .. })
-    }));
+    };
+    // The client answers no probe. However slow the machine is, its deadline must not come first.
+    let has_come = busy.brings(60, is_drained);
+    busy.gap = ms(1);
+    assert!(has_come || busy.brings(5_000, is_drained));
     assert_eq!(handled.get(), 100);
 }
 

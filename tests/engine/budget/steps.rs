@@ -41,6 +41,19 @@ fn a_host_that_turns_rarely_accepts_a_crowd_beyond_its_budget() {
     assert_eq!(silent(&node), 120);
 }
 
+/// So many `Opened` would hold the accepts back, if an earlier turn had left them.
+#[test]
+#[ignore = "needs 900 file descriptors"]
+fn the_events_of_its_own_newcomers_do_not_end_the_accepts_of_a_turn() {
+    let mut rig = Rig::on(Node::of(hasty(false).build().unwrap()), listener());
+    let _clients: Vec<TcpStream> = (0..400).map(|_| rig.connect()).collect();
+    arrive();
+    for _ in 0..2 {
+        let _ = rig.node.pass(s(1));
+    }
+    assert_eq!(rig.node.engine.snapshot().sessions.len(), 400);
+}
+
 #[test]
 fn a_flood_that_uses_up_each_budget_starves_no_probe_and_no_end() {
     let (mut node, mut clients) = crowded(hasty(true), 3);
