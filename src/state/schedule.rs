@@ -278,6 +278,8 @@ impl Schedule {
         if wait >= nanos(WAIT_MAX) {
             return u64::MAX;
         }
-        self.calls.gap * wait.saturating_sub(nanos(WAIT_MIN)) / (nanos(WAIT_MAX) - nanos(WAIT_MIN))
+        // Time that is not used early must be made up in longer turns. So the first half of a gap comes four times as fast.
+        let part = self.calls.gap * wait.saturating_sub(nanos(WAIT_MIN)) / (nanos(WAIT_MAX) - nanos(WAIT_MIN));
+        part.max((4 * part).min(self.calls.gap / 2))
     }
 }

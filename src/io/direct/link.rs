@@ -177,15 +177,11 @@ impl Link {
 
     #[inline(always)]
     pub(super) fn read(&mut self, shared: &mut Shared, needed: usize, size_min: usize) -> Filled {
+        let most = shared.step_bytes.min(READ_BYTES_MAX);
         match &mut self.stream {
             None => Filled::Ended,
             Some(_) if self.input.unread == Unread::Nothing => Filled::Empty,
-            Some(stream) => self.input.read(
-                stream,
-                needed,
-                (size_min, shared.step_bytes.min(READ_BYTES_MAX)),
-                &mut shared.pool,
-            ),
+            Some(stream) => self.input.read(stream, needed, (size_min.min(2 * most), most), &mut shared.pool),
         }
     }
 
