@@ -172,8 +172,9 @@ impl Node {
 
     /// Starts a new process, and registers its role.
     pub fn start(&mut self, now: u64, is_traced: bool) {
-        self.enter(now);
+        // If the clock began at the end of the old process's last turn, it would go back.
         self.busy_until = 0;
+        self.enter(now);
         self.clock = HostClock::default();
         self.life += 1;
         if !self.keeps_generation {
