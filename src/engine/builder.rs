@@ -217,7 +217,8 @@ impl EngineBuilder {
     ///
     /// Single calls then share a frame and a system call. The first of them makes a turn due and the engine's file
     /// descriptor readable. A full batch leaves at once, and so does a record that is too large for one. Whatever ends a
-    /// connection gracefully sends its deferred records first.
+    /// connection gracefully sends its deferred records first. Under a [strict budget](Self::strict_budget), a turn or a wait may write
+    /// to only a few peers.
     ///
     /// ```
     /// # use wakeful::EngineBuilder;

@@ -9,12 +9,12 @@ use super::session::draining;
 use super::time_outs::Asked;
 use super::transfer::{confirmation, reclaim, writable};
 use super::{certificates, deadlines, flushing, session, timers};
-use crate::clock::ClockTime;
+use crate::clock::{ClockTime, nanos};
 use crate::io::{Io, Owner, TlsStep};
 use crate::state::Core;
-use crate::state::events::Source;
+use crate::state::events::{BACKLOG_MAX, Source};
 use crate::state::host::Handlers;
-use crate::state::schedule::{Due, DueReason, Need};
+use crate::state::schedule::{Due, DueReason, LONG_GAP, Need};
 use crate::task::{Task, Tasks};
 use crate::wire::HostState;
 
@@ -227,10 +227,10 @@ fn scan(core: &Core) -> Need {
     Need::work(core.ends.scan.is_under_way() || core.host.handlers == Handlers::JustPrepared)
 }
 
-/// Only events that an earlier turn has left hold back accepts, so a host that turns rarely takes all newcomers at once.
+/// Newcomers that wait for their accept give up, so a host that turns rarely gets a longer backlog of them.
 fn has_many_newcomers(core: &Core) -> bool {
-    let waited = core.schedule.waited(Task::Events, now(core));
-    core.events.holds_back(Source::Accepts) && waited.is_some_and(|time| !time.is_zero())
+    let gaps = core.watch.moment().gap_nanos / nanos(LONG_GAP);
+    core.events.backlog(Source::Accepts) / BACKLOG_MAX > gaps as usize
 }
 
 fn accepts(core: &Core) -> Need {

@@ -106,9 +106,13 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Lets the first socket wait anew behind all others, although it still has input.
+    /// Lets the first socket wait anew behind all others, although it still has input. If it has one peer, that has had its chance.
     fn pass_over(&mut self, index: u32) {
-        (self.sockets[index].unread_since, self.sockets[index].ahead_readings) = (self.polled_at, 0);
+        let socket = &mut self.sockets[index];
+        (socket.unread_since, socket.ahead_readings) = (self.polled_at, 0);
+        if socket.is_dedicated() {
+            socket.complete_looks();
+        }
         self.unread.start_after(&mut self.sockets, index);
     }
 }

@@ -1,6 +1,6 @@
 //! Charges the records and the time of a rotation to their peers, and reads the clock when the meter asks for that.
 
-use super::meter::{Measured, Meter};
+use super::meter::{Measured, Meter, STRIDE_MAX};
 use super::peer::{Cap, Cost};
 use super::serve::{ServedSocket, peer_mut};
 use super::socket::Stop;
@@ -87,6 +87,9 @@ impl<R> Rotation<R> {
             self.charge_earlier_payers(now);
         }
         let (payer, reading) = (self.meter.payer(), self.meter.measure(now));
+        if payer.1 > 0 {
+            self.meter.limit = if reading.stride == 1 { 1 } else { (self.meter.limit * 2).min(STRIDE_MAX) };
+        }
         self.meter.begin(now);
         self.pay(payer, reading);
         if self.meter.now() >= self.turn_end {

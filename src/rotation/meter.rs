@@ -37,6 +37,8 @@ pub(super) struct Meter {
     handled: u8,
     /// The clock is read after this many handled records: the shortest stride of the peers to be charged.
     stride: u8,
+    /// No stride is longer for now. A handler that has become slow for one peer is likely to be so for all.
+    pub(super) limit: u8,
     /// Nanoseconds that may pass without a reading.
     slow: u64,
     large: u64,
@@ -62,6 +64,7 @@ impl Meter {
             steps: 0,
             handled: 0,
             stride: STRIDE_MAX,
+            limit: STRIDE_MAX,
             slow: caps.time.min(caps.turn_time).as_nanos() as u64 / UNMETERED,
             large: caps.bytes / UNMETERED,
         }
@@ -81,7 +84,7 @@ impl Meter {
     #[inline]
     pub(super) fn begin(&mut self, now: RealTime) {
         self.now = now.max(self.now);
-        (self.payer.1, self.steps, self.handled, self.stride) = (0, 0, 0, STRIDE_MAX);
+        (self.payer.1, self.steps, self.handled, self.stride) = (0, 0, 0, self.limit);
         self.earlier.clear();
     }
 

@@ -197,9 +197,13 @@ impl SocketAccount {
     /// Notes that the socket was empty. This completes every look that has begun.
     #[inline]
     pub(super) fn note_empty(&mut self) {
+        (self.emptied, self.was_emptied) = (self.emptied + 1, true);
+        self.complete_looks();
+    }
+
+    pub(super) fn complete_looks(&mut self) {
         self.reads += 1;
-        self.emptied += 1;
-        (self.complete, self.was_emptied) = (self.reads, true);
+        self.complete = self.reads;
     }
 
     /// Notes that the limited load of one hold has changed.
@@ -264,7 +268,7 @@ impl SocketAccount {
         if !self.readable {
             return Looked::Empty;
         }
-        if self.is_dedicated() && is_served && !self.was_emptied {
+        if self.is_dedicated() && is_served && !self.was_emptied && !self.wants_reading_ahead() {
             return Looked::Unread;
         }
         let mark = begun.unwrap_or_else(|| self.begin_look());

@@ -186,8 +186,12 @@ impl Events {
         number <= self.delivered
     }
 
+    pub(crate) fn backlog(&self, source: Source) -> usize {
+        self.backlogs[source as usize]
+    }
+
     pub(crate) fn holds_back(&self, source: Source) -> bool {
-        self.backlogs[source as usize] >= BACKLOG_MAX
+        self.backlog(source) >= BACKLOG_MAX
     }
 }
 

@@ -76,7 +76,8 @@ calls!(
     ///
     /// With a deadline, the engine stops by itself, in the same way as [`Engine::stop`](crate::Engine::stop).
     /// It stops when nothing is left, no new work has arrived for 200 ms, and the peers have taken all
-    /// records. It stops at the deadline in any case. The host then gets [`Event::Stopped`](crate::Event).
+    /// records. It stops at the deadline in any case. The host then gets all remaining events whatever the
+    /// budget, and last [`Event::Stopped`](crate::Event).
     /// That event also waits until the subscribers of each publisher have taken its last records. The direct transport
     /// counts what the deadline cuts off, in [`Counters::published_dropped`](crate::Counters::published_dropped).
     ///

@@ -2,9 +2,9 @@
 
 use std::net::TcpStream;
 
-use wakeful::{Event, LostReason, Outbox, OwnedEvent, Transport};
+use wakeful::{Event, LostReason, Outbox, OwnedEvent, Transport, host_fn};
 use wakeful_testkit::steps::{lost, texts};
-use wakeful_testkit::{Node, Watchdog, arrive, ms, s, transport, until};
+use wakeful_testkit::{Node, Watchdog, arrive, ms, s, settle, transport, until};
 
 use super::{CROWD, besieged, builder, crowded, hasty};
 use crate::sessions::kit::{Rig, listener};
@@ -41,17 +41,37 @@ fn a_host_that_turns_rarely_accepts_a_crowd_beyond_its_budget() {
     assert_eq!(silent(&node), 120);
 }
 
-/// So many `Opened` would hold the accepts back, if an earlier turn had left them.
+/// So many `Opened` would hold the accepts of a faster host back.
 #[test]
 #[ignore = "needs 900 file descriptors"]
-fn the_events_of_its_own_newcomers_do_not_end_the_accepts_of_a_turn() {
-    let mut rig = Rig::on(Node::of(hasty(false).build().unwrap()), listener());
-    let _clients: Vec<TcpStream> = (0..400).map(|_| rig.connect()).collect();
-    arrive();
-    for _ in 0..2 {
-        let _ = rig.node.pass(s(1));
+fn a_host_that_turns_rarely_accepts_newcomers_while_the_events_of_earlier_ones_wait() {
+    let (mut rig, mut clients) = (Rig::on(Node::of(hasty(false).build().unwrap()), listener()), Vec::new());
+    for count in [350, 50] {
+        clients.extend((0..count).map(|_| rig.connect()));
+        arrive();
+        for _ in 0..2 {
+            let _ = rig.node.pass(ms(500));
+        }
+        assert_eq!(rig.node.engine.snapshot().sessions.len(), clients.len());
     }
-    assert_eq!(rig.node.engine.snapshot().sessions.len(), 400);
+    assert!(rig.node.events().len() < 350 - 256, "enough events have waited");
+}
+
+#[test]
+fn a_handler_that_turns_slow_overruns_the_budget_for_one_peer_only() {
+    let (mut node, clients) = crowded(builder(true), 3);
+    let send = |count| clients.iter().for_each(|client| (0..count).for_each(|_| client.message("m")));
+    send(100);
+    settle(&mut [&mut node]);
+    send(16);
+    arrive();
+    let mut calls = Vec::new();
+    while calls.iter().sum::<u32>() < 48 {
+        let mut slow = host_fn(|_, _| std::thread::sleep(ms(2)));
+        calls.push(node.engine.turn_for(ms(1), &mut slow).records);
+        assert!(calls.len() < 1_000, "{calls:?}");
+    }
+    assert!(calls.iter().filter(|records| **records > 1).count() <= 1, "{calls:?}");
 }
 
 #[test]
