@@ -462,6 +462,10 @@ impl Engine {
         host_state::finish_stops(&mut self.core, until);
         monitor::drain_events(&mut self.core);
         turn::deliver_to_the_last(&mut self.core, host);
+        // The polls of this call have silenced the descriptor.
+        if self.core.io.is_woken() {
+            self.core.io.wake();
+        }
     }
 
     /// Returns a copy of what the engine knows now.

@@ -9,12 +9,12 @@ use super::session::draining;
 use super::time_outs::Asked;
 use super::transfer::{confirmation, reclaim, writable};
 use super::{certificates, deadlines, flushing, session, timers};
-use crate::clock::{ClockTime, nanos};
+use crate::clock::ClockTime;
 use crate::io::{Io, Owner, TlsStep};
 use crate::state::Core;
 use crate::state::events::{BACKLOG_MAX, Source};
 use crate::state::host::Handlers;
-use crate::state::schedule::{Due, DueReason, LONG_GAP, Need};
+use crate::state::schedule::{Due, DueReason, Need};
 use crate::task::{Task, Tasks};
 use crate::wire::HostState;
 
@@ -227,10 +227,9 @@ fn scan(core: &Core) -> Need {
     Need::work(core.ends.scan.is_under_way() || core.host.handlers == Handlers::JustPrepared)
 }
 
-/// Newcomers that wait for their accept give up, so a host that turns rarely gets a longer backlog of them.
+/// A client that is not accepted gets no ping, and gives up. So only the events of newcomers that are gone hold back accepts.
 fn has_many_newcomers(core: &Core) -> bool {
-    let gaps = core.watch.moment().gap_nanos / nanos(LONG_GAP);
-    core.events.backlog(Source::Accepts) / BACKLOG_MAX > gaps as usize
+    core.events.backlog(Source::Accepts) >= BACKLOG_MAX + core.sessions.links.len() + core.table.len()
 }
 
 fn accepts(core: &Core) -> Need {

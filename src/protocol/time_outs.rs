@@ -8,7 +8,7 @@ use crate::requests::outgoing::Requests;
 use crate::requests::overdue::Backlog;
 use crate::state::Core;
 use crate::state::connection::Side;
-use crate::state::events::{Source, Unanswered};
+use crate::state::events::{BACKLOG_MAX, Source, Unanswered};
 use crate::state::ids::ConnectionIx;
 use crate::state::schedule::{DueReason, ITEMS_PER_STEP, Need};
 
@@ -38,16 +38,19 @@ impl Asked {
     }
 
     pub(super) fn need(self, core: &Core) -> Need {
-        let (reason, source) = match self {
-            Self::Peers => (DueReason::TimeOut, Source::TimeOuts),
-            Self::Sessions => (DueReason::Session, Source::SessionTimeOuts),
-        };
-        Need::timer(reason, self.requests(core).earliest()).unless(core.events.holds_back(source))
+        let reason = if let Self::Peers = self { DueReason::TimeOut } else { DueReason::Session };
+        Need::timer(reason, self.requests(core).earliest()).unless(core.events.holds_back(self.source()))
+    }
+
+    fn source(self) -> Source {
+        if let Self::Peers = self { Source::TimeOuts } else { Source::SessionTimeOuts }
     }
 
     pub(super) fn need_of_looks(self, core: &Core) -> Need {
         let owners = &self.requests(core).overdue.owners;
-        Need::work(!owners.is_empty()).passing(!owners.is_empty(), owners.is_in_pass())
+        let need = Need::work(!owners.is_empty()).passing(!owners.is_empty(), owners.is_in_pass());
+        // With the same limit, new time-outs would refill the backlog before any look.
+        need.unless(core.events.backlog(self.source()) >= 2 * BACKLOG_MAX)
     }
 
     /// Lets some requests time out, or wait for a look.

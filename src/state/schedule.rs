@@ -7,9 +7,6 @@ use crate::task::{Agenda, Task, Tasks};
 
 /// One step takes so many items that need no system call, such as requests that end.
 pub(crate) const ITEMS_PER_STEP: usize = 16;
-/// After a gap of this length, the engine reads before it handles: a cancellation may lie behind its request, or a newer
-/// record behind a published one.
-pub(crate) const LONG_GAP: Duration = Duration::from_millis(10);
 /// Work for peers gets an allowance after the first wait, and is completed after the second. The promise is 500 ms, and
 /// completing takes time, too.
 const WAIT_MIN: Duration = Duration::from_millis(100);

@@ -55,7 +55,8 @@ impl<'a> ToHost<'a> {
         if core.awaits_event(account) || !core.rotation.has_time() {
             core.rotation.end_share(account);
         }
-        self.crowded = (core.events.len() >= BACKLOG_MAX).then_some(account);
+        // Time-outs alone keep up to twice `BACKLOG_MAX` events waiting.
+        self.crowded = (core.events.len() >= 4 * BACKLOG_MAX).then_some(account);
     }
 
     /// Passes a record. If its handler adds to a long queue of events, the next record of its peer waits for them.

@@ -4,6 +4,7 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
+use super::LONG_GAP;
 use super::events::ToHost;
 use super::receive::make_way;
 use crate::clock::{Moment, nanos};
@@ -18,7 +19,6 @@ use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::PublisherInfo;
-use crate::state::schedule::LONG_GAP;
 use crate::wire::numbered::RECORDS_AT;
 use crate::wire::pack;
 

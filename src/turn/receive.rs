@@ -1,5 +1,6 @@
 //! The receive phase of a turn: one rotation over the sockets with input. Here a record reaches the host.
 
+use super::LONG_GAP;
 use super::events::{AnyHost, ToHost};
 use super::pack::{channel_name, serve_like_messages};
 use crate::clock::{RealTime, nanos};
@@ -14,7 +15,6 @@ use crate::protocol::{calls, flushing};
 use crate::rotation::{AccountKey, COUNT_CAP, Held, Load, RotationEnd, ServedSocket};
 use crate::state::Core;
 use crate::state::ids::{ConnectionIx, SocketIx};
-use crate::state::schedule::LONG_GAP;
 use crate::state::sessions::FIRST_OWNER;
 use crate::state::table::{Attached, SocketEntry, Traffic};
 use crate::wire::{Outcome, pack};

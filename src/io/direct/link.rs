@@ -181,7 +181,7 @@ impl Link {
         match &mut self.stream {
             None => Filled::Ended,
             Some(_) if self.input.unread == Unread::Nothing => Filled::Empty,
-            Some(stream) => self.input.read(stream, needed, (size_min.min(2 * most), most), &mut shared.pool),
+            Some(stream) => self.input.read(stream, needed, (size_min, most), &mut shared.pool),
         }
     }
 

@@ -285,8 +285,11 @@ impl Publisher {
     pub(super) fn publish(&mut self, pool: &mut Pool, topic: &[u8], parts: &[&[u8]], records: u32) -> bool {
         let (number, mut is_wanted) = (self.batch.messages.len() as u32, false);
         self.filters.find(topic, |reader| {
+            // The filters of a subscriber that has gone are removed in steps.
+            let Subscriber { link: Some(_), runs, .. } = &mut self.subscribers[reader as usize] else {
+                return;
+            };
             is_wanted = true;
-            let runs = &mut self.subscribers[reader as usize].runs;
             match runs.last_mut() {
                 Some(run) if run.end >= number => run.end = number + 1,
                 Some(_) => runs.push(number..number + 1),

@@ -30,6 +30,11 @@ const CATCH_UP_BYTES: usize = 1 << 20;
 /// What the caller gets in place of bytes that break ZMTP. It ends the connection as after any invalid record.
 const BROKEN: Message = Message { encoded: 0, bytes: 0, last: 0, parts: 0, is_truncated: true };
 
+/// A strict step fills only a part of a buffer, and a new one must be cleared.
+fn read_bytes(shared: &Shared) -> usize {
+    if shared.is_strict() { READ_BYTES / 2 } else { READ_BYTES }
+}
+
 impl Direct {
     #[inline(always)]
     pub(in crate::io) fn receive(
@@ -60,7 +65,7 @@ impl Direct {
         // Most reads find no earlier input, and bring whole records.
         if link.input.is_empty() && link.catch_up_bytes == 0 {
             into.clear(&mut shared.pool);
-            match link.read(shared, 1, READ_BYTES) {
+            match link.read(shared, 1, read_bytes(shared)) {
                 Filled::Bytes(read) if link.gap == self.gaps => bytes = read,
                 filled => {
                     self.note_filled(shared, index, filled);
@@ -94,7 +99,7 @@ impl Direct {
             matches!(link.stage, Stage::Open(_)) && link.listing == Listing::Quiet && link.input.is_used_up()
         })?;
         link.input.unread = Unread::Maybe;
-        match link.read(shared, 1, READ_BYTES) {
+        match link.read(shared, 1, read_bytes(shared)) {
             Filled::Empty => return Some(false),
             Filled::Bytes(_) => {}
             Filled::Ended => link.input.unread = Unread::ToTheEnd,
@@ -140,7 +145,7 @@ impl Direct {
                 return Reading::PassedOver;
             }
             let filled = match decoded {
-                Decoded::Needs(needed) => self.links.read(shared, index, needed, READ_BYTES),
+                Decoded::Needs(needed) => self.links.read(shared, index, needed, read_bytes(shared)),
                 Decoded::Command { body, used } => match self.obey(shared, index, body, used) {
                     Ok(()) => {
                         commands += 1;

@@ -56,7 +56,7 @@ pub(super) fn take_control(core: &mut Core, index: ConnectionIx, received: &Rece
     debug_assert_eq!(step, ForHost::Nothing);
 }
 
-#[inline(always)]
+#[inline]
 fn count(core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.note_record(core.watch.moment().now);

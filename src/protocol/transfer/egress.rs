@@ -9,6 +9,7 @@ use crate::state::Core;
 use crate::state::connection::phase::Phase;
 use crate::state::connection::sending::Sending;
 use crate::state::connection::{Connection, PendingControl, Side};
+use crate::state::ends::Ends;
 use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
 use crate::state::table::Table;
@@ -86,8 +87,7 @@ pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
         (connection.queue.is_socket_full(), &mut *connection);
     let mut flush = Flush::new(io, socket, side.address(bound_as.as_ref()));
     queue.flush_payload(io, |io, outgoing| flush.send(io, outgoing))?;
-    flush.progress.note(was_socket_full, sending, connection);
-    ends.touch(connection);
+    flush.progress.note(was_socket_full, sending, ends, connection);
     let is_awaited =
         connection.wants_room || connection.holds_requests || connection.sent.blocked_since.is_some();
     if is_awaited || connection.queue.has_payload() {
@@ -133,9 +133,19 @@ impl<'a> Flush<'a> {
 
 impl Progress {
     #[inline]
-    fn note(self, was_socket_full: bool, sending: &mut Sending, connection: &mut Connection) {
+    fn note(
+        self,
+        was_socket_full: bool,
+        sending: &mut Sending,
+        ends: &mut Ends,
+        connection: &mut Connection,
+    ) {
         if was_socket_full && self.has_moved {
             sending.moved_at = None;
+        }
+        // Each turn tries a full socket again. If that alone caused work, the turns would never end.
+        if self.has_moved {
+            ends.touch(connection);
         }
         if self.is_cut_short {
             flush_soon(sending, connection);
@@ -153,7 +163,7 @@ fn flush_with_controls(
     let Some(connection) = core.table.get(index) else { return Ok(left) };
     let deferred = deferred(core, connection);
     let is_paused = is_paused(core, connection);
-    let Core { table, io, sending, receiving, topologies, watch, .. } = core;
+    let Core { table, io, sending, receiving, topologies, watch, ends, .. } = core;
     let Some(connection) = table.get_mut(index) else { return Ok(left) };
     let Connection { queue, side, bound_as, control, window, ledger, topology, lane, pair, .. } = connection;
     let greeting = if matches!(side, Side::Dialled { .. }) { Announce::Hello } else { Announce::Admit };
@@ -188,7 +198,7 @@ fn flush_with_controls(
     })?;
     // After a full socket a probe goes before the payload, and otherwise behind what can leave.
     let behind_probe = if was_socket_full { first_waiting } else { queue.first_serial() };
-    flush.progress.note(was_socket_full, sending, connection);
+    flush.progress.note(was_socket_full, sending, ends, connection);
     note_controls(core, index, left, is_paused, behind_probe);
     note_room(core, index);
     if left.contains(Control::Grant) {
@@ -206,7 +216,7 @@ fn note_controls(
     behind_probe: Option<u64>,
 ) {
     let Core { table, sending, liveness, watch, ends, .. } = core;
-    let Some(connection) = table.get_mut(index) else { return };
+    let Some(connection) = table.get_mut(index).filter(|_| !left.is_empty()) else { return };
     ends.touch(connection);
     let moment = watch.moment();
     if let (true, Some(key), Some(id)) =

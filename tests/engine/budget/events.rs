@@ -8,7 +8,7 @@ use wakeful::{
     Client, Completion, Event, Outbox, Packet, RequestId, SessionDialler, SessionEvent, SessionOutcome,
     Unanswered, host_fn,
 };
-use wakeful_testkit::raw::{ACK, Raw, probe};
+use wakeful_testkit::raw::{ACK, Raw, probe, reply};
 use wakeful_testkit::{Node, Watchdog, arrive, channel, mesh::named, ms, rid, s, settle, wait_until};
 
 use super::{builder, crowded, hasty};
@@ -196,19 +196,20 @@ fn a_record_waits_for_the_event_that_explains_it_and_other_records_do_not() {
 
 #[test]
 fn a_peer_whose_records_cause_events_waits_for_them_while_very_many_wait() {
+    const COUNT: usize = 2 * MANY;
     let (mut node, clients) = crowded(hasty(true), 1);
-    let (_server, mut requests) = unanswered(&mut node, MANY, s(60));
-    (0..MANY / 10).for_each(|_| clients[0].message("cancel ten"));
+    let (_server, mut requests) = unanswered(&mut node, COUNT, s(60));
+    (0..COUNT / 10).for_each(|_| clients[0].message("cancel ten"));
     arrive();
     let (mut ended, mut backlog_max) = (0, 0);
-    while ended < MANY {
+    while ended < COUNT {
         slow_turn(&mut node, |event, outbox| match event {
             Event::Message { .. } => requests.drain(..10).for_each(|it| assert!(outbox.cancel(it))),
             _ => ended += 1,
         });
-        backlog_max = backlog_max.max(MANY - requests.len() - ended);
+        backlog_max = backlog_max.max(COUNT - requests.len() - ended);
     }
-    assert!((256..300).contains(&backlog_max), "{backlog_max}");
+    assert!((1_024..1_070).contains(&backlog_max), "{backlog_max}");
 }
 
 #[test]
@@ -222,4 +223,20 @@ fn time_outs_wait_while_very_many_of_their_events_do() {
         backlog_max = backlog_max.max(MANY - node.engine.snapshot().requests - ended);
     }
     assert!((200..300).contains(&backlog_max), "{backlog_max}");
+}
+
+/// Each of them first waits for a look at the server's input.
+#[test]
+fn time_outs_wait_in_the_same_way_if_their_server_has_input() {
+    let mut node = Node::of(hasty(true).build().unwrap());
+    let (server, _) = unanswered(&mut node, 2 * MANY, ms(500));
+    (0..20).for_each(|_| server.send(&reply(u64::MAX, 0), &[]));
+    arrive();
+    node.now += ms(500);
+    let (mut ended, mut backlog_max) = (0, 0);
+    while ended < 2 * MANY {
+        ended += slow_turn(&mut node, |_, _| {});
+        backlog_max = backlog_max.max(2 * MANY - node.engine.snapshot().requests - ended);
+    }
+    assert!((200..550).contains(&backlog_max), "{backlog_max}");
 }

@@ -6,6 +6,7 @@ use wakeful::{Event, LostReason, Outbox, OwnedEvent, Transport, host_fn};
 use wakeful_testkit::steps::{lost, texts};
 use wakeful_testkit::{Node, Watchdog, arrive, ms, s, settle, transport, until};
 
+use super::events::slow_turn;
 use super::{CROWD, besieged, builder, crowded, hasty};
 use crate::sessions::kit::{Rig, listener};
 
@@ -41,20 +42,21 @@ fn a_host_that_turns_rarely_accepts_a_crowd_beyond_its_budget() {
     assert_eq!(silent(&node), 120);
 }
 
-/// So many `Opened` would hold the accepts of a faster host back.
 #[test]
 #[ignore = "needs 900 file descriptors"]
-fn a_host_that_turns_rarely_accepts_newcomers_while_the_events_of_earlier_ones_wait() {
+fn newcomers_are_accepted_while_the_events_of_many_earlier_ones_wait() {
     let (mut rig, mut clients) = (Rig::on(Node::of(hasty(false).build().unwrap()), listener()), Vec::new());
+    let mut opened = 0;
     for count in [350, 50] {
         clients.extend((0..count).map(|_| rig.connect()));
         arrive();
         for _ in 0..2 {
-            let _ = rig.node.pass(ms(500));
+            rig.node.now += ms(500);
+            opened += slow_turn(&mut rig.node, |_, _| {});
         }
         assert_eq!(rig.node.engine.snapshot().sessions.len(), clients.len());
     }
-    assert!(rig.node.events().len() < 350 - 256, "enough events have waited");
+    assert!(opened < 350 - 256, "enough events have waited");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use wakeful::{Config, Engine, Inbox};
-use wakeful_testkit::{ms, s, transport};
+use wakeful_testkit::{Node, ms, s, transport, until_ready};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -56,6 +56,19 @@ fn the_descriptor_shows_a_wake_up_before_and_after_the_turn_that_finds_it() {
             turn(&mut engine);
         }
     }
+}
+
+#[test]
+fn the_descriptor_shows_a_wake_up_that_the_turns_of_a_stop_have_found() {
+    let (mut server, at) = Node::server("server");
+    let mut client = Node::client("client", &at);
+    until_ready(&mut [&mut server, &mut client], 1);
+    // The stop waits for its confirmation.
+    client.send("last");
+    is_readable(&mut client.engine, ms(0));
+    client.engine.waker().wake();
+    client.engine.stop(&mut Inbox::default());
+    assert!(is_readable(&mut client.engine, ms(0)));
 }
 
 #[test]

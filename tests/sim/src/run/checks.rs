@@ -57,7 +57,9 @@ impl Run {
             if matches!(self.theme, Theme::Pauses | Theme::Changes) && on < self.nodes.len() {
                 self.fail(format!("node {at} judged node {on} ({name}) because of a pause or a change"));
             }
-            if !self.has_faults && !is_own_doing(name) {
+            // Without credit, an ACK waits behind all the records that have piled up in a row of naps.
+            let may_pile_up = self.has_napped && !has_credit(at, on);
+            if !self.has_faults && !may_pile_up && !is_own_doing(name) {
                 self.fail(format!("node {at} judged node {on} ({name}) in a run without faults"));
             }
             // A publisher that continues sends its next beacon within 5 s.
