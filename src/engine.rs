@@ -288,16 +288,17 @@ impl Engine {
         self.run(self.core.clock.at(now), Budget::of_call(begun, None), &mut host)
     }
 
-    fn run(&mut self, now: ClockTime, budget: Budget, host: &mut dyn AnyHost) -> Report {
+    fn run(&mut self, now: ClockTime, mut budget: Budget, host: &mut dyn AnyHost) -> Report {
         let begun = budget.begun;
         self.check_process_at(begun);
-        let (is_fresh, mut poll_error) = (self.has_just_polled(now, begun), None);
-        if !is_fresh {
+        let mut poll_error = None;
+        budget.is_fresh = self.has_just_polled(now, begun);
+        if !budget.is_fresh {
             self.polled.0 = begun;
             poll_error = self.poll(Some(Duration::ZERO)).err();
         }
         self.polled.1 = false;
-        turn::run(&mut self.core, now, &Budget { is_fresh, ..budget }, poll_error, host)
+        turn::run(&mut self.core, now, &budget, poll_error, host)
     }
 
     /// Returns whether a turn can do without its own poll: it follows a wait at once, or continues the last turn.

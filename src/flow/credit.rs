@@ -46,6 +46,7 @@ impl Credit {
     }
 
     /// Returns whether the next frame may have this cost.
+    #[inline]
     pub(super) fn pays_at_once(&self, cost: u64) -> bool {
         cost <= HEAD_BYTES_MAX as u64 && self.sent + cost <= self.limit || cost <= self.frame_cost_max()
     }

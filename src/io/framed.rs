@@ -59,6 +59,7 @@ impl Framed {
     }
 
     /// Returns the last frame.
+    #[inline]
     pub(super) fn last(&self) -> &[u8] {
         &self.bytes()[self.message.encoded - self.message.last..]
     }

@@ -123,7 +123,6 @@ impl Check {
     }
 
     /// Returns the nanoseconds of watched time until that is so.
-    #[inline]
     pub(super) fn until_first_look(&self, moment: &Moment) -> u64 {
         self.deadline.nanos_since(moment.watched.plus(SECOND_LOOK))
     }

@@ -331,7 +331,6 @@ impl Liveness {
     }
 
     /// Returns the earliest grid point.
-    #[inline]
     pub(crate) fn probes_at(&self) -> Option<ClockTime> {
         self.grid.first().map(|((at, _), _)| at)
     }
@@ -384,7 +383,6 @@ impl Liveness {
 
     /// Begins a pass of looks at the sockets of all checks whose evidence is missing, unless one is under way. Call this once
     /// in each turn, after the probes.
-    #[inline]
     pub(crate) fn begin_looks(&mut self, moment: &Moment) {
         if self.cursor.is_none() {
             self.go_to(self.suspects.head(), moment);
@@ -392,7 +390,6 @@ impl Liveness {
     }
 
     /// Returns whether a pass that begins now may have a look to take.
-    #[inline]
     pub(crate) fn may_look(&self, moment: &Moment) -> bool {
         self.suspects.head().is_some()
             || self.armed.head().is_some_and(|first| self.checks[first as usize].is_near_deadline(moment))
@@ -427,7 +424,6 @@ impl Liveness {
     }
 
     /// Sets the cursor to a check. Each ring is in the order of time, so the first check that needs no look ends it.
-    #[inline]
     fn go_to(&mut self, index: Option<u32>, moment: &Moment) {
         let is_recent = |index: &u32| {
             self.checks[*index as usize].suspected.is_some_and(|at| moment.now.since(at) < SECOND_LOOK)

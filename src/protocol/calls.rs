@@ -28,20 +28,19 @@ const LOST: SendError = SendError::RouteNotConnected(NoRoute::Lost);
 /// Accepts a message of a client with one server, if it joins an open pack. Returns whether it has. This is all that most
 /// messages of a burst need.
 #[inline]
-pub(crate) fn join_only_server(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> bool {
-    let Some(index) = only_server(core, to).filter(|_| check_parts(parts, 1).is_ok()) else { return false };
-    let Some(only) = core.table.get_mut(index) else { return false };
-    join(&mut core.sending, only, &message(to, None), parts)
+pub(crate) fn join_only_server(core: &mut Core, channel: &ChannelName, parts: &[&[u8]]) -> bool {
+    let Some(index) = only_server(core, channel).filter(|_| check_parts(parts, 1).is_ok()) else {
+        return false;
+    };
+    let Some(only) = core.table.get_mut(index).filter(|it| it.takes_work()) else { return false };
+    join(&mut core.sending, only, &Record::ChannelSend { channel: Name::from(channel) }, parts)
 }
 
-/// Returns the connection for a call to a channel with one server, if that takes calls, and the host neither leaves nor has
-/// news for its peers.
-#[inline]
-fn only_server(core: &mut Core, to: Target<'_>) -> Option<ConnectionIx> {
-    let Target::Channel(channel) = to else { return None };
+/// Returns the connection for a call to a channel with one server, if the host neither leaves nor has news for its peers.
+#[inline(always)]
+fn only_server(core: &mut Core, channel: &ChannelName) -> Option<ConnectionIx> {
     let may_call = core.host.state.admits() && !core.ends.scan.is_under_way();
-    let index = may_call.then(|| selection::only_server(&mut core.topologies, &core.table, channel))??;
-    core.table.get(index).is_some_and(Connection::takes_work).then_some(index)
+    may_call.then(|| selection::only_server(&mut core.topologies, &core.table, channel))?
 }
 
 /// Accepts a message if it joins the open pack of a connection. Returns whether it has.
@@ -305,7 +304,7 @@ fn send_answer(
 }
 
 /// Selects the connection for a call. It has `time_bytes` more for a peer that takes the time-out of a request.
-#[inline]
+#[inline(always)]
 fn pick(
     core: &mut Core,
     to: Target<'_>,
@@ -326,12 +325,11 @@ fn pick(
     }
     let packed = pack::packed_bytes(bytes, parts.len());
     let packed_for = move |member: &Connection| packed + time_bytes * usize::from(member.calls.is_extended);
-    if let Some(only) = only_server(core, to).and_then(|index| core.table.get(index)) {
-        if only.queue.has_room(packed_for(only)) {
-            return Ok(only.id.index());
-        }
+    let only = if let Target::Channel(channel) = to { only_server(core, channel) } else { None };
+    match only.and_then(|index| core.table.get(index)) {
+        Some(only) if only.takes_work() && only.queue.has_room(packed_for(only)) => Ok(only.id.index()),
+        _ => select(core, to, bytes, packed_for),
     }
-    select(core, to, bytes, packed_for)
 }
 
 /// Selects among several members. `packed_for` returns the packed size of the call for one of them.

@@ -60,7 +60,7 @@ impl<T> Pending<T> {
     }
 
     /// Adds an entry as the newest of `owner`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn add(&mut self, owner: u32, value: T) -> Result<Key, Full> {
         let at = owner as usize;
         if at >= self.chains.len() {
@@ -119,7 +119,7 @@ impl<T> Pending<T> {
     }
 
     /// Removes an entry, if it is still pending.
-    #[inline]
+    #[inline(always)]
     pub(super) fn remove(&mut self, key: Key) -> Option<(u32, T)> {
         let Entry { owner, older, newer, value } = self.slots.remove(key)?;
         let chain = &mut self.chains[owner as usize];

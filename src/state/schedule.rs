@@ -158,9 +158,8 @@ pub(crate) struct Calls {
     pub(crate) gap: u64,
     /// For how many of them it was away.
     pub(crate) away: u64,
-    /// When the last call really began and ended.
-    begun: RealTime,
-    pub(crate) ended: RealTime,
+    /// How many nanoseconds the turns of the last call have really taken.
+    pub(crate) took: u64,
     /// The time of the last call after a stall.
     woke_at: ClockTime,
 }
@@ -250,13 +249,12 @@ impl Schedule {
     /// An idle host sleeps for long, and a busy one may be late once. So a long gap counts only if the host has left work
     /// waiting after a long gap, for another long gap.
     #[inline]
-    pub(crate) fn note_call(&mut self, moment: &Moment, begun: RealTime) {
+    pub(crate) fn note_call(&mut self, moment: &Moment) {
         let calls = &mut self.calls;
         let gap = moment.now.nanos_since(std::mem::replace(&mut calls.called_at, moment.now));
         let last_gap = std::mem::replace(&mut calls.last_gap, gap);
         calls.gap = gap.min(if self.left.is_empty() { calls.gap } else { last_gap });
-        calls.away = calls.gap.saturating_sub(calls.ended.nanos_since(calls.begun));
-        calls.begun = begun;
+        calls.away = calls.gap.saturating_sub(std::mem::take(&mut calls.took));
         if gap > nanos(WATCH_STEP) {
             // The work of a stall falls due all at once, and needs its time. A wait that has had this excuse gets no second one.
             let woke_at = std::mem::replace(&mut calls.woke_at, moment.now);

@@ -92,7 +92,6 @@ impl Timers {
     }
 
     /// Returns when the next attempt is due.
-    #[inline]
     pub(crate) fn retry_at(&self) -> Option<ClockTime> {
         let retry = self.retries.peek().map(|&Reverse((at, _))| at);
         let completion = self.completions.front().map(|&(at, _)| at);

@@ -109,7 +109,7 @@ pub(crate) fn run(
         note_long_gap(core);
     }
     if !budget.is_repeated {
-        core.schedule.note_call(&moment, budget.begun);
+        core.schedule.note_call(&moment);
     }
     core.schedule.expire(moment.now);
     (core.schedule.polled_at, core.sending.is_deferred) = (budget.begun, false);
@@ -123,10 +123,11 @@ pub(crate) fn run(
     if cfg!(debug_assertions) {
         core.table.verify();
     }
-    let ended = done.at.unwrap_or_else(|| core.clock.now());
-    (core.schedule.wanted_at, core.schedule.calls.ended) = (next.map(|(at, _)| at), ended);
+    let took = done.at.unwrap_or_else(|| core.clock.now()).nanos_since(budget.begun);
+    core.schedule.wanted_at = next.map(|(at, _)| at);
+    core.schedule.calls.took += took;
     (core.sending.looked_at, core.sending.is_blocked) = (budget.begun, false);
-    core.stats.turns.add(ended.nanos_since(budget.begun));
+    core.stats.turns.add(took);
     core.stats.counters.turns_overdue += u64::from(done.was_overdue);
     let work_left = next.is_some_and(|(at, _)| at <= moment.now);
     if work_left {

@@ -42,10 +42,12 @@ impl Engine {
     /// check for a fork.
     #[inline]
     fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-        if self.core.sending.is_deferred && calls::join_only_server(&mut self.core, to, parts) {
-            return Ok(());
+        match (to, self.core.sending.is_deferred) {
+            (Target::Channel(channel), true) if calls::join_only_server(&mut self.core, channel, parts) => {
+                Ok(())
+            }
+            _ => self.send_any_message(to, parts),
         }
-        self.send_any_message(to, parts)
     }
 
     fn send_any_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
@@ -84,7 +86,7 @@ impl Outbox<'_> {
 
     #[inline]
     fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-        if calls::join_only_server(self.core, to, parts) {
+        if matches!(to, Target::Channel(channel) if calls::join_only_server(self.core, channel, parts)) {
             return Ok(());
         }
         calls::send_message(self.core, to, parts).map(drop).inspect_err(|error| self.note_refusal(*error))

@@ -186,6 +186,7 @@ impl Libzmq {
     /// Checks `most` listed sockets for input, and counts them off. Returns whether a socket has some; the first such socket is then at the
     /// front of the list. Sockets that belong to the caller are not listed. Costs nothing if no socket woke and
     /// no call was made.
+    #[inline(never)]
     pub(super) fn settle(&mut self, most: &mut usize) -> bool {
         while let Some(&index) = self.listed.front().filter(|_| *most > 0) {
             *most -= 1;

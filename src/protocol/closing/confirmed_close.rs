@@ -82,7 +82,6 @@ fn announce(core: &mut Core, index: ConnectionIx) {
 }
 
 /// Returns whether [`advance`] has a connection to look at.
-#[inline]
 pub(crate) fn has_work(core: &Core, now: ClockTime) -> bool {
     let Ends { confirming, last_calls, touched, .. } = &core.ends;
     touched.is_in_pass()

@@ -46,7 +46,6 @@ pub(crate) fn end(core: &mut Core, index: TopologyIx) {
 }
 
 /// Tells the host of each drain that is done, or whose deadline has come.
-#[inline]
 pub(crate) fn report(core: &mut Core) {
     let now = core.watch.moment().now;
     while let Some(at) =

@@ -24,7 +24,6 @@ pub(super) fn place_at(core: &Core, listener: SocketIx) -> Option<(TopologyIx, L
 }
 
 /// Adds the accepted connections that come with sockets of their own.
-#[inline]
 pub(crate) fn take_arrivals(core: &mut Core) {
     while let Some(arrival) = core.io.next_arrival() {
         match place_at(core, SocketIx::of_number(arrival.listener)) {

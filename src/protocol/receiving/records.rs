@@ -49,21 +49,13 @@ struct Violation;
 
 type Taken<'a> = Result<ForHost<'a>, Violation>;
 
-/// Handles a record that is not for the host.
+/// Handles a record that is not for the host, and has cost no credit.
 pub(super) fn take_control(core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
-    count(core, index, received);
-    let step = dispatch(core, index, received);
-    debug_assert_eq!(step, ForHost::Nothing);
-}
-
-#[inline]
-fn count(core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.note_record(core.watch.moment().now);
     core.ends.touch(connection);
-    if connection.has_credit() && is_charged(received.head) {
-        credit::refund(&mut core.sending, connection, cost(received.bytes, received.parts.len()));
-    }
+    let step = dispatch(core, index, received);
+    debug_assert_eq!(step, ForHost::Nothing);
 }
 
 /// Counts a record, and handles it if it is a valid application record on a ready connection. Any other must go to [`dispatch`].
@@ -73,17 +65,21 @@ pub(crate) fn take_payload<'a>(
     index: ConnectionIx,
     received: &Received<'a>,
 ) -> Option<ForHost<'a>> {
-    let command = Command::of_head(received.head);
-    if matches!(command, Some(Command::NodeSend | Command::ChannelSend))
-        && is_usual(&core.topologies, core.table.get(index)?, received)
+    let connection = core.table.get_mut(index)?;
+    if matches!(Command::of_head(received.head), Some(Command::NodeSend | Command::ChannelSend))
+        && is_usual(&core.topologies, connection, received)
     {
         count_usual(core, index, true);
         refund_usual(core, index, cost(received.bytes, received.parts.len()));
         return Some(ForHost::Message(Record::channel_of(received.head)));
     }
-    count(core, index, received);
-    let record = Record::parse_payload(command?, received.head, received.parts.len())?;
-    let connection = core.table.get(index)?;
+    connection.note_record(core.watch.moment().now);
+    core.ends.touch(connection);
+    if connection.has_credit() && is_charged(received.head) {
+        credit::refund(&mut core.sending, connection, cost(received.bytes, received.parts.len()));
+    }
+    let record =
+        Record::parse_payload(Command::of_head(received.head)?, received.head, received.parts.len())?;
     let fits = !received.exceeds(core.topologies.get(connection.topology).bytes_max as usize);
     if !(fits && connection.is_live() && is_allowed(&core.topologies, connection, &record)) {
         return None;

@@ -297,6 +297,7 @@ impl Connection {
     }
 
     /// Returns whether the last message had this head.
+    #[inline]
     pub(crate) fn is_usual_head(&self, head: &[u8]) -> bool {
         is_same_head(&self.last_head, head)
     }
