@@ -130,7 +130,7 @@ pub(crate) fn is_idle(Core { rotation, schedule, .. }: &Core) -> bool {
 /// Asks a task what it needs, and notes that.
 #[inline]
 pub(crate) fn ask(core: &mut Core, row: &Row) {
-    debug_assert!(std::ptr::eq(row, &TABLE[row.task as usize]), "the rows are in the order of their tasks");
+    debug_assert!(TABLE[row.task as usize].task == row.task, "the rows are in the order of their tasks");
     core.schedule.note(row.task, (row.need)(core), now(core));
 }
 
