@@ -70,7 +70,7 @@ impl<T> Slots<T> {
     }
 
     /// Adds a value. The caller must hold at most 2^32 values.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn insert(&mut self, value: T) -> Key {
         let generation = self.next;
         self.next = generation.checked_add(1).unwrap_or(NonZeroU32::MIN);
@@ -95,7 +95,7 @@ impl<T> Slots<T> {
         }
     }
 
-    #[inline(always)]
+    #[inline]
     pub(crate) fn remove(&mut self, key: Key) -> Option<T> {
         self.contains(key).then(|| self.slab.remove(key.index as usize).1)
     }

@@ -37,7 +37,7 @@ pub(crate) fn join_only_server(core: &mut Core, channel: &ChannelName, parts: &[
 }
 
 /// Returns the connection for a call to a channel with one server, if the host neither leaves nor has news for its peers.
-#[inline(always)]
+#[inline]
 fn only_server(core: &mut Core, channel: &ChannelName) -> Option<ConnectionIx> {
     let may_call = core.host.state.admits() && !core.ends.scan.is_under_way();
     may_call.then(|| selection::only_server(&mut core.topologies, &core.table, channel))?
@@ -304,7 +304,7 @@ fn send_answer(
 }
 
 /// Selects the connection for a call. It has `time_bytes` more for a peer that takes the time-out of a request.
-#[inline(always)]
+#[inline]
 fn pick(
     core: &mut Core,
     to: Target<'_>,

@@ -156,7 +156,7 @@ fn takes_work(table: &Table, connection: &Connection) -> bool {
 }
 
 /// Returns the connection for a call of a client with one server. This costs much less than [`select`].
-#[inline(always)]
+#[inline]
 pub(crate) fn only_server(
     topologies: &mut Topologies,
     table: &Table,

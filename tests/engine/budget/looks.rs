@@ -83,7 +83,9 @@ fn the_acks_of_a_repeated_probe_do_not_hide_that_of_the_next_one() {
     let mut rig = Rig::on(node, listener().heartbeat(s(300), s(600)));
     let crowd: Vec<_> = (0..20).map(|_| rig.open().0).collect();
     for _ in 0..100 {
-        crowd.iter().for_each(|socket| rig.write(socket, &message(b"busy")));
+        for socket in &crowd {
+            rig.write(socket, &message(b"busy"));
+        }
         client.answer();
         arrive();
         rig.node.now += s(1);
