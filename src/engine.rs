@@ -315,7 +315,7 @@ impl Engine {
 
     /// Sleeps until a socket is ready, the next turn is due, a signal arrives, a [`Waker`] is used, or `timeout` is
     /// over. Returns at once while work is left. After a stop, it also returns when the time of a closing socket is over.
-    /// Otherwise no turn falls due any more, so leave the loop at [`Event::Stopped`](crate::Event).
+    /// A stopped engine has no other timer, so leave the loop at [`Event::Stopped`](crate::Event).
     ///
     /// # Errors
     ///
