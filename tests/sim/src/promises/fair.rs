@@ -37,8 +37,6 @@ pub(super) struct Fair {
     unreceived: u64,
     /// A source that had input after too many of them, and what the host had got of it.
     starved: Option<(Source, Got)>,
-    /// Whether a record's handler may have caused an event that still waits. Behind very many, its peer waits for that.
-    may_await: bool,
     events: Wait,
     time_outs: Wait,
     /// The other events since a time-out fell due.
@@ -58,7 +56,6 @@ impl Fair {
         known: &Ordered,
     ) -> Result<(), String> {
         let (report, lap) = (turn.report, if turn.budget.is_strict { LAP_TURNS_MAX } else { 1 });
-        self.may_await = owed.has_event && (self.may_await || report.records > 0);
         self.check_receiving(turn, engine, known, lap)?;
 
         let events = turn.events().count() as u64;
@@ -88,8 +85,7 @@ impl Fair {
         let report = turn.report;
         let is_left = report.stopped == StopReason::TurnTime
             && report.records + report.held == 0
-            && turn.tally.reads == 0
-            && !self.may_await;
+            && turn.tally.reads == 0;
         self.unreceived = if is_left { self.unreceived + 1 } else { 0 };
         let most = IDLE_STEPS_MAX * lap;
         if self.starved.is_none() && self.unreceived.checked_rem(most) == Some(0) && is_left {
