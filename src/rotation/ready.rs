@@ -81,6 +81,15 @@ impl<R> Rotation<R> {
         if is_awaited { answer } else { work }
     }
 
+    /// Ends the share of a peer that cannot go on yet. Its ring gives up the time that it is owed, since empty shares would never
+    /// use that up.
+    pub(crate) fn stand_aside(&mut self, peer: AccountKey) {
+        self.end_share(peer);
+        if self.ready.contest.is_some() {
+            self.ready.lead = 0;
+        }
+    }
+
     /// Returns whether a socket is ready besides the one that is being served, which is the last of its ring.
     pub(crate) fn has_other_ready(&self) -> bool {
         let own = self.serving.as_ref().map(|serving| serving.socket);
@@ -165,6 +174,34 @@ mod tests {
             let [answers, work] = served(rings);
             let percent = 100 * answers * rings[0].1 / (answers * rings[0].1 + work * rings[1].1);
             assert!((49..=50).contains(&percent), "{rings:?}: {percent}");
+        }
+    }
+
+    #[test]
+    fn a_ring_whose_peer_stands_aside_does_not_keep_the_other_ring_waiting() {
+        for is_awaited in [false, true] {
+            let mut rotation = Rotation::<()>::new(Caps::default());
+            let accounts = [is_awaited, !is_awaited].map(|is_awaited| {
+                let (socket, account) = rotation.add_dedicated(u32::from(is_awaited), 0);
+                rotation.mark(socket);
+                rotation.set_awaited(socket, is_awaited);
+                account
+            });
+            let (mut now, mut handled) = (RealTime::START, 0);
+            for _ in 0..100 {
+                let running = rotation.begin_until(now, now);
+                let socket = rotation.next_socket(&running).expect("both are ready");
+                if socket.owner == u32::from(is_awaited) {
+                    rotation.stand_aside(accounts[0]);
+                    now = now.plus_nanos(100);
+                } else {
+                    assert_eq!(rotation.offer(accounts[1], 1, true), Offer::Deliver);
+                    (now, handled) = (now.plus(Duration::from_millis(1)), handled + 1);
+                }
+                rotation.note_time(now);
+                assert!(rotation.next_socket(&running).is_none(), "a turn without time serves one socket");
+            }
+            assert_eq!(handled, 50, "{is_awaited}");
         }
     }
 

@@ -52,7 +52,9 @@ impl<'a> ToHost<'a> {
             core.rotation.note_time(core.clock.now());
             catch_up(core);
         }
-        if core.awaits_event(account) || !core.rotation.has_time() {
+        if core.awaits_event(account) {
+            core.rotation.stand_aside(account);
+        } else if !core.rotation.has_time() {
             core.rotation.end_share(account);
         }
         // Time-outs alone keep up to twice `BACKLOG_MAX` events waiting.
