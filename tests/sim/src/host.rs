@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::simulated;
 
-use wakeful::{Completion, ConnectionId, Event, Host, LostReason, Outbox, Parts, Peer, RequestId};
+use wakeful::{Completion, ConnectionId, Event, Host, Outbox, Parts, Peer, RequestId};
 
 use crate::fuzz::FUZZER;
 use crate::guest::HONEST;
@@ -320,7 +320,7 @@ impl Host for Seen {
             Event::Disconnected { peer, reason, unhandled, .. } => {
                 self.note(format_args!("disconnected {peer}: {reason}, {unhandled} records wait"));
                 let known = self.connections.get_mut(&peer.connection()).map(Known::go);
-                self.disconnected(known, reason);
+                self.disconnected(known, Some(reason));
                 if self.style.closes_early {
                     outbox.close(peer.connection());
                 }
@@ -328,7 +328,7 @@ impl Host for Seen {
             Event::PublisherDisconnected { publisher, .. } => {
                 self.note(format_args!("publisher disconnected {publisher}"));
                 let known = self.publishers.get_mut(&node_at(publisher.endpoint())).map(Known::go);
-                self.disconnected(known, LostReason::Transport);
+                self.disconnected(known, None);
             }
             Event::Drained { is_complete, .. } => self.drained(is_complete),
             Event::Failed { endpoint, failure, .. } => {

@@ -61,7 +61,7 @@ pub struct Node {
     pub wakes_at: u64,
     pub turned_at: u64,
     /// Whether the last turn left work for the next one.
-    has_work_left: bool,
+    pub has_work_left: bool,
     /// The last time at which the host was working off slow events. A later event waits behind them.
     pub behind_events_at: u64,
     /// The time when the last turn ends.

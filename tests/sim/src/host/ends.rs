@@ -122,10 +122,12 @@ impl Seen {
         Some(wrong)
     }
 
-    /// Checks the early event at the end of a transport. `known` is its peer before the event.
-    pub(super) fn disconnected(&mut self, known: Option<Known>, reason: LostReason) {
-        match known {
-            Some(known) if !known.is_gone => self.lost(&known, reason),
+    /// Checks the early event at the end of a transport. `known` is its peer before the event. That of a publisher gives no
+    /// reason, which may still lie behind its records.
+    pub(super) fn disconnected(&mut self, known: Option<Known>, reason: Option<LostReason>) {
+        match (known.filter(|known| !known.is_gone), reason) {
+            (Some(known), Some(reason)) => self.lost(&known, reason),
+            (Some(known), None) => self.ends.extend(known.is_ready.then_some((known.node, "disconnected"))),
             _ => self.fail("a peer was disconnected twice, or outside its connection".into()),
         }
     }

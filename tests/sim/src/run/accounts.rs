@@ -175,6 +175,7 @@ impl Run {
             let Some(engine) = &mut node.engine else { continue };
             let snapshot = engine.snapshot();
             let is_done = node.turned_at > node.said_at
+                && !node.has_work_left
                 && engine.sockets().open == 1 + snapshot.subscribers.len()
                 && snapshot.subscribers.iter().all(|subscriber| subscriber.queued == 0);
             node.seen.check_copies(snapshot.counters.published_dropped, is_done && node.is_registered);

@@ -85,6 +85,7 @@ impl Run {
             if on < self.nodes.len()
                 && !(leaves(at) && name == "stopped")
                 && !(leaves(on) && name == if is_classic(&self.nodes[on]) { "transport" } else { "orderly" })
+                && !(leaves(on) && name == "disconnected")
                 && now > calm_at
                 && now < self.ends_at
             {
