@@ -190,6 +190,30 @@ fn an_empty_socket_completes_a_look_for_all_later_rotations() {
     assert_eq!(rotation.look(peer, Some(mark), || false), Some(Looked::Unread));
 }
 
+/// Its ACK may lie behind the records of its share.
+#[test]
+fn a_look_at_a_peer_with_credit_waits_until_its_socket_was_read_ahead() {
+    let mut rotation = Rotation::<u64>::new(CAPS);
+    let (socket, peer) = rotation.add_dedicated(0, 0);
+    rotation.set_credit(peer, true);
+    rotation.mark(socket);
+    let running = rotation.begin(now(0));
+    let served = rotation.next_socket(&running).unwrap();
+    rotation.leave(served, || now(0));
+    let Some(Looked::Begun(mark)) = rotation.look(peer, None, || false) else {
+        panic!("a share is not enough")
+    };
+    let pass = rotation.begin_ahead(now(0), now(1), false);
+    while rotation.next_ahead(&pass).is_some() {
+        assert_eq!(rotation.look(peer, Some(mark), || false), Some(Looked::Begun(mark)));
+        while rotation.may_read() {
+            rotation.offer_control(peer, 1);
+            rotation.done(|| now(0));
+        }
+    }
+    assert_eq!(rotation.look(peer, Some(mark), || false), Some(Looked::Unread));
+}
+
 #[test]
 fn records_of_unknown_senders_complete_a_look() {
     let (mut rotation, _, [peer, _]) = reading();

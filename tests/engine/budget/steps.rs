@@ -60,6 +60,26 @@ fn newcomers_are_accepted_while_the_events_of_many_earlier_ones_wait() {
 }
 
 #[test]
+fn accepts_wait_while_the_events_of_many_newcomers_that_have_gone_do() {
+    let mut rig = Rig::on(Node::of(hasty(false).build().unwrap()), listener());
+    let mut accepted = 0;
+    for _ in 0..5 {
+        let _clients: Vec<_> = (0..100).map(|_| rig.connect()).collect();
+        arrive();
+        for _ in 0..2 {
+            rig.node.now += ms(500);
+            slow_turn(&mut rig.node, |_, _| {});
+        }
+        for status in rig.node.engine.snapshot().sessions {
+            accepted += usize::from(rig.node.engine.reset_session(status.session.id()));
+        }
+    }
+    assert_eq!(accepted, 300);
+    let _last = rig.connect();
+    rig.until("the accepts go on", |rig| !rig.node.engine.snapshot().sessions.is_empty());
+}
+
+#[test]
 fn a_handler_that_turns_slow_overruns_the_budget_for_one_peer_only() {
     let (mut node, clients) = crowded(builder(true), 3);
     let send = |count| clients.iter().for_each(|client| (0..count).for_each(|_| client.message("m")));

@@ -13,7 +13,7 @@ use wakeful_testkit::mesh::named;
 use wakeful_testkit::raw::{REPLY, Raw, UPDATE, channel_request};
 use wakeful_testkit::steps::{lost, meet, next_token, texts};
 use wakeful_testkit::{
-    CHANNEL, Node, Watchdog, any, arrive, channel, ms, rid, s, settle, transport, until, wait_until,
+    CHANNEL, Node, Watchdog, any, arrive, channel, fill_by, ms, rid, s, settle, transport, until, wait_until,
 };
 
 use super::{CROWD, builder, crowded, hasty, serving};
@@ -146,6 +146,23 @@ fn room_that_a_cancellation_makes_behind_a_full_socket_is_reported() {
     assert!(requests.iter().all(|request| client.engine.cancel(*request)));
     settle(&mut [&mut client]);
     assert!(client.events().iter().any(|event| matches!(event, OwnedEvent::Writable { peer: Some(_), .. })));
+}
+
+#[test]
+fn a_close_that_waits_for_a_full_socket_leaves_no_work_to_turns_without_time() {
+    transport::pin(Transport::Direct);
+    let mut server = Node::without_credit();
+    let at = server.serve(Server::new(channel(), rid("server"), any()));
+    let mut client = Node::of(builder(true).build().unwrap()).dialling("client", &at);
+    meet(&mut server, &mut client);
+    fill_by(|| {
+        let sent = std::iter::from_fn(|| client.engine.send(&channel(), &[LARGEST]).ok()).count();
+        settle(&mut [&mut client]);
+        sent
+    });
+    client.engine.unregister(&Registration::Client(channel())).unwrap();
+    assert!((0..100).any(|_| !client.least_turn().work_left));
+    assert_eq!(client.engine.snapshot().connections.len(), 1, "the close still waits");
 }
 
 #[test]

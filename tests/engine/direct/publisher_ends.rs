@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use wakeful::{Endpoint, Engine, LostReason, OwnedEvent, Publisher, Registration, Subscriber, Transport};
 use wakeful_testkit::fanout::{published, ticks};
-use wakeful_testkit::{Node, WATCHDOG, any_path, ms, s, seeded, settle, transport, until};
+use wakeful_testkit::{Node, WATCHDOG, any_path, ms, s, seeded, settle, transport, until, wait_until};
 
 use super::node_with;
 
@@ -138,6 +138,23 @@ fn the_queue_of_a_subscriber_that_leaves_is_counted() {
         assert!(queued > 0);
         assert_eq!([dropped(&source), metric(&source)], [queued + u64::from(publishes); 2]);
     }
+}
+
+/// Its filters are removed in steps.
+#[test]
+fn a_subscriber_that_has_left_counts_no_further_drop() {
+    let builder = Engine::builder(seeded()).transport(Transport::Direct).strict_budget(true);
+    let subscriber = (0..200).fold(Subscriber::new(ticks()), |it, number| it.filter(&[b'a', number]));
+    let [mut source, sink] =
+        joined(Node::of(builder.build().unwrap()), Publisher::new(ticks(), any_path()), subscriber);
+    drop(sink.into_engine());
+    wait_until("its end", || {
+        let _ = source.least_turn();
+        source.engine.snapshot().subscribers.is_empty()
+    });
+    source.engine.publish(&ticks(), b"t", &[]).unwrap();
+    settle(&mut [&mut source]);
+    assert_eq!(dropped(&source), 0);
 }
 
 /// A waker ends a wait that would hang.
