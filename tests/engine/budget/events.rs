@@ -5,11 +5,13 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use wakeful::{
-    Client, Completion, Event, Outbox, Packet, RequestId, SessionDialler, SessionEvent, SessionOutcome,
-    Unanswered, host_fn,
+    Client, Completion, Config, Event, Outbox, Packet, RequestId, SessionDialler, SessionEvent,
+    SessionOutcome, Unanswered, host_fn,
 };
 use wakeful_testkit::raw::{ACK, Raw, probe, reply};
-use wakeful_testkit::{Node, Watchdog, arrive, channel, mesh::named, ms, rid, s, settle, wait_until};
+use wakeful_testkit::{
+    Node, Watchdog, arrive, channel, mesh::named, ms, rid, s, seeded, settle, transport, wait_until,
+};
 
 use super::{builder, crowded, hasty};
 use crate::sessions::kit::{HI, Rig, endpoint, listener, message, unless_blocked};
@@ -228,9 +230,10 @@ fn time_outs_wait_while_very_many_of_their_events_do() {
 /// Each of them first waits for a look at the server's input.
 #[test]
 fn time_outs_wait_in_the_same_way_if_their_server_has_input() {
-    let mut node = Node::of(hasty(true).build().unwrap());
+    let config = Config { receiving_time_max: ms(2), ..seeded() };
+    let mut node = Node::of(transport::builder(config).strict_budget(true).build().unwrap());
     let (server, _) = unanswered(&mut node, 2 * MANY, ms(500));
-    (0..20).for_each(|_| server.send(&reply(u64::MAX, 0), &[]));
+    (0..MANY).for_each(|_| server.send(&reply(u64::MAX, 0), &[]));
     arrive();
     node.now += ms(500);
     let (mut ended, mut backlog_max) = (0, 0);

@@ -150,7 +150,6 @@ fn room_that_a_cancellation_makes_behind_a_full_socket_is_reported() {
 
 #[test]
 fn a_close_that_waits_for_a_full_socket_leaves_no_work_to_turns_without_time() {
-    transport::pin(Transport::Direct);
     let mut server = Node::without_credit();
     let at = server.serve(Server::new(channel(), rid("server"), any()));
     let mut client = Node::of(builder(true).build().unwrap()).dialling("client", &at);
@@ -161,7 +160,8 @@ fn a_close_that_waits_for_a_full_socket_leaves_no_work_to_turns_without_time() {
         sent
     });
     client.engine.unregister(&Registration::Client(channel())).unwrap();
-    assert!((0..100).any(|_| !client.least_turn().work_left));
+    let busy = (0..100).filter(|_| client.least_turn().work_left).count();
+    assert!(busy < 20, "{busy}");
     assert_eq!(client.engine.snapshot().connections.len(), 1, "the close still waits");
 }
 
