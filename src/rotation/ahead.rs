@@ -79,6 +79,10 @@ impl<R> Rotation<R> {
         let last = self.serving.take().filter(|serving| serving.is_ahead).map(|serving| serving.socket);
         if let Some(index) = last.filter(|index| self.unread.head() == Some(*index)) {
             if now < pass.end || self.sockets[index].has_had_its_readings() {
+                // It was read, so its one peer has had its chance.
+                if self.sockets[index].is_dedicated() {
+                    self.sockets[index].complete_looks();
+                }
                 self.pass_over(index);
             }
         }
@@ -106,13 +110,9 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Lets the first socket wait anew behind all others, although it still has input. If it has one peer, that has had its chance.
+    /// Lets the first socket wait anew behind all others, although it still has input.
     fn pass_over(&mut self, index: u32) {
-        let socket = &mut self.sockets[index];
-        (socket.unread_since, socket.ahead_readings) = (self.polled_at, 0);
-        if socket.is_dedicated() {
-            socket.complete_looks();
-        }
+        (self.sockets[index].unread_since, self.sockets[index].ahead_readings) = (self.polled_at, 0);
         self.unread.start_after(&mut self.sockets, index);
     }
 }

@@ -11,12 +11,13 @@ use wakeful::{
     SessionListener, Transport, host_fn,
 };
 use wakeful_testkit::mesh::named;
+use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::{ACK, ADMIT, Raw, probe, reply};
 use wakeful_testkit::steps::lost;
 use wakeful_testkit::tls::{Authority, address};
 use wakeful_testkit::{
     Node, any, arrive, channel, ms, mute, pass_all, rid, s, seeded, settle, transport, until, until_ready,
-    zmtp,
+    wait_until, zmtp,
 };
 
 use super::{hasty, serving};
@@ -92,6 +93,42 @@ fn the_acks_of_a_repeated_probe_do_not_hide_that_of_the_next_one() {
         let _ = rig.node.least_turn();
     }
     assert_eq!(lost(&rig.node.events()), []);
+}
+
+/// Their sockets wait for so long that turns read ahead beyond the budget.
+#[test]
+fn the_last_messages_of_clients_that_have_exited_all_reach_a_host_that_turns_rarely() {
+    const COUNT: usize = 30;
+    transport::pin(Transport::Direct);
+    let (mut node, at) = serving(hasty(false));
+    let proxy = Proxy::to(&at);
+    let mut clients: Vec<_> =
+        (0..COUNT).map(|number| Node::client(&number.to_string(), &proxy.endpoint)).collect();
+    let mut nodes: Vec<_> = clients.iter_mut().chain([&mut node]).collect();
+    until(&mut nodes, "all are ready", |nodes| nodes[COUNT].ready_peers() == COUNT);
+    settle(&mut nodes);
+    node.events();
+    for client in &mut clients {
+        client.send("last");
+    }
+    arrive();
+    proxy.tear();
+    arrive();
+    let (mut messages, mut gone) = (0, 0);
+    wait_until("all have gone", || {
+        node.now += ms(200);
+        let mut slow = host_fn(|event, _| match event {
+            Event::Message { .. } => {
+                messages += 1;
+                std::thread::sleep(ms(5));
+            }
+            Event::Lost { .. } => gone += 1,
+            _ => {}
+        });
+        let _ = node.engine.turn_at(node.now, &mut slow);
+        gone == COUNT
+    });
+    assert_eq!(messages, COUNT);
 }
 
 #[test]
