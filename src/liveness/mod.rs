@@ -409,7 +409,7 @@ impl Liveness {
         look: impl FnOnce(u32, Option<NonZeroU32>) -> Look,
     ) -> Option<Verdict> {
         // Answers and ends may have moved the cursor to a check that needs no look.
-        self.go_to(self.cursor, moment);
+        self.go_to(Some(self.cursor?), moment);
         let index = self.cursor?;
         self.cursor = self.behind(index);
         let check = &mut self.checks[index as usize];

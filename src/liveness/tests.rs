@@ -127,6 +127,17 @@ impl Rig {
 }
 
 #[test]
+fn a_pass_of_looks_that_has_ended_does_not_begin_again() {
+    let mut rig = Rig::new();
+    rig.begin(0);
+    for _ in 0..15 {
+        rig.pass(s(1));
+    }
+    assert_eq!(rig.judge(|_, _| Look::Begun(NonZeroU32::MIN)), []);
+    assert_eq!(rig.liveness.judge(&rig.moment, |_, _| panic!("a second look")), None);
+}
+
+#[test]
 fn a_silent_peer_causes_two_warnings_and_a_verdict_at_exactly_15_s() {
     let mut rig = Rig::new();
     let (_, id) = rig.begin(7);
