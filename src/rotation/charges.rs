@@ -3,7 +3,6 @@
 use super::meter::{Measured, Meter, STRIDE_MAX};
 use super::peer::{Cap, Cost};
 use super::serve::{ServedSocket, peer_mut};
-use super::socket::Stop;
 use super::{AccountKey, Load, Rotation};
 use crate::clock::RealTime;
 
@@ -93,7 +92,7 @@ impl<R> Rotation<R> {
         self.meter.begin(now);
         self.pay(payer, reading);
         if self.meter.now() >= self.turn_end {
-            self.stop(Stop::TurnTime);
+            self.end_time();
         }
         if let Some(serving) = self.serving.as_ref().filter(|serving| serving.is_ahead) {
             self.note_reading_ahead(serving.socket);

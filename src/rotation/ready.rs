@@ -81,11 +81,11 @@ impl<R> Rotation<R> {
         if is_awaited { answer } else { work }
     }
 
-    /// Ends the share of a peer that cannot go on yet. Its ring gives up the time that it is owed, since empty shares would never
-    /// use that up.
+    /// Ends the share of a peer that cannot go on yet. If the turn ends with it, its ring gives up the time that it is owed: one
+    /// empty share in each turn would never use that up.
     pub(crate) fn stand_aside(&mut self, peer: AccountKey) {
         self.end_share(peer);
-        if self.ready.contest.is_some() {
+        if !self.has_time() {
             self.ready.lead = 0;
         }
     }
@@ -192,8 +192,9 @@ mod tests {
                 let running = rotation.begin_until(now, now);
                 let socket = rotation.next_socket(&running).expect("both are ready");
                 if socket.owner == u32::from(is_awaited) {
-                    rotation.stand_aside(accounts[0]);
                     now = now.plus_nanos(100);
+                    rotation.note_time(now);
+                    rotation.stand_aside(accounts[0]);
                 } else {
                     assert_eq!(rotation.offer(accounts[1], 1, true), Offer::Deliver);
                     (now, handled) = (now.plus(Duration::from_millis(1)), handled + 1);
@@ -203,6 +204,27 @@ mod tests {
             }
             assert_eq!(handled, 50, "{is_awaited}");
         }
+    }
+
+    #[test]
+    fn a_ring_keeps_its_time_while_its_peers_stand_aside_within_the_turn() {
+        let mut rotation = Rotation::<()>::new(Caps::default());
+        let accounts: Vec<_> = (0..10).map(|owner| rotation.add_dedicated(owner, 0)).collect();
+        accounts.iter().for_each(|(socket, _)| rotation.mark(*socket));
+        rotation.set_awaited(accounts[0].0, true);
+        let (mut now, mut order) = (RealTime::START, Vec::new());
+        for _ in 0..2 {
+            let running = rotation.begin(now);
+            while let Some(socket) = rotation.next_socket(&running) {
+                now = now.plus_nanos(if socket.owner == 0 { 3_000_000 } else { 100 });
+                rotation.note_time(now);
+                if socket.owner > 0 {
+                    rotation.stand_aside(accounts[socket.owner as usize].1);
+                }
+                order.push(socket.owner);
+            }
+        }
+        assert_eq!(order, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 0]);
     }
 
     #[test]

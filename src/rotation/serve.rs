@@ -195,7 +195,7 @@ impl<R> Rotation<R> {
         }
         self.ready.begin(socket);
         let leaves_out_holds = socket.was_too_late && socket.must_not_read().is_none();
-        (socket.served, socket.was_emptied) = (self.number, !socket.readable);
+        (socket.served, socket.has_unseen) = (self.number, !socket.readable);
         if !socket.is_paused() {
             socket.unpaused = self.number;
         }
@@ -503,6 +503,14 @@ impl<R> Rotation<R> {
         self.metered = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
         if serving.parts >= PARTS_MAX {
             self.stop(Stop::PassedOver);
+        }
+    }
+
+    /// Ends the socket's service because the turn's time is over.
+    pub(super) fn end_time(&mut self) {
+        self.stop(Stop::TurnTime);
+        if let Some(serving) = self.serving.as_ref().filter(|serving| serving.parts > 0) {
+            self.sockets[serving.socket].has_unseen = true;
         }
     }
 

@@ -105,8 +105,8 @@ pub(super) struct SocketAccount {
     pub(super) is_ending: bool,
     /// The last rotation that served it.
     pub(super) served: u64,
-    /// Whether it was empty when that service began, or was found so since. Any input that it has is then newer.
-    pub(super) was_emptied: bool,
+    /// Whether that service says nothing of its input: it was empty then or since, or the time ended within a record.
+    pub(super) has_unseen: bool,
     /// How often it was found empty in all.
     pub(super) emptied: u64,
     /// How often a dedicated socket has brought input that was no record.
@@ -151,7 +151,7 @@ impl SocketAccount {
             is_opening: false,
             is_ending: false,
             served: 0,
-            was_emptied: false,
+            has_unseen: false,
             emptied: 0,
             passed_over: 0,
             unpaused: 0,
@@ -197,7 +197,7 @@ impl SocketAccount {
     /// Notes that the socket was empty. This completes every look that has begun.
     #[inline]
     pub(super) fn note_empty(&mut self) {
-        (self.emptied, self.was_emptied) = (self.emptied + 1, true);
+        (self.emptied, self.has_unseen) = (self.emptied + 1, true);
         self.complete_looks();
     }
 
@@ -268,7 +268,7 @@ impl SocketAccount {
         if !self.readable {
             return Looked::Empty;
         }
-        if self.is_dedicated() && is_served && !self.was_emptied && !self.wants_reading_ahead() {
+        if self.is_dedicated() && is_served && !self.has_unseen && !self.wants_reading_ahead() {
             return Looked::Unread;
         }
         let mark = begun.unwrap_or_else(|| self.begin_look());

@@ -53,11 +53,12 @@ impl<'a> ToHost<'a> {
             catch_up(core);
         }
         if core.awaits_event(account) {
+            core.rotation.note_time(core.clock.now());
             core.rotation.stand_aside(account);
         } else if !core.rotation.has_time() {
             core.rotation.end_share(account);
         }
-        // Time-outs alone keep up to twice `BACKLOG_MAX` events waiting.
+        // Time-outs, and the events that their handlers cause, must not reach this alone.
         self.crowded = (core.events.len() >= 4 * BACKLOG_MAX).then_some(account);
     }
 

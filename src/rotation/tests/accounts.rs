@@ -215,6 +215,37 @@ fn a_look_at_a_peer_with_credit_waits_until_its_socket_was_read_ahead() {
 }
 
 #[test]
+fn a_pass_that_leaves_out_an_ended_connection_is_no_look_at_it() {
+    let mut rotation = Rotation::<u64>::new(CAPS);
+    let (socket, peer) = rotation.add_dedicated(0, 0);
+    rotation.set_credit(peer, true);
+    rotation.mark(socket);
+    rotation.note_ending(peer);
+    let Some(Looked::Begun(mark)) = rotation.look(peer, None, || false) else { panic!("it is unread") };
+    let pass = rotation.begin_ahead(now(0), now(1), true);
+    assert_eq!(rotation.next_ahead(&pass), None);
+    assert_eq!(rotation.look(peer, Some(mark), || false), Some(Looked::Begun(mark)));
+}
+
+#[test]
+fn a_service_whose_time_ends_within_a_record_is_no_look() {
+    let mut rotation = Rotation::<u64>::new(CAPS);
+    let (socket, peer) = rotation.add_dedicated(0, 0);
+    rotation.mark(socket);
+    for (time, is_whole) in [(0, false), (1, false), (2, true)] {
+        let running = rotation.begin_until(now(time), now(time));
+        let _served = rotation.next_socket(&running).unwrap();
+        if is_whole {
+            rotation.charge_read(peer, 1 << 20);
+        } else {
+            rotation.note_part();
+        }
+        rotation.done(|| now(time + 1));
+        assert_eq!(rotation.look(peer, None, || false) == Some(Looked::Unread), is_whole);
+    }
+}
+
+#[test]
 fn records_of_unknown_senders_complete_a_look() {
     let (mut rotation, _, [peer, _]) = reading();
     let Some(Looked::Begun(mark)) = rotation.look(peer, None, || false) else {

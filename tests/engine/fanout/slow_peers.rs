@@ -204,18 +204,19 @@ fn a_first_record_that_waits_for_its_share_prevents_the_time_out() {
         raw.send(&[b"first", b""]);
     }
     arrive();
-    let (mut records, mut failures) = (0, Vec::new());
+    let (mut heard, mut failures) = (Vec::new(), Vec::new());
     let mut slow = host_fn(|event, _| match event.into() {
-        OwnedEvent::Published { .. } => {
-            records += 1;
+        OwnedEvent::Published { publisher, .. } => {
+            heard.push(publisher.endpoint().clone());
             std::thread::sleep(ms(3));
         }
-        OwnedEvent::Failed { failure, .. } => failures.push(failure),
+        // The first ones fall silent and are dialled again, which can time out within this test.
+        OwnedEvent::Failed { endpoint, failure, .. } if !heard.contains(&endpoint) => failures.push(failure),
         _ => {}
     });
     for _ in 0..40 {
         node.now += s(1);
         let _ = node.engine.turn_at(node.now, &mut slow);
     }
-    assert_eq!((records, failures), (raws.len(), vec![]));
+    assert_eq!((heard.len(), failures), (raws.len(), vec![]));
 }
