@@ -12,8 +12,8 @@ use crate::task::{Agenda, Task, Tracked};
 
 /// Under a strict budget, one step reads or writes about this much.
 pub(crate) const STEP_BYTES: usize = 64 << 10;
-/// A write takes about as long as so many more bytes in it.
-const WRITE_BYTES: usize = 16 << 10;
+/// A read or write takes about as long as so many more bytes in it.
+pub(super) const CALL_BYTES: usize = 16 << 10;
 
 /// So does a look at a queue, if it then writes nothing.
 pub(crate) const LOOK_BYTES: usize = 512;
@@ -107,7 +107,7 @@ impl Shared {
     }
 
     pub(crate) fn count_write(&mut self, bytes: usize) {
-        self.count_work(WRITE_BYTES + bytes);
+        self.count_work(CALL_BYTES + bytes);
     }
 
     /// Counts other work of a step, which takes as long as writing so many bytes.

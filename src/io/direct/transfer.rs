@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::link::READ_BYTES_MAX;
-use crate::io::shared::Shared;
+use crate::io::shared::{CALL_BYTES, Shared};
 
 use super::handshake::Met;
 use super::input::{Filled, Unread};
@@ -162,7 +162,8 @@ impl Direct {
             };
             self.note_filled(shared, index, filled);
             match filled {
-                Filled::Bytes(read) => bytes += read,
+                Filled::Bytes(0) => {}
+                Filled::Bytes(read) => bytes += read.max(CALL_BYTES),
                 Filled::Empty | Filled::Ended => return Reading::Nothing,
             }
         }
@@ -204,7 +205,8 @@ impl Direct {
                 Filled::Bytes(bytes)
                     if input.bytes().len() < CATCH_UP_BYTES && bytes < *catch_up_bytes as usize =>
                 {
-                    (cost, *catch_up_bytes) = (cost + bytes, *catch_up_bytes - bytes as u32);
+                    cost += bytes.max(CALL_BYTES);
+                    *catch_up_bytes -= bytes as u32;
                 }
                 _ => {
                     *catch_up_bytes = 0;
