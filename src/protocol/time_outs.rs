@@ -8,7 +8,7 @@ use crate::requests::outgoing::Requests;
 use crate::requests::overdue::Backlog;
 use crate::state::Core;
 use crate::state::connection::Side;
-use crate::state::events::{BACKLOG_MAX, Source, Unanswered};
+use crate::state::events::{Source, Unanswered};
 use crate::state::ids::ConnectionIx;
 use crate::state::schedule::{DueReason, ITEMS_PER_STEP, Need};
 
@@ -49,8 +49,7 @@ impl Asked {
     pub(super) fn need_of_looks(self, core: &Core) -> Need {
         let owners = &self.requests(core).overdue.owners;
         let need = Need::work(!owners.is_empty()).passing(!owners.is_empty(), owners.is_in_pass());
-        // With the same limit, new time-outs would refill the backlog before any look.
-        need.unless(core.events.backlog(self.source()) >= 2 * BACKLOG_MAX)
+        need.unless(core.events.holds_back(self.source()))
     }
 
     /// Lets some requests time out, or wait for a look.

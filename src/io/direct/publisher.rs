@@ -233,7 +233,6 @@ impl Publisher {
             if let Some(prefix) = self.subscribers[number as usize].filters.pop_first() {
                 self.filters.remove(&prefix, number);
             } else {
-                self.drop_runs(number);
                 self.subscribers.remove(number as usize);
                 self.gone.pop();
             }
@@ -355,7 +354,7 @@ impl Publisher {
         let Some(subscriber) = self.subscribers.get(number as usize).filter(|it| !it.runs.is_empty()) else {
             return;
         };
-        let Some(link) = subscriber.link else { return self.drop_runs(number) };
+        let Some(link) = subscriber.link else { return };
         // A socket that has refused bytes is tried again when it has room, or before a drop.
         if subscriber.waiting() > self.frames_max && (may_write || !links.all[link].is_full()) {
             self.make_room(shared, links, number);

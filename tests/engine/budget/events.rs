@@ -241,5 +241,5 @@ fn time_outs_wait_in_the_same_way_if_their_server_has_input() {
         ended += slow_turn(&mut node, |_, _| {});
         backlog_max = backlog_max.max(2 * MANY - node.engine.snapshot().requests - ended);
     }
-    assert!((200..550).contains(&backlog_max), "{backlog_max}");
+    assert!((200..300).contains(&backlog_max), "{backlog_max}");
 }
