@@ -100,8 +100,8 @@ pub enum Event<'a> {
     /// An admitted peer is gone. This is the last event of its connection, and it comes once.
     ///
     /// A server or a mesh node gets this event before [`Event::Admitted`] for the next connection of the same
-    /// peer. A client that dials several endpoints of one server can get the two events in the other order.
-    /// So compare [`Peer::connection`], not the name.
+    /// peer. The two events can come in the other order if the host has registered anew between the connections, or is a
+    /// client that dials several endpoints of one server. So compare [`Peer::connection`], not the name.
     Lost {
         /// The peer.
         peer: &'a Peer,
