@@ -38,6 +38,8 @@ const EVENTS_MAX: u32 = 60;
 #[derive(Debug, Clone)]
 pub struct Known {
     pub node: usize,
+    /// The number of the host's registration that has it.
+    registration: u64,
     pub is_ready: bool,
     /// Whether the host has heard of its end, and still gets its records.
     pub is_gone: bool,
@@ -203,6 +205,7 @@ impl Seen {
     pub fn known(&self, node: usize, ready_at: u64) -> Known {
         Known {
             node,
+            registration: self.registrations,
             is_ready: false,
             is_gone: false,
             ready_at,
@@ -277,7 +280,8 @@ impl Host for Seen {
             Event::Admitted { peer } => {
                 self.note(format_args!("admitted {peer}"));
                 let known = self.known(number_of(peer.rid()), 0);
-                let is_known = self.connections.values().any(|earlier| earlier.node == known.node);
+                let is_same = |it: &Known| (it.node, it.registration) == (known.node, known.registration);
+                let is_known = self.connections.values().any(is_same);
                 if is_known && known.node != FUZZER {
                     self.fail(format!("{peer} was admitted before its earlier connection was lost"));
                 }
@@ -330,7 +334,7 @@ impl Host for Seen {
                 let known = self.publishers.get_mut(&node_at(publisher.endpoint())).map(Known::go);
                 self.disconnected(known, None);
             }
-            Event::Drained { is_complete, .. } => self.drained(is_complete),
+            Event::Drained { is_complete, .. } => self.drained(is_complete, outbox),
             Event::Failed { endpoint, failure, .. } => {
                 self.note(format_args!("failed {endpoint}: {failure}"))
             }

@@ -3,9 +3,9 @@
 use std::mem::take;
 
 use tap::Evidence;
-use wakeful::{Counters, LostReason, Peer, Silence};
+use wakeful::{Counters, LostReason, Outbox, Peer, Silence};
 
-use super::{Deferred, Known, Seen};
+use super::{Known, Seen};
 use crate::fuzz::FUZZER;
 use crate::names::number_of;
 use crate::network;
@@ -144,7 +144,7 @@ impl Seen {
     }
 
     /// Checks the event at the end of a registration's drain.
-    pub(super) fn drained(&mut self, is_complete: bool) {
+    pub(super) fn drained(&mut self, is_complete: bool, outbox: &Outbox<'_>) {
         self.note(format_args!("drained, complete: {is_complete}"));
         let Some(drain) = self.drain.as_mut().filter(|drain| drain.is_complete.is_none()) else {
             if !std::mem::take(&mut self.has_stale_drain) {
@@ -155,9 +155,8 @@ impl Seen {
         drain.is_complete = Some(is_complete);
         drain.is_cut_short =
             !is_complete && !drain.has_lost && self.last_turn.unwrap_or_default() < drain.until;
-        let is_awaited =
-            |it: &Deferred| self.connections.get(&it.connection).is_some_and(|known| !known.is_gone);
-        if is_complete && self.deferred.iter().any(is_awaited) {
+        // A peer whose transport has ended waits for nothing, although the host may hear of that only later.
+        if is_complete && self.deferred.iter().any(|it| outbox.is_ready(it.connection)) {
             self.fail("a drain is complete, but a confirmation is still deferred".into());
         }
     }

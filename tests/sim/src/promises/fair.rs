@@ -15,6 +15,8 @@ pub(super) const LAP_TURNS_MAX: u64 = 24;
 const IDLE_STEPS_MAX: u64 = 4;
 /// A time-out takes a step, a look at its connection a second one, and its event a third.
 const TIME_OUT_LAPS: u64 = 3;
+/// One step passes over so many overdue requests that have got their replies after all.
+const ANSWERED_PER_STEP: u64 = 8;
 /// The most events that can be ahead of a time-out: those at which their source waits, and one for each session of a run.
 const AHEAD_MAX: u64 = 1_024 + 256;
 /// The shares of one connection between two looks at the others. A rotation that the budget cuts begins anew, in two rings.
@@ -39,8 +41,12 @@ pub(super) struct Fair {
     starved: Option<(Source, Got)>,
     events: Wait,
     time_outs: Wait,
-    /// The other events since a time-out fell due.
+    /// The other events and the replies since a time-out fell due.
     ahead: u64,
+    answered: u64,
+    /// The longest time that records have taken in a turn since no work was left, and their least time since the last look.
+    slowest: u64,
+    spent: u64,
     /// In how many turns each source has brought records, since the last look and the last event.
     shares: BTreeMap<Source, u64>,
     /// The sources that had input at that look, and how far each had been served.
@@ -65,7 +71,11 @@ impl Fair {
         let has_input = report.records > 0 || report.stopped != StopReason::Empty;
         let is_due = owed.time_out_at.is_some_and(|at| at <= turn.at);
         let has_ended = turn.events().any(|kind| matches!(kind, Kind::Unanswered(_)));
-        self.time_outs.check(is_due && events == 0 && !has_input, TIME_OUT_LAPS * lap, "a time-out")?;
+        let answers = turn.calls.iter().filter(|call| matches!(call.kind, Kind::Answer(_))).count() as u64;
+        self.answered =
+            if owed.time_out_at.is_some_and(|at| at <= turn.last_at) { self.answered + answers } else { 0 };
+        let laps = TIME_OUT_LAPS + self.answered / ANSWERED_PER_STEP;
+        self.time_outs.check(is_due && events == 0 && !has_input, laps * lap, "a time-out")?;
         self.ahead =
             if is_due && !has_ended && (owed.is_mute || !has_input) { self.ahead + events } else { 0 };
         require(self.ahead <= AHEAD_MAX, || format!("{} events have overtaken a time-out", self.ahead))?;
@@ -90,10 +100,11 @@ impl Fair {
         let most = IDLE_STEPS_MAX * lap;
         if self.starved.is_none() && self.unreceived.checked_rem(most) == Some(0) && is_left {
             let mut waiting = with_input(engine, known, None).into_keys();
-            self.starved = waiting.find_map(|source| Some((source, known.got(source)?)));
+            let is_explained = |got: &Got| got.explained_in + most <= known.turns;
+            self.starved = waiting.find_map(|source| Some((source, known.got(source).filter(is_explained)?)));
         }
         let Some((source, before)) = self.starved else { return Ok(()) };
-        let now = known.got(source).filter(|now| now.events == before.events);
+        let now = known.got(source).filter(|now| now.explained_in == before.explained_in);
         self.starved.take_if(|_| now.is_none() || !report.work_left);
         require(now.is_none_or(|now| now.records == before.records), || {
             format!("{source:?} had input, but receiving had no step for {most} turns")
@@ -102,10 +113,15 @@ impl Fair {
 
     /// Checks that no connection has input and stands still, while another one gets many shares.
     fn check_rotation(&mut self, turn: &Turn<'_>, engine: &Engine, known: &Ordered) -> Result<(), String> {
+        let records = turn.calls.iter().filter(|call| call.kind.is_record());
+        let time: u64 = records.map(|call| call.ended - call.begun).sum();
+        self.slowest = if turn.report.work_left { self.slowest.max(time) } else { 0 };
+        self.spent += time + turn.budget.call / 4;
         // Records may wait for an event.
         if turn.events().next().is_some() || !turn.report.work_left {
             self.shares.clear();
             self.waiting.clear();
+            self.spent = 0;
             return Ok(());
         }
         let sources = turn
@@ -116,10 +132,11 @@ impl Fair {
         sources.sort_unstable();
         sources.dedup();
         sources.iter().for_each(|source| *self.shares.entry(*source).or_default() += 1);
-        let Some(leader) = sources.into_iter().find(|it| self.shares[it] >= SHARES_MAX) else {
-            return Ok(());
-        };
+        // The two rings share the time equally, so one may wait until the other has made up for its slow handler.
+        let leader = sources.into_iter().find(|it| self.shares[it] >= SHARES_MAX);
+        let Some(leader) = leader.filter(|_| self.spent >= self.slowest) else { return Ok(()) };
         self.shares.clear();
+        self.spent = 0;
         let before = std::mem::replace(&mut self.waiting, with_input(engine, known, Some(leader)));
         match self.waiting.iter().find(|(source, served)| before.get(source) == Some(served)) {
             Some((source, _)) => {

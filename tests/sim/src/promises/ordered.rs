@@ -8,11 +8,11 @@ use wakeful::{Engine, Event, Outbox, SessionEvent, TopologyName};
 use super::{Expected, Kind, Source, process};
 use crate::names::{node_at, number_of};
 
-/// What the host has got of a source: its records, and the events for which they wait.
+/// What the host has got of a source: its records, and the turn of the last event for which they wait.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Got {
     pub(super) records: u64,
-    pub(super) events: u64,
+    pub(super) explained_in: u64,
 }
 
 /// How many sources of two kinds are open.
@@ -36,6 +36,7 @@ struct Open {
 #[derive(Debug, Default)]
 pub(super) struct Ordered {
     open: BTreeMap<Source, Open>,
+    pub(super) turns: u64,
     pub(super) has_stopped: bool,
     wrong: Option<String>,
     /// A source that has ended with fewer records than were announced.
@@ -77,16 +78,16 @@ impl Ordered {
     }
 
     fn event(&mut self, event: &Event<'_>) {
-        let ready = |socket| Open { is_ready: true, socket, ..Open::default() };
+        let turn = self.turns;
+        let new = Open { got: Got { records: 0, explained_in: turn }, ..Open::default() };
+        let ready = |socket| Open { is_ready: true, socket, ..new };
         match event {
-            Event::Admitted { peer } => {
-                _ = self.open.insert(Source::Peer(peer.connection()), Open::default())
-            }
+            Event::Admitted { peer } => _ = self.open.insert(Source::Peer(peer.connection()), new),
             Event::Ready { peer } => self.of(Source::Peer(peer.connection()), |open| {
-                (open.is_ready, open.got.events) = (true, open.got.events + 1);
+                (open.is_ready, open.got.explained_in) = (true, turn);
             }),
             Event::Disconnected { peer, unhandled, .. } => self.of(Source::Peer(peer.connection()), |open| {
-                open.got.events += 1;
+                open.got.explained_in = turn;
                 // Only a client sends no replies, which name no source and may be dropped.
                 let is_client =
                     matches!(peer.topology(), TopologyName::ClientServer(_)) && peer.endpoint().is_none();
@@ -94,7 +95,7 @@ impl Ordered {
                     (false, open.got.records + unhandled * u64::from(is_client));
             }),
             Event::StateChanged { peer, .. } => {
-                self.of(Source::Peer(peer.connection()), |open| open.got.events += 1)
+                self.of(Source::Peer(peer.connection()), |open| open.got.explained_in = turn)
             }
             Event::Missed { peer, .. } => {
                 self.of(Source::Peer(peer.connection()), |_| {});
@@ -108,7 +109,7 @@ impl Ordered {
                 }
             }
             Event::PublisherReady { publisher } => {
-                self.open.insert(Source::Publisher(node_at(publisher.endpoint())), Open::default());
+                self.open.insert(Source::Publisher(node_at(publisher.endpoint())), new);
             }
             Event::PublisherLost { publisher, .. } => {
                 self.open.remove(&Source::Publisher(node_at(publisher.endpoint())));
@@ -142,6 +143,7 @@ impl Ordered {
     }
 
     pub(super) fn check(&mut self, engine: &Engine) -> Result<(), String> {
+        self.turns += 1;
         // An engine that takes no work refuses records itself.
         if let Some(source) = self.short.take().filter(|_| engine.snapshot().counters.work_refused == 0) {
             self.fail(format!("records of {source:?} have overtaken Disconnected"));
