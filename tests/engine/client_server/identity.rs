@@ -14,7 +14,8 @@ use wakeful_testkit::*;
 /// Reported in zeromq/libzmq#2019.
 #[test]
 fn a_client_back_after_a_crash_is_admitted_once_its_old_records_are_read() {
-    const BACKLOG: usize = 5_000;
+    // The server's kernel must take all of it: its probe resets the closed connection, which destroys what has not left the client.
+    const BACKLOG: usize = 2_000;
     let mut server = Node::with(Config { queue_frames_max: 10_000, ..seeded() });
     let bound =
         server.engine.serve(Server::new(channel(), rid("server"), "tcp://127.0.0.1:0".parse().unwrap()));
@@ -27,6 +28,7 @@ fn a_client_back_after_a_crash_is_admitted_once_its_old_records_are_read() {
         crashing.message("old");
     }
     crashing.leave();
+    arrive();
     let mut client = Raw::client("client", &endpoint);
     client.admission.generation = 2;
     client.introduce();
