@@ -6,7 +6,7 @@ use wakeful::{OwnedEvent, Subscriber};
 use wakeful_testkit::fanout::{PAYLOAD, TOPIC, ticks};
 use wakeful_testkit::raw::channel_send;
 use wakeful_testkit::zmtp::{Trap, greeting, ready, record};
-use wakeful_testkit::{CHANNEL, Dice, Node, arrive, ms, seeded, until};
+use wakeful_testkit::{CHANNEL, Dice, Node, arrive, ms, seeded, until, wait_until};
 
 use super::{Wire, node_with, server};
 
@@ -61,5 +61,30 @@ fn records_of_20_to_400_kb_arrive_behind_slow_handlers() {
     for scene in [served, subscriber] {
         let mut dice = Dice(1);
         play(scene(), &(0..60).map(|_| 20_000 + dice.index(380_000)).collect::<Vec<_>>(), ms(250));
+    }
+}
+
+/// A share that has brought only commands or a part of a record does not show that the last record has come.
+#[test]
+fn a_connection_that_has_ended_is_read_to_its_end() {
+    for scene in [served, subscriber] {
+        let (mut node, mut wire, head) = scene();
+        let pongs = b"\x04\x05\x04PONG".repeat(100);
+        wire.write(&mut node, &[pongs, record(&[&head, b"last"])].concat());
+        drop(wire);
+        arrive();
+        let mut kinds = Vec::new();
+        wait_until("its end", || {
+            // The engine waits so long for further records of libzmq.
+            std::thread::sleep(ms(30));
+            let _ = node.pass(ms(30));
+            kinds.extend(node.events().iter().filter_map(|event| match event {
+                OwnedEvent::Published { .. } | OwnedEvent::Message { .. } => Some("record"),
+                OwnedEvent::Lost { .. } | OwnedEvent::PublisherLost { .. } => Some("end"),
+                _ => None,
+            }));
+            kinds.contains(&"end")
+        });
+        assert_eq!(kinds, ["record", "end"]);
     }
 }
