@@ -37,7 +37,7 @@ pub(super) fn need_of_probes(core: &Core) -> Need {
 
 /// Sends the next probe or beacon that is due, and warns the host of an unanswered probe.
 pub(super) fn probe(core: &mut Core) {
-    let waited = core.schedule.waited(Task::Probes, core.watch.moment().now).unwrap_or_default();
+    let waited = core.schedule.waited(Task::Probes, core.watch.moment().now);
     let (index, id, missed) = match core.liveness.next_due(&core.watch.moment(), waited) {
         None => return,
         Some(Due::Probe { owner, id, missed, .. }) => (ConnectionIx::of_number(owner), id, missed),

@@ -265,14 +265,14 @@ impl Schedule {
         }
     }
 
-    /// Returns for how long the turns have left a task, if they have.
-    pub(crate) fn waited(&self, task: Task, now: ClockTime) -> Option<Duration> {
-        self.left.contains(task).then(|| now.since(self.left_since[task as usize]))
+    /// Returns for how long the turns have left a task.
+    pub(crate) fn waited(&self, task: Task, now: ClockTime) -> Duration {
+        if self.left.contains(task) { now.since(self.left_since[task as usize]) } else { Duration::ZERO }
     }
 
     /// Returns how many nanoseconds a task may take beyond the budget. What it leaves waits for one more gap.
     pub(crate) fn allowance(&self, task: Task, now: ClockTime) -> u64 {
-        let wait = nanos(self.waited(task, now).unwrap_or_default()).saturating_add(self.calls.gap);
+        let wait = nanos(self.waited(task, now)).saturating_add(self.calls.gap);
         if wait >= nanos(WAIT_MAX) {
             return u64::MAX;
         }

@@ -20,7 +20,8 @@ use super::store::Store;
 use crate::clock::WatchTime;
 use crate::config::FILTER_BYTES_MAX;
 use crate::io::socket::SubscriberCounts;
-use crate::wire::{RESERVED_TOPIC, zmtp};
+use crate::wire::RESERVED_TOPIC;
+use crate::wire::zmtp::{self, Command, Fault};
 
 /// What a write to a link returns if its socket is broken.
 const BROKEN: usize = usize::MAX;
@@ -182,8 +183,10 @@ impl Publisher {
         }
     }
 
-    /// Sets or removes a filter. Returns false if the subscriber has too many.
-    pub(super) fn filter(&mut self, number: u32, prefix: &[u8], is_wanted: bool, now: WatchTime) -> bool {
+    /// Sets or removes a filter. Fails if the subscriber has too many.
+    pub(super) fn filter(&mut self, number: u32, command: Command<'_>, now: WatchTime) -> Result<(), Fault> {
+        let (Command::Subscribe(prefix) | Command::Cancel(prefix)) = command else { return Ok(()) };
+        let is_wanted = matches!(command, Command::Subscribe(_));
         let subscriber = &mut self.subscribers[number as usize];
         subscriber.is_growing = is_wanted && !subscriber.filters.contains(prefix);
         if let Some((quiet, latest)) = &mut subscriber.counts_at {
@@ -194,7 +197,7 @@ impl Publisher {
         if subscriber.is_growing {
             // The beacon's filter comes on top of the limit.
             if subscriber.filters.len() > self.filters_max {
-                return false;
+                return Err(Fault::TooLarge);
             }
             subscriber.filters.insert(prefix.into());
             self.filters.add(prefix, number);
@@ -203,7 +206,7 @@ impl Publisher {
         } else if !is_wanted && subscriber.filters.remove(prefix) {
             self.filters.remove(prefix, number);
         }
-        true
+        Ok(())
     }
 
     /// Counts the subscribers whose time has come, and removes some filters of those that have gone. Returns whether

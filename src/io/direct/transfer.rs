@@ -247,14 +247,8 @@ impl Direct {
                 Command::Pong { context }.emit(&mut self.links.out);
             }
             (Command::Subscribe(_) | Command::Cancel(_), _) if is_large => return Err(Fault::TooLarge),
-            (command @ (Command::Subscribe(prefix) | Command::Cancel(prefix)), Some((publisher, number))) => {
-                let is_wanted = matches!(command, Command::Subscribe(_));
-                publisher
-                    .filter(number, prefix, is_wanted, self.moment.watched)
-                    .then_some(())
-                    .ok_or(Fault::TooLarge)?;
-            }
             (Command::Error { .. }, _) => return Err(Fault::Refusal),
+            (command, Some((publisher, number))) => publisher.filter(number, command, self.moment.watched)?,
             _ => {}
         }
         self.links.consume(shared, index, used);
@@ -365,20 +359,9 @@ impl Direct {
         let publisher = link.listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
         let command =
             zmtp::next_frame(link.input.bytes()).and_then(|(frame, _)| Command::of_subscription(frame));
-        if let (
-            Some(command @ (Command::Subscribe(prefix) | Command::Cancel(prefix))),
-            Some((publisher, number)),
-        ) = (command, publisher.zip(link.subscriber))
-        {
-            if !publisher.filter(
-                number,
-                prefix,
-                matches!(command, Command::Subscribe(_)),
-                self.moment.watched,
-            ) {
-                return Err(Fault::TooLarge);
-            }
-        }
-        Ok(())
+        let Some((command, (publisher, number))) = command.zip(publisher.zip(link.subscriber)) else {
+            return Ok(());
+        };
+        publisher.filter(number, command, self.moment.watched)
     }
 }

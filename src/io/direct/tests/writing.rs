@@ -10,6 +10,7 @@ use crate::io::error::SendRefused;
 use crate::io::shared::Shared;
 use crate::io::stream::Stream;
 use crate::model::{Memory, with_seeds};
+use crate::wire::zmtp::Command;
 
 const SIZES: [usize; 8] = [0, 20, 255, 2 << 10, 2 << 10, 16 << 10, 34 << 10, 64 << 10];
 const ROOMS: [usize; 5] = [1, 9, 2 << 10, 64 << 10, 500_000];
@@ -134,7 +135,7 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
         let mut subscribers = [&b"t"[..], b"t", b"t1"].map(|prefix| {
             let peer = Peer::new(shared, &mut links, seed);
             let number = publisher.add(peer.link, WatchTime::START);
-            publisher.filter(number, prefix, true, WatchTime::START);
+            publisher.filter(number, Command::Subscribe(prefix), WatchTime::START).unwrap();
             (peer, number, prefix, VecDeque::new())
         });
         let mut serial = 0_u32;
@@ -196,7 +197,7 @@ fn what_a_subscriber_cannot_read_when_its_link_ends_counts_as_dropped_wherever_t
         let (size, mut records) = (dice.pick(&[8, 200, 3_000, 20_000]), 0);
         let mut peer = Peer::new(shared, &mut links, seed);
         let (number, part) = (publisher.add(peer.link, WatchTime::START), dice.text(size));
-        publisher.filter(number, b"t", true, WatchTime::START);
+        publisher.filter(number, Command::Subscribe(b"t"), WatchTime::START).unwrap();
         for _ in 0..=dice.below(4) {
             peer.make_room(&mut links, dice.below(50_000));
             publisher.drain(shared, &mut links, number);
