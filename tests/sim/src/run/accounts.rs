@@ -39,7 +39,17 @@ impl Run {
             let has_overslept = slept >= 2 * SECOND
                 && self.now < woke_at + SECOND
                 && unlisted_at.is_some_and(|since| since + 15 * SECOND + slept >= woke_at);
+            // A retirement first waits for the requests of both ends, and a slow answer can use up its 15 s.
+            let is_used_up = |host: usize, peer: usize| {
+                self.nodes.get(host).zip(self.nodes.get(peer)).is_some_and(|(one, other)| {
+                    one.style.answers_after.max(other.style.answers_after) >= ANSWER_MAX
+                        && one.unlisted_at.get(&peer).is_some_and(|since| {
+                            (15 * SECOND..16 * SECOND + slept).contains(&(self.now - since))
+                        })
+                })
+            };
             if matches!(self.theme, Theme::Rollout | Theme::Pauses | Theme::Changes)
+                && !(is_used_up(at, on) || is_used_up(on, at))
                 // The time of an orderly end runs on while a gateway holds back its front (contract §5).
                 && self.nodes.get(on).is_some_and(|peer| self.now > peer.held_front_at + 2 * SECOND)
                 && self.now < self.ends_at
