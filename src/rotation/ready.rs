@@ -210,7 +210,9 @@ mod tests {
     fn a_ring_keeps_its_time_while_its_peers_stand_aside_within_the_turn() {
         let mut rotation = Rotation::<()>::new(Caps::default());
         let accounts: Vec<_> = (0..10).map(|owner| rotation.add_dedicated(owner, 0)).collect();
-        accounts.iter().for_each(|(socket, _)| rotation.mark(*socket));
+        for (socket, _) in &accounts {
+            rotation.mark(*socket);
+        }
         rotation.set_awaited(accounts[0].0, true);
         let (mut now, mut order) = (RealTime::START, Vec::new());
         for _ in 0..2 {
