@@ -492,6 +492,8 @@ impl World {
             Happening::Tell { socket, event, value } => self.tell_now(socket, event, value),
             Happening::LetGo { socket, until } => {
                 if self.now < until && self.has_to_leave(socket) {
+                    // Each connection ends when its own records have left.
+                    self.close_ends(socket, |end| end.is_up && !end.is_closed && end.pipe.out.is_empty());
                     return self.schedule(MILLI, Happening::LetGo { socket, until });
                 }
                 self.let_go(socket);
@@ -558,11 +560,16 @@ impl World {
     fn detach(&mut self, number: u32) {
         self.listeners.retain(|_, listener| *listener != number);
         self.edges.remove(&descriptor(number));
+        self.close_ends(number, |_| true);
+    }
+
+    /// Ends those connections of a socket whose own end `is_done`.
+    fn close_ends(&mut self, number: u32, is_done: fn(&End) -> bool) {
         let links: Vec<(LinkIx, usize)> = self
             .links
             .iter()
-            .flat_map(|(ix, link)| (0..2).map(move |end| (*ix, end, link.ends[end].socket)))
-            .filter(|(_, _, of)| *of == number)
+            .flat_map(|(ix, link)| (0..2).map(move |end| (*ix, end, &link.ends[end])))
+            .filter(|(_, _, own)| own.socket == number && is_done(own))
             .map(|(ix, end, _)| (ix, end))
             .collect();
         for (link, end) in links {
