@@ -138,7 +138,7 @@ impl Direct {
             into.clear(&mut shared.pool);
             // If the decoder has passed a command within a message, that must be obeyed now or never.
             let may_stop = !matches!(decoded, Decoded::Command { used: 0, .. });
-            if may_stop && (bytes_max..READ_BYTES_MAX).contains(&bytes) {
+            if may_stop && commands == 0 && (bytes_max..READ_BYTES_MAX).contains(&bytes) {
                 return Reading::Unfinished;
             }
             if may_stop && (bytes >= bytes_max || commands > RECEIVED_COMMANDS_MAX) {

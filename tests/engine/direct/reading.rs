@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use wakeful::{OwnedEvent, Subscriber};
+use wakeful::{Config, OwnedEvent, Subscriber, Transport};
 use wakeful_testkit::fanout::{PAYLOAD, TOPIC, ticks};
 use wakeful_testkit::raw::channel_send;
 use wakeful_testkit::zmtp::{Trap, greeting, ready, record};
-use wakeful_testkit::{CHANNEL, Dice, Node, arrive, ms, seeded, until, wait_until};
+use wakeful_testkit::{CHANNEL, Dice, Node, arrive, ms, seeded, transport, until, wait_until};
 
 use super::{Wire, node_with, server};
 
@@ -14,7 +14,11 @@ use super::{Wire, node_with, server};
 type Scene = (Node, Wire, Vec<u8>);
 
 fn subscriber() -> Scene {
-    let (mut node, trap) = (node_with(seeded()), Trap::new());
+    subscribe(node_with(seeded()))
+}
+
+fn subscribe(mut node: Node) -> Scene {
+    let trap = Trap::new();
     node.engine.subscribe(Subscriber::new(ticks()).filter(b"t").publisher(trap.endpoint.clone())).unwrap();
     let mut wire = Wire::of(trap.caught(&mut node));
     wire.write(&mut node, &[greeting(), ready("PUB", b""), record(&[TOPIC, PAYLOAD])].concat());
@@ -86,5 +90,24 @@ fn a_connection_that_has_ended_is_read_to_its_end() {
             kinds.contains(&"end")
         });
         assert_eq!(kinds, ["record", "end"]);
+    }
+}
+
+#[test]
+fn a_flood_of_commands_does_not_put_off_a_verdict_under_the_least_budget() {
+    transport::pin(Transport::Direct);
+    for size in [16, 4_096] {
+        let config = Config { receiving_time_max: Duration::from_micros(100), ..seeded() };
+        let engine = transport::builder(config).strict_budget(true).build().unwrap();
+        let (mut node, mut wire, _) = subscribe(Node::of(engine));
+        let command = [&[6][..], &(size as u64).to_be_bytes(), b"\x01X", &vec![0; size - 2]].concat();
+        let (flood, mut written) = (command.repeat(1_000_000 / size), 0);
+        let verdict = (1..=160).find(|_| {
+            written = (written + wire.offer(&flood[written..]).unwrap_or(0)) % command.len();
+            arrive();
+            let _ = node.pass(ms(100));
+            node.events().iter().any(|event| matches!(event, OwnedEvent::PublisherLost { .. }))
+        });
+        assert!(verdict.is_some_and(|turns| turns >= 150), "{verdict:?} behind commands of {size} bytes");
     }
 }
