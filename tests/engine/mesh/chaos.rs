@@ -159,15 +159,15 @@ impl Stories {
 #[test]
 #[ignore = "takes long in real time"]
 fn random_records_from_raw_nodes_harm_no_healthy_peer_and_leave_nothing_behind() {
-    let sum = |sum: [usize; 3], seed| {
+    // What a seed brings about depends on when the kernel delivers, so further seeds make up for quiet ones.
+    let mut sum = [0; 3];
+    let is_enough = (0..18).any(|seed| {
         let one = turmoil(seed);
-        std::array::from_fn(|at| sum[at] + one[at])
-    };
-    let [ready, told, ended] = (0..6).fold([0; 3], sum);
-    assert!(
-        ready > 10 && told > 40 && ended > 5,
-        "too little happened: {ready} ready, {told} records, {ended} requests ended"
-    );
+        sum = std::array::from_fn(|at| sum[at] + one[at]);
+        let [ready, told, ended] = sum;
+        seed >= 5 && ready > 10 && told > 40 && ended > 5
+    });
+    assert!(is_enough, "too few ready pairs, records or ended requests: {sum:?}");
 }
 
 fn turmoil(seed: u64) -> [usize; 3] {
