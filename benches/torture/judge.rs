@@ -1,6 +1,7 @@
 //! Compares what the players saw with what the manual allows. It knows only their lines.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ops::Range;
 
 use crate::process::{Line, Process};
 use crate::record::IDS;
@@ -21,6 +22,7 @@ const SEAT: usize = 1;
 const LINK: usize = 2;
 const STREAM: usize = 3;
 const ID: usize = 4;
+const SIZE: usize = 5;
 const REASON: usize = 3;
 
 /// The reasons for which a player ends a link because its peer did not turn.
@@ -60,6 +62,21 @@ fn absences(process: &Process) -> impl Iterator<Item = (u64, u64)> {
     frozen.chain(away).collect::<Vec<_>>().into_iter()
 }
 
+/// Returns how many bytes a process has sent on the link of a line.
+fn sent_bytes(process: &Process, line: &Line) -> u64 {
+    process.all("sent").filter(|it| it.words[LINK] == line.words[LINK]).map(|it| it.number(SIZE)).sum()
+}
+
+/// Returns when the link of a line became ready.
+fn ready_at(process: &Process, line: &Line) -> u64 {
+    process.all("ready").find(|it| it.words[LINK] == line.words[LINK]).map_or(line.at, |it| it.at)
+}
+
+/// Returns whether a process has ended a link by itself within this time.
+fn has_left(process: &Process, time: Range<u64>) -> bool {
+    process.lines.iter().any(|line| is_for(line, &OWN) && time.contains(&line.at))
+}
+
 /// Each lost link needs a cause at its peer. Call this in a calm, when all causes are told.
 pub fn verdicts(all: &[Process]) -> Outcome {
     for process in all {
@@ -77,6 +94,10 @@ pub fn verdicts(all: &[Process]) -> Outcome {
                     "NeverReady" => {
                         sum >= 5000
                             || peers().any(|peer| peer.lines.iter().any(|line| line.did(&["prepare"])))
+                    }
+                    // A peer that has closed reads only 4 MiB more, and its notice can lie behind a held request.
+                    "NotReading" if sent_bytes(process, line) > 4 << 20 => {
+                        sum >= 2000 || peers().any(|peer| has_left(peer, ready_at(process, line)..line.at))
                     }
                     _ if has_sessions(all) => sum >= 2000,
                     // A probe has 10 s. An idle peer notices its absence from its own next probe on, at most 5 s later.
