@@ -1,8 +1,8 @@
 //! Sessions while the host prepares, drains, unregisters or stops.
 
 use wakeful::{
-    Event, HostState, OwnedEvent, OwnedSessionEvent, RegisterError, SendError, SessionEnd, SessionEvent,
-    host_fn,
+    CloseReason, Event, HostState, OwnedEvent, OwnedSessionEvent, RegisterError, SendError, SessionEnd,
+    SessionEvent, host_fn,
 };
 use wakeful_testkit::{Node, arrive, channel, ms, s, seeded, transport, wait_until};
 
@@ -41,6 +41,18 @@ fn a_drain_refuses_new_sessions_closes_idle_ones_and_finishes_accepted_requests(
     assert_eq!(rig.closed(), (busy_id, SessionEnd::Drained));
     rig.until("the stop", |rig| stopped(rig) == Some(0));
     assert_eq!(rig.node.engine.next_due(), None);
+}
+
+#[test]
+fn a_closed_client_that_keeps_its_socket_does_not_hold_the_stop_until_the_deadline() {
+    let mut rig = Rig::new();
+    let (_client, id) = rig.open();
+    rig.outbox().close_session(id, CloseReason::Idle, "");
+    rig.node.engine.drain(rig.node.now + s(600)).unwrap();
+    rig.pass(ms(1_500));
+    assert_eq!(stopped(&rig), None);
+    rig.pass(s(1));
+    assert_eq!(stopped(&rig), Some(0));
 }
 
 #[test]
