@@ -574,6 +574,11 @@ impl Io {
         self.own().is_some_and(|sockets| sockets.has_ended(socket))
     }
 
+    /// Returns whether a socket is known to have unread input, or a part of a record. libzmq shows neither.
+    pub(crate) fn has_input_left(&self, socket: SocketId) -> bool {
+        self.own().is_some_and(|sockets| sockets.has_input_left(socket))
+    }
+
     /// Counts the accepted connections that have brought no record yet, and of which no event tells.
     pub(crate) fn silent(&self) -> usize {
         self.own().map_or(0, Direct::silent)

@@ -268,10 +268,6 @@ impl SocketAccount {
         if !self.readable {
             return Looked::Empty;
         }
-        // Input that has an end is read to that end.
-        if self.is_ending {
-            return Looked::Begun(self.begin_look());
-        }
         if self.is_dedicated() && is_served && !self.has_unseen && !self.wants_reading_ahead() {
             return Looked::Unread;
         }

@@ -333,6 +333,11 @@ impl Direct {
         self.links.all.get(socket.0).is_some_and(|link| matches!(link.stage, Stage::Ended))
     }
 
+    pub(super) fn has_input_left(&self, socket: SocketId) -> bool {
+        let link = self.links.all.get(socket.0);
+        link.is_some_and(|link| matches!(link.stage, Stage::Open(_)) && !link.input.is_used_up())
+    }
+
     pub(super) fn sockets(&self) -> usize {
         self.links.all.len() + self.listeners.len()
     }

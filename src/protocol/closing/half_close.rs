@@ -120,18 +120,19 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     if may_wait && has_latest {
         return true;
     }
-    let has_held = core.rotation.has_held(account);
+    // A lane that is within a record is not quiet, however slow its link or the host is.
+    let has_more = core.rotation.has_held(account) || socket.is_some_and(|id| core.io.has_input_left(id));
     let (last_look_at, has_input) = (last_look_at(half_closed), || socket.is_some_and(|id| core.io.peek(id)));
     if may_wait && last_look_at.is_some_and(|last| polled_at < last) {
-        if !transport_is_lost || has_held || !has_nothing_left(core, index) {
+        if !transport_is_lost || has_more || !has_nothing_left(core, index) {
             return true;
         }
     } else if let Some(Looked::Begun(mark)) = core.rotation.look(account, half_closed.look.take(), has_input)
     {
         half_closed.look = Some(mark);
         return true;
-    } else if may_wait && (has_held || last_look_at.is_none()) {
-        half_closed.quiet_since = (!has_held).then_some(now);
+    } else if may_wait && (has_more || last_look_at.is_none()) {
+        half_closed.quiet_since = (!has_more).then_some(now);
         return true;
     }
     !finish(core, index, reason)

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use wakeful::{Config, OwnedEvent, Subscriber, Transport};
 use wakeful_testkit::fanout::{PAYLOAD, TOPIC, ticks};
+use wakeful_testkit::mesh::{count, listening, mesh, plain};
 use wakeful_testkit::raw::channel_send;
 use wakeful_testkit::zmtp::{Trap, greeting, ready, record};
-use wakeful_testkit::{CHANNEL, Dice, Node, arrive, ms, seeded, transport, until, wait_until};
+use wakeful_testkit::{CHANNEL, Dice, Node, arrive, ms, rid, seeded, transport, until, wait_until};
 
 use super::{Wire, node_with, server};
 
@@ -110,4 +111,31 @@ fn a_flood_of_commands_does_not_put_off_a_verdict_under_the_least_budget() {
         });
         assert!(verdict.is_some_and(|turns| turns >= 150), "{verdict:?} behind commands of {size} bytes");
     }
+}
+
+/// The completion lane ends first, while the other one is within a record.
+#[test]
+fn the_last_records_of_a_mesh_node_without_flow_control_reach_a_host_that_turns_seldom() {
+    transport::pin(Transport::Direct);
+    let (mut host, at) = Node::listens(listening("host"));
+    let mut sender = Node::of(transport::builder(seeded()).flow_control(false).build().unwrap());
+    sender.engine.join(plain("sender").peer(at)).unwrap();
+    until(&mut [&mut host, &mut sender], "the pair", |nodes| nodes.iter().all(|it| it.peers().len() == 1));
+    host.events();
+    for _ in 0..3 {
+        sender.outbox().send((&mesh(), &rid("host")), &[&vec![7; 4_000_000]]).unwrap();
+    }
+    sender.engine.drain(sender.now + ms(20_000)).unwrap();
+    let mut events = Vec::new();
+    wait_until("the end", || {
+        // A lane that stays up is read for 200 ms of real time.
+        for _ in 0..10 {
+            let _ = sender.pass(ms(10));
+            std::thread::sleep(ms(10));
+        }
+        let _ = host.pass(ms(100));
+        events.extend(host.events());
+        matches!(events.last(), Some(OwnedEvent::Lost { .. }))
+    });
+    assert_eq!(count(&events, |event| matches!(event, OwnedEvent::Message { .. })), 3);
 }
