@@ -1,6 +1,6 @@
 //! The calls of a program on simulated TCP sockets. None of them waits.
 
-use std::io::{ErrorKind, IoSlice, Read, Result, Write};
+use std::io::{Error, ErrorKind, IoSlice, Read, Result, Write};
 use std::net::{Shutdown, SocketAddr};
 use std::simulated;
 
@@ -8,10 +8,12 @@ use crate::event::{Source, Watch};
 use crate::tcp::{self, End, Port, Stage};
 pub use crate::uds::{UnixListener, UnixStream};
 
+const EMFILE: i32 = 24;
+
 /// Returns the process that gets a new socket, unless it has no file descriptor left.
 fn owner() -> Result<usize> {
     if simulated::is_scarce() {
-        Err(ErrorKind::Other.into())
+        Err(Error::from_raw_os_error(EMFILE))
     } else {
         Ok(zmq::world::with(|world| world.process))
     }

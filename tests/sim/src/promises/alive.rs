@@ -105,7 +105,7 @@ impl Alive {
 
     /// Returns the pings that are due: those of the accepted sessions that have room, and have written nothing for their time.
     fn sessions(&mut self, turn: &Turn<'_>, known: &Ordered) -> Vec<(Source, Duty)> {
-        let written = |(source, socket, _): (Source, usize, u64)| {
+        let written = |(source, socket): (Source, usize)| {
             let bytes = tcp::with(|network| {
                 let (own, peer) = (&network.ends[socket], &network.ends[socket ^ 1]);
                 (own.is_open() && own.output.is_empty()).then_some(peer.arrived)

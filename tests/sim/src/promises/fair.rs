@@ -162,8 +162,8 @@ fn with_input(engine: &Engine, known: &Ordered, leader: Option<Source>) -> BTree
     // Pings and pongs in the engine's buffer take shares, although the host sees none of them.
     let handled: BTreeMap<_, _> =
         snapshot.sessions.iter().map(|it| (Source::Session(it.session.id()), it.received.records)).collect();
-    let sessions = known.accepted().filter_map(|(session, socket, records)| {
-        let records = records + handled.get(&session).unwrap_or(&0);
+    let sessions = known.accepted().filter_map(|(session, socket)| {
+        let records = handled.get(&session).unwrap_or(&0);
         tcp::with(|network| {
             let end = &network.ends[socket];
             let is_waiting = end.is_held && !end.input.is_empty() && end.output.is_empty();

@@ -152,8 +152,8 @@ impl Ordered {
     }
 
     /// Returns each open session that was accepted, its socket, and the number of its records.
-    pub(super) fn accepted(&self) -> impl Iterator<Item = (Source, usize, u64)> {
-        self.open.iter().filter_map(|(source, open)| Some((*source, open.socket?, open.got.records)))
+    pub(super) fn accepted(&self) -> impl Iterator<Item = (Source, usize)> {
+        self.open.iter().filter_map(|(source, open)| Some((*source, open.socket?)))
     }
 
     pub(super) fn got(&self, source: Source) -> Option<Got> {
