@@ -102,7 +102,7 @@ fn the_next_run_waits_for_the_backlog_until_the_host_gives_it_up() {
     );
 
     assert!(ends[0].engine.close(dead));
-    run(&mut ends, |[_, client]| client.host.ready == 1);
+    run(&mut ends, |[server, client]| server.host.ready == 2 && client.host.ready == 1);
     assert_eq!((ends[0].host.messages, unhandled(&ends[0])), (0, (Some(1_000), 1_000)));
 }
 
