@@ -113,8 +113,8 @@ impl Pair {
             }
             Work::Idle => return turn(server, &mut 0).map(|()| 1).unwrap(),
         };
-        receive(server, *settle, there);
-        receive(client, *settle, back);
+        receive(server, client, *settle, there);
+        receive(client, server, *settle, back);
         there.max(back)
     }
 }
@@ -127,15 +127,20 @@ fn burst(client: &mut Engine, channel: &ChannelName) -> usize {
 }
 
 /// Runs the README's loop until `count` records are handled. Without any, it runs one turn.
-fn receive(engine: &mut Engine, settle: Option<Duration>, mut count: usize) {
+fn receive(engine: &mut Engine, sender: &mut Engine, settle: Option<Duration>, mut count: usize) {
     settle.into_iter().for_each(thread::sleep);
     loop {
         if count > 0 {
             engine.wait(None).unwrap();
         }
+        let before = count;
         turn(engine, &mut count).unwrap();
         if count == 0 {
             return;
+        }
+        if count == before {
+            // On a busy machine, a grant can reach the sender after its turn.
+            turn(sender, &mut 0).unwrap();
         }
     }
 }
