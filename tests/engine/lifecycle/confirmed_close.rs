@@ -214,6 +214,8 @@ fn a_sender_learns_what_is_unconfirmed_and_a_paused_receiver_keeps_it() {
         assert!(text.lines().any(|line| line.starts_with("wakeful_unconfirmed_messages_total") && line.ends_with(" 2000")));
         // What the kernel has not taken during the stop leaves in the sender's later turns.
         let mut ends = [receiver, sender];
+        // The stop has taken this time. After such a gap, the receiver reads all before its answer can reset the connection.
+        pass(&mut ends, ms(200));
         run(&mut ends, |[receiver, _]| {
             receiver.status().held >= 2_000 && receiver.status().deadline_left.is_none()
         });
