@@ -106,6 +106,8 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
         return true;
     }
     let has_latest = connection.has_latest();
+    // A peer with credit closes only after its records were confirmed, so its other lane has nothing on the way.
+    let may_be_last = transport_is_lost || !connection.has_credit();
     let Some(half_closed) = connection.half_closed_mut() else { return false };
     let HalfClosed { reason, until, .. } = *half_closed;
     if core.rotation.is_held_back(account) {
@@ -121,7 +123,8 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
         return true;
     }
     // A lane that is within a record is not quiet, however slow its link or the host is.
-    let has_more = core.rotation.has_held(account) || socket.is_some_and(|id| core.io.has_input_left(id));
+    let has_more =
+        core.rotation.has_held(account) || may_be_last && socket.is_some_and(|id| core.io.has_input_left(id));
     let (last_look_at, has_input) = (last_look_at(half_closed), || socket.is_some_and(|id| core.io.peek(id)));
     if may_wait && last_look_at.is_some_and(|last| polled_at < last) {
         if !transport_is_lost || has_more || !has_nothing_left(core, index) {

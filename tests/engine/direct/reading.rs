@@ -5,9 +5,10 @@ use std::time::Duration;
 use wakeful::{Config, OwnedEvent, Subscriber, Transport};
 use wakeful_testkit::fanout::{PAYLOAD, TOPIC, ticks};
 use wakeful_testkit::mesh::{count, listening, mesh, plain};
+use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::channel_send;
 use wakeful_testkit::zmtp::{Trap, greeting, ready, record};
-use wakeful_testkit::{CHANNEL, Dice, Node, arrive, ms, rid, seeded, transport, until, wait_until};
+use wakeful_testkit::{CHANNEL, Dice, Node, arrive, ms, rid, seeded, settle, transport, until, wait_until};
 
 use super::{Wire, node_with, server};
 
@@ -138,4 +139,24 @@ fn the_last_records_of_a_mesh_node_without_flow_control_reach_a_host_that_turns_
         matches!(events.last(), Some(OwnedEvent::Lost { .. }))
     });
     assert_eq!(count(&events, |event| matches!(event, OwnedEvent::Message { .. })), 3);
+}
+
+#[test]
+fn a_lane_of_a_node_with_flow_control_that_hangs_within_a_record_does_not_put_off_its_end() {
+    transport::pin(Transport::Direct);
+    let (mut host, at) = Node::listens(listening("host"));
+    let proxy = Proxy::to(&at);
+    let (mut sender, _) = Node::join(plain("sender").peer(proxy.endpoint.clone()));
+    until(&mut [&mut host, &mut sender], "the pair", |nodes| nodes.iter().all(|it| it.peers().len() == 1));
+    settle(&mut [&mut host, &mut sender]);
+    proxy.throttle();
+    proxy.allow(5_000);
+    sender.outbox().send((&mesh(), &rid("host")), &[&[7; 10_000]]).unwrap();
+    until(&mut [&mut host, &mut sender], "half of the record", |_| proxy.is_spent());
+    drop(sender);
+    // The host's time stands still, so it never reaches the limit of 15 s.
+    wait_until("the end", || {
+        let _ = host.turn();
+        host.events().iter().any(|event| matches!(event, OwnedEvent::Lost { .. }))
+    });
 }
