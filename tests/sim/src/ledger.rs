@@ -284,7 +284,10 @@ impl Ledger {
         if missed == 0 {
             return Err("a gap is empty".into());
         }
-        let Some(&source) = self.followed.get(&(to, from, topic)) else { return Ok(false) };
+        let Some(&source) = self.followed.get(&(to, from, topic)) else {
+            // The engine may have read the first record after the host had removed its filter.
+            return Ok(self.removals.contains_key(&(to, topic)));
+        };
         let Stream { records, readers, .. } =
             self.streams.get_mut(&source).expect("a followed stream exists");
         let reader = readers.entry(to).or_default();

@@ -126,8 +126,9 @@ impl Seen {
     fn next_payload(&mut self, bytes: usize) -> Vec<u8> {
         (self.sent, self.called_at) = (self.sent + 1, zmq::world::with(|world| world.now()));
         self.largest = self.largest.max(bytes);
-        let is_taken =
-            bytes < NUMBER_BYTES && !ledger::with(|it| it.claim_tiny(self.number, bytes, self.sent));
+        // The ledger does not know the sizes that unbooked calls have taken.
+        let is_taken = bytes < NUMBER_BYTES
+            && !(self.unbooked.is_empty() && ledger::with(|it| it.claim_tiny(self.number, bytes, self.sent)));
         payload::make(self.sent, if is_taken { NUMBER_BYTES } else { bytes })
     }
 
