@@ -139,10 +139,16 @@ fn receive(engine: &mut Engine, sender: &mut Engine, settle: Option<Duration>, m
             return;
         }
         if count == before {
-            // On a busy machine, a grant can reach the sender after its turn.
-            turn(sender, &mut 0).unwrap();
+            take_late_grant(sender);
         }
     }
+}
+
+/// On a busy machine, a grant can reach the sender after its turn.
+#[cold]
+#[inline(never)]
+fn take_late_grant(sender: &mut Engine) {
+    turn(sender, &mut 0).unwrap();
 }
 
 /// Runs a turn that answers requests, and counts the records down.
