@@ -122,7 +122,7 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     if may_wait && has_latest {
         return true;
     }
-    // A lane that is within a record is not quiet, however slow its link or the host is.
+    // Any other lane that is within a record is not quiet, however slow its link or the host is.
     let has_more =
         core.rotation.has_held(account) || may_be_last && socket.is_some_and(|id| core.io.has_input_left(id));
     let (last_look_at, has_input) = (last_look_at(half_closed), || socket.is_some_and(|id| core.io.peek(id)));
