@@ -38,10 +38,7 @@ pub(crate) fn follow(core: &mut Core, key: Key) -> bool {
     }
     match core.sessions.closes_at.filter(|_| core.sessions.links.get(key).is_some()) {
         Some(at) if at <= core.watch.moment().now => closing::end_at_stop(core, key),
-        Some(at) => {
-            let own = core.sessions.limits.get(key.index()).map(|(own, _)| own);
-            core.sessions.set_limit(key, own.unwrap_or(at));
-        }
+        Some(at) => core.sessions.set_limit(key, at),
         None => return is_removed || is_leaving,
     }
     true

@@ -44,15 +44,16 @@ fn a_drain_refuses_new_sessions_closes_idle_ones_and_finishes_accepted_requests(
 }
 
 #[test]
-fn a_closed_client_that_keeps_its_socket_does_not_hold_the_stop_until_the_deadline() {
+fn a_drain_keeps_the_socket_of_a_closed_session_for_a_client_that_reads_late() {
     let mut rig = Rig::new();
-    let (_client, id) = rig.open();
+    let (client, id) = rig.open();
     rig.outbox().close_session(id, CloseReason::Idle, "");
     rig.node.engine.drain(rig.node.now + s(600)).unwrap();
-    rig.pass(ms(1_500));
+    rig.pass(s(30));
     assert_eq!(stopped(&rig), None);
-    rig.pass(s(1));
-    assert_eq!(stopped(&rig), Some(0));
+    rig.ends_with(&client, &closing(2, ""));
+    drop(client);
+    rig.until("the stop", |rig| stopped(rig) == Some(0));
 }
 
 #[test]
