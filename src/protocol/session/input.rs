@@ -19,14 +19,13 @@ const LATE_BYTES_MAX: u64 = 4 << 20;
 /// Returns how many bytes the next read of a rationed link may bring. With none, the link waits until it is marked again.
 #[inline(never)]
 pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
-    let Sessions { links, groups, .. } = &mut core.sessions;
+    let Sessions { links, groups, closes_at, .. } = &mut core.sessions;
     let Some(link) = links.get_mut(key) else { return 0 };
     let mut bytes =
         if link.is_holding { HELD_BYTES_MAX.saturating_sub(link.input.len()) } else { READ_BYTES };
-    if link.stage == Stage::Closing
-        && link.late_bytes >= LATE_BYTES_MAX
-        && link.input_end == InputEnd::Unknown
-    {
+    let has_flooded = link.stage == Stage::Closing && link.late_bytes >= LATE_BYTES_MAX;
+    // An engine that stops has nobody else to serve, and waits for the close behind the flood.
+    if has_flooded && link.input_end == InputEnd::Unknown && closes_at.is_none() {
         bytes = 0;
     }
     let port = groups.get_mut(link.group).and_then(Group::port).filter(|_| link.session.is_some());
