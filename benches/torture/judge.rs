@@ -67,11 +67,6 @@ fn sent_bytes(process: &Process, line: &Line) -> u64 {
     process.all("sent").filter(|it| it.words[LINK] == line.words[LINK]).map(|it| it.number(SIZE)).sum()
 }
 
-/// Returns when the link of a line became ready.
-fn ready_at(process: &Process, line: &Line) -> u64 {
-    process.all("ready").find(|it| it.words[LINK] == line.words[LINK]).map_or(line.at, |it| it.at)
-}
-
 /// Returns whether a process has ended a link by itself within this time.
 fn has_left(process: &Process, time: Range<u64>) -> bool {
     process.lines.iter().any(|line| is_for(line, &OWN) && time.contains(&line.at))
@@ -97,7 +92,8 @@ pub fn verdicts(all: &[Process]) -> Outcome {
                     }
                     // A peer that has closed reads only 4 MiB more, and its notice can lie behind a held request.
                     "NotReading" if sent_bytes(process, line) > 4 << 20 => {
-                        sum >= 2000 || peers().any(|peer| has_left(peer, ready_at(process, line)..line.at))
+                        sum >= 2000
+                            || peers().any(|peer| has_left(peer, line.at.saturating_sub(25_000)..line.at))
                     }
                     _ if has_sessions(all) => sum >= 2000,
                     // A probe has 10 s. An idle peer notices its absence from its own next probe on, at most 5 s later.

@@ -106,7 +106,7 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
         return true;
     }
     let has_latest = connection.has_latest();
-    // A peer with credit closes only after its records were confirmed, so its other lane has nothing on the way.
+    // A peer with credit waits for the confirmation of its records before it closes, for as long as its host allows.
     let may_be_last = transport_is_lost || !connection.has_credit();
     let Some(half_closed) = connection.half_closed_mut() else { return false };
     let HalfClosed { reason, until, .. } = *half_closed;
@@ -122,7 +122,7 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     if may_wait && has_latest {
         return true;
     }
-    // Any other lane that is within a record is not quiet, however slow its link or the host is.
+    // Any other lane that is within a record is not quiet.
     let has_more =
         core.rotation.has_held(account) || may_be_last && socket.is_some_and(|id| core.io.has_input_left(id));
     let (last_look_at, has_input) = (last_look_at(half_closed), || socket.is_some_and(|id| core.io.peek(id)));
