@@ -131,10 +131,10 @@ calls!(
     /// plus the time that the outstanding data takes at
     /// [`bytes_per_second_min`](crate::SessionListener::bytes_per_second_min), or less if the other end falls
     /// silent or stops reading. If much data may still be buffered after that, it resets the connection.
-    /// [`Engine::stop`](crate::Engine::stop) waits only 200 ms.
+    /// [`Engine::stop`](crate::Engine::stop) waits only 200 ms. A drain that stops the engine waits until its deadline.
     ///
     /// Packets that arrive after the close are counted in [`Counters::unhandled`](crate::Counters::unhandled). The
-    /// engine reads up to 4 MiB to count them.
+    /// engine reads up to 4 MiB to count them. While it stops, it reads all that comes.
     pub fn close_session(&mut self, session: SessionId, reason: CloseReason, text: &str) -> bool {
         let key = self.core.sessions.key(session);
         closing::close(self.lend().core, key, SessionEnd::Closed(reason), text.to_owned().into())

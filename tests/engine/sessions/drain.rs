@@ -61,19 +61,25 @@ fn a_drain_keeps_the_socket_of_a_closed_session_for_a_client_that_reads_late() {
 
 #[test]
 fn a_drain_sees_the_close_of_a_client_behind_all_that_it_has_sent_since_its_session_ended() {
-    let mut rig = Rig::new();
-    let ((mut client, id), flood, mut at) = (rig.open(), message(LARGEST), 0);
-    rig.outbox().close_session(id, CloseReason::Idle, "");
-    fill_by(|| {
-        let _ = rig.node.turn();
-        let written = unless_blocked(client.write(&flood[at..])).unwrap_or(0);
-        at = (at + written) % flood.len();
-        written
-    });
-    client.shutdown(Shutdown::Write).unwrap();
-    rig.node.engine.drain(rig.node.now + s(600)).unwrap();
-    rig.pass(s(1));
-    rig.until("the stop", |rig| stopped(rig) == Some(0));
+    for unregisters in [false, true] {
+        let mut rig = Rig::new();
+        let ((mut client, id), flood, mut at) = (rig.open(), message(LARGEST), 0);
+        rig.outbox().close_session(id, CloseReason::Idle, "");
+        fill_by(|| {
+            let _ = rig.node.turn();
+            let written = unless_blocked(client.write(&flood[at..])).unwrap_or(0);
+            at = (at + written) % flood.len();
+            written
+        });
+        client.shutdown(Shutdown::Write).unwrap();
+        if unregisters {
+            rig.node.engine.unregister_sessions(&channel()).unwrap();
+            rig.pass(ms(100));
+        }
+        rig.node.engine.drain(rig.node.now + s(600)).unwrap();
+        rig.pass(s(1));
+        rig.until("the stop", |rig| stopped(rig) == Some(0));
+    }
 }
 
 #[test]
