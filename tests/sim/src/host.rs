@@ -49,8 +49,6 @@ pub struct Known {
     pub published_at: u64,
     /// The host's watched time when it became ready.
     watched_at_ready: u64,
-    /// The host's watched time when it first heard of it. Behind a backlog, the time above can be much earlier.
-    watched_at_news: u64,
     /// The number in its last message or published record.
     last_number: u64,
     /// The turns after its deadline whose events may still wait.
@@ -213,7 +211,6 @@ impl Seen {
             ready_at,
             published_at: 0,
             watched_at_ready: self.watched_at_event(),
-            watched_at_news: self.watched,
             last_number: 0,
             past_deadline: Vec::new(),
         }
@@ -293,6 +290,7 @@ impl Host for Seen {
                 {
                     self.fail(format!("{peer} was admitted twice on one connection"));
                 }
+                ledger::with(|ledger| ledger.admit(self.source(peer)));
                 self.book_calls();
             }
             Event::Ready { peer } => {

@@ -158,6 +158,11 @@ impl Record {
 }
 
 impl Ledger {
+    /// Notes a new connection. Its other end may unregister before the first call.
+    pub fn admit(&mut self, source: Source) {
+        self.streams.entry(source).or_default();
+    }
+
     /// Notes that a call has accepted a record. A request can time out from `until` on. Returns how many messages its stream
     /// has now.
     pub fn accept(&mut self, from: usize, number: u64, way: Way, until: Option<u64>) -> u64 {

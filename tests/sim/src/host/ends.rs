@@ -67,8 +67,7 @@ impl Seen {
 
     fn moment_of(&self, known: &Known) -> Moment {
         // The next connection can begin in the turn of a verdict. No verdict comes so soon after a beginning.
-        let since =
-            self.watched_at_event().max(known.watched_at_ready + DEADLINE).max(known.watched_at_news + 1);
+        let since = self.watched.max(known.watched_at_ready + DEADLINE);
         let evidence = tap::with(|tap| {
             let earlier = tap.earlier_evidence(self.number, known.node, since);
             earlier.unwrap_or(tap.evidence(self.number, known.node))

@@ -246,18 +246,20 @@ impl Run {
         if !status.has_flow_control || to >= self.nodes.len() || !self.is_prompt(source) {
             return Ok(false);
         }
-        let is_idle = |from: usize, to: usize| {
+        let idle_from = |from: usize, to: usize| {
             let sent_at = tap::with(|tap| tap.departures.payload_at.get(&(from, to)).copied());
             let stood_at = self.nodes[from].stood_at.max(self.nodes[to].stood_at);
-            self.now
-                > sent_at.unwrap_or_default().max(self.nodes[from].seen.called_at).max(stood_at) + IDLE_MAX
+            sent_at.unwrap_or_default().max(self.nodes[from].seen.called_at).max(stood_at) + IDLE_MAX
         };
-        if is_idle(at, to) && delivery.pending > 0 {
+        // A deferred confirmation is timed by the node's own clock, and a host's clock may be behind that.
+        let lag = self.nodes[to].clock.ahead.min(0).unsigned_abs();
+        if self.now > idle_from(at, to) + lag && delivery.pending > 0 {
             return Err(format!("{peer} is idle, and has not confirmed {} messages", delivery.pending));
         }
-        if is_idle(to, at) && flow.receive_window > lanes(node) * WINDOW_MIN {
+        let is_idle = self.now > idle_from(to, at);
+        if is_idle && flow.receive_window > lanes(node) * WINDOW_MIN {
             return Err(format!("{peer} is idle, and keeps a window of {} bytes", flow.receive_window));
         }
-        Ok(is_idle(to, at))
+        Ok(is_idle)
     }
 }
