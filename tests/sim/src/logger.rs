@@ -60,7 +60,7 @@ pub fn begin() {
     FLOOD.take();
 }
 
-/// Clears the counts of a node that starts again. Its new engine has a limit of its own.
+/// Clears the counts of a node that starts again, or whose host's clock jumps. The limit follows one engine's time.
 pub fn restart(node: usize) {
     LINES.with_borrow_mut(|lines| lines.retain(|(of, _), _| *of != node));
 }

@@ -349,7 +349,9 @@ impl Node {
         }
         // The engine checks for file descriptors in a turn, at most twice a second, until it begins to stop.
         let heard_at = self.disturbed_at.max(self.woke_at).max(self.stood_at);
-        let is_scarce = self.scarce_since.is_some_and(|since| now > since.max(heard_at) + SECOND);
+        // That makes no turn due, so a strict budget may leave it to the next one.
+        let checked_at = now.saturating_sub(if self.budget.is_strict { passed } else { 0 });
+        let is_scarce = self.scarce_since.is_some_and(|since| checked_at > since.max(heard_at) + SECOND);
         if is_scarce && !seen.is_scarce && !report.work_left && engine.snapshot().host != HostState::Stopped {
             seen.fail("the process has no file descriptor left, and the engine has not reported it".into());
         }

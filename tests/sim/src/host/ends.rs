@@ -86,7 +86,8 @@ impl Seen {
         let (mut connections, mut publishers) = (take(&mut self.connections), take(&mut self.publishers));
         for known in connections.values_mut().chain(publishers.values_mut()) {
             if !has_work_left {
-                known.past_deadline.clear();
+                // A verdict may rest on a recent look, and input that has arrived since then does not postpone it.
+                known.past_deadline.retain(|moment| moment.watched + 50 * MILLI > self.watched);
             } else if self.watched >= known.watched_at_ready + DEADLINE {
                 let moment = self.moment_of(known);
                 let is_past = moment.watched >= moment.evidence.watched + DEADLINE;

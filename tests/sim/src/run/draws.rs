@@ -295,6 +295,10 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
             node.style.interval = node.style.interval.min(40 * MILLI);
         }
         node.budget = Budget::draw();
+        // Slow calls leave three records to a share, and without credit a probe waits behind all of a peer's records.
+        if theme == Theme::Mixed && node.budget.call > MILLI / 100 {
+            node.style.interval = node.style.interval.min(40 * MILLI);
+        }
         node.budget.toll.fit(node.style.interval);
         if theme == Theme::Storm {
             node.budget.toll = Toll::steady(draw_cost());

@@ -6,9 +6,9 @@ use zmq::world;
 use super::Run;
 use super::draws::{between, one_in};
 use crate::names::Entry;
-use crate::network;
 use crate::node::{MILLI, Node, PEER_DEADLINE, SECOND};
 use crate::plain_server::PLAIN_SERVER;
+use crate::{logger, network};
 
 /// The shortest time between two stops of I/O threads. Together, stops of some seconds can delay an ACK past
 /// the deadline, and the verdict is then correct (contract §3).
@@ -176,7 +176,10 @@ impl Run {
                 let node = &mut self.nodes[node];
                 node.clock.stand(node.own(now));
             }
-            Fault::Jump { node, by } => self.nodes[node].clock.ahead += by,
+            Fault::Jump { node, by } => {
+                self.nodes[node].clock.ahead += by;
+                logger::restart(node);
+            }
             Fault::Lag { node, lasts } => {
                 if now > self.lagged_until + LAG_PAUSE {
                     self.lagged_until = now + lasts;
@@ -278,6 +281,7 @@ impl Run {
             }
             Fault::Reset { .. } | Fault::Close { .. } | Fault::Jump { .. } | Fault::Late { .. } => {}
             Fault::Freeze { node, .. } => {
+                logger::restart(node);
                 let node = &mut self.nodes[node];
                 node.clock.go_on(node.own(now), one_in(2));
             }
