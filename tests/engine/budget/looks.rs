@@ -195,7 +195,8 @@ fn a_busy_crowd_does_not_keep_a_dial_whose_handshake_of_tls_stands_still() {
 fn a_trickle_within_a_record_of_tls_does_not_put_the_time_for_the_login_off() {
     let (mut busy, own) = (Busy::new(100), Authority::new("own"));
     let options = SessionListener::new(named("other"), "tls://127.0.0.1:0".parse().unwrap());
-    let options = options.tls(own.member("127.0.0.1")).login_time_max(s(2));
+    // A round of this crowd takes 10 s, so the default time for silence could end first.
+    let options = options.tls(own.member("127.0.0.1")).login_time_max(s(2)).heartbeat(s(1), s(600));
     let at = address(&Endpoint::try_from(&busy.rig.node.engine.listen_sessions(options).unwrap()).unwrap());
     let mut connection =
         ClientConnection::new(own.dialler(&own.issue(&["stranger"])), at.ip().into()).unwrap();
