@@ -207,7 +207,7 @@ impl Withdrawn {
     }
 
     /// Notes that all pending requests were renumbered.
-    pub(crate) fn mark_applied(&mut self) {
+    pub(crate) fn note_applied(&mut self) {
         self.applied = self.total();
         self.recent.clear();
     }

@@ -53,7 +53,7 @@ impl<'a> Outbox<'a> {
     #[cold]
     pub(crate) fn note_refusal(&mut self, error: SendError) {
         if self.between_turns && error == SendError::WouldBlock {
-            intake::look_for_grants(self.core);
+            intake::poll_for_grants(self.core);
         }
     }
 
@@ -65,7 +65,7 @@ impl<'a> Outbox<'a> {
             flushing::flush_open(self.core);
         }
         if self.core.sending.is_blocked {
-            intake::look_for_grants(self.core);
+            intake::poll_for_grants(self.core);
         }
         // A wake-up that nobody watches is free, and the check for input is a system call.
         if !self.core.io.is_watched() || is_due_sooner(self.core) {

@@ -200,7 +200,7 @@ impl Inbound {
 
     /// Returns the record's content.
     #[inline]
-    pub(crate) fn look(&self) -> Received<'_> {
+    pub(crate) fn content(&self) -> Received<'_> {
         if let Some(framed) = &self.framed {
             let (head, parts) = framed.split();
             let zmtp::Message { bytes, is_truncated, .. } = framed.message;
@@ -244,7 +244,7 @@ impl Inbound {
                 return Walk { record: Received::packed(packed), pack, at, end: packed.end, left: records };
             }
         }
-        Walk::of_one(self.look())
+        Walk::of_one(self.content())
     }
 
     /// Drops the records of an opened pack that come before `rest`.
@@ -254,12 +254,12 @@ impl Inbound {
 
     /// Returns the records that are left, and their packed size. A plain record counts as a pack of one.
     pub(crate) fn left(&self) -> Rest {
-        self.rest.unwrap_or_else(|| Walk::of_one(self.look()).rest())
+        self.rest.unwrap_or_else(|| Walk::of_one(self.content()).rest())
     }
 
     /// Returns whether a copy takes much less memory. A small frame keeps a whole read buffer alive.
     pub(crate) fn is_worth_copying(&self) -> bool {
-        let record = self.look();
+        let record = self.content();
         let is_small = record.bytes < record.parts.len().max(1) * COPIES_BYTES / 2;
         is_small && !record.is_truncated && u16::try_from(record.head.len()).is_ok()
     }
@@ -283,7 +283,7 @@ impl Inbound {
         if other.rest.is_some() {
             self.copies.extend_from_slice(&other.pack()[left.at..]);
         } else {
-            let record = other.look();
+            let record = other.content();
             pack::put(&mut self.copies, record.head, &record.parts.slices());
         }
         rest.records += left.records;

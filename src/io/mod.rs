@@ -41,7 +41,7 @@ pub(crate) use self::libzmq::{generate_keys, has_curve};
 pub use self::parts::{Parts, PartsIter, Slices};
 pub use self::poller::Waker;
 pub(crate) use self::records::Records;
-pub(crate) use self::shared::{LOOK_BYTES, Quota, STEP_BYTES, Shared};
+pub(crate) use self::shared::{VISIT_BYTES, Quota, STEP_BYTES, Shared};
 pub(crate) use self::socket::{
     Answered, Arrival, Credential, Dial, Handshake, KEEP_ALIVE_TIMEOUT, LAST_RECORDS, Limits, Linger, Listen,
     Mechanism, ORDERLY, SocketEvent, SocketId, SubscriberCounts,

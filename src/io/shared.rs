@@ -15,8 +15,8 @@ pub(crate) const STEP_BYTES: usize = 64 << 10;
 /// A read or write takes about as long as so many more bytes in it.
 pub(super) const CALL_BYTES: usize = 16 << 10;
 
-/// So does a look at a queue, if it then writes nothing.
-pub(crate) const LOOK_BYTES: usize = 512;
+/// So does a visit to a queue, if it then writes nothing.
+pub(crate) const VISIT_BYTES: usize = 512;
 
 /// The end of what one step may write.
 #[derive(Debug, Clone, Copy)]

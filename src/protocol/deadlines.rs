@@ -77,7 +77,7 @@ fn withdraw(core: &mut Core, index: ConnectionIx, request: RequestId, place: Pla
     withdrawn.add(place.serial);
     if withdrawn.recent() > core.requests.count(index.number()) as usize + RECENT_WITHDRAWALS {
         core.requests.renumber(index.number(), |serial| withdrawn.before(serial));
-        withdrawn.mark_applied();
+        withdrawn.note_applied();
     }
     // What waited behind the request may leave now. The queue has room even if its socket is full, and gets no flush.
     egress::flush_soon(&mut core.sending, connection);

@@ -8,7 +8,7 @@ use super::lifecycle;
 use super::session::output;
 use crate::clock::ClockTime;
 use crate::collections::worklist::SCANNED_MAX;
-use crate::io::{LOOK_BYTES, Quota};
+use crate::io::{VISIT_BYTES, Quota};
 use crate::state::Core;
 use crate::state::ids::ConnectionIx;
 use crate::state::schedule::{DueReason, Need};
@@ -43,7 +43,7 @@ pub(crate) fn flush_new(core: &mut Core) {
         publishing::send_batches(core);
         core.io.flush_new(quota);
     }
-    // This saves the turn a look at the task.
+    // This saves the turn a visit to the task.
     if !has_waiting(core) {
         core.schedule.note(Task::Writes, Need::NONE, ClockTime::START);
     }
@@ -51,7 +51,7 @@ pub(crate) fn flush_new(core: &mut Core) {
 
 #[inline]
 fn flush_listed(core: &mut Core, index: ConnectionIx) {
-    core.io.shared.count_work(LOOK_BYTES);
+    core.io.shared.count_work(VISIT_BYTES);
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.listed.open = false;
     if connection.listed.full && connection.queue.is_socket_full() && connection.queue.controls.is_empty() {
@@ -113,7 +113,7 @@ pub(crate) fn retry_full(core: &mut Core) {
     core.sending.moved_at.get_or_insert(core.watch.moment().now);
     let (quota, mut refreshed) = (core.io.shared.quota(), None);
     while let Some(id) = core.io.shared.allows(quota).then(|| core.sending.full.pop()).flatten() {
-        core.io.shared.count_work(LOOK_BYTES);
+        core.io.shared.count_work(VISIT_BYTES);
         let Some(socket) = core.table.find(id).and_then(|each| Some(core.table.socket(each.socket)?.id))
         else {
             continue;

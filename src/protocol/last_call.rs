@@ -22,8 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const UNANSWERED_RECORDS_MAX: u64 = 100_000;
 /// The most records that an answer may announce, besides a full window. The largest send queue holds fewer.
 const ANSWERED_RECORDS_MAX: u64 = 1 << 20;
-/// How often a wait whose time is over is looked at, while a backlog keeps it.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a wait whose time is over is reviewed, while a backlog keeps it.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Begins to wait for the earlier calls of a peer.
 pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
@@ -39,7 +39,7 @@ pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
         last,
         is_answered: is_own,
         until,
-        look_at: until,
+        review_at: until,
         catch_up: None,
         consumed: connection.window.consumed(),
         is_held_back: false,
@@ -112,9 +112,9 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     };
     if connection.ledger.taken >= last_call.last || moment.watched >= last_call.until && !has_backlog() {
         ends.end_last_call(connection);
-    } else if last_call.look_at <= moment.watched {
-        let next = last_call.until.max(moment.watched.plus(LOOK_INTERVAL));
-        let before = std::mem::replace(&mut last_call.look_at, next);
+    } else if last_call.review_at <= moment.watched {
+        let next = last_call.until.max(moment.watched.plus(REVIEW_INTERVAL));
+        let before = std::mem::replace(&mut last_call.review_at, next);
         ends.last_calls.remove(connection, before);
         ends.last_calls.insert(connection, next);
     }

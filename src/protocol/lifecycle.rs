@@ -174,7 +174,7 @@ fn greeting_sent(core: &mut Core, index: ConnectionIx) {
     core.timers.handshake(&moment, id);
 }
 
-/// Marks a pair as admitted. The engine calls this after it has sent the admit on the pair's completion lane.
+/// Notes that a pair is admitted. The engine calls this after it has sent the admit on the pair's completion lane.
 fn pair_admitted(core: &mut Core, completion: ConnectionIx) {
     let application = core.table.application_lane_of(completion);
     let Some(connection) = core.table.get_mut(application) else { return };
@@ -187,22 +187,22 @@ fn pair_admitted(core: &mut Core, completion: ConnectionIx) {
     }
 }
 
-/// Marks a hello as held until the older connection of its peer has ended.
+/// Notes that a hello is held until the older connection of its peer has ended.
 pub(super) fn await_replacement(connection: &mut Connection) {
     connection.enter(Phase::AwaitingReplacement);
 }
 
-/// Marks the application lane of a mesh pair as admitted. The completion lane comes next.
+/// Notes that the application lane of a mesh pair is admitted. The completion lane comes next.
 pub(super) fn await_completion(connection: &mut Connection) {
     connection.enter(Phase::AwaitingCompletion);
 }
 
-/// Marks the completion lane of a mesh pair as admitted.
+/// Notes that the completion lane of a mesh pair is admitted.
 pub(super) fn admit_completion(connection: &mut Connection) {
     connection.enter(Phase::CompletionAdmitted);
 }
 
-/// Marks an accepted connection as ended while its transport is still up.
+/// Notes that an accepted connection is ended while its transport is still up.
 pub(super) fn fence(connection: &mut Connection) {
     connection.enter(Phase::Ending(Ending::Fenced));
 }

@@ -219,7 +219,7 @@ fn authenticate(core: &mut Core) {
 }
 
 fn descriptors(core: &Core) -> Need {
-    let at = Some(core.file_descriptors.look_at()).filter(|_| is_running(core));
+    let at = Some(core.file_descriptors.check_at()).filter(|_| is_running(core));
     Need::timer(DueReason::Descriptors, at).due_only_if(core.file_descriptors.is_in_doubt())
 }
 

@@ -21,7 +21,7 @@ use crate::wire::Command;
 
 /// Checks whether the process has free file descriptors, and notifies the host of a change.
 pub(super) fn check_file_descriptors(core: &mut Core) {
-    match core.file_descriptors.look(core.watch.moment().now, |wanted| core.io.has_descriptors(wanted)) {
+    match core.file_descriptors.check(core.watch.moment().now, |wanted| core.io.has_descriptors(wanted)) {
         None => {}
         Some(Supply::Exhausted) => {
             core.stats.counters.exhaustions += 1;
@@ -128,7 +128,7 @@ fn look_at_handshake(core: &mut Core, id: ConnectionId, begun: Option<LookMark>)
         *completion_lane.and_then(|it| table.get(it)).unwrap_or(connection);
     if rotation.hides_answers(account) {
         // No valid step follows a record for the host, so only a held probe is an excuse.
-        let first = rotation.first_held(account).map(|held| Command::of_head(held.look().head));
+        let first = rotation.first_held(account).map(|held| Command::of_head(held.content().head));
         if first.is_none_or(|command| command == Some(Command::LivenessProbe)) {
             return timers.handshake(&watch.moment(), id);
         }

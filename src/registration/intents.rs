@@ -41,7 +41,7 @@ fn resume(core: &mut Core, intent: IntentIx, connection: ConnectionIx) {
 /// after that connection is physically closed (contract §5).
 fn redirect(core: &mut Core, intent: IntentIx, endpoint: Endpoint, expected: Expected) {
     // Its connection may not have followed an earlier list yet.
-    core.table.intent(intent).connection.into_iter().for_each(|connection| scan::catch_up(core, connection));
+    core.table.intent(intent).connection.into_iter().for_each(|connection| scan::update(core, connection));
     forget_peer(core, intent);
     let moment = core.watch.moment();
     let phase = match core.table.intent(intent).connection {

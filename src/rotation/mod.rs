@@ -22,7 +22,7 @@
 //! A peer with credit can send only what the engine has promised to hold. So its hold is never full, and after
 //! the rotation the caller [reads ahead](ahead) on its socket.
 //!
-//! The caller runs the loop, because a handler needs the whole engine: it may mark, add, pause and remove any socket or peer,
+//! The caller runs the loop, because a handler needs the whole engine: it may add, pause and remove any socket or peer,
 //! including those being served. So nothing here can stay borrowed while a record is handled. Tokens keep the order instead:
 //!
 //! | token | from | allows | used up by |
@@ -127,9 +127,9 @@ pub(crate) struct Rotation<R> {
     /// The sockets to read ahead, the longest wait first, and the number of the pass over them.
     unread: Ring<1>,
     ahead: u64,
-    /// Since when the input that is marked now may have waited for a turn's budget.
+    /// Since when the input that is noted now may have waited for a turn's budget.
     polled_at: ClockTime,
-    /// Whether sockets may have input that is not marked yet.
+    /// Whether sockets may have input that is not noted yet.
     is_blind: bool,
 }
 
@@ -251,13 +251,13 @@ impl<R> Rotation<R> {
     /// Notes that the socket may have unread input. A socket that was not ready joins the end of the
     /// ready set.
     #[inline(always)]
-    pub(crate) fn mark(&mut self, socket: SocketKey) {
+    pub(crate) fn note_readable(&mut self, socket: SocketKey) {
         if self.sockets.contains(socket.0) {
             self.change(socket.index(), |socket| socket.readable = true);
         }
     }
 
-    /// Notes a poll, before its sockets are marked. If it completes an earlier one, they have waited since that one.
+    /// Notes a poll, before its sockets are noted as readable. If it completes an earlier one, they have waited since that one.
     #[inline]
     pub(crate) fn begin_poll(&mut self, now: ClockTime) {
         if !self.is_blind {

@@ -140,7 +140,7 @@ mod tests {
         for (ring, (sockets, _)) in rings.into_iter().enumerate() {
             for _ in 0..sockets {
                 let (socket, account) = rotation.add_dedicated(accounts.len() as u32, 0);
-                rotation.mark(socket);
+                rotation.note_readable(socket);
                 rotation.set_awaited(socket, ring == 0);
                 accounts.push((ring, account));
             }
@@ -183,7 +183,7 @@ mod tests {
             let mut rotation = Rotation::<()>::new(Caps::default());
             let accounts = [is_awaited, !is_awaited].map(|is_awaited| {
                 let (socket, account) = rotation.add_dedicated(u32::from(is_awaited), 0);
-                rotation.mark(socket);
+                rotation.note_readable(socket);
                 rotation.set_awaited(socket, is_awaited);
                 account
             });
@@ -211,7 +211,7 @@ mod tests {
         let mut rotation = Rotation::<()>::new(Caps::default());
         let accounts: Vec<_> = (0..10).map(|owner| rotation.add_dedicated(owner, 0)).collect();
         for (socket, _) in &accounts {
-            rotation.mark(*socket);
+            rotation.note_readable(*socket);
         }
         rotation.set_awaited(accounts[0].0, true);
         let (mut now, mut order) = (RealTime::START, Vec::new());

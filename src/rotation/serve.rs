@@ -261,7 +261,7 @@ impl<R> Rotation<R> {
     }
 
     /// Returns how much more of the held piece or the offered pack of this peer may be handled in one run, before the caps
-    /// need another look. The caller then [charges](Self::charge_run) what it has handled.
+    /// must be checked again. The caller then [charges](Self::charge_run) what it has handled.
     #[inline]
     pub(crate) fn run_max(&self, key: AccountKey) -> Load {
         let Some(peer) = self.going_on(key) else { return Load::default() };

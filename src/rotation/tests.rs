@@ -438,7 +438,7 @@ fn calls_with_a_stale_key_do_nothing() {
     assert_eq!((rotation.remove_socket(socket), rotation.remove_peer(peer)), (None, None));
     assert_eq!((rotation.add_peer(socket, 0), rotation.counters(peer)), (None, None));
     assert_eq!((rotation.stopped(socket), rotation.look(peer, None, || false)), (None, None));
-    rotation.mark(socket);
+    rotation.note_readable(socket);
     rotation.pause(socket, HoldLimits { records: 1, bytes: 1 });
     assert!(!rotation.work_left());
     assert_eq!(rotation.offer(peer, 1, true), Offer::Gone);
@@ -596,7 +596,7 @@ fn a_paused_socket_handles_a_probe_even_if_its_peer_has_had_its_share() {
     let socket = rotation.add_shared(0);
     let [slow, other] = [1, 2].map(|owner| rotation.add_peer(socket, owner).unwrap());
     rotation.pause(socket, HoldLimits { records: 10, bytes: 1 << 20 });
-    rotation.mark(socket);
+    rotation.note_readable(socket);
     let running = rotation.begin(now(0));
     let served = rotation.next_socket(&running).unwrap();
     assert!(rotation.next_held(&served).is_none());

@@ -1,4 +1,4 @@
-//! The connections and topologies that are ending. Of the connections that an orderly end waits for, a turn looks only
+//! The connections and topologies that are ending. Of the connections that an orderly end waits for, a turn comes only
 //! at those that have changed or whose time has come, so a drain costs as much for each peer however many there are.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,13 +17,13 @@ use crate::task::{Agenda, Task, Tracked};
 pub(crate) struct Ends {
     /// Connections that this host ends in order, by their application lanes, with their deadlines.
     pub(crate) confirming: Tracked<DueTimes<ClockTime>>,
-    /// Connections that may still bring calls from before this host's notice, with the time of the next look.
+    /// Connections that may still bring calls from before this host's notice, with the time of the next review.
     pub(crate) last_calls: Tracked<DueTimes<WatchTime>>,
-    /// Lanes of both kinds on which something has happened since the last look.
+    /// Lanes of both kinds on which something has happened since the last review.
     pub(crate) touched: Tracked<Worklist<ConnectionId>>,
     /// Ended connections whose last records are still being read.
     pub(crate) half_closed: Tracked<Worklist<ConnectionIx>>,
-    /// When the first of them needs a look, and the first that a pause holds back.
+    /// When the first of them needs a review, and the first that a pause holds back.
     pub(crate) half_closed_at: Option<ClockTime>,
     pub(crate) held_back_at: Option<ClockTime>,
     /// The scan that brings each connection up to date with its topology and its intent.
@@ -92,7 +92,7 @@ impl Ends {
 
     pub(crate) fn end_last_call(&mut self, connection: &mut Connection) {
         if let Some(last_call) = connection.calls.last_call.take() {
-            self.last_calls.remove(connection, last_call.look_at);
+            self.last_calls.remove(connection, last_call.review_at);
         }
     }
 

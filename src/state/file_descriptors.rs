@@ -7,26 +7,26 @@ use std::time::Duration;
 use crate::clock::ClockTime;
 
 /// The shortest time between two checks.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How many descriptors must be free again before an exhaustion ends. A new socket and its context take about
 /// this number of descriptors.
 const FREE_AGAIN: usize = 20;
 /// How many checks in a row must find [`FREE_AGAIN`] free descriptors before an exhaustion ends. If one check
 /// were enough, the host would get many events while descriptors come and go.
-const FREE_LOOKS: u8 = 2;
+const FREE_CHECKS: u8 = 2;
 
 /// The supply of file descriptors, as of the last check.
 #[derive(Debug)]
 pub(crate) struct FileDescriptors {
     /// When the process ran out of descriptors; `None` while some are left.
     exhausted: Option<ClockTime>,
-    looked: ClockTime,
+    checked_at: ClockTime,
     /// Whether a descriptor was taken since the last check.
     used: bool,
     /// Whether a socket could not be opened since the last check, because no descriptor was left.
     missed: bool,
     /// During an exhaustion: how many checks in a row have found enough free descriptors.
-    free_looks: u8,
+    free_checks: u8,
 }
 
 /// A change that the host is notified of.
@@ -40,7 +40,7 @@ pub(crate) enum Supply {
 
 impl FileDescriptors {
     pub(crate) fn new(now: ClockTime) -> Self {
-        Self { exhausted: None, looked: now, used: false, missed: false, free_looks: 0 }
+        Self { exhausted: None, checked_at: now, used: false, missed: false, free_checks: 0 }
     }
 
     /// Notes that a descriptor was taken.
@@ -64,8 +64,8 @@ impl FileDescriptors {
     }
 
     /// Returns when the next check may come.
-    pub(crate) fn look_at(&self) -> ClockTime {
-        self.looked.plus(LOOK_INTERVAL)
+    pub(crate) fn check_at(&self) -> ClockTime {
+        self.checked_at.plus(CHECK_INTERVAL)
     }
 
     /// Returns whether that check makes a turn due. It does not if descriptors are left and, since the last check,
@@ -76,21 +76,21 @@ impl FileDescriptors {
 
     /// If the last check was at least 500 ms ago, checks the supply and returns a change. `has` says whether
     /// a given number of descriptors is free.
-    pub(crate) fn look(&mut self, now: ClockTime, has: impl Fn(usize) -> bool) -> Option<Supply> {
-        if now < self.look_at() {
+    pub(crate) fn check(&mut self, now: ClockTime, has: impl Fn(usize) -> bool) -> Option<Supply> {
+        if now < self.check_at() {
             return None;
         }
         let is_missed = std::mem::take(&mut self.missed);
-        (self.looked, self.used) = (now, false);
+        (self.checked_at, self.used) = (now, false);
         match self.exhausted {
             None if is_missed || !has(1) => {
                 self.exhausted = Some(now);
                 return Some(Supply::Exhausted);
             }
-            Some(_) if is_missed || !has(FREE_AGAIN) => self.free_looks = 0,
-            Some(_) if self.free_looks + 1 < FREE_LOOKS => self.free_looks += 1,
+            Some(_) if is_missed || !has(FREE_AGAIN) => self.free_checks = 0,
+            Some(_) if self.free_checks + 1 < FREE_CHECKS => self.free_checks += 1,
             Some(since) => {
-                (self.exhausted, self.free_looks) = (None, 0);
+                (self.exhausted, self.free_checks) = (None, 0);
                 return Some(Supply::Free { lasted: now.since(since) });
             }
             None => {}
@@ -104,13 +104,13 @@ mod tests {
     use super::*;
 
     /// Checks every half second. `free` has the number of free descriptors at each check.
-    fn looks<const N: usize>(free: [usize; N]) -> [Option<Supply>; N] {
+    fn checks<const N: usize>(free: [usize; N]) -> [Option<Supply>; N] {
         let start = ClockTime::START;
         let mut known = FileDescriptors::new(start);
         let mut step = 0;
         free.map(|free| {
             step += 1;
-            known.look(start.plus(LOOK_INTERVAL * step), |wanted| free >= wanted)
+            known.check(start.plus(CHECK_INTERVAL * step), |wanted| free >= wanted)
         })
     }
 
@@ -118,13 +118,13 @@ mod tests {
 
     #[test]
     fn exhaustion_is_reported_once_and_ends_after_two_checks_with_enough_free() {
-        let ended = Some(Supply::Free { lasted: LOOK_INTERVAL * 3 });
-        assert_eq!(looks([1, 0, 0, 20, 20, 20]), [None, END, None, None, ended, None]);
+        let ended = Some(Supply::Free { lasted: CHECK_INTERVAL * 3 });
+        assert_eq!(checks([1, 0, 0, 20, 20, 20]), [None, END, None, None, ended, None]);
     }
 
     #[test]
     fn file_descriptors_that_come_and_go_do_not_end_an_exhaustion() {
-        assert_eq!(looks([0, 20, 19, 20, 0, 20, 1]), [END, None, None, None, None, None, None]);
+        assert_eq!(checks([0, 20, 19, 20, 0, 20, 1]), [END, None, None, None, None, None, None]);
     }
 
     #[test]
@@ -133,9 +133,9 @@ mod tests {
         let mut known = FileDescriptors::new(start);
         assert!(!known.is_in_doubt());
         known.note_missed();
-        assert_eq!((known.is_in_doubt(), known.look_at()), (true, start.plus(LOOK_INTERVAL)));
-        assert_eq!(known.look(start, |_| true), None, "no check is due yet");
-        assert_eq!(known.look(start.plus(LOOK_INTERVAL), |_| true), END);
-        assert_eq!(known.exhausted_since(), Some(start.plus(LOOK_INTERVAL)));
+        assert_eq!((known.is_in_doubt(), known.check_at()), (true, start.plus(CHECK_INTERVAL)));
+        assert_eq!(known.check(start, |_| true), None, "no check is due yet");
+        assert_eq!(known.check(start.plus(CHECK_INTERVAL), |_| true), END);
+        assert_eq!(known.exhausted_since(), Some(start.plus(CHECK_INTERVAL)));
     }
 }

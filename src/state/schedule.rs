@@ -212,7 +212,7 @@ impl Schedule {
         self.armed.set(task, need.at < ClockTime::END);
         if self.left.contains(task) {
             self.left.set(task, need.at <= now);
-            // A task that never catches up has waited only as long as its oldest item.
+            // A task that is never done has waited only as long as its oldest item.
             self.left_since[task as usize] = self.left_since[task as usize].max(need.at);
         }
         if self.first_due.is_none_or(|(first, _)| before.min(need.at) <= first) {

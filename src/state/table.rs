@@ -312,7 +312,7 @@ impl Table {
         self.sockets.iter().map(|(socket, entry)| (SocketIx::at(socket), entry))
     }
 
-    /// Marks a socket as closed. Returns its keys in `io` and in `rotation`.
+    /// Notes that a socket is closed. Returns its keys in `io` and in `rotation`.
     pub(crate) fn close_socket(
         &mut self,
         socket: SocketIx,

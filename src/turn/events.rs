@@ -42,15 +42,15 @@ impl<'a> ToHost<'a> {
     }
 
     /// Passes the events that go before the next record of a peer. Ends the peer's share if one is left that explains its
-    /// records, or the time is over. `catch_up` lets its connection follow a scan, which each handler can begin.
+    /// records, or the time is over. `update` lets its connection follow a scan, which each handler can begin.
     #[cold]
-    pub(super) fn make_way(&mut self, core: &mut Core, account: AccountKey, catch_up: &dyn Fn(&mut Core)) {
-        catch_up(core);
+    pub(super) fn make_way(&mut self, core: &mut Core, account: AccountKey, update: &dyn Fn(&mut Core)) {
+        update(core);
         let last = core.events.last();
         while self.are_events_first && !core.events.is_delivered(last) && has_time(core) {
             deliver_next(core, self.host);
             core.rotation.note_time(core.clock.now());
-            catch_up(core);
+            update(core);
         }
         if core.awaits_event(account) {
             core.rotation.note_time(core.clock.now());

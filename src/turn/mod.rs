@@ -126,7 +126,7 @@ pub(crate) fn run(
     let took = done.at.unwrap_or_else(|| core.clock.now()).nanos_since(budget.begun);
     core.schedule.wanted_at = next.map(|(at, _)| at);
     core.schedule.calls.took += took;
-    (core.sending.looked_at, core.sending.is_blocked) = (budget.begun, false);
+    (core.sending.polled_at, core.sending.is_blocked) = (budget.begun, false);
     core.stats.turns.add(took);
     core.stats.counters.turns_overdue += u64::from(done.was_overdue);
     let work_left = next.is_some_and(|(at, _)| at <= moment.now);

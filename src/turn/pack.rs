@@ -20,7 +20,7 @@ use crate::wire::{Name, Record};
 /// event.
 const CHANGES: Tasks = Tasks::of(&[Task::Scan, Task::Events, Task::HalfClosed, Task::Closes, Task::Sweep]);
 
-/// Messages of one part that have the same `head`, and may be handled before the caps need another look.
+/// Messages of one part that have the same `head`, and may be handled before the caps must be checked again.
 pub(crate) struct Run<'a, 'w> {
     core: &'a mut Core,
     walk: &'a mut Walk<'w>,

@@ -10,7 +10,7 @@ use super::receive::make_way;
 use crate::clock::{Moment, nanos};
 use crate::host::Event;
 use crate::io::{Inbound, Reading, Received, Records, Rest, SocketId};
-use crate::protocol::closing::scan::catch_up;
+use crate::protocol::closing::scan;
 use crate::protocol::fanout::subscribing;
 use crate::protocol::fanout::subscribing::Published;
 use crate::protocol::receiving::intake::{load_of, step_done};
@@ -31,7 +31,7 @@ pub(super) fn serve(
     records: &mut Records,
     host: &mut ToHost<'_>,
 ) {
-    catch_up(core, index);
+    scan::update(core, index);
     while core.rotation.next_holder(service).is_some() {
         subscribing::note_held_records(core, index);
         make_way(core, index, host);
@@ -87,26 +87,26 @@ fn serve_latest(
 ) {
     let Moment { now, gap_nanos, .. } = core.watch.moment();
     let until = core.rotation.now().plus(core.config.share_time_max);
-    // A host that has had a long gap has no use for a short turn. So catching up may take the time that no other socket wants.
+    // A host that has had a long gap has no use for a short turn. So reading may take the time that no other socket wants.
     let is_over = |core: &Core| {
         core.rotation.now() >= until && (gap_nanos < nanos(LONG_GAP) || core.rotation.has_other_ready())
     };
-    let mut has_caught_up = false;
+    let mut is_emptied = false;
     while core.rotation.may_read() {
         let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
-        if latest.is_some_and(|it| !it.is_empty() && (has_caught_up || it.must_flush(now))) {
+        if latest.is_some_and(|it| !it.is_empty() && (is_emptied || it.must_flush(now))) {
             deliver_latest(core, index, records, host);
         } else if is_over(core) {
             core.rotation.passed_over();
         } else {
-            has_caught_up = false;
+            is_emptied = false;
             match core.io.receive(socket, &mut records.inbound) {
                 Reading::Record => keep(core, index, records),
                 Reading::PassedOver => core.rotation.passed_over(),
                 Reading::Unfinished => core.rotation.note_part(),
                 // The least turn has one step, so that must also deliver.
                 Reading::Nothing if core.table.get(index).is_some_and(Connection::has_latest) => {
-                    has_caught_up = true;
+                    is_emptied = true;
                     deliver_latest(core, index, records, host);
                 }
                 Reading::Nothing => core.rotation.emptied(),
@@ -117,9 +117,9 @@ fn serve_latest(
 }
 
 fn keep(core: &mut Core, index: ConnectionIx, records: &mut Records) {
-    catch_up(core, index);
+    scan::update(core, index);
     core.rotation.note_unknown_sender();
-    match subscribing::take(core, index, &records.inbound.look()) {
+    match subscribing::take(core, index, &records.inbound.content()) {
         Some(Published::Record) => subscribing::keep_latest(core, index, records, 1),
         Some(Published::Batch { records: count }) => {
             records.inbound.open_batch(RECORDS_AT, count);
@@ -148,9 +148,9 @@ fn deliver_latest(core: &mut Core, index: ConnectionIx, records: &mut Records, h
 }
 
 fn handle(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mut ToHost<'_>) {
-    catch_up(core, index);
+    scan::update(core, index);
     let Some(account) = core.table.get(index).map(|connection| connection.account) else { return };
-    let received = records.inbound.look();
+    let received = records.inbound.content();
     let only = match subscribing::take(core, index, &received) {
         None => return core.rotation.charge_read(account, received.bytes as u64),
         Some(Published::Record) => (!core.is_in_the_way()).then_some(received),
@@ -213,7 +213,7 @@ fn deliver_batch<Stop>(
     host: &mut ToHost<'_>,
     may_go_on: impl Fn(&mut Core, u64) -> ControlFlow<Stop>,
 ) -> Option<(Stop, Rest)> {
-    let (topic, mut walk) = (batch.look().head, batch.walk());
+    let (topic, mut walk) = (batch.content().head, batch.walk());
     let (mut publisher, mut checked): (Option<Arc<PublisherInfo>>, _) = (None, None);
     loop {
         // The answer changes only if the host ends the connection or removes a filter.

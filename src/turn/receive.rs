@@ -37,7 +37,7 @@ impl Handler for ToHost<'_> {
 #[inline]
 pub(super) fn make_way(core: &mut Core, index: ConnectionIx, host: &mut ToHost<'_>) {
     if let Some(connection) = core.is_in_the_way().then(|| core.table.get(index)).flatten() {
-        host.make_way(core, connection.account, &|core| scan::catch_up(core, index));
+        host.make_way(core, connection.account, &|core| scan::update(core, index));
     }
 }
 
@@ -51,7 +51,7 @@ pub(super) fn run(
     host: &mut dyn AnyHost,
 ) -> RotationEnd {
     let (running, host) = (core.rotation.begin_until(now, end), &mut ToHost::new(core, host));
-    if core.watch.moment().gap_nanos >= nanos(LONG_GAP) || begun >= core.sending.looked_at.plus(LONG_GAP) {
+    if core.watch.moment().gap_nanos >= nanos(LONG_GAP) || begun >= core.sending.polled_at.plus(LONG_GAP) {
         let time = end.nanos_since(now).min(core.rotation.turn_nanos());
         intake::read_ahead(core, (now, now.plus_nanos(time / 2)), false);
         core.rotation.end_at(end);
@@ -114,7 +114,7 @@ pub(super) fn own_calls(
         && (taken.records == 0 || clock.now() < end)
     {
         let Some((index, record)) = core.loopback.next(!yields) else { break };
-        let received = record.look();
+        let received = record.content();
         taken.records += 1;
         taken.bytes += received.bytes as u64;
         handle(core, index, &received, host);
@@ -209,7 +209,7 @@ fn serve_held(core: &mut Core, held: Held<Inbound>, records: &mut Records, host:
 /// Handles one record: first its effect on the engine, then its event for the host.
 #[inline(never)]
 fn handle(core: &mut Core, index: ConnectionIx, received: &Received<'_>, host: &mut ToHost<'_>) {
-    scan::catch_up(core, index);
+    scan::update(core, index);
     match records::take_payload(core, index, received) {
         Some(step) => deliver(core, index, step, received, host),
         None => dispatch(core, index, received, host),

@@ -39,7 +39,7 @@ pub(super) fn serve(core: &mut Core, index: u32, host: &mut ToHost<'_>) {
 /// Takes the steps of a link that is no open session.
 #[cold]
 fn open(core: &mut Core, key: Key, scratch: &mut [u8]) {
-    catch_up(core, key);
+    update(core, key);
     while core.rotation.may_read()
         && core.sessions.links.get(key).is_some_and(|it| matches!(it.stage, Stage::Opening(_)))
     {
@@ -53,7 +53,7 @@ fn open(core: &mut Core, key: Key, scratch: &mut [u8]) {
 
 /// Closes a link whose listener or dialler is gone, if the scan has not come to it yet.
 #[inline]
-fn catch_up(core: &mut Core, key: Key) {
+fn update(core: &mut Core, key: Key) {
     let is_removed = |sessions: &Sessions| {
         sessions
             .links
@@ -250,7 +250,7 @@ fn handle_frames(
         if !core.events.is_empty() || core.sessions.scan.is_under_way() {
             // The host may close this session or its listener during the waiting events.
             let Some(link) = core.sessions.links.get(key) else { break };
-            host.make_way(core, link.account, &|core| catch_up(core, key));
+            host.make_way(core, link.account, &|core| update(core, key));
             if !core.rotation.may_read() {
                 break;
             }

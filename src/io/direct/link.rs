@@ -103,7 +103,7 @@ pub(super) struct Link {
     pub(super) awaited_since: Option<WatchTime>,
     /// The number of the last long gap between turns before its last read, and how much it may still read ahead for that.
     pub(super) gap: u16,
-    pub(super) catch_up_bytes: u32,
+    pub(super) prefetch_bytes: u32,
     pub(super) listing: Listing,
     /// Whether it waits for a step, among the busy links or the handshakes of TLS.
     pub(super) is_busy: bool,
@@ -127,7 +127,7 @@ impl Link {
             is_opening: false,
             awaited_since: None,
             gap: 0,
-            catch_up_bytes: 0,
+            prefetch_bytes: 0,
             listing: Listing::Quiet,
             is_busy: false,
             is_end_told: false,

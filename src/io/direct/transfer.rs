@@ -26,7 +26,7 @@ const READ_FILTERS: usize = 4;
 /// A socket that had this many bytes may have been full.
 const FULL_BYTES: usize = 32 << 10;
 /// How far a link reads ahead after a long gap. That covers the default window of TCP.
-const CATCH_UP_BYTES: usize = 1 << 20;
+const PREFETCH_BYTES: usize = 1 << 20;
 /// What the caller gets in place of bytes that break ZMTP. It ends the connection as after any invalid record.
 const BROKEN: Message = Message { encoded: 0, bytes: 0, last: 0, parts: 0, is_truncated: true };
 
@@ -45,7 +45,7 @@ impl Direct {
     ) -> Reading {
         let (index, into) = (key.index(), into.begin_framed());
         match self.links.all.get_mut(key).filter(|link| matches!(link.stage, Stage::Open(_))) {
-            Some(link) if link.input.is_used_up() && link.catch_up_bytes == 0 && !link.is_opening => {
+            Some(link) if link.input.is_used_up() && link.prefetch_bytes == 0 && !link.is_opening => {
                 link.listing = Listing::Quiet;
             }
             Some(link) => {
@@ -63,7 +63,7 @@ impl Direct {
         let link = &mut self.links.all[index];
         let mut bytes = 0;
         // Most reads find no earlier input, and bring whole records.
-        if link.input.is_empty() && link.catch_up_bytes == 0 {
+        if link.input.is_empty() && link.prefetch_bytes == 0 {
             into.clear(&mut shared.pool);
             match link.read(shared, 1, read_bytes(shared)) {
                 Filled::Bytes(read) if link.gap == self.gaps => bytes = read,
@@ -81,7 +81,7 @@ impl Direct {
             self.note_filled(shared, index, Filled::Bytes(FULL_BYTES));
             return self.read_on(shared, index, 0, into);
         }
-        let is_plain = link.catch_up_bytes == 0 && !link.is_opening && link.input.unread != Unread::ToTheEnd;
+        let is_plain = link.prefetch_bytes == 0 && !link.is_opening && link.input.unread != Unread::ToTheEnd;
         if is_plain && link.input.hand_over_whole(link.frame_bytes_max, into, &mut shared.pool) {
             if link.input.is_used_up() {
                 (link.listing, into.is_last) = (Listing::Quiet, true);
@@ -115,9 +115,9 @@ impl Direct {
 
         loop {
             let mut link = &mut self.links.all[index];
-            if link.catch_up_bytes > 0 {
+            if link.prefetch_bytes > 0 {
                 into.clear(&mut shared.pool);
-                if !self.catch_up(shared, index) {
+                if !self.prefetch(shared, index) {
                     return Reading::Unfinished;
                 }
                 link = &mut self.links.all[index];
@@ -176,8 +176,8 @@ impl Direct {
         match filled {
             Filled::Bytes(read) => {
                 if std::mem::replace(&mut link.gap, self.gaps) != self.gaps && read >= FULL_BYTES {
-                    (link.catch_up_bytes, link.input.unread) =
-                        (CATCH_UP_BYTES as u32, link.input.unread.max(Unread::Maybe));
+                    (link.prefetch_bytes, link.input.unread) =
+                        (PREFETCH_BYTES as u32, link.input.unread.max(Unread::Maybe));
                 }
             }
             Filled::Empty => {
@@ -194,22 +194,22 @@ impl Direct {
     /// host stood still, with its last records in its kernel. Any answer to the first record would then reset the
     /// connection, and destroy them.
     #[cold]
-    fn catch_up(&mut self, shared: &mut Shared, index: u32) -> bool {
+    fn prefetch(&mut self, shared: &mut Shared, index: u32) -> bool {
         let mut cost = 0;
         while cost < shared.step_bytes {
-            let filled = self.links.read(shared, index, 1, CATCH_UP_BYTES);
-            let Link { input, catch_up_bytes, .. } = &mut self.links.all[index];
+            let filled = self.links.read(shared, index, 1, PREFETCH_BYTES);
+            let Link { input, prefetch_bytes, .. } = &mut self.links.all[index];
             // A read makes room for more, so a short one proves nothing. An end is found again behind the records.
             input.unread = input.unread.max(Unread::Maybe);
             match filled {
                 Filled::Bytes(bytes)
-                    if input.bytes().len() < CATCH_UP_BYTES && bytes < *catch_up_bytes as usize =>
+                    if input.bytes().len() < PREFETCH_BYTES && bytes < *prefetch_bytes as usize =>
                 {
                     cost += bytes.max(CALL_BYTES);
-                    *catch_up_bytes -= bytes as u32;
+                    *prefetch_bytes -= bytes as u32;
                 }
                 _ => {
-                    *catch_up_bytes = 0;
+                    *prefetch_bytes = 0;
                     return true;
                 }
             }

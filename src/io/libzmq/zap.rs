@@ -48,7 +48,7 @@ impl ZapSocket {
         socket.to_u64().to_string()
     }
 
-    /// Marks the socket to be read, because the poller reported it.
+    /// Notes that the poller has reported the socket.
     pub(super) fn list(&mut self) {
         self.is_listed = true;
     }
@@ -68,7 +68,7 @@ impl ZapSocket {
     /// Returns the socket of the request, and what the client has shown. Returns `None` if the request has an unexpected
     /// form.
     pub(super) fn credential(&self) -> Option<(Key, Credential<'_>)> {
-        let parts = self.question.look().parts;
+        let parts = self.question.content().parts;
         let credential = match (parts.get(0)?, parts.get(ASKED_FOR)?) {
             (VERSION, b"CURVE") => {
                 Credential::Key(PublicKey::from_bytes(parts.get(CREDENTIALS)?.try_into().ok()?))
@@ -85,7 +85,7 @@ impl ZapSocket {
     /// Answers the last request: admits the owner of this key, or refuses the client with this status. Every later
     /// record of an admitted client carries its key. A client that has gone gets no answer.
     pub(super) fn answer(&self, let_in: Result<Credential<'_>, &[u8]>) {
-        let question = self.question.look();
+        let question = self.question.content();
         let request = question.parts.get(REQUEST).unwrap_or_default();
         let key: [u8; KEY_CHARS];
         let (status, text, user): (&[u8], &[u8], &[u8]) = match let_in {

@@ -81,7 +81,7 @@ fn announce(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-/// Returns whether [`advance`] has a connection to look at.
+/// Returns whether [`advance`] has a connection to review.
 pub(crate) fn has_work(core: &Core, now: ClockTime) -> bool {
     let Ends { confirming, last_calls, touched, .. } = &core.ends;
     touched.is_in_pass()
@@ -89,7 +89,7 @@ pub(crate) fn has_work(core: &Core, now: ClockTime) -> bool {
         || !last_calls.is_empty() && last_calls.due(core.watch.moment().watched).is_some()
 }
 
-/// Looks at a connection that an orderly end waits for, and that has changed or whose time has come. Ends it if it is done,
+/// Reviews a connection that an orderly end waits for, and that has changed or whose time has come. Ends it if it is done,
 /// or if its time is over at `now`.
 pub(crate) fn advance(core: &mut Core, now: ClockTime) {
     let Ends { confirming, last_calls, touched, .. } = &mut core.ends;
@@ -126,8 +126,8 @@ pub(super) fn end_requests(core: &mut Core, index: ConnectionIx, most: usize) ->
 pub(crate) fn need(core: &Core) -> Need {
     let (Ends { confirming, last_calls, touched, .. }, moment) = (&core.ends, core.watch.moment());
     let closes = confirming.earliest().map(|at| (at, DueReason::Closing));
-    let looks = last_calls.earliest().map(|until| (moment.watches(until), DueReason::Watch));
-    Need::due(closes.into_iter().chain(looks).min()).or_work(!touched.is_empty()).watching(looks.is_some())
+    let reviews = last_calls.earliest().map(|until| (moment.watches(until), DueReason::Watch));
+    Need::due(closes.into_iter().chain(reviews).min()).or_work(!touched.is_empty()).watching(reviews.is_some())
 }
 
 pub(crate) fn step(core: &mut Core) {

@@ -188,7 +188,7 @@ fn keeps_records(rotation: &Rotation<Inbound>, connection: &Connection) -> bool 
     connection.has_credit() && connection.may_deliver() && rotation.has_held(connection.account)
 }
 
-/// Marks this connection as over. If its partner on the other lane of the pair is half-closed and not over
+/// Notes that this connection is over. If its partner on the other lane of the pair is half-closed and not over
 /// yet, this connection waits for the partner. Otherwise both end now. Returns false if it needs another step.
 fn finish(core: &mut Core, index: ConnectionIx, reason: LostReason) -> bool {
     let Some(connection) = core.table.get_mut(index) else { return true };

@@ -75,7 +75,7 @@ pub(crate) fn stop(core: &mut Core, until: ClockTime) {
         let all: Vec<TopologyIx> = core.topologies.iter().map(|(index, _)| index).collect();
         let last = last_records_until(core, until);
         for index in all {
-            mark_stopped(core, index, LostReason::Stopped, last);
+            note_stopped(core, index, LostReason::Stopped, last);
         }
         // A publisher that was unregistered may have the deadline of an earlier drain.
         for (_, own) in core.ends.publishers.iter_mut() {
@@ -95,7 +95,7 @@ fn last_records_until(core: &Core, until: ClockTime) -> ClockTime {
 }
 
 /// Notes that a topology has stopped. Each peer learns it behind the last record of its connection.
-fn mark_stopped(core: &mut Core, index: TopologyIx, reason: LostReason, until: ClockTime) {
+fn note_stopped(core: &mut Core, index: TopologyIx, reason: LostReason, until: ClockTime) {
     publishing::stop(core, index, until);
     core.ends.draining.retain(|each| *each != index);
     let topology = core.topologies.get_mut(index);
@@ -259,7 +259,7 @@ fn close_listening(core: &mut Core, socket: SocketIx) {
 pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
     flushing::flush_full(core);
     let until = last_records_until(core, core.clock_now().plus(ORDERLY));
-    mark_stopped(core, topology, LostReason::Unregistered, until);
+    note_stopped(core, topology, LostReason::Unregistered, until);
     let own = core.topologies.node(topology).map(|node| node.loopback);
     core.stats.counters.unhandled += core.loopback.forget(|node| Some(node) == own);
 
@@ -326,7 +326,7 @@ fn leaves_at(core: &Core) -> Option<ClockTime> {
         && !core.sessions.has_accepted()
         && !core.loopback.has_work()
         && !core.topologies.iter().any(|(index, _)| confirmation::is_deferred_in(core, index));
-    // These take a look at many connections, so they are left for the end.
+    // This visits many connections, so it is left for the end.
     let has_input = || {
         core.topologies.iter().any(|(index, _)| last_call::awaits_any(core, index))
             || core.rotation.work_left()

@@ -55,7 +55,7 @@ pub(crate) fn open_prepared(core: &mut Core) {
 
 /// Brings a connection and its partner up to date before one of its records is handled.
 #[inline]
-pub(crate) fn catch_up(core: &mut Core, index: ConnectionIx) {
+pub(crate) fn update(core: &mut Core, index: ConnectionIx) {
     if core.ends.scan.is_under_way() {
         follow_pair(core, index);
     }

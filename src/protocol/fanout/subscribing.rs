@@ -199,7 +199,7 @@ pub(crate) fn keep_latest(core: &mut Core, index: ConnectionIx, read: &mut Recor
     let Some((state, totals)) = core.topologies.get_mut(connection.topology).subscriber_accounts() else {
         return;
     };
-    let topic = read.inbound.look().head;
+    let topic = read.inbound.content().head;
     if !state.filters.fit(topic) {
         core.stats.counters.unsubscribed += u64::from(records);
         return;
@@ -278,7 +278,7 @@ fn report_unread(core: &mut Core, index: ConnectionIx) {
         if !matches!(core.io.receive(socket, &mut records.inbound), Reading::Record) {
             break;
         }
-        report_late(core, index, run, &records.inbound.look());
+        report_late(core, index, run, &records.inbound.content());
     }
     core.receiving.records = Some(records);
 }
@@ -289,12 +289,12 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
         .table
         .get(index)
         .and_then(|it| core.rotation.first_held(it.source.as_ref().and(Some(it.account))?));
-    if let Some((topic, records)) = held.map(|batch| (batch.look().head.to_vec(), batch.left().records)) {
+    if let Some((topic, records)) = held.map(|batch| (batch.content().head.to_vec(), batch.left().records)) {
         report_dropped(core, index, &topic, records);
     }
     let mut spares = Records::default();
     while let Some(record) = take_latest(core, index, &mut spares) {
-        report_dropped(core, index, record.look().head, 1);
+        report_dropped(core, index, record.content().head, 1);
     }
     report_unread(core, index);
     let source = core.table.get_mut(index).and_then(|connection| connection.source.take());

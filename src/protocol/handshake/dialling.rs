@@ -210,7 +210,7 @@ pub(crate) fn covering(table: &Table, topologies: &Topologies, intent: IntentIx)
     others.find(|(_, connection)| leads_there(connection)).map(|(index, _)| index)
 }
 
-/// How soon a dial looks again whether the scan is done with an earlier registration.
+/// How soon a dial checks again whether the scan is done with an earlier registration.
 const SCAN_WAIT: std::time::Duration = std::time::Duration::from_millis(5);
 
 /// Handles an intent whose retry is due. Dials it, unless sockets of an earlier attempt are still closing. If

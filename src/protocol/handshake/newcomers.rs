@@ -56,7 +56,7 @@ fn turn_away(core: &mut Core, Arrival { socket, listener, .. }: Arrival) {
     let mut records = core.receiving.records.take().unwrap_or_default();
     // A first record that is too large to be there yet is taken for a hello.
     let is_whole = core.io.receive(socket, &mut records.inbound) == Reading::Record;
-    let is_hello = !is_whole || is_hello(&records.inbound.look());
+    let is_hello = !is_whole || is_hello(&records.inbound.content());
     core.receiving.records = Some(records);
     core.stats.counters.unadmitted += 1;
     let reason = refuse_without_place(core, SocketIx::of_number(listener), is_hello);

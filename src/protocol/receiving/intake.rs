@@ -27,8 +27,8 @@ use crate::state::topology::Topologies;
 use crate::wire::credit::{PIECE_HEAD, Terms, cost_of_packed, is_charged};
 use crate::wire::{Record, RejectReason, pack};
 
-/// How often calls between turns look for grants while records wait for them.
-const GRANT_LOOK_INTERVAL: Duration = Duration::from_millis(1);
+/// How often calls between turns poll for grants while records wait for them.
+const GRANT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Takes the records that need not be held.
 pub(crate) trait Handler {
@@ -48,7 +48,7 @@ struct ControlOnly;
 
 impl Handler for ControlOnly {
     fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
-        scan::catch_up(core, index);
+        scan::update(core, index);
         records::take_control(core, index, received);
     }
 }
@@ -61,7 +61,7 @@ pub(crate) fn take_input(core: &mut Core) -> bool {
         newcomers::take_arrivals(core);
     }
     session::timers::take_wakeups(core);
-    mark_readable(core)
+    take_readable(core)
 }
 
 /// Takes what the last poll has found, and notes whether the poll is complete.
@@ -87,12 +87,12 @@ pub(crate) fn peek(io: &mut Io, table: &Table, socket: SocketIx) -> bool {
 
 /// Tells the rotation which sockets have input. Returns whether that were all.
 #[inline]
-fn mark_readable(Core { io, table, rotation, .. }: &mut Core) -> bool {
+fn take_readable(Core { io, table, rotation, .. }: &mut Core) -> bool {
     io.take_readable(
         #[inline(always)]
         |owner| {
             if let Some(socket) = table.socket(SocketIx::of_number(owner)) {
-                rotation.mark(socket.key);
+                rotation.note_readable(socket.key);
             }
         },
     )
@@ -176,19 +176,19 @@ pub(crate) fn read_ahead(core: &mut Core, (now, end): (RealTime, RealTime), is_u
     core.receiving.records = Some(records);
 }
 
-/// Looks for grants and free slots between turns. Without this, a host that sends much and turns seldom would
+/// Polls for grants and free slots between turns. Without this, a host that sends much and turns seldom would
 /// move only one window in each turn.
 #[cold]
-pub(crate) fn look_for_grants(core: &mut Core) {
+pub(crate) fn poll_for_grants(core: &mut Core) {
     core.sending.is_blocked = false;
     let now = core.clock.now();
-    if now.since(core.sending.looked_at) < GRANT_LOOK_INTERVAL || core.io.wait(Some(Duration::ZERO)).is_err()
+    if now.since(core.sending.polled_at) < GRANT_POLL_INTERVAL || core.io.wait(Some(Duration::ZERO)).is_err()
     {
         return;
     }
-    core.sending.looked_at = now;
+    core.sending.polled_at = now;
     flushing::flush_full(core);
-    mark_readable(core);
+    take_readable(core);
     core.rotation.begin(now);
     read_ahead(core, (now, now.plus(core.config.share_time_max)), false);
     // The next turn must not report these records as its own.
@@ -230,14 +230,14 @@ fn offer(
             core,
             socket,
             records.inbound.route(),
-            &records.inbound.look(),
+            &records.inbound.content(),
         );
     };
     let pack = open_pack(&core.topologies, connection, &records.inbound);
     let has_credit = connection.has_credit() && !connection.is_fenced();
     let mut walk = match pack {
         Some(walk) => walk,
-        None if has_credit => Walk::of_one(records.inbound.look()),
+        None if has_credit => Walk::of_one(records.inbound.content()),
         None => return offer_plain(core, socket, index, records, handler),
     };
     let (account, left) = (connection.account, walk.rest());
@@ -273,7 +273,7 @@ fn offer_plain(
     records: &mut Records,
     handler: &mut dyn Handler,
 ) {
-    let received = records.inbound.look();
+    let received = records.inbound.content();
     if core.is_in_the_way() && pack::is_application(received.head) {
         handler.make_way(core, index);
     }

@@ -13,7 +13,7 @@ const LAST_ACCEPTS: u8 = 64;
 /// Connections that are no sessions yet may take the free places of sessions, and so many more.
 const OPENINGS_BEYOND_MAX: u32 = 1_024;
 
-/// Lets every listener look at the host's state.
+/// Lets every listener follow the host's state.
 pub(crate) fn wake_listeners(core: &mut Core) {
     let checked = core.sessions.registered().filter(|(_, it)| it.is_listener() && it.limits.has_tcp_checks);
     for key in checked.map(|(key, _)| key).collect::<Vec<_>>() {
@@ -123,7 +123,7 @@ fn is_unread(core: &mut Core, key: Key) -> bool {
     }
     // The link may be younger than the last poll.
     if handshake::has_arrived(link) {
-        core.rotation.mark(link.socket);
+        core.rotation.note_readable(link.socket);
     }
     link.is_queued || !handshake::is_read(&mut core.rotation, link)
 }

@@ -22,7 +22,7 @@ use crate::wire::session::{self, CLOSING, CloseReason, Kind, Packet};
 
 /// How long a closed session waits for the other end's close, once its last frames could have arrived.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
-/// How soon a drained session with unread input is looked at again.
+/// How soon a drained session with unread input is checked again.
 const UNREAD_WAIT: Duration = Duration::from_millis(250);
 /// So few bytes may stay in the kernel after a close.
 const LEFTOVER_BYTES_MAX: u64 = 64 << 10;
@@ -168,7 +168,7 @@ pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) {
         link.note_last_write(moment.watched);
     }
     if link.is_holding {
-        core.rotation.mark(link.socket);
+        core.rotation.note_readable(link.socket);
     }
     core.sessions.set_limit(key, now.plus(LINGER));
 }
@@ -188,7 +188,7 @@ pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
     let link = &mut core.sessions.links[key.index()];
     link.is_rationed = true;
     if link.is_unread {
-        core.rotation.mark(link.socket);
+        core.rotation.note_readable(link.socket);
     }
     if output::is_written_out(link) && link.input_end == InputEnd::Read || is_crowded {
         cut_off(core, key);

@@ -280,7 +280,7 @@ fn time_out(core: &mut Core, key: Key, awaited: Awaited) {
     match awaited {
         Awaited::Sign => admit(core, key),
         Awaited::Refusal => {
-            core.rotation.mark(link.socket);
+            core.rotation.note_readable(link.socket);
             if link.claim == Some(Claim::Leaving) {
                 opening::refuse(core, key, Status::TooManyRequests, TOO_MANY);
             } else {

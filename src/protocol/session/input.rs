@@ -16,7 +16,7 @@ const UNRESERVED_BYTES: usize = 1 << 10;
 /// So many bytes are read after the close, unless the other end closes, too. Linux lets a socket hold as many.
 const LATE_BYTES_MAX: u64 = 4 << 20;
 
-/// Returns how many bytes the next read of a rationed link may bring. With none, the link waits until it is marked again.
+/// Returns how many bytes the next read of a rationed link may bring. With none, the link waits until it is noted as readable again.
 #[inline(never)]
 pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
     let Sessions { links, groups, closes_at, .. } = &mut core.sessions;
@@ -78,7 +78,7 @@ pub(crate) fn reserve(core: &mut Core, key: Key, used: usize) {
         }
         (port.input_memory, next.reserved) = (memory, next.wanted);
         port.waiting.remove(index);
-        core.rotation.mark(next.socket);
+        core.rotation.note_readable(next.socket);
     }
 }
 

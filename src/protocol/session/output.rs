@@ -300,7 +300,7 @@ pub(super) fn note_step(core: &mut Core, key: Key) {
 
 #[inline]
 fn flush_listed(core: &mut Core, key: Key) {
-    core.io.shared.count_work(io::LOOK_BYTES);
+    core.io.shared.count_work(io::VISIT_BYTES);
     write_queue(core, key, true);
 }
 
@@ -389,7 +389,7 @@ fn write_more(
 #[cold]
 fn note_broken(link: &mut SessionLink, rotation: &mut Rotation<Inbound>, pool: &mut Pool) {
     link.input_end = link.input_end.max(InputEnd::Reported);
-    rotation.mark(link.socket);
+    rotation.note_readable(link.socket);
     link.full_since = None;
     link.output.clear(pool);
 }
@@ -422,7 +422,7 @@ fn note_flushed(core: &mut Core, key: Key) {
     let Some((link, _)) = core.sessions.open(key).filter(has_room) else { return };
     link.overdraft = 0;
     if link.is_holding {
-        core.rotation.mark(link.socket);
+        core.rotation.note_readable(link.socket);
     }
     if link.wants_room && link.output.len() <= link.limits.queue_bytes_max as usize / 2 {
         link.wants_room = false;

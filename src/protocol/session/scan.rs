@@ -29,7 +29,7 @@ pub(crate) fn follow(core: &mut Core, key: Key) -> bool {
     let is_leaving = core.sessions.is_leaving(key, core.host.state);
     match link.stage {
         Stage::Connecting | Stage::Opening(_) if is_removed => closing::remove(core, key),
-        Stage::Closing if link.is_unread => core.rotation.mark(link.socket),
+        Stage::Closing if link.is_unread => core.rotation.note_readable(link.socket),
         _ if is_removed => {
             closing::close(core, key, SessionEnd::Stopped, "".into());
             output::flush(core, key);

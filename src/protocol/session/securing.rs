@@ -57,7 +57,7 @@ pub(crate) fn step(core: &mut Core, key: Key) {
         Ok(false) => {}
         Ok(true) => {
             // Input may have come with the end of the handshake.
-            core.rotation.mark(link.socket);
+            core.rotation.note_readable(link.socket);
             if group.is_listener() {
                 handshake::go_on(core, key, is_check);
             } else {

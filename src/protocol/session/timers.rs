@@ -33,7 +33,7 @@ pub(crate) fn take_wakeups(core: &mut Core) {
         }
         // A handshake of TLS may wait for room, too.
         if is_readable || link.stream.is_handshaking() {
-            core.rotation.mark(link.socket);
+            core.rotation.note_readable(link.socket);
         }
         if !link.output.is_empty() {
             output::flush_soon(&mut core.sessions, key);
@@ -50,7 +50,7 @@ pub(crate) fn wake(core: &mut Core) {
     if group.is_listener() { accepting::follow_state(core, key) } else { dialling::dial(core, key) }
 }
 
-/// Looks at the link with the first time limit.
+/// Checks the link with the first time limit.
 pub(crate) fn check_limit(core: &mut Core) {
     let Some(((_, key), index)) = core.sessions.limits.first() else { return };
     core.sessions.limits.remove(index);
@@ -98,7 +98,7 @@ pub(crate) fn beat(core: &mut Core) {
     let is_idle = lasts(Some(link.used_at), limits.idle_time_max) && link.unfinished_since.is_none();
     // Input can wait without a wake-up: a read stops short at TCP's urgent mark.
     if (is_silent || is_unfinished || is_idle) && link.stream.has_input() {
-        core.rotation.mark(link.socket);
+        core.rotation.note_readable(link.socket);
     }
     let looked = core.rotation.look(link.account, None, || handshake::has_arrived(link));
     let is_read = looked == Some(Looked::Empty);

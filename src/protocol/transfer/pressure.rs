@@ -37,7 +37,7 @@ pub(crate) fn follow(core: &mut Core, index: ConnectionIx) {
     follow_socket(core, socket, topology);
     let is_paused = core.is_paused(topology);
     if !is_paused && core.table.get(index).and_then(Connection::half_closed).is_some() {
-        // Its next look has had no time during the pause.
+        // Its next review has had no time during the pause.
         core.ends.half_closed_at = Some(core.watch.moment().now);
     }
     if let Some(connection) = core.table.get_mut(index).filter(|it| it.listed.owed_credit && !is_paused) {

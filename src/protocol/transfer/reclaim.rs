@@ -8,7 +8,7 @@ use crate::flow::Control;
 use crate::state::Core;
 use crate::state::schedule::{DueReason, Need};
 
-/// How often the engine looks, while there is anything to take back.
+/// How often the engine searches, while there is anything to take back.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a sender keeps credit that it does not use. It needs some round trips to get it again.
 const IDLE_TIME: Duration = Duration::from_secs(5);

@@ -18,7 +18,7 @@ fn reading() -> (Rotation<u32>, SocketKey, [AccountKey; 2]) {
     let mut rotation = Rotation::new(Caps { turn_time: Duration::from_micros(200), ..CAPS });
     let socket = rotation.add_shared(0);
     let peers = [1, 2].map(|owner| rotation.add_peer(socket, owner).unwrap());
-    rotation.mark(socket);
+    rotation.note_readable(socket);
     let running = rotation.begin(now(0));
     let served = rotation.next_socket(&running).unwrap();
     assert!(rotation.next_held(&served).is_none() && rotation.may_read());
@@ -53,8 +53,8 @@ fn lent_pack() -> (Rotation<u32>, SocketKey, Loan) {
 fn after_a_pause_the_socket_that_was_served_only_during_the_pause_comes_first() {
     let mut rotation = Rotation::<u32>::new(CAPS);
     let [first, second] = [1, 2].map(|owner| rotation.add_shared(owner));
-    rotation.mark(first);
-    rotation.mark(second);
+    rotation.note_readable(first);
+    rotation.note_readable(second);
     let running = rotation.begin(now(0));
     assert_eq!(rotation.next_socket(&running).unwrap().socket, first);
     rotation.pause(first, PAUSE);
@@ -185,7 +185,7 @@ fn an_empty_socket_completes_a_look_for_all_later_rotations() {
     };
     rotation.emptied();
     rotation.done(|| now(1));
-    rotation.mark(socket);
+    rotation.note_readable(socket);
     rotation.begin(now(2));
     assert_eq!(rotation.look(peer, Some(mark), || false), Some(Looked::Unread));
 }
@@ -196,7 +196,7 @@ fn a_look_at_a_peer_with_credit_waits_until_its_socket_was_read_ahead() {
     let mut rotation = Rotation::<u64>::new(CAPS);
     let (socket, peer) = rotation.add_dedicated(0, 0);
     rotation.set_credit(peer, true);
-    rotation.mark(socket);
+    rotation.note_readable(socket);
     let running = rotation.begin(now(0));
     let served = rotation.next_socket(&running).unwrap();
     rotation.leave(served, || now(0));
@@ -219,7 +219,7 @@ fn a_pass_that_leaves_out_an_ended_connection_is_no_look_at_it() {
     let mut rotation = Rotation::<u64>::new(CAPS);
     let (socket, peer) = rotation.add_dedicated(0, 0);
     rotation.set_credit(peer, true);
-    rotation.mark(socket);
+    rotation.note_readable(socket);
     rotation.note_ending(peer);
     let Some(Looked::Begun(mark)) = rotation.look(peer, None, || false) else { panic!("it is unread") };
     let pass = rotation.begin_ahead(now(0), now(1), true);
@@ -231,7 +231,7 @@ fn a_pass_that_leaves_out_an_ended_connection_is_no_look_at_it() {
 fn a_service_whose_time_ends_within_a_record_is_no_look() {
     let mut rotation = Rotation::<u64>::new(CAPS);
     let (socket, peer) = rotation.add_dedicated(0, 0);
-    rotation.mark(socket);
+    rotation.note_readable(socket);
     for (time, is_whole) in [(0, false), (1, false), (2, true)] {
         let running = rotation.begin_until(now(time), now(time));
         let _served = rotation.next_socket(&running).unwrap();

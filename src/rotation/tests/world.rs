@@ -226,7 +226,7 @@ impl World {
             self.peers[peer].sent += further + 1;
             self.sockets[socket].queue.push(Record { peer, number, bytes, cost, further });
         }
-        self.rotation.mark(self.sockets[socket].key);
+        self.rotation.note_readable(self.sockets[socket].key);
     }
 
     /// Like [`send`](Self::send), but works for a removed peer, too. The rotation does not know the sender of
@@ -239,7 +239,7 @@ impl World {
         (0..count).for_each(|number| {
             self.sockets[socket].queue.push(Record { peer, number, bytes, cost, further: 0 });
         });
-        self.rotation.mark(self.sockets[socket].key);
+        self.rotation.note_readable(self.sockets[socket].key);
     }
 
     pub(super) fn unread(&self, peer: usize) -> usize {

@@ -102,8 +102,8 @@ pub(crate) struct LastCallWait {
     pub(crate) is_answered: bool,
     /// When the wait ends, unless records are still on their way.
     pub(crate) until: WatchTime,
-    /// When the wait is looked at again, if nothing happens before.
-    pub(crate) look_at: WatchTime,
+    /// When the wait is reviewed, if nothing happens before.
+    pub(crate) review_at: WatchTime,
     /// How far the engine has come with the input that was left at `until`.
     pub(crate) catch_up: Option<CatchUp>,
     /// How much of the window was consumed when `until` was set.

@@ -19,12 +19,12 @@ pub(crate) enum Obstacle {
     /// The owner of the key had no room.
     OwnerFull { owner: ConnectionId, members: u64 },
     /// The key has moved, and its old owner has not finished.
-    Moved { from: Mark, members: u64 },
+    Moved { from: CallsSoFar, members: u64 },
 }
 
 /// The calls on a connection up to some point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct CallsSoFar {
     pub(crate) connection: ConnectionId,
     /// The records up to that point, and the messages among them.
     pub(crate) serial: u64,
@@ -46,13 +46,13 @@ pub(crate) struct Sending {
     pub(crate) flush_at: RealTime,
     /// Whether calls between turns wait for a flush. A turn is due then.
     pub(crate) is_deferred: bool,
-    /// Whether payload has been blocked, for lack of credit or of a slot, since the engine last looked for grants.
+    /// Whether payload has been blocked, for lack of credit or of a slot, since the engine last polled for grants.
     pub(crate) is_blocked: bool,
-    /// When a turn or a call between turns last looked for grants.
-    pub(crate) looked_at: RealTime,
+    /// When a turn or a call between turns last polled for grants.
+    pub(crate) polled_at: RealTime,
     /// Connections whose senders have credit that they could give back.
     pub(crate) grown: Tracked<Worklist<ConnectionId>>,
-    /// When the engine last looked for unused credit, and when for unused buffers.
+    /// When the engine last searched for unused credit, and when for unused buffers.
     pub(crate) reclaimed_at: ClockTime,
     pub(crate) trimmed_at: ClockTime,
     /// When each connection must confirm the messages that it has handled, the earliest first.

@@ -201,7 +201,7 @@ impl Sessions {
         Some(link)
     }
 
-    /// Sets when a link that is not open, or has its closing notice, needs the next look.
+    /// Sets when a link that is not open, or has its closing notice, must be checked next.
     pub(crate) fn set_limit(&mut self, key: Key, at: ClockTime) {
         self.limits.set(key.index(), (self.closes_at.map_or(at, |latest| at.min(latest)), key));
     }

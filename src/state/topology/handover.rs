@@ -5,7 +5,7 @@
 
 use super::selection::{rid_hash, score};
 use crate::requests::outgoing::Requests;
-use crate::state::connection::sending::Mark;
+use crate::state::connection::sending::CallsSoFar;
 use crate::state::connection::{Connection, Side};
 use crate::state::peer::ConnectionId;
 use crate::state::table::Table;
@@ -15,7 +15,7 @@ struct Member {
     id: ConnectionId,
     rid_hash: u64,
     /// Its last call by key under this set of members.
-    last: Option<Mark>,
+    last: Option<CallsSoFar>,
 }
 
 /// The calls by key on one channel.
@@ -45,8 +45,8 @@ impl Handover {
         &mut self,
         key: u64,
         owner: &Connection,
-        is_finished: impl Fn(Mark) -> bool,
-    ) -> Result<(), Mark> {
+        is_finished: impl Fn(CallsSoFar) -> bool,
+    ) -> Result<(), CallsSoFar> {
         self.earlier.retain_mut(|members| {
             for member in members.iter_mut() {
                 member.last.take_if(|last| is_finished(*last));
@@ -60,20 +60,20 @@ impl Handover {
         }
         if let Some(member) = self.present.iter_mut().find(|member| member.id == owner.id) {
             let (serial, messages) = (owner.ledger.accepted + 1, owner.ledger.messages + 1);
-            member.last = Some(Mark { connection: owner.id, serial, messages });
+            member.last = Some(CallsSoFar { connection: owner.id, serial, messages });
         }
         Ok(())
     }
 }
 
-/// Returns whether a peer has finished the calls up to a mark, or is lost. The mark may name a call that was refused.
-pub(crate) fn is_finished(table: &Table, requests: &Requests, mark: Mark) -> bool {
-    let Some(connection) = table.find(mark.connection).filter(|it| !it.has_ended()) else { return true };
+/// Returns whether a peer has finished these calls, or is lost. The last may be one that was refused.
+pub(crate) fn is_finished(table: &Table, requests: &Requests, calls: CallsSoFar) -> bool {
+    let Some(connection) = table.find(calls.connection).filter(|it| !it.has_ended()) else { return true };
     let ledger = &connection.ledger;
     let are_messages_handled = if connection.has_credit() || matches!(connection.side, Side::Loopback) {
-        ledger.confirmed.count() >= mark.messages.min(ledger.messages)
+        ledger.confirmed.count() >= calls.messages.min(ledger.messages)
     } else {
-        ledger.is_acknowledged_until(mark.serial)
+        ledger.is_acknowledged_until(calls.serial)
     };
-    are_messages_handled && !requests.has_keyed(mark.connection.index().number(), mark.serial)
+    are_messages_handled && !requests.has_keyed(calls.connection.index().number(), calls.serial)
 }

@@ -36,7 +36,7 @@ struct Reader {
 }
 
 fn assert_is(inbound: &Inbound, record: &Record) {
-    let received = inbound.look();
+    let received = inbound.content();
     assert!(std::iter::once(received.head).chain(received.parts).eq(record.iter().copied()));
 }
 

@@ -23,7 +23,7 @@ fn reading_a_backlog_in_batches_of_64_loses_no_record() {
             if !ours {
                 break;
             }
-            assert_eq!(record.look().head, expected.to_be_bytes());
+            assert_eq!(record.content().head, expected.to_be_bytes());
             expected += 1;
         }
         io.settle();

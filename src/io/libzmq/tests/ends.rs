@@ -102,7 +102,7 @@ fn a_closed_socket_stops_once_and_its_endpoint_can_be_dialled_again() {
         assert!(!told.contains(&socket), "an event came after Stopped");
     }
     io.send(dealer, None, b"still here", &[]).unwrap();
-    assert_eq!(record_of(io, router).look().head, b"still here");
+    assert_eq!(record_of(io, router).content().head, b"still here");
     assert_eq!(io.sockets(), 2);
 }
 
@@ -128,7 +128,7 @@ fn calls_with_the_id_of_a_closed_socket_change_nothing() {
     io.woken(Token(usize::MAX >> 1));
     assert_eq!(event_of(io, fresh), SocketEvent::Connected);
     io.send(fresh, None, b"untouched", &[]).unwrap();
-    assert_eq!(record_of(io, router).look().head, b"untouched");
+    assert_eq!(record_of(io, router).content().head, b"untouched");
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn an_unread_monitor_does_not_block_its_socket() {
     io.send(dealer, None, b"through", &[]).unwrap();
     let raw = io.socket(router).unwrap().raw.as_ref().unwrap();
     assert_eq!(raw.poll(zmq::POLLIN, 10_000), Ok(1));
-    assert_eq!(record_of(io, router).look().head, b"through");
+    assert_eq!(record_of(io, router).content().head, b"through");
     let mut gone = 0;
     wait(io, "3,000 ends", |io| {
         while let Some((_, event)) = io.next_event() {
@@ -213,7 +213,7 @@ fn records_sent_before_an_orderly_close_arrive_even_if_io_is_dropped_at_once() {
         other.send(dealer, None, b"stopped", &[]).unwrap();
         other.close(dealer, Linger::Orderly);
         drop(other);
-        assert_eq!(record_of(one, router).look().head, b"stopped");
+        assert_eq!(record_of(one, router).content().head, b"stopped");
     }
 }
 

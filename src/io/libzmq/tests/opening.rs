@@ -56,7 +56,7 @@ fn listen_fills_in_a_wildcard_port_or_path_and_the_result_can_be_dialled() {
             io.dial(Dial::Dealer, &Endpoint::try_from(&bound).unwrap(), 0, 0, Mechanism::Null).unwrap();
         assert_eq!(event_of(io, dealer), SocketEvent::Connected, "{open}");
         io.send(dealer, None, b"hello", &[]).unwrap();
-        assert_eq!(record_of(io, router).look().head, b"hello");
+        assert_eq!(record_of(io, router).content().head, b"hello");
         if open == "ipc://*" {
             let directory = std::path::Path::new(&bound.as_str()["ipc://".len()..]).parent().unwrap();
             assert!(directory.is_absolute());

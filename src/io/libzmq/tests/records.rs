@@ -20,27 +20,27 @@ fn a_record_keeps_all_its_frames_in_both_directions() {
     io.send(dealer, None, b"head", &[b"one", b"", b"three"]).unwrap();
     let mut record = record_of(io, router);
     assert_eq!(
-        (record.route().unwrap(), record.look().head, record.look().bytes),
+        (record.route().unwrap(), record.content().head, record.content().bytes),
         (&peer[..], &b"head"[..], 12)
     );
-    assert_eq!(record.look().parts.iter().collect::<Vec<_>>(), [&b"one"[..], b"", b"three"]);
+    assert_eq!(record.content().parts.iter().collect::<Vec<_>>(), [&b"one"[..], b"", b"three"]);
     assert_eq!(
-        (record.look().parts.len(), record.look().parts.get(2), record.look().parts.get(3)),
+        (record.content().parts.len(), record.content().parts.get(2), record.content().parts.get(3)),
         (3, Some(&b"three"[..]), None)
     );
-    assert!(!record.look().is_truncated && !record.look().parts.is_empty());
+    assert!(!record.content().is_truncated && !record.content().parts.is_empty());
 
     let kept = mem::take(&mut record);
     assert_eq!(
-        (record.look().head, record.look().parts.len(), kept.look().head),
+        (record.content().head, record.content().parts.len(), kept.content().head),
         (&b""[..], 0, &b"head"[..])
     );
     assert_eq!(io.receive(router, &mut record), Reading::Nothing);
 
-    let parts: Vec<&[u8]> = kept.look().parts.into_iter().collect();
-    io.send(router, kept.route(), kept.look().head, &parts).unwrap();
+    let parts: Vec<&[u8]> = kept.content().parts.into_iter().collect();
+    io.send(router, kept.route(), kept.content().head, &parts).unwrap();
     let echo = record_of(io, dealer);
-    assert_eq!((echo.route(), echo.look().head, echo.look().parts.len()), (None, &b"head"[..], 3));
+    assert_eq!((echo.route(), echo.content().head, echo.content().parts.len()), (None, &b"head"[..], 3));
     assert_eq!(io.send(router, Some(b"nobody"), b"head", &[]), Err(SendRefused::NoRoute));
 }
 
@@ -55,11 +55,11 @@ fn forget_rest_frees_the_memory_that_a_longer_record_left() {
     // A receive that finds nothing would clear the record. So wait for input first.
     assert_eq!(io.socket(router).unwrap().raw.as_ref().unwrap().poll(zmq::POLLIN, 10_000), Ok(1));
     assert_eq!(io.receive(router, &mut record), Reading::Record);
-    assert_eq!((record.look().head, record.look().bytes, record.rest()), (&b"short"[..], 5, 5 + 4096));
+    assert_eq!((record.content().head, record.content().bytes, record.rest()), (&b"short"[..], 5, 5 + 4096));
     record.forget_rest(8192);
     assert_eq!(record.rest(), 5 + 4096, "below the limit, the memory stays allocated");
     record.forget_rest(1024);
-    assert_eq!((record.look().head, record.look().parts.len(), record.rest()), (&b"short"[..], 0, 0));
+    assert_eq!((record.content().head, record.content().parts.len(), record.rest()), (&b"short"[..], 0, 0));
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn the_last_record_keeps_its_memory_only_if_it_is_small_or_serves_as_an_anchor()
         io.send(dealer, None, b"head", &[&vec![7; bytes]]).unwrap();
         let mut record = record_of(io, router);
         assert_eq!(io.receive(router, &mut record), Reading::Nothing);
-        assert_eq!((record.look().head, record.look().parts.len(), record.look().bytes), (&b""[..], 0, 0));
+        assert_eq!((record.content().head, record.content().parts.len(), record.content().bytes), (&b""[..], 0, 0));
         assert_eq!((record.rest(), io.shared.has_excess()), (left, is_anchor));
     }
     io.shared.trim();
@@ -88,7 +88,7 @@ fn a_router_addresses_a_bound_router_by_its_identity() {
     let hello = record_of(io, bound);
     io.send(bound, hello.route(), b"admit", &[]).unwrap();
     let admit = record_of(io, dialled);
-    assert_eq!((admit.route().unwrap(), admit.look().head), (&b"C"[..], &b"admit"[..]));
+    assert_eq!((admit.route().unwrap(), admit.content().head), (&b"C"[..], &b"admit"[..]));
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn a_subscriber_receives_only_topics_that_match_its_filters() {
         while io.next_readable().is_some() {}
         (io.receive(subscriber, &mut record) == Reading::Record).then_some(())
     });
-    assert_eq!((record.look().head, record.look().parts.get(0)), (&b"ab"[..], Some(&b"body"[..])));
+    assert_eq!((record.content().head, record.content().parts.get(0)), (&b"ab"[..], Some(&b"body"[..])));
     assert_eq!(io.receive(publisher, &mut record), Reading::Nothing, "a publisher has nothing to read");
 }
 
@@ -117,7 +117,7 @@ fn a_record_with_too_many_frames_is_truncated_and_marked() {
     for (parts, truncated) in [(255, false), (256, true), (1_000, true), (1, false)] {
         io.send(dealer, None, b"head", &vec![&b"p"[..]; parts]).unwrap();
         let record = record_of(io, router);
-        let (seen, kept) = (record.look(), parts.min(255));
+        let (seen, kept) = (record.content(), parts.min(255));
         assert_eq!((seen.is_truncated, seen.bytes), (truncated, 4 + kept));
         assert_eq!((seen.head, seen.parts.len()), (&b"head"[..], kept));
     }
@@ -133,11 +133,11 @@ fn excess_frames_are_discarded_in_several_receives_before_the_next_record() {
         io.send(from, to, b"long", &vec![&b""[..]; 5_000]).unwrap();
         io.send(from, to, b"next", &[b"part"]).unwrap();
         let mut record = record_of(io, socket);
-        assert!(record.look().is_truncated);
+        assert!(record.content().is_truncated);
         let readings: Vec<Reading> = iter::repeat_with(|| io.receive(socket, &mut record)).take(4).collect();
         assert_eq!(readings, [Reading::PassedOver; 4], "(5,000 - 255) / 1,024");
         let next = record_of(io, socket);
-        assert_eq!((next.look().head, next.look().parts.get(0)), (&b"next"[..], Some(&b"part"[..])));
+        assert_eq!((next.content().head, next.content().parts.get(0)), (&b"next"[..], Some(&b"part"[..])));
         assert_eq!(next.route(), (!dialled).then_some(&peer[..]));
     }
 }
@@ -155,7 +155,7 @@ fn a_frame_above_the_limit_ends_only_its_own_connection() {
     );
     io.send(bad, None, &[0; 1001], &[]).unwrap();
     io.send(good, None, &[0; 1000], &[]).unwrap();
-    assert_eq!(record_of(io, router).look().bytes, 1000);
+    assert_eq!(record_of(io, router).content().bytes, 1000);
     assert_eq!(event_of(io, bad), SocketEvent::Connected);
     assert_eq!(event_of(io, bad), SocketEvent::Disconnected);
 }
@@ -172,7 +172,7 @@ fn a_full_pipe_refuses_a_record_as_a_whole() {
     }
     assert_eq!(io.send(dealer, None, b"head", &[&big, &big]), Err(SendRefused::WouldBlock));
     for _ in 0..sent {
-        assert_eq!(record_of(io, router).look().bytes, 200_004);
+        assert_eq!(record_of(io, router).content().bytes, 200_004);
     }
     io.look(Some(Duration::from_millis(50))).unwrap();
     assert_eq!(io.receive(router, &mut Inbound::default()), Reading::Nothing);
