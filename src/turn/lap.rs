@@ -153,7 +153,9 @@ impl Lap<'_> {
         self.note(row, is_done);
         if !is_done {
             self.done.is_cut = true;
-            self.cursor = self.cursor.or((!is_first).then_some(row.task));
+            // Handshakes of TLS that have had all their own time do not go before the next turn's records.
+            let was_short = !is_first && self.time() >= self.end;
+            self.cursor = self.cursor.or(was_short.then_some(row.task));
         }
         true
     }

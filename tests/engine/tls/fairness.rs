@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustls::crypto::{ActiveKeyExchange, CryptoProvider, SharedSecret, SupportedKxGroup};
 use rustls::{ClientConfig, ClientConnection, NamedGroup, RootCertStore};
-use wakeful::{Endpoint, Failure, TlsFailure};
+use wakeful::{Endpoint, Event, Failure, TlsFailure, host_fn};
 use wakeful_testkit::raw::{Admission, HELLO, head};
 use wakeful_testkit::steps::texts;
 use wakeful_testkit::tls::{Authority, address};
@@ -56,6 +56,28 @@ fn a_crowd_shakes_hands_over_many_turns_and_a_ready_peer_is_served_meanwhile() {
         assert!(server.engine.snapshot().silent <= done + 16);
     }
     assert!(turns >= 20, "served in {turns} turns");
+}
+
+#[test]
+fn the_record_of_a_ready_peer_goes_before_the_handshakes_of_its_turn() {
+    let ours = Authority::new("ours");
+    let engine = builder(seeded()).strict_budget(false).tls_time_max(Duration::from_micros(100));
+    let (mut server, at) = serving(Node::of(engine.tls(ours.member("server")).build().unwrap()));
+    let mut ready = client("ready", &ours.member("ready"), &at);
+    until_ready(&mut [&mut server, &mut ready], 1);
+    settle(&mut [&mut server, &mut ready]);
+    let (crowd, mut handled): (Vec<_>, _) = ((0..60).map(|_| hello(&ours, &at)).collect(), 0);
+    while let before @ ..60 = answered(&crowd) {
+        ready.send("meanwhile");
+        let mut host = host_fn(|event, _| {
+            if let Event::Message { .. } = event {
+                assert_eq!(answered(&crowd), before);
+                handled += 1;
+            }
+        });
+        let _ = (server.engine.turn_at(server.now, &mut host), ready.turn());
+    }
+    assert!(handled >= 12, "{handled}");
 }
 
 #[test]
