@@ -75,7 +75,7 @@ pub(crate) fn settle(core: &mut Core, message: &Confirmation, is_handled: bool) 
         return false;
     }
     // A node's messages to itself need no grant, but a drain may wait for this turn.
-    let now = core.clock_now();
+    let now = core.watch.moment().now;
     if let Some(connection) = core.table.find_mut(message.connection) {
         list(&mut core.sending, connection, now);
     }

@@ -252,8 +252,7 @@ impl Run {
             sent_at.unwrap_or_default().max(self.nodes[from].seen.called_at).max(stood_at) + IDLE_MAX
         };
         // A deferred confirmation is timed by the node's own clock, and a host's clock may be behind that.
-        let lag = self.nodes[to].clock.ahead.min(0).unsigned_abs();
-        if self.now > idle_from(at, to) + lag && delivery.pending > 0 {
+        if self.now > idle_from(at, to) && delivery.pending > 0 {
             return Err(format!("{peer} is idle, and has not confirmed {} messages", delivery.pending));
         }
         let is_idle = self.now > idle_from(to, at);
