@@ -110,7 +110,7 @@ impl RealTime {
 }
 
 /// Watched time in nanoseconds: the sum of what all turns so far have added.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct WatchTime(u64);
 
 impl WatchTime {

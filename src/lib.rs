@@ -97,15 +97,11 @@
 //!   which is 1 s. So the 15th turn after the last answer completes 15 s, and the verdict comes two turns
 //!   later, at 34 s.
 //! * **A flood from other peers hides no answer.** Before a verdict, the engine looks twice for an unread
-//!   answer on the peer's socket. If unwatched time lies between the two looks, it looks a third time. A look
-//!   may take many turns. It is complete when the engine has read the socket until empty, or has read from each
-//!   of the socket's connections that had input when the look began. If the engine holds records from the peer
-//!   that is to be judged, another rule applies: the look is complete when the engine has handled one of
-//!   these records. This is the case of a peer that still sends records but answers no probe.
-//! * **A flood from other peers keeps no dead peer alive.** A look reads at most four times from each
-//!   connection that has input, and at most 131,072 times in all. So each look delays a verdict at most by
-//!   the time that the host needs for four reads from each connection that has input. One read brings one
-//!   record or one batch.
+//!   answer on the peer's socket. If unwatched time lies between the two looks, it looks a third time. The last
+//!   look reads all that had arrived when it began, and may take many turns. It runs no handler. So of a peer
+//!   without flow control it reads only one share beyond what the host has handled.
+//! * **A flood keeps no dead peer alive.** Input that arrives during a look does not prolong it. libzmq does not
+//!   count what has arrived, so there a look ends when the peer has no more input, or after 131,072 of its records.
 //! * **Watched time shows that the host's thread ran, not that libzmq's I/O thread ran.** libzmq's I/O thread
 //!   carries the probes and answers. If that thread gets no processor time for 15 s while the host turns, the
 //!   engine can judge a healthy peer. The direct [`Transport`] has no such thread.
@@ -155,7 +151,7 @@
 //!   it.
 //! * `docs/WIRE.md` describes the protocol byte for byte. These pages call it `WIRE.md`.
 //! * `docs/architecture.md` shows how the code is built.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 #![deny(missing_docs, unreachable_pub)]
 #![warn(clippy::todo, clippy::unimplemented, clippy::dbg_macro)]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::print_stdout, clippy::print_stderr))]

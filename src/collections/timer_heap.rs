@@ -71,6 +71,7 @@ impl<T: Copy + Ord> TimerHeap<T> {
         }
     }
 
+    #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.heap.len()
     }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::dispositions::Dispositions;
 use crate::wire::credit::Grant;
-use crate::wire::{Record, pack};
+use crate::wire::{Command, Record, pack};
 
 /// What is known of the one-way messages that this host has sent. Requests are not counted, because each ends
 /// with an event of its own.
@@ -86,11 +86,14 @@ pub(crate) struct Ledger {
     pub(crate) read: u64,
     /// The bytes of the last of them that are still to be read.
     pieces_missing: usize,
+    /// The number of the last reply among them that may have had to wait.
+    pub(crate) last_reply: u64,
     /// How many records the peer has promised in a `lastCall`.
     pub(crate) promised: u64,
     /// Messages that were discarded because this host had stopped.
     pub(crate) too_late: u64,
-    /// Application records of the peer that were handled or discarded here.
+    /// Application records of the peer that were handled or discarded here. Of a publisher, the frames and
+    /// newest records that had to wait.
     pub(crate) taken: u64,
     /// What has become of the one-way messages among them.
     pub(crate) dispositions: Dispositions,
@@ -137,7 +140,11 @@ impl Ledger {
     pub(crate) fn read_piece(&mut self, bytes: &[u8]) {
         if self.pieces_missing == 0 {
             self.read += 1;
-            self.pieces_missing = pack::read_preamble(bytes).map_or(0, |(.., size)| size);
+            let (head, _, size) = pack::read_preamble(bytes).unwrap_or_default();
+            self.pieces_missing = size;
+            if Command::of_head(head) == Some(Command::Reply) {
+                self.last_reply = self.read;
+            }
         } else {
             self.pieces_missing = self.pieces_missing.saturating_sub(bytes.len());
         }

@@ -3,7 +3,7 @@
 use super::Answerable;
 use crate::clock::RealTime;
 use crate::error::SendError;
-use crate::protocol::receiving::intake;
+use crate::protocol::receiving::ahead;
 use crate::protocol::tasks;
 use crate::protocol::{calls, flushing, session};
 use crate::requests::incoming::ReplyError;
@@ -53,7 +53,7 @@ impl<'a> Outbox<'a> {
     #[cold]
     pub(crate) fn note_refusal(&mut self, error: SendError) {
         if self.between_turns && error == SendError::WouldBlock {
-            intake::poll_for_grants(self.core);
+            ahead::poll_for_grants(self.core);
         }
     }
 
@@ -65,7 +65,7 @@ impl<'a> Outbox<'a> {
             flushing::flush_open(self.core);
         }
         if self.core.sending.is_blocked {
-            intake::poll_for_grants(self.core);
+            ahead::poll_for_grants(self.core);
         }
         // A wake-up that nobody watches is free, and the check for input is a system call.
         if !self.core.io.is_watched() || is_due_sooner(self.core) {

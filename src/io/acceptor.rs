@@ -1,5 +1,5 @@
 //! The listening sockets of the direct transport and of sessions: which one accepts next, and the queue of the handshakes
-//! of TLS. The owner of a socket decides whether it has a place for a connection. This module must not know a connection.
+//! of TLS. This module must not know a connection.
 //!
 //! A listener under TLS waits in the same queue as the steps of handshakes. So it takes new connections only as fast as
 //! their handshakes get on. The rest of a crowd waits in the kernel, where its time does not run.
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use mio::{Registry, Token};
 
+use super::newcomers::{Entry, Places};
 use super::stream::{ListeningSocket, Stream, Unaccepted};
 use crate::clock::ClockTime;
 use crate::collections::slots::{Key, Slots};
@@ -49,6 +50,7 @@ struct Acceptor {
     is_queued: bool,
     burst: u8,
     failures: u8,
+    places: Places,
 }
 
 pub(crate) struct Acceptors {
@@ -57,6 +59,7 @@ pub(crate) struct Acceptors {
     ready: Tracked<VecDeque<Key>>,
     handshakes: Tracked<VecDeque<TlsStep>>,
     rests: Tracked<TimerHeap<ClockTime>>,
+    pub(super) newcomers: Tracked<TimerHeap<Entry>>,
 }
 
 impl Acceptors {
@@ -66,7 +69,12 @@ impl Acceptors {
             ready: agenda.list(&[Task::Accepts]),
             handshakes: agenda.list(&[Task::Tls]),
             rests: agenda.track(&[Task::Accepts], TimerHeap::new()),
+            newcomers: agenda.track(&[Task::Openings], TimerHeap::new()),
         }
+    }
+
+    pub(super) fn places(&mut self, key: Key) -> Option<&mut Places> {
+        self.all.get_mut(key).map(|acceptor| &mut acceptor.places)
     }
 
     pub(super) fn add(
@@ -83,6 +91,7 @@ impl Acceptors {
             is_queued: false,
             burst: 0,
             failures: 0,
+            places: Places::FREE,
         }))
     }
 
@@ -145,15 +154,15 @@ impl Acceptors {
         self.rests.first().map(|(at, _)| at)
     }
 
-    /// Returns the owner of the next socket without TLS that can accept. It must accept, rest or wake the socket.
-    pub(crate) fn next(&mut self, now: ClockTime) -> Option<Owner> {
+    /// Returns the next socket without TLS that can accept.
+    pub(crate) fn next(&mut self, now: ClockTime) -> Option<Key> {
         while let Some(key) = self.rests.pop_due(now).and_then(|index| self.all.key_at(index)) {
             self.wake(key);
         }
-        self.ready.pop_front().and_then(|key| self.begin(key))
+        self.ready.pop_front()
     }
 
-    /// Does the same for the socket of a [`TlsStep::Accept`].
+    /// Returns the owner of a socket that has left its queue. The caller must accept, rest or wake it.
     pub(crate) fn begin(&mut self, key: Key) -> Option<Owner> {
         let acceptor = self.all.get_mut(key)?;
         acceptor.is_queued = false;

@@ -235,6 +235,11 @@ impl Inbound {
         self.rest = Some(Rest { at, records, bytes: (self.pack().len() - at) as u64 });
     }
 
+    /// Returns whether it has a [remainder](Self::keep).
+    pub(crate) fn is_opened(&self) -> bool {
+        self.rest.is_some()
+    }
+
     /// Walks through the remainder of an opened pack, or through the single plain record.
     #[inline]
     pub(crate) fn walk(&self) -> Walk<'_> {

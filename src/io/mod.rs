@@ -23,6 +23,7 @@ mod framed;
 mod inbound;
 mod ipc;
 mod libzmq;
+mod newcomers;
 mod parts;
 mod poller;
 mod records;
@@ -30,6 +31,7 @@ mod shared;
 mod socket;
 mod steps;
 mod stream;
+mod system;
 pub(crate) mod tcp;
 mod transport;
 
@@ -38,10 +40,11 @@ pub use self::error::IoError;
 pub(crate) use self::error::SendRefused;
 pub(crate) use self::inbound::{Inbound, Reading, Received, Rest, Walk};
 pub(crate) use self::libzmq::{generate_keys, has_curve};
+pub(crate) use self::newcomers::{Newcomer, PLACES};
 pub use self::parts::{Parts, PartsIter, Slices};
 pub use self::poller::Waker;
 pub(crate) use self::records::Records;
-pub(crate) use self::shared::{VISIT_BYTES, Quota, STEP_BYTES, Shared};
+pub(crate) use self::shared::{Quota, STEP_BYTES, Shared, VISIT_BYTES};
 pub(crate) use self::socket::{
     Answered, Arrival, Credential, Dial, Handshake, KEEP_ALIVE_TIMEOUT, LAST_RECORDS, Limits, Linger, Listen,
     Mechanism, ORDERLY, SocketEvent, SocketId, SubscriberCounts,

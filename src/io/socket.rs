@@ -147,8 +147,6 @@ pub(crate) enum SocketEvent {
     BadSubscriber,
     /// A closed publisher has dropped this many records in its whole life. `Stopped` follows.
     Dropped(u64),
-    /// A listener has closed a connection that had not gone on with its handshake, to accept another.
-    Evicted,
     /// The peer has closed, and records are still unread. `Disconnected` follows the last one.
     Ending,
 }

@@ -2,7 +2,8 @@
 
 use super::direct::Direct;
 use super::shared::Quota;
-use super::socket::SocketId;
+use super::socket::{Handshake, SocketId};
+use super::stream::Stream;
 use super::transport::{Io, Sockets};
 use crate::clock::{ClockTime, Moment, RealTime};
 use crate::collections::slots::Key;
@@ -22,9 +23,10 @@ impl Io {
         on_direct!(self, sockets => sockets.begin_turn(moment, begun));
     }
 
-    /// Lets the listener with this key accept one connection.
-    pub(crate) fn accept(&mut self, listener: Key) {
-        on_direct!(self, sockets => sockets.accept(&mut self.shared, listener));
+    /// Lets the listener with this key accept one connection. Returns whether it has.
+    pub(crate) fn accept(&mut self, listener: Key) -> bool {
+        let Sockets::Direct(sockets) = &mut self.sockets else { return false };
+        sockets.accept(&mut self.shared, listener).is_some()
     }
 
     /// Lets the kernel refuse further connections to a listener that is about to close. Otherwise the clients that dial again
@@ -48,14 +50,22 @@ impl Io {
         self.own().map_or((None, false), Direct::tending_at)
     }
 
-    /// Returns when the time limit of an accepted link needs a turn.
-    pub(crate) fn openings_at(&self) -> Option<ClockTime> {
-        self.own()?.openings_at()
+    pub(crate) fn stream(&self, link: Key) -> Option<&Stream> {
+        self.own()?.stream(link)
     }
 
-    /// Ends that link, unless it has gone on.
-    pub(crate) fn end_opening(&mut self) {
-        on_direct!(self, sockets => sockets.end_overdue_opening(&mut self.shared));
+    /// Takes a step with what has arrived of a newcomer, whose time may be over.
+    pub(crate) fn step_newcomer(&mut self, link: Key, is_late: bool) {
+        on_direct!(self, sockets => sockets.step_newcomer(&mut self.shared, link, is_late));
+    }
+
+    pub(crate) fn cut_off(&mut self, link: Key) {
+        on_direct!(self, sockets => sockets.end(&mut self.shared, link.index(), Handshake::CutOff));
+    }
+
+    /// Does the same, unless the link waits only for this engine.
+    pub(crate) fn time_out(&mut self, link: Key) {
+        on_direct!(self, sockets => sockets.time_out(&mut self.shared, link));
     }
 
     /// Returns when the time of the first closed socket is over.

@@ -16,6 +16,7 @@ use mio::{Interest, Registry, Token};
 use socket2::{Domain, SockRef, TcpKeepalive, Type};
 
 use super::socket::KEEP_ALIVE;
+use super::system;
 use crate::tls::{Layer, PeerCertificate, Side, Tls, TlsFailure, Wire};
 
 /// The most connections that may wait to be accepted, unless the system allows fewer. After a restart, all peers of
@@ -29,6 +30,8 @@ const UNIX_BUFFER_BYTES: usize = 2 << 20;
 /// `MSG_NOSIGNAL`. Without it, a write to a closed connection kills a host that does not ignore `SIGPIPE`. On Apple's
 /// systems, mio sets an option of the socket instead.
 const NO_SIGNAL: i32 = if cfg!(any(target_os = "linux", target_os = "android")) { 0x4000 } else { 0 };
+
+const NO_MARK: u64 = u64::MAX;
 
 /// `ENOMEM`, `ENFILE`, `EMFILE` and `ENOBUFS`.
 const EXHAUSTED: [i32; 4] =
@@ -49,6 +52,9 @@ enum Family {
 #[derive(Debug)]
 struct Socket {
     family: Family,
+    /// How many bytes were read, and behind how many the socket seems empty.
+    position: u64,
+    mark: u64,
     is_reset: bool,
     has_written: bool,
     /// Takes the place of the socket in reads and writes.
@@ -66,6 +72,8 @@ impl From<Family> for Stream {
     fn from(family: Family) -> Self {
         let socket = Socket {
             family,
+            position: 0,
+            mark: NO_MARK,
             is_reset: false,
             has_written: false,
             #[cfg(test)]
@@ -236,9 +244,37 @@ impl Stream {
         transfer(|| stream.peek(into))
     }
 
-    /// Returns whether a read of a TCP socket would bring bytes or the end of the input.
-    pub(crate) fn has_input(&self) -> bool {
-        self.holds_input() || self.socket.peek() != Some(0)
+    /// Returns how many bytes were read from the socket. Under TLS they are ciphertext.
+    pub(crate) fn position(&self) -> u64 {
+        self.socket.position
+    }
+
+    /// Returns the position behind all that has arrived.
+    pub(crate) fn mark(&self) -> u64 {
+        let unread = match &self.socket.family {
+            Family::Tcp(stream) => system::unread_bytes(stream),
+            Family::Unix(stream) => system::unread_bytes(stream),
+        };
+        let most = || self.socket.as_ref().recv_buffer_size().unwrap_or(UNIX_BUFFER_BYTES);
+        self.socket.position + unread.unwrap_or_else(most) as u64
+    }
+
+    /// Lets the stream seem empty behind all that has arrived. It [holds input](Self::holds_input) until the mark is cleared.
+    pub(crate) fn set_mark(&mut self) {
+        // One more byte shows the end of the input, or what follows TCP's urgent byte.
+        self.socket.mark = self.mark() + 1;
+    }
+
+    pub(super) fn move_mark(&mut self, bytes: usize) {
+        self.socket.mark = self.socket.mark.saturating_add(bytes as u64);
+    }
+
+    pub(crate) fn clear_mark(&mut self) {
+        self.socket.mark = NO_MARK;
+    }
+
+    pub(super) fn is_marked(&self) -> bool {
+        self.socket.mark != NO_MARK
     }
 
     /// Lets the kernel take no more while about this many bytes wait unsent. Only Linux has the option.
@@ -296,7 +332,7 @@ impl Stream {
     }
 
     /// Returns whether the handshake has written anything since the last call.
-    pub(super) fn take_written(&mut self) -> bool {
+    pub(crate) fn take_written(&mut self) -> bool {
         std::mem::take(&mut self.socket.has_written)
     }
 
@@ -315,12 +351,6 @@ impl Stream {
         self.tls.as_ref().is_some_and(|tls| tls.failure().is_some() && !tls.has_heard())
     }
 
-    /// Returns whether the last read has taken ciphertext, which need not bring a byte.
-    #[inline]
-    pub(crate) fn has_taken_ciphertext(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| tls.has_taken())
-    }
-
     pub(crate) fn is_secured(&self) -> bool {
         self.tls.is_some()
     }
@@ -336,10 +366,10 @@ impl Stream {
         self.tls.as_ref().is_some_and(|tls| tls.has_output())
     }
 
-    /// Returns whether there is input that the poller will not report.
+    /// Returns whether there may be input that the poller will not report.
     #[inline]
     pub(crate) fn holds_input(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| tls.holds_input())
+        self.is_marked() || self.tls.as_ref().is_some_and(|tls| tls.holds_input())
     }
 
     /// Returns the failure of TLS that has ended the input.
@@ -382,10 +412,16 @@ impl Wire for Socket {
         if let Some(memory) = &mut self.memory {
             return memory.read(into);
         }
-        self.transfer(|socket| match &mut socket.family {
-            Family::Tcp(stream) => stream.read(into),
-            Family::Unix(stream) => stream.read(into),
-        })
+        let most = self.mark.saturating_sub(self.position).min(into.len() as u64) as usize;
+        if most == 0 {
+            return Some(0);
+        }
+        let bytes = self.transfer(|socket| match &mut socket.family {
+            Family::Tcp(stream) => stream.read(&mut into[..most]),
+            Family::Unix(stream) => stream.read(&mut into[..most]),
+        })?;
+        self.position += bytes as u64;
+        Some(bytes)
     }
 
     fn write_slices(&mut self, slices: &[IoSlice<'_>]) -> Option<usize> {

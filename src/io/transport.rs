@@ -167,6 +167,7 @@ impl Io {
     /// Makes room for so many connections, in the tables here and in the kernel's.
     pub(crate) fn reserve(&mut self, count: usize) {
         poller::reserve_descriptors(self.shared.registry(), count);
+        self.shared.acceptors.newcomers.reserve(2 * count);
         if let Some(sockets) = self.own_mut() {
             sockets.reserve(count);
         }
@@ -284,14 +285,6 @@ impl Io {
     #[inline]
     pub(crate) fn refresh(&mut self, socket: SocketId) -> bool {
         either!(&mut self.sockets, sockets => sockets.refresh(socket))
-    }
-
-    /// Asks a socket itself for input, which no poll may have reported yet.
-    pub(crate) fn peek(&mut self, socket: SocketId) -> bool {
-        match &mut self.sockets {
-            Sockets::Libzmq(sockets) => sockets.refresh(socket),
-            Sockets::Direct(sockets) => sockets.peek(socket),
-        }
     }
 
     /// Sends one record, whole or not at all. A ROUTER needs `to`, the peer's routing id. `Ok` means only
@@ -566,6 +559,17 @@ impl Io {
     pub(crate) fn allow_last(&mut self, socket: SocketId) {
         if let Some(sockets) = self.own_mut() {
             sockets.allow_last(socket);
+        }
+    }
+
+    /// Lets a socket seem empty behind the bytes that have arrived, until [`Io::clear_mark`]. Returns whether it can count them.
+    pub(crate) fn set_mark(&mut self, socket: SocketId) -> bool {
+        self.own_mut().map(|sockets| sockets.set_mark(socket)).is_some()
+    }
+
+    pub(crate) fn clear_mark(&mut self, socket: SocketId) {
+        if let Some(sockets) = self.own_mut() {
+            sockets.clear_mark(socket);
         }
     }
 

@@ -1,8 +1,6 @@
 //! The state of a single check, and the rules that need only that state. A check is for a connection, a
 //! remote publisher or a beacon.
 
-use std::num::NonZeroU32;
-
 use super::ring::Neighbours;
 use super::{CHECK_INTERVAL, Look, PEER_DEADLINE, SECOND_LOOK, Silence};
 use crate::clock::{ClockTime, Moment, WatchTime};
@@ -50,8 +48,8 @@ pub(super) struct Check {
     /// The time at which the wait for the next look started. Set after a look that found no evidence. The
     /// check is a suspect exactly while this is set.
     pub(super) suspected: Option<ClockTime>,
-    /// The mark of a look that has begun and is incomplete.
-    pub(super) look: Option<NonZeroU32>,
+    /// Whether a look has begun and is incomplete.
+    pub(super) is_looking: bool,
     pub(super) links: Neighbours,
     /// How long the first unanswered probe waited for this engine's budget. The peer gets that much more time.
     pub(super) delay: Duration,
@@ -136,16 +134,10 @@ impl Check {
     }
 
     /// Continues the look that has begun, or begins one. Returns its result once it is complete.
-    pub(super) fn look(&mut self, look: impl FnOnce(u32, Option<NonZeroU32>) -> Look) -> Option<Look> {
-        let seen = look(self.owner, self.look.take());
-        match seen {
-            Look::None => None,
-            Look::Begun(number) => {
-                self.look = Some(number);
-                None
-            }
-            Look::Empty | Look::Unread | Look::Paused => Some(seen),
-        }
+    pub(super) fn look(&mut self, look: impl FnOnce(u32, bool) -> Look) -> Option<Look> {
+        let seen = look(self.owner, self.is_looking);
+        self.is_looking = seen == Look::Begun;
+        (!self.is_looking).then_some(seen)
     }
 
     pub(super) fn may_be_judged(&self, watched: WatchTime) -> bool {
@@ -159,7 +151,7 @@ impl Check {
             _ if self.refused => Silence::NotAskable,
             Look::Paused => Silence::NoAnswerPaused,
             Look::Unread => Silence::NoAnswerUnread,
-            Look::Empty | Look::None | Look::Begun(_) => Silence::NoAnswer,
+            Look::Empty | Look::Begun => Silence::NoAnswer,
         }
     }
 }

@@ -35,7 +35,6 @@ mod ring;
 mod tests;
 
 use std::fmt;
-use std::num::NonZeroU32;
 use std::time::Duration;
 
 use slab::Slab;
@@ -99,15 +98,13 @@ pub(crate) enum Due {
 /// This turn's look at the socket that would bring a check's evidence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Look {
-    /// The socket was not looked at, so silence proves nothing.
-    None,
-    /// The look needs more turns. The next call of `look` gets this number back.
-    Begun(NonZeroU32),
-    /// The socket was read until empty.
+    /// The look needs more turns.
+    Begun,
+    /// All that had arrived when it began was read.
     Empty,
-    /// The engine has read from every connection that had input on this socket. More input may wait.
+    /// The peer's own backlog keeps the socket from being read.
     Unread,
-    /// The host's pause delays the socket's records.
+    /// The host's pause does so.
     Paused,
 }
 
@@ -261,7 +258,7 @@ impl Liveness {
         check.probed = check.probed.saturating_add(1);
         check.duty = Duty::Probe(Probe::Taken { at_once });
         if check.suspected.is_some() && !at_once && check.probed == PROBES_BEFORE_VERDICT {
-            check.look = None;
+            check.is_looking = false;
             self.suspect(key.index, moment);
         }
     }
@@ -401,23 +398,19 @@ impl Liveness {
 
     /// Takes the next look of the pass. A first look makes a suspect, a second look a verdict.
     ///
-    /// `look` gets the owner. If an earlier look has begun and is not complete, `look` also gets the number from its
-    /// [`Look::Begun`].
-    pub(crate) fn judge(
-        &mut self,
-        moment: &Moment,
-        look: impl FnOnce(u32, Option<NonZeroU32>) -> Look,
-    ) -> Option<Verdict> {
+    /// `look` gets the owner, and whether it goes on with a look that has [begun](Look::Begun).
+    pub(crate) fn judge(&mut self, moment: &Moment, look: impl FnOnce(u32, bool) -> Look) -> Option<Verdict> {
         // Answers and ends may have moved the cursor to a check that needs no look.
         self.go_to(Some(self.cursor?), moment);
         let index = self.cursor?;
         self.cursor = self.behind(index);
         let check = &mut self.checks[index as usize];
-        let seen = check.look(look)?;
+        let seen = check.look(look);
         if let Some(suspected) = check.suspected {
-            return self.look_again(index, seen, suspected, moment);
+            return self.look_again(index, seen?, suspected, moment);
         }
-        check.looks = 1;
+        // The second look covers all that the first would, so this one need not be complete.
+        (check.looks, check.is_looking) = (1, false);
         self.suspect(index, moment);
         self.note_lacking(index, moment);
         None
@@ -529,7 +522,7 @@ impl Liveness {
         let index = self.checks.insert(Check {
             deadline: moment.watched.plus(PEER_DEADLINE),
             suspected: None,
-            look: None,
+            is_looking: false,
             links: Neighbours::LOOSE,
             delay: Duration::ZERO,
             generation: self.generation,
@@ -593,7 +586,7 @@ impl Liveness {
         let check = &mut self.checks[index as usize];
         check.deadline = moment.watched.plus(PEER_DEADLINE);
         check.suspected = None;
-        check.look = None;
+        check.is_looking = false;
         check.looks = 0;
         self.armed.join(&mut self.checks, index);
     }

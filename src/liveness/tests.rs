@@ -94,7 +94,7 @@ impl Rig {
     }
 
     /// Takes a whole pass of looks.
-    fn judge(&mut self, look: impl Fn(u32, Option<NonZeroU32>) -> Look) -> Vec<Verdict> {
+    fn judge(&mut self, look: impl Fn(u32, bool) -> Look) -> Vec<Verdict> {
         let mut verdicts = Vec::new();
         self.liveness.begin_looks(&self.moment);
         while self.liveness.is_looking() {
@@ -133,7 +133,7 @@ fn a_pass_of_looks_that_has_ended_does_not_begin_again() {
     for _ in 0..15 {
         rig.pass(s(1));
     }
-    assert_eq!(rig.judge(|_, _| Look::Begun(NonZeroU32::MIN)), []);
+    assert_eq!(rig.judge(|_, _| Look::Begun), []);
     assert_eq!(rig.liveness.judge(&rig.moment, |_, _| panic!("a second look")), None);
 }
 
@@ -340,11 +340,10 @@ fn a_look_that_began_before_a_late_third_probe_is_no_evidence() {
         rig.work(|_| false, |_| Look::Empty);
     }
     rig.pass(ms(50));
-    let mark = NonZeroU32::new(7).unwrap();
-    rig.work(|_| false, |_| Look::Begun(mark));
+    rig.work(|_| false, |_| Look::Begun);
     rig.liveness.taken(key, &rig.moment);
     rig.pass(ms(50));
-    let look = |_, begun: Option<_>| if begun.is_some() { Look::Empty } else { Look::Begun(mark) };
+    let look = |_, has_begun| if has_begun { Look::Empty } else { Look::Begun };
     let verdicts = rig.judge(look);
     assert!(verdicts.is_empty(), "the look began again");
 }
@@ -416,7 +415,7 @@ fn a_peer_whose_verdict_must_wait_gets_two_warnings_and_no_extra_probe() {
     for _ in 0..400 {
         rig.pass(ms(100));
         // Without a look at the socket there is no verdict.
-        let did = rig.work(|_| true, |_| Look::None);
+        let did = rig.work(|_| true, |_| Look::Begun);
         probes += did.probes.len();
         warnings.extend(did.warnings);
     }
@@ -440,7 +439,7 @@ fn a_peer_is_not_judged_while_its_socket_is_not_looked_at() {
     let (key, id) = rig.begin(1);
     for _ in 0..100 {
         rig.pass(s(1));
-        assert!(rig.work(|_| true, |_| Look::None).verdicts.is_empty());
+        assert!(rig.work(|_| true, |_| Look::Begun).verdicts.is_empty());
         let (at, _) = rig.liveness.wanted(&rig.moment).unwrap();
         assert!(at > rig.moment.now, "a socket that was not looked at does not make the next turn due now");
     }
@@ -608,11 +607,10 @@ fn a_peer_with_only_two_probes_at_its_deadline_gets_an_extra_probe() {
 }
 
 #[test]
-fn a_look_over_many_turns_keeps_its_mark_until_an_ack_resets_it() {
+fn a_look_over_many_turns_goes_on_until_an_ack_resets_it() {
     let mut rig = Rig::new();
     let (key, id) = rig.begin(1);
     (0..14).for_each(|_| _ = rig.turn(s(1)));
-    let number = |number| NonZeroU32::new(number).unwrap();
     let judge = |rig: &mut Rig, expected, look| {
         rig.pass(ms(980));
         rig.judge(|_, begun| {
@@ -621,14 +619,13 @@ fn a_look_over_many_turns_keeps_its_mark_until_an_ack_resets_it() {
         })
         .len()
     };
-    assert_eq!(judge(&mut rig, None, Look::Begun(number(7))), 0);
-    assert_eq!(judge(&mut rig, Some(number(7)), Look::Begun(number(7))), 0);
-    assert_eq!(judge(&mut rig, Some(number(7)), Look::Unread), 0, "the first look makes a suspicion");
-    assert_eq!(judge(&mut rig, None, Look::Begun(number(8))), 0, "the second look begins");
+    assert_eq!(judge(&mut rig, false, Look::Begun), 0, "the first look makes a suspicion");
+    assert_eq!(judge(&mut rig, false, Look::Begun), 0, "the second look begins");
+    assert_eq!(judge(&mut rig, true, Look::Begun), 0);
     assert!(rig.answer(key, id));
     (0..14).for_each(|_| _ = rig.turn(s(1)));
-    assert_eq!(judge(&mut rig, None, Look::Unread), 0, "the answer cancels the look that had begun");
-    assert_eq!(judge(&mut rig, None, Look::Unread), 1);
+    assert_eq!(judge(&mut rig, false, Look::Unread), 0, "the answer cancels the look that had begun");
+    assert_eq!(judge(&mut rig, false, Look::Unread), 1);
 }
 
 #[test]

@@ -383,8 +383,7 @@ fn keep_key_order(
     }
     let calls = handovers.entry(channel.clone()).or_default();
     calls.follow(|| selection::serving(end, table, channel));
-    let Err(from) = calls.admit(fnv1a(key), owner, |it| handover::is_finished(table, requests, it))
-    else {
+    let Err(from) = calls.admit(fnv1a(key), owner, |it| handover::is_finished(table, requests, it)) else {
         return Ok(());
     };
     writable::note_refused(core, topology, channel, |members| Obstacle::Moved { from, members });

@@ -8,7 +8,7 @@ use super::lifecycle;
 use super::session::output;
 use crate::clock::ClockTime;
 use crate::collections::worklist::SCANNED_MAX;
-use crate::io::{VISIT_BYTES, Quota};
+use crate::io::{Quota, VISIT_BYTES};
 use crate::state::Core;
 use crate::state::ids::ConnectionIx;
 use crate::state::schedule::{DueReason, Need};

@@ -1,5 +1,6 @@
 //! The two steps of a drain. A host gives notice that it leaves, and each peer with credit answers with the
-//! number of its last call. Messages up to that call were sent in good faith, so they are still delivered.
+//! number of its last call. Messages up to that call were sent in good faith, so they are still delivered. Of a
+//! publisher, or a peer that does not answer, the host gets what has arrived when its time is over.
 
 use std::time::Duration;
 
@@ -14,6 +15,9 @@ use crate::wire::credit::RECORD_CHARGE;
 
 /// The revision that stands for a `closing` record, which no later update takes back.
 pub(crate) const CLOSING: u64 = u64::MAX;
+/// A drain is done when its accepted work is finished and no new work has arrived for this time. Peers may have sent
+/// requests before they knew of the drain. These callers then get a refusal, and not a broken connection.
+pub(crate) const QUIET: Duration = Duration::from_millis(200);
 /// How long the earlier calls of a peer may take to begin or to go on, in watched time. In a drain, a peer with
 /// credit has as long as for a probe, because its answer may wait behind a window of records, too.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,14 +37,17 @@ pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
     let is_own = matches!(connection.side, Side::Loopback);
     let last =
         if is_own { connection.ledger.accepted } else { window_end(connection) + UNANSWERED_RECORDS_MAX };
-    let until = core.watch.moment().watched.plus(timeout(connection.has_credit(), revision));
+    let is_publisher = core.topologies.subscribing(connection.topology).is_some();
+    let time = if is_publisher { QUIET } else { timeout(connection.has_credit(), revision) };
+    let until = core.watch.moment().watched.plus(time);
     connection.calls.last_call = Some(Box::new(LastCallWait {
         revision,
         last,
         is_answered: is_own,
         until,
         review_at: until,
-        catch_up: None,
+        mark: None,
+        arrived: None,
         consumed: connection.window.consumed(),
         is_held_back: false,
     }));
@@ -84,8 +91,7 @@ pub(crate) fn is_earlier_call(connection: &Connection) -> bool {
 
 /// Ends the wait for a peer if its calls have all arrived, or if it has used up its time or its records.
 pub(super) fn review(core: &mut Core, index: ConnectionIx) {
-    let Core { ends, table, rotation, watch, loopback, io, .. } = core;
-    let socket = table.get(index).and_then(|it| table.socket(it.socket)).map(|entry| entry.id);
+    let Core { ends, table, rotation, watch, loopback, .. } = core;
     let (moment, Some(connection)) = (watch.moment(), table.get_mut(index)) else { return };
     let (consumed, has_credit) = (connection.window.consumed(), connection.has_credit());
     let Some(last_call) = &mut connection.calls.last_call else { return };
@@ -97,20 +103,16 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     let is_released = std::mem::replace(&mut last_call.is_held_back, is_held_back) && !is_held_back;
     if has_gone_on || is_released {
         last_call.until = moment.watched.plus(timeout(has_credit, last_call.revision));
-        (last_call.consumed, last_call.catch_up) = (consumed, None);
+        (last_call.consumed, last_call.mark, last_call.arrived) = (consumed, None, None);
     }
-    let has_input = || socket.is_some_and(|id| io.peek(id));
-    let has_backlog = || {
-        connection.listed.owed_credit
-            || loopback.calls(index) > 0
-            || rotation.is_behind(
-                connection.account,
-                &mut last_call.catch_up,
-                UNANSWERED_RECORDS_MAX,
-                has_input,
-            )
-    };
-    if connection.ledger.taken >= last_call.last || moment.watched >= last_call.until && !has_backlog() {
+    let (account, ledger) = (connection.account, &connection.ledger);
+    let waiting = rotation.held_pieces(account) + connection.latest.as_ref().map_or(0, |it| it.len());
+    let is_over = moment.watched >= last_call.until && !connection.listed.owed_credit;
+    if is_over && last_call.arrived.is_none() && rotation.has_read(account, &mut last_call.mark) {
+        last_call.arrived = Some(ledger.read.max(ledger.taken + waiting as u64));
+    }
+    let is_handled = last_call.arrived.is_some_and(|arrived| ledger.taken >= arrived || waiting == 0);
+    if ledger.taken >= last_call.last || is_over && is_handled && loopback.calls(index) == 0 {
         ends.end_last_call(connection);
     } else if last_call.review_at <= moment.watched {
         let next = last_call.until.max(moment.watched.plus(REVIEW_INTERVAL));
@@ -137,7 +139,7 @@ pub(super) fn is_awaited(core: &Core, connection: &Connection) -> bool {
         last_call.is_answered
             || is_caller(&core.topologies, connection) && connection.is_live()
             || core.rotation.has_held(connection.account)
-            || !core.rotation.is_read(connection.account)
+            || !core.rotation.is_empty(connection.account)
     })
 }
 

@@ -382,10 +382,10 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
             until,
             held_back_until: None,
             quiet_since: None,
-            look: None,
             is_over: false,
             is_reported: false,
         };
+        connection.mark = None;
         enter_end(&mut core.topologies, connection, Ending::HalfClosed(half_closed));
         core.ends.half_closed.push(each);
         core.ends.half_closed_at = Some(soon.min(core.ends.half_closed_at.unwrap_or(soon)));

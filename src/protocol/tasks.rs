@@ -8,9 +8,9 @@ use super::receiving::intake;
 use super::session::draining;
 use super::time_outs::Asked;
 use super::transfer::{confirmation, reclaim, writable};
-use super::{certificates, deadlines, flushing, session, timers};
+use super::{accepting, certificates, deadlines, flushing, session, timers};
 use crate::clock::ClockTime;
-use crate::io::{Io, Owner, TlsStep};
+use crate::io::{Io, TlsStep};
 use crate::state::Core;
 use crate::state::events::{BACKLOG_MAX, Source};
 use crate::state::host::Handlers;
@@ -68,7 +68,7 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::ClosedLinks, closed_links, |core| in_io(core, Io::end_overdue)),
     row(Task::Ports, ports, session::timers::wake),
     row(Task::Publishers, publishers, |core| in_io(core, Io::tend)),
-    row(Task::Openings, |core| watch(core.io.openings_at()), |core| in_io(core, Io::end_opening)),
+    row(Task::Openings, accepting::need, time_out_newcomer),
     row(Task::Authentication, |core| Need::work(core.io.has_requests()), authenticate),
     row(Task::Descriptors, descriptors, timers::check_file_descriptors),
     row(Task::Scan, scan, scan::step),
@@ -85,11 +85,11 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::Probes, timers::need_of_probes, timers::probe),
     row(Task::Beacons, |core| Need::work(core.sending.beacon.is_some()), publishing::write_beacon),
     row(Task::Verdicts, timers::need_of_verdicts, timers::judge),
-    row(Task::LateReplies, |core| Asked::Peers.need_of_looks(core), |core| Asked::Peers.look(core)),
+    row(Task::LateReplies, |core| Asked::Peers.need_of_late(core), |core| Asked::Peers.end_late(core)),
     row(Task::TimeOuts, |core| Asked::Peers.need(core), |core| Asked::Peers.expire(core)),
     row(Task::Cancels, |core| Need::work(!core.sending.cancelling.is_empty()), deadlines::send_cancels),
     row(Task::Subscribers, subscribers, publishing::settle),
-    row(Task::LateHandshakes, timers::need_of_late_handshakes, timers::look_on),
+    row(Task::LateHandshakes, timers::need_of_late_handshakes, timers::end_late_handshake),
     row(Task::Handshakes, timers::need_of_handshakes, timers::end_handshake),
     row(Task::Reminders, |core| Need::some_time(core.timers.reminder_at()), timers::remind),
     row(Task::Certificates, |core| Need::some_time(core.timers.review_at), certificates::review_all),
@@ -99,7 +99,11 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::Buffers, reclaim::need_of_buffers, reclaim::free_buffers),
     row(Task::Pings, session::timers::need_of_pings, session::timers::beat),
     row(Task::SessionLimits, session::timers::need_of_limits, session::timers::check_limit),
-    row(Task::LateResponses, |core| Asked::Sessions.need_of_looks(core), |core| Asked::Sessions.look(core)),
+    row(
+        Task::LateResponses,
+        |core| Asked::Sessions.need_of_late(core),
+        |core| Asked::Sessions.end_late(core),
+    ),
     row(Task::SessionTimeOuts, |core| Asked::Sessions.need(core), |core| Asked::Sessions.expire(core)),
     row(Task::SessionScan, |core| Need::work(core.sessions.scan.is_under_way()), session::scan::step),
     row(Task::LeavingSessions, |core| Need::work(!core.sessions.draining.is_empty()), draining::end_listed),
@@ -238,17 +242,15 @@ fn accepts(core: &Core) -> Need {
 }
 
 fn accept(core: &mut Core) {
-    if let Some(owner) = core.io.shared.acceptors.next(now(core)) {
-        accept_for(core, owner);
+    if let Some(acceptor) = core.io.shared.acceptors.next(now(core)) {
+        accepting::accept(core, acceptor);
     }
     intake::take_input(core);
 }
 
-fn accept_for(core: &mut Core, owner: Owner) {
-    match owner {
-        Owner::Sockets(listener) => core.io.accept(listener),
-        Owner::Sessions(group) => session::accepting::step(core, group),
-    }
+fn time_out_newcomer(core: &mut Core) {
+    accepting::time_out(core);
+    intake::take_input(core);
 }
 
 /// A listener under TLS accepts among these steps.
@@ -261,9 +263,7 @@ fn step_tls(core: &mut Core) {
         None => {}
         Some(TlsStep::Link(link)) => core.io.step_tls(link),
         Some(TlsStep::Session(link)) => session::securing::step(core, link),
-        Some(TlsStep::Accept(socket)) => {
-            core.io.shared.acceptors.begin(socket).into_iter().for_each(|owner| accept_for(core, owner));
-        }
+        Some(TlsStep::Accept(acceptor)) => accepting::accept(core, acceptor),
     }
     intake::take_input(core);
 }

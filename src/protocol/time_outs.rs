@@ -1,11 +1,12 @@
-//! The time-outs of this host's requests, to peers and on sessions. A request whose connection has input first waits for a look
-//! at that input, as a verdict does.
+//! The time-outs of this host's requests, to peers and on sessions. A request whose connection has input first waits for the
+//! replies among it.
 
 use super::{deadlines, session};
-use crate::clock::ClockTime;
+use crate::io::Inbound;
 use crate::requests::RequestId;
 use crate::requests::outgoing::Requests;
-use crate::requests::overdue::Backlog;
+use crate::requests::overdue::Replies;
+use crate::rotation::{AccountKey, Mark, Rotation};
 use crate::state::Core;
 use crate::state::connection::Side;
 use crate::state::events::{Source, Unanswered};
@@ -22,6 +23,25 @@ pub(super) enum Asked {
     Sessions,
 }
 
+/// The input among which the replies of a connection come.
+#[derive(Clone, Copy)]
+struct Input {
+    account: AccountKey,
+    replies: Replies,
+    /// Whether no more is read until the host has taken some.
+    is_full: bool,
+}
+
+impl Input {
+    const NONE: Self =
+        Self { account: AccountKey::NONE, replies: Replies { taken: 0, last: 0 }, is_full: false };
+
+    /// No time-out waits for messages alone.
+    fn is_read(self, rotation: &Rotation<Inbound>, mark: Mark) -> bool {
+        rotation.has_reached(self.account, mark) || self.is_full && self.replies.are_taken()
+    }
+}
+
 impl Asked {
     fn requests(self, core: &Core) -> &Requests {
         match self {
@@ -30,10 +50,10 @@ impl Asked {
         }
     }
 
-    fn requests_mut(self, core: &mut Core) -> &mut Requests {
+    fn requests_mut(self, core: &mut Core) -> (&mut Requests, &mut Rotation<Inbound>) {
         match self {
-            Self::Peers => &mut core.requests,
-            Self::Sessions => &mut core.sessions.requests,
+            Self::Peers => (&mut core.requests, &mut core.rotation),
+            Self::Sessions => (&mut core.sessions.requests, &mut core.rotation),
         }
     }
 
@@ -46,34 +66,38 @@ impl Asked {
         if let Self::Peers = self { Source::TimeOuts } else { Source::SessionTimeOuts }
     }
 
-    pub(super) fn need_of_looks(self, core: &Core) -> Need {
+    pub(super) fn need_of_late(self, core: &Core) -> Need {
         let owners = &self.requests(core).overdue.owners;
         let need = Need::work(!owners.is_empty()).passing(!owners.is_empty(), owners.is_in_pass());
         need.unless(core.events.holds_back(self.source()))
     }
 
-    /// Lets some requests time out, or wait for a look.
+    /// Lets some requests time out, or puts them off.
     pub(super) fn expire(self, core: &mut Core) {
         let now = core.watch.moment().now;
         for _ in 0..TIME_OUTS_PER_STEP {
             let Some((request, owner)) = self.requests(core).expired(now) else { return };
-            match self.backlog(core, owner) {
-                Some(_) => self.requests_mut(core).await_look(request, now),
-                None => self.time_out(core, request),
+            let input = self.input(core, owner).unwrap_or(Input::NONE);
+            let (requests, rotation) = self.requests_mut(core);
+            let mark = rotation.mark_replies(input.account, requests.count(owner));
+            if input.is_read(rotation, mark) && input.replies.are_taken() {
+                self.time_out(core, request);
+            } else {
+                requests.put_off(request, mark);
             }
         }
     }
 
-    /// Goes on with the next look of the pass.
-    pub(super) fn look(self, core: &mut Core) {
-        let Some(owner) = self.requests_mut(core).overdue.owners.next_of_pass() else { return };
-        let (now, backlog) = (core.watch.moment().now, self.backlog(core, owner));
+    /// Goes on with the next connection of the pass over those with overdue requests.
+    pub(super) fn end_late(self, core: &mut Core) {
+        let Some(owner) = self.requests_mut(core).0.overdue.owners.next_of_pass() else { return };
+        let input = self.input(core, owner).unwrap_or(Input::NONE);
         let is_done = (0..TIME_OUTS_PER_STEP).any(|_| {
-            let request = self.requests_mut(core).next_looked(owner, backlog, now);
-
+            let (requests, rotation) = self.requests_mut(core);
+            let request = requests.next_overdue(owner, input.replies, |mark| input.is_read(rotation, mark));
             request.map(|request| self.time_out(core, request)).is_none()
         });
-        self.requests_mut(core).overdue.put_back(owner, is_done);
+        self.requests_mut(core).0.overdue.put_back(owner, is_done);
     }
 
     fn time_out(self, core: &mut Core, request: RequestId) {
@@ -83,44 +107,25 @@ impl Asked {
         };
     }
 
-    /// Returns the input among which the replies of a connection come, unless there is none that the host may get now.
-    fn backlog(self, core: &mut Core, owner: u32) -> Option<Backlog> {
-        let Core { sessions, table, loopback, rotation, io, .. } = core;
-        let (account, input, caught_up_at) = match self {
-            Self::Sessions => {
-                let link = sessions.links.at(owner)?;
-                (
-                    link.account,
-                    rotation.input_of(link.account, || link.stream.has_input())?,
-                    link.caught_up_at,
-                )
-            }
-            Self::Peers => {
-                let connection = table.get(ConnectionIx::of_number(owner))?;
-                if let Side::Loopback = connection.side {
-                    let (handled, waiting) = loopback.replies();
-                    return (waiting > 0).then_some(Backlog {
-                        handled,
-                        waiting,
-                        has_more: false,
-                        chance: 0,
-                        emptied: 0,
-                        caught_up_at: ClockTime::START,
-                    });
-                }
-                let lane = connection.partner.and_then(|partner| table.get(partner)).unwrap_or(connection);
-                let has_input = || table.socket(lane.socket).is_some_and(|socket| io.peek(socket.id));
-                (lane.account, rotation.input_of(lane.account, has_input)?, ClockTime::START)
-            }
-        };
-        Some(Backlog {
-            handled: core.rotation.counters(account)?.served,
-            waiting: input.held.into(),
-            has_more: input.is_readable,
-            // A connection has no chance while its records wait for an event.
-            chance: if core.awaits_event(account) { 0 } else { input.served },
-            emptied: input.emptied,
-            caught_up_at,
-        })
+    /// Returns the input of a connection, unless the host may not get it now.
+    fn input(self, core: &mut Core, owner: u32) -> Option<Input> {
+        let Core { sessions, table, loopback, rotation, .. } = core;
+        if let Self::Sessions = self {
+            let link = sessions.links.at_mut(owner)?;
+            link.scan();
+            let replies = Replies { taken: link.reading.taken, last: link.reading.last_response };
+            return Some(Input { account: link.account, replies, is_full: link.is_full() });
+        }
+        let connection = table.get(ConnectionIx::of_number(owner))?;
+        if let Side::Loopback = connection.side {
+            let (taken, waiting) = loopback.replies();
+            return Some(Input { replies: Replies { taken, last: taken + waiting }, ..Input::NONE });
+        }
+        let lane = connection.partner.and_then(|partner| table.get(partner)).unwrap_or(connection);
+        let (account, taken) = (lane.account, lane.ledger.taken);
+        // A reply that has arrived only in part is late.
+        let last = if rotation.has_held(account) { lane.ledger.last_reply } else { 0 };
+        let input = Input { account, replies: Replies { taken, last }, is_full: rotation.is_full(account) };
+        (!rotation.is_stopped(account)).then_some(input)
     }
 }

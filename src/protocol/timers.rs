@@ -4,10 +4,8 @@ use super::closing::teardown;
 use super::fanout::publishing;
 use super::handshake::{dialling, routes};
 use super::lifecycle;
-use super::receiving::intake::peek;
 use crate::collections::worklist::SCANNED_MAX;
 use crate::liveness::{Due, Look, SECOND_LOOK, Why};
-use crate::rotation::{LookMark, Looked};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::phase::Phase;
@@ -62,17 +60,24 @@ pub(super) fn need_of_verdicts(Core { liveness, watch, .. }: &Core) -> Need {
 /// Looks at some silent peers of a pass, up to the first verdict, and ends that connection.
 pub(super) fn judge(core: &mut Core) {
     core.liveness.begin_looks(&core.watch.moment());
-    let Core { liveness, table, rotation, watch, io, .. } = core;
-    let mut look = |owner, begun| {
-        let Some(connection) = table.get(ConnectionIx::of_number(owner)) else { return Look::None };
-        if rotation.hides_answers(connection.account) {
-            return Look::Paused;
-        }
-        match rotation.look(connection.account, begun, || peek(io, table, connection.socket)) {
-            None => Look::None,
-            Some(Looked::Begun(mark)) => Look::Begun(mark),
-            Some(Looked::Empty) => Look::Empty,
-            Some(Looked::Unread) => Look::Unread,
+    let Core { liveness, table, rotation, watch, .. } = core;
+    let mut look = |owner, has_begun: bool| {
+        let Some(Connection { account, mark, source, .. }) = table.get_mut(ConnectionIx::of_number(owner))
+        else {
+            return Look::Begun;
+        };
+        *mark = mark.filter(|_| has_begun);
+        if rotation.hides_answers(*account) {
+            Look::Paused
+        } else if source.is_some() && rotation.has_held(*account) {
+            // The held records of a publisher will show that it lives.
+            Look::Begun
+        } else if rotation.has_read(*account, mark) {
+            Look::Empty
+        } else if rotation.is_full(*account) {
+            Look::Unread
+        } else {
+            Look::Begun
         }
     };
     if let Some(verdict) = (0..ITEMS_PER_STEP).find_map(|_| liveness.judge(&watch.moment(), &mut look)) {
@@ -101,41 +106,45 @@ pub(super) fn end_handshake(core: &mut Core) {
         }
         core.timers.handshakes.pop_front();
         if is_opening {
-            return look_at_handshake(core, id, None);
+            return time_out_handshake(core, id, false);
         }
     }
 }
 
-/// The input that a look waits for makes turns due by itself.
+/// The input before a mark makes turns due by itself.
 pub(super) fn need_of_late_handshakes(Core { timers, watch, .. }: &Core) -> Need {
     let again = (!timers.overdue.is_empty()).then(|| watch.moment().now.plus(SECOND_LOOK));
     Need::timer(DueReason::Look, again).passing(again.is_some(), timers.overdue.is_in_pass())
 }
 
-/// Goes on with the next look at an overdue handshake.
-pub(super) fn look_on(core: &mut Core) {
-    if let Some((id, begun)) = core.timers.overdue.next_of_pass() {
-        look_at_handshake(core, id, Some(begun));
+/// Goes on with the next overdue handshake.
+pub(super) fn end_late_handshake(core: &mut Core) {
+    if let Some(id) = core.timers.overdue.next_of_pass() {
+        time_out_handshake(core, id, true);
     }
 }
 
-/// Like a verdict, the time-out of a handshake waits for one complete look: the last step may lie unread.
-fn look_at_handshake(core: &mut Core, id: ConnectionId, begun: Option<LookMark>) {
-    let Core { table, rotation, timers, io, watch, .. } = core;
-    let Some(connection) = table.find(id).filter(|it| it.is_opening()) else { return };
+/// Ends a handshake once its input is read up to a mark: the last step may lie unread.
+fn time_out_handshake(core: &mut Core, id: ConnectionId, is_marked: bool) {
+    let Core { table, rotation, timers, watch, .. } = core;
+    // A connection with a check has a deadline of its own.
+    let Some(connection) = table.find(id).filter(|it| it.is_opening() && it.check.is_none()) else { return };
     let completion_lane = connection.partner.filter(|_| connection.phase() == Phase::AwaitingCompletion);
-    let Connection { account, socket, .. } =
-        *completion_lane.and_then(|it| table.get(it)).unwrap_or(connection);
-    if rotation.hides_answers(account) {
-        // No valid step follows a record for the host, so only a held probe is an excuse.
-        let first = rotation.first_held(account).map(|held| Command::of_head(held.content().head));
-        if first.is_none_or(|command| command == Some(Command::LivenessProbe)) {
-            return timers.handshake(&watch.moment(), id);
-        }
-    } else if let Some(Looked::Begun(mark)) = rotation.look(account, begun, || peek(io, table, socket)) {
-        return timers.overdue.push((id, mark));
+    let Some(Connection { account, mark, .. }) = table.get_mut(completion_lane.unwrap_or(id.index())) else {
+        return;
+    };
+    *mark = mark.filter(|_| is_marked);
+    // No valid step follows a record for the host, so of the held records only a probe is an excuse.
+    let first = rotation.first_held(*account).map(|held| Command::of_head(held.content().head));
+    if first.is_some_and(|command| command != Some(Command::LivenessProbe)) {
+        teardown::handshake_over(core, id);
+    } else if rotation.is_held_back(*account) {
+        timers.handshake(&watch.moment(), id);
+    } else if first.is_none() && rotation.has_read(*account, mark) {
+        teardown::handshake_over(core, id);
+    } else {
+        timers.overdue.push(id);
     }
-    teardown::handshake_over(core, id);
 }
 
 /// Repeats the reject to a connection that the engine has ended, but the peer has not closed.

@@ -156,7 +156,7 @@ impl SessionListener {
     ///
     /// A frame above 1 KiB must reserve its whole length before the engine reads the rest of it. If there is no
     /// room, the frame waits in the kernel, and that wait does not count towards the session's time-outs. The
-    /// smallest frames get room first, so a large one waits for as long as smaller ones fill the budget. A client
+    /// smallest frames get room first, until a whole budget of them has overtaken the one that has waited longest. A client
     /// that stops in the middle of a frame keeps its reservation until [`frame_time_max`](Self::frame_time_max).
     ///
     /// The budget excludes 1 KiB for each session, the last frame of a session that has ended, HTTP upgrade
@@ -272,7 +272,8 @@ macro_rules! limits {
 
             /// Sets the watched time for all that comes before a session: the PROXY header, then TLS, then the HTTP upgrade.
             /// A dialler has this time again for the listener's answer to its upgrade or its certificate.
-            /// Default 5 s, 10 ms to a day.
+            /// A step that this host answers only after that time leaves the other end one more gap between turns, of
+            /// at most 1 s. Default 5 s, 10 ms to a day.
             pub fn handshake_time_max(mut self, time: Duration) -> Self {
                 self.limits.handshake_time_max = time;
                 self
@@ -290,6 +291,9 @@ macro_rules! limits {
             }
 
             /// Sets the watched time in which a frame must be whole. Default 10 s, 10 ms to a day.
+            ///
+            /// A frame may take longer while the engine finds 16 KiB of it waiting between any two pings, because a full
+            /// socket holds the sender up.
             pub fn frame_time_max(mut self, time: Duration) -> Self {
                 self.limits.frame_time_max = time;
                 self

@@ -5,12 +5,13 @@
 //! sends nothing. No request is ever sent again.
 
 use super::Full;
-use super::overdue::{Backlog, Overdue};
+use super::overdue::{Overdue, Replies};
 use super::pending::{Pending, Quota};
 use crate::clock::ClockTime;
 use crate::collections::slots::{EngineNumber, Key};
 use crate::collections::timer_heap::TimerHeap;
 use crate::collections::worklist::Worklist;
+use crate::rotation::Mark;
 use crate::task::Tracked;
 
 /// The id of one request of this engine. It stays valid after the request has completed.
@@ -183,23 +184,23 @@ impl Requests {
         Some((self.id(key), self.pending.get(key)?.0))
     }
 
-    /// Lets an expired request wait for a [look](super::overdue) at its connection.
-    pub(crate) fn await_look(&mut self, RequestId { key, .. }: RequestId, now: ClockTime) {
+    /// Lets an expired request [wait](super::overdue) for the input before a mark.
+    pub(crate) fn put_off(&mut self, RequestId { key, .. }: RequestId, mark: Mark) {
         if let Some((owner, _)) = self.pending.get(key) {
             self.deadlines.set(key.index(), (ClockTime::END, key));
-            self.overdue.add(owner, key, now);
+            self.overdue.add(owner, key, mark);
         }
     }
 
-    /// Returns the next overdue request of a connection that has had its look. It may have ended meanwhile.
-    pub(crate) fn next_looked(
+    /// Returns the next overdue request of a connection that waits no longer. It may have ended meanwhile.
+    pub(crate) fn next_overdue(
         &mut self,
         owner: u32,
-        backlog: Option<Backlog>,
-        now: ClockTime,
+        replies: Replies,
+        is_read: impl Fn(Mark) -> bool,
     ) -> Option<RequestId> {
         let has_ended = |key| self.pending.get(key).is_none();
-        self.overdue.next((owner, self.pending.count(owner)), backlog, now, has_ended).map(|key| self.id(key))
+        self.overdue.next(owner, replies, is_read, has_ended).map(|key| self.id(key))
     }
 
     /// Returns whether no further request can begin.

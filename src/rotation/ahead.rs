@@ -1,4 +1,4 @@
-//! Reading ahead: a pass over the sockets that have peers with credit or a handshake, and are still readable. It runs no
+//! Reading ahead: a pass over the sockets that have a mark, a handshake or peers with credit, and are still readable. It runs no
 //! handler. Records for the host go into the holds, so that the probes, ACKs and grants behind them are reached
 //! however slow the handlers are.
 
@@ -22,7 +22,7 @@ pub(crate) struct Pass {
 
 impl SocketAccount {
     fn has_had_its_readings(&self) -> bool {
-        self.ahead_readings >= READINGS_MAX.0 + READINGS_MAX.1 * self.credited
+        self.ahead_readings >= READINGS_MAX.0 + READINGS_MAX.1 * self.credited && !self.marks.bound_reading()
     }
 }
 
@@ -33,7 +33,7 @@ impl<R> Rotation<R> {
         let (socket, before) = (&mut self.sockets[peer.socket], peer.limited_load());
         socket.credited = socket.credited + u32::from(has_credit) - u32::from(peer.has_credit);
         (peer.has_credit, socket.is_opening) = (has_credit, false);
-        socket.rebook(before, peer.limited_load(), self.hold_limits);
+        socket.rebook(before, peer.limited_load());
         let index = peer.socket;
         self.settle(index);
     }
@@ -77,24 +77,20 @@ impl<R> Rotation<R> {
     pub(crate) fn next_ahead(&mut self, pass: &Pass) -> Option<u32> {
         let now = self.now();
         let last = self.serving.take().filter(|serving| serving.is_ahead).map(|serving| serving.socket);
-        if let Some(index) = last.filter(|index| self.unread.head() == Some(*index)) {
-            if now < pass.end || self.sockets[index].has_had_its_readings() {
-                // It was read, so its one peer has had its chance.
-                if self.sockets[index].is_dedicated() {
-                    self.sockets[index].complete_looks();
-                }
-                self.pass_over(index);
-            }
+        let is_done = |index: &u32| now < pass.end || self.sockets[*index].has_had_its_readings();
+        if let Some(index) = last.filter(|index| self.unread.head() == Some(*index)).filter(is_done) {
+            self.pass_over(index);
         }
         while let Some(index) = self.unread.head().filter(|_| now < pass.end) {
             let socket = &mut self.sockets[index];
             if std::mem::replace(&mut socket.ahead, pass.number) == pass.number {
                 return None;
             }
-            if socket.must_not_read().is_none() && !(pass.is_urgent && socket.is_ending) {
+            let has_work = socket.must_not_read().is_none() || socket.marks.are_unset();
+            if has_work && !(pass.is_urgent && socket.is_ending) {
                 socket.was_too_late = false;
                 self.turn_end = pass.end;
-                self.serving = Some(Serving::ahead(index, !socket.is_dedicated()));
+                self.serving = Some(Serving::ahead(index, socket));
                 return Some(socket.owner);
             }
             self.pass_over(index);
@@ -108,6 +104,15 @@ impl<R> Rotation<R> {
         if self.sockets[index].has_had_its_readings() {
             self.stop(Stop::TurnTime);
         }
+    }
+
+    /// Puts a socket before all others, with the wait of the first.
+    pub(super) fn read_first(&mut self, index: u32) {
+        let Some(since) = self.unread_since().filter(|_| self.sockets[index].unread.is_in()) else { return };
+        self.unread.remove(&mut self.sockets, index);
+        self.unread.push(&mut self.sockets, index);
+        self.unread.start_with(index);
+        self.sockets[index].unread_since = since;
     }
 
     /// Lets the first socket wait anew behind all others, although it still has input.

@@ -3,6 +3,7 @@
 use super::meter::{Measured, Meter, STRIDE_MAX};
 use super::peer::{Cap, Cost};
 use super::serve::{ServedSocket, peer_mut};
+use super::socket::Stop;
 use super::{AccountKey, Load, Rotation};
 use crate::clock::RealTime;
 
@@ -92,7 +93,7 @@ impl<R> Rotation<R> {
         self.meter.begin(now);
         self.pay(payer, reading);
         if self.meter.now() >= self.turn_end {
-            self.end_time();
+            self.stop(Stop::TurnTime);
         }
         if let Some(serving) = self.serving.as_ref().filter(|serving| serving.is_ahead) {
             self.note_reading_ahead(serving.socket);

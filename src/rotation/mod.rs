@@ -20,7 +20,7 @@
 //! one piece.
 //!
 //! A peer with credit can send only what the engine has promised to hold. So its hold is never full, and after
-//! the rotation the caller [reads ahead](ahead) on its socket.
+//! the rotation the caller [reads ahead](ahead) on its socket. So it does before a deadline, up to a [mark](mark).
 //!
 //! The caller runs the loop, because a handler needs the whole engine: it may add, pause and remove any socket or peer,
 //! including those being served. So nothing here can stay borrowed while a record is handled. Tokens keep the order instead:
@@ -38,8 +38,8 @@
 
 mod ahead;
 mod caps;
-mod catch_up;
 mod charges;
+mod mark;
 mod meter;
 mod peer;
 mod ready;
@@ -55,11 +55,10 @@ pub(crate) use self::{
         BYTES_DEFAULT, BYTES_MAX, BYTES_MIN, COUNT_CAP, Caps, HoldLimits, Load, TIME_DEFAULT, TIME_MAX,
         TIME_MIN, TURN_TIME_DEFAULT, TURN_TIME_MAX, TURN_TIME_MIN,
     },
-    catch_up::{CatchUp, EMPTIED_MIN},
+    mark::Mark,
     peer::AccountCounters,
     report::RotationEnd,
     serve::{Held, Offer, Offered, ServedSocket},
-    socket::{Input, LookMark, Looked},
 };
 #[cfg(test)]
 pub(crate) use self::{meter::STRIDE_MAX, peer::Cap, serve::Loan, socket::Stop};
@@ -109,7 +108,6 @@ pub(crate) struct Rotation<R> {
     caps: Caps,
     /// The caps of time of a share and of a turn, in nanoseconds.
     nanos: (u64, u64),
-    hold_limits: HoldLimits,
     sockets: Slots<SocketAccount>,
     peers: Slots<PeerAccount<R>>,
     ready: Ready,
@@ -138,7 +136,6 @@ impl<R> Rotation<R> {
         Self {
             caps,
             nanos: (nanos(caps.time), nanos(caps.turn_time)),
-            hold_limits: HoldLimits::of_share(&caps),
             sockets: Slots::new(),
             peers: Slots::new(),
             ready: Ready::EMPTY,
@@ -233,10 +230,17 @@ impl<R> Rotation<R> {
         if !std::mem::take(&mut peer.waits_for_room) {
             socket.held.remove(&mut self.peers, key.index());
         }
-        socket.rebook(limited, Load::default(), self.hold_limits);
+        socket.rebook(limited, Load::default());
         self.recycle(hold);
         self.settle(index);
         Some(load.records)
+    }
+
+    /// Takes the first held piece of a peer that has ended.
+    pub(crate) fn take_held(&mut self, key: AccountKey) -> Option<R> {
+        let (piece, _) = self.peers.get_mut(key.0)?.hold.as_mut()?.lend()?;
+        self.finish(serve::Loan(key));
+        Some(piece)
     }
 
     /// Serves the hold of a peer again, if it has had to [wait](Self::await_room).
@@ -331,57 +335,19 @@ impl<R> Rotation<R> {
         !self.ready.is_empty()
     }
 
-    /// Continues a look at this peer's socket. Without `begun`, a look begins now. Returns `None` if the peer
-    /// is gone.
-    ///
-    /// A complete look shows that the peer had its chance: if the peer had input when the look began, the
-    /// engine has read some of that input. A look may take many rotations. A look is complete when the socket
-    /// was read until empty, or when every peer behind it had its chance. If records of a peer without credit
-    /// are held, the look is complete when this rotation has served any record of this peer.
-    ///
-    /// A socket that is not marked as readable counts as empty. If the last [poll](Self::polled) was cut short, `has_input`
-    /// must ask the socket itself. Waiting would not do, because a busy crowd can cut every poll that precedes a look. The
-    /// caller must check whether the socket is paused.
-    pub(crate) fn look(
-        &mut self,
-        peer: AccountKey,
-        begun: Option<LookMark>,
-        has_input: impl FnOnce() -> bool,
-    ) -> Option<Looked> {
-        self.ask(peer, has_input);
-        let peer = self.peer(peer)?;
-        let socket = &self.sockets[peer.socket];
-        Some(match peer.hold.as_ref().filter(|_| !peer.has_credit) {
-            None => socket.looked(self.number, begun),
-            Some(_) if peer.share.is_begun(self.number) => Looked::Unread,
-            Some(_) => Looked::Begun(begun.unwrap_or_else(|| socket.begin_look())),
-        })
+    /// Returns whether the hold of a peer without credit is full, so that no more is read.
+    pub(crate) fn is_full(&self, peer: AccountKey) -> bool {
+        self.peer(peer).is_some_and(|peer| self.sockets[peer.socket].limits.reached(peer.limited_load()))
     }
 
-    /// Marks a peer's socket if it `has_input` that a poll which was cut short may have missed.
-    fn ask(&mut self, peer: AccountKey, has_input: impl FnOnce() -> bool) {
-        let Some(index) = self.peer(peer).map(|peer| peer.socket) else { return };
-        if self.is_blind && !self.sockets[index].readable && has_input() {
-            self.change(index, |socket| socket.readable = true);
-        }
+    /// Returns whether a pause, or a lack of room for a reply, keeps this peer's records from the host.
+    pub(crate) fn is_stopped(&self, peer: AccountKey) -> bool {
+        self.peer(peer).is_some_and(|peer| self.sockets[peer.socket].is_paused() || peer.waits_for_room)
     }
 
-    /// Returns whether the polls have shown that nothing of this peer is left to read.
-    pub(crate) fn is_read(&self, peer: AccountKey) -> bool {
-        self.peer(peer).is_some_and(|peer| {
-            !self.is_blind && !self.sockets[peer.socket].readable && (peer.has_credit || peer.hold.is_none())
-        })
-    }
-
-    /// Returns what waits of this peer, unless that is nothing, or a pause keeps it from the host. `has_input` is as
-    /// for a [look](Self::look).
-    pub(crate) fn input_of(&mut self, peer: AccountKey, has_input: impl FnOnce() -> bool) -> Option<Input> {
-        self.ask(peer, has_input);
-        let peer = self.peer(peer)?;
-        let (socket, held) = (&self.sockets[peer.socket], peer.load().records);
-        let is_readable = socket.readable;
-        let waits = (is_readable || held > 0) && !socket.is_paused() && !peer.waits_for_room;
-        waits.then_some(Input { held, is_readable, served: socket.served, emptied: socket.emptied })
+    /// Returns how many pieces of this peer are held.
+    pub(crate) fn held_pieces(&self, peer: AccountKey) -> usize {
+        self.peer(peer).and_then(|peer| peer.hold.as_ref()).map_or(0, |hold| hold.len())
     }
 
     /// Returns whether records of this peer are held.
@@ -441,7 +407,7 @@ impl<R> Rotation<R> {
     }
 
     fn add_socket(&mut self, owner: u32, kind: Kind) -> SocketKey {
-        SocketKey(self.sockets.insert(SocketAccount::new(owner, kind)))
+        SocketKey(self.sockets.insert(SocketAccount::new(owner, kind, HoldLimits::of_share(&self.caps))))
     }
 
     fn insert_peer(&mut self, socket: u32, owner: u32) -> AccountKey {

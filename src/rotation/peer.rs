@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use super::mark::Reads;
 use super::ring::{Linked, Neighbours};
 use super::{COUNT_CAP, Caps, Load};
 
@@ -29,11 +30,6 @@ pub(super) struct Share {
 
 impl Share {
     const UNTOUCHED: Self = Self { rotation: 0, time: 0, bytes: 0, records: 0, spent: None };
-
-    /// Returns whether this rotation charged anything to the share.
-    pub(super) fn is_begun(&self, rotation: u64) -> bool {
-        self.rotation == rotation
-    }
 
     /// Returns the cap that ended the share in this rotation, if any.
     #[inline]
@@ -148,6 +144,10 @@ impl<R> Hold<R> {
         self.pieces.front()?.content.as_ref()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.pieces.len()
+    }
+
     /// Lends the first piece, so that the caller can handle its first record. The piece still counts as held
     /// until it is [removed](Self::pop).
     pub(super) fn lend(&mut self) -> Option<(R, u64)> {
@@ -230,9 +230,7 @@ pub(super) struct PeerAccount<R> {
     /// Links a socket's peers that have a hold. This peer is linked exactly while it has a hold and waits for no room.
     pub(super) neighbours: Neighbours,
     pub(super) share: Share,
-    /// The read numbers of this peer's last two records, older first. A record's read number is the socket's
-    /// read count after that record.
-    pub(super) reads: [u64; 2],
+    pub(super) reads: Reads,
     /// `None` if no record of this peer is held. A hold contains at least one record. Boxed, because few
     /// peers have a hold at the same time.
     pub(super) hold: Option<Box<Hold<R>>>,
@@ -253,7 +251,7 @@ impl<R> PeerAccount<R> {
             stride: 1,
             neighbours: Neighbours::OUT,
             share: Share::UNTOUCHED,
-            reads: [0; 2],
+            reads: Reads::default(),
             hold: None,
             counters: AccountCounters::default(),
             has_credit: false,

@@ -29,11 +29,11 @@ pub(crate) struct ServedSocket {
     pub(crate) owner: u32,
 }
 
-/// A held piece that the caller has taken out. It still counts as held, so that a pause or a look in its handler finds the
+/// A held piece that the caller has taken out. It still counts as held, so that a pause or a mark in its handler finds the
 /// peer's records in their order.
 #[derive(Debug)]
 #[must_use = "the piece blocks its hold until it is finished or given back"]
-pub(crate) struct Loan(AccountKey);
+pub(crate) struct Loan(pub(super) AccountKey);
 
 /// A held record that is served now.
 #[derive(Debug)]
@@ -113,8 +113,9 @@ impl Serving {
         }
     }
 
-    pub(super) fn ahead(socket: u32, is_shared: bool) -> Self {
-        Self { reading: true, is_ahead: true, ..Self::new(socket, is_shared, RealTime::START, true) }
+    pub(super) fn ahead(index: u32, socket: &SocketAccount) -> Self {
+        let new = Self::new(index, !socket.is_dedicated(), RealTime::START, true);
+        Self { reading: true, is_ahead: true, stop: socket.must_not_read(), ..new }
     }
 
     /// Begins to read the socket after its holds were served, unless there is a reason to stop.
@@ -140,7 +141,7 @@ impl Serving {
 
     /// Returns whether this peer alone has input behind the socket. libzmq's fair queue alternates between
     /// connections with input, so two records in a row show this. There is one exception: libzmq has just
-    /// found a connection empty (see `SocketAccount::note_read`). The other peers may then wait for the next
+    /// found a connection empty (see `Marks::note_read`). The other peers may then wait for the next
     /// rotation.
     fn reads_only(&self, index: u32) -> bool {
         self.first_reader == index && self.reads >= 2 && !self.has_several_readers
@@ -195,7 +196,7 @@ impl<R> Rotation<R> {
         }
         self.ready.begin(socket);
         let leaves_out_holds = socket.was_too_late && socket.must_not_read().is_none();
-        (socket.served, socket.has_unseen) = (self.number, !socket.readable);
+        socket.served = self.number;
         if !socket.is_paused() {
             socket.unpaused = self.number;
         }
@@ -286,7 +287,7 @@ impl<R> Rotation<R> {
         let (index, before) = (peer.socket, peer.limited_load());
         let Some(hold) = &mut peer.hold else { return Err(record) };
         hold.take_back(record, bytes, left);
-        self.sockets[index].rebook(before, peer.limited_load(), self.hold_limits);
+        self.sockets[index].rebook(before, peer.limited_load());
         // A paused socket is read only until its holds reach a limit. The host may have paused this socket while
         // it handled these records. They still counted as held then, so the socket may have left the ready set.
         // Now the holds may be below the limit again.
@@ -301,16 +302,18 @@ impl<R> Rotation<R> {
         self.serving.as_ref().is_some_and(|serving| serving.reading && serving.stop.is_none())
     }
 
-    /// Notes that the socket being served has nothing more to read.
+    /// Notes that the socket being served has nothing more to read. Returns whether the caller must clear its mark.
     #[inline(always)]
-    pub(crate) fn emptied(&mut self) {
+    pub(crate) fn emptied(&mut self) -> bool {
+        let mut has_marks = false;
         if let Some(Serving { socket: index, .. }) = self.serving {
             self.stop(Stop::Empty);
             self.change(index, |socket| {
-                socket.readable = false;
-                socket.note_empty();
+                has_marks = socket.marks.reach();
+                socket.readable = has_marks;
             });
         }
+        has_marks
     }
 
     /// Decides what to do with a record of `bytes`, just read for this peer from the socket being served.
@@ -335,7 +338,7 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Charges a control record of a peer with credit. The caller handles it at once, even behind held records.
+    /// Charges an ACK, or any control record of a peer with credit. The caller handles it at once, even behind held records.
     /// If it is beyond the peer's share and no other peer has input, the socket's service ends.
     pub(crate) fn offer_control(&mut self, key: AccountKey, bytes: u64) {
         if self.note_read(key) {
@@ -358,7 +361,7 @@ impl<R> Rotation<R> {
         if serving.is_shared {
             serving.note_reader(key.index());
             let socket = &mut self.sockets[serving.socket];
-            socket.note_read(Some(&mut peer.reads));
+            socket.marks.note_read(Some(&mut peer.reads));
             serving.before = std::mem::replace(&mut socket.last_read, key.index());
             if serving.last_reader == Some(key.index()) {
                 self.stop(Stop::HoldFull);
@@ -368,7 +371,7 @@ impl<R> Rotation<R> {
     }
 
     /// Decides what to do with a further record of the pack that was read last. The whole pack counts as one
-    /// read. So a further record does not advance a look at the socket.
+    /// read. So a further record does not advance a round of the socket.
     pub(crate) fn offer_more(&mut self, key: AccountKey, bytes: u64, can_take: bool) -> Offer {
         let can_take = can_take && self.is_serving();
         self.offer_read(key, bytes, can_take)
@@ -405,7 +408,7 @@ impl<R> Rotation<R> {
     #[inline(never)]
     pub(crate) fn note_unknown_sender(&mut self) {
         if let Some(serving) = &self.serving {
-            self.sockets[serving.socket].note_read(None);
+            self.sockets[serving.socket].marks.note_read(None);
             self.metered = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
         }
     }
@@ -427,14 +430,14 @@ impl<R> Rotation<R> {
         let Some(peer) = peer_mut(&mut self.peers, key) else { return Err(record) };
         let earlier = peer.limited_load();
         peer.hold.get_or_insert_with(|| self.spares.pop().unwrap_or_default()).push(record, bytes, load);
-        let [was_full, is_full] = [earlier, peer.limited_load()].map(|load| self.hold_limits.reached(load));
         peer.counters.held += u64::from(load.records);
         self.report.held += load.records;
 
         let socket = &mut self.sockets[peer.socket];
-        socket.rebook(earlier, peer.limited_load(), self.hold_limits);
+        let [was_full, is_full] = [earlier, peer.limited_load()].map(|load| socket.limits.reached(load));
+        socket.rebook(earlier, peer.limited_load());
         let index = peer.socket;
-        let spent = if peer.has_credit {
+        let spent = if peer.has_credit || self.serving.as_ref().is_some_and(|serving| serving.is_ahead) {
             None
         } else if socket.is_dedicated() {
             // Charge the held record, too. On a paused socket, this charge limits how much one rotation reads
@@ -488,29 +491,20 @@ impl<R> Rotation<R> {
     }
 
     /// Ends the socket's service, because the engine is discarding a record with too many frames, or has read only
-    /// ZMTP commands. The peers whose records wait behind that have not had their chance.
+    /// ZMTP commands. Reading ahead goes on, because records may lie behind that.
     pub(crate) fn passed_over(&mut self) {
-        if let Some(serving) = self.serving.as_ref().filter(|serving| !serving.is_shared) {
-            self.sockets[serving.socket].passed_over += 1;
+        if !self.is_reading_ahead() {
+            self.stop(Stop::PassedOver);
         }
-        self.stop(Stop::PassedOver);
     }
 
     /// Notes a step that has read only a part of a large record. The clock is read after it.
     pub(crate) fn note_part(&mut self) {
         let Some(serving) = &mut self.serving else { return };
-        serving.parts += 1;
+        serving.parts = serving.parts.saturating_add(1);
         self.metered = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
         if serving.parts >= PARTS_MAX {
-            self.stop(Stop::PassedOver);
-        }
-    }
-
-    /// Ends the socket's service because the turn's time is over.
-    pub(super) fn end_time(&mut self) {
-        self.stop(Stop::TurnTime);
-        if let Some(serving) = self.serving.as_ref().filter(|serving| serving.parts > 0) {
-            self.sockets[serving.socket].has_unseen = true;
+            self.passed_over();
         }
     }
 
@@ -535,8 +529,7 @@ impl<R> Rotation<R> {
     pub(super) fn stop_spent(&mut self, index: u32, cap: Cap) {
         let socket = self.peers[index].socket;
         let Some(serving) = self.serving.as_ref().filter(|serving| serving.socket == socket) else { return };
-        let reads_on = serving.is_ahead && self.peers[index].has_credit;
-        if !reads_on && (self.sockets[socket].is_dedicated() || serving.reads_only(index)) {
+        if !serving.is_ahead && (self.sockets[socket].is_dedicated() || serving.reads_only(index)) {
             self.stop(Stop::Capped(cap));
         }
     }
@@ -610,7 +603,7 @@ impl<R> Rotation<R> {
         let Some(hold) = &mut peer.hold else { return };
         hold.pop();
         let is_empty = hold.load().records == 0;
-        socket.rebook(before, peer.limited_load(), self.hold_limits);
+        socket.rebook(before, peer.limited_load());
         if is_empty {
             let emptied = peer.hold.take();
             socket.held.remove(&mut self.peers, index);

@@ -1,14 +1,13 @@
 //! Tests the rules of the rotation one by one.
 
 mod accounts;
-mod catch_up;
+mod marks;
 mod properties;
 mod world;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::socket::LOOK_RECORDS_MAX;
 use super::*;
 use world::{Deed, RECEIVE, Served, World};
 
@@ -84,14 +83,11 @@ fn a_dedicated_socket_stops_after_64_records() {
     let peer = world.dedicated();
     world.send(peer, 100, 10, 100);
     assert_eq!(total(&world.turn(), peer), 64);
-    assert_eq!(
-        (world.stopped(0), world.looked(peer)),
-        (Some(Stop::Capped(Cap::Records)), Some(Looked::Unread))
-    );
+    assert_eq!((world.stopped(0), world.is_empty(peer)), (Some(Stop::Capped(Cap::Records)), false));
     assert_eq!(world.rotation.end(), RotationEnd::Round);
     assert!(world.rotation.work_left());
     assert_eq!(total(&world.turn(), peer), 36);
-    assert_eq!((world.stopped(0), world.looked(peer)), (Some(Stop::Empty), Some(Looked::Empty)));
+    assert_eq!((world.stopped(0), world.is_empty(peer)), (Some(Stop::Empty), true));
     assert_eq!(world.rotation.end(), RotationEnd::Empty);
     assert!(!world.rotation.work_left());
     let counters =
@@ -146,8 +142,7 @@ fn the_next_rotation_starts_right_after_the_socket_where_time_ran_out() {
         world.send(peer, 40, 10, 100_000);
     }
     assert_eq!(sockets(&world.turn()), [0, 1, 2, 3]);
-    assert_eq!((world.stopped(3), world.looked(3)), (Some(Stop::Capped(Cap::Time)), Some(Looked::Unread)));
-    assert_eq!(world.looked(4), None);
+    assert_eq!((world.stopped(3), world.stopped(4)), (Some(Stop::Capped(Cap::Time)), None));
     assert_eq!(world.rotation.end(), RotationEnd::TurnTime);
     assert_eq!(sockets(&world.turn()), [4, 5, 0, 1]);
     assert_eq!(sockets(&world.turn()), [2, 3, 4, 5]);
@@ -251,15 +246,12 @@ fn a_quiet_peer_gets_its_full_64_records_while_another_floods() {
             (0, stop),
             "a flooder that is alone fills no hold"
         );
-        assert_eq!(world.looked(quiet), None, "a look that begins after the rotation is incomplete");
+        assert!(!world.has_read(quiet, &mut None), "a mark after the rotation is not reached");
     }
-    let mark = world.look(quiet, None).unwrap();
+    let mut mark = None;
+    assert!(!world.has_read(quiet, &mut mark));
     world.turn();
-    assert_eq!(
-        world.look(quiet, Some(mark)),
-        Err(Looked::Unread),
-        "the turn read more than three records of the flooder"
-    );
+    assert!(world.has_read(quiet, &mut mark), "the turn read more than three records of the flooder");
     for _ in 0..20 {
         world.send(quiet, 64, 10, 100);
         assert_eq!(total(&world.turn(), quiet), 64);
@@ -344,13 +336,11 @@ fn held_records_get_half_of_a_shared_sockets_time() {
     assert_eq!((from_holds(&turn[0]).len(), total(&turn, quiet)), (3, 10));
     assert_eq!(world.stopped(socket), Some(Stop::Empty));
     assert!(world.rotation.work_left(), "a socket with held records is ready");
-    let looked: Vec<_> = (first..=quiet).map(|peer| world.looked(peer)).collect();
-    let unread = Some(Looked::Unread);
-    assert_eq!(looked, [unread, unread, unread, None, Some(Looked::Empty)]);
+    assert!((first..=quiet).all(|peer| world.has_read(peer, &mut None)));
 }
 
 #[test]
-fn a_look_continues_if_the_fair_queue_serves_one_peer_twice_before_another() {
+fn a_round_goes_on_if_the_fair_queue_serves_one_peer_twice_before_another() {
     let mut world = World::new(Caps { turn_time: Duration::from_micros(400), ..CAPS });
     let (_, empty) = shared(&mut world, 4);
     let (quiet, third, last) = (empty + 1, empty + 2, empty + 3);
@@ -362,7 +352,8 @@ fn a_look_continues_if_the_fair_queue_serves_one_peer_twice_before_another() {
     // The turn ends after the only records of the first two peers were read. Both keep their places in the
     // fair queue until libzmq finds them empty.
     assert_eq!((total(&world.turn(), quiet), world.unread(last)), (1, 3));
-    let mark = world.look(quiet, None).unwrap();
+    let mut mark = None;
+    assert!(!world.has_read(quiet, &mut mark));
     world.send(quiet, 1, 10, 100);
     for peer in [third, last, last] {
         assert_eq!(
@@ -370,28 +361,9 @@ fn a_look_continues_if_the_fair_queue_serves_one_peer_twice_before_another() {
             1,
             "the last peer takes the place of the empty one, out of turn"
         );
-        assert_eq!(world.look(quiet, Some(mark)), Ok(mark));
+        assert!(!world.has_read(quiet, &mut mark));
     }
     assert_eq!(total(&world.turn(), quiet), 1);
-}
-
-#[test]
-fn a_look_ends_even_if_every_record_comes_from_an_unknown_peer() {
-    let mut socket = SocketAccount::new(0, Kind::Shared);
-    socket.readable = true;
-    let mut ready: Ring = Ring::EMPTY;
-    let mut sockets = Slots::new();
-    let index = sockets.insert(socket).index();
-    ready.push(&mut sockets, index);
-    let socket = &mut sockets[index];
-    let Looked::Begun(mark) = socket.looked(1, None) else {
-        panic!("the socket is ready and was not served")
-    };
-    for _ in 0..=LOOK_RECORDS_MAX {
-        assert_eq!(socket.looked(1, Some(mark)), Looked::Begun(mark));
-        socket.note_read(None);
-    }
-    assert_eq!(socket.looked(1, Some(mark)), Looked::Unread);
 }
 
 #[test]
@@ -401,7 +373,7 @@ fn a_socket_whose_hold_is_still_full_is_not_read() {
     let unread = world.unread(first);
     let turn = world.turn();
     assert_eq!(from_holds(&turn[0]).len(), 3);
-    assert_eq!((world.stopped(socket), world.looked(first + 4)), (Some(Stop::StillFull), None));
+    assert_eq!((world.stopped(socket), world.is_empty(first + 4)), (Some(Stop::StillFull), false));
     assert_eq!(world.unread(first), unread);
     world.turn();
     assert!(world.unread(first) < unread, "the peer with the full hold was served");
@@ -437,7 +409,7 @@ fn calls_with_a_stale_key_do_nothing() {
     assert_ne!(peer, second);
     assert_eq!((rotation.remove_socket(socket), rotation.remove_peer(peer)), (None, None));
     assert_eq!((rotation.add_peer(socket, 0), rotation.counters(peer)), (None, None));
-    assert_eq!((rotation.stopped(socket), rotation.look(peer, None, || false)), (None, None));
+    assert_eq!((rotation.stopped(socket), rotation.has_read(peer, &mut None)), (None, true));
     rotation.note_readable(socket);
     rotation.pause(socket, HoldLimits { records: 1, bytes: 1 });
     assert!(!rotation.work_left());

@@ -9,7 +9,7 @@ use super::{Snapshot, Volume};
 use crate::name::ChannelName;
 use crate::state::Core;
 use crate::state::session_view::{Session, SessionEnd};
-use crate::state::sessions::{Role, Stage};
+use crate::state::sessions::Role;
 use crate::state::stats::totals::{Tally, TlsTally};
 use crate::tls::Tls;
 
@@ -89,13 +89,13 @@ impl Snapshot {
             }
         }));
         self.sessions.clear();
-        let open = core.sessions.links.iter().filter(|(_, link)| link.stage == Stage::Open);
+        let open = core.sessions.links.iter().filter(|(_, link)| link.open().is_some());
         self.sessions.extend(open.take(limit).filter_map(|(_, link)| {
             let counted = core.rotation.counters(link.account).unwrap_or_default();
             Some(SessionStatus {
                 session: link.session.clone()?,
-                open_for: moment.now.since(link.opened_at),
-                silent_for: moment.watched.since(link.heard_at),
+                open_for: moment.now.since(link.open()?.opened_at),
+                silent_for: moment.watched.since(link.progress.heard_at),
                 queued_bytes: link.output.len(),
                 received: Volume { records: counted.served, bytes: counted.bytes },
             })

@@ -26,6 +26,17 @@ pub(crate) struct SocketEntry {
     pub(crate) traffic: Traffic,
 }
 
+impl SocketEntry {
+    /// Returns its connection, if it leads to a publisher.
+    #[inline]
+    pub(crate) fn publisher(&self) -> Option<ConnectionIx> {
+        match self.attached {
+            Attached::Dialled { connection } if self.traffic == Traffic::Published => Some(connection),
+            _ => None,
+        }
+    }
+}
+
 /// The kind of records on a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Traffic {

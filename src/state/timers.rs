@@ -10,7 +10,6 @@ use super::ids::IntentIx;
 use super::peer::ConnectionId;
 use crate::clock::{ClockTime, Moment, WatchTime};
 use crate::collections::worklist::Worklist;
-use crate::rotation::LookMark;
 
 /// How long an attempt to connect may take until the connection is ready, in watched time.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -25,8 +24,8 @@ pub(crate) struct Timers {
     /// In the order in which the handshakes began. They also run out of time in this order, because all have
     /// the same time limit.
     pub(crate) handshakes: VecDeque<(WatchTime, ConnectionId)>,
-    /// Handshakes whose time is over, and that wait for a look at their input.
-    pub(crate) overdue: Worklist<(ConnectionId, LookMark)>,
+    /// Handshakes whose time is over, and that wait for their marks.
+    pub(crate) overdue: Worklist<ConnectionId>,
     /// In the order in which the reminders fall due: all have the same interval.
     reminders: VecDeque<(ClockTime, ConnectionId)>,
     /// When one of the host's own certificates may need a warning.

@@ -46,7 +46,6 @@ absent!(Layer {
     fn unsent() -> usize;
     fn end_writing(&mut impl Wire) -> ();
     fn has_heard() -> bool;
-    fn has_taken() -> bool;
     fn awaits_hello() -> bool;
     fn is_handshaking() -> bool;
     fn was_asked() -> bool;

@@ -46,7 +46,6 @@ enum Phase {
     Ended(Option<TlsFailure>),
 }
 
-#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct Layer {
     connection: Connection,
     offer: Option<Arc<Offer>>,
@@ -58,8 +57,6 @@ pub(crate) struct Layer {
     held: VecDeque<u8>,
     /// The last read has stopped before the socket was empty.
     is_cut_short: bool,
-    /// The last read has taken ciphertext.
-    has_taken: bool,
     /// The first byte of the next write is encrypted already.
     owes_byte: bool,
     /// The most plain text that is encrypted before the socket has taken the earlier.
@@ -86,7 +83,6 @@ impl Tls {
             certificate: None,
             held: VecDeque::new(),
             is_cut_short: false,
-            has_taken: false,
             owes_byte: false,
             batch_bytes,
             encrypted: 0,
@@ -163,7 +159,7 @@ impl Layer {
                 self.held = VecDeque::new();
             }
         }
-        (self.is_cut_short, self.has_taken) = (false, false);
+        self.is_cut_short = false;
         if matches!(self.phase, Phase::Open) && filled < into.len() {
             filled = with_scratch(|scratch| self.fill(wire, scratch, into, filled));
         }
@@ -187,7 +183,6 @@ impl Layer {
             };
             let (plain, decrypted) = self.decrypt(&scratch[..bytes], &mut into[filled..]);
             (filled, taken) = (filled + plain, taken + bytes);
-            self.has_taken |= bytes > 0;
             let has_much_overhead = taken > filled + OVERHEAD_BYTES_MAX;
             if decrypted != Ok(true) {
                 self.end_input(wire, decrypted.err());
@@ -294,10 +289,6 @@ impl Layer {
 
     pub(crate) fn has_heard(&self) -> bool {
         self.has_heard
-    }
-
-    pub(crate) fn has_taken(&self) -> bool {
-        self.has_taken
     }
 
     /// Under TLS 1.2 the keys are exchanged only in the dialler's last flight.

@@ -4,7 +4,7 @@ use super::events::{self, AnyHost};
 use super::receive;
 use crate::clock::{ClockTime, RealTime};
 use crate::protocol::closing::host_state;
-use crate::protocol::receiving::intake;
+use crate::protocol::receiving::{ahead, intake};
 use crate::protocol::tasks::{self, LIVENESS, Row, TABLE, TURNOVER, WRITES};
 use crate::rotation::RotationEnd;
 use crate::state::Core;
@@ -226,7 +226,7 @@ impl Lap<'_> {
     fn read_ahead(&mut self, end: RealTime) -> bool {
         self.may_step(Task::ReadingAhead, end) && {
             let times = (self.time(), end);
-            intake::read_ahead(self.core, times, self.is_beyond_budget);
+            ahead::read(self.core, times, self.is_beyond_budget);
             self.done.at = Some(self.core.rotation.now());
             !self.core.rotation.has_unread() || self.core.rotation.now() < end
         }

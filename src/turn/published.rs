@@ -1,5 +1,5 @@
 //! A publisher's share of the rotation. Each publisher has its own socket here, so records beyond its share stay
-//! unread in that socket. Only the rest of a batch is held, or a record that waits for its event.
+//! unread in that socket. Only the rest of a batch is held, a record that waits for its event, or what lies before a mark.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::io::{Inbound, Reading, Received, Records, Rest, SocketId};
 use crate::protocol::closing::scan;
 use crate::protocol::fanout::subscribing;
 use crate::protocol::fanout::subscribing::Published;
-use crate::protocol::receiving::intake::{load_of, step_done};
+use crate::protocol::receiving::intake::{self, load_of, step_done};
 use crate::rotation::{AccountKey, Held, Offer, ServedSocket};
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -45,11 +45,8 @@ pub(super) fn serve(
         return serve_latest(core, socket, index, records, host);
     }
     while core.rotation.may_read() {
-        match core.io.receive(socket, &mut records.inbound) {
-            Reading::Record => handle(core, index, records, host),
-            Reading::PassedOver => core.rotation.passed_over(),
-            Reading::Unfinished => core.rotation.note_part(),
-            Reading::Nothing => core.rotation.emptied(),
+        if intake::receive(core, socket, records) {
+            handle(core, index, records, host);
         }
         step_done(core);
     }
@@ -66,12 +63,29 @@ fn serve_held(
     let may_go_on = |core: &mut Core, bytes| {
         if core.rotation.may_go_on(&loan, bytes) { Continue(()) } else { Break(bytes) }
     };
-    if let Some((bytes, rest)) = deliver_batch(core, index, &batch, host, may_go_on) {
+    let events = core.events.last();
+    let left = if !batch.is_opened() && !subscribing::open_frame(core, index, &mut batch) {
+        None
+    } else if batch.is_opened() && core.events.last() != events {
+        // The event of a gap must come first.
+        Some((batch.walk().record().bytes as u64, batch.left()))
+    } else {
+        deliver_batch(core, index, &batch, host, may_go_on)
+    };
+    if let Some((bytes, rest)) = left {
         batch.keep(rest);
         drop(core.rotation.give_back(loan, batch, bytes, load_of(rest)));
     } else {
         core.io.give_back(records, batch);
         core.rotation.finish(loan);
+        note_taken(core, index);
+    }
+}
+
+/// Counts what had to wait, for a drain.
+fn note_taken(core: &mut Core, index: ConnectionIx) {
+    if let Some(connection) = core.table.get_mut(index) {
+        connection.ledger.taken += 1;
     }
 }
 
@@ -107,9 +121,12 @@ fn serve_latest(
                 // The least turn has one step, so that must also deliver.
                 Reading::Nothing if core.table.get(index).is_some_and(Connection::has_latest) => {
                     is_emptied = true;
+                    if core.rotation.reach_mark() {
+                        core.io.clear_mark(socket);
+                    }
                     deliver_latest(core, index, records, host);
                 }
-                Reading::Nothing => core.rotation.emptied(),
+                Reading::Nothing => intake::emptied(core, socket),
             }
         }
         step_done(core);
@@ -144,6 +161,7 @@ fn deliver_latest(core: &mut Core, index: ConnectionIx, records: &mut Records, h
         return drop(core.rotation.hold_piece(offered, record, load));
     }
     deliver_batch(core, index, &record, host, |_, _| Break(()));
+    note_taken(core, index);
     core.io.give_back(records, record);
 }
 

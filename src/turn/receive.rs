@@ -9,7 +9,7 @@ use crate::io::{Inbound, Received, Records, Walk};
 use crate::protocol::closing::scan;
 use crate::protocol::receiving::intake::{Handler, load_of, step_done};
 use crate::protocol::receiving::records::ForHost;
-use crate::protocol::receiving::{intake, records};
+use crate::protocol::receiving::{ahead, intake, records};
 use crate::protocol::transfer::writable;
 use crate::protocol::{calls, flushing};
 use crate::rotation::{AccountKey, COUNT_CAP, Held, Load, RotationEnd, ServedSocket};
@@ -53,7 +53,7 @@ pub(super) fn run(
     let (running, host) = (core.rotation.begin_until(now, end), &mut ToHost::new(core, host));
     if core.watch.moment().gap_nanos >= nanos(LONG_GAP) || begun >= core.sending.polled_at.plus(LONG_GAP) {
         let time = end.nanos_since(now).min(core.rotation.turn_nanos());
-        intake::read_ahead(core, (now, now.plus_nanos(time / 2)), false);
+        ahead::read(core, (now, now.plus_nanos(time / 2)), false);
         core.rotation.end_at(end);
     }
     while let Some(service) = core.rotation.next_socket(&running) {
@@ -136,13 +136,7 @@ pub(super) fn own_calls(
 fn serve(core: &mut Core, service: &ServedSocket, host: &mut ToHost<'_>) {
     let index = SocketIx::of_number(service.owner);
     let mut records = core.receiving.records.take().unwrap_or_default();
-    if let Some(&SocketEntry {
-        id,
-        traffic: Traffic::Published,
-        attached: Attached::Dialled { connection },
-        ..
-    }) = core.table.socket(index)
-    {
+    if let Some((id, connection)) = core.table.socket(index).and_then(|it| Some((it.id, it.publisher()?))) {
         super::published::serve(core, service, id, connection, &mut records, host);
     } else {
         while let Some((account, owner)) = core.rotation.next_holder(service) {

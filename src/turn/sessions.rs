@@ -9,7 +9,7 @@ use crate::host::{Event, SessionEvent, SessionOutcome, Slot, Unclaimed};
 use crate::protocol::receiving::intake::{flush_first, step_done};
 use crate::protocol::session::frames::ForHost;
 use crate::protocol::session::scan;
-use crate::protocol::session::{calls, closing, frames, handshake, input, output, securing};
+use crate::protocol::session::{calls, closing, frames, handshake, input, output};
 use crate::requests::deadlines::StatusNanos;
 use crate::rotation::AccountKey;
 use crate::state::Core;
@@ -19,16 +19,12 @@ use crate::state::sessions::{Backlog, Fit, InputEnd, READ_BYTES, Stage};
 use crate::wire::session::websocket::{End, WebSocket};
 use crate::wire::session::{self, Frame};
 
-/// If fewer bytes come between two shares that empty the socket, the sender is slow by itself. One that the engine holds up
-/// has filled TCP's window.
-const TRICKLE_BYTES: usize = 1 << 10;
-
 /// Serves the connection with this index.
 #[inline(never)]
 pub(super) fn serve(core: &mut Core, index: u32, host: &mut ToHost<'_>) {
     let Some((key, link)) = core.sessions.links.entry_at(index) else { return };
     let mut scratch = core.sessions.scratch.take().unwrap_or_else(|| Box::new([0; READ_BYTES]));
-    if link.stage != Stage::Open || core.sessions.scan.is_under_way() {
+    if link.open().is_none() || core.sessions.scan.is_under_way() {
         open(core, key, &mut *scratch);
     }
     serve_frames(core, key, &mut *scratch, host);
@@ -40,9 +36,7 @@ pub(super) fn serve(core: &mut Core, index: u32, host: &mut ToHost<'_>) {
 #[cold]
 fn open(core: &mut Core, key: Key, scratch: &mut [u8]) {
     update(core, key);
-    while core.rotation.may_read()
-        && core.sessions.links.get(key).is_some_and(|it| matches!(it.stage, Stage::Opening(_)))
-    {
+    while core.rotation.may_read() && core.sessions.links.get(key).is_some_and(|it| it.awaited().is_some()) {
         if !handshake::advance(core, key, scratch) {
             core.rotation.emptied();
         }
@@ -58,7 +52,7 @@ fn update(core: &mut Core, key: Key) {
         sessions
             .links
             .get(key)
-            .filter(|link| link.stage != Stage::Closing)
+            .filter(|link| !link.is_closing())
             .and_then(|link| sessions.groups.get(link.group))
             .is_some_and(|it| it.is_removed)
     };
@@ -91,18 +85,15 @@ fn serve_frames(core: &mut Core, key: Key, scratch: &mut [u8], host: &mut ToHost
         if is_emptied && used == new.len() && !has_rest {
             return emptied(core, key, false);
         }
-        has_rest |= keep_rest(core, key, (new, is_emptied), used);
+        has_rest |= keep_rest(core, key, new, used);
     }
 }
 
 /// Keeps the bytes of a read that are not `used`. Returns whether there are any.
 #[inline(never)]
-fn keep_rest(core: &mut Core, key: Key, (new, is_last): (&[u8], bool), used: usize) -> bool {
+fn keep_rest(core: &mut Core, key: Key, new: &[u8], used: usize) -> bool {
     let Some(link) = core.sessions.links.get_mut(key) else { return count_lost(core, &new[used..]) };
     link.input.append(&new[used..], core.io.pool());
-    if is_last {
-        link.emptied_at = core.watch.moment().now;
-    }
     input::reserve(core, key, 0);
     if used == 0 {
         core.rotation.note_unknown_sender();
@@ -123,7 +114,7 @@ fn count_lost(core: &mut Core, rest: &[u8]) -> bool {
 fn handle_rest(core: &mut Core, key: Key, session: Option<&Session>, host: &mut ToHost<'_>) -> bool {
     let Some(link) = core.sessions.links.get_mut(key) else { return false };
     let mut rest = std::mem::take(&mut link.input);
-    (link.is_holding, link.has_spoken) = (false, true);
+    link.open_mut().into_iter().for_each(|open| open.is_holding = false);
     let used = handle_frames(core, key, session, (rest.bytes(), false), host);
     rest.consume(used, core.io.pool());
     let Some(link) = core.sessions.links.get_mut(key) else {
@@ -131,14 +122,12 @@ fn handle_rest(core: &mut Core, key: Key, session: Option<&Session>, host: &mut 
         rest.clear(core.io.pool());
         return false;
     };
-    link.scanned = link.scanned.saturating_sub(used);
+    link.reading.scanned = link.reading.scanned.saturating_sub(used);
+    link.reading.taken += used as u64;
     if used > rest.len() && link.limits.input_budget_bytes.is_some() {
         rest.shrink(Fit::Tight, core.io.pool());
     }
-    if rest.is_empty() || core.rotation.may_read() {
-        link.caught_up_at = link.emptied_at;
-    }
-    if link.is_holding {
+    if link.is_holding() {
         take_heartbeats(core, key, &mut rest);
     }
     let has_rest = !rest.is_empty();
@@ -152,12 +141,12 @@ fn handle_rest(core: &mut Core, key: Key, session: Option<&Session>, host: &mut 
 fn take_heartbeats(core: &mut Core, key: Key, rest: &mut Backlog) {
     while core.rotation.may_read() {
         let link = &mut core.sessions.links[key.index()];
-        let at = link.scanned;
+        let at = link.reading.scanned;
         let Ok(Some(frame)) = session::parse(&rest.bytes()[at..], link.limits.payload_bytes_max) else {
             return;
         };
         if at == 0 || !frames::is_heartbeat(&frame) {
-            link.scanned += frame.bytes;
+            link.reading.scanned += frame.bytes;
             continue;
         }
         core.rotation.charge_read(link.account, frame.bytes as u64);
@@ -176,7 +165,9 @@ fn emptied(core: &mut Core, key: Key, has_rest: bool) {
     if core.sessions.is_leaving(key, core.host.state) {
         core.sessions.draining.insert(key);
     }
-    core.rotation.emptied();
+    if core.rotation.emptied() {
+        core.sessions.links.get_mut(key).into_iter().for_each(|link| link.stream.clear_mark());
+    }
 }
 
 /// Notes that input waits in a link. A frame's time runs only while the engine would read its rest. Returns false if a held
@@ -184,14 +175,11 @@ fn emptied(core: &mut Core, key: Key, has_rest: bool) {
 #[inline(never)]
 fn note_rest(core: &mut Core, key: Key) -> bool {
     let Some(link) = core.sessions.links.get_mut(key) else { return true };
-    let since = link.unfinished_since.unwrap_or(core.watch.moment().watched);
-    link.unfinished_since = (!link.is_holding && !link.is_unread).then_some(since);
-    let before = std::mem::replace(&mut link.unfinished_bytes, link.input.len());
-    if link.input.len() < before + TRICKLE_BYTES {
-        link.trickled_at = core.watch.moment().watched;
-    }
     link.input.shrink(Fit::Mapped, core.io.pool());
-    !link.is_holding || link.overdraft > 0
+    let Stage::Open(open) = &mut link.stage else { return true };
+    let since = open.unfinished_since.unwrap_or(core.watch.moment().watched);
+    open.unfinished_since = (!open.is_holding && !link.reading.is_stopped).then_some(since);
+    !open.is_holding || open.overdraft > 0
 }
 
 /// Reads once. Returns how many bytes came, and the place of the session's own among them. A short read has emptied
@@ -199,7 +187,7 @@ fn note_rest(core: &mut Core, key: Key) -> bool {
 #[inline]
 fn read(core: &mut Core, key: Key, mut into: &mut [u8], is_emptied: &mut bool) -> (usize, Range<usize>) {
     let Some(mut link) = core.sessions.links.get_mut(key) else { return (0, 0..0) };
-    if link.is_rationed {
+    if link.reading.is_rationed {
         into = &mut into[..input::allowed(core, key)];
         link = &mut core.sessions.links[key.index()];
         if into.is_empty() {
@@ -208,28 +196,24 @@ fn read(core: &mut Core, key: Key, mut into: &mut [u8], is_emptied: &mut bool) -
     }
     // All that came before the end of a WebSocket is handled by now, unless it is held.
     let end = link.websocket.as_ref().and_then(|websocket| websocket.end());
-    if let (Some(End::Broken(text)), false) = (end, link.is_holding) {
+    if let (Some(End::Broken(text)), false) = (end, link.is_holding()) {
         frames::broken(core, key, text);
         let Some(again) = core.sessions.links.get_mut(key) else { return (0, 0..0) };
         link = again;
     }
-    let has_ended = end.is_some_and(|end| end == End::Closed || link.is_holding);
+    let has_ended = end.is_some_and(|end| end == End::Closed || link.is_holding());
     let Some(bytes) = (if has_ended { None } else { link.stream.read(into) }) else {
-        link.is_unread = link.is_holding;
-        if !link.is_holding {
+        link.reading.is_stopped = link.is_holding();
+        if !link.is_holding() {
             closing::input_ended(core, key);
         }
         return (0, 0..0);
     };
-    *is_emptied = bytes < into.len() && link.input_end == InputEnd::Unknown && !link.stream.holds_input();
-    let (place, websocket) = (link.decode(&mut into[..bytes]), link.websocket.as_deref());
+    *is_emptied = bytes < into.len() && link.reading.end == InputEnd::Unknown && !link.stream.holds_input();
+    let (place, websocket) =
+        (link.decode(&mut into[..bytes], core.watch.moment().watched), link.websocket.as_deref());
     *is_emptied &= websocket.is_none_or(|websocket| websocket.end().is_none());
-    let owes_pong = websocket.is_some_and(WebSocket::owes_pong);
-    // A proxy may send pings of WebSocket for a client that is dead.
-    if !place.is_empty() {
-        (link.heard_at, link.pings) = (core.watch.moment().watched, 0);
-    }
-    if owes_pong {
+    if websocket.is_some_and(WebSocket::owes_pong) {
         output::websocket_pong(core, key);
     }
     (bytes, place)
@@ -277,7 +261,7 @@ fn handle_frames(
                 }
             }
             Err(text) => {
-                let text = securing::note_unwanted(core, key, &input[used..]).unwrap_or(text);
+                let text = handshake::note_unwanted_tls(core, key, &input[used..]).unwrap_or(text);
                 frames::broken(core, key, text);
                 return input.len();
             }

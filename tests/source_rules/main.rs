@@ -15,7 +15,7 @@ use source::{File, code_lines, item_end, rust_files, sources, test_modules};
 
 /// The modules of some folders, lowest first. A module imports only from itself and from those listed before it; `lib.rs`
 /// and `mod.rs` import from all. Modules that `+` joins may import each other.
-const ORDER: [(&str, &str); 10] = [
+const ORDER: [(&str, &str); 11] = [
     (
         "src",
         "name keys secret endpoint resolve tls rng model task clock logs collections wire flow liveness rotation config io error \
@@ -23,7 +23,7 @@ const ORDER: [(&str, &str); 10] = [
     ),
     (
         "src/io",
-        "error anchor calls socket poller parts framed inbound records ipc stream acceptor shared tcp libzmq direct transport steps",
+        "error anchor calls socket poller parts framed inbound records ipc system stream acceptor+newcomers shared tcp libzmq direct transport steps",
     ),
     (
         "src/state",
@@ -31,7 +31,7 @@ const ORDER: [(&str, &str); 10] = [
     ),
     (
         "src/protocol",
-        "certificates plain transfer lifecycle last_call notices calls deadlines session time_outs fanout flushing handshake \
+        "certificates plain transfer lifecycle last_call notices calls deadlines session accepting time_outs fanout flushing handshake \
          closing receiving timers tasks",
     ),
     ("src/protocol/transfer", "egress credit confirmation pressure reclaim writable"),
@@ -41,11 +41,21 @@ const ORDER: [(&str, &str); 10] = [
         "replacement dialling authentication monitor client_server mesh newcomers routes",
     ),
     ("src/protocol/closing", "confirmed_close half_close teardown scan drain host_state"),
-    ("src/protocol/receiving", "records intake"),
+    ("src/protocol/receiving", "records intake ahead"),
+    (
+        "src/protocol/session",
+        "input output closing calls draining frames opening dialling handshake securing accepting scan timers",
+    ),
     ("src/registration", "intents+policy+registry+verify keys+tls client_server mesh fanout session"),
 ];
 /// Sequences of tokens, the code in which they are banned, the paths that are exempt, and what to do instead.
-const BANS: [(&[&str], Scope, &[&str], &str); 12] = [
+const BANS: [(&[&str], Scope, &[&str], &str); 13] = [
+    (
+        &["unsafe", "libc", "allow ( unsafe_code"],
+        TestsToo,
+        &["src/io/system.rs"],
+        "add a safe function to that file",
+    ),
     (&["log ::"], Shipped, &["src/logs.rs"], "log through `Core::log` or `crate::logs`"),
     (
         &["Line :: unchecked", "Anonymous for"],
@@ -75,7 +85,7 @@ const BANS: [(&[&str], Scope, &[&str], &str); 12] = [
     (&["spawn ("], Shipped, &["src/io/libzmq/leftovers.rs"], "a living engine must not start threads"),
 ];
 /// The only crates that the library may depend on.
-const DEPENDENCIES: [&str; 7] = ["log", "mio", "slab", "smallvec", "socket2", "thiserror", "zmq"];
+const DEPENDENCIES: [&str; 8] = ["libc", "log", "mio", "slab", "smallvec", "socket2", "thiserror", "zmq"];
 const FILE_LINES_MAX: usize = 500;
 const FUNCTION_LINES_MAX: usize = 70;
 
@@ -140,6 +150,7 @@ fn no_file_has_code_that_is_banned_there() {
     };
     for code in [
         "log::warn!(\"no\")",
+        "unsafe { g() }",
         "logs::Line::unchecked(text)",
         "impl Anonymous for Rid {}",
         "crate::authority::release()",
@@ -227,7 +238,7 @@ fn every_module_opens_with_a_documentation_paragraph() {
 }
 
 #[test]
-fn the_library_depends_on_seven_crates_unless_a_feature_is_asked_for() {
+fn the_library_depends_on_eight_crates_unless_a_feature_is_asked_for() {
     let tokio = "[dependencies]\nmio = \"1\"\n# Why.\ntokio = \"1\"\n\n[dev-dependencies]\nproptest = \"1\"";
     assert_eq!(strangers(tokio).len(), 1);
     assert_eq!(strangers("[target.'cfg(unix)'.dependencies]\nlibc = \"1\"").len(), 1);
@@ -398,7 +409,7 @@ fn opening(file: &File) -> Vec<String> {
     if opens.is_some() { Vec::new() } else { vec![file.breach(1, what)] }
 }
 
-/// Returns the lines of the manifest that add a dependency beyond the seven crates that is not optional, or a default feature.
+/// Returns the lines of the manifest that add a dependency beyond the eight crates that is not optional, or a default feature.
 fn strangers(manifest: &str) -> Vec<String> {
     let mut section = "";
     let mut strangers = Vec::new();

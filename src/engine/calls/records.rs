@@ -77,11 +77,14 @@ calls!(
     /// Sends a request of 1 to 255 parts to one peer. The request ends exactly once, with
     /// [`Event::Completed`](crate::Event::Completed), at the latest when `timeout` of clock time is over and a turn has time for it.
     ///
-    /// A reply that is only waiting for this host is not late. So before a request times out, the engine
-    /// handles what has arrived on its connection: the records that it has already read, and from the socket
-    /// at most one record for each pending request plus 1,024 more. If it is already doing this for earlier
-    /// requests, it finishes that first. A pause that holds back replies cuts it short. At most one window of
-    /// replies can arrive between two turns.
+    /// A reply that is only waiting for this host is not late. So before a request times out, the engine reads
+    /// what has arrived on its connection, and delivers the replies among it, with the messages ahead of them.
+    /// Messages alone, and input that arrives later, do not put the time-out off. If the engine is already doing
+    /// this for earlier requests, it finishes that first. A pause that holds back replies cuts it short. At most
+    /// one window of replies can arrive between two turns.
+    ///
+    /// libzmq does not count what has arrived. There the engine reads until the connection has no more, or at most
+    /// 131,072 records. From a peer without flow control, it reads one for each pending request plus 1,024 more.
     ///
     /// A request that times out or is ended by a stop while it is still queued is not sent, with the
     /// exceptions of [`cancel`](Self::cancel). It would only delay the requests that are still wanted.

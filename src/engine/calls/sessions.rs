@@ -75,6 +75,9 @@ calls!(
     /// Sends a request on a dialled session. It ends exactly once, with
     /// [`Completed`](crate::SessionEvent::Completed), and is never sent again.
     ///
+    /// Its time-out waits for the responses that have arrived, as that of [`request`](Self::request) does. To find them,
+    /// the engine reads past at most 4 MiB of messages, and keeps those for the host.
+    ///
     /// # Errors
     ///
     /// The errors of [`push`](Self::push), `TooManyRequests`, `ShuttingDown`, and `Unsupported` for an accepted session.
@@ -131,7 +134,7 @@ calls!(
     /// plus the time that the outstanding data takes at
     /// [`bytes_per_second_min`](crate::SessionListener::bytes_per_second_min), or less if the other end falls
     /// silent or stops reading. If much data may still be buffered after that, it resets the connection.
-    /// [`Engine::stop`](crate::Engine::stop) waits only 200 ms. A drain that stops the engine waits until its deadline.
+    /// [`Engine::stop`](crate::Engine::stop) waits only 200 ms. A drain that stops the engine waits at most until its deadline.
     ///
     /// Packets that arrive after the close are counted in [`Counters::unhandled`](crate::Counters::unhandled). The
     /// engine reads up to 4 MiB to count them. While it stops, it reads all that comes.

@@ -93,8 +93,9 @@ calls!(
     /// 100,000 more records. It waits 15 s for such a peer, or 2 s if the peer has no flow control. If a pause holds
     /// records of the peer or withholds its credit when that time ends, the time begins again after the pause. That can
     /// repeat while the peer sends, so a host that pauses often should set a deadline. When the time is over, the host
-    /// still catches up with what has arrived. A flood extends that by at most 100,000 records of any kind, and what
-    /// credit allows.
+    /// still gets what has arrived. libzmq does not count that, so there a flood extends it by at most 131,072 records.
+    ///
+    /// A subscriber gets at least the records that have arrived 200 ms after this call. Later ones do not prolong the drain.
     ///
     /// # Errors
     ///

@@ -12,11 +12,12 @@ use crate::io::shared::Shared;
 use super::handshake::{Awaited, Handshake};
 use super::input::{Filled, Unread};
 use super::link::{Link, Listing, Stage, Writing};
-use super::listener::{Listener, OPENINGS_MAX, Port};
+use super::listener::{Listener, Port};
 use super::publisher::Publisher;
 use super::{Direct, id_of_listener, key_of_listener};
 use crate::clock::RealTime;
 use crate::collections::slots::Key;
+use crate::io::newcomers::PLACES;
 use crate::io::socket::{Handshake as Failure, Linger, ORDERLY, SocketEvent, SocketId};
 use crate::io::stream::Stream;
 use crate::tls::TlsFailure;
@@ -28,7 +29,7 @@ impl Direct {
     /// Ends a link that the caller has not closed, and reports that to whom it concerns. `failure` counts only
     /// during ZeroMQ's handshake.
     #[cold]
-    pub(super) fn end(&mut self, shared: &mut Shared, index: u32, failure: Failure) {
+    pub(in crate::io) fn end(&mut self, shared: &mut Shared, index: u32, failure: Failure) {
         let Some(key) = self.links.all.key_at(index) else { return };
         let link @ Link { stage, owner, listener, .. } = &self.links.all[index];
         let of_tls =
@@ -210,7 +211,7 @@ impl Direct {
         match link.stage {
             Stage::Closing { .. } => return,
             // Strangers can be refused without end, so only a bounded number of them keeps a file descriptor.
-            _ if linger == Linger::Refusal && self.refused >= OPENINGS_MAX => {
+            _ if linger == Linger::Refusal && self.refused >= PLACES => {
                 return self.remove(shared, index);
             }
             Stage::Open(_) | Stage::Poisoned(_) | Stage::Subscribed if linger != Linger::None => {}
@@ -221,6 +222,7 @@ impl Direct {
         (link.stage, link.listing) = (Stage::Closing { writing, is_confirmed }, Listing::Quiet);
         link.owner = link.owner.filter(|_| link.listener.is_none());
         link.input.unread = link.input.unread.max(Unread::Maybe);
+        link.stream_mut().map(Stream::clear_mark);
         self.closing.set(index, until);
         self.go_on_closing(shared, index);
     }

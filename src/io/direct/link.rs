@@ -12,7 +12,6 @@ use mio::Token;
 
 use super::handshake::{Awaited, Handshake, Met};
 use super::input::{Filled, Input, Unread};
-use crate::clock::WatchTime;
 use crate::collections::slots::{Key, Slots};
 use crate::collections::worklist::Worklist;
 use crate::io::error::SendRefused;
@@ -82,6 +81,7 @@ struct Output {
     last_slots: u16,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct Link {
     stream: Option<Stream>,
     pub(super) stage: Stage,
@@ -99,8 +99,8 @@ pub(super) struct Link {
     pub(super) certificate: Option<Arc<PeerCertificate>>,
     /// Whether it counts among the handshakes of its listener.
     pub(super) is_opening: bool,
-    /// Since when its handshake waits for the dialler's next step. `None` while the next step is this engine's.
-    pub(super) awaited_since: Option<WatchTime>,
+    /// Whether the next step of its handshake is the dialler's.
+    pub(super) awaits_dialler: bool,
     /// The number of the last long gap between turns before its last read, and how much it may still read ahead for that.
     pub(super) gap: u16,
     pub(super) prefetch_bytes: u32,
@@ -125,7 +125,7 @@ impl Link {
             remote: None,
             certificate: None,
             is_opening: false,
-            awaited_since: None,
+            awaits_dialler: false,
             gap: 0,
             prefetch_bytes: 0,
             listing: Listing::Quiet,

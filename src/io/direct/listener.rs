@@ -1,4 +1,4 @@
-//! A listener, and the bounds on its handshakes. This module must not know what a link carries.
+//! A listener. This module must not know what a link carries.
 
 use std::time::Duration;
 
@@ -6,18 +6,12 @@ use super::handshake::Own;
 use super::publisher::Publisher;
 use crate::clock::{RealTime, WatchTime};
 use crate::collections::slots::Key;
-use crate::collections::timer_heap::TimerHeap;
 use crate::io::ipc::TemporaryPath;
 use crate::tls::Tls;
 
 /// The watched time in which an accepted connection must complete ZeroMQ's handshake and, unless it leads to a
 /// subscriber, bring its first record.
 pub(super) const OPENING_TIMEOUT: Duration = Duration::from_secs(20);
-/// The most handshakes of one listener. Further connections wait in the kernel.
-pub(super) const OPENINGS_MAX: usize = 1024;
-/// A dialler that has left its next step undone for this time gives way to a connection that waits. So strangers cannot
-/// keep peers out, and a crowd of peers does not push out its own members, however slowly the host turns.
-pub(super) const OPENING_SAFE: Duration = Duration::from_secs(1);
 
 /// How far a listener is from its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,12 +32,8 @@ pub(super) struct Listener {
     pub(super) owner: u32,
     pub(super) own: Own,
     pub(super) frame_bytes_max: u32,
-    /// Since when each link that is opening has waited for its dialler.
-    pub(super) awaited: TimerHeap<(WatchTime, Key)>,
     /// How many links are opening.
     pub(super) opening: usize,
-    /// Whether its socket rests until one of them has opened or can give way.
-    pub(super) is_full: bool,
     pub(super) publisher: Option<Publisher>,
     /// Whether it is on the list of publishers with work.
     pub(super) is_scheduled: bool,

@@ -36,7 +36,7 @@ use self::link::{Links, Listing, Stage};
 use self::listener::Listener;
 use super::socket::{Arrival, Limits, SocketEvent, SocketId, SubscriberCounts};
 use super::stream::Stream;
-use crate::clock::{Clock, ClockTime, Moment, RealTime, WatchTime, nanos};
+use crate::clock::{Clock, ClockTime, Moment, RealTime, nanos};
 use crate::collections::slots::{Key, Slots};
 use crate::task::{Agenda, Task, Tracked};
 
@@ -67,8 +67,6 @@ pub(super) struct Direct {
     gaps: u16,
     /// Publishers that have work now or at a set time.
     scheduled: Tracked<Worklist<Key>>,
-    /// When each accepted link that is opening ends at the latest.
-    openings: Tracked<TimerHeap<(WatchTime, Key)>>,
     /// The scan over all links that follows the close of a listener.
     scan: Tracked<Scan>,
     /// What the caller has not taken yet.
@@ -103,7 +101,6 @@ impl Direct {
             turn_begun: RealTime::START,
             gaps: 0,
             scheduled: agenda.list(&[Task::Publishers]),
-            openings: agenda.track(&[Task::Openings], TimerHeap::new()),
             scan: agenda.list(&[Task::Stop]),
             heard: agenda.list(&[Task::Polling]),
             arrivals: agenda.list(&[Task::Polling]),
@@ -120,7 +117,6 @@ impl Direct {
 
     pub(super) fn reserve(&mut self, count: usize) {
         self.links.all.reserve(count);
-        self.openings.reserve(count);
         self.closing.reserve(count);
     }
 
@@ -254,9 +250,8 @@ impl Direct {
         (times.min().map(|at| self.moment.watches(at.unwrap_or(now))), self.scheduled.is_in_pass())
     }
 
-    /// Returns when the time limit of an accepted link needs a turn.
-    pub(super) fn openings_at(&self) -> Option<ClockTime> {
-        self.openings.first().map(|((at, _), _)| self.moment.watches(at))
+    pub(super) fn stream(&self, link: Key) -> Option<&Stream> {
+        self.links.all.get(link)?.stream()
     }
 
     pub(super) fn has_requests(&self) -> bool {
@@ -317,12 +312,19 @@ impl Direct {
         self.links.all.get(socket.0).is_some_and(link::Link::may_have_input)
     }
 
-    pub(super) fn peek(&mut self, socket: SocketId) -> bool {
-        let Some(link) = self.links.all.get_mut(socket.0) else { return false };
-        if link.stream().is_some_and(Stream::has_input) {
-            link.input.unread = link.input.unread.max(Unread::Maybe);
-        }
-        link.may_have_input()
+    /// The poll may not have reported the input yet.
+    pub(super) fn set_mark(&mut self, socket: SocketId) {
+        let Some(link) = self.links.all.get_mut(socket.0).filter(|it| matches!(it.stage, Stage::Open(_)))
+        else {
+            return;
+        };
+        link.input.unread = link.input.unread.max(Unread::Maybe);
+        link.stream_mut().map(Stream::set_mark);
+    }
+
+    #[cold]
+    pub(super) fn clear_mark(&mut self, socket: SocketId) {
+        self.links.all.get_mut(socket.0).and_then(link::Link::stream_mut).map(Stream::clear_mark);
     }
 
     pub(super) fn is_full(&self, socket: SocketId) -> bool {

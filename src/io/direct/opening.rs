@@ -8,7 +8,6 @@ use super::link::{Link, Stage};
 use super::listener::{Listener, Port};
 use super::publisher::Publisher;
 use super::{Direct, SMALL_READ_BYTES, id_of_listener};
-use crate::collections::timer_heap::TimerHeap;
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::acceptor::Owner;
 use crate::io::error::IoError;
@@ -127,8 +126,6 @@ impl Direct {
             owner,
             own,
             frame_bytes_max: limit_of(frame_bytes_max),
-            awaited: TimerHeap::new(),
-            is_full: false,
             opening: 0,
             publisher,
             is_scheduled: false,
@@ -150,8 +147,10 @@ impl Direct {
         let before = self.links.all[index].awaited();
         let stepped = self.take_handshake(shared, index);
         match self.links.all[index].awaited() {
-            Some(Awaited::Decision) => self.await_nobody(index),
-            awaited if awaited != before || matches!(stepped, Ok(Some(_))) => self.await_dialler(index),
+            Some(Awaited::Decision) => self.await_nobody(shared, index),
+            awaited if awaited != before || matches!(stepped, Ok(Some(_))) => {
+                self.await_dialler(shared, index)
+            }
             _ => {}
         }
         self.links.put(shared, index);
@@ -264,7 +263,7 @@ impl Direct {
                         Filled::Ended => return self.end(shared, index, Failure::CutOff),
                     }
                 }
-                Ok(_) => return self.arrive(index),
+                Ok(_) => return self.arrive(shared, index),
                 Err(_) => return self.end(shared, index, Failure::Broken),
             }
         }
@@ -276,7 +275,7 @@ impl Direct {
         self.links.want_room(shared, index, !is_flushed);
     }
 
-    fn arrive(&mut self, index: u32) {
+    fn arrive(&mut self, shared: &mut Shared, index: u32) {
         let Some(key) = self.links.all.key_at(index) else { return };
         let link = &mut self.links.all[index];
         let listener = link.listener.and_then(|listener| self.listeners.get(listener));
@@ -287,7 +286,7 @@ impl Direct {
                 listener: listener.owner,
                 remote: link.remote,
             });
-            self.await_nobody(index);
+            self.await_nobody(shared, index);
         }
     }
 
@@ -316,7 +315,7 @@ impl Direct {
             self.end(shared, key.index(), Failure::KeyRefused);
             return Some(Answered::WrongSecret);
         }
-        self.await_dialler(key.index());
+        self.await_dialler(shared, key.index());
         let link = &self.links.all[key.index()];
         if !link.input.is_empty() || link.may_have_input() {
             self.links.schedule(key.index());

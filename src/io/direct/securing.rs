@@ -66,7 +66,7 @@ impl Direct {
             (stream.certificate(), stream.holds_input(), stream.has_output());
         // A handshake of TLS has few answers, and each follows a whole step of the dialler.
         if stream.take_written() || stepped == Ok(true) {
-            self.await_dialler(index);
+            self.await_dialler(shared, index);
         }
         let link = &mut self.links.all[index];
         match (stepped, &mut link.stage) {

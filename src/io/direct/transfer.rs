@@ -178,12 +178,13 @@ impl Direct {
                 if std::mem::replace(&mut link.gap, self.gaps) != self.gaps && read >= FULL_BYTES {
                     (link.prefetch_bytes, link.input.unread) =
                         (PREFETCH_BYTES as u32, link.input.unread.max(Unread::Maybe));
+                    link.stream_mut().into_iter().for_each(|stream| stream.move_mark(PREFETCH_BYTES));
                 }
             }
             Filled::Empty => {
                 link.listing = Listing::Quiet;
-                if link.is_opening && link.awaited_since.is_none() {
-                    self.await_dialler(index);
+                if link.is_opening && !link.awaits_dialler {
+                    self.await_dialler(shared, index);
                 }
             }
             Filled::Ended => self.end(shared, index, Failure::CutOff),

@@ -187,7 +187,8 @@ fn check(rig: &Rig, peers: &mut [Peer], step: &Step, did: &Did) {
         peer.points = points;
 
         let last = peer.looks.last().copied();
-        let looked = bit(step.looks, index)
+        // The first look need not be complete.
+        let looked = (bit(step.looks, index) || last.is_none())
             && watched + SECOND_LOOK >= PEER_DEADLINE
             && last.is_none_or(|last| now.since(last) >= SECOND_LOOK);
         // Either all the time since the last look was watched, or there were already two looks.
@@ -258,7 +259,7 @@ fn run(steps: &[Step], mut inspect: impl FnMut(&Rig, &Did)) -> Vec<bool> {
         }
         let did = rig.work(
             |owner| bit(step.takes, owner as usize),
-            |owner| if bit(step.looks, owner as usize) { Look::Empty } else { Look::None },
+            |owner| if bit(step.looks, owner as usize) { Look::Empty } else { Look::Begun },
         );
         check(&rig, &mut peers, step, &did);
         inspect(&rig, &did);
@@ -510,7 +511,7 @@ proptest! {
                 }
                 prop_assert_eq!(visits, usize::from(due));
             }
-            rig.judge(|_, _| Look::None);
+            rig.judge(|_, _| Look::Begun);
         }
     }
 

@@ -127,7 +127,9 @@ pub(crate) fn need(core: &Core) -> Need {
     let (Ends { confirming, last_calls, touched, .. }, moment) = (&core.ends, core.watch.moment());
     let closes = confirming.earliest().map(|at| (at, DueReason::Closing));
     let reviews = last_calls.earliest().map(|until| (moment.watches(until), DueReason::Watch));
-    Need::due(closes.into_iter().chain(reviews).min()).or_work(!touched.is_empty()).watching(reviews.is_some())
+    Need::due(closes.into_iter().chain(reviews).min())
+        .or_work(!touched.is_empty())
+        .watching(reviews.is_some())
 }
 
 pub(crate) fn step(core: &mut Core) {

@@ -1,7 +1,5 @@
 //! The state that each topology shows to its peers, and the drain of one registration while the host goes on.
 
-use std::time::Duration;
-
 use super::scan;
 use crate::clock::ClockTime;
 use crate::logs::{About, Level, anonymous};
@@ -11,12 +9,8 @@ use crate::state::Core;
 use crate::state::events::HostEvent;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::schedule::{DueReason, Need};
-use crate::state::topology::Drain;
+use crate::state::topology::{Drain, TopologyEnd};
 use crate::wire::HostState;
-
-/// A drain is done when its accepted work is finished and no new work has arrived for this time. Peers may have sent
-/// requests before they knew of the drain. These callers then get a refusal, and not a broken connection.
-pub(super) const QUIET: Duration = Duration::from_millis(200);
 
 /// Begins the drain of a registration, or gives it another deadline.
 pub(crate) fn begin(core: &mut Core, index: TopologyIx, until: Option<ClockTime>) {
@@ -73,7 +67,7 @@ fn ends_at(core: &Core, index: TopologyIx) -> Option<ClockTime> {
     let Drain { until, quiet_since, .. } = core.topologies.get(index).drain?;
     // A peer that does not say where its earlier messages end may bring more, until the wait for it is over.
     let is_done = core.ends.last_calls.of(index).next().is_none() && is_finished(core, index);
-    until.into_iter().chain(is_done.then(|| quiet_since.plus(QUIET))).min()
+    until.into_iter().chain(is_done.then(|| quiet_since.plus(last_call::QUIET))).min()
 }
 
 fn is_finished(core: &Core, index: TopologyIx) -> bool {
@@ -94,6 +88,9 @@ pub(super) fn show_state(core: &mut Core, index: TopologyIx) {
     } else {
         core.host.state
     };
+    if let TopologyEnd::Subscriber(_) = topology.end {
+        return notices::await_last_calls(core, index, core.host.state.is_leaving().then_some(0));
+    }
     let Some(body) = &mut topology.body else { return };
     let before = body.state();
     if !body.set_state(state) {

@@ -3,7 +3,7 @@
 //!
 //! The hard part is to know the last record. A socket of the direct transport shows it by the end of its input. libzmq reports
 //! a disconnect on another path than the records, often ahead of them, and never says that none is left. There the engine
-//! must wait until a complete look at the socket has found nothing.
+//! must wait until a mark has brought nothing.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::protocol::lifecycle::HALF_CLOSED_PAUSE;
 use crate::protocol::lifecycle::LAST_READ_TIMEOUT;
 use crate::protocol::transfer::egress;
 use crate::protocol::{deadlines, lifecycle};
-use crate::rotation::{Looked, Rotation};
+use crate::rotation::Rotation;
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::ending::{End, HalfClosed};
@@ -27,27 +27,27 @@ use crate::wire::{HostState, Lane, RejectReason};
 /// time that an orderly close gives to the last records.
 const LAST_READ_TIME_MIN: Duration = Duration::from_millis(200);
 
-/// A look can send a reject.
-const LOOKS_PER_STEP: usize = 4;
+/// A review can send a reject.
+const REVIEWS_PER_STEP: usize = 4;
 
 /// Returns when a half-closed connection needs a turn, and why.
 pub(crate) fn need(Core { ends, .. }: &Core) -> Need {
     if ends.half_closed.is_empty() {
         return Need::NONE;
     }
-    let looks = ends.half_closed_at.map(|at| (at, DueReason::HalfClosed));
-    let due = looks.into_iter().chain(ends.held_back_at.map(|at| (at, DueReason::Watch))).min();
+    let reviews = ends.half_closed_at.map(|at| (at, DueReason::HalfClosed));
+    let due = reviews.into_iter().chain(ends.held_back_at.map(|at| (at, DueReason::Watch))).min();
     Need::due(due).passing(true, ends.half_closed.is_in_pass())
 }
 
-/// Looks at the next connections of a pass over the half-closed ones.
+/// Reviews the next connections of a pass over the half-closed ones.
 pub(crate) fn step(core: &mut Core) {
     if !core.ends.half_closed.is_in_pass() {
         core.ends.half_closed.begin_pass();
         (core.ends.half_closed_at, core.ends.held_back_at) = (None, None);
     }
     let (now, moment) = (core.clock.now(), core.watch.moment());
-    for _ in 0..LOOKS_PER_STEP {
+    for _ in 0..REVIEWS_PER_STEP {
         let Some(index) = core.ends.half_closed.pop() else { return };
         if !stays(core, index, now) {
             continue;
@@ -56,7 +56,7 @@ pub(crate) fn step(core: &mut Core) {
         let Some(connection) = core.table.get(index) else { continue };
         let Some(half_closed) = connection.half_closed() else { continue };
         let (earliest, at) = if !core.rotation.is_held_back(connection.account) {
-            let last = last_look_at(half_closed).map(RealTime::as_clock);
+            let last = last_mark_at(half_closed).map(RealTime::as_clock);
             let again = moment.now.plus(HALF_CLOSED_PAUSE);
             (
                 &mut core.ends.half_closed_at,
@@ -73,13 +73,13 @@ pub(crate) fn step(core: &mut Core) {
     }
 }
 
-/// Ends a half-closed connection that has nothing more to deliver. Returns whether it needs another look.
+/// Ends a half-closed connection that has nothing more to deliver. Returns whether it needs another review.
 ///
-/// A connection is quiet when a complete look at its socket has found no record of this connection. Any later
+/// A connection is quiet when its input is read up to a mark, and none of it waits. Any later
 /// record of the connection ends the quiet. If the transport is lost, the connection must stay quiet for
 /// [`HALF_CLOSED_PAUSE`]. If the transport is still up, [`LAST_READ_TIME_MIN`] must have passed since the
-/// half-close. Then the engine looks a last time, and ends the connection if it is still quiet. The engine
-/// must poll between the wait and this look, because a slow host can use up the whole wait without a poll.
+/// half-close. Then the engine reads up to a last mark, and ends the connection if it is still quiet. The engine
+/// must poll between the wait and this mark, because a slow host can use up the whole wait without a poll.
 ///
 /// A connection ends at once if its own socket was read to its end. In two further cases it ends earlier. After [`LAST_READ_TIMEOUT`], a connection whose transport
 /// is still up ends even if records still arrive, because they could arrive for ever. A quiet accepted
@@ -105,7 +105,7 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     if keeps_records(&core.rotation, connection) {
         return true;
     }
-    let has_latest = connection.has_latest();
+    let (has_latest, mut mark) = (connection.has_latest(), connection.mark.take());
     // A peer with credit waits for the confirmation of its records before it closes, for as long as its host allows.
     let may_be_last = transport_is_lost || !connection.has_credit();
     let Some(half_closed) = connection.half_closed_mut() else { return false };
@@ -125,17 +125,19 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     // Any other lane that is within a record is not quiet.
     let has_more =
         core.rotation.has_held(account) || may_be_last && socket.is_some_and(|id| core.io.has_input_left(id));
-    let (last_look_at, has_input) = (last_look_at(half_closed), || socket.is_some_and(|id| core.io.peek(id)));
-    if may_wait && last_look_at.is_some_and(|last| polled_at < last) {
-        if !transport_is_lost || has_more || !has_nothing_left(core, index) {
+    let last_mark_at = last_mark_at(half_closed);
+    if may_wait && has_more {
+        half_closed.quiet_since = None;
+        return true;
+    } else if may_wait && last_mark_at.is_some_and(|last| polled_at < last) {
+        if !transport_is_lost || !has_nothing_left(core, index) {
             return true;
         }
-    } else if let Some(Looked::Begun(mark)) = core.rotation.look(account, half_closed.look.take(), has_input)
-    {
-        half_closed.look = Some(mark);
+    } else if !core.rotation.has_read(account, &mut mark) && !core.rotation.is_full(account) {
+        connection.mark = mark;
         return true;
-    } else if may_wait && (has_more || last_look_at.is_none()) {
-        half_closed.quiet_since = (!has_more).then_some(now);
+    } else if may_wait && last_mark_at.is_none() {
+        half_closed.quiet_since = Some(now);
         return true;
     }
     !finish(core, index, reason)
@@ -172,7 +174,7 @@ fn report_backlog(core: &mut Core, index: ConnectionIx) {
 }
 
 /// Returns whether the last rotation has left records of this lane for later.
-pub(super) fn has_backlog(core: &Core, lane: &Connection) -> bool {
+fn has_backlog(core: &Core, lane: &Connection) -> bool {
     // Without credit, records beyond a share stay in the socket.
     let is_being_read =
         || lane.last_received == Some(core.watch.moment().now) && core.rotation.is_capped(lane.account);
@@ -222,11 +224,11 @@ fn has_nothing_left(core: &mut Core, index: ConnectionIx) -> bool {
         && !socket.is_some_and(|socket| core.io.refresh(socket))
 }
 
-/// Returns when the last look at a connection may begin, or `None` if the connection is not quiet.
+/// Returns when the last mark of a connection may be taken, or `None` if the connection is not quiet.
 ///
 /// In a pair, the transport of one lane can end while the transport of the other lane is still up. Then the
 /// engine reads the lane that is still up for the time that an orderly close gives to the last records.
-fn last_look_at(half_closed: &HalfClosed) -> Option<RealTime> {
+fn last_mark_at(half_closed: &HalfClosed) -> Option<RealTime> {
     let after_quiet = half_closed.quiet_since?.plus(HALF_CLOSED_PAUSE);
     Some(if half_closed.remains.transport_is_lost {
         after_quiet

@@ -1,7 +1,7 @@
 //! The state of this host: announces each change to the peers, and ends one topology or the whole engine.
 
 use super::scan;
-use super::{confirmed_close, drain, half_close, teardown};
+use super::{confirmed_close, drain, teardown};
 use crate::clock::ClockTime;
 
 use crate::error::StateError;
@@ -295,11 +295,11 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
     if until.is_some_and(|until| until <= now) {
         return Err(StateError::DeadlinePassed);
     }
+    core.host.state = state;
+    for index in core.topologies.iter().map(|(index, _)| index).collect::<Vec<_>>() {
+        drain::show_state(core, index);
+    }
     if before != state {
-        core.host.state = state;
-        for index in core.topologies.iter().map(|(index, _)| index).collect::<Vec<_>>() {
-            drain::show_state(core, index);
-        }
         accepting::wake_listeners(core);
         if state.is_leaving() {
             core.sessions.begin_scan();
@@ -327,12 +327,8 @@ fn leaves_at(core: &Core) -> Option<ClockTime> {
         && !core.loopback.has_work()
         && !core.topologies.iter().any(|(index, _)| confirmation::is_deferred_in(core, index));
     // This visits many connections, so it is left for the end.
-    let has_input = || {
-        core.topologies.iter().any(|(index, _)| last_call::awaits_any(core, index))
-            || core.rotation.work_left()
-                && core.table.iter().any(|(_, it)| it.source.is_some() && half_close::has_backlog(core, it))
-    };
-    let quiet_at = quiet_since.plus(drain::QUIET);
+    let has_input = || core.topologies.iter().any(|(index, _)| last_call::awaits_any(core, index));
+    let quiet_at = quiet_since.plus(last_call::QUIET);
     Some(if is_finished && (quiet_at > core.watch.moment().now || !has_input()) {
         until.min(quiet_at)
     } else {

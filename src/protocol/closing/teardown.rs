@@ -177,10 +177,6 @@ pub(crate) fn keep_counts(core: &mut Core, index: ConnectionIx) {
 pub(crate) fn handshake_over(core: &mut Core, id: ConnectionId) {
     let index = id.index();
     let Some(connection) = core.table.get_mut(index).filter(|connection| connection.id == id) else { return };
-    // A connection with a check has a deadline of its own.
-    if !connection.is_opening() || connection.check.is_some() {
-        return;
-    }
     let is_accepted = connection.is_accepted();
     let has_just_prepared = connection.handlers == PeerHandlers::JustPrepared;
     if has_just_prepared {

@@ -110,6 +110,15 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
     }
 }
 
+/// Does the same for a frame that has waited, and opens its batch. Returns whether it has records for the host.
+pub(crate) fn open_frame(core: &mut Core, index: ConnectionIx, frame: &mut Inbound) -> bool {
+    let taken = take(core, index, &frame.content());
+    if let Some(Published::Batch { records }) = taken {
+        frame.open_batch(numbered::RECORDS_AT, records);
+    }
+    taken.is_some()
+}
+
 /// Compares an envelope with the numbers that are expected, and reports each gap.
 fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_>) -> Option<Published> {
     if content == Content::Stopped {
@@ -285,12 +294,11 @@ fn report_unread(core: &mut Core, index: ConnectionIx) {
 
 /// Notifies the host that a publisher is lost, if it was ready.
 pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
-    let held = core
-        .table
-        .get(index)
-        .and_then(|it| core.rotation.first_held(it.source.as_ref().and(Some(it.account))?));
-    if let Some((topic, records)) = held.map(|batch| (batch.content().head.to_vec(), batch.left().records)) {
-        report_dropped(core, index, &topic, records);
+    let account = core.table.get(index).and_then(|it| it.source.as_ref().and(Some(it.account)));
+    while let Some(mut frame) = account.and_then(|account| core.rotation.take_held(account)) {
+        if frame.is_opened() || open_frame(core, index, &mut frame) {
+            report_dropped(core, index, frame.content().head, frame.left().records);
+        }
     }
     let mut spares = Records::default();
     while let Some(record) = take_latest(core, index, &mut spares) {

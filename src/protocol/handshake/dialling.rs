@@ -352,8 +352,11 @@ fn dial_socket(
     }
     let id = core.table.next_id();
     let (socket_key, account) = core.rotation.add_dedicated(socket.number(), id.index().number());
-    if traffic != Traffic::Published {
-        core.rotation.expect_greeting(socket_key);
+    match core.topologies.subscribing(topology) {
+        Some(state) => {
+            core.rotation.expect_publisher(socket_key, core.config.pause_limits(), state.frames_max)
+        }
+        None => core.rotation.expect_greeting(socket_key),
     }
     let attached = Attached::Dialled { connection: id.index() };
     core.add_socket(SocketEntry { id: socket_id, key: socket_key, attached, traffic }, Some(topology));

@@ -148,7 +148,6 @@ fn listening(core: &mut Core, socket: SocketIx, event: SocketEvent) {
             }
         }
         SocketEvent::Subscribers(count) => publishing::note(core, socket, count),
-        SocketEvent::Evicted => core.stats.counters.evictions += 1,
         SocketEvent::HandshakeFailed(Handshake::Full) => {
             core.stats.counters.refused += 1;
             if let Some(topology) = core.topologies.listening_on_mut(socket) {

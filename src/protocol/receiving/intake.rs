@@ -9,10 +9,8 @@
 use std::time::Duration;
 
 use super::records;
-use crate::clock::RealTime;
 use crate::flow::Overrun;
-use crate::io::{Inbound, Io, Reading, Received, Records, Rest, Walk};
-use crate::protocol::closing::scan;
+use crate::io::{Inbound, Reading, Received, Records, Rest, SocketId, Walk};
 use crate::protocol::flushing;
 use crate::protocol::handshake::{monitor, newcomers, routes};
 use crate::protocol::session;
@@ -21,14 +19,10 @@ use crate::rotation::{Load, Offer, Offered};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, SocketIx};
-use crate::state::table::{Attached, Table};
-
+use crate::state::table::Attached;
 use crate::state::topology::Topologies;
 use crate::wire::credit::{PIECE_HEAD, Terms, cost_of_packed, is_charged};
-use crate::wire::{Record, RejectReason, pack};
-
-/// How often calls between turns poll for grants while records wait for them.
-const GRANT_POLL_INTERVAL: Duration = Duration::from_millis(1);
+use crate::wire::{Command, Record, RejectReason, pack};
 
 /// Takes the records that need not be held.
 pub(crate) trait Handler {
@@ -40,16 +34,6 @@ pub(crate) trait Handler {
     /// Handles the next records of a pack for as long as they are like the last one. Returns whether any are left.
     fn handle_alike(&mut self, _: &mut Core, _: ConnectionIx, _: &mut Walk<'_>) -> bool {
         true
-    }
-}
-
-/// Reading ahead holds all other records.
-struct ControlOnly;
-
-impl Handler for ControlOnly {
-    fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
-        scan::update(core, index);
-        records::take_control(core, index, received);
     }
 }
 
@@ -80,14 +64,9 @@ pub(crate) fn poll_on(core: &mut Core) {
     take_poll(core);
 }
 
-/// Asks a socket for input, for a [look](crate::rotation::Rotation::look) that comes before the end of a poll.
-pub(crate) fn peek(io: &mut Io, table: &Table, socket: SocketIx) -> bool {
-    table.socket(socket).is_some_and(|socket| io.peek(socket.id))
-}
-
 /// Tells the rotation which sockets have input. Returns whether that were all.
 #[inline]
-fn take_readable(Core { io, table, rotation, .. }: &mut Core) -> bool {
+pub(super) fn take_readable(Core { io, table, rotation, .. }: &mut Core) -> bool {
     io.take_readable(
         #[inline(always)]
         |owner| {
@@ -140,61 +119,41 @@ pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, hand
     }
     let mut is_first = true;
     while core.rotation.may_read() {
-        match core.io.receive(socket, &mut records.inbound) {
-            Reading::Record => {
-                let (from, is_last) = (
-                    only.or_else(|| routes::sender(core, index, &mut records.inbound)),
-                    records.inbound.is_last(),
-                );
-                offer(core, index, from, records, handler);
-                if std::mem::take(&mut is_first) {
-                    flush_first(core, is_last);
-                }
-                if is_last {
-                    // The short read has shown that the socket is empty, which saves the system call that would say so.
-                    records.inbound.release(core.io.pool());
-                    core.rotation.emptied();
-                }
+        if receive(core, socket, records) {
+            let from = only.or_else(|| routes::sender(core, index, &mut records.inbound));
+            let is_last = records.inbound.is_last();
+            offer(core, index, from, records, handler);
+            if std::mem::take(&mut is_first) {
+                flush_first(core, is_last);
             }
-            Reading::PassedOver => core.rotation.passed_over(),
-            Reading::Unfinished => core.rotation.note_part(),
-            Reading::Nothing => core.rotation.emptied(),
+            if is_last {
+                // The short read has shown that the socket is empty, which saves the system call that would say so.
+                records.inbound.release(core.io.pool());
+                core.rotation.emptied();
+            }
         }
         step_done(core);
     }
 }
 
-/// Reads the sockets of peers with credit into the holds, from `now` until `end`. If that `is_urgent`, it leaves out the
-/// connections that have ended.
-pub(crate) fn read_ahead(core: &mut Core, (now, end): (RealTime, RealTime), is_urgent: bool) {
-    let pass = &core.rotation.begin_ahead(now, end, is_urgent);
-    let mut records = core.receiving.records.take().unwrap_or_default();
-    while let Some(owner) = core.rotation.next_ahead(pass) {
-        read(core, SocketIx::of_number(owner), &mut records, &mut ControlOnly);
-        flush(core);
+/// Receives from the socket that is being served. Returns whether a record has come, and otherwise tells the rotation why not.
+#[inline]
+pub(crate) fn receive(core: &mut Core, socket: SocketId, records: &mut Records) -> bool {
+    match core.io.receive(socket, &mut records.inbound) {
+        Reading::Record => return true,
+        Reading::PassedOver => core.rotation.passed_over(),
+        Reading::Unfinished => core.rotation.note_part(),
+        Reading::Nothing => emptied(core, socket),
     }
-    core.receiving.records = Some(records);
+    false
 }
 
-/// Polls for grants and free slots between turns. Without this, a host that sends much and turns seldom would
-/// move only one window in each turn.
-#[cold]
-pub(crate) fn poll_for_grants(core: &mut Core) {
-    core.sending.is_blocked = false;
-    let now = core.clock.now();
-    if now.since(core.sending.polled_at) < GRANT_POLL_INTERVAL || core.io.wait(Some(Duration::ZERO)).is_err()
-    {
-        return;
+/// Ends the service of a socket that is empty, or has reached its mark.
+#[inline(never)]
+pub(crate) fn emptied(core: &mut Core, socket: SocketId) {
+    if core.rotation.emptied() {
+        core.io.clear_mark(socket);
     }
-    core.sending.polled_at = now;
-    flushing::flush_full(core);
-    take_readable(core);
-    core.rotation.begin(now);
-    read_ahead(core, (now, now.plus(core.config.share_time_max)), false);
-    // The next turn must not report these records as its own.
-    core.rotation.take_report();
-    // The poll has consumed any earlier wake-up.
-    core.io.wake();
 }
 
 /// Tells the rotation that one step of the socket's service is done. Then sends the unfinished packs that have
@@ -281,7 +240,16 @@ fn offer_plain(
     let (account, may_bring_work, has_ended) =
         (connection.account, connection.may_bring_work(), connection.has_ended());
     connection.ledger.read += u64::from(may_bring_work && pack::is_application(received.head));
+    let (command, is_probed) = (Command::of_head(received.head), connection.check.is_some());
+    if command == Some(Command::Reply) {
+        connection.ledger.last_reply = connection.ledger.read;
+    }
     let is_paused = core.table.get(index).is_some_and(|connection| egress::is_paused(core, connection));
+    if command == Some(Command::LivenessAck) && is_probed && !is_paused {
+        // A verdict waits only until the input is read.
+        core.rotation.offer_control(account, received.bytes as u64);
+        return handler.handle(core, index, &received);
+    }
     // While the host is paused, held records count against the bound of the whole socket. So the engine holds
     // only records that can still reach the host. Control records are handled even during a pause, because
     // they keep connections alive.
@@ -366,8 +334,12 @@ fn handle_share(
 /// Holds what is left of the frame that was just offered, as one piece.
 #[inline(never)]
 fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Records) {
+    let awaits_replies = core.requests.has_any(core.table.application_lane_of(index).number());
     let Some(connection) = core.table.get_mut(index) else { return };
     let (account, has_credit) = (connection.account, connection.has_credit());
+    if let Some(behind) = awaits_replies.then(|| behind_last_reply(records.inbound.walk())).flatten() {
+        connection.ledger.last_reply = connection.ledger.read - behind;
+    }
     if has_credit {
         // A request's time runs from its arrival, and not from the moment at which its handler gets it.
         let (now, Connection { calls, window, .. }) =
@@ -381,6 +353,18 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
         core.rotation.extend_hold(offered, load, |last| last.append(&records.inbound))
     {
         drop(core.rotation.hold_piece(offered, records.copy(core.io.pool()), load));
+    }
+}
+
+/// Returns how many records follow the last reply, if there is one.
+fn behind_last_reply(mut walk: Walk<'_>) -> Option<u64> {
+    let mut behind = None;
+    loop {
+        let is_reply = Command::of_head(walk.record().head) == Some(Command::Reply);
+        behind = if is_reply { Some(0) } else { behind.map(|records| records + 1) };
+        if !walk.go_on() {
+            return behind;
+        }
     }
 }
 

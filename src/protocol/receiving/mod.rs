@@ -1,4 +1,5 @@
 //! What a frame of ClientServer or RouteMesh causes once it is read.
 
+pub(crate) mod ahead;
 pub(crate) mod intake;
 pub(crate) mod records;

@@ -1,17 +1,15 @@
-//! A listener of sessions: whether it has a place for a connection, and when its port is open.
+//! A listener of sessions: when its port is open, and the connections that it accepts.
 
-use super::{closing, handshake, opening};
+use super::{handshake, opening, securing};
 use crate::collections::slots::Key;
-use crate::io::REST;
 use crate::io::tcp::Unaccepted;
+use crate::io::{Newcomer, REST};
 use crate::logs::{About, Level, anonymous};
 use crate::state::Core;
-use crate::state::sessions::{Awaited, Group, Role, Stage};
+use crate::state::sessions::{Awaited, Group, READ_BYTES, Role};
 
 /// Before a port closes, so many of the connections that wait there get their refusal.
 const LAST_ACCEPTS: u8 = 64;
-/// Connections that are no sessions yet may take the free places of sessions, and so many more.
-const OPENINGS_BEYOND_MAX: u32 = 1_024;
 
 /// Lets every listener follow the host's state.
 pub(crate) fn wake_listeners(core: &mut Core) {
@@ -68,62 +66,38 @@ fn reopen(core: &mut Core, key: Key) {
     }
 }
 
-/// Takes a listener's step of accepting.
-pub(crate) fn step(core: &mut Core, key: Key) {
-    let has_more = accept(core, key);
-    let Some(port) = core.sessions.groups[key.index()].port() else { return };
+/// Accepts one connection, if the listener `has_place` for it. Returns whether it has.
+pub(crate) fn step(core: &mut Core, key: Key, has_place: bool) -> bool {
+    let accepted = if has_place { accept(core, key) } else { Err(Unaccepted::Empty) };
+    if accepted == Err(Unaccepted::Exhausted) {
+        core.file_descriptors.note_missed();
+    }
+    let has_more = matches!(accepted, Ok(()) | Err(Unaccepted::Gone));
+    let Some(port) = core.sessions.groups[key.index()].port() else { return false };
     port.last_accepts = port.last_accepts.map(|left| if has_more { left - 1 } else { 0 });
     if let Some(socket) = port.last_accepts.take_if(|left| *left == 0).and_then(|_| port.socket.take()) {
         core.io.tcp().close_listener(socket);
     }
+    accepted.is_ok()
 }
 
-/// Accepts one connection. Returns whether another may wait.
-fn accept(core: &mut Core, key: Key) -> bool {
-    let (now, group) = (core.watch.moment().now, &mut core.sessions.groups[key.index()]);
-    // Each connection of a listener that refuses over TCP waits for its refusal. More wait in the kernel's backlog.
-    let is_holding = group.refusal(core.host.state).is_some() && !group.scheme.is_websocket();
-    let places = (group.limits.sessions_max + OPENINGS_BEYOND_MAX).saturating_sub(group.open);
-    let Some(port) = group.port() else { return false };
-    let Some(socket) = port.socket else { return false };
-    // An honest client needs little time, so those that only hold places are the oldest.
-    let is_full = port.openings.len() >= places as usize;
-    let oldest = port.openings.first().map(|(oldest, _)| oldest).filter(|_| is_full);
-    if is_holding && is_full || oldest.is_some_and(|oldest| is_unread(core, oldest)) {
-        core.io.shared.acceptors.rest(socket, now.plus(REST));
-        return false;
-    }
-    let (stream, remote) = match core.io.tcp().accept(socket, core.sessions.links.next_key().index(), now) {
-        Ok(accepted) => accepted,
-        Err(why) => {
-            if why == Unaccepted::Exhausted {
-                core.file_descriptors.note_missed();
-            }
-            return why == Unaccepted::Gone;
-        }
-    };
+fn accept(core: &mut Core, key: Key) -> Result<(), Unaccepted> {
+    let (moment, group) = (core.watch.moment(), &mut core.sessions.groups[key.index()]);
+    let until = moment.watched.plus(group.limits.handshake_time_max);
+    let socket = group.port().and_then(|port| port.socket).ok_or(Unaccepted::Empty)?;
+    let (stream, remote) =
+        core.io.tcp().accept(socket, core.sessions.links.next_key().index(), moment.now)?;
     let link = opening::add(core, key, stream, remote);
-    if let Some(oldest) = oldest {
-        core.sessions.groups[key.index()].totals.failed += 1;
-        core.stats.counters.evictions += 1;
-        closing::remove(core, oldest);
-    }
+    core.io.shared.acceptors.enter(Newcomer::Session(link), Some(socket), until);
     handshake::begin(core, link);
-    true
+    Ok(())
 }
 
-/// Returns whether the turns have not got to the input of an opening link. Then the wait is not its fault. A trickle of bytes
-/// does not extend its time.
-fn is_unread(core: &mut Core, key: Key) -> bool {
-    let Some(link) = core.sessions.links.get(key) else { return false };
-    let is_untouched =
-        link.input.is_empty() && !link.stream.is_secured() && link.stage != Stage::Opening(Awaited::Refusal);
-    if !is_untouched && core.watch.moment().watched >= link.heard_at.plus(link.limits.handshake_time_max) {
-        return false;
+/// Takes a step with what has arrived of a link that is no session yet.
+pub(crate) fn step_newcomer(core: &mut Core, key: Key) {
+    core.rotation.note_readable(core.sessions.links[key.index()].socket);
+    securing::step(core, key);
+    if core.sessions.links.get(key).is_some_and(|link| !matches!(link.awaited(), Some(Awaited::Tls { .. }))) {
+        handshake::advance(core, key, &mut [0; READ_BYTES]);
     }
-    // The link may be younger than the last poll.
-    if handshake::has_arrived(link) {
-        core.rotation.note_readable(link.socket);
-    }
-    link.is_queued || !handshake::is_read(&mut core.rotation, link)
 }

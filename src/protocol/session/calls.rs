@@ -11,7 +11,7 @@ use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
 use crate::state::session_view::SessionId;
-use crate::state::sessions::{Sessions, Stage};
+use crate::state::sessions::{SessionLink, Sessions};
 use crate::wire::session::{self, Codec, Frame, Kind, Packet};
 use crate::wire::{DeclineReason, Outcome};
 
@@ -80,7 +80,8 @@ fn push_shared(
 }
 
 pub(crate) fn mark_logged_in(sessions: &mut Sessions, id: SessionId) -> bool {
-    sessions.open(sessions.key(id)).map(|(link, _)| link.anonymous_since = None).is_some()
+    let open = sessions.links.get_mut(sessions.key(id)).and_then(SessionLink::open_mut);
+    open.map(|open| open.anonymous_since = None).is_some()
 }
 
 pub(crate) fn request(
@@ -99,7 +100,7 @@ pub(crate) fn request(
     if group.is_listener() {
         return Err(SendError::Unsupported);
     }
-    link.has_asked = true;
+    link.open_mut().ok_or(LOST)?.has_asked = true;
     core.rotation.set_awaited(link.socket, true);
     let request =
         core.sessions.requests.begin(key.index(), deadline).map_err(|_| SendError::TooManyRequests)?;
@@ -186,17 +187,19 @@ pub(crate) fn holds_request(core: &mut Core, key: Key, input: &[u8]) -> bool {
         return false;
     }
     let link = &mut core.sessions.links[key.index()];
-    link.is_holding = link.overdraft >= OVERDRAFT_MAX;
-    link.is_rationed |= link.is_holding;
-    link.overdraft = link.overdraft.saturating_add(REQUEST_COST);
-    link.is_holding
+    let Some(open) = link.open_mut() else { return false };
+    open.is_holding = open.overdraft >= OVERDRAFT_MAX;
+    open.overdraft = open.overdraft.saturating_add(REQUEST_COST);
+    link.reading.is_rationed |= link.is_holding();
+    link.is_holding()
 }
 
 /// Counts an answer that goes beyond a full queue. Returns whether the session may have one.
 #[cold]
 fn overdraws(sessions: &mut Sessions, key: Key, bytes: usize) -> bool {
-    let open = sessions.open(key).filter(|(link, group)| group.is_listener() && !link.is_ending());
-    open.map(|(link, _)| link.overdraft = link.overdraft.saturating_add(bytes as u32)).is_some()
+    let link = sessions.open(key).filter(|(link, group)| group.is_listener() && link.takes_frames());
+    let open = link.and_then(|(link, _)| link.open_mut());
+    open.map(|open| open.overdraft = open.overdraft.saturating_add(bytes as u32)).is_some()
 }
 
 /// Fails the request that is being handled, for the host.
@@ -253,7 +256,7 @@ fn send(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>, is_owed: boo
     match core.sessions.open(key) {
         Some((link, group))
             if link.output.is_empty()
-                && !link.is_ending()
+                && link.takes_frames()
                 && !link.output.wants_ping()
                 && bytes <= group.limits.payload_bytes_max as usize =>
         {
@@ -289,7 +292,7 @@ fn admit(sessions: &mut Sessions, key: Key, bytes: usize, has_room: bool) -> Res
         return Err(SendError::TooLarge { bytes, bytes_max });
     }
     if !has_room {
-        link.wants_room = true;
+        link.open_mut().ok_or(LOST)?.wants_room = true;
         group.totals.sent.queue_full += 1;
         return Err(SendError::WouldBlock);
     }
@@ -300,7 +303,7 @@ fn admit(sessions: &mut Sessions, key: Key, bytes: usize, has_room: bool) -> Res
 /// Ends a request, and returns whether it was pending. Those of a closed session have their end among the events already.
 pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> bool {
     let link = core.sessions.requests.place_of(request).and_then(|(owner, _)| core.sessions.links.at(owner));
-    let is_pending = link.is_some_and(|link| link.stage == Stage::Open && link.has_asked);
+    let is_pending = link.and_then(SessionLink::open).is_some_and(|open| open.has_asked);
     if is_pending {
         core.sessions.requests.cancel(request);
         core.emit(HostEvent::Session(SessionNews::Ended(request, why)));

@@ -4,17 +4,16 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use super::{handshake, input, output};
+use super::{input, output};
 use crate::clock::{WATCH_STEP, WatchTime};
 use crate::collections::pool::Pool;
 use crate::collections::slots::Key;
-use crate::io;
-
+use crate::io::{self, Newcomer};
 use crate::state::Core;
 use crate::state::dial::backoff::STABLE_AFTER;
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
 use crate::state::session_view::SessionEnd;
-use crate::state::sessions::{IN_FLIGHT_BYTES_MAX, InputEnd, Role, SessionLink, Stage};
+use crate::state::sessions::{IN_FLIGHT_BYTES_MAX, InputEnd, Linger, Open, Role, SessionLink, Stage};
 use crate::wire::HostState;
 use crate::wire::session::http::{self, Status};
 use crate::wire::session::websocket::WebSocket;
@@ -32,32 +31,36 @@ const REQUESTS_AT_ONCE_MAX: usize = 64;
 
 /// Ends an open session. Returns whether it was open.
 pub(crate) fn close(core: &mut Core, key: Key, end: SessionEnd, text: Cow<'static, str>) -> bool {
-    close_as(core, key, (end, text), end == SessionEnd::NotReading)
+    close_as(core, key, (end, text), (end == SessionEnd::NotReading).then_some(false))
 }
 
 /// Resets the connection of a session, open or not. Returns whether there was one.
 pub(crate) fn reset(core: &mut Core, key: Key) -> bool {
-    let is_known = |link: &&mut SessionLink| matches!(link.stage, Stage::Open | Stage::Closing);
+    let is_known = |link: &&mut SessionLink| link.open().is_some() || link.is_closing();
     let Some(link) = core.sessions.links.get_mut(key).filter(is_known) else { return false };
     link.output.clear(core.io.pool());
-    (link.leaves_much, link.is_unread) = (true, true);
-    if !close_as(core, key, (SessionEnd::Closed(CloseReason::TransportError), "".into()), true) {
-        give_up(core, key);
+    link.reading.is_stopped = true;
+    if !close_as(core, key, (SessionEnd::Closed(CloseReason::TransportError), "".into()), Some(true)) {
+        give_up(core, key, true);
     }
     true
 }
 
+/// If the other end `is_given_up`, it gets no notice, and maybe a reset.
 fn close_as(
     core: &mut Core,
     key: Key,
     (end, text): (SessionEnd, Cow<'static, str>),
-    is_given_up: bool,
+    is_given_up: Option<bool>,
 ) -> bool {
     let (now, watched) = (core.clock_now(), core.watch.moment().watched);
     let Some((link, group)) = core.sessions.open(key) else { return false };
-    let (Some(session), group_key, has_notice) = (link.session.clone(), link.group, link.is_ending()) else {
+    let (Some(session), Some(&Open { opened_at, has_asked, notice, .. })) =
+        (link.session.clone(), link.open())
+    else {
         return false;
     };
+    let (group_key, has_notice) = (link.group, notice.is_some());
     let (end, text) = match end {
         SessionEnd::Closed(_) | SessionEnd::Untrusted => (end, text),
         _ if has_notice => (SessionEnd::Drained, "".into()),
@@ -68,12 +71,12 @@ fn close_as(
     {
         websocket.note_broken(&text);
     }
-    link.wants_room = false;
-    let at_once = if link.has_asked { REQUESTS_AT_ONCE_MAX } else { 0 };
+    link.open_mut().into_iter().for_each(|open| open.wants_room = false);
+    let at_once = if has_asked { REQUESTS_AT_ONCE_MAX } else { 0 };
     group.open -= 1;
     group.totals.closed.count(end.name());
     if let Role::Dialler { backoff, .. } = &mut group.role {
-        if now.since(link.opened_at) >= STABLE_AFTER {
+        if now.since(opened_at) >= STABLE_AFTER {
             backoff.reset();
             if end == SessionEnd::PeerClosed(CloseReason::Drain) {
                 backoff.expect_successor(now);
@@ -87,8 +90,8 @@ fn close_as(
         core.emit(ended);
     }
     core.sessions.replies.forget(key.index());
-    if is_given_up {
-        give_up(core, key);
+    if let Some(resets) = is_given_up {
+        give_up(core, key, resets);
     } else {
         if let Some(reason) = reason_of(end, session.is_dialled).filter(|_| !has_notice) {
             send_notice(core, key, reason, &text);
@@ -134,7 +137,7 @@ fn reason_of(end: SessionEnd, is_dialled: bool) -> Option<CloseReason> {
 pub(super) fn close_timeout(link: &mut SessionLink, now: WatchTime) -> Duration {
     link.count_progress(now);
     let time = LINGER + link.limits.transit(link.unread());
-    if link.full_since.is_some() { time.max(link.limits.write_time_max) } else { time }
+    if link.writing.full_since.is_some() { time.max(link.limits.write_time_max) } else { time }
 }
 
 /// Sends the closing notice behind all other output. A WebSocket client that has got nothing yet is refused in
@@ -155,42 +158,42 @@ pub(super) fn send_notice(core: &mut Core, key: Key, reason: CloseReason, text: 
     core.io.pool().give_back(payload);
 }
 
-/// Begins the wait for the other end's close, unless it has begun.
-pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) {
+/// Begins the wait for the other end's close. The caller keeps it in the stage of the link.
+pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) -> Linger {
     let (now, moment) = (core.clock_now(), core.watch.moment());
-    let Some(link) = core.sessions.links.get_mut(key).filter(|link| link.lingers_until.is_none()) else {
-        return;
-    };
-    // Between turns, the time since the last one will count as watched.
-    link.lingers_until = Some(moment.watched.plus(time + now.since(moment.now).min(WATCH_STEP)));
-    link.leaves_much = link.unread() > LEFTOVER_BYTES_MAX;
+    core.sessions.set_limit(key, now.plus(LINGER));
+    let link = &mut core.sessions.links[key.index()];
     if link.output.is_empty() {
         link.note_last_write(moment.watched);
     }
-    if link.is_holding {
+    if link.is_holding() {
         core.rotation.note_readable(link.socket);
     }
-    core.sessions.set_limit(key, now.plus(LINGER));
+    // Between turns, the time since the last one will count as watched.
+    let until = moment.watched.plus(time + now.since(moment.now).min(WATCH_STEP));
+    Linger { until, leaves_much: link.unread() > LEFTOVER_BYTES_MAX, ..Linger::default() }
 }
 
 /// Keeps the socket of a link that has queued its last frame, until the other end closes it or `time` is over.
 pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
-    let Some(link) = core.sessions.links.get(key) else { return };
+    let Some(link) = core.sessions.links.get_mut(key) else { return };
+    let begun = link.linger().copied();
     if link.websocket.is_some() {
         output::append_control(core, key, WebSocket::emit_close);
     }
-    let is_crowded = !core.sessions.begin_closing(key);
+    let linger = begun.unwrap_or_else(|| await_close(core, key, time));
+    core.io.shared.acceptors.leave(Newcomer::Session(key));
+    let is_crowded = !core.sessions.begin_closing(key, linger);
     // One call can close many sessions.
     if !core.io.shared.is_strict() {
         output::flush(core, key);
     }
-    await_close(core, key, time);
     let link = &mut core.sessions.links[key.index()];
-    link.is_rationed = true;
-    if link.is_unread {
+    link.reading.is_rationed = true;
+    if link.reading.is_stopped {
         core.rotation.note_readable(link.socket);
     }
-    if output::is_written_out(link) && link.input_end == InputEnd::Read || is_crowded {
+    if output::is_written_out(link) && link.reading.end == InputEnd::Read || is_crowded {
         cut_off(core, key);
     }
 }
@@ -199,36 +202,32 @@ pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
 /// client's backlog comes first: it has the time of its bytes at the least rate, and all the time that the host takes to handle them.
 pub(super) fn check_linger(core: &mut Core, key: Key) {
     output::flush(core, key);
-    let moment = core.watch.moment();
-    if core.sessions.links.get(key).is_some_and(SessionLink::is_over) {
+    let (moment, Some(link)) = (core.watch.moment(), core.sessions.links.get_mut(key)) else { return };
+    let is_over = link.is_over();
+    let Some(&mut Linger { until, late_bytes, .. }) = link.linger().filter(|_| !is_over) else {
         return remove(core, key);
-    }
-    let Some((link, until)) =
-        core.sessions.links.get_mut(key).and_then(|link| link.lingers_until.map(|until| (link, until)))
-    else {
-        return;
     };
     link.count_progress(moment.watched);
     let has_stopped_reading =
         link.has_stopped_reading(link.limits.write_time_max.max(LINGER), moment.watched);
     let until = if link.output.is_empty() { until.min(link.reads_until()) } else { until };
-    let has_backlog = link.is_ending() && link.late_bytes < IN_FLIGHT_BYTES_MAX;
-    let is_unread = has_backlog && (link.is_unread || !handshake::is_read(&mut core.rotation, link));
-    let until = if has_backlog { until.plus(link.limits.transit(link.late_bytes)) } else { until };
-    if is_unread {
-        core.sessions.set_limit(key, moment.now.plus(UNREAD_WAIT));
-    } else if moment.watched < until && !has_stopped_reading {
+    let has_backlog = link.open().is_some() && late_bytes < IN_FLIGHT_BYTES_MAX;
+    let until = if has_backlog { until.plus(link.limits.transit(late_bytes)) } else { until };
+    if moment.watched < until && !has_stopped_reading {
+        link.reading.forget_mark();
         core.sessions.set_limit(key, moment.watches(until).min(moment.now.plus(WATCH_STEP)));
+    } else if has_backlog && !input::has_handled_all(link, &mut core.rotation, WatchTime::START) {
+        core.sessions.set_limit(key, moment.now.plus(UNREAD_WAIT));
     } else {
         close(core, key, SessionEnd::Drained, "".into());
-        give_up(core, key);
+        give_up(core, key, false);
     }
 }
 
 /// Handles the end of a socket's input.
 pub(crate) fn input_ended(core: &mut Core, key: Key) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
-    link.input_end = InputEnd::Read;
+    link.reading.end = InputEnd::Read;
     let is_flushed = link.output.is_empty();
     let (end, text) = match link.stream.failure() {
         Some(failure) => (SessionEnd::Protocol, failure.to_string().into()),
@@ -252,7 +251,7 @@ pub(super) fn end_at_stop(core: &mut Core, key: Key) {
     core.unbudgeted(|core| output::flush(core, key));
     let written =
         core.sessions.links.get(key).filter(|link| link.output.is_empty() && core.io.shared.is_strict());
-    let until = written.and_then(|link| link.stepped_at).map(|at| at.plus(io::ORDERLY));
+    let until = written.and_then(|link| link.writing.stepped_at).map(|at| at.plus(io::ORDERLY));
     match until.filter(|until| *until > core.watch.moment().now) {
         Some(until) => core.sessions.limits.set(key.index(), (until, key)),
         None => remove(core, key),
@@ -260,12 +259,11 @@ pub(super) fn end_at_stop(core: &mut Core, key: Key) {
 }
 
 /// Closes the socket of an end that has had its time. A reset frees what the kernel still holds for it.
-fn give_up(core: &mut Core, key: Key) {
+fn give_up(core: &mut Core, key: Key, resets: bool) {
     core.unbudgeted(|core| output::flush(core, key));
-    if let Some(link) =
-        core.sessions.links.get_mut(key).filter(|link| link.leaves_much || !link.output.is_empty())
-    {
-        link.leaves_much = false;
+    let Some(link) = core.sessions.links.get_mut(key) else { return };
+    let leaves_much = link.linger().is_some_and(|linger| std::mem::take(&mut linger.leaves_much));
+    if resets || leaves_much || !link.output.is_empty() {
         link.stream.limit_leftovers(Duration::ZERO);
     }
     remove(core, key);
@@ -274,6 +272,11 @@ fn give_up(core: &mut Core, key: Key) {
 /// Closes the socket of a session that is not open. Under a strict budget, counting its unread packets may take more steps.
 pub(super) fn remove(core: &mut Core, key: Key) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
+    core.io.shared.acceptors.leave(Newcomer::Session(key));
+    if link.linger().is_some_and(|linger| linger.leaves_much) {
+        // Only the kernel sees whether the bytes that it holds still move.
+        link.stream.limit_leftovers(link.limits.write_time_max.max(LINGER));
+    }
     // Only a host or a listener that leaves cuts sessions that have done no wrong. A flood must not cost a serving host
     // this time.
     let group = core.sessions.groups.get(link.group);
@@ -282,47 +285,43 @@ pub(super) fn remove(core: &mut Core, key: Key) {
     if link.session.is_some() {
         core.stats.counters.unhandled += count_whole(link, core.io.pool()).0;
     }
-    if is_counted && (link.is_unread || !core.rotation.is_read(link.account)) {
+    if is_counted && (link.reading.is_stopped || !core.rotation.is_empty(link.account)) {
         // A handler may be reading the bytes that come before those in the socket.
-        let is_in_handler = core.rotation.serves(link.socket) && link.input_end != InputEnd::Read;
+        let is_in_handler = core.rotation.serves(link.socket) && link.reading.end != InputEnd::Read;
         let step_bytes = if is_in_handler { 0 } else { core.io.shared.step_bytes as u64 };
-        let (packets, has_more) = count_unread(link, step_bytes, core.io.pool());
+        let (packets, counted) = count_unread(link, step_bytes, core.io.pool());
         core.stats.counters.unhandled += packets;
-        if has_more {
-            core.sessions.set_stage(key, Stage::Closing);
+        if let Some(bytes) = counted {
+            core.sessions.set_stage(key, Stage::Counting(bytes));
             return core.sessions.set_limit(key, core.watch.moment().now);
         }
     }
     input::discard(core, key);
     let Some(mut link) = core.sessions.remove(key) else { return };
     link.output.clear(core.io.pool());
-    if link.leaves_much {
-        // Only the kernel sees whether the bytes that it holds still move.
-        link.stream.limit_leftovers(link.limits.write_time_max.max(LINGER));
-    }
     core.rotation.remove_socket(link.socket);
     core.io.tcp().close(link.stream);
 }
 
-/// Reads about `most` bytes of what has arrived on a socket that closes. Returns the number of packets in them, and
-/// whether more is to be read.
-fn count_unread(link: &mut SessionLink, most: u64, pool: &mut Pool) -> (u64, bool) {
-    let (mut scratch, mut packets, before) = ([0; 4 << 10], 0, *link.counted_bytes.get_or_insert(0));
-    let mut counted = before;
+/// Reads about `most` bytes of what has arrived on a socket that closes. Returns the number of packets in them. If more is to be
+/// read, also returns the bytes of all steps so far.
+fn count_unread(link: &mut SessionLink, most: u64, pool: &mut Pool) -> (u64, Option<u32>) {
+    let before = if let Stage::Counting(bytes) = link.stage { bytes } else { 0 };
+    let (mut scratch, mut packets, mut counted) = ([0; 4 << 10], 0, before);
+    link.stream.clear_mark();
     loop {
         let (whole, is_valid) = count_whole(link, pool);
         packets += whole;
         if !is_valid || u64::from(counted) >= IN_FLIGHT_BYTES_MAX {
-            return (packets, false);
+            return (packets, None);
         }
         if u64::from(counted - before) >= most {
-            link.counted_bytes = Some(counted);
-            return (packets, true);
+            return (packets, Some(counted));
         }
-        let Some(bytes @ 1..) = link.stream.read(&mut scratch) else { return (packets, false) };
+        if !input::read_into_input(link, &mut scratch, link.progress.heard_at, pool) {
+            return (packets, None);
+        }
         counted += scratch.len() as u32;
-        let place = link.decode(&mut scratch[..bytes]);
-        link.input.append(&scratch[place], pool);
     }
 }
 

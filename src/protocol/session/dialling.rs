@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use super::{closing, handshake, opening, output, securing};
+use super::{closing, opening, output};
 use crate::collections::slots::Key;
 use crate::rng;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::peer::Failure;
-use crate::state::sessions::{Awaited, Group, Role, Stage};
+use crate::state::sessions::{Awaited, Group, Role};
 use crate::wire::session::http;
 
 /// The time limit of one attempt to connect.
@@ -31,8 +31,7 @@ pub(super) fn check(core: &mut Core, key: Key, is_late: bool) {
     let Some(link) = core.sessions.links.get(key) else { return };
     match link.stream.is_connected() {
         Some(true) if core.sessions.groups[link.group.index()].tls.is_some() => {
-            core.sessions.links[key.index()].heard_at = core.watch.moment().watched;
-            securing::begin(core, key, false);
+            opening::wait_for(core, key, Awaited::Tls { is_check: false });
         }
         Some(true) => connected(core, key),
         Some(false) => fail(core, key, Failure::Unreachable),
@@ -43,18 +42,17 @@ pub(super) fn check(core: &mut Core, key: Key, is_late: bool) {
 
 /// Goes on when the link can carry the bytes of a session.
 pub(super) fn connected(core: &mut Core, key: Key) {
-    let (link, moment) = (&mut core.sessions.links[key.index()], core.watch.moment());
+    let link = &mut core.sessions.links[key.index()];
     let group = &core.sessions.groups[link.group.index()];
     let (true, Role::Dialler { target, host_name, .. }) = (group.scheme.is_websocket(), &group.role) else {
         if link.stream.was_asked() {
-            link.heard_at = moment.watched;
             output::queue_ping(core, key);
             output::flush(core, key);
-            return handshake::wait_for(core, key, Awaited::Answer);
+            return opening::wait_for(core, key, Awaited::Answer);
         }
         return opening::open(core, key, None);
     };
-    let (seed, at) = (rng::random(), moment.now.plus(link.limits.handshake_time_max));
+    let seed = rng::random();
     http::emit_request(
         (group.scheme, group.address),
         host_name.as_deref(),
@@ -62,9 +60,7 @@ pub(super) fn connected(core: &mut Core, key: Key) {
         seed,
         link.output.tail(core.io.pool()),
     );
-    link.heard_at = moment.watched;
-    core.sessions.set_stage(key, Stage::Opening(Awaited::Response { seed }));
-    core.sessions.set_limit(key, at);
+    opening::wait_for(core, key, Awaited::Response { seed });
     output::flush(core, key);
 }
 

@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
-use super::{closing, handshake, output};
-use crate::clock::ClockTime;
-use crate::clock::Watch;
+use super::{closing, input, output};
+use crate::clock::{ClockTime, Watch, WatchTime};
 use crate::collections::slots::Key;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::schedule::{DueReason, Need};
-use crate::state::sessions::{Group, Sessions};
+use crate::state::sessions::{Group, SessionLink, Sessions};
 use crate::wire::session::CloseReason;
 
 /// Held requests get their errors before the notice, unless that takes longer.
@@ -25,8 +24,10 @@ pub(crate) fn end_listed(core: &mut Core) {
 
 /// Ends a session whose input is read. Any other is listed then, and gets at most until its next ping.
 pub(super) fn end_if_read(core: &mut Core, key: Key) {
-    let Some(link) = core.sessions.links.get(key) else { return };
-    if handshake::is_read(&mut core.rotation, link) {
+    let is_done =
+        core.sessions.is_leaving(key, core.host.state) && !core.sessions.replies.has_any(key.index());
+    let link = core.sessions.links.get_mut(key).filter(|_| is_done);
+    if link.is_some_and(|link| input::has_handled(link, &mut core.rotation, WatchTime::START)) {
         end(core, key);
     }
 }
@@ -49,12 +50,19 @@ pub(super) fn end(core: &mut Core, key: Key) {
     output::flush(core, key);
     let Some((link, _)) = core.sessions.open(key) else { return };
     let now = core.watch.moment().watched;
-    if link.is_holding && now < *link.held_until.get_or_insert(now.plus(HELD_TIME_MAX)) {
+    let holding = link.open_mut().filter(|open| open.is_holding);
+    if holding.is_some_and(|open| now < *open.held_until.get_or_insert(now.plus(HELD_TIME_MAX))) {
         return;
     }
     let time = closing::close_timeout(link, now);
     closing::send_notice(core, key, CloseReason::Drain, "");
-    closing::await_close(core, key, time);
+    let linger = closing::await_close(core, key, time);
+    core.sessions
+        .links
+        .get_mut(key)
+        .and_then(SessionLink::open_mut)
+        .into_iter()
+        .for_each(|it| it.notice = Some(linger));
     output::flush(core, key);
 }
 

@@ -5,6 +5,7 @@ use crate::collections::slots::Key;
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
 use crate::state::session_view::SessionEnd;
+use crate::state::sessions::{SessionLink, Stage};
 use crate::wire::session::{self, CLOSING, Frame, Kind, PING, PONG};
 use crate::wire::{DeclineReason, HostState};
 
@@ -18,16 +19,18 @@ pub(crate) enum ForHost {
 
 #[inline(always)]
 pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<ForHost> {
-    let Some((link, group)) = core.sessions.open(key) else {
+    let Some((SessionLink { stage: Stage::Open(open), progress, writing, .. }, group)) =
+        core.sessions.open(key)
+    else {
         take_late(core, key, frame.kind, frame.packet.name());
         return None;
     };
     let state = group.state(core.host.state);
-    let state = if link.is_ending() && state.takes_work() { HostState::Draining } else { state };
+    let state = if open.notice.is_some() && state.takes_work() { HostState::Draining } else { state };
     let (now, is_dialled) = (core.watch.moment().watched, !group.is_listener());
-    (link.heard_at, link.pings, link.unfinished_since) = (now, 0, None);
+    (progress.heard_at, open.pings, open.unfinished_since) = (now, 0, None);
     if frame.kind != Kind::Control {
-        link.used_at = now;
+        open.used_at = now;
         group.totals.received.count(frame.packet.payload().len());
     }
     match frame.kind {
@@ -54,11 +57,11 @@ pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<ForHo
         }
         Kind::Error(None) => return is_dialled.then_some(ForHost::Error(None)),
         Kind::Response(sequence) | Kind::Error(Some(sequence)) => {
-            let is_socket_full = link.full_since.is_some();
+            let is_socket_full = writing.full_since.is_some();
             let request = core.sessions.requests.complete(sequence.get(), key.index());
             // A server that holds requests sends no pongs, but its answers show that it goes on.
             if is_socket_full && request.is_some() {
-                core.sessions.links[key.index()].full_since = Some(now);
+                core.sessions.links[key.index()].writing.full_since = Some(now);
             }
             match request {
                 Some(request) if frame.kind == Kind::Response(sequence) => {

@@ -2,28 +2,21 @@
 //! and the upgrade to WebSocket. The host hears of none of it, and a health check costs no allocation.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
-use super::{closing, dialling, opening, output, securing};
+use super::opening::{self, REFUSAL_WAIT, wait_for};
+use super::{closing, dialling, output};
 use crate::collections::slots::Key;
+use crate::logs::About;
 use crate::rng;
-use crate::rotation::{Looked, Rotation};
 use crate::state::Core;
 use crate::state::peer::Failure;
 use crate::state::session_view::HttpRequest;
-use crate::state::sessions::{Awaited, Claim, InputEnd, Role, SessionLink, Stage};
+use crate::state::sessions::{Awaited, Claim, InputEnd, Role, SessionLink};
 use crate::tls::{self, TlsFailure};
 use crate::wire::session::http::{self, Request, Status};
 use crate::wire::session::proxy;
 use crate::wire::session::websocket::WebSocket;
 
-/// A connection that lasts this long without a byte is no health check, but a client that waits for the server.
-const CHECK_TIME_MAX: Duration = Duration::from_millis(250);
-/// Some clients dial again at once if a connection was accepted, however it ended. So a refusal over TCP that soon
-/// follows another waits this long. A refusal in HTTP is a failed dial, after which clients wait by themselves.
-const REFUSAL_WAIT: Duration = Duration::from_secs(1);
-/// How soon a time limit is checked again while input is unread.
-const UNREAD_WAIT: Duration = Duration::from_millis(50);
 const TOO_MANY: &str = "too many sessions of this address";
 
 /// Begins with an accepted connection.
@@ -34,22 +27,6 @@ pub(super) fn begin(core: &mut Core, key: Key) {
     } else {
         identify(core, key, Some(link.remote));
     }
-}
-
-fn time_for(link: &SessionLink, awaited: Awaited) -> Duration {
-    match awaited {
-        Awaited::Sign => CHECK_TIME_MAX,
-        Awaited::Refusal => REFUSAL_WAIT,
-        _ => link.limits.handshake_time_max,
-    }
-}
-
-pub(super) fn wait_for(core: &mut Core, key: Key, awaited: Awaited) {
-    let (link, moment) = (&mut core.sessions.links[key.index()], core.watch.moment());
-    link.awaited_since = moment.watched;
-    let at = moment.watches(link.heard_at.plus(time_for(link, awaited)));
-    core.sessions.set_stage(key, Stage::Opening(awaited));
-    core.sessions.set_limit(key, at);
 }
 
 /// Goes on when the client's address is known. A load balancer names none for a connection of its own.
@@ -65,7 +42,7 @@ fn identify(core: &mut Core, key: Key, client: Option<SocketAddr>) {
         }
     }
     if group.tls.is_some() {
-        securing::begin(core, key, client.is_none());
+        wait_for(core, key, Awaited::Tls { is_check: client.is_none() });
     } else {
         go_on(core, key, client.is_none());
     }
@@ -86,11 +63,10 @@ pub(super) fn go_on(core: &mut Core, key: Key, is_check: bool) {
 
 /// Opens a session over TCP, or refuses it, or puts its refusal off.
 fn admit(core: &mut Core, key: Key) {
-    let (link, moment) = (&mut core.sessions.links[key.index()], core.watch.moment());
+    let (link, moment) = (&core.sessions.links[key.index()], core.watch.moment());
     let group = &mut core.sessions.groups[link.group.index()];
     if let Some(port) = group.refusal(core.host.state).and(group.port()) {
-        if moment.now < port.next_refusal_at && link.stage != Stage::Opening(Awaited::Refusal) {
-            link.heard_at = moment.watched;
+        if moment.now < port.next_refusal_at && link.awaited() != Some(Awaited::Refusal) {
             return wait_for(core, key, Awaited::Refusal);
         }
         port.next_refusal_at = moment.now.plus(REFUSAL_WAIT);
@@ -101,56 +77,52 @@ fn admit(core: &mut Core, key: Key) {
 }
 
 /// Counts a connection as refused, and closes it without an answer.
-fn drop_bad(core: &mut Core, key: Key) {
+pub(crate) fn drop_bad(core: &mut Core, key: Key) {
     let group = core.sessions.links[key.index()].group;
     core.sessions.groups[group.index()].totals.failed += 1;
     closing::remove(core, key);
 }
 
-/// Returns whether nothing of a link is left to read.
-pub(super) fn is_read<R>(rotation: &mut Rotation<R>, link: &SessionLink) -> bool {
-    rotation.look(link.account, None, || has_arrived(link)) == Some(Looked::Empty)
+/// Does the same for a connection whose handshake of TLS has failed, or ends the attempt of a dialler.
+pub(super) fn fail_tls(core: &mut Core, key: Key, failure: TlsFailure, of_dialler: Failure) {
+    let group = core.sessions.links[key.index()].group;
+    if core.sessions.groups[group.index()].is_listener() {
+        count_tls_failure(core, group, failure);
+        drop_bad(core, key);
+    } else {
+        dialling::fail(core, key, of_dialler);
+    }
 }
 
-/// Returns whether the socket holds input that a step would take.
-pub(super) fn has_arrived(link: &SessionLink) -> bool {
-    match link.stage {
-        _ if link.input_end == InputEnd::Read => false,
-        Stage::Opening(Awaited::Refusal) => false,
-        Stage::Opening(Awaited::ProxyHeader) => {
-            let mut header = [0; proxy::HEADER_BYTES_MAX];
-            link.stream
-                .peek(&mut header)
-                .is_some_and(|bytes| matches!(proxy::parse(&header[..bytes]), Ok(Some(_))))
-        }
-        _ => link.stream.has_input(),
+fn count_tls_failure(core: &mut Core, group: Key, failure: TlsFailure) {
+    let (now, group) = (core.watch.moment().now, &mut core.sessions.groups[group.index()]);
+    group.totals.tls_failed.count(failure);
+    core.stats.counters.tls_failures += 1;
+    let channel = &group.channel;
+    core.logs.detail(now, About::Session, format_args!("sessions {channel}: a connection fails: {failure}"));
+}
+
+/// Counts or reports that the other end uses TLS and this end does not, if these malformed bytes show that.
+/// Returns the text with which a dialled session ends then.
+pub(crate) fn note_unwanted_tls(core: &mut Core, key: Key, bytes: &[u8]) -> Option<&'static str> {
+    let group =
+        core.sessions.links.get(key).filter(|link| tls::begins(bytes) && !link.stream.is_secured())?.group;
+    if core.sessions.groups.get(group)?.is_listener() {
+        count_tls_failure(core, group, TlsFailure::TlsWanted);
+        return None;
     }
+    dialling::failed(core, group, Failure::Tls(TlsFailure::TlsWanted));
+    Some("it wants TLS, at a tls:// endpoint")
 }
 
 /// Takes one step with the input that has come. Returns whether the socket may have more for another.
 pub(crate) fn advance(core: &mut Core, key: Key, scratch: &mut [u8]) -> bool {
-    let Stage::Opening(awaited) = core.sessions.links[key.index()].stage else { return true };
-    let has_more = take_input(core, key, awaited, scratch);
-    // The time limit waits for unread input, so a trickle of bytes could put it off again and again. But if a late turn has
-    // only just ended the stage before, the other end has had no time to go on.
-    let is_late = core.sessions.links.get(key).is_some_and(|link| {
-        link.stage == Stage::Opening(awaited)
-            && !(link.is_queued || link.stream.holds_input())
-            && core.watch.moment().watched >= link.heard_at.plus(2 * time_for(link, awaited))
-            && core.watch.moment().watched >= link.awaited_since.plus(UNREAD_WAIT)
-    });
-    if is_late {
-        time_out(core, key, awaited);
-    }
-    has_more || is_late
-}
-
-fn take_input(core: &mut Core, key: Key, awaited: Awaited, scratch: &mut [u8]) -> bool {
     let link = &mut core.sessions.links[key.index()];
+    let Some(awaited) = link.awaited() else { return true };
     let read = match awaited {
         Awaited::Refusal => link.stream.peek(&mut scratch[..1]),
         Awaited::Tls { .. } => {
-            securing::queue(core, key);
+            opening::queue_tls(core, key);
             return false;
         }
         // What follows the header may belong to TLS, so it must stay in the socket.
@@ -178,7 +150,7 @@ fn take_input(core: &mut Core, key: Key, awaited: Awaited, scratch: &mut [u8]) -
                 link.stream.read(&mut scratch[..header.bytes]);
                 identify(core, key, header.client);
             }
-            Ok(None) if link.input_end == InputEnd::Unknown => return false,
+            Ok(None) if link.reading.end == InputEnd::Unknown => return false,
             Ok(None) | Err(_) => drop_bad(core, key),
         },
         (Some(bytes), _) => take_head(core, key, awaited, &mut scratch[..bytes]),
@@ -196,7 +168,7 @@ fn take_head(core: &mut Core, key: Key, awaited: Awaited, new: &mut [u8]) {
     };
     let (all, link) = (head.bytes().len(), core.sessions.links.get_mut(key));
     match link {
-        Some(link) if link.stage == Stage::Opening(awaited) => link.input = head,
+        Some(link) if link.awaited() == Some(awaited) => link.input = head,
         link => {
             head.consume(all, core.io.pool());
             let Some((SessionLink { websocket: Some(websocket), input, .. }, length)) = link.zip(upgraded)
@@ -218,7 +190,7 @@ fn take_request(core: &mut Core, key: Key, head: &[u8]) -> Option<usize> {
     match http::parse_request(head, port.map_or(&[], |port| &port.subprotocols)) {
         Ok(None) => {}
         Err((status, text)) => {
-            securing::note_unwanted(core, key, head);
+            note_unwanted_tls(core, key, head);
             opening::refuse(core, key, status, text);
         }
         Ok(Some((Request::Check { wants_body }, _))) => {
@@ -261,34 +233,17 @@ fn take_response(core: &mut Core, key: Key, head: &[u8], seed: u64) -> Option<us
     Some(length)
 }
 
-/// Ends a wait whose watched time is over. Unread input comes first.
-pub(super) fn check_time(core: &mut Core, key: Key) {
-    let Some(link) = core.sessions.links.get(key) else { return };
-    let (Stage::Opening(awaited), moment) = (link.stage, core.watch.moment()) else { return };
-    let until = link.heard_at.plus(time_for(link, awaited));
-    if moment.watched < until {
-        return core.sessions.set_limit(key, moment.watches(until));
-    }
-    if link.is_queued || !is_read(&mut core.rotation, link) {
-        return core.sessions.set_limit(key, moment.now.plus(UNREAD_WAIT));
-    }
-    time_out(core, key, awaited);
-}
-
-fn time_out(core: &mut Core, key: Key, awaited: Awaited) {
+/// Ends a wait whose time is over.
+pub(crate) fn time_out(core: &mut Core, key: Key) {
     let link = &core.sessions.links[key.index()];
+    let Some(awaited) = link.awaited() else { return };
     match awaited {
-        Awaited::Sign => admit(core, key),
-        Awaited::Refusal => {
-            core.rotation.note_readable(link.socket);
-            if link.claim == Some(Claim::Leaving) {
-                opening::refuse(core, key, Status::TooManyRequests, TOO_MANY);
-            } else {
-                admit(core, key);
-            }
+        Awaited::Refusal if link.claim == Some(Claim::Leaving) => {
+            opening::refuse(core, key, Status::TooManyRequests, TOO_MANY);
         }
+        Awaited::Sign | Awaited::Refusal => admit(core, key),
         Awaited::Response { .. } | Awaited::Answer => dialling::fail(core, key, Failure::TimedOut),
-        Awaited::Tls { .. } => securing::time_out(core, key),
+        Awaited::Tls { .. } => fail_tls(core, key, TlsFailure::CutOff, Failure::TimedOut),
         Awaited::Request if !link.input.is_empty() => {
             opening::refuse(core, key, Status::RequestTimeout, "the request stayed unfinished");
         }

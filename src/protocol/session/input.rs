@@ -4,9 +4,15 @@
 //! Under the budget, a session reserves its input up to the end of the last frame that has begun. So whoever reads on can finish.
 //! One that waits keeps only the memory of its whole frames, which needs no other session to come back.
 
+use std::mem;
+
+use crate::clock::WatchTime;
+use crate::collections::pool::Pool;
 use crate::collections::slots::Key;
+use crate::io::Inbound;
+use crate::rotation::Rotation;
 use crate::state::Core;
-use crate::state::sessions::{Group, InputEnd, READ_BYTES, Sessions, Stage};
+use crate::state::sessions::{Group, InputEnd, READ_BYTES, Reading, SessionLink, Sessions, Stage};
 use crate::wire::session;
 
 /// A session whose requests are held is read until it has so many bytes.
@@ -22,33 +28,34 @@ pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
     let Sessions { links, groups, closes_at, .. } = &mut core.sessions;
     let Some(link) = links.get_mut(key) else { return 0 };
     let mut bytes =
-        if link.is_holding { HELD_BYTES_MAX.saturating_sub(link.input.len()) } else { READ_BYTES };
-    let has_flooded = link.stage == Stage::Closing && link.late_bytes >= LATE_BYTES_MAX;
+        if link.is_holding() { HELD_BYTES_MAX.saturating_sub(link.input.len()) } else { READ_BYTES };
+    let has_flooded = matches!(link.stage, Stage::Closing(linger) if linger.late_bytes >= LATE_BYTES_MAX);
     // An engine that stops has nobody else to serve, and waits for the close behind the flood.
-    if has_flooded && link.input_end == InputEnd::Unknown && closes_at.is_none() {
+    if has_flooded && link.reading.end == InputEnd::Unknown && closes_at.is_none() {
         bytes = 0;
     }
     let port = groups.get_mut(link.group).and_then(Group::port).filter(|_| link.session.is_some());
     if let Some((port, budget)) = port.zip(link.limits.input_budget_bytes) {
         let one_read =
             UNRESERVED_BYTES + READ_BYTES + session::frame_bytes_max(link.limits.payload_bytes_max);
-        let room = (link.reserved + UNRESERVED_BYTES).saturating_sub(link.input.len());
+        let room = (link.reading.reserved + UNRESERVED_BYTES).saturating_sub(link.input.len());
         if port.input_memory + one_read as u64 > budget {
             bytes = bytes.min(room);
         }
-        if bytes == 0 && link.stage == Stage::Closing && room == 0 {
+        if bytes == 0 && link.is_closing() && room == 0 {
             discard(core, key);
             return allowed(core, key);
         }
     }
-    link.is_rationed =
-        link.is_holding || link.stage == Stage::Closing || link.limits.input_budget_bytes.is_some();
-    link.is_unread = bytes == 0;
+    link.reading.is_rationed =
+        link.is_holding() || link.is_closing() || link.limits.input_budget_bytes.is_some();
+    link.reading.is_stopped = bytes == 0;
     bytes.min(READ_BYTES)
 }
 
 /// Follows a change of a link's input, of which so many bytes were `used`. What is free goes to the smallest frames first, and
-/// before them to connections that have ended, which need it only for a moment. One of these may exceed the budget.
+/// before them to connections that have ended, which need it only for a moment. One of these may exceed the budget. But
+/// when a whole budget has overtaken the frame that has waited longest, that one is next.
 pub(crate) fn reserve(core: &mut Core, key: Key, used: usize) {
     let Sessions { links, groups, .. } = &mut core.sessions;
     let Some((link, budget)) =
@@ -58,26 +65,33 @@ pub(crate) fn reserve(core: &mut Core, key: Key, used: usize) {
     };
     let Some(port) = groups.get_mut(link.group).and_then(Group::port) else { return };
     let (whole, end) = session::ends_of_frames(link.input.bytes(), link.limits.payload_bytes_max);
-    let (kept, others) = (link.reserved.saturating_sub(used), port.input_memory - link.reserved as u64);
-    link.wanted = if end > UNRESERVED_BYTES { end } else { 0 };
-    if link.wanted <= kept {
-        link.reserved = link.wanted;
-        port.waiting.remove(key.index());
+    let (kept, others) =
+        (link.reading.reserved.saturating_sub(used), port.input_memory - link.reading.reserved as u64);
+    link.reading.wanted = if end > UNRESERVED_BYTES { end } else { 0 };
+    if link.reading.wanted <= kept {
+        link.reading.reserved = link.reading.wanted;
+        port.smallest.remove(key.index());
+        port.oldest.remove(key.index());
     } else {
-        link.reserved = kept.min(whole);
-        let since = port.waiting.get(key.index()).map_or(core.watch.moment().watched, |(_, since)| since);
-        let is_brief = link.input_end != InputEnd::Unknown && !link.is_holding;
-        port.waiting.set(key.index(), (if is_brief { 0 } else { link.wanted }, since));
+        link.reading.reserved = kept.min(whole);
+        let since = port.oldest.get(key.index()).unwrap_or(port.waits);
+        port.waits += 1;
+        let is_brief = link.reading.end != InputEnd::Unknown && !link.is_holding();
+        port.oldest.set(key.index(), since);
+        port.smallest.set(key.index(), (if is_brief { 0 } else { link.reading.wanted }, since));
     }
-    port.input_memory = others + link.reserved as u64;
-    while let Some(((rank, _), index)) = port.waiting.first() {
+    port.input_memory = others + link.reading.reserved as u64;
+    while let Some((((rank, _), smallest), (_, oldest))) = port.smallest.first().zip(port.oldest.first()) {
+        let index = if rank > 0 && port.overtaken >= budget { oldest } else { smallest };
         let next = &mut links[index];
-        let memory = port.input_memory - next.reserved as u64 + next.wanted as u64;
+        let memory = port.input_memory - next.reading.reserved as u64 + next.reading.wanted as u64;
         if memory > budget && (rank > 0 || port.input_memory > budget) {
             break;
         }
-        (port.input_memory, next.reserved) = (memory, next.wanted);
-        port.waiting.remove(index);
+        (port.input_memory, next.reading.reserved) = (memory, next.reading.wanted);
+        port.overtaken = if index == oldest { 0 } else { port.overtaken + next.reading.wanted as u64 };
+        port.smallest.remove(index);
+        port.oldest.remove(index);
         core.rotation.note_readable(next.socket);
     }
 }
@@ -88,4 +102,62 @@ pub(super) fn discard(core: &mut Core, key: Key) {
     (link.session, link.progress.pong_at) = (None, None);
     link.input.clear(core.io.pool());
     reserve(core, key, 0);
+}
+
+/// Returns whether the host has had all that had arrived at the first call for this `deadline`.
+pub(super) fn has_handled(
+    link: &mut SessionLink,
+    rotation: &mut Rotation<Inbound>,
+    deadline: WatchTime,
+) -> bool {
+    let Reading { mark, marked_for, .. } = &mut link.reading;
+    mark.take_if(|_| *marked_for != deadline);
+    *marked_for = deadline;
+    let is_handled = rotation.has_read(link.account, mark);
+    mark.take_if(|_| is_handled).is_some()
+}
+
+/// Returns the same, unless a full socket may have kept the other end from sending more. Then another mark follows.
+pub(super) fn has_handled_all(
+    link: &mut SessionLink,
+    rotation: &mut Rotation<Inbound>,
+    deadline: WatchTime,
+) -> bool {
+    !link.reading.is_stopped
+        && has_handled(link, rotation, deadline)
+        && !mem::take(&mut link.reading.was_full)
+}
+
+/// Reads once towards a mark, if the link has requests that may time out. Of any other link it reads only a first byte, which
+/// shows whether its input needs the handler.
+pub(crate) fn read_ahead(core: &mut Core, index: u32) {
+    let link = &mut core.sessions.links[index];
+    let is_asking = link.open().is_some_and(|open| open.has_asked) && core.sessions.requests.has_any(index);
+    let bytes = if is_asking && !link.is_full() { READ_BYTES } else { link.input.is_empty().into() };
+    if bytes == 0 {
+        core.rotation.leave_to_shares();
+    } else if read_into_input(
+        link,
+        &mut [0; READ_BYTES][..bytes],
+        core.watch.moment().watched,
+        core.io.pool(),
+    ) {
+        link.scan();
+        core.rotation.note_unknown_sender();
+    } else if core.rotation.emptied() {
+        link.stream.clear_mark();
+    }
+}
+
+/// Reads once, and handles nothing. Returns whether bytes have come. A later read finds the end of the input again.
+pub(super) fn read_into_input(
+    link: &mut SessionLink,
+    scratch: &mut [u8],
+    now: WatchTime,
+    pool: &mut Pool,
+) -> bool {
+    let Some(bytes @ 1..) = link.stream.read(scratch) else { return false };
+    let place = link.decode(&mut scratch[..bytes], now);
+    link.input.append(&scratch[place], pool);
+    true
 }

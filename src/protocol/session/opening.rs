@@ -1,18 +1,27 @@
-//! The start of a link, and the moment when it becomes a session or is refused.
+//! The start of a link, its waits, and the moment when it becomes a session or is refused.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{closing, output};
-use crate::clock::ClockTime;
 use crate::collections::slots::Key;
 use crate::io::tcp::Stream;
+use crate::io::{Newcomer, TlsStep};
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::session_view::{HttpRequest, Session, SessionId};
-use crate::state::sessions::{Backlog, FIRST_OWNER, InputEnd, Output, Progress, Role, SessionLink, Stage};
+use crate::state::sessions::{
+    Awaited, Backlog, FIRST_OWNER, Open, Output, Progress, Reading, Role, SessionLink, Stage, Unsent, Writing,
+};
 use crate::wire::session::CloseReason;
 use crate::wire::session::http::{self, Status};
+
+/// A connection that lasts this long without a byte is no health check, but a client that waits for the server.
+const CHECK_TIME_MAX: Duration = Duration::from_millis(250);
+/// Some clients dial again at once if a connection was accepted, however it ended. So a refusal over TCP that soon
+/// follows another waits this long. A refusal in HTTP is a failed dial, after which clients wait by themselves.
+pub(super) const REFUSAL_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) fn add(core: &mut Core, group: Key, stream: Stream, remote: SocketAddr) -> Key {
     let (sessions, moment) = (&mut core.sessions, core.watch.moment());
@@ -31,47 +40,46 @@ pub(super) fn add(core: &mut Core, group: Key, stream: Stream, remote: SocketAdd
         socket,
         account,
         input: Backlog::default(),
-        reserved: 0,
-        wanted: 0,
-        emptied_at: ClockTime::START,
-        caught_up_at: ClockTime::START,
-        held_until: None,
-        scanned: 0,
+        reading: Reading { is_rationed: limits.input_budget_bytes.is_some(), ..Reading::default() },
         output: Output::default(),
+        writing: Writing::default(),
         progress: Progress::new(moment.watched),
-        overdraft: 0,
-        queue_memory: 0,
-        is_latecomer: false,
-
-        input_end: InputEnd::Unknown,
-        opened_at: moment.now,
-        awaited_since: moment.watched,
-        heard_at: moment.watched,
-        pings: 0,
-        used_at: moment.watched,
-        anonymous_since: None,
-        unfinished_since: None,
-        unfinished_bytes: 0,
-        trickled_at: moment.watched,
-        full_since: None,
-        stepped_at: None,
-        lingers_until: None,
-        late_bytes: 0,
-        counted_bytes: None,
-        pongs_owed: 0,
-        is_holding: false,
-        is_rationed: limits.input_budget_bytes.is_some(),
-        is_unread: false,
-        leaves_much: false,
-        has_spoken: false,
-        has_asked: false,
-        had_last_share: false,
-        wants_room: false,
-        has_latest: false,
-        is_unsent_limited: false,
-        is_queued: false,
-        is_unflushed: false,
     })
+}
+
+/// Lets a link wait for the next thing that comes before its session. The steps of an accepted link share one time limit.
+pub(super) fn wait_for(core: &mut Core, key: Key, awaited: Awaited) {
+    let (link, who) = (&core.sessions.links[key.index()], Newcomer::Session(key));
+    let time = match awaited {
+        Awaited::Sign => Some(CHECK_TIME_MAX),
+        Awaited::Refusal => Some(REFUSAL_WAIT),
+        _ if core.sessions.groups[link.group.index()].is_listener() => None,
+        _ => Some(link.limits.handshake_time_max),
+    };
+    if let Some(time) = time {
+        core.io.shared.acceptors.enter(who, None, core.watch.moment().watched.plus(time));
+    }
+    core.sessions.set_stage(key, Stage::Opening { awaited, is_queued: false });
+    match awaited {
+        Awaited::Refusal => return core.io.shared.acceptors.await_nobody(who),
+        Awaited::Tls { .. } => queue_tls(core, key),
+        _ => {}
+    }
+    await_step(core, key);
+}
+
+/// Notes that the next step is the other end's.
+pub(super) fn await_step(core: &mut Core, key: Key) {
+    let used = core.clock.now().since(core.schedule.polled_at);
+    core.io.shared.acceptors.await_step(Newcomer::Session(key), &core.watch.moment(), used);
+}
+
+/// Lets a link wait among the handshakes of TLS.
+pub(super) fn queue_tls(core: &mut Core, key: Key) {
+    if let Stage::Opening { is_queued: is_queued @ false, .. } = &mut core.sessions.links[key.index()].stage {
+        *is_queued = true;
+        core.io.shared.acceptors.queue_handshake(TlsStep::Session(key));
+    }
 }
 
 /// Refuses an accepted connection if its listener takes no session now. Returns whether it may open.
@@ -97,7 +105,11 @@ pub(super) fn refuse(core: &mut Core, key: Key, status: Status, text: &str) {
 
 pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
     let (moment, id) = (core.watch.moment(), SessionId { key, engine: core.sessions.engine });
-    core.sessions.set_stage(key, Stage::Open);
+    let (opened_at, used_at) = (moment.now, moment.watched);
+    let position = core.sessions.links[key.index()].stream.position();
+    let open = Open { opened_at, position, used_at, anonymous_since: Some(used_at), ..Open::default() };
+    core.sessions.set_stage(key, Stage::Open(open));
+    core.io.shared.acceptors.leave(Newcomer::Session(key));
     let Some((link, group)) = core.sessions.open(key) else { return };
     let session = Arc::new(Session {
         id,
@@ -107,11 +119,10 @@ pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
         request: request.map(Arc::new),
         certificate: link.stream.certificate(),
     });
-    (link.opened_at, link.heard_at, link.used_at) = (moment.now, moment.watched, moment.watched);
-    (link.session, link.anonymous_since) = (Some(session.clone()), Some(moment.watched));
+    (link.session, link.progress.heard_at) = (Some(session.clone()), moment.watched);
     if let Some(bytes) = link.limits.unsent_bytes_max {
         link.stream.limit_unsent(bytes);
-        link.is_unsent_limited = true;
+        link.writing.unsent = Unsent::Limited;
     }
     group.open += 1;
     group.totals.opened += 1;

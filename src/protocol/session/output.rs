@@ -8,7 +8,7 @@ use crate::rotation::Rotation;
 
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
-use crate::state::sessions::{Group, InputEnd, SessionLink, Sessions, Stage};
+use crate::state::sessions::{Group, InputEnd, SessionLink, Sessions, Stage, Unsent};
 use crate::wire::session::websocket::{self, WebSocket};
 use crate::wire::session::{self, Kind, PING, PONG, Packet};
 
@@ -27,10 +27,10 @@ pub(super) fn append(core: &mut Core, key: Key, fill: impl FnOnce(Option<&mut We
     let is_first = link.output.is_empty();
     fill(link.websocket.as_deref_mut(), link.output.tail(core.io.pool()));
     if is_first {
-        if !std::mem::replace(&mut link.is_unflushed, true) {
+        if !std::mem::replace(&mut link.writing.is_unflushed, true) {
             core.sessions.unflushed.push(key);
         }
-    } else if link.full_since.is_some() || core.io.shared.is_strict() {
+    } else if link.writing.full_since.is_some() || core.io.shared.is_strict() {
         charge(&mut core.sessions, key);
     }
 }
@@ -38,7 +38,11 @@ pub(super) fn append(core: &mut Core, key: Key, fill: impl FnOnce(Option<&mut We
 /// Lists a session for the next flush.
 #[inline]
 pub(crate) fn flush_soon(sessions: &mut Sessions, key: Key) {
-    if sessions.links.get_mut(key).is_some_and(|link| !std::mem::replace(&mut link.is_unflushed, true)) {
+    if sessions
+        .links
+        .get_mut(key)
+        .is_some_and(|link| !std::mem::replace(&mut link.writing.is_unflushed, true))
+    {
         sessions.unflushed.push(key);
     }
 }
@@ -129,7 +133,9 @@ pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut Shared<'_>, 
     let Some(link) = links.get_mut(key) else { return };
     let (name, may_write) = (shared.packet.name(), io.allows(shared.quota));
     let frame = shared.bytes_for(link.websocket.as_deref_mut(), &mut io.pool);
-    link.has_latest |= is_latest;
+    if is_latest {
+        link.writing.unsent = link.writing.unsent.max(Unsent::ToBeLimited);
+    }
     let is_next = link.output.is_empty();
     let written = if is_next && may_write { write(link, Some(frame), io).unwrap_or(0) } else { 0 };
     link.output.bypass(written);
@@ -154,7 +160,8 @@ pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut Shared<'_>, 
 /// Writes a step of `frame`, or of the queue.
 #[inline]
 fn write(link: &mut SessionLink, frame: Option<&[u8]>, io: &mut io::Shared) -> Option<usize> {
-    if link.has_latest && !std::mem::replace(&mut link.is_unsent_limited, true) {
+    if link.writing.unsent == Unsent::ToBeLimited {
+        link.writing.unsent = Unsent::Limited;
         link.stream.limit_unsent(LATEST_UNSENT_BYTES);
     }
     let bytes = frame.unwrap_or_else(|| link.output.front(&mut io.pool));
@@ -172,19 +179,18 @@ pub(super) fn fits(link: &SessionLink, group: &Group, queued: usize) -> bool {
         let budget = link.limits.queue_budget();
         let shared = (3 * budget).saturating_sub(group.queue_memory).min(budget);
         group.queue_memory < budget
-            || link.queue_memory.max(queued as u64) * u64::from(group.open) < shared
-            || link.queue_memory > 0 && link.is_latecomer && group.late_memory < link.limits.queue_reserve()
+            || link.writing.memory.max(queued as u64) * u64::from(group.open) < shared
+            || link.writing.memory > 0
+                && link.writing.is_latecomer
+                && group.late_memory < link.limits.queue_reserve()
     };
-    link.lingers_until.is_none()
-        && (queued == 0 || queued < link.limits.queue_bytes_max as usize && is_within())
+    link.takes_frames() && (queued == 0 || queued < link.limits.queue_bytes_max as usize && is_within())
 }
 
 /// Returns whether an open session's queue takes another frame.
 #[inline]
 pub(super) fn has_room(core: &mut Core, key: Key) -> bool {
-    let is_empty = |link: &SessionLink| {
-        link.stage == Stage::Open && link.lingers_until.is_none() && link.output.is_empty()
-    };
+    let is_empty = |link: &SessionLink| link.takes_frames() && link.output.is_empty();
     core.sessions.links.get(key).is_some_and(is_empty) || make_room(core, key)
 }
 
@@ -201,7 +207,7 @@ fn make_room(core: &mut Core, key: Key) -> bool {
 
 /// Returns whether a full queue takes a push in the place of the one that it replaces.
 pub(super) fn fits_in_place(sessions: &mut Sessions, key: Key, packet: &Packet<'_>) -> bool {
-    let Some((link, group)) = sessions.open(key).filter(|(link, _)| !link.is_ending()) else {
+    let Some((link, group)) = sessions.open(key).filter(|(link, _)| link.takes_frames()) else {
         return false;
     };
     link.output.find_latest(packet.name()).is_some_and(|(_, old)| {
@@ -217,10 +223,10 @@ pub(super) fn ping(core: &mut Core, key: Key) {
     pay_pongs(core, key);
     let has_room = has_room(core, key);
     let Some((link, _)) = core.sessions.open(key) else { return };
-    if link.pings == 0 {
+    if link.open().is_some_and(|open| open.pings == 0) {
         link.await_input();
     }
-    link.pings += 1;
+    link.open_mut().into_iter().for_each(|open| open.pings += 1);
     if has_room || !link.output.holds_ping() {
         queue_ping(core, key);
     }
@@ -234,15 +240,16 @@ pub(super) fn queue_ping(core: &mut Core, key: Key) {
 
 /// Answers a ping, now or when the queue has room. Frames that fill it are a sign of life, too.
 pub(super) fn pong(core: &mut Core, key: Key) {
-    if let Some((link, _)) = core.sessions.open(key) {
-        link.pongs_owed = link.pongs_owed.saturating_add(1);
+    if let Some(open) = core.sessions.links.get_mut(key).and_then(SessionLink::open_mut) {
+        open.pongs_owed = open.pongs_owed.saturating_add(1);
     }
     pay_pongs(core, key);
 }
 
 fn pay_pongs(core: &mut Core, key: Key) {
-    while core.sessions.links.get(key).is_some_and(|link| link.pongs_owed > 0) && has_room(core, key) {
-        core.sessions.links[key.index()].pongs_owed -= 1;
+    let owes = |link: &SessionLink| link.open().is_some_and(|open| open.pongs_owed > 0);
+    while core.sessions.links.get(key).is_some_and(owes) && has_room(core, key) {
+        core.sessions.links[key.index()].open_mut().into_iter().for_each(|open| open.pongs_owed -= 1);
         queue(core, key, Kind::Control, &Packet::new(PONG, &[]));
     }
 }
@@ -262,7 +269,11 @@ pub(super) fn append_control(core: &mut Core, key: Key, emit: fn(&mut WebSocket,
 /// Counts the memory of a queue against its listener's budget while the socket is full, or the queue waits for its step.
 fn charge(sessions: &mut Sessions, key: Key) {
     let Some(link) = sessions.links.get_mut(key) else { return };
-    let memory = if link.full_since.is_some() || link.is_unflushed { link.output.memory() as u64 } else { 0 };
+    let memory = if link.writing.full_since.is_some() || link.writing.is_unflushed {
+        link.output.memory() as u64
+    } else {
+        0
+    };
     if let Some(group) = sessions.groups.get_mut(link.group) {
         link.charge(group, memory);
     }
@@ -294,7 +305,7 @@ pub(super) fn note_step(core: &mut Core, key: Key) {
     let link =
         core.sessions.links.get_mut(key).filter(|link| core.io.shared.is_strict() && !link.output.is_empty());
     if let Some(link) = link {
-        link.stepped_at = Some(core.watch.moment().now);
+        link.writing.stepped_at = Some(core.watch.moment().now);
     }
 }
 
@@ -314,7 +325,7 @@ pub(super) fn flush(core: &mut Core, key: Key) {
 fn write_queue(core: &mut Core, key: Key, unlists: bool) {
     let is_withheld = !core.events.is_empty() && withholds_answer(core, key);
     let Some(link) = core.sessions.links.get_mut(key) else { return };
-    link.is_unflushed &= !unlists;
+    link.writing.is_unflushed &= !unlists;
     if link.output.is_empty() || is_withheld {
         return;
     }
@@ -323,14 +334,11 @@ fn write_queue(core: &mut Core, key: Key, unlists: bool) {
     let waits_for_step = write_front(link, &mut core.io.shared, &mut core.rotation, now)
         && !link.output.is_empty()
         && write_more(link, (&mut core.io.shared, quota), &mut core.rotation, now);
-    if waits_for_step && !std::mem::replace(&mut link.is_unflushed, true) {
+    if waits_for_step && !std::mem::replace(&mut link.writing.is_unflushed, true) {
         core.sessions.unflushed.push(key);
     }
-    if link.lingers_until.is_some()
-        || link.wants_room
-        || link.full_since.is_some()
-        || link.queue_memory | u64::from(link.overdraft) > 0
-    {
+    let is_plain = link.open().is_some_and(|it| it.notice.is_none() && !it.wants_room && it.overdraft == 0);
+    if !is_plain || link.writing.full_since.is_some() || link.writing.memory > 0 {
         note_flushed(core, key);
     }
 }
@@ -355,13 +363,13 @@ fn write_front(
     match write(link, None, io) {
         None => note_broken(link, rotation, &mut io.pool),
         Some(0) => {
-            link.full_since.get_or_insert(now);
+            link.writing.full_since.get_or_insert(now);
             if link.stream.has_output() {
                 link.output.pin_first();
             }
         }
         Some(written) => {
-            link.full_since = None;
+            link.writing.full_since = None;
             link.output.consume(written, &mut io.pool);
             return true;
         }
@@ -388,9 +396,9 @@ fn write_more(
 /// Drops the queue after a failed write. The last input may name the reason, so the reader ends the session.
 #[cold]
 fn note_broken(link: &mut SessionLink, rotation: &mut Rotation<Inbound>, pool: &mut Pool) {
-    link.input_end = link.input_end.max(InputEnd::Reported);
+    link.reading.end = link.reading.end.max(InputEnd::Reported);
     rotation.note_readable(link.socket);
-    link.full_since = None;
+    link.writing.full_since = None;
     link.output.clear(pool);
 }
 
@@ -398,12 +406,12 @@ fn note_broken(link: &mut SessionLink, rotation: &mut Rotation<Inbound>, pool: &
 #[inline(never)]
 fn note_flushed(core: &mut Core, key: Key) {
     let (moment, Some(link)) = (core.watch.moment(), core.sessions.links.get_mut(key)) else { return };
-    if link.lingers_until.is_some() && link.output.is_empty() {
+    if link.linger().is_some() && link.output.is_empty() {
         link.note_last_write(moment.watched);
     }
     let is_over = is_written_out(link) && link.is_over();
     // A queue begins in the largest spare buffer. That saves its growth, but must not use up the budget.
-    if link.queue_memory == 0
+    if link.writing.memory == 0
         && core
             .sessions
             .groups
@@ -412,7 +420,7 @@ fn note_flushed(core: &mut Core, key: Key) {
     {
         link.output.shrink(core.io.pool());
     }
-    if link.full_since.is_some() || link.queue_memory > 0 {
+    if link.writing.full_since.is_some() || link.writing.memory > 0 {
         charge(&mut core.sessions, key);
     }
     if is_over {
@@ -420,12 +428,13 @@ fn note_flushed(core: &mut Core, key: Key) {
     }
     let has_room = |(link, group): &(&mut SessionLink, &mut Group)| fits(link, group, link.output.len());
     let Some((link, _)) = core.sessions.open(key).filter(has_room) else { return };
-    link.overdraft = 0;
-    if link.is_holding {
+    let Stage::Open(open) = &mut link.stage else { return };
+    open.overdraft = 0;
+    if open.is_holding {
         core.rotation.note_readable(link.socket);
     }
-    if link.wants_room && link.output.len() <= link.limits.queue_bytes_max as usize / 2 {
-        link.wants_room = false;
+    if open.wants_room && link.output.len() <= link.limits.queue_bytes_max as usize / 2 {
+        open.wants_room = false;
         if let Some(session) = link.session.clone() {
             core.emit(HostEvent::Session(SessionNews::Writable(session)));
         }
@@ -436,9 +445,8 @@ fn note_flushed(core: &mut Core, key: Key) {
 /// it has not sent yet when its connection ends, so the WebSocket of a drain stays open.
 #[inline]
 pub(super) fn is_written_out(link: &mut SessionLink) -> bool {
-    let is_done = link.lingers_until.is_some()
-        && link.output.is_empty()
-        && (link.stage == Stage::Closing || link.websocket.is_none());
+    let is_done =
+        link.linger().is_some() && link.output.is_empty() && (link.is_closing() || link.websocket.is_none());
     if is_done {
         link.stream.end_writing();
     }

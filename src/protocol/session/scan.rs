@@ -28,8 +28,8 @@ pub(crate) fn follow(core: &mut Core, key: Key) -> bool {
     let is_removed = core.sessions.groups.get(link.group).is_some_and(|group| group.is_removed);
     let is_leaving = core.sessions.is_leaving(key, core.host.state);
     match link.stage {
-        Stage::Connecting | Stage::Opening(_) if is_removed => closing::remove(core, key),
-        Stage::Closing if link.is_unread => core.rotation.note_readable(link.socket),
+        Stage::Connecting | Stage::Opening { .. } if is_removed => closing::remove(core, key),
+        Stage::Closing(_) if link.reading.is_stopped => core.rotation.note_readable(link.socket),
         _ if is_removed => {
             closing::close(core, key, SessionEnd::Stopped, "".into());
             output::flush(core, key);

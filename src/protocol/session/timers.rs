@@ -1,17 +1,16 @@
 //! What a turn does for sessions besides reading: wake-ups, dials, the heartbeat and time limits.
 
-use std::mem;
 use std::time::Duration;
 
-use super::scan;
-use super::{accepting, closing, dialling, draining, handshake, output};
+use super::{accepting, closing, dialling, draining, input, output, scan};
 use crate::clock::{WATCH_AGAIN, WatchTime};
+use crate::io::Inbound;
 use crate::io::tcp::Wakeup;
-use crate::rotation::Looked;
+use crate::rotation::Rotation;
 use crate::state::Core;
 use crate::state::schedule::{DueReason, Need};
 use crate::state::session_view::SessionEnd;
-use crate::state::sessions::{InputEnd, Stage};
+use crate::state::sessions::{InputEnd, SessionLink, Stage};
 
 /// Handles what the poller has reported. A report may be meant for an earlier socket with the same number, so
 /// none is taken as proof.
@@ -19,17 +18,17 @@ use crate::state::sessions::{InputEnd, Stage};
 pub(crate) fn take_wakeups(core: &mut Core) {
     while let Some(Wakeup { number, is_readable, has_ended }) = core.io.next_tcp_wakeup() {
         let Some((key, mut link)) = core.sessions.links.entry_at(number) else { continue };
-        if link.stage == Stage::Connecting {
+        if matches!(link.stage, Stage::Connecting) {
             dialling::check(core, key, false);
             let Some(connected) =
-                core.sessions.links.get_mut(key).filter(|link| link.stage != Stage::Connecting)
+                core.sessions.links.get_mut(key).filter(|link| !matches!(link.stage, Stage::Connecting))
             else {
                 continue;
             };
             link = connected;
         }
         if has_ended {
-            link.input_end = link.input_end.max(InputEnd::Reported);
+            link.reading.end = link.reading.end.max(InputEnd::Reported);
         }
         // A handshake of TLS may wait for room, too.
         if is_readable || link.stream.is_handshaking() {
@@ -60,8 +59,7 @@ pub(crate) fn check_limit(core: &mut Core) {
     }
     match core.sessions.links[index].stage {
         Stage::Connecting => dialling::check(core, key, true),
-        Stage::Opening(_) => handshake::check_time(core, key),
-        Stage::Open | Stage::Closing => closing::check_linger(core, key),
+        _ => closing::check_linger(core, key),
     }
 }
 
@@ -75,63 +73,76 @@ pub(crate) fn beat(core: &mut Core) {
     output::flush(core, key);
     let (moment, is_asking) = (core.watch.moment(), core.sessions.replies.has_any(key.index()));
     let awaits_host = core.sessions.links.get(key).is_some_and(|link| core.awaits_event(link.account));
-    let Some((link, _)) = core.sessions.open(key).filter(|(link, _)| !link.is_ending()) else { return };
+    let Some(link) = core.sessions.links.get_mut(key).filter(|link| link.takes_frames()) else { return };
     link.count_progress(moment.watched);
-    if is_asking || link.is_holding {
-        link.used_at = moment.watched;
+    excuse(link, moment.watched, (is_asking, awaits_host), core.rotation.is_readable(link.account));
+    let limit = first_limit(link).filter(|(deadline, _)| *deadline <= moment.watched);
+    if limit.is_none() {
+        link.reading.forget_mark();
+    }
+    if link.has_stopped_reading(link.limits.write_time_max, moment.watched) {
+        closing::close(core, key, SessionEnd::NotReading, "".into());
+    } else if let Some((_, end)) = limit.filter(|limit| has_had_its_input(link, &mut core.rotation, *limit)) {
+        let text = match end {
+            SessionEnd::UnfinishedFrame => "a frame stayed unfinished",
+            SessionEnd::NotLoggedIn => "no login in time",
+            _ => "",
+        };
+        closing::close(core, key, end, text.into());
+    } else {
+        core.sessions.pings.set(index, (moment.now.plus(link.limits.ping_interval), key));
+        output::ping(core, key);
+        output::flush(core, key);
+    }
+}
+
+/// Returns whether no input can avert the end of a session whose limit is over.
+fn has_had_its_input(
+    link: &mut SessionLink,
+    rotation: &mut Rotation<Inbound>,
+    (deadline, end): (WatchTime, SessionEnd),
+) -> bool {
+    match end {
+        SessionEnd::UnfinishedFrame => input::has_handled_all(link, rotation, deadline),
+        // A login is the first packet, so a stranger's backlog gets only one share.
+        SessionEnd::NotLoggedIn => {
+            input::has_handled(link, rotation, deadline)
+                || link.reading.mark.is_some_and(|mark| rotation.has_begun(link.account, mark))
+        }
+        _ => input::has_handled(link, rotation, deadline),
+    }
+}
+
+/// Starts the limits anew that must not run now, because the session waits for this engine.
+fn excuse(link: &mut SessionLink, now: WatchTime, (is_asking, awaits_host): (bool, bool), is_readable: bool) {
+    let Stage::Open(open) = &mut link.stage else { return };
+    let is_unread = link.reading.is_stopped || awaits_host;
+    if is_asking || open.is_holding || is_unread {
+        open.used_at = now;
     }
     // Its pongs lie behind what the engine does not read.
-    if link.is_unread || awaits_host {
-        (link.heard_at, link.used_at, link.pings) = (moment.watched, moment.watched, 0);
+    if is_unread {
+        link.progress.heard_at = now;
+        open.pings = 0;
     }
-    let limits = &link.limits;
-    let lasts = |since: Option<WatchTime>, time: Option<Duration>| {
-        since.zip(time).is_some_and(|(since, time)| moment.watched.since(since) >= time)
-    };
+    // In a rush, a login can wait long for its first share, or for memory. But requests are held only for a client that does not read.
+    let is_unserved = is_readable && link.stream.position() == open.position && link.reading.mark.is_none();
+    if is_unserved || is_unread && !open.is_holding {
+        open.anonymous_since = open.anonymous_since.map(|_| now);
+    }
+}
 
-    let is_silent = lasts(Some(link.heard_at), Some(link.silence_allowed()))
-        && limits.ping_interval * (link.pings + 1) >= limits.silence_time_max;
-    let is_unfinished = lasts(link.unfinished_since, Some(limits.frame_time_max));
-    // A trickle can bring input before each look. But then a share has shown that the frame's end had not come in time.
-    let is_trickling =
-        link.unfinished_since.is_some_and(|since| link.trickled_at >= since.plus(limits.frame_time_max));
-    let is_idle = lasts(Some(link.used_at), limits.idle_time_max) && link.unfinished_since.is_none();
-    // Input can wait without a wake-up: a read stops short at TCP's urgent mark.
-    if (is_silent || is_unfinished || is_idle) && link.stream.has_input() {
-        core.rotation.note_readable(link.socket);
-    }
-    let looked = core.rotation.look(link.account, None, || handshake::has_arrived(link));
-    let is_read = looked == Some(Looked::Empty);
-    // In a rush, a login can wait long for its first share, or for memory.
-    if !is_read && !link.has_spoken && !link.had_last_share
-        || link.is_unread && !link.is_holding
-        || awaits_host
-    {
-        link.anonymous_since = link.anonymous_since.map(|_| moment.watched);
-    }
-    let is_over = lasts(link.anonymous_since, limits.login_time_max);
-    // A heartbeat may have had the first share. So input that waits now gets one more.
-    if is_over && matches!(looked, Some(Looked::Begun(_))) && !mem::replace(&mut link.had_last_share, true) {
-        link.has_spoken = false;
-    }
-    let is_late = is_over && (is_read || link.has_spoken || link.is_unread);
-    let (end, text) = if link.has_stopped_reading(limits.write_time_max, moment.watched) {
-        (SessionEnd::NotReading, "")
-    } else if is_read && is_unfinished || is_trickling {
-        (SessionEnd::UnfinishedFrame, "a frame stayed unfinished")
-    } else if is_read && is_silent {
-        (SessionEnd::Silent, "")
-    } else if is_late {
-        (SessionEnd::NotLoggedIn, "no login in time")
-    } else if is_read && is_idle {
-        (SessionEnd::Idle, "")
-    } else {
-        let next = moment.now.plus(limits.ping_interval);
-        core.sessions.pings.set(index, (next, key));
-        output::ping(core, key);
-        return output::flush(core, key);
-    };
-    closing::close(core, key, end, text.into());
+/// Returns the time limit of a session that is over first.
+fn first_limit(link: &SessionLink) -> Option<(WatchTime, SessionEnd)> {
+    let (open, limits) = (link.open()?, &link.limits);
+    let is_unanswered = limits.ping_interval * (open.pings + 1) >= limits.silence_time_max;
+    let all: [(Option<WatchTime>, Option<Duration>, _); 4] = [
+        (open.unfinished_since, Some(limits.frame_time_max), SessionEnd::UnfinishedFrame),
+        (is_unanswered.then_some(link.progress.heard_at), Some(link.silence_allowed()), SessionEnd::Silent),
+        (open.anonymous_since, limits.login_time_max, SessionEnd::NotLoggedIn),
+        (open.unfinished_since.is_none().then_some(open.used_at), limits.idle_time_max, SessionEnd::Idle),
+    ];
+    all.into_iter().filter_map(|(since, time, end)| Some((since?.plus(time?), end))).min_by_key(|(at, _)| *at)
 }
 
 /// Returns when the first session needs its ping, or the next turn must come so that no time of a link goes unwatched.

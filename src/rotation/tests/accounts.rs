@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::world::{Deed, World};
 use super::{CAPS, shared};
-use crate::rotation::socket::LOOK_RECORDS_MAX;
 use crate::rotation::*;
 
 const PAUSE: HoldLimits = HoldLimits { records: 10, bytes: 1 << 20 };
@@ -149,16 +148,7 @@ fn a_pause_holds_back_the_peers_with_held_records_and_then_all_peers_of_a_full_s
 }
 
 #[test]
-fn a_socket_without_input_needs_no_look() {
-    let mut world = World::new(CAPS);
-    let dialled = world.dedicated();
-    let (_, bound) = shared(&mut world, 1);
-    world.turn();
-    assert_eq!([dialled, bound].map(|peer| world.looked(peer)), [Some(Looked::Empty); 2]);
-}
-
-#[test]
-fn a_look_is_complete_if_the_last_held_record_of_an_empty_socket_used_up_the_turn() {
+fn an_empty_socket_is_read_although_its_last_held_record_used_up_the_turn() {
     let (mut rotation, socket, [peer, _]) = reading();
     rotation.pause(socket, PAUSE);
     let offered = must_wait(&mut rotation, peer);
@@ -174,91 +164,7 @@ fn a_look_is_complete_if_the_last_held_record_of_an_empty_socket_used_up_the_tur
     rotation.done(|| now(200));
     assert!(rotation.next_held(&served).is_none() && !rotation.may_read());
     assert_eq!(rotation.stopped(socket), Some(Stop::TurnTime));
-    assert_eq!(rotation.look(peer, None, || false), Some(Looked::Empty));
-}
-
-#[test]
-fn an_empty_socket_completes_a_look_for_all_later_rotations() {
-    let (mut rotation, socket, [peer, _]) = reading();
-    let Some(Looked::Begun(mark)) = rotation.look(peer, None, || false) else {
-        panic!("the socket was not read yet")
-    };
-    rotation.emptied();
-    rotation.done(|| now(1));
-    rotation.note_readable(socket);
-    rotation.begin(now(2));
-    assert_eq!(rotation.look(peer, Some(mark), || false), Some(Looked::Unread));
-}
-
-/// Its ACK may lie behind the records of its share.
-#[test]
-fn a_look_at_a_peer_with_credit_waits_until_its_socket_was_read_ahead() {
-    let mut rotation = Rotation::<u64>::new(CAPS);
-    let (socket, peer) = rotation.add_dedicated(0, 0);
-    rotation.set_credit(peer, true);
-    rotation.note_readable(socket);
-    let running = rotation.begin(now(0));
-    let served = rotation.next_socket(&running).unwrap();
-    rotation.leave(served, || now(0));
-    let Some(Looked::Begun(mark)) = rotation.look(peer, None, || false) else {
-        panic!("a share is not enough")
-    };
-    let pass = rotation.begin_ahead(now(0), now(1), false);
-    while rotation.next_ahead(&pass).is_some() {
-        assert_eq!(rotation.look(peer, Some(mark), || false), Some(Looked::Begun(mark)));
-        while rotation.may_read() {
-            rotation.offer_control(peer, 1);
-            rotation.done(|| now(0));
-        }
-    }
-    assert_eq!(rotation.look(peer, Some(mark), || false), Some(Looked::Unread));
-}
-
-#[test]
-fn a_pass_that_leaves_out_an_ended_connection_is_no_look_at_it() {
-    let mut rotation = Rotation::<u64>::new(CAPS);
-    let (socket, peer) = rotation.add_dedicated(0, 0);
-    rotation.set_credit(peer, true);
-    rotation.note_readable(socket);
-    rotation.note_ending(peer);
-    let Some(Looked::Begun(mark)) = rotation.look(peer, None, || false) else { panic!("it is unread") };
-    let pass = rotation.begin_ahead(now(0), now(1), true);
-    assert_eq!(rotation.next_ahead(&pass), None);
-    assert_eq!(rotation.look(peer, Some(mark), || false), Some(Looked::Begun(mark)));
-}
-
-#[test]
-fn a_service_whose_time_ends_within_a_record_is_no_look() {
-    let mut rotation = Rotation::<u64>::new(CAPS);
-    let (socket, peer) = rotation.add_dedicated(0, 0);
-    rotation.note_readable(socket);
-    for (time, is_whole) in [(0, false), (1, false), (2, true)] {
-        let running = rotation.begin_until(now(time), now(time));
-        let _served = rotation.next_socket(&running).unwrap();
-        if is_whole {
-            rotation.charge_read(peer, 1 << 20);
-        } else {
-            rotation.note_part();
-        }
-        rotation.done(|| now(time + 1));
-        assert_eq!(rotation.look(peer, None, || false) == Some(Looked::Unread), is_whole);
-    }
-}
-
-#[test]
-fn records_of_unknown_senders_complete_a_look() {
-    let (mut rotation, _, [peer, _]) = reading();
-    let Some(Looked::Begun(mark)) = rotation.look(peer, None, || false) else {
-        panic!("the socket was not read yet")
-    };
-    let mut read = || {
-        rotation.note_unknown_sender();
-        rotation.done(|| now(1));
-    };
-    (0..LOOK_RECORDS_MAX).for_each(|_| read());
-    assert_eq!(rotation.look(peer, Some(mark), || false), Some(Looked::Begun(mark)));
-    rotation.note_unknown_sender();
-    assert_eq!(rotation.look(peer, Some(mark), || false), Some(Looked::Unread));
+    assert!(rotation.has_read(peer, &mut None));
 }
 
 #[test]
@@ -458,7 +364,7 @@ fn a_turn_that_leaves_out_the_holds_does_not_change_their_order() {
 }
 
 #[test]
-fn a_look_at_a_quiet_peer_is_complete_although_slow_held_records_of_another_peer_are_left() {
+fn a_quiet_peer_is_read_although_slow_held_records_of_another_peer_are_left() {
     let mut world = World::new(CAPS);
     let (socket, slow) = shared(&mut world, 2);
     world.act(Deed::Pause(socket, PAUSE));
@@ -466,7 +372,7 @@ fn a_look_at_a_quiet_peer_is_complete_although_slow_held_records_of_another_peer
     world.turn();
     world.act(Deed::Resume(socket));
     world.turn();
-    assert_eq!(world.looked(slow + 1), Some(Looked::Empty));
+    assert!(world.has_read(slow + 1, &mut None));
 }
 
 #[test]
@@ -500,17 +406,4 @@ fn a_pause_that_ends_within_a_rotation_does_not_end_the_rotation() {
     let turn = world.turn_with(&mut super::deed(0, Deed::ResumeHost));
     assert_eq!(super::sockets(&turn).len(), 3);
     assert_eq!(super::total(&turn, third), 1);
-}
-
-#[test]
-fn a_look_asks_the_socket_only_after_a_poll_that_was_cut_short() {
-    let (mut rotation, _, [peer, _]) = reading();
-    rotation.emptied();
-    rotation.done(|| now(1));
-    assert_eq!(rotation.look(peer, None, || unreachable!()), Some(Looked::Empty));
-    rotation.polled(false);
-    assert!(!rotation.is_read(peer));
-    assert_eq!(rotation.look(peer, None, || false), Some(Looked::Empty));
-    assert!(matches!(rotation.look(peer, None, || true), Some(Looked::Begun(_))));
-    assert!(rotation.work_left());
 }

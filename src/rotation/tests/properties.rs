@@ -375,10 +375,10 @@ proptest! {
         }
     }
 
-    /// Checks that a complete look has read the record that waited when the look began, whatever other peers
-    /// send. Every look must end.
+    /// Checks that a mark is reached only behind the record that waited before it, whatever other peers send. Every mark must be
+    /// reached.
     #[test]
-    fn a_complete_look_has_read_the_record_that_waited_when_it_began(
+    fn a_mark_is_reached_behind_the_record_that_waited_before_it(
         flooders in 1usize..6,
         bytes in prop_oneof![Just(10u64), Just(4_000), Just(4_096), Just(4_200), Just(6_000), 10u64..6_000],
         cost in prop_oneof![Just(100u64), 100u64..20_000, 100_000u64..COST_MAX],
@@ -393,10 +393,10 @@ proptest! {
             let unknown = flooders[0];
             world.act(Deed::RemovePeer(unknown));
         }
-        let mut look = None;
+        let mut mark = None;
         let mut pending = 0;
-        // First random bursts, some of which leave pipes empty. Then a steady flood that lasts until the look
-        // is complete.
+        // First random bursts, some of which leave pipes empty. Then a steady flood that lasts until the mark
+        // is reached.
         let steady = (vec![79; 6], false);
         for (bursts, peeks) in turns.iter().chain(std::iter::repeat_n(&steady, 2_000)) {
             for (&flooder, &burst) in flooders.iter().zip(bursts) {
@@ -405,7 +405,7 @@ proptest! {
             }
             // A peer whose last record was read keeps its place in the fair queue until libzmq finds it
             // empty. This covers that case.
-            if look.is_none() && bursts[5] < 40 {
+            if mark.is_none() && bursts[5] < 40 {
                 world.send(quiet, 1, 10, 100);
             }
             world.turn();
@@ -413,20 +413,20 @@ proptest! {
                 world.sockets[socket].queue.refresh();
             }
             let is_read = world.unread(quiet) == 0;
-            match world.look(quiet, look) {
-                Ok(_) if look.is_none() && !is_read => {}
-                Ok(mark) if look.is_none() => {
-                    look = Some(mark);
+            let was_marked = mark.is_some();
+            match world.has_read(quiet, &mut mark) {
+                false if !was_marked && !is_read => mark = None,
+                false if !was_marked => {
                     pending = 0;
                     world.send(quiet, 1, 10, 100);
                 }
-                Ok(_) => {
+                false => {
                     pending += 1;
-                    prop_assert!(pending <= 400, "the look does not end");
+                    prop_assert!(pending <= 400, "the mark is not reached");
                 }
-                Err(_) => {
-                    prop_assert!(look.is_none() || is_read, "the look is complete, but the record is unread");
-                    look = None;
+                true => {
+                    prop_assert!(is_read, "the mark is reached, but the record is unread");
+                    mark = None;
                     if bursts == &steady.0 && is_read {
                         break;
                     }

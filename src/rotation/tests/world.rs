@@ -255,18 +255,22 @@ impl World {
         self.rotation.holding(self.peers[peer].key).unwrap()
     }
 
-    /// Returns the result of a look that begins now, or `None` if the look is not complete.
-    pub(super) fn looked(&mut self, peer: usize) -> Option<Looked> {
-        self.look(peer, None).err()
+    /// Asks for a mark, and sets it as libzmq would. Only turns read.
+    pub(super) fn has_read(&mut self, peer: usize, mark: &mut Option<Mark>) -> bool {
+        let (rotation, key) = (&mut self.rotation, self.peers[peer].key);
+        let has_read = rotation.has_read(key, mark);
+        let pass = rotation.begin_ahead(rotation.now(), rotation.now(), false);
+        while rotation.next_ahead(&pass).is_some() {
+            if rotation.wants_mark() {
+                rotation.note_mark(false);
+            }
+            rotation.leave_to_shares();
+        }
+        has_read
     }
 
-    /// Continues a look at a peer's socket. Returns its mark while it is incomplete, and its result as an
-    /// error.
-    pub(super) fn look(&mut self, peer: usize, begun: Option<LookMark>) -> Result<LookMark, Looked> {
-        match self.rotation.look(self.peers[peer].key, begun, || false).unwrap() {
-            Looked::Begun(mark) => Ok(mark),
-            looked => Err(looked),
-        }
+    pub(super) fn is_empty(&self, peer: usize) -> bool {
+        self.rotation.is_empty(self.peers[peer].key)
     }
 
     pub(super) fn stopped(&self, socket: usize) -> Option<Stop> {
@@ -389,7 +393,7 @@ impl World {
             while self.rotation.may_read() {
                 self.clock += RECEIVE;
                 match self.sockets[socket].queue.pop() {
-                    None => self.rotation.emptied(),
+                    None => _ = self.rotation.emptied(),
                     Some(record) => self.receive(record, &mut served, deeds),
                 }
                 self.done();
@@ -467,7 +471,7 @@ impl<R> Rotation<R> {
                 assert_eq!(peer.hold.is_some(), peer.load().records > 0);
                 load.records += peer.load().records;
                 load.bytes += peer.load().bytes;
-                full += u32::from(self.hold_limits.reached(peer.load()));
+                full += u32::from(socket.limits.reached(peer.load()));
                 held += usize::from(peer.neighbours.is_in());
             }
             assert_eq!((socket.load, socket.full), (load, full));

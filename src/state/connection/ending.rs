@@ -5,7 +5,6 @@
 
 use crate::clock::{ClockTime, RealTime, WatchTime};
 use crate::io::Linger;
-use crate::rotation::LookMark;
 use crate::state::ids::IntentIx;
 use crate::state::peer::{Failure, LostReason};
 
@@ -55,11 +54,9 @@ pub(crate) struct HalfClosed {
     /// ends then. `None` while nothing is held back. Handling a record of this connection also clears this,
     /// unless a new run of the peer waits for the connection to end.
     pub(crate) held_back_until: Option<WatchTime>,
-    /// When the engine finished the first complete look at the socket after the connection's last record. Any
+    /// When the engine first read up to a mark after the connection's last record. Any
     /// new record of the connection clears this.
     pub(crate) quiet_since: Option<RealTime>,
-    /// The look at its socket that has begun and is not complete.
-    pub(crate) look: Option<LookMark>,
     /// Whether this lane is done and the other lane of its pair is not.
     pub(crate) is_over: bool,
     /// Whether the host was told of the end, ahead of the last records.

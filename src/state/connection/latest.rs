@@ -46,6 +46,10 @@ impl Latest {
         self.waiting.is_empty()
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
     /// Returns whether the records must go to the host before more is read.
     pub(crate) fn must_flush(&mut self, now: ClockTime) -> bool {
         let is_over = |since: ClockTime| now.since(since) >= READING_MAX;

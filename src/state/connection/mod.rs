@@ -27,7 +27,7 @@ use crate::io::Received;
 use crate::keys::PublicKey;
 use crate::liveness::CheckKey;
 use crate::requests::deadlines::Deadlines;
-use crate::rotation::{AccountKey, CatchUp};
+use crate::rotation::{AccountKey, Mark};
 use crate::wire::calls::CANCELS_MAX;
 use crate::wire::credit::PIECE_HEAD;
 use crate::wire::{HostState, KeptAdmission, Lane, Pair, ProbeId, Record, pack};
@@ -104,8 +104,9 @@ pub(crate) struct LastCallWait {
     pub(crate) until: WatchTime,
     /// When the wait is reviewed, if nothing happens before.
     pub(crate) review_at: WatchTime,
-    /// How far the engine has come with the input that was left at `until`.
-    pub(crate) catch_up: Option<CatchUp>,
+    /// What had arrived at `until`. Once that is read, the number of its last record.
+    pub(crate) mark: Option<Mark>,
+    pub(crate) arrived: Option<u64>,
     /// How much of the window was consumed when `until` was set.
     pub(crate) consumed: u64,
     /// Whether the host's pause kept the peer's calls back at the last review.
@@ -144,6 +145,8 @@ pub(crate) struct Connection {
     phase: Phase,
     pub(crate) account: AccountKey,
     pub(crate) check: Option<CheckKey>,
+    /// What had arrived at the deadline of its phase: for the handshake, for an answer, or for its last records.
+    pub(crate) mark: Option<Mark>,
     pub(crate) pair: Pair,
     /// The peer's public key; `None` if the topology has no keys. ZeroMQ's handshake proves that the peer has
     /// the secret key.
@@ -224,6 +227,7 @@ impl Connection {
             phase,
             account,
             check: None,
+            mark: None,
             pair: Pair::FIRST,
             key: None,
             peer: None,
@@ -359,7 +363,7 @@ impl Connection {
         self.peer_bytes_max = if bytes_max == 0 { u32::MAX } else { bytes_max };
     }
 
-    /// Returns whether the engine must go on looking for unused credit. Otherwise the next grant starts that again. No
+    /// Returns whether the engine must go on searching for unused credit. Otherwise the next grant starts that again. No
     /// probe causes a grant on a completion lane, so its last records may be handled without one.
     pub(crate) fn may_have_unused_credit(&self) -> bool {
         self.window.is_reclaimable() || self.lane == Lane::Completion && self.window.is_grown()

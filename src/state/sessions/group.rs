@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::{ClockTime, WatchTime};
+use crate::clock::ClockTime;
 use crate::collections::slots::Key;
 use crate::collections::timer_heap::TimerHeap;
 use crate::endpoint::Scheme;
@@ -104,6 +104,11 @@ impl Group {
         }
     }
 
+    /// Returns how many more sessions it may have.
+    pub(crate) fn free_places(&self) -> usize {
+        self.limits.sessions_max.saturating_sub(self.open) as usize
+    }
+
     #[inline]
     pub(crate) fn is_listener(&self) -> bool {
         matches!(self.role, Role::Listener(_))
@@ -136,16 +141,19 @@ pub(crate) struct Port {
     pub(crate) last_accepts: Option<u8>,
     /// Whether the log says that the port cannot be opened again.
     pub(crate) is_taken: bool,
-    /// The connections that are no sessions yet, oldest first.
-    pub(crate) openings: TimerHeap<Key>,
     /// Until then, a refusal over TCP is put off.
     pub(crate) next_refusal_at: ClockTime,
     pub(crate) addresses: Addresses,
     /// The subprotocols of WebSocket that it accepts.
     pub(crate) subprotocols: Vec<Box<str>>,
-    /// What its links have reserved of the budget for input. Those that wait are ordered by a rank, and since when.
+    /// What its links have reserved of the budget for input. Those that wait are ordered by a rank, and by their wait.
     pub(crate) input_memory: u64,
-    pub(crate) waiting: TimerHeap<(usize, WatchTime)>,
+    pub(crate) smallest: TimerHeap<(usize, u64)>,
+    pub(crate) oldest: TimerHeap<u64>,
+    /// The number of the next wait.
+    pub(crate) waits: u64,
+    /// How much others have reserved ahead of the oldest.
+    pub(crate) overtaken: u64,
 }
 
 impl Port {
@@ -154,12 +162,14 @@ impl Port {
             socket: Some(socket),
             is_taken: false,
             last_accepts: None,
-            openings: TimerHeap::new(),
             next_refusal_at: ClockTime::START,
             addresses: Addresses::default(),
             subprotocols,
             input_memory: 0,
-            waiting: TimerHeap::new(),
+            smallest: TimerHeap::new(),
+            oldest: TimerHeap::new(),
+            waits: 0,
+            overtaken: 0,
         }
     }
 }

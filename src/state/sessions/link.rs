@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::READ_BYTES;
 use super::backlog::Backlog;
 use super::group::{Claim, Group, Limits};
 use super::output::Output;
@@ -11,20 +12,70 @@ use super::progress::Progress;
 use crate::clock::{ClockTime, WatchTime};
 use crate::collections::slots::Key;
 use crate::io::tcp::Stream;
-use crate::rotation::{AccountKey, SocketKey};
+use crate::rotation::{AccountKey, Mark, SocketKey};
 use crate::state::session_view::Session;
 use crate::wire::session::websocket::WebSocket;
+use crate::wire::session::{self, Frame, Kind};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Before a request times out, its session reads ahead until so many bytes wait.
+const AHEAD_BYTES_MAX: usize = 4 << 20;
+
+/// The stages of a link in their order, each with what only it needs.
+#[derive(Debug)]
+#[repr(u8)]
 pub(crate) enum Stage {
     /// Dialled, or just accepted. The host does not know it.
     Connecting,
-    /// Connected, and no session yet.
-    Opening(Awaited),
-    Open,
+    /// Connected, and no session yet. A step of its handshake of TLS may wait in their queue.
+    Opening {
+        awaited: Awaited,
+        is_queued: bool,
+    },
+    Open(Open),
     /// The host has got its end, or never knew it. The last frames leave, and input is discarded: closing a socket
     /// with unread input resets the connection, which can destroy these frames.
-    Closing,
+    Closing(Linger),
+    /// Its socket is to close. So many bytes were read to count the packets that the host does not get.
+    Counting(u32),
+}
+
+/// An open session.
+#[derive(Debug, Default)]
+pub(crate) struct Open {
+    pub(crate) opened_at: ClockTime,
+    /// The position of its stream then.
+    pub(crate) position: u64,
+    /// How many pings were due since its last bytes.
+    pub(crate) pings: u32,
+    /// Pings of the other end that have met a full queue. It counts the pongs, so they follow later.
+    pub(crate) pongs_owed: u8,
+    /// When it last brought a packet, or had an open request.
+    pub(crate) used_at: WatchTime,
+    /// Since when it waits for the host's word that it has logged in.
+    pub(crate) anonymous_since: Option<WatchTime>,
+    /// Since when the first frame of its input waits for its end.
+    pub(crate) unfinished_since: Option<WatchTime>,
+    /// What requests and their answers have cost since its queue last had room.
+    pub(crate) overdraft: u32,
+    /// Whether its first frame is a request that waits for room for the answer, and until when a drain waits for that.
+    pub(crate) is_holding: bool,
+    pub(crate) held_until: Option<WatchTime>,
+    /// Whether a call was refused, and the host waits for room.
+    pub(crate) wants_room: bool,
+    /// Whether the host has sent a request on it. Until then, those of its slot belong to an earlier session.
+    pub(crate) has_asked: bool,
+    /// Set when a drain has sent its closing notice. The host still gets the messages that cross it.
+    pub(crate) notice: Option<Linger>,
+}
+
+/// The wait for the other end's close, behind the last frames.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Linger {
+    pub(crate) until: WatchTime,
+    /// How many bytes have arrived meanwhile.
+    pub(crate) late_bytes: u64,
+    /// Whether the kernel may hold many of its bytes when the socket closes.
+    pub(crate) leaves_much: bool,
 }
 
 /// What a connection waits for before it is a session.
@@ -50,16 +101,72 @@ pub(crate) enum Awaited {
 }
 
 /// What is known of the end of a socket's input.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum InputEnd {
+    #[default]
     Unknown,
     Reported,
     Read,
 }
 
+/// How a link is read, in any stage.
+#[derive(Debug, Default)]
+pub(crate) struct Reading {
+    pub(crate) end: InputEnd,
+    /// Its part of the listener's `input_memory`, and the part that it waits for.
+    pub(crate) reserved: usize,
+    pub(crate) wanted: usize,
+    /// Whether its reads may have a limit, and whether that has stopped the last one.
+    pub(crate) is_rationed: bool,
+    pub(crate) is_stopped: bool,
+    /// So many bytes at the front of the input are whole frames that were searched for heartbeats or responses.
+    pub(crate) scanned: usize,
+    /// How many bytes have left the input, and behind how many the last response ends that was found.
+    pub(crate) taken: u64,
+    pub(crate) last_response: u64,
+    /// What had arrived at a deadline, and that deadline.
+    pub(crate) mark: Option<Mark>,
+    pub(crate) marked_for: WatchTime,
+    /// Whether a read has filled its buffer since the last mark, so that the socket may have been full.
+    pub(crate) was_full: bool,
+}
+
+impl Reading {
+    /// Notes that no deadline is over.
+    pub(crate) fn forget_mark(&mut self) {
+        (self.mark, self.was_full) = (None, false);
+    }
+}
+
+/// How much the kernel may hold unsent of a link.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Unsent {
+    #[default]
+    Any,
+    /// It has got a replaceable push, so its next write sets a limit.
+    ToBeLimited,
+    Limited,
+}
+
+/// How a link is written, in any stage.
+#[derive(Debug, Default)]
+pub(crate) struct Writing {
+    /// Whether its output waits for a flush.
+    pub(crate) is_unflushed: bool,
+    /// Since when the socket has taken nothing of the output.
+    pub(crate) full_since: Option<WatchTime>,
+    /// When output last left that had waited for a strict budget.
+    pub(crate) stepped_at: Option<ClockTime>,
+    /// Its part of the group's `queue_memory`, and whether the budget was short when its queue began to wait.
+    pub(crate) memory: u64,
+    pub(crate) is_latecomer: bool,
+    pub(crate) unsent: Unsent,
+}
+
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct SessionLink {
+    /// Only [`Sessions::set_stage`](super::Sessions::set_stage) replaces it.
+    pub(crate) stage: Stage,
     /// There is one from the opening on, for as long as the input is frames.
     pub(crate) session: Option<Arc<Session>>,
     pub(crate) group: Key,
@@ -69,115 +176,107 @@ pub(crate) struct SessionLink {
     pub(crate) claim: Option<Claim>,
     pub(crate) stream: Stream,
     pub(crate) websocket: Option<Box<WebSocket>>,
-    /// Only [`Sessions::set_stage`](super::Sessions::set_stage) changes it.
-    pub(crate) stage: Stage,
     pub(crate) socket: SocketKey,
     pub(crate) account: AccountKey,
     pub(crate) input: Backlog,
-    /// Its part of the listener's `input_memory`, and the part that it waits for.
-    pub(crate) reserved: usize,
-    pub(crate) wanted: usize,
-    /// When a read emptied the socket that has left bytes in `input`. And the last such time whose frames are all handled.
-    pub(crate) emptied_at: ClockTime,
-    pub(crate) caught_up_at: ClockTime,
-    /// Until when a drain waits for its held requests.
-    pub(crate) held_until: Option<WatchTime>,
-    /// So many bytes at the front of `input` are whole frames without a heartbeat.
-    pub(crate) scanned: usize,
+    pub(crate) reading: Reading,
     pub(crate) output: Output,
+    pub(crate) writing: Writing,
     pub(crate) progress: Progress,
-    /// What requests and their answers have cost since its queue last had room.
-    pub(crate) overdraft: u32,
-    /// Its part of the group's `queue_memory`.
-    pub(crate) queue_memory: u64,
-    /// Whether the budget was short when its queue began to wait.
-    pub(crate) is_latecomer: bool,
-    pub(crate) input_end: InputEnd,
-    pub(crate) opened_at: ClockTime,
-    /// When the present stage of its opening began.
-    pub(crate) awaited_since: WatchTime,
-    /// When bytes of the session last arrived, and how many pings were due since. Before the opening: when the wait
-    /// began.
-    pub(crate) heard_at: WatchTime,
-    pub(crate) pings: u32,
-    /// When it last brought a packet, or had an open request.
-    pub(crate) used_at: WatchTime,
-    /// Since when it waits for the host to mark it as logged in.
-    pub(crate) anonymous_since: Option<WatchTime>,
-    /// Since when the first frame of `input` waits for its end.
-    pub(crate) unfinished_since: Option<WatchTime>,
-    /// How much of it had come when the socket was last empty.
-    pub(crate) unfinished_bytes: usize,
-    /// When a share last found only a trickle of an unfinished frame.
-    pub(crate) trickled_at: WatchTime,
-    /// Since when the socket has taken nothing of `output`.
-    pub(crate) full_since: Option<WatchTime>,
-    /// When output last left that had waited for a strict budget.
-    pub(crate) stepped_at: Option<ClockTime>,
-    /// Set when its last frames are queued: how long it waits for the other end's close.
-    pub(crate) lingers_until: Option<WatchTime>,
-    /// How many bytes have arrived since then.
-    pub(crate) late_bytes: u64,
-    /// Once its socket is to close: how much was read to count the packets that the host does not get.
-    pub(crate) counted_bytes: Option<u32>,
-    /// Pings of the other end that have met a full queue. It counts the pongs, so they follow later.
-    pub(crate) pongs_owed: u8,
-    /// Whether its first frame is a request that waits for room for the answer.
-    pub(crate) is_holding: bool,
-    /// Whether its reads may have a limit, and whether that has stopped the last one.
-    pub(crate) is_rationed: bool,
-    pub(crate) is_unread: bool,
-    /// Whether the kernel may hold many of its bytes when the socket closes.
-    pub(crate) leaves_much: bool,
-    /// Whether a share has had bytes of it since the opening, or since `had_last_share` was set.
-    pub(crate) has_spoken: bool,
-    /// Whether the host has sent a request on it. Until then, those of its slot belong to an earlier session.
-    pub(crate) has_asked: bool,
-    /// Whether its time for the login was once over while input waited for its share.
-    pub(crate) had_last_share: bool,
-    /// Whether a call was refused, and the host waits for room.
-    pub(crate) wants_room: bool,
-    /// Whether it has got a replaceable push.
-    pub(crate) has_latest: bool,
-    /// Whether the kernel holds only a few unsent bytes.
-    pub(crate) is_unsent_limited: bool,
-    /// Whether a step of its handshake of TLS waits for its time.
-    pub(crate) is_queued: bool,
-    /// Whether its output waits for a flush.
-    pub(crate) is_unflushed: bool,
 }
 
 impl SessionLink {
-    /// Returns whether a drain has sent its closing notice, and the host still gets the messages that crossed it.
-    pub(crate) fn is_ending(&self) -> bool {
-        self.stage == Stage::Open && self.lingers_until.is_some()
+    pub(crate) fn awaited(&self) -> Option<Awaited> {
+        if let Stage::Opening { awaited, .. } = self.stage { Some(awaited) } else { None }
+    }
+
+    #[inline]
+    pub(crate) fn open(&self) -> Option<&Open> {
+        if let Stage::Open(open) = &self.stage { Some(open) } else { None }
+    }
+
+    #[inline]
+    pub(crate) fn open_mut(&mut self) -> Option<&mut Open> {
+        if let Stage::Open(open) = &mut self.stage { Some(open) } else { None }
+    }
+
+    pub(crate) fn is_holding(&self) -> bool {
+        self.open().is_some_and(|open| open.is_holding)
+    }
+
+    /// Returns whether it is open, and has no closing notice yet.
+    #[inline]
+    pub(crate) fn takes_frames(&self) -> bool {
+        self.open().is_some_and(|open| open.notice.is_none())
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        matches!(self.stage, Stage::Closing(_) | Stage::Counting(_))
+    }
+
+    /// Returns its wait for the other end's close, once its last frames are queued.
+    #[inline]
+    pub(crate) fn linger(&mut self) -> Option<&mut Linger> {
+        match &mut self.stage {
+            Stage::Open(open) => open.notice.as_mut(),
+            Stage::Closing(linger) => Some(linger),
+            _ => None,
+        }
     }
 
     /// Returns whether only the close of its socket is left.
     pub(crate) fn is_over(&self) -> bool {
-        self.counted_bytes.is_some()
-            || self.stage == Stage::Closing && self.output.is_empty() && self.input_end == InputEnd::Read
+        matches!(self.stage, Stage::Counting(_))
+            || self.is_closing() && self.output.is_empty() && self.reading.end == InputEnd::Read
     }
 
     /// Sets what its queue costs the budget of its group.
     pub(crate) fn charge(&mut self, group: &mut Group, memory: u64) {
-        let before = std::mem::replace(&mut self.queue_memory, memory);
+        let before = std::mem::replace(&mut self.writing.memory, memory);
         if before == 0 {
-            self.is_latecomer =
+            self.writing.is_latecomer =
                 group.queue_memory + self.limits.queue_reserve() >= self.limits.queue_budget();
         }
         group.queue_memory = group.queue_memory - before + memory;
-        if self.is_latecomer {
+        if self.writing.is_latecomer {
             group.late_memory = group.late_memory - before + memory;
         }
     }
 
     /// Decodes what a read has brought, where it lies. Returns the place of the session's own bytes.
     #[inline]
-    pub(crate) fn decode(&mut self, bytes: &mut [u8]) -> Range<usize> {
-        self.has_spoken |= !bytes.is_empty() || self.stream.has_taken_ciphertext();
-        self.late_bytes += self.lingers_until.map_or(0, |_| bytes.len() as u64);
+    pub(crate) fn decode(&mut self, bytes: &mut [u8], now: WatchTime) -> Range<usize> {
         let all = 0..bytes.len();
-        self.websocket.as_mut().map_or(all, |websocket| websocket.decode(bytes))
+        self.reading.was_full |= all.end == READ_BYTES;
+        if let Some(linger) = self.linger() {
+            linger.late_bytes += all.end as u64;
+        }
+        let place = self.websocket.as_mut().map_or(all, |websocket| websocket.decode(bytes));
+        // A proxy may send pings of WebSocket for a client that is dead.
+        if !place.is_empty() {
+            self.progress.heard_at = now;
+            self.open_mut().into_iter().for_each(|open| open.pings = 0);
+        }
+        place
+    }
+
+    /// Searches the input of a dialler for responses.
+    pub(crate) fn scan(&mut self) {
+        let (Stage::Open(open), reading) = (&mut self.stage, &mut self.reading) else { return };
+        let rest = |scanned| self.input.bytes().get(scanned..).unwrap_or_default();
+        while let Ok(Some(Frame { kind, bytes, .. })) =
+            session::parse(rest(reading.scanned), self.limits.payload_bytes_max)
+        {
+            open.unfinished_since = None;
+            reading.scanned += bytes;
+            if let Kind::Response(_) | Kind::Error(Some(_)) = kind {
+                reading.last_response = reading.taken + reading.scanned as u64;
+            }
+        }
+    }
+
+    /// Returns whether it reads no further ahead.
+    pub(crate) fn is_full(&self) -> bool {
+        self.reading.scanned >= AHEAD_BYTES_MAX
     }
 }

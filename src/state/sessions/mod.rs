@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 pub(crate) use self::backlog::{Backlog, Fit};
 pub(crate) use self::group::{Claim, Group, Limits, Port, Role, SessionTotals};
-pub(crate) use self::link::{Awaited, InputEnd, SessionLink, Stage};
+pub(crate) use self::link::{Awaited, InputEnd, Linger, Open, Reading, SessionLink, Stage, Unsent, Writing};
 pub(crate) use self::output::Output;
 pub(crate) use self::progress::{IN_FLIGHT_BYTES_MAX, Progress};
 use super::session_view::SessionId;
@@ -46,7 +46,7 @@ pub(crate) struct Sessions {
     pub(crate) replies: Replies,
     /// The next ping of each open session.
     pub(crate) pings: Tracked<TimerHeap<(ClockTime, Key)>>,
-    /// The time limit of each link that dials, is no session yet, or waits for the other end's close.
+    /// The time limit of each link that dials, or waits for the other end's close.
     pub(crate) limits: Tracked<TimerHeap<(ClockTime, Key)>>,
     /// When each dialler dials, and each listener opens or closes its port.
     pub(crate) wakes: Tracked<TimerHeap<(ClockTime, Key)>>,
@@ -125,7 +125,7 @@ impl Sessions {
     /// Returns an open session, with its listener or dialler.
     #[inline]
     pub(crate) fn open(&mut self, key: Key) -> Option<(&mut SessionLink, &mut Group)> {
-        let link = self.links.get_mut(key).filter(|link| link.stage == Stage::Open)?;
+        let link = self.links.get_mut(key).filter(|link| link.open().is_some())?;
         // A group outlives its open sessions.
         let group = self.groups.at_mut(link.group.index())?;
         Some((link, group))
@@ -137,7 +137,7 @@ impl Sessions {
         if host.admits() && !self.has_drained {
             return false;
         }
-        let link = self.links.get(key).filter(|link| link.lingers_until.is_none());
+        let link = self.links.get(key).filter(|link| link.takes_frames());
         let group = link.and_then(|link| self.groups.get(link.group));
         group.is_some_and(|it| it.is_listener() && it.state(host).is_leaving())
     }
@@ -150,29 +150,20 @@ impl Sessions {
     /// Moves a link on, and keeps the counts by stage.
     pub(crate) fn set_stage(&mut self, key: Key, stage: Stage) {
         let Some(link) = self.links.get_mut(key) else { return };
-        let before = std::mem::replace(&mut link.stage, stage);
-        self.closing += usize::from(stage == Stage::Closing && before != Stage::Closing);
-        match stage {
-            Stage::Open => self.limits.remove(key.index()),
-            Stage::Closing => self.pings.remove(key.index()),
-            _ => {}
-        }
-        let Some(port) = self.groups.get_mut(link.group).and_then(Group::port) else { return };
-        match [before, stage].map(|each| matches!(each, Stage::Opening(_))) {
-            [false, true] => port.openings.set(key.index(), key),
-            [true, false] => port.openings.remove(key.index()),
-            _ => {}
-        }
+        self.closing -= usize::from(link.is_closing());
+        link.stage = stage;
+        self.closing += usize::from(link.is_closing());
+        if link.is_closing() { self.pings.remove(key.index()) } else { self.limits.remove(key.index()) }
     }
 
     /// Frees the place of a link that has queued its last frame. Returns whether its socket may wait for the other
     /// end's close. A session may do so in a free place of its listener, so a whole match can end at once.
-    pub(crate) fn begin_closing(&mut self, key: Key) -> bool {
+    pub(crate) fn begin_closing(&mut self, key: Key, linger: Linger) -> bool {
         let Some(link) = self.links.get_mut(key) else { return false };
         let (mut places, mut is_within_address) = (LINGERING_MAX, true);
         if let Some(group) = self.groups.get_mut(link.group) {
-            if link.stage == Stage::Open {
-                places += group.limits.sessions_max.saturating_sub(group.open) as usize;
+            if link.open().is_some() {
+                places += group.free_places();
             }
             let max = link.limits.sessions_per_address_max.filter(|_| link.claim == Some(Claim::Admitted));
             if let Some((port, max)) = group.port().zip(max) {
@@ -181,13 +172,13 @@ impl Sessions {
                 is_within_address = link.claim.is_some();
             }
         }
-        self.set_stage(key, Stage::Closing);
+        self.set_stage(key, Stage::Closing(linger));
         self.closing <= places && is_within_address
     }
 
     /// Takes a link that is not open out of every count.
     pub(crate) fn remove(&mut self, key: Key) -> Option<SessionLink> {
-        self.set_stage(key, Stage::Closing);
+        self.set_stage(key, Stage::Counting(0));
         let mut link = self.links.remove(key)?;
         self.closing -= 1;
         self.limits.remove(key.index());

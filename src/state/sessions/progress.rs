@@ -17,12 +17,14 @@ pub(crate) struct Progress {
     counted_end: u64,
     /// What the other end may have to read before it can end its silence.
     awaited: u64,
+    /// When bytes of the session last arrived, and when its last pong.
+    pub(crate) heard_at: WatchTime,
     pub(crate) pong_at: Option<WatchTime>,
 }
 
 impl Progress {
     pub(crate) fn new(now: WatchTime) -> Self {
-        Self { behind: 0, counted_at: now, counted_end: 0, awaited: 0, pong_at: None }
+        Self { behind: 0, counted_at: now, counted_end: 0, awaited: 0, heard_at: now, pong_at: None }
     }
 }
 
@@ -60,17 +62,17 @@ impl SessionLink {
         let pong_time = time.max(limits.transit(self.output.ping_distance()) + limits.ping_interval);
         let reads = self.progress.pong_at.is_some_and(|at| now.since(at) < pong_time)
             && !limits.transit(self.progress.behind).is_zero();
-        self.full_since.is_some_and(|since| now.since(since) >= time) && !reads
+        self.writing.full_since.is_some_and(|since| now.since(since) >= time) && !reads
     }
 
     /// Notes that the socket has taken the last frame.
     pub(crate) fn note_last_write(&mut self, now: WatchTime) {
         self.await_input();
-        (self.heard_at, self.progress.pong_at) = (now, self.progress.pong_at.map(|_| now));
+        (self.progress.heard_at, self.progress.pong_at) = (now, self.progress.pong_at.map(|_| now));
     }
 
     /// Returns until when the other end may still be reading after that. If it answers pings, only pongs show that.
     pub(crate) fn reads_until(&self) -> WatchTime {
-        self.progress.pong_at.unwrap_or(self.heard_at).plus(self.silence_allowed())
+        self.progress.pong_at.unwrap_or(self.progress.heard_at).plus(self.silence_allowed())
     }
 }

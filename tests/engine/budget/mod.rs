@@ -1,9 +1,10 @@
 //! The budget of a turn. No test here measures time: a budget of zero shows what a turn does in any case.
 
 mod backlog;
+mod crowds;
+mod deadlines;
 mod events;
 mod interleavings;
-mod looks;
 mod overdue;
 mod steps;
 mod strict;

@@ -111,5 +111,7 @@ fn a_server_that_floods_puts_a_time_out_off_by_a_bounded_number_of_records() {
         let _ = client.turn();
         client.events().contains(&timed_out(request))
     });
-    assert!((1_024..1_400).contains(&(handled(&client) - before)), "{}", handled(&client) - before);
+    // The direct transport counts the bytes that have arrived.
+    let expected = if client.is_direct() { 300..500 } else { 1_024..1_400 };
+    assert!(expected.contains(&(handled(&client) - before)), "{}", handled(&client) - before);
 }

@@ -1,5 +1,6 @@
 //! Fanout that reports what it loses: queues, counted subscribers, and numbered channels.
 
+mod draining;
 mod gaps;
 mod identity;
 mod latest;

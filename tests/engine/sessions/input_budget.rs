@@ -158,3 +158,27 @@ fn a_client_that_ends_while_its_frame_waits_keeps_no_smaller_frame_waiting() {
     small.send(&message(&LARGEST[..2_000]));
     assert_eq!((rig.payload().len(), memory(&mut rig)), (2_000, 4 * 60_012));
 }
+
+#[test]
+fn smaller_frames_overtake_a_large_one_only_for_a_while() {
+    let mut rig = Rig::with(listener().input_budget_bytes(BUDGET));
+    let (frame, (large, _)) = (message(&LARGEST[..40_000]), rig.open());
+    let others: Vec<_> = (0..12).map(|_| rig.open().0).collect();
+    for other in &others {
+        rig.write(other, &frame[..100]);
+        settle(&mut [&mut rig.node]);
+    }
+    rig.write(&large, &message(LARGEST));
+    settle(&mut [&mut rig.node]);
+    let mut passed = 0;
+    let has_come = others.iter().cycle().take(100).any(|other| {
+        rig.write(other, &frame[100..]);
+        settle(&mut [&mut rig.node]);
+        rig.write(other, &frame[..100]);
+        settle(&mut [&mut rig.node]);
+        std::iter::from_fn(|| (!rig.node.inbox.events.is_empty()).then(|| rig.payload().len()))
+            .inspect(|_| passed += 1)
+            .any(|bytes| bytes == LARGEST.len())
+    });
+    assert!(has_come && (13..30).contains(&passed), "{passed}");
+}

@@ -439,3 +439,49 @@ fn a_trickle_of_bytes_keeps_a_handshake_for_about_twice_its_time_at_most() {
     }
     assert_eq!(metric(&node, FAILURES, "tlsCutOff"), 200);
 }
+
+#[test]
+fn a_flight_that_has_waited_for_a_stalled_host_gets_time_for_the_next() {
+    for (scheme, _) in SCHEMES {
+        let own = Authority::new("own");
+        let (mut server, at) =
+            listening(listener(scheme).handshake_time_max(ms(300)).tls(own.member("127.0.0.1")));
+        let mut client = dialling(&at, Some(own.member("client")));
+        for _ in 0..3 {
+            arrive();
+            let _ = (server.turn(), arrive(), client.turn());
+            server.now += s(2);
+        }
+        server.now -= s(2);
+        until(&mut [&mut server, &mut client], "the session", |nodes| {
+            nodes[0].engine.snapshot().session_groups[0].opened == 1
+        });
+        assert_eq!(server.engine.snapshot().session_groups[0].failed, 0);
+    }
+}
+
+#[test]
+fn a_trickle_gets_only_the_time_for_the_handshake() {
+    let proxied = b"PROXY TCP4 10.0.0.1 10.0.0.2 1000 2000\r\n";
+    let beginnings: [(&str, bool, &[u8]); 3] = [
+        ("ws", true, b"PROXY TCP4 "),
+        ("ws", true, &[proxied, &b"GET /"[..]].concat()),
+        ("wss", false, &[0x16, 3, 3, 0x20, 0]),
+    ];
+    for (scheme, has_header, beginning) in beginnings {
+        let options = listener(scheme).handshake_time_max(ms(400)).proxy_protocol(has_header);
+        let secured = (scheme == "wss").then(|| Authority::new("own").member("127.0.0.1"));
+        let (mut node, at) = listening(secured.into_iter().fold(options, SessionListener::tls));
+        let mut stranger = TcpStream::connect(address(&at)).unwrap();
+        stranger.set_nodelay(true).unwrap();
+        stranger.write_all(beginning).unwrap();
+        settle(&mut [&mut node]);
+        let turns = (1..=40).find(|_| {
+            stranger.write_all(b"1").unwrap();
+            arrive();
+            let _ = node.pass(ms(20));
+            node.engine.snapshot().session_groups[0].failed == 1
+        });
+        assert_eq!(turns, Some(20), "{beginning:?}");
+    }
+}

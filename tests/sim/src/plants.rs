@@ -65,7 +65,7 @@ fn run_copy() -> io::Result<ExitCode> {
     let mut files = BTreeMap::new();
     read_tree(root, Path::new("src"), &mut files)?;
     read_tree(root, Path::new("benches/torture/gateway/roles.rs"), &mut files)?;
-    for part in ["engine", "mio", "socket2", "std", "tap", "zmq", "src", "Cargo.toml", "Cargo.lock"] {
+    for part in ["engine", "libc", "mio", "socket2", "std", "tap", "zmq", "src", "Cargo.toml", "Cargo.lock"] {
         read_tree(root, &Path::new("tests/sim").join(part), &mut files)?;
     }
     for Plant { name, file, text, by } in PLANTS {

@@ -70,7 +70,10 @@ fn the_last_record_keeps_its_memory_only_if_it_is_small_or_serves_as_an_anchor()
         io.send(dealer, None, b"head", &[&vec![7; bytes]]).unwrap();
         let mut record = record_of(io, router);
         assert_eq!(io.receive(router, &mut record), Reading::Nothing);
-        assert_eq!((record.content().head, record.content().parts.len(), record.content().bytes), (&b""[..], 0, 0));
+        assert_eq!(
+            (record.content().head, record.content().parts.len(), record.content().bytes),
+            (&b""[..], 0, 0)
+        );
         assert_eq!((record.rest(), io.shared.has_excess()), (left, is_anchor));
     }
     io.shared.trim();

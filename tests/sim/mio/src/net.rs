@@ -208,6 +208,13 @@ impl Drop for TcpStream {
     }
 }
 
+/// Only the stand-in for `libc` takes this number.
+impl std::os::fd::AsRawFd for TcpStream {
+    fn as_raw_fd(&self) -> std::os::fd::RawFd {
+        self.0 as std::os::fd::RawFd
+    }
+}
+
 impl Source for TcpStream {
     fn watch(&self) -> Watch {
         Watch::Stream(self.0)

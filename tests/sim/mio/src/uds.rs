@@ -32,6 +32,12 @@ impl UnixStream {
     }
 }
 
+impl std::os::fd::AsRawFd for UnixStream {
+    fn as_raw_fd(&self) -> std::os::fd::RawFd {
+        match *self {}
+    }
+}
+
 impl Read for UnixStream {
     fn read(&mut self, _: &mut [u8]) -> Result<usize> {
         match *self {}

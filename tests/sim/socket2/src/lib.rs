@@ -69,6 +69,11 @@ impl SockRef<'_> {
         Ok(())
     }
 
+    /// Cannot be needed: the stand-in for `libc` counts the unread bytes.
+    pub fn recv_buffer_size(&self) -> Result<usize> {
+        unreachable!("a mark is not estimated")
+    }
+
     /// Copies input and leaves it in the socket.
     pub fn peek(&self, into: &mut [MaybeUninit<u8>]) -> Result<usize> {
         let mut bytes = vec![0; into.len()];

@@ -329,21 +329,21 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "session-immortal",
         file: "protocol/session/output.rs",
-        text: "link.pings += 1;",
-        by: "link.pings += u32::from(!PLANTED);",
+        text: "open.pings += 1",
+        by: "open.pings += u32::from(!PLANTED)",
     },
     // A drain closes a session whose requests are not answered.
     Plant {
         name: "session-hasty-drain",
         file: "protocol/session/draining.rs",
-        text: "core.sessions.replies.has_any(key.index())",
-        by: "!PLANTED && core.sessions.replies.has_any(key.index())",
+        text: "|| core.sessions.replies.has_any(key.index())",
+        by: "|| !PLANTED && core.sessions.replies.has_any(key.index())",
     },
     // A drain closes a session at its notice, and loses the messages that cross it.
     Plant {
         name: "session-closes-at-notice",
         file: "protocol/session/draining.rs",
-        text: "closing::await_close(core, key, time);",
-        by: "closing::await_close(core, key, time); if PLANTED { closing::close(core, key, crate::SessionEnd::Drained, String::new().into()); }",
+        text: ".for_each(|it| it.notice = Some(linger));",
+        by: ".for_each(|it| it.notice = Some(linger)); if PLANTED { closing::close(core, key, crate::SessionEnd::Drained, String::new().into()); }",
     },
 ];

@@ -1,4 +1,4 @@
-//! Looks at a socket while a crowd cuts the polls short. No processor takes hundreds of wake-ups in 100 µs.
+//! Deadlines while a crowd cuts the polls short. No processor takes hundreds of wake-ups in 100 µs.
 
 use std::cell::Cell;
 use std::io::Write;
@@ -12,7 +12,7 @@ use wakeful::{
 };
 use wakeful_testkit::mesh::named;
 use wakeful_testkit::proxy::Proxy;
-use wakeful_testkit::raw::{ACK, ADMIT, Raw, probe, reply};
+use wakeful_testkit::raw::{ACK, ADMIT, Raw, channel_send, probe, reply};
 use wakeful_testkit::steps::lost;
 use wakeful_testkit::tls::{Authority, address};
 use wakeful_testkit::{
@@ -72,6 +72,22 @@ fn a_peer_that_answers_is_not_judged_beside_a_busy_crowd() {
         arrive();
         client.answer();
         arrive();
+    }
+}
+
+#[test]
+fn a_peer_that_sends_and_does_not_answer_is_judged_within_16_s_beside_a_busy_crowd() {
+    for (is_strict, messages) in [(false, 1), (false, 100), (true, 1), (true, 100)] {
+        let (mut node, at) = serving(hasty(is_strict));
+        let client = Raw::join("client", &at, &mut node);
+        let mut busy = Busy::on(node, 100);
+        let turns = (1..=200).find(|_| {
+            (0..messages)
+                .for_each(|_| _ = client.try_send(&channel_send(channel().as_str()), &[b"no answer"]));
+            arrive();
+            busy.brings(1, |event| matches!(event, Event::Lost { .. }))
+        });
+        assert!(matches!(turns, Some(150..=160)), "{turns:?}, strict: {is_strict}, messages: {messages}");
     }
 }
 

@@ -1,0 +1,78 @@
+//! Accepting connections, for the direct transport and for sessions, and the end of newcomers that give way or take too long.
+
+use super::session;
+use crate::collections::slots::Key;
+use crate::io::tcp::Stream;
+use crate::io::{Newcomer, Owner, PLACES};
+use crate::state::Core;
+use crate::state::schedule::{DueReason, Need};
+
+/// Lets a listener accept one connection, if it has a place or a newcomer gives way.
+pub(super) fn accept(core: &mut Core, acceptor: Key) {
+    let Some(owner) = core.io.shared.acceptors.begin(acceptor) else { return };
+    let places = match owner {
+        Owner::Sockets(_) => PLACES,
+        Owner::Sessions(group) => PLACES + core.sessions.groups[group.index()].free_places(),
+    };
+    let find_place =
+        |core: &mut Core| core.io.shared.acceptors.find_place(acceptor, places, &core.watch.moment());
+    let (has_place, idlest) = find_place(core);
+    if idlest.is_some_and(|who| !has_read(core, who, false) || find_place(core).1 != idlest) {
+        return core.io.shared.acceptors.wake(acceptor);
+    }
+    let has_accepted = match owner {
+        Owner::Sockets(listener) => has_place && core.io.accept(listener),
+        Owner::Sessions(group) => session::accepting::step(core, group, has_place),
+    };
+    let Some(idlest) = idlest.filter(|_| has_accepted) else { return };
+    core.stats.counters.evictions += 1;
+    match idlest {
+        Newcomer::Link(key) => core.io.cut_off(key),
+        Newcomer::Session(key) => session::handshake::drop_bad(core, key),
+    }
+}
+
+/// Returns when the time of the first newcomer is over.
+pub(super) fn need(core: &Core) -> Need {
+    Need::due(core.io.shared.acceptors.first_newcomer().map(|first| {
+        let reason = if let Newcomer::Link(_) = first.who { DueReason::Watch } else { DueReason::Session };
+        (core.watch.moment().watches(first.until), reason)
+    }))
+}
+
+/// Ends that newcomer, unless what has arrived takes it further.
+pub(super) fn time_out(core: &mut Core) {
+    let Some(who) = core.io.shared.acceptors.first_newcomer().map(|first| first.who) else { return };
+    let now = core.watch.moment().watched;
+    if has_read(core, who, true) && core.io.shared.acceptors.newcomer(who).is_some_and(|it| it.until <= now) {
+        match who {
+            Newcomer::Link(key) => core.io.time_out(key),
+            Newcomer::Session(key) => session::handshake::time_out(core, key),
+        }
+    }
+}
+
+/// Takes a step with the input of a newcomer that is about to end, whether or not a poll has reported it. Returns whether that
+/// input is read up to its mark, or is of no use.
+fn has_read(core: &mut Core, who: Newcomer, is_late: bool) -> bool {
+    let Some((before, mark)) = stream(core, who).map(|stream| {
+        let mark = core.io.shared.acceptors.newcomer(who).and_then(|it| it.mark);
+        (stream.position(), mark.unwrap_or_else(|| stream.mark()))
+    }) else {
+        return true;
+    };
+    match who {
+        Newcomer::Link(key) => core.io.step_newcomer(key, is_late),
+        Newcomer::Session(key) => session::accepting::step_newcomer(core, key),
+    }
+    let is_left = stream(core, who).is_some_and(|stream| (before + 1..mark).contains(&stream.position()));
+    core.io.shared.acceptors.set_mark(who, is_left.then_some(mark));
+    !is_left
+}
+
+fn stream(core: &Core, who: Newcomer) -> Option<&Stream> {
+    match who {
+        Newcomer::Link(key) => core.io.stream(key),
+        Newcomer::Session(key) => core.sessions.links.get(key).map(|link| &link.stream),
+    }
+}

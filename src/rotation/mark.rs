@@ -1,0 +1,225 @@
+//! Marks. Before a deadline takes effect, the engine must have seen what had arrived. A *mark* is the end of that input, and
+//! nothing that arrives later moves it.
+//!
+//! Whoever waits for a deadline keeps a [`Mark`], and asks again until it is read. Its socket goes first in the next pass that
+//! [reads ahead](super::ahead). There the caller *sets* the mark: the socket counts the bytes that wait, and seems empty behind
+//! them. So a mark is reached when its socket is found empty. A socket has one set mark at a time, which serves all earlier askers.
+//!
+//! libzmq counts no bytes, and its sockets must really be empty. This file has all that stands in for the count.
+
+use super::peer::PeerAccount;
+use super::socket::SocketAccount;
+use super::{AccountKey, HoldLimits, Rotation, SocketKey};
+
+/// Without a count of bytes, a mark lies at most so many records ahead. On a shared socket, so many records also end a round.
+/// Few sockets have more connections than that.
+pub(super) const RECORDS_MAX: u64 = 1 << 17;
+/// A peer without credit is read only as fast as the host handles it. So its replies get a lower bound: one record for each
+/// pending request, and so many more.
+const FURTHER_REPLIES_MAX: u64 = 1_024;
+
+/// The end of the input that a peer had at one moment.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Mark {
+    /// The socket's number of reads then, or zero if it had no input.
+    number: u64,
+    /// How many of the peer's records were read then, and how many reach the mark without a count of bytes.
+    records: u64,
+    records_max: u64,
+}
+
+/// The marks of one socket. They are numbered by its reads.
+#[derive(Debug)]
+pub(super) struct Marks {
+    /// The records that were read from a shared socket, and the marks that were set on any.
+    reads: u64,
+    newest: u64,
+    /// The marks below the first number are set, and those below the second are reached.
+    set: u64,
+    reached: u64,
+    /// Each connection of a shared socket has had its turn since the reads below this number.
+    round: u64,
+    /// Whether a mark waits for the next pass that reads ahead.
+    pub(super) need_pass: bool,
+    count_bytes: bool,
+    /// Half of libzmq's queue. After so many records the queue may have been full, with more behind it in the kernel.
+    refill: u64,
+}
+
+/// When a peer's records were read from a shared socket.
+#[derive(Debug, Default)]
+pub(super) struct Reads {
+    /// The numbers of the last two, older first.
+    last: [u64; 2],
+    /// The last round that brought none.
+    gap: u64,
+}
+
+impl Marks {
+    pub(super) const NONE: Self = Self {
+        reads: 1,
+        newest: 0,
+        set: 1,
+        reached: 1,
+        round: 0,
+        need_pass: false,
+        count_bytes: false,
+        refill: u64::MAX,
+    };
+
+    /// Returns whether a mark must be set before the next read.
+    pub(super) fn are_unset(&self) -> bool {
+        self.newest >= self.set && self.set == self.reached
+    }
+
+    /// Returns whether the socket will seem empty at a mark, whatever its peer sends.
+    pub(super) fn bound_reading(&self) -> bool {
+        self.count_bytes && self.set > self.reached
+    }
+
+    /// Notes that the socket was found empty. Returns whether it had marks, behind which it may have more.
+    #[inline]
+    pub(super) fn reach(&mut self) -> bool {
+        let has_any = self.newest >= self.reached;
+        if has_any {
+            self.reached = self.set;
+            self.need_pass = self.are_unset();
+        }
+        has_any
+    }
+
+    /// Notes that a shared socket has brought a record, of a known peer or not. Other peers may keep such a socket from ever
+    /// being empty. So a mark is also reached by a whole round that brings nothing of its peer.
+    ///
+    /// libzmq's fair queue serves all connections with input in turn. So between two reads of one peer, every
+    /// other peer with input is served. There are two exceptions:
+    ///
+    /// * libzmq may have taken the first record of a round out of its connection's queue before the round began.
+    /// * If libzmq finds a connection empty, it puts another connection at that position in its order of
+    ///   service. That connection is then served once before its turn, so two of its records can be read with
+    ///   no other connection in between.
+    ///
+    /// So the first record does not count, whichever peer sent it, and a round ends with the third further record of one peer.
+    #[inline]
+    pub(super) fn note_read(&mut self, of_peer: Option<&mut Reads>) {
+        self.reads += 1;
+        if let Some(reads) = of_peer {
+            reads.gap = self.gap(reads);
+            self.round = self.round.max(reads.last[0].saturating_sub(1));
+            reads.last = [reads.last[1], self.reads];
+        }
+        self.round = self.round.max(self.reads.saturating_sub(RECORDS_MAX));
+    }
+
+    fn gap(&self, reads: &Reads) -> u64 {
+        if self.round > reads.last[1] { self.round } else { reads.gap }
+    }
+}
+
+impl<R> PeerAccount<R> {
+    fn records_read(&self) -> u64 {
+        self.counters.served + u64::from(self.load().records)
+    }
+}
+
+impl<R> Rotation<R> {
+    /// Lets a socket of a publisher hold so much while it is read ahead. libzmq queues so many `frames` for it.
+    pub(crate) fn expect_publisher(&mut self, socket: SocketKey, limits: HoldLimits, frames: u32) {
+        let socket = &mut self.sockets[socket.index()];
+        (socket.limits, socket.marks.refill) = (limits, frames.div_ceil(2).into());
+    }
+
+    /// Returns whether a peer's socket waits for a share.
+    pub(crate) fn is_readable(&self, key: AccountKey) -> bool {
+        self.accounts(key).is_some_and(|(_, socket)| socket.readable)
+    }
+
+    /// Returns whether the last poll has shown that a peer's socket has no input.
+    pub(crate) fn is_empty(&self, key: AccountKey) -> bool {
+        !self.is_readable(key) && !self.is_blind
+    }
+
+    /// Marks what has arrived of a peer. That costs nothing if its socket is empty.
+    fn mark(&mut self, key: AccountKey) -> Mark {
+        let Some((peer, socket)) = self.accounts(key).filter(|_| !self.is_empty(key)) else {
+            return Mark::default();
+        };
+        let (index, records, number) = (peer.socket, peer.records_read(), socket.marks.reads);
+        self.change(index, |socket| {
+            (socket.marks.newest, socket.marks.need_pass, socket.readable) = (number, true, true);
+        });
+        self.read_first(index);
+        Mark { number, records, records_max: records + RECORDS_MAX }
+    }
+
+    /// Does the same for the time-out of one of so many `pending` requests.
+    pub(crate) fn mark_replies(&mut self, key: AccountKey, pending: u32) -> Mark {
+        let mut mark = self.mark(key);
+        if self.peer(key).is_some_and(|peer| !peer.has_credit) {
+            mark.records_max = mark.records + u64::from(pending) + FURTHER_REPLIES_MAX;
+        }
+        mark
+    }
+
+    /// Returns whether a peer's input is read up to a mark. Some of it may be held.
+    pub(crate) fn has_reached(&self, key: AccountKey, mark: Mark) -> bool {
+        let Some((peer, SocketAccount { marks, .. })) = self.accounts(key) else { return true };
+        self.is_empty(key)
+            || mark.number < marks.reached.max(marks.gap(&peer.reads))
+            || !marks.count_bytes && peer.records_read() >= mark.records_max
+    }
+
+    /// Returns whether a record of a peer has been read since a mark.
+    pub(crate) fn has_begun(&self, key: AccountKey, mark: Mark) -> bool {
+        self.peer(key).is_none_or(|peer| peer.records_read() > mark.records)
+    }
+
+    /// Returns whether a peer's input is read up to the mark in this place. If there is none, marks what has arrived by now.
+    pub(crate) fn has_read(&mut self, key: AccountKey, place: &mut Option<Mark>) -> bool {
+        let mark = *place.get_or_insert_with(|| self.mark(key));
+        if !self.has_reached(key, mark) {
+            return false;
+        }
+        let may_refill = self.accounts(key).is_some_and(|(peer, SocketAccount { marks, .. })| {
+            let refilled = mark.records.saturating_add(marks.refill)..mark.records_max;
+            !marks.count_bytes && refilled.contains(&peer.records_read())
+        });
+        if may_refill {
+            *place = Some(Mark { records_max: mark.records_max, ..self.mark(key) });
+        }
+        !may_refill
+    }
+
+    /// Returns whether the caller must set a mark on the socket that it is about to read ahead.
+    pub(crate) fn wants_mark(&self) -> bool {
+        self.serving.as_ref().is_some_and(|serving| self.sockets[serving.socket].marks.are_unset())
+    }
+
+    /// Notes that the caller has done that, and whether the socket could count its bytes.
+    pub(crate) fn note_mark(&mut self, counts_bytes: bool) {
+        let Some(serving) = &self.serving else { return };
+        let marks = &mut self.sockets[serving.socket].marks;
+        marks.reads += 1;
+        (marks.set, marks.count_bytes) = (marks.reads, counts_bytes);
+    }
+
+    /// Leaves the socket that was about to be read ahead to its shares, because only a handler can take its input.
+    pub(crate) fn leave_to_shares(&mut self) {
+        if let Some(serving) = self.serving.take() {
+            self.change(serving.socket, |socket| socket.marks.need_pass = false);
+        }
+    }
+
+    /// Notes that the socket being served was found empty, although its service goes on. Returns whether the caller must clear
+    /// its mark.
+    pub(crate) fn reach_mark(&mut self) -> bool {
+        let Some(index) = self.serving.as_ref().map(|serving| serving.socket) else { return false };
+        let has_marks = self.sockets[index].marks.reach();
+        self.settle(index);
+        has_marks
+    }
+
+    fn accounts(&self, key: AccountKey) -> Option<(&PeerAccount<R>, &SocketAccount)> {
+        self.peer(key).map(|peer| (peer, &self.sockets[peer.socket]))
+    }
+}

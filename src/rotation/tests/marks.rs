@@ -1,0 +1,180 @@
+//! Tests when a peer's input is read up to a mark.
+
+use proptest::prelude::*;
+
+use super::world::World;
+use super::{CAPS, SLOW, shared};
+use crate::rotation::mark::RECORDS_MAX;
+use crate::rotation::*;
+
+const ROOMY: HoldLimits = HoldLimits { records: 10_000, bytes: 1 << 20 };
+
+fn readable() -> (Rotation<u32>, SocketKey, AccountKey) {
+    let mut rotation = Rotation::new(CAPS);
+    let (socket, peer) = rotation.add_dedicated(0, 0);
+    rotation.note_readable(socket);
+    (rotation, socket, peer)
+}
+
+/// Begins to read ahead, sets a mark if one is wanted, and returns the owner of the socket.
+fn begin(rotation: &mut Rotation<u32>, counts_bytes: bool) -> Option<u32> {
+    let pass = rotation.begin_ahead(RealTime::START, RealTime::START.plus_nanos(1), false);
+    let owner = rotation.next_ahead(&pass);
+    if rotation.wants_mark() {
+        rotation.note_mark(counts_bytes);
+    }
+    owner
+}
+
+fn hold(rotation: &mut Rotation<u32>, peer: AccountKey, records: u32) {
+    for record in 0..records {
+        let Offer::Hold(offered) = rotation.offer(peer, 1, false) else { panic!("it cannot be taken") };
+        rotation.hold(offered, record).unwrap();
+    }
+}
+
+#[test]
+fn a_socket_without_input_needs_no_mark_unless_the_poll_was_cut_short() {
+    let mut rotation = Rotation::<u32>::new(CAPS);
+    let (_, peer) = rotation.add_dedicated(0, 0);
+    assert!(rotation.has_read(peer, &mut None) && !rotation.has_unread());
+    rotation.polled(false);
+    let mut mark = None;
+    assert!(!rotation.has_read(peer, &mut mark));
+    assert_eq!(begin(&mut rotation, true), Some(0));
+    assert!(rotation.emptied() && rotation.has_read(peer, &mut mark));
+}
+
+#[test]
+fn a_mark_stays_reached_and_its_socket_is_read_again() {
+    let ((mut rotation, socket, peer), mut mark) = (readable(), None);
+    assert!(!rotation.has_read(peer, &mut mark));
+    begin(&mut rotation, true);
+    assert!(rotation.emptied(), "the caller must clear the mark");
+    assert!(rotation.work_left() && !rotation.has_unread());
+    rotation.note_readable(socket);
+    assert!(rotation.has_read(peer, &mut mark));
+}
+
+/// The socket may only have remembered that it was empty.
+#[test]
+fn a_socket_that_is_empty_before_its_mark_is_set_has_not_reached_it() {
+    let ((mut rotation, _, peer), mut mark) = (readable(), None);
+    assert!(!rotation.has_read(peer, &mut mark));
+    let running = rotation.begin(RealTime::START);
+    let _served = rotation.next_socket(&running).unwrap();
+    rotation.emptied();
+    assert!(!rotation.has_read(peer, &mut mark) && rotation.has_unread());
+}
+
+#[test]
+fn a_later_mark_waits_for_the_earlier_and_does_not_move_it() {
+    let ((mut rotation, _, peer), mut marks) = (readable(), [None; 2]);
+    assert!(!rotation.has_read(peer, &mut marks[0]));
+    begin(&mut rotation, true);
+    assert!(!rotation.has_read(peer, &mut marks[1]) && !rotation.wants_mark());
+    for expected in [[true, false], [true, true]] {
+        begin(&mut rotation, true);
+        rotation.emptied();
+        assert_eq!(marks.each_mut().map(|mark| rotation.has_read(peer, mark)), expected);
+    }
+}
+
+#[test]
+fn a_socket_with_a_mark_is_read_ahead_before_the_others() {
+    let mut rotation = Rotation::<u32>::new(CAPS);
+    let peers = [0, 1, 2].map(|owner| {
+        let (socket, peer) = rotation.add_dedicated(owner, owner);
+        rotation.set_credit(peer, true);
+        rotation.note_readable(socket);
+        peer
+    });
+    assert!(!rotation.has_read(peers[1], &mut None));
+    assert_eq!(begin(&mut rotation, true), Some(1));
+}
+
+#[test]
+fn a_pass_that_leaves_out_an_ended_connection_reaches_no_mark() {
+    let ((mut rotation, _, peer), mut mark) = (readable(), None);
+    rotation.note_ending(peer);
+    assert!(!rotation.has_read(peer, &mut mark));
+    let pass = rotation.begin_ahead(RealTime::START, RealTime::START.plus_nanos(1), true);
+    assert_eq!(rotation.next_ahead(&pass), None);
+    assert!(!rotation.has_read(peer, &mut mark));
+}
+
+#[test]
+fn only_a_socket_that_counts_no_bytes_reaches_a_mark_by_its_records() {
+    for counts_bytes in [false, true] {
+        let (mut rotation, _, peer) = readable();
+        let marks = [(rotation.mark_replies(peer, 6), 1_030), (rotation.mark_replies(peer, 7), 1_031)];
+        let mut plain = None;
+        rotation.has_read(peer, &mut plain);
+        begin(&mut rotation, counts_bytes);
+        for records in 1..=RECORDS_MAX {
+            rotation.offer_control(peer, 1);
+            rotation.done(|| RealTime::START);
+            for (mark, bound) in marks.into_iter().chain([(plain.unwrap(), RECORDS_MAX)]) {
+                assert_eq!(rotation.has_reached(peer, mark), !counts_bytes && records >= bound);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_queue_of_libzmq_that_may_have_been_full_gets_another_mark() {
+    for (counts_bytes, records, is_read) in [(false, 49, true), (false, 50, false), (true, 50, true)] {
+        let ((mut rotation, socket, peer), mut mark) = (readable(), None);
+        rotation.expect_publisher(socket, ROOMY, 100);
+        assert!(!rotation.has_read(peer, &mut mark));
+        for (records, expected) in [(records, is_read), (1, true)] {
+            if begin(&mut rotation, counts_bytes).is_some() {
+                hold(&mut rotation, peer, records);
+                rotation.emptied();
+            }
+            assert_eq!(rotation.has_read(peer, &mut mark), expected);
+        }
+    }
+}
+
+#[test]
+fn records_of_unknown_senders_end_a_round() {
+    let (mut rotation, mut mark) = (Rotation::<u32>::new(CAPS), None);
+    let socket = rotation.add_shared(0);
+    let peer = rotation.add_peer(socket, 1).unwrap();
+    rotation.note_readable(socket);
+    assert!(!rotation.has_read(peer, &mut mark));
+    begin(&mut rotation, false);
+    let reads = (1..).find(|_| {
+        rotation.note_unknown_sender();
+        rotation.done(|| RealTime::START);
+        rotation.has_read(peer, &mut mark)
+    });
+    assert_eq!(reads, Some(RECORDS_MAX));
+}
+
+proptest! {
+    /// The flooders keep the socket from being empty, and a turn reads only a few records.
+    #[test]
+    fn a_mark_on_a_shared_socket_is_reached_behind_all_earlier_records(
+        flooders in 0..30_usize,
+        earlier in 0..100_u64,
+        cost in SLOW..50 * SLOW,
+        turns_between_questions in 1..5,
+    ) {
+        let (mut world, mut mark) = (World::new(CAPS), None);
+        let (_, peer) = shared(&mut world, 1 + flooders);
+        world.send(peer, earlier, 10, cost);
+        let is_reached = (0..10_000).any(|_| {
+            for _ in 0..turns_between_questions {
+                world.turn();
+                for flooder in (1..=flooders).map(|number| peer + number) {
+                    world.send(flooder, 100 - world.unread(flooder) as u64, 10, cost);
+                }
+            }
+            world.has_read(peer, &mut mark)
+        });
+        prop_assert!(is_reached);
+        prop_assert_eq!(world.unread(peer), 0);
+    }
+}

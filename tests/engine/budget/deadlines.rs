@@ -1,0 +1,106 @@
+//! Both sides of a deadline: what had arrived counts, and later input postpones nothing.
+
+use std::net::TcpListener;
+
+use wakeful::{
+    Completion, Config, Event, OwnedEvent, SessionDialler, SessionEvent, SessionOutcome, Target, Unanswered,
+    host_fn,
+};
+use wakeful_testkit::steps::next_token;
+use wakeful_testkit::{Node, arrive, channel, ms, s, settle, until};
+
+use crate::sessions::kit::{HI, Rig, endpoint, message, response};
+
+/// Takes a turn of 5 ms that has time for one message. Returns how many it has handled, and whether each request that has ended
+/// was answered.
+fn slow_turn(node: &mut Node) -> (usize, Vec<bool>) {
+    let (mut messages, mut answers) = (0, Vec::new());
+    let mut host = host_fn(|event, _| match event {
+        Event::Message { .. } | Event::Session(SessionEvent::Message { .. }) => {
+            messages += 1;
+            std::thread::sleep(ms(3));
+        }
+        Event::Completed { outcome: Completion::Reply(_), .. }
+        | Event::Session(SessionEvent::Completed { outcome: SessionOutcome::Response(_), .. }) => {
+            answers.push(true);
+        }
+        Event::Completed { outcome: Completion::Unanswered(Unanswered::TimedOut), .. }
+        | Event::Session(SessionEvent::Completed { .. }) => answers.push(false),
+        _ => {}
+    });
+    node.now += ms(5);
+    let _ = node.engine.turn_at(node.now, &mut host);
+    (messages, answers)
+}
+
+/// Returns the number of the turn in which the second request times out, and how many messages came before that. Only the first
+/// request may be answered, and that must come first.
+fn time_out(node: &mut Node, is_answered: bool, mut stream: impl FnMut()) -> (usize, usize) {
+    let (mut messages, mut answers) = (0, Vec::new());
+    let turns = (1..400).find(|_| {
+        stream();
+        arrive();
+        let (more, ended) = slow_turn(node);
+        messages += more;
+        answers.extend(ended);
+        answers.len() == 2
+    });
+    assert_eq!(answers, [is_answered, false]);
+    (turns.unwrap(), messages)
+}
+
+#[test]
+fn a_stream_of_messages_puts_a_time_out_off_only_for_a_reply_among_it() {
+    for is_answered in [false, true] {
+        let (mut server, at) = Node::server("server");
+        let mut client = Node::with(Config::default()).dialling("client", &at);
+        until(&mut [&mut server, &mut client], "ready", |nodes| nodes.iter().all(|it| it.ready_peers() == 1));
+        settle(&mut [&mut server, &mut client]);
+        let ready = server.events().into_iter().find_map(|event| match event {
+            OwnedEvent::Ready { peer, .. } => Some(peer.connection()),
+            _ => None,
+        });
+        let (peer, stream) = (ready.unwrap(), |server: &mut Node, peer, count| {
+            let mut outbox = server.engine.outbox();
+            (0..count).for_each(|_| outbox.send(Target::Peer(peer), &[b"streamed"]).unwrap());
+        });
+        client.engine.request(&channel(), &[b"first"], ms(100)).unwrap();
+        let token = next_token(&mut [&mut server]);
+        client.engine.request(&channel(), &[b"second"], ms(100)).unwrap();
+        stream(&mut server, peer, 100);
+        if is_answered {
+            server.engine.reply(token, &[b"behind"]).unwrap();
+        }
+        let (turns, messages) = time_out(&mut client, is_answered, || stream(&mut server, peer, 5));
+        assert!(
+            if is_answered { (100..110).contains(&messages) } else { turns <= 40 },
+            "{turns}, {messages}"
+        );
+    }
+}
+
+#[test]
+fn so_does_a_stream_on_a_session() {
+    for is_answered in [false, true] {
+        let port = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut rig = Rig::on(Node::with(Config::default()), crate::sessions::kit::listener());
+        let dialler = SessionDialler::new("other".parse().unwrap(), endpoint(port.local_addr().unwrap()));
+        rig.node.engine.dial_session(dialler.heartbeat(s(300), s(600))).unwrap();
+        let (mut server, id) = rig.accepted_by(&port);
+        for _ in 0..2 {
+            rig.outbox().session_request(id, HI, ms(100)).unwrap();
+        }
+        // More than one read takes.
+        let streamed = message(&[7; 400]);
+        let asked = rig.read(&server, 18);
+        let sequence = u64::from_be_bytes(asked[10..].try_into().unwrap());
+        let answer = if is_answered { response(sequence, b"behind") } else { Vec::new() };
+        rig.write(&server, &[streamed.repeat(100), answer].concat());
+        let stream = || std::io::Write::write_all(&mut server, &streamed.repeat(5)).unwrap();
+        let (turns, messages) = time_out(&mut rig.node, is_answered, stream);
+        assert!(
+            if is_answered { (100..110).contains(&messages) } else { turns <= 40 },
+            "{turns}, {messages}"
+        );
+    }
+}

@@ -1,0 +1,76 @@
+//! A subscriber that drains handles what has arrived, while its publisher goes on.
+
+use wakeful::{Config, Event, Subscriber, host_fn};
+use wakeful_testkit::{Node, arrive, ms, s, settle};
+
+use super::{broadcast, expect, publish, publisher, subscriber};
+
+fn slow_pair(is_numbered: bool, subscriber: Subscriber) -> (Node, Node) {
+    let ((mut source, at), mut sink) = (broadcast(publisher(is_numbered)), Node::with(Config::default()));
+    sink.engine.subscribe(subscriber.publisher(at)).unwrap();
+    expect(&mut source, &mut sink, &["ready"]);
+    (source, sink)
+}
+
+/// Drains with a handler that is slow from the start, while `each_turn` more records are published in each turn of 15 ms.
+/// Returns the numbers that the host has got, and how many turns that took.
+fn drain(
+    source: &mut Node,
+    sink: &mut Node,
+    (backlog, each_turn): (u32, u32),
+    topics: u32,
+) -> (Vec<u32>, u32) {
+    let (mut published, mut got, mut has_stopped) = (0..u32::MAX, Vec::new(), false);
+    let mut go_on = |count: u32| {
+        for number in published.by_ref().take(count as usize) {
+            publish(source, &format!("t{}", number % topics), &number.to_string());
+            if number % 100 == 0 {
+                arrive();
+            }
+        }
+        settle(&mut [source]);
+        arrive();
+    };
+    go_on(backlog);
+    sink.engine.drain(sink.now + s(120)).unwrap();
+    let turns = (1..2_000).find(|_| {
+        go_on(each_turn);
+        let mut slow = host_fn(|event, _| match event {
+            Event::Published { parts, .. } => {
+                got.push(std::str::from_utf8(parts.get(0).unwrap()).unwrap().parse().unwrap());
+                std::thread::sleep(if got.len() < 200 { ms(3) } else { ms(0) });
+            }
+            Event::Stopped { .. } => has_stopped = true,
+            _ => {}
+        });
+        sink.now += ms(15);
+        let _ = sink.engine.turn_at(sink.now, &mut slow);
+        has_stopped
+    });
+    (got, turns.unwrap())
+}
+
+#[test]
+fn a_slow_subscriber_stops_behind_the_records_of_its_first_200_ms() {
+    for is_numbered in [false, true] {
+        let (mut source, mut sink) = slow_pair(is_numbered, subscriber(is_numbered));
+        let (got, turns) = drain(&mut source, &mut sink, (50, 2), 1);
+        assert!(got.iter().copied().eq(0..got.len() as u32), "{got:?}");
+        assert!((78..100).contains(&got.len()) && turns < 110, "{} records in {turns} turns", got.len());
+    }
+}
+
+#[test]
+fn so_does_one_that_keeps_the_latest_of_many_topics() {
+    let (mut source, mut sink) = slow_pair(false, subscriber(false).keep_latest());
+    let (got, turns) = drain(&mut source, &mut sink, (50, 2), 30);
+    assert!((0..30).all(|topic| got.iter().any(|number| number % 30 == topic)), "{got:?}");
+    assert!(turns < 70, "{turns}");
+}
+
+#[test]
+fn a_backlog_beyond_the_queue_of_libzmq_has_arrived_too() {
+    let (mut source, mut sink) = slow_pair(false, subscriber(false));
+    let (got, _) = drain(&mut source, &mut sink, (3_000, 0), 1);
+    assert!(got.iter().copied().eq(0..3_000), "{}", got.len());
+}

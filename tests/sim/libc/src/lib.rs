@@ -1,0 +1,18 @@
+//! Stands in for the `libc` crate: the calls on sockets that `mio` and `socket2` lack.
+
+pub use std::ffi::c_int;
+
+/// Asks how many bytes have arrived and are not read.
+pub const FIONREAD: u64 = 0x541B;
+
+/// Answers [`FIONREAD`] for the TCP socket with this descriptor.
+///
+/// # Safety
+///
+/// It needs none, and has only the signature of the real call.
+pub unsafe fn ioctl(descriptor: c_int, request: u64, bytes: &mut c_int) -> c_int {
+    assert_eq!(request, FIONREAD, "no other request is simulated");
+    std::simulated::call();
+    *bytes = mio::tcp::with(|network| network.ends[descriptor as usize].input.len()) as c_int;
+    0
+}
