@@ -491,9 +491,11 @@ impl<R> Rotation<R> {
     }
 
     /// Ends the socket's service, because the engine is discarding a record with too many frames, or has read only
-    /// ZMTP commands. Reading ahead goes on, because records may lie behind that.
+    /// ZMTP commands. Reading ahead goes on if a mark bounds it.
     pub(crate) fn passed_over(&mut self) {
-        if !self.is_reading_ahead() {
+        if self.serving.as_ref().is_some_and(|it| it.is_ahead && self.sockets[it.socket].marks.bound_reading()) {
+            self.metered = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
+        } else {
             self.stop(Stop::PassedOver);
         }
     }

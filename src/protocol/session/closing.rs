@@ -163,6 +163,7 @@ pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) -> Linger {
     let (now, moment) = (core.clock_now(), core.watch.moment());
     core.sessions.set_limit(key, now.plus(LINGER));
     let link = &mut core.sessions.links[key.index()];
+    link.reading.forget_mark();
     if link.output.is_empty() {
         link.note_last_write(moment.watched);
     }
