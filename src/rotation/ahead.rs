@@ -4,7 +4,7 @@
 
 use super::serve::Serving;
 use super::socket::{SocketAccount, Stop};
-use super::{AccountKey, Rotation, SocketKey};
+use super::{AccountKey, HoldLimits, Rotation, SocketKey};
 use crate::clock::{ClockTime, RealTime};
 
 /// A socket is read ahead until it is empty. A peer with credit could keep it from that with control records. So it goes behind
@@ -41,6 +41,11 @@ impl<R> Rotation<R> {
     /// Lets a dedicated socket be read ahead until [`set_credit`](Self::set_credit). A handshake needs no handler.
     pub(crate) fn expect_greeting(&mut self, socket: SocketKey) {
         self.sockets[socket.index()].is_opening = true;
+    }
+
+    /// Lets the socket of a publisher hold so much while it is read ahead.
+    pub(crate) fn expect_publisher(&mut self, socket: SocketKey, limits: HoldLimits) {
+        self.sockets[socket.index()].limits = limits;
     }
 
     /// Notes that the connection of this peer has ended behind its unread input.

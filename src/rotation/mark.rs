@@ -9,7 +9,7 @@
 
 use super::peer::PeerAccount;
 use super::socket::SocketAccount;
-use super::{AccountKey, HoldLimits, Rotation, SocketKey};
+use super::{AccountKey, Rotation};
 
 /// Without a count of bytes, a mark lies at most so many records ahead. On a shared socket, so many records also end a round.
 /// Few sockets have more connections than that.
@@ -42,8 +42,6 @@ pub(super) struct Marks {
     /// Whether a mark waits for the next pass that reads ahead.
     pub(super) need_pass: bool,
     count_bytes: bool,
-    /// Half of libzmq's queue. After so many records the queue may have been full, with more behind it in the kernel.
-    refill: u64,
 }
 
 /// When a peer's records were read from a shared socket.
@@ -56,16 +54,8 @@ pub(super) struct Reads {
 }
 
 impl Marks {
-    pub(super) const NONE: Self = Self {
-        reads: 1,
-        newest: 0,
-        set: 1,
-        reached: 1,
-        round: 0,
-        need_pass: false,
-        count_bytes: false,
-        refill: u64::MAX,
-    };
+    pub(super) const NONE: Self =
+        Self { reads: 1, newest: 0, set: 1, reached: 1, round: 0, need_pass: false, count_bytes: false };
 
     /// Returns whether a mark must be set before the next read.
     pub(super) fn are_unset(&self) -> bool {
@@ -123,12 +113,6 @@ impl<R> PeerAccount<R> {
 }
 
 impl<R> Rotation<R> {
-    /// Lets a socket of a publisher hold so much while it is read ahead. libzmq queues so many `frames` for it.
-    pub(crate) fn expect_publisher(&mut self, socket: SocketKey, limits: HoldLimits, frames: u32) {
-        let socket = &mut self.sockets[socket.index()];
-        (socket.limits, socket.marks.refill) = (limits, frames.div_ceil(2).into());
-    }
-
     /// Returns whether a peer's socket waits for a share.
     pub(crate) fn is_readable(&self, key: AccountKey) -> bool {
         self.accounts(key).is_some_and(|(_, socket)| socket.readable)
@@ -177,17 +161,7 @@ impl<R> Rotation<R> {
     /// Returns whether a peer's input is read up to the mark in this place. If there is none, marks what has arrived by now.
     pub(crate) fn has_read(&mut self, key: AccountKey, place: &mut Option<Mark>) -> bool {
         let mark = *place.get_or_insert_with(|| self.mark(key));
-        if !self.has_reached(key, mark) {
-            return false;
-        }
-        let may_refill = self.accounts(key).is_some_and(|(peer, SocketAccount { marks, .. })| {
-            let refilled = mark.records.saturating_add(marks.refill)..mark.records_max;
-            !marks.count_bytes && refilled.contains(&peer.records_read())
-        });
-        if may_refill {
-            *place = Some(Mark { records_max: mark.records_max, ..self.mark(key) });
-        }
-        !may_refill
+        self.has_reached(key, mark)
     }
 
     /// Returns whether the caller must set a mark on the socket that it is about to read ahead.

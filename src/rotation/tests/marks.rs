@@ -7,8 +7,6 @@ use super::{CAPS, SLOW, shared};
 use crate::rotation::mark::RECORDS_MAX;
 use crate::rotation::*;
 
-const ROOMY: HoldLimits = HoldLimits { records: 10_000, bytes: 1 << 20 };
-
 fn readable() -> (Rotation<u32>, SocketKey, AccountKey) {
     let mut rotation = Rotation::new(CAPS);
     let (socket, peer) = rotation.add_dedicated(0, 0);
@@ -24,13 +22,6 @@ fn begin(rotation: &mut Rotation<u32>, counts_bytes: bool) -> Option<u32> {
         rotation.note_mark(counts_bytes);
     }
     owner
-}
-
-fn hold(rotation: &mut Rotation<u32>, peer: AccountKey, records: u32) {
-    for record in 0..records {
-        let Offer::Hold(offered) = rotation.offer(peer, 1, false) else { panic!("it cannot be taken") };
-        rotation.hold(offered, record).unwrap();
-    }
 }
 
 #[test]
@@ -117,22 +108,6 @@ fn only_a_socket_that_counts_no_bytes_reaches_a_mark_by_its_records() {
             for (mark, bound) in marks.into_iter().chain([(plain.unwrap(), RECORDS_MAX)]) {
                 assert_eq!(rotation.has_reached(peer, mark), !counts_bytes && records >= bound);
             }
-        }
-    }
-}
-
-#[test]
-fn a_queue_of_libzmq_that_may_have_been_full_gets_another_mark() {
-    for (counts_bytes, records, is_read) in [(false, 49, true), (false, 50, false), (true, 50, true)] {
-        let ((mut rotation, socket, peer), mut mark) = (readable(), None);
-        rotation.expect_publisher(socket, ROOMY, 100);
-        assert!(!rotation.has_read(peer, &mut mark));
-        for (records, expected) in [(records, is_read), (1, true)] {
-            if begin(&mut rotation, counts_bytes).is_some() {
-                hold(&mut rotation, peer, records);
-                rotation.emptied();
-            }
-            assert_eq!(rotation.has_read(peer, &mut mark), expected);
         }
     }
 }
