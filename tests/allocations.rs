@@ -280,3 +280,42 @@ fn a_peer_of_the_direct_transport_that_has_fallen_idle_takes_less_than_4_kib() {
     println!("an idle peer takes {each} bytes");
     assert!((1..4096).contains(&each), "{each} bytes");
 }
+
+/// Returns the growth of a paused server's heap, and the windows that it has granted to senders of messages of this size.
+fn heap_and_windows(senders: usize, size: usize) -> (u64, u64) {
+    let (mut nodes, payload, mut heap) = (Nodes::new(senders), vec![7; size], 0);
+    let mut step = |nodes: &mut Nodes| {
+        nodes.now += Duration::from_millis(5);
+        let ((server, host), clients) = nodes.all.split_first_mut().unwrap();
+        for (engine, host) in clients {
+            let mut outbox = engine.outbox();
+            while outbox.send(&nodes.channel, &[&payload]).is_ok() {}
+            drop(outbox);
+            let _ = engine.turn_at(nodes.now, host);
+        }
+        heap += allocation_counter::measure(|| _ = server.turn_at(nodes.now, host)).bytes_current;
+    };
+    let sum = |nodes: &Nodes, of: fn(&wakeful::FlowStatus) -> u64| -> u64 {
+        nodes.all[0].0.snapshot().connections.iter().map(|connection| of(&connection.flow)).sum()
+    };
+    (0..30).for_each(|_| step(&mut nodes));
+    nodes.all[0].0.set_pressure(Pressure::Paused);
+    let mut unhandled = u64::MAX;
+    while std::mem::replace(&mut unhandled, sum(&nodes, |flow| flow.unhandled)) != unhandled {
+        (0..10).for_each(|_| step(&mut nodes));
+    }
+    (heap.unsigned_abs(), sum(&nodes, |flow| flow.receive_window))
+}
+
+#[test]
+fn a_paused_host_takes_little_more_memory_than_the_windows_that_it_has_granted() {
+    transport::pin(Transport::Direct);
+    for size in [1024, 4200, 70_000] {
+        let (heap, windows) = heap_and_windows(40, size);
+        // The spare read buffers come on top.
+        assert!(
+            (windows / 2..windows + windows / 8 + (5 << 20)).contains(&heap),
+            "{size}: {heap} for {windows}"
+        );
+    }
+}

@@ -18,7 +18,7 @@ const SMALL_BYTES_MAX: usize = 32 << 20;
 const LARGE_BYTES_MAX: usize = 128 << 20;
 const READ_BYTES_MAX: usize = 16 << 20;
 /// The most read buffers of one size.
-const READ_SPARES_MAX: usize = 64;
+const READ_SPARES_MAX: usize = 16;
 /// This much stays even if it is not used.
 const IDLE_BYTES: usize = 1 << 20;
 /// One step frees so many bytes. A buffer counts as at least a thirty-second of that.

@@ -42,7 +42,7 @@ pub(crate) struct Inbound {
 }
 
 /// The remainder of a pack.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Rest {
     /// The byte at which its first record begins.
     at: usize,
@@ -262,38 +262,42 @@ impl Inbound {
         self.rest.unwrap_or_else(|| Walk::of_one(self.content()).rest())
     }
 
-    /// Returns whether a copy takes much less memory. A small frame keeps a whole read buffer alive.
+    /// Returns whether copies take much less memory. A small frame keeps a whole read buffer alive. And the packs of the direct transport
+    /// have all sizes, so spare buffers would fit them badly.
     pub(crate) fn is_worth_copying(&self) -> bool {
         let record = self.content();
         let is_small = record.bytes < record.parts.len().max(1) * COPIES_BYTES / 2;
         is_small && !record.is_truncated && u16::try_from(record.head.len()).is_ok()
+            || self.framed.is_some() && self.is_opened()
     }
 
-    /// Replaces the content by a copy of the records that are left in `other`.
-    pub(crate) fn copy_from(&mut self, other: &Self, pool: &mut Pool) {
+    /// Replaces the content by an empty buffer for copies. Records of so many packed `bytes` fill it.
+    pub(super) fn begin_copies(&mut self, bytes: usize, pool: &mut Pool) {
         self.clear();
-        self.copies = pool.take_exact(COPIES_BYTES.max(pack::FIRST_AT + other.left().bytes as usize));
+        self.copies = pool.take_exact(pack::FIRST_AT + COPIES_BYTES.next_multiple_of(bytes));
         self.copies.extend_from_slice(&pack::BEGINNING);
         self.rest = Some(Rest { at: pack::FIRST_AT, records: 0, bytes: 0 });
-        self.append(other);
     }
 
-    /// Appends a copy of the records that are left in `other`. Returns false unless this holds copies and has
-    /// room for them.
-    pub(crate) fn append(&mut self, other: &Self) -> bool {
-        let left = other.left();
-        let has_room =
-            !self.copies.is_empty() && self.copies.len() + left.bytes as usize <= self.copies.capacity();
-        let Some(rest) = self.rest.as_mut().filter(|_| has_room) else { return false };
-        if other.rest.is_some() {
-            self.copies.extend_from_slice(&other.pack()[left.at..]);
+    /// Moves as many of the records that are left in `other` as fit behind the copies here. Returns them.
+    pub(crate) fn append(&mut self, other: &mut Self) -> Rest {
+        let (room, mut moved) = (self.copies.capacity() - self.copies.len(), other.left());
+        if moved.bytes > room as u64 {
+            let mut walk = other.walk();
+            while walk.is_pack() && walk.end - moved.at <= room && walk.go_on() {}
+            let left = walk.rest();
+            (moved.records, moved.bytes) = (moved.records - left.records, moved.bytes - left.bytes);
+            other.rest = other.rest.and(Some(left));
+        }
+        let Some(rest) = self.rest.as_mut().filter(|_| moved.records > 0) else { return Rest::default() };
+        if other.is_opened() {
+            self.copies.extend_from_slice(&other.pack()[moved.at..][..moved.bytes as usize]);
         } else {
             let record = other.content();
             pack::put(&mut self.copies, record.head, &record.parts.slices());
         }
-        rest.records += left.records;
-        rest.bytes += left.bytes;
-        true
+        (rest.records, rest.bytes) = (rest.records + moved.records, rest.bytes + moved.bytes);
+        moved
     }
 
     /// Prepares a handled record for reuse: frees its frames if they have more than `bytes_max` bytes.

@@ -2,6 +2,7 @@
 
 use super::inbound::Inbound;
 use crate::collections::pool::Pool;
+use crate::wire::pack;
 
 /// The most records that are kept for reuse, each with the messages of libzmq that it had. Their bytes are the pool's.
 const SPARES_MAX: usize = 256;
@@ -37,10 +38,11 @@ impl Records {
         std::mem::replace(place, self.spares.pop().unwrap_or_default())
     }
 
-    /// Returns a copy of the record that was just read, with room for further small records.
+    /// Moves the first records that are left of the frame just read to a buffer for copies. That may have room for further ones.
     pub(crate) fn copy(&mut self, pool: &mut Pool) -> Inbound {
-        let mut copy = self.spares.pop().unwrap_or_default();
-        copy.copy_from(&self.inbound, pool);
+        let (mut copy, first) = (self.spares.pop().unwrap_or_default(), *self.inbound.walk().record());
+        copy.begin_copies(pack::packed_bytes(first.bytes, first.parts.len()), pool);
+        copy.append(&mut self.inbound);
         copy
     }
 

@@ -127,17 +127,13 @@ impl<R> Hold<R> {
         self.load.add(load);
     }
 
-    /// Lets `append` add records with this load to the last piece. Returns whether it did.
-    pub(super) fn extend(&mut self, load: Load, append: impl FnOnce(&mut R) -> bool) -> bool {
-        let Some(Piece { content: Some(content), load: last, .. }) = self.pieces.back_mut() else {
-            return false;
-        };
-        let is_added = append(content);
-        if is_added {
-            last.add(load);
-            self.load.add(load);
-        }
-        is_added
+    /// Lets `append` add records to the last piece. Returns their load.
+    pub(super) fn extend(&mut self, append: impl FnOnce(&mut R) -> Load) -> Option<Load> {
+        let last = self.pieces.back_mut()?;
+        let load = append(last.content.as_mut()?);
+        last.load.add(load);
+        self.load.add(load);
+        Some(load)
     }
 
     pub(super) fn first(&self) -> Option<&R> {

@@ -466,23 +466,14 @@ impl<R> Rotation<R> {
         Ok(())
     }
 
-    /// Lets `append` add the offered records to the last piece in the hold of a peer with credit. A piece costs the same
-    /// memory however small it is, so many small frames would take far more than the window says.
-    pub(crate) fn extend_hold(
-        &mut self,
-        offered: Offered,
-        load: Load,
-        append: impl FnOnce(&mut R) -> bool,
-    ) -> Result<(), Offered> {
-        let Some(peer) = peer_mut(&mut self.peers, offered.peer).filter(|peer| peer.has_credit) else {
-            return Err(offered);
-        };
-        if !peer.hold.as_mut().is_some_and(|hold| hold.extend(load, append)) {
-            return Err(offered);
-        }
-        peer.counters.held += u64::from(load.records);
-        self.report.held += load.records;
-        Ok(())
+    /// Lets `append` add offered records to the last piece in the hold of a peer with credit, and returns how many. A piece costs the
+    /// same memory however small it is, so many small frames would take far more than the window says.
+    pub(crate) fn extend_hold(&mut self, offered: Offered, append: impl FnOnce(&mut R) -> Load) -> u32 {
+        let Some(peer) = peer_mut(&mut self.peers, offered.peer) else { return 0 };
+        let records = peer.hold.as_mut().and_then(|hold| hold.extend(append)).map_or(0, |load| load.records);
+        peer.counters.held += u64::from(records);
+        self.report.held += records;
+        records
     }
 
     /// Drops the record just offered instead of holding it. The socket's service ends, as with a full hold.
@@ -493,7 +484,11 @@ impl<R> Rotation<R> {
     /// Ends the socket's service, because the engine is discarding a record with too many frames, or has read only
     /// ZMTP commands. Reading ahead goes on if a mark bounds it.
     pub(crate) fn passed_over(&mut self) {
-        if self.serving.as_ref().is_some_and(|it| it.is_ahead && self.sockets[it.socket].marks.bound_reading()) {
+        if self
+            .serving
+            .as_ref()
+            .is_some_and(|it| it.is_ahead && self.sockets[it.socket].marks.bound_reading())
+        {
             self.metered = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
         } else {
             self.stop(Stop::PassedOver);

@@ -20,7 +20,7 @@ pub(crate) const WINDOW_MIN: u32 = 64 << 10;
 /// How far a sender may exceed its limit after it has said that it closes.
 pub(crate) const CLOSING_ALLOWANCE: u64 = 64 << 20;
 /// The largest pack that this node takes from a peer with credit.
-const PACK_BYTES_MAX: u32 = 256 << 10;
+pub(crate) const PACK_BYTES_MAX: u32 = 256 << 10;
 
 /// The content of the admission extension.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -348,11 +348,15 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
     }
     let load = load_of(records.inbound.left());
     if !(has_credit && core.rotation.has_held(account) && records.inbound.is_worth_copying()) {
-        drop(core.rotation.hold_piece(offered, records.take(core.io.pool()), load));
-    } else if let Err(offered) =
-        core.rotation.extend_hold(offered, load, |last| last.append(&records.inbound))
-    {
-        drop(core.rotation.hold_piece(offered, records.copy(core.io.pool()), load));
+        return drop(core.rotation.hold_piece(offered, records.take(core.io.pool()), load));
+    }
+    let mut moved = core.rotation.extend_hold(offered, |last| load_of(last.append(&mut records.inbound)));
+    while moved < load.records {
+        let copy = records.copy(core.io.pool());
+        let (bytes, load) = (copy.walk().record().bytes as u64, load_of(copy.left()));
+        let Offer::Hold(offered) = core.rotation.offer_more(account, bytes, false) else { return };
+        drop(core.rotation.hold_piece(offered, copy, load));
+        moved += load.records;
     }
 }
 

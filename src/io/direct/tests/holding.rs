@@ -76,8 +76,13 @@ fn held_records_stay_whole_and_in_order_wherever_a_pack_is_left_or_copied() {
                 }
                 if dice.below(4) == 0 || !records.inbound.is_worth_copying() {
                     held.push_back(records.take(&mut pool));
-                } else if !held.back_mut().is_some_and(|last| last.append(&records.inbound)) {
+                    continue;
+                }
+                let mut left = records.inbound.left().records;
+                left -= held.back_mut().map_or(0, |last| last.append(&mut records.inbound).records);
+                while left > 0 {
                     held.push_back(records.copy(&mut pool));
+                    left -= held.back().unwrap().left().records;
                 }
             } else if let Some(first) = held.front_mut() {
                 if !handle(first, if step < 100 { dice.below(12) } else { usize::MAX }, &mut expected) {
