@@ -116,7 +116,7 @@ impl Wire for Memory {
         (!output.is_closed).then_some(before - output.room)
     }
 
-    fn peek(&self) -> Option<usize> {
+    fn peek(&mut self) -> Option<usize> {
         let input = self.input();
         (!input.is_closed || !input.bytes.is_empty()).then_some(input.arrived().min(1))
     }

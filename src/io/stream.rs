@@ -239,9 +239,11 @@ impl Stream {
     }
 
     /// Does the same as [`Stream::read`] on a TCP socket without TLS, but leaves the bytes there.
-    pub(crate) fn peek(&self, into: &mut [u8]) -> Option<usize> {
-        let Family::Tcp(stream) = &self.socket.family else { return None };
-        transfer(|| stream.peek(into))
+    pub(crate) fn peek(&mut self, into: &mut [u8]) -> Option<usize> {
+        self.socket.transfer(|socket| match &socket.family {
+            Family::Tcp(stream) => stream.peek(into),
+            Family::Unix(_) => Ok(0),
+        })
     }
 
     /// Returns how many bytes were read from the socket. Under TLS they are ciphertext.
@@ -396,12 +398,26 @@ impl Socket {
         }
     }
 
-    /// Reads or writes. The system tells of a reset only once, so this notes it.
+    /// Reads or writes.
     #[inline]
     fn transfer(&mut self, mut call: impl FnMut(&mut Self) -> io::Result<usize>) -> Option<usize> {
-        transfer(|| {
-            call(self).inspect_err(|error| self.is_reset |= error.kind() == ErrorKind::ConnectionReset)
-        })
+        loop {
+            match call(self) {
+                Ok(bytes) => return (bytes > 0).then_some(bytes),
+                Err(error) => match self.note_error(error) {
+                    ErrorKind::Interrupted => {}
+                    kind => return (kind == ErrorKind::WouldBlock).then_some(0),
+                },
+            }
+        }
+    }
+
+    /// The system tells of a reset only once, so this notes it.
+    #[inline(never)]
+    #[expect(clippy::needless_pass_by_value, reason = "the callers need no code to drop it")]
+    fn note_error(&mut self, error: io::Error) -> ErrorKind {
+        self.is_reset |= error.kind() == ErrorKind::ConnectionReset;
+        error.kind()
     }
 }
 
@@ -412,13 +428,11 @@ impl Wire for Socket {
         if let Some(memory) = &mut self.memory {
             return memory.read(into);
         }
-        let most = self.mark.saturating_sub(self.position).min(into.len() as u64) as usize;
-        if most == 0 {
-            return Some(0);
-        }
+        let most = (self.mark - self.position).min(into.len() as u64) as usize;
+        let into @ [_, ..] = &mut into[..most] else { return Some(0) };
         let bytes = self.transfer(|socket| match &mut socket.family {
-            Family::Tcp(stream) => stream.read(&mut into[..most]),
-            Family::Unix(stream) => stream.read(&mut into[..most]),
+            Family::Tcp(stream) => stream.read(into),
+            Family::Unix(stream) => stream.read(into),
         })?;
         self.position += bytes as u64;
         Some(bytes)
@@ -434,15 +448,12 @@ impl Wire for Socket {
         written
     }
 
-    fn peek(&self) -> Option<usize> {
+    fn peek(&mut self) -> Option<usize> {
         #[cfg(test)]
-        if let Some(memory) = &self.memory {
+        if let Some(memory) = &mut self.memory {
             return memory.peek();
         }
-        transfer(|| match &self.family {
-            Family::Tcp(stream) => stream.peek(&mut [0]),
-            Family::Unix(_) => self.as_ref().peek(&mut [MaybeUninit::uninit()]),
-        })
+        self.transfer(|socket| socket.as_ref().peek(&mut [MaybeUninit::uninit()]))
     }
 
     fn end_reading(&self) {
@@ -482,18 +493,6 @@ fn unix_address(path: &str) -> io::Result<UnixAddr> {
         Some(name) => <UnixAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name),
         #[cfg(not(target_os = "linux"))]
         Some(_) => Err(ErrorKind::Unsupported.into()),
-    }
-}
-
-#[inline]
-fn transfer(mut call: impl FnMut() -> io::Result<usize>) -> Option<usize> {
-    loop {
-        match call().map_err(|error| error.kind()) {
-            Err(ErrorKind::Interrupted) => {}
-            Err(ErrorKind::WouldBlock) => return Some(0),
-            Ok(0) | Err(_) => return None,
-            Ok(bytes) => return Some(bytes),
-        }
     }
 }
 

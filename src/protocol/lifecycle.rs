@@ -40,6 +40,7 @@ pub(super) const HALF_CLOSED_PAUSE: Duration = Duration::from_millis(25);
 pub(crate) const REJECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Flushes the queue of a connection, and changes its phase if the greeting has left or the transport is gone.
+#[inline]
 pub(crate) fn flush(core: &mut Core, index: ConnectionIx) {
     match egress::flush(core, index) {
         Ok(left) if left.contains(Control::Greeting) => greeting_sent(core, index),

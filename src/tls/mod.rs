@@ -46,7 +46,7 @@ pub(crate) trait Wire {
     fn read(&mut self, into: &mut [u8]) -> Option<usize>;
     fn write_slices(&mut self, slices: &[IoSlice<'_>]) -> Option<usize>;
     /// Returns what a read of one byte would, and takes nothing.
-    fn peek(&self) -> Option<usize>;
+    fn peek(&mut self) -> Option<usize>;
     /// Makes the poller report the end of the input.
     fn end_reading(&self);
 }

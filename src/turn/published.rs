@@ -45,7 +45,10 @@ pub(super) fn serve(
         return serve_latest(core, socket, index, records, host);
     }
     while core.rotation.may_read() {
-        if intake::receive(core, socket, records) {
+        let reading = core.io.receive(socket, &mut records.inbound);
+        if reading != Reading::Record {
+            intake::note_no_record(core, socket, reading);
+        } else {
             handle(core, index, records, host);
         }
         step_done(core);
@@ -116,8 +119,6 @@ fn serve_latest(
             is_emptied = false;
             match core.io.receive(socket, &mut records.inbound) {
                 Reading::Record => keep(core, index, records),
-                Reading::PassedOver => core.rotation.passed_over(),
-                Reading::Unfinished => core.rotation.note_part(),
                 // The least turn has one step, so that must also deliver.
                 Reading::Nothing if core.table.get(index).is_some_and(Connection::has_latest) => {
                     is_emptied = true;
@@ -126,7 +127,7 @@ fn serve_latest(
                     }
                     deliver_latest(core, index, records, host);
                 }
-                Reading::Nothing => intake::emptied(core, socket),
+                other => intake::note_no_record(core, socket, other),
             }
         }
         step_done(core);

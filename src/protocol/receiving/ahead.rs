@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::intake::{self, Handler};
 use super::records;
 use crate::clock::RealTime;
-use crate::io::{Received, Records, SocketId};
+use crate::io::{Reading, Received, Records, SocketId};
 use crate::protocol::closing::scan;
 use crate::protocol::fanout::subscribing;
 use crate::protocol::{flushing, session};
@@ -64,8 +64,11 @@ fn read_published(core: &mut Core, socket: SocketId, index: ConnectionIx, record
         return core.rotation.leave_to_shares();
     }
     while core.rotation.may_read() {
-        if intake::receive(core, socket, records)
-            && (core.rotation.has_held(account) || subscribing::open_frame(core, index, &mut records.inbound))
+        let reading = core.io.receive(socket, &mut records.inbound);
+        if reading != Reading::Record {
+            intake::note_no_record(core, socket, reading);
+        } else if core.rotation.has_held(account)
+            || subscribing::open_frame(core, index, &mut records.inbound)
         {
             if let Offer::Hold(offered) = core.rotation.offer(account, records.inbound.left().bytes, false) {
                 let load = intake::load_of(records.inbound.left());

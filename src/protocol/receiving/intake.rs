@@ -119,7 +119,10 @@ pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, hand
     }
     let mut is_first = true;
     while core.rotation.may_read() {
-        if receive(core, socket, records) {
+        let reading = core.io.receive(socket, &mut records.inbound);
+        if reading != Reading::Record {
+            note_no_record(core, socket, reading);
+        } else {
             let from = only.or_else(|| routes::sender(core, index, &mut records.inbound));
             let is_last = records.inbound.is_last();
             offer(core, index, from, records, handler);
@@ -136,23 +139,14 @@ pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, hand
     }
 }
 
-/// Receives from the socket that is being served. Returns whether a record has come, and otherwise tells the rotation why not.
-#[inline]
-pub(crate) fn receive(core: &mut Core, socket: SocketId, records: &mut Records) -> bool {
-    match core.io.receive(socket, &mut records.inbound) {
-        Reading::Record => return true,
+/// Tells the rotation why the socket that is being served has brought no record.
+#[inline(never)]
+pub(crate) fn note_no_record(core: &mut Core, socket: SocketId, reading: Reading) {
+    match reading {
         Reading::PassedOver => core.rotation.passed_over(),
         Reading::Unfinished => core.rotation.note_part(),
-        Reading::Nothing => emptied(core, socket),
-    }
-    false
-}
-
-/// Ends the service of a socket that is empty, or has reached its mark.
-#[inline(never)]
-pub(crate) fn emptied(core: &mut Core, socket: SocketId) {
-    if core.rotation.emptied() {
-        core.io.clear_mark(socket);
+        _ if core.rotation.emptied() => core.io.clear_mark(socket),
+        _ => {}
     }
 }
 
@@ -192,11 +186,11 @@ fn offer(
             &records.inbound.content(),
         );
     };
-    let pack = open_pack(&core.topologies, connection, &records.inbound);
+    let mut pack = open_pack(&core.topologies, connection, &records.inbound);
     let has_credit = connection.has_credit() && !connection.is_fenced();
-    let mut walk = match pack {
+    let walk = match &mut pack {
         Some(walk) => walk,
-        None if has_credit => Walk::of_one(records.inbound.content()),
+        None if has_credit => pack.insert(Walk::of_one(records.inbound.content())),
         None => return offer_plain(core, socket, index, records, handler),
     };
     let (account, left) = (connection.account, walk.rest());
@@ -215,7 +209,7 @@ fn offer(
             return refuse(core, index, left, overrun);
         }
     }
-    if let Some(offered) = handle_share(core, index, &mut walk, handler) {
+    if let Some(offered) = handle_share(core, index, walk, handler) {
         if let Some(rest) = walk.is_pack().then(|| walk.rest()) {
             records.inbound.keep(rest);
         }

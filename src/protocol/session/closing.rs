@@ -17,7 +17,7 @@ use crate::state::sessions::{IN_FLIGHT_BYTES_MAX, InputEnd, Linger, Open, Role, 
 use crate::wire::HostState;
 use crate::wire::session::http::{self, Status};
 use crate::wire::session::websocket::WebSocket;
-use crate::wire::session::{self, CLOSING, CloseReason, Kind, Packet};
+use crate::wire::session::{self, CLOSING, CloseReason};
 
 /// How long a closed session waits for the other end's close, once its last frames could have arrived.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
@@ -154,7 +154,7 @@ pub(super) fn send_notice(core: &mut Core, key: Key, reason: CloseReason, text: 
     }
     let mut payload = core.io.pool().take();
     session::emit_closing(reason, text, &mut payload);
-    output::queue(core, key, Kind::Control, &Packet::new(CLOSING, &payload));
+    output::queue_control(core, key, CLOSING, &payload);
     core.io.pool().give_back(payload);
 }
 

@@ -50,21 +50,21 @@ pub(crate) fn flush_soon(sessions: &mut Sessions, key: Key) {
 /// Appends a frame. Over WebSocket it is one message, which is what existing clients need.
 #[inline]
 pub(super) fn queue(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>) {
-    append(
-        core,
-        key,
-        #[inline]
-        |websocket, out| match websocket {
-            None => session::emit(kind, packet, out),
-            Some(websocket) => {
-                emit_message(websocket, kind, packet, out);
-            }
-        },
-    );
+    append(core, key, |websocket, out| match websocket {
+        None => session::emit(kind, packet, out),
+        websocket => emit_message(websocket, kind, packet, out),
+    });
+}
+
+pub(super) fn queue_control(core: &mut Core, key: Key, name: &str, payload: &[u8]) {
+    append(core, key, |websocket, out| {
+        emit_message(websocket, Kind::Control, &Packet::new(name, payload), out)
+    });
 }
 
 #[inline(never)]
-fn emit_message(websocket: &mut WebSocket, kind: Kind, packet: &Packet<'_>, out: &mut Vec<u8>) {
+fn emit_message(websocket: Option<&mut WebSocket>, kind: Kind, packet: &Packet<'_>, out: &mut Vec<u8>) {
+    let Some(websocket) = websocket else { return session::emit(kind, packet, out) };
     websocket.emit(session::frame_bytes(kind, packet), out, |out| session::emit(kind, packet, out));
 }
 
@@ -235,7 +235,7 @@ pub(super) fn ping(core: &mut Core, key: Key) {
 #[cold]
 pub(super) fn queue_ping(core: &mut Core, key: Key) {
     core.sessions.links[key.index()].output.note_ping();
-    queue(core, key, Kind::Control, &Packet::new(PING, &[]));
+    queue_control(core, key, PING, &[]);
 }
 
 /// Answers a ping, now or when the queue has room. Frames that fill it are a sign of life, too.
@@ -250,7 +250,7 @@ fn pay_pongs(core: &mut Core, key: Key) {
     let owes = |link: &SessionLink| link.open().is_some_and(|open| open.pongs_owed > 0);
     while core.sessions.links.get(key).is_some_and(owes) && has_room(core, key) {
         core.sessions.links[key.index()].open_mut().into_iter().for_each(|open| open.pongs_owed -= 1);
-        queue(core, key, Kind::Control, &Packet::new(PONG, &[]));
+        queue_control(core, key, PONG, &[]);
     }
 }
 
@@ -267,6 +267,7 @@ pub(super) fn append_control(core: &mut Core, key: Key, emit: fn(&mut WebSocket,
 }
 
 /// Counts the memory of a queue against its listener's budget while the socket is full, or the queue waits for its step.
+#[inline(never)]
 fn charge(sessions: &mut Sessions, key: Key) {
     let Some(link) = sessions.links.get_mut(key) else { return };
     let memory = if link.writing.full_since.is_some() || link.writing.is_unflushed {
@@ -353,7 +354,7 @@ pub(super) fn withholds_answer(core: &Core, key: Key) -> bool {
 }
 
 /// Writes once. Returns whether the socket has taken anything.
-#[inline(always)]
+#[inline]
 fn write_front(
     link: &mut SessionLink,
     io: &mut io::Shared,

@@ -72,7 +72,6 @@ pub(crate) fn flush_soon(sending: &mut Sending, connection: &mut Connection) {
 }
 
 /// Sends what can leave the queue of a connection. Returns the control records that have left.
-#[inline]
 pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, TransportLost> {
     let Core { table, io, sending, ends, .. } = core;
     let Some((connection, socket)) =
@@ -148,9 +147,14 @@ impl Progress {
             ends.touch(connection);
         }
         if self.is_cut_short {
-            flush_soon(sending, connection);
+            go_on_soon(sending, connection);
         }
     }
+}
+
+#[cold]
+fn go_on_soon(sending: &mut Sending, connection: &mut Connection) {
+    flush_soon(sending, connection);
 }
 
 #[inline(never)]

@@ -180,7 +180,7 @@ fn fields<'a>(kind: Kind, packet: &Packet<'a>) -> (u8, Option<NonZeroU64>, &'a s
 }
 
 /// Appends a frame. The packet is checked, and its payload fits the length field.
-#[inline]
+#[inline(always)]
 pub(crate) fn emit(kind: Kind, packet: &Packet<'_>, out: &mut Vec<u8>) {
     let (number, sequence, name) = fields(kind, packet);
     let has_metadata = !packet.metadata.is_empty();
