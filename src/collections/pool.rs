@@ -201,7 +201,7 @@ impl Pool {
 
     /// Returns a read buffer of at least `bytes` that nobody shares, or `None` if there is no memory. A new one takes
     /// none until it is written to.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn take_read(&mut self, bytes: usize) -> Option<ReadBuffer> {
         let (class, size) = read_class_of(bytes)?;
         if let Some(spare) = self.read.get_mut(class).and_then(Stack::take) {

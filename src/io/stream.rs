@@ -422,7 +422,7 @@ impl Socket {
 }
 
 impl Wire for Socket {
-    #[inline]
+    #[inline(always)]
     fn read(&mut self, into: &mut [u8]) -> Option<usize> {
         #[cfg(test)]
         if let Some(memory) = &mut self.memory {

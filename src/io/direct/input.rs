@@ -155,7 +155,8 @@ impl Input {
     #[inline(always)]
     fn make_room(&mut self, wanted: usize, size_min: usize, pool: &mut Pool) -> Option<&mut [u8]> {
         if self.buffer.is_none() {
-            return Some(Arc::get_mut(self.buffer.insert(pool.take_read(size_min)?))?);
+            self.buffer = Some(pool.take_read(size_min)?);
+            return Some(Arc::get_mut(self.buffer.as_mut()?)?);
         }
         let have = self.end - self.at;
         let size_min = size_min.max(have + 1);

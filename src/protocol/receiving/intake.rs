@@ -37,9 +37,15 @@ pub(crate) trait Handler {
     }
 }
 
-/// Takes what a poll or a step of `io` has found: events, new connections, and sockets with input. Returns whether that was all.
+/// Takes what a poll or a step of `io` has found: events, new connections, and sockets with input.
+#[inline(never)]
+pub(crate) fn take_input(core: &mut Core) {
+    take_found(core);
+}
+
+/// Returns whether that was all.
 #[inline]
-pub(crate) fn take_input(core: &mut Core) -> bool {
+fn take_found(core: &mut Core) -> bool {
     if core.io.has_news() {
         monitor::drain_events(core);
         newcomers::take_arrivals(core);
@@ -52,7 +58,7 @@ pub(crate) fn take_input(core: &mut Core) -> bool {
 #[inline]
 pub(crate) fn take_poll(core: &mut Core) {
     core.rotation.begin_poll(core.watch.moment().now);
-    let is_complete = take_input(core) && !core.io.has_unpolled();
+    let is_complete = take_found(core) && !core.io.has_unpolled();
     core.rotation.polled(is_complete);
 }
 

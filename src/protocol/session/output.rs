@@ -322,7 +322,7 @@ pub(super) fn flush(core: &mut Core, key: Key) {
     write_queue(core, key, false);
 }
 
-#[inline(always)]
+#[inline]
 fn write_queue(core: &mut Core, key: Key, unlists: bool) {
     let is_withheld = !core.events.is_empty() && withholds_answer(core, key);
     let Some(link) = core.sessions.links.get_mut(key) else { return };
