@@ -68,7 +68,7 @@ impl Acceptors {
     }
 
     /// Starts the time of a newcomer, or sets it anew. A link that was dialled has no `acceptor`.
-    pub(crate) fn enter(&mut self, who: Newcomer, acceptor: Option<Key>, until: WatchTime) {
+    pub(crate) fn set_time(&mut self, who: Newcomer, acceptor: Option<Key>, until: WatchTime) {
         let known = self.newcomer(who);
         let acceptor = known.map(|it| it.acceptor).or(acceptor).unwrap_or(Key::NOTHING);
         self.newcomers.set(who.index(), Entry { until, who, mark: None, acceptor });
@@ -99,7 +99,11 @@ impl Acceptors {
         let since =
             moment.watched.plus(if used > LATENESS_ALLOWED { used.min(WATCH_STEP) } else { Duration::ZERO });
         // Nor was the gap before this turn, in which its last step may have waited until the time was over.
-        self.enter(who, None, if until <= since { since.plus(moment.gap().min(WATCH_STEP)) } else { until });
+        self.set_time(
+            who,
+            None,
+            if until <= since { since.plus(moment.gap().min(WATCH_STEP)) } else { until },
+        );
         if let Some(places) = self.places(acceptor) {
             places.awaited.set(who.index(), (since, who));
         }

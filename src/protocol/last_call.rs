@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use super::transfer::egress;
-use crate::Transport;
 use crate::flow::Control;
 use crate::liveness::PEER_DEADLINE;
 use crate::state::Core;
@@ -49,7 +48,7 @@ pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
         review_at: until,
         mark: None,
         arrived: None,
-        read: connection.ledger.taken,
+        read: core.rotation.records_read(connection.account),
         consumed: connection.window.consumed(),
         is_held_back: false,
     }));
@@ -93,7 +92,7 @@ pub(crate) fn is_earlier_call(connection: &Connection) -> bool {
 
 /// Ends the wait for a peer if its calls have all arrived, or if it has used up its time or its records.
 pub(super) fn review(core: &mut Core, index: ConnectionIx) {
-    let Core { ends, table, rotation, watch, loopback, topologies, tuning, .. } = core;
+    let Core { ends, table, rotation, watch, loopback, topologies, io, .. } = core;
     let (moment, Some(connection)) = (watch.moment(), table.get_mut(index)) else { return };
     let (consumed, has_credit) = (connection.window.consumed(), connection.has_credit());
     let Some(last_call) = &mut connection.calls.last_call else { return };
@@ -111,15 +110,14 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     let waiting = rotation.held_pieces(account) + connection.latest.as_ref().map_or(0, |it| it.len());
     let is_over = moment.watched >= last_call.until && !connection.listed.owed_credit;
     if is_over && last_call.arrived.is_none() && rotation.has_read(account, &mut last_call.mark) {
-        let read = ledger.read.max(ledger.taken + waiting as u64);
+        let read = rotation.records_read(account);
         // After half of libzmq's queue, that may have been full. Its thread then needs a moment to fetch the rest from the kernel.
-        let queue =
-            topologies.subscribing(connection.topology).filter(|_| tuning.transport == Transport::Libzmq);
+        let queue = topologies.subscribing(connection.topology).filter(|_| io.queues_frames());
         if queue.is_some_and(|it| read >= last_call.read + u64::from(it.frames_max.div_ceil(2))) {
             (last_call.until, last_call.mark, last_call.read) =
                 (moment.watched.plus(REVIEW_INTERVAL), None, read);
         } else {
-            last_call.arrived = Some(read);
+            last_call.arrived = Some(ledger.read.max(ledger.taken + waiting as u64));
         }
     }
     let is_handled = last_call.arrived.is_some_and(|arrived| ledger.taken >= arrived || waiting == 0);

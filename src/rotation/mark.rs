@@ -106,13 +106,12 @@ impl Marks {
     }
 }
 
-impl<R> PeerAccount<R> {
-    fn records_read(&self) -> u64 {
-        self.counters.served + u64::from(self.load().records)
-    }
-}
-
 impl<R> Rotation<R> {
+    /// Counts the records of a peer that were handled or are held.
+    pub(crate) fn records_read(&self, key: AccountKey) -> u64 {
+        self.peer(key).map_or(0, |peer| peer.counters.served + u64::from(peer.load().records))
+    }
+
     /// Returns whether a peer's socket waits for a share.
     pub(crate) fn is_readable(&self, key: AccountKey) -> bool {
         self.accounts(key).is_some_and(|(_, socket)| socket.readable)
@@ -128,7 +127,7 @@ impl<R> Rotation<R> {
         let Some((peer, socket)) = self.accounts(key).filter(|_| !self.is_empty(key)) else {
             return Mark::default();
         };
-        let (index, records, number) = (peer.socket, peer.records_read(), socket.marks.reads);
+        let (index, records, number) = (peer.socket, self.records_read(key), socket.marks.reads);
         self.change(index, |socket| {
             (socket.marks.newest, socket.marks.need_pass, socket.readable) = (number, true, true);
         });
@@ -150,12 +149,12 @@ impl<R> Rotation<R> {
         let Some((peer, SocketAccount { marks, .. })) = self.accounts(key) else { return true };
         self.is_empty(key)
             || mark.number < marks.reached.max(marks.gap(&peer.reads))
-            || !marks.count_bytes && peer.records_read() >= mark.records_max
+            || !marks.count_bytes && self.records_read(key) >= mark.records_max
     }
 
     /// Returns whether a record of a peer has been read since a mark.
     pub(crate) fn has_begun(&self, key: AccountKey, mark: Mark) -> bool {
-        self.peer(key).is_none_or(|peer| peer.records_read() > mark.records)
+        self.records_read(key) > mark.records
     }
 
     /// Returns whether a peer's input is read up to the mark in this place. If there is none, marks what has arrived by now.

@@ -468,7 +468,7 @@ impl<R> Rotation<R> {
 
     /// Lets `append` add offered records to the last piece in the hold of a peer with credit, and returns how many. A piece costs the
     /// same memory however small it is, so many small frames would take far more than the window says.
-    pub(crate) fn extend_hold(&mut self, offered: Offered, append: impl FnOnce(&mut R) -> Load) -> u32 {
+    pub(crate) fn extend_hold(&mut self, offered: &Offered, append: impl FnOnce(&mut R) -> Load) -> u32 {
         let Some(peer) = peer_mut(&mut self.peers, offered.peer) else { return 0 };
         let records = peer.hold.as_mut().and_then(|hold| hold.extend(append)).map_or(0, |load| load.records);
         peer.counters.held += u64::from(records);

@@ -45,11 +45,9 @@ pub(super) fn serve(
         return serve_latest(core, socket, index, records, host);
     }
     while core.rotation.may_read() {
-        let reading = core.io.receive(socket, &mut records.inbound);
-        if reading != Reading::Record {
-            intake::note_no_record(core, socket, reading);
-        } else {
-            handle(core, index, records, host);
+        match core.io.receive(socket, &mut records.inbound) {
+            Reading::Record => handle(core, index, records, host),
+            other => intake::note_no_record(core, socket, other),
         }
         step_done(core);
     }

@@ -57,7 +57,7 @@ impl Direct {
         let link = self.links.insert(shared, link, stream).inspect_err(|_| self.links.out.clear()).ok()?;
         self.links.put(shared, link.index());
         listener.opening += 1;
-        shared.acceptors.enter(
+        shared.acceptors.set_time(
             Newcomer::Link(link),
             listener.acceptor(),
             self.moment.watched.plus(OPENING_TIMEOUT),
@@ -98,7 +98,7 @@ impl Direct {
         if self.links.all[key.index()].awaits_dialler {
             self.end(shared, key.index(), Failure::CutOff);
         } else {
-            shared.acceptors.enter(Newcomer::Link(key), None, self.moment.watched.plus(WATCH_STEP));
+            shared.acceptors.set_time(Newcomer::Link(key), None, self.moment.watched.plus(WATCH_STEP));
         }
     }
 

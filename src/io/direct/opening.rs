@@ -149,7 +149,7 @@ impl Direct {
         match self.links.all[index].awaited() {
             Some(Awaited::Decision) => self.await_nobody(shared, index),
             awaited if awaited != before || matches!(stepped, Ok(Some(_))) => {
-                self.await_dialler(shared, index)
+                self.await_dialler(shared, index);
             }
             _ => {}
         }

@@ -126,9 +126,7 @@ pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, hand
     let mut is_first = true;
     while core.rotation.may_read() {
         let reading = core.io.receive(socket, &mut records.inbound);
-        if reading != Reading::Record {
-            note_no_record(core, socket, reading);
-        } else {
+        if reading == Reading::Record {
             let from = only.or_else(|| routes::sender(core, index, &mut records.inbound));
             let is_last = records.inbound.is_last();
             offer(core, index, from, records, handler);
@@ -140,6 +138,8 @@ pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, hand
                 records.inbound.release(core.io.pool());
                 core.rotation.emptied();
             }
+        } else {
+            note_no_record(core, socket, reading);
         }
         step_done(core);
     }
@@ -350,7 +350,7 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
     if !(has_credit && core.rotation.has_held(account) && records.inbound.is_worth_copying()) {
         return drop(core.rotation.hold_piece(offered, records.take(core.io.pool()), load));
     }
-    let mut moved = core.rotation.extend_hold(offered, |last| load_of(last.append(&mut records.inbound)));
+    let mut moved = core.rotation.extend_hold(&offered, |last| load_of(last.append(&mut records.inbound)));
     while moved < load.records {
         let copy = records.copy(core.io.pool());
         let (bytes, load) = (copy.walk().record().bytes as u64, load_of(copy.left()));

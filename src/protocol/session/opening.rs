@@ -57,7 +57,7 @@ pub(super) fn wait_for(core: &mut Core, key: Key, awaited: Awaited) {
         _ => Some(link.limits.handshake_time_max),
     };
     if let Some(time) = time {
-        core.io.shared.acceptors.enter(who, None, core.watch.moment().watched.plus(time));
+        core.io.shared.acceptors.set_time(who, None, core.watch.moment().watched.plus(time));
     }
     core.sessions.set_stage(key, Stage::Opening { awaited, is_queued: false });
     match awaited {

@@ -58,7 +58,7 @@ pub(super) fn queue(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>) 
 
 pub(super) fn queue_control(core: &mut Core, key: Key, name: &str, payload: &[u8]) {
     append(core, key, |websocket, out| {
-        emit_message(websocket, Kind::Control, &Packet::new(name, payload), out)
+        emit_message(websocket, Kind::Control, &Packet::new(name, payload), out);
     });
 }
 

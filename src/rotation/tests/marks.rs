@@ -120,7 +120,7 @@ fn records_of_unknown_senders_end_a_round() {
     rotation.note_readable(socket);
     assert!(!rotation.has_read(peer, &mut mark));
     begin(&mut rotation, false);
-    let reads = (1..).find(|_| {
+    let reads = (1..2 * RECORDS_MAX).find(|_| {
         rotation.note_unknown_sender();
         rotation.done(|| RealTime::START);
         rotation.has_read(peer, &mut mark)

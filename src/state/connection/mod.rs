@@ -107,7 +107,7 @@ pub(crate) struct LastCallWait {
     /// What had arrived at `until`. Once that is read, the number of its last record.
     pub(crate) mark: Option<Mark>,
     pub(crate) arrived: Option<u64>,
-    /// The number of the last record that was read when `until` was set.
+    /// How many records were read when `until` was set.
     pub(crate) read: u64,
     /// How much of the window was consumed when `until` was set.
     pub(crate) consumed: u64,
