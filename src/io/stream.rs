@@ -261,14 +261,11 @@ impl Stream {
         self.socket.position + unread.unwrap_or_else(most) as u64
     }
 
-    /// Lets the stream seem empty behind all that has arrived. It [holds input](Self::holds_input) until the mark is cleared.
-    pub(crate) fn set_mark(&mut self) {
+    /// Lets the stream seem empty so many `more` bytes behind all that has arrived. It [holds input](Self::holds_input) until the
+    /// mark is cleared.
+    pub(crate) fn set_mark(&mut self, more: usize) {
         // One more byte shows the end of the input, or what follows TCP's urgent byte.
-        self.socket.mark = self.mark() + 1;
-    }
-
-    pub(super) fn move_mark(&mut self, bytes: usize) {
-        self.socket.mark = self.socket.mark.saturating_add(bytes as u64);
+        self.socket.mark = self.mark() + 1 + more as u64;
     }
 
     pub(crate) fn clear_mark(&mut self) {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::transfer::egress;
 use crate::flow::Control;
 use crate::liveness::PEER_DEADLINE;
+use crate::rotation::Load;
 use crate::state::Core;
 use crate::state::connection::{Connection, LastCallWait, Side};
 use crate::state::ids::{ConnectionIx, TopologyIx};
@@ -26,11 +27,16 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const UNANSWERED_RECORDS_MAX: u64 = 100_000;
 /// The most records that an answer may announce, besides a full window. The largest send queue holds fewer.
 const ANSWERED_RECORDS_MAX: u64 = 1 << 20;
+/// With so much before a mark, or half of libzmq's queue, the socket may have held back what was sent in time. Then another mark
+/// follows. A fast sender looks the same, so their number is bounded.
+const FULL_BYTES: u64 = 32 << 10;
+const MARKS_MAX: u8 = 32;
 /// How often a wait whose time is over is reviewed, while a backlog keeps it.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Begins to wait for the earlier calls of a peer.
 pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
+    let now = core.watched_now();
     let Some(connection) = core.table.get_mut(index).filter(|each| each.calls.last_call.is_none()) else {
         return;
     };
@@ -39,7 +45,7 @@ pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
         if is_own { connection.ledger.accepted } else { window_end(connection) + UNANSWERED_RECORDS_MAX };
     let is_publisher = core.topologies.subscribing(connection.topology).is_some();
     let time = if is_publisher { QUIET } else { timeout(connection.has_credit(), revision) };
-    let until = core.watch.moment().watched.plus(time);
+    let until = now.plus(time);
     connection.calls.last_call = Some(Box::new(LastCallWait {
         revision,
         last,
@@ -48,7 +54,7 @@ pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
         review_at: until,
         mark: None,
         arrived: None,
-        read: core.rotation.records_read(connection.account),
+        marks: 0,
         consumed: connection.window.consumed(),
         is_held_back: false,
     }));
@@ -110,12 +116,12 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     let waiting = rotation.held_pieces(account) + connection.latest.as_ref().map_or(0, |it| it.len());
     let is_over = moment.watched >= last_call.until && !connection.listed.owed_credit;
     if is_over && last_call.arrived.is_none() && rotation.has_read(account, &mut last_call.mark) {
-        let read = rotation.records_read(account);
-        // After half of libzmq's queue, that may have been full. Its thread then needs a moment to fetch the rest from the kernel.
+        let Load { records, bytes } = rotation.read_since(account, last_call.mark.take().unwrap_or_default());
         let queue = topologies.subscribing(connection.topology).filter(|_| io.queues_frames());
-        if queue.is_some_and(|it| read >= last_call.read + u64::from(it.frames_max.div_ceil(2))) {
-            (last_call.until, last_call.mark, last_call.read) =
-                (moment.watched.plus(REVIEW_INTERVAL), None, read);
+        let was_full = bytes >= FULL_BYTES || queue.is_some_and(|it| records >= it.frames_max.div_ceil(2));
+        last_call.marks = last_call.marks.saturating_add(1);
+        if was_full && last_call.marks < MARKS_MAX {
+            last_call.until = moment.watched.plus(REVIEW_INTERVAL);
         } else {
             last_call.arrived = Some(ledger.read.max(ledger.taken + waiting as u64));
         }

@@ -9,23 +9,23 @@
 
 use super::peer::PeerAccount;
 use super::socket::SocketAccount;
-use super::{AccountKey, Rotation};
+use super::{AccountKey, Load, Rotation};
 
 /// Without a count of bytes, a mark lies at most so many records ahead. On a shared socket, so many records also end a round.
 /// Few sockets have more connections than that.
 pub(super) const RECORDS_MAX: u64 = 1 << 17;
 /// A peer without credit is read only as fast as the host handles it. So its replies get a lower bound: one record for each
 /// pending request, and so many more.
-const FURTHER_REPLIES_MAX: u64 = 1_024;
+const FURTHER_REPLIES_MAX: u32 = 1_024;
 
 /// The end of the input that a peer had at one moment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Mark {
     /// The socket's number of reads then, or zero if it had no input.
     number: u64,
-    /// How many of the peer's records were read then, and how many reach the mark without a count of bytes.
-    records: u64,
-    records_max: u64,
+    /// What was read of the peer then, and how many more records reach the mark without a count of bytes.
+    read: Load,
+    records_max: u32,
 }
 
 /// The marks of one socket. They are numbered by its reads.
@@ -107,9 +107,15 @@ impl Marks {
 }
 
 impl<R> Rotation<R> {
-    /// Counts the records of a peer that were handled or are held.
-    pub(crate) fn records_read(&self, key: AccountKey) -> u64 {
-        self.peer(key).map_or(0, |peer| peer.counters.served + u64::from(peer.load().records))
+    /// Returns what was read of a peer since a mark. Some of it may be held.
+    pub(crate) fn read_since(&self, key: AccountKey, mark: Mark) -> Load {
+        let Some(peer) = self.peer(key) else { return Load::default() };
+        Load {
+            records: (peer.counters.served as u32)
+                .wrapping_add(peer.load().records)
+                .wrapping_sub(mark.read.records),
+            bytes: (peer.counters.bytes + peer.load().bytes).saturating_sub(mark.read.bytes),
+        }
     }
 
     /// Returns whether a peer's socket waits for a share.
@@ -124,22 +130,22 @@ impl<R> Rotation<R> {
 
     /// Marks what has arrived of a peer. That costs nothing if its socket is empty.
     fn mark(&mut self, key: AccountKey) -> Mark {
-        let Some((peer, socket)) = self.accounts(key).filter(|_| !self.is_empty(key)) else {
-            return Mark::default();
-        };
-        let (index, records, number) = (peer.socket, self.records_read(key), socket.marks.reads);
+        let mark =
+            Mark { number: 0, read: self.read_since(key, Mark::default()), records_max: RECORDS_MAX as u32 };
+        let Some((peer, socket)) = self.accounts(key).filter(|_| !self.is_empty(key)) else { return mark };
+        let (index, number) = (peer.socket, socket.marks.reads);
         self.change(index, |socket| {
             (socket.marks.newest, socket.marks.need_pass, socket.readable) = (number, true, true);
         });
         self.read_first(index);
-        Mark { number, records, records_max: records + RECORDS_MAX }
+        Mark { number, ..mark }
     }
 
     /// Does the same for the time-out of one of so many `pending` requests.
     pub(crate) fn mark_replies(&mut self, key: AccountKey, pending: u32) -> Mark {
         let mut mark = self.mark(key);
         if self.peer(key).is_some_and(|peer| !peer.has_credit) {
-            mark.records_max = mark.records + u64::from(pending) + FURTHER_REPLIES_MAX;
+            mark.records_max = pending + FURTHER_REPLIES_MAX;
         }
         mark
     }
@@ -149,12 +155,7 @@ impl<R> Rotation<R> {
         let Some((peer, SocketAccount { marks, .. })) = self.accounts(key) else { return true };
         self.is_empty(key)
             || mark.number < marks.reached.max(marks.gap(&peer.reads))
-            || !marks.count_bytes && self.records_read(key) >= mark.records_max
-    }
-
-    /// Returns whether a record of a peer has been read since a mark.
-    pub(crate) fn has_begun(&self, key: AccountKey, mark: Mark) -> bool {
-        self.records_read(key) > mark.records
+            || !marks.count_bytes && self.read_since(key, mark).records >= mark.records_max
     }
 
     /// Returns whether a peer's input is read up to the mark in this place. If there is none, marks what has arrived by now.

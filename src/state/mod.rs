@@ -21,7 +21,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::clock::{Clock, ClockTime, RealTime, Watch};
+use crate::clock::{Clock, ClockTime, RealTime, WATCH_STEP, Watch, WatchTime};
 use crate::collections::slots::EngineNumber;
 use crate::config::{Config, Tuning};
 use crate::error::RegisterError;
@@ -258,7 +258,13 @@ impl Core {
         self.call_time(None)
     }
 
-    /// Does the same for a call that may have read the clock already.
+    /// Returns the watched time of such a call. The time since the last turn will count as watched.
+    pub(crate) fn watched_now(&self) -> WatchTime {
+        let moment = self.watch.moment();
+        moment.watched.plus(self.clock_now().since(moment.now).min(WATCH_STEP))
+    }
+
+    /// Returns the time of a call that may have read the clock already.
     #[inline]
     pub(crate) fn call_time(&self, read: Option<RealTime>) -> ClockTime {
         read.unwrap_or_else(|| self.clock.now()).as_clock().max(self.watch.moment().now)

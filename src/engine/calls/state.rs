@@ -95,7 +95,9 @@ calls!(
     /// repeat while the peer sends, so a host that pauses often should set a deadline. When the time is over, the host
     /// still gets what has arrived. libzmq does not count that, so there a flood extends it by at most 131,072 records.
     ///
-    /// A subscriber gets at least the records that have arrived 200 ms after this call. Later ones do not prolong the drain.
+    /// A subscriber gets at least the records that have arrived 200 ms after this call. Later ones prolong the drain only
+    /// while they could be a backlog that a full socket has held back: if 32 KiB or half of libzmq's queue have waited, the
+    /// engine takes what has arrived 50 ms later, up to 32 times in all. The same holds for the peers above.
     ///
     /// # Errors
     ///

@@ -319,7 +319,11 @@ impl Direct {
             return;
         };
         link.input.unread = link.input.unread.max(Unread::Maybe);
-        link.stream_mut().map(Stream::set_mark);
+        let (is_after_gap, prefetch_bytes) = (link.gap != self.gaps, link.prefetch_bytes as usize);
+        let Some(stream) = link.stream_mut() else { return };
+        // The mark must not cut a prefetch short.
+        let will_prefetch = is_after_gap && stream.mark() - stream.position() >= transfer::FULL_BYTES as u64;
+        stream.set_mark(if will_prefetch { transfer::PREFETCH_BYTES } else { prefetch_bytes });
     }
 
     #[cold]

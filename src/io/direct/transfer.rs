@@ -24,9 +24,9 @@ const FILTERS_PER_STEP: usize = 64;
 const PING_FILTERS: usize = 16;
 const READ_FILTERS: usize = 4;
 /// A socket that had this many bytes may have been full.
-const FULL_BYTES: usize = 32 << 10;
+pub(super) const FULL_BYTES: usize = 32 << 10;
 /// How far a link reads ahead after a long gap. That covers the default window of TCP.
-const PREFETCH_BYTES: usize = 1 << 20;
+pub(super) const PREFETCH_BYTES: usize = 1 << 20;
 /// What the caller gets in place of bytes that break ZMTP. It ends the connection as after any invalid record.
 const BROKEN: Message = Message { encoded: 0, bytes: 0, last: 0, parts: 0, is_truncated: true };
 
@@ -178,7 +178,6 @@ impl Direct {
                 if std::mem::replace(&mut link.gap, self.gaps) != self.gaps && read >= FULL_BYTES {
                     (link.prefetch_bytes, link.input.unread) =
                         (PREFETCH_BYTES as u32, link.input.unread.max(Unread::Maybe));
-                    link.stream_mut().into_iter().for_each(|stream| stream.move_mark(PREFETCH_BYTES));
                 }
             }
             Filled::Empty => {

@@ -1,5 +1,6 @@
 //! What a subscriber does with the records of a publisher: readiness, filters, and on a numbered channel the gaps.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::io::{Inbound, Reading, Received, Records};
@@ -295,10 +296,14 @@ fn report_unread(core: &mut Core, index: ConnectionIx) {
 /// Notifies the host that a publisher is lost, if it was ready.
 pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     let account = core.table.get(index).and_then(|it| it.source.as_ref().and(Some(it.account)));
+    let mut dropped = BTreeMap::<Vec<u8>, u32>::new();
     while let Some(mut frame) = account.and_then(|account| core.rotation.take_held(account)) {
         if frame.is_opened() || open_frame(core, index, &mut frame) {
-            report_dropped(core, index, frame.content().head, frame.left().records);
+            *dropped.entry(frame.content().head.to_vec()).or_default() += frame.left().records;
         }
+    }
+    for (topic, records) in dropped {
+        report_dropped(core, index, &topic, records);
     }
     let mut spares = Records::default();
     while let Some(record) = take_latest(core, index, &mut spares) {

@@ -81,7 +81,7 @@ fn read_published(core: &mut Core, socket: SocketId, index: ConnectionIx, record
 
 fn read_session(core: &mut Core, index: u32) {
     if core.rotation.wants_mark() {
-        core.sessions.links[index].stream.set_mark();
+        core.sessions.links[index].stream.set_mark(0);
         core.rotation.note_mark(true);
         core.rotation.note_time(core.clock.now());
     }

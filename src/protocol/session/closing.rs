@@ -160,8 +160,8 @@ pub(super) fn send_notice(core: &mut Core, key: Key, reason: CloseReason, text: 
 
 /// Begins the wait for the other end's close. The caller keeps it in the stage of the link.
 pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) -> Linger {
-    let (now, moment) = (core.clock_now(), core.watch.moment());
-    core.sessions.set_limit(key, now.plus(LINGER));
+    let (until, moment) = (core.watched_now().plus(time), core.watch.moment());
+    core.sessions.set_limit(key, core.clock_now().plus(LINGER));
     let link = &mut core.sessions.links[key.index()];
     link.reading.forget_mark();
     if link.output.is_empty() {
@@ -170,8 +170,6 @@ pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) -> Linger {
     if link.is_holding() {
         core.rotation.note_readable(link.socket);
     }
-    // Between turns, the time since the last one will count as watched.
-    let until = moment.watched.plus(time + now.since(moment.now).min(WATCH_STEP));
     Linger { until, leaves_much: link.unread() > LEFTOVER_BYTES_MAX, ..Linger::default() }
 }
 

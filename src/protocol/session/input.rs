@@ -50,6 +50,7 @@ pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
     link.reading.is_rationed =
         link.is_holding() || link.is_closing() || link.limits.input_budget_bytes.is_some();
     link.reading.is_stopped = bytes == 0;
+    link.reading.was_full |= bytes == 0;
     bytes.min(READ_BYTES)
 }
 

@@ -107,7 +107,7 @@ fn has_had_its_input(
         // A login is the first packet, so a stranger's backlog gets only one share.
         SessionEnd::NotLoggedIn => {
             input::has_handled(link, rotation, deadline)
-                || link.reading.mark.is_some_and(|mark| rotation.has_begun(link.account, mark))
+                || link.reading.mark.is_some_and(|mark| rotation.read_since(link.account, mark).records > 0)
         }
         _ => input::has_handled(link, rotation, deadline),
     }

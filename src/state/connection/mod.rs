@@ -107,8 +107,8 @@ pub(crate) struct LastCallWait {
     /// What had arrived at `until`. Once that is read, the number of its last record.
     pub(crate) mark: Option<Mark>,
     pub(crate) arrived: Option<u64>,
-    /// How many records were read when `until` was set.
-    pub(crate) read: u64,
+    /// How many of its marks were read.
+    pub(crate) marks: u8,
     /// How much of the window was consumed when `until` was set.
     pub(crate) consumed: u64,
     /// Whether the host's pause kept the peer's calls back at the last review.

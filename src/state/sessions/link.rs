@@ -127,7 +127,7 @@ pub(crate) struct Reading {
     /// What had arrived at a deadline, and that deadline.
     pub(crate) mark: Option<Mark>,
     pub(crate) marked_for: WatchTime,
-    /// Whether a read has filled its buffer since the last mark, so that the socket may have been full.
+    /// Whether a read has filled its buffer or was stopped since the last mark, so that the socket may have been full.
     pub(crate) was_full: bool,
 }
 

@@ -1,7 +1,9 @@
 //! A subscriber that drains handles what has arrived, while its publisher goes on.
 
+use std::time::Instant;
+
 use wakeful::{Config, Event, Subscriber, host_fn};
-use wakeful_testkit::{Node, arrive, ms, s, settle};
+use wakeful_testkit::{Node, arrive, ms, s, settle, transport};
 
 use super::{broadcast, expect, publish, publisher, subscriber};
 
@@ -73,4 +75,49 @@ fn a_backlog_beyond_the_queue_of_libzmq_has_arrived_too() {
     let (mut source, mut sink) = slow_pair(false, subscriber(false));
     let (got, _) = drain(&mut source, &mut sink, (3_000, 0), 1);
     assert!(got.iter().copied().eq(0..3_000), "{}", got.len());
+}
+
+#[test]
+fn so_has_one_that_a_full_socket_has_held_back() {
+    let (mut source, mut sink) = slow_pair(false, subscriber(false));
+    let (mut got, large) = (0, "x".repeat(100_000));
+    (0..80).for_each(|_| publish(&mut source, "t", &large));
+    sink.engine.drain(sink.now + s(120)).unwrap();
+    // The host takes one record in each turn.
+    let turns = (0..2_000).find(|_| {
+        let mut has_stopped = false;
+        settle(&mut [&mut source]);
+        arrive();
+        sink.now += ms(15);
+        let mut slow = host_fn(|event, _| {
+            got += usize::from(matches!(event, Event::Published { .. }));
+            has_stopped |= matches!(event, Event::Stopped { .. });
+            std::thread::sleep(ms(3));
+        });
+        let _ = sink.engine.turn_at(sink.now, &mut slow);
+        has_stopped
+    });
+    assert_eq!((got, turns.is_some()), (80, true));
+}
+
+#[test]
+fn a_short_queue_loses_no_backlog_and_prolongs_the_drain_only_by_its_marks() {
+    let (mut source, mut sink) = slow_pair(false, subscriber(false).queue_records_max(4));
+    let (got, turns) = drain(&mut source, &mut sink, (30, 2), 1);
+    // Each of 32 marks takes up to five turns, which bring two records each.
+    assert!(got.len() >= 58 && turns < 100 + 32 * 5 * 2, "{} records in {turns} turns", got.len());
+}
+
+#[test]
+fn the_200_ms_count_from_the_call_and_not_from_the_last_turn() {
+    let ((mut source, at), mut sink) = (broadcast(publisher(false)), Node::with(Config::default()));
+    (sink.engine, sink.now) = (transport::engine(Config::default()), Instant::now());
+    sink.engine.subscribe(subscriber(false).publisher(at)).unwrap();
+    expect(&mut source, &mut sink, &["ready"]);
+    sink.now = Instant::now().max(sink.now);
+    let _ = sink.turn();
+    sink.now += ms(400);
+    std::thread::sleep(sink.now.saturating_duration_since(Instant::now()).min(s(5)));
+    let (got, _) = drain(&mut source, &mut sink, (20, 2), 1);
+    assert!(got.len() >= 40, "{got:?}");
 }

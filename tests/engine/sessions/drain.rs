@@ -4,8 +4,8 @@ use std::io::Write;
 use std::net::Shutdown;
 
 use wakeful::{
-    CloseReason, Event, HostState, OwnedEvent, OwnedSessionEvent, RegisterError, SendError, SessionEnd,
-    SessionEvent, host_fn,
+    CloseReason, Config, Event, HostState, OwnedEvent, OwnedSessionEvent, RegisterError, SendError,
+    SessionEnd, SessionEvent, host_fn,
 };
 use wakeful_testkit::{Node, arrive, channel, fill_by, ms, s, seeded, transport, wait_until};
 
@@ -332,5 +332,40 @@ fn the_messages_that_resets_cut_off_in_a_drain_are_counted() {
             !engine.turn_at(*now, &mut host).work_left && engine.snapshot().sessions.is_empty()
         });
         assert_eq!((handled + engine.snapshot().counters.unhandled, closed), (90, 1), "{wire:?} {is_strict}");
+    }
+}
+
+/// Each turn handles one message, so the notices leave with the pings, and the wait for the close ends before the backlog.
+#[test]
+fn busy_sessions_lose_nothing_that_they_have_sent_before_the_notice() {
+    for (listener, bytes) in [(listener(), 10), (listener().input_budget_bytes(256 << 10), 3_000)] {
+        let mut rig = Rig::on(Node::with(Config::default()), listener);
+        let mut clients: Vec<_> = (0..40).map(|_| rig.open().0).collect();
+        let mut send = || {
+            for client in &mut clients {
+                client.write_all(&message(&vec![7; bytes]).repeat(4)).unwrap();
+            }
+        };
+        send();
+        rig.node.engine.drain(rig.node.now + s(120)).unwrap();
+        let (mut got, mut has_stopped) = (0, false);
+        for turn in 0..5_000 {
+            if turn == 10 {
+                send();
+            }
+            rig.node.now += ms(20);
+            let mut slow = host_fn(|event, _| {
+                has_stopped |= matches!(event, Event::Stopped { .. });
+                if let Event::Session(SessionEvent::Message { .. }) = event {
+                    got += 1;
+                    std::thread::sleep(ms(3));
+                }
+            });
+            let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);
+            if has_stopped {
+                break;
+            }
+        }
+        assert_eq!((got, has_stopped), (320, true), "messages of {bytes} bytes");
     }
 }

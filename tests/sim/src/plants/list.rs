@@ -100,8 +100,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "no-read-ahead",
         file: "rotation/socket.rs",
-        text: "self.readable && (self.credited > 0 ||",
-        by: "!PLANTED && self.readable && (self.credited > 0 ||",
+        text: "&& (self.credited > 0 ||",
+        by: "&& !PLANTED && (self.credited > 0 ||",
     },
     // A discarded message is confirmed as handled.
     Plant {
