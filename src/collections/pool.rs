@@ -169,7 +169,7 @@ impl Pool {
         buffer
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn give_back(&mut self, mut buffer: Vec<u8>) {
         buffer.clear();
         let is_largest = || (self.stocked & SMALL_CLASSES) as usize / 4 < buffer.capacity();

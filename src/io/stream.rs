@@ -419,7 +419,7 @@ impl Socket {
 }
 
 impl Wire for Socket {
-    #[inline(always)]
+    #[inline]
     fn read(&mut self, into: &mut [u8]) -> Option<usize> {
         #[cfg(test)]
         if let Some(memory) = &mut self.memory {

@@ -79,7 +79,7 @@ impl Requests {
     }
 
     /// Does the same, and notes as which record of its connection the request was accepted.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn begin_at(
         &mut self,
         owner: u32,

@@ -327,7 +327,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns whether `sender` may send this record on this lane. Ignores the phase of the connection.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn allowed(&self, topology: TopologyKind, lane: Lane, sender: Sender) -> Allowed {
         let command = match self {
             // These go where the plain request goes.
