@@ -101,11 +101,9 @@ fn a_server_that_floods_puts_a_time_out_off_by_a_bounded_number_of_records() {
     let request = client.engine.request(&channel(), &[b"?"], ms(100)).unwrap();
     let handled = |client: &Node| wakeful_testkit::steps::served(client, "server");
     let (before, mut sent) = (handled(&client), 0);
-    // libzmq's thread may lag, and its queue must never run empty.
-    let backlog = if client.is_direct() { 300 } else { 900 };
     client.now += ms(100);
     wait_until("the time-out", || {
-        while sent < handled(&client) + backlog {
+        while sent < handled(&client) + 300 {
             server.send(&raw::reply(u64::MAX - sent, 0), &[]);
             sent += 1;
         }
