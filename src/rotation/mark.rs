@@ -10,7 +10,6 @@
 use super::peer::PeerAccount;
 use super::socket::{SocketAccount, Stop};
 use super::{AccountKey, Load, Rotation};
-use crate::clock::RealTime;
 
 /// Without a count of bytes, a mark lies at most so many records ahead. On a shared socket, so many records also end a round.
 /// Few sockets have more connections than that.
@@ -18,9 +17,6 @@ pub(super) const RECORDS_MAX: u64 = 1 << 17;
 /// A peer without credit is read only as fast as the host handles it. So its replies get a lower bound: one record for each
 /// pending request, and so many more.
 const FURTHER_REPLIES_MAX: u32 = 1_024;
-
-/// How many nanoseconds libzmq's thread gets to refill a queue.
-const REFILL_NANOS: u64 = 1_000_000;
 
 /// The end of the input that a peer had at one moment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -46,8 +42,8 @@ pub(super) struct Marks {
     /// Whether a mark waits for the next pass that reads ahead.
     pub(super) need_pass: bool,
     count_bytes: bool,
-    /// The last rotation in which libzmq may still be refilling the socket, and until when.
-    refill: (u64, RealTime),
+    /// The last rotation that has emptied a full queue of libzmq.
+    refill: u64,
 }
 
 /// When a peer's records were read from a shared socket.
@@ -68,7 +64,7 @@ impl Marks {
         round: 0,
         need_pass: false,
         count_bytes: false,
-        refill: (u64::MAX, RealTime::START),
+        refill: u64::MAX,
     };
 
     /// Returns whether a mark must be set before the next read.
@@ -198,14 +194,14 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Returns whether the marks of the socket that was found empty must wait, because its queue `was_full`. That ends its service.
+    /// Returns whether the marks of the socket that was found empty must wait for the next rotation, because its queue `was_full`. That ends its service.
     pub(crate) fn awaits_refill(&mut self, was_full: bool) -> bool {
-        let (now, Some(serving)) = (self.now(), &self.serving) else { return false };
+        let Some(serving) = &self.serving else { return false };
         let marks = &mut self.sockets[serving.socket].marks;
         if was_full {
-            marks.refill = (self.number, now.plus_nanos(REFILL_NANOS));
+            marks.refill = self.number;
         }
-        let waits = marks.newest >= marks.reached && (self.number == marks.refill.0 || now < marks.refill.1);
+        let waits = marks.newest >= marks.reached && self.number == marks.refill;
         if waits {
             self.stop(Stop::PassedOver);
         }
