@@ -138,6 +138,12 @@ pub const PLANTS: &[Plant] = &[
         text: "if let Some(key) = connection.check {",
         by: "if let Some(key) = connection.check.filter(|_| !PLANTED) {",
     },
+    Plant {
+        name: "judged-batch",
+        file: "protocol/timers.rs",
+        text: "} else if source.is_some() &&",
+        by: "} else if !PLANTED && source.is_some() &&",
+    },
     // Requests are delivered while their replies find no room.
     Plant {
         name: "unbounded-replies",
