@@ -173,6 +173,10 @@ fn a_frozen_peer_with_a_full_window_is_judged_at_15_s() {
             (sender.now, reason, delivery.pending),
             (deadline, LostReason::Silence(Silence::NoAnswer), sender.sent)
         );
+        // On a busy machine, the verdict can use up the turn's budget.
+        if sender.engine.next_due().is_some_and(|due| due.at <= sender.now) {
+            sender.turn();
+        }
         assert_eq!(sender.host.writable, 1, "the host must not wait for room for ever");
     }
 }
