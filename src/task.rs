@@ -33,7 +33,6 @@ pub(crate) enum Task {
     TimeOuts,
     Cancels,
     Subscribers,
-    LateHandshakes,
     Handshakes,
     Reminders,
     Certificates,

@@ -4,7 +4,7 @@
 const ABSENT: u32 = u32::MAX;
 
 /// A binary heap that knows where each index is. Equal times come in the order of their indexes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct TimerHeap<T> {
     heap: Vec<(T, u32)>,
     /// The place of each index in `heap`.

@@ -31,12 +31,6 @@ impl<T: Copy> Worklist<T> {
         self.entries.push(entry);
     }
 
-    /// Adds an entry to the pass that is under way, as its last.
-    pub(crate) fn push_into_pass(&mut self, entry: T) {
-        self.entries.insert(self.pass_end, entry);
-        self.pass_end += 1;
-    }
-
     /// Adds all new entries to the pass.
     pub(crate) fn begin_pass(&mut self) {
         self.pass_end = self.entries.len();
@@ -50,14 +44,6 @@ impl<T: Copy> Worklist<T> {
     #[inline]
     pub(crate) fn pop(&mut self) -> Option<T> {
         self.is_in_pass().then(|| self.pop_first())
-    }
-
-    /// Takes the next entry of the pass. If none is under way, one begins.
-    pub(crate) fn next_of_pass(&mut self) -> Option<T> {
-        if !self.is_in_pass() {
-            self.begin_pass();
-        }
-        self.pop()
     }
 
     /// Takes a new entry: the first if no pass is under way, and otherwise the last.

@@ -48,6 +48,19 @@ pub(crate) enum Dial {
     Sub(u32),
 }
 
+/// A socket that had this many bytes may have been full, and have held back what its peer had sent.
+pub(crate) const FULL_BYTES: usize = 32 << 10;
+
+/// What a socket is opened with, whether it dials or listens.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Options<'k> {
+    /// The caller's number for it.
+    pub(crate) owner: u32,
+    /// A larger frame ends the connection that it arrives on. 0 means no limit.
+    pub(crate) frame_bytes_max: u32,
+    pub(crate) mechanism: Mechanism<'k>,
+}
+
 /// The security mechanism of a socket.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Mechanism<'k> {

@@ -5,7 +5,8 @@ use super::shared::Quota;
 use super::socket::{Handshake, SocketId};
 use super::stream::Stream;
 use super::transport::{Io, Sockets};
-use crate::clock::{ClockTime, Moment, RealTime};
+use crate::clock::{Moment, RealTime};
+use crate::collections::deadline_queue::DeadlineQueue;
 use crate::collections::slots::Key;
 
 /// Evaluates an expression if the direct transport runs.
@@ -45,9 +46,9 @@ impl Io {
         on_direct!(self, sockets => sockets.tend());
     }
 
-    /// Returns when that work needs a turn, and whether a pass over the publishers is under way.
-    pub(crate) fn tending_at(&self) -> (Option<ClockTime>, bool) {
-        self.own().map_or((None, false), Direct::tending_at)
+    /// Returns when each publisher has such work.
+    pub(crate) fn tending(&self) -> Option<&DeadlineQueue> {
+        self.own().map(|sockets| &*sockets.scheduled)
     }
 
     pub(crate) fn stream(&self, link: Key) -> Option<&Stream> {

@@ -11,6 +11,7 @@ use std::os::unix::net::SocketAddr as UnixAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mio::event::Source;
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use mio::{Interest, Registry, Token};
 use socket2::{Domain, SockRef, TcpKeepalive, Type};
@@ -154,13 +155,10 @@ impl Stream {
 
     /// Adds the socket to the poller, which reports input, and room for output if `wants_room`.
     pub(super) fn watch(&mut self, registry: &Registry, token: Token, wants_room: bool) -> io::Result<()> {
-        match &mut self.socket.family {
-            Family::Tcp(stream) => {
-                stream.set_nodelay(true)?;
-                registry.register(stream, token, interest(wants_room))
-            }
-            Family::Unix(stream) => registry.register(stream, token, interest(wants_room)),
+        if let Family::Tcp(stream) = &self.socket.family {
+            stream.set_nodelay(true)?;
         }
+        registry.register(self.source(), token, interest(wants_room))
     }
 
     /// Changes whether the poller reports room for output.
@@ -170,9 +168,13 @@ impl Stream {
         token: Token,
         wants_room: bool,
     ) -> io::Result<()> {
+        registry.reregister(self.source(), token, interest(wants_room))
+    }
+
+    fn source(&mut self) -> &mut dyn Source {
         match &mut self.socket.family {
-            Family::Tcp(stream) => registry.reregister(stream, token, interest(wants_room)),
-            Family::Unix(stream) => registry.reregister(stream, token, interest(wants_room)),
+            Family::Tcp(stream) => stream,
+            Family::Unix(stream) => stream,
         }
     }
 
@@ -191,10 +193,7 @@ impl Stream {
 
     /// A forked child can keep a closed socket alive, so it must leave the poller first.
     pub(super) fn close(mut self, registry: &Registry) {
-        let _ = match &mut self.socket.family {
-            Family::Tcp(stream) => registry.deregister(stream),
-            Family::Unix(stream) => registry.deregister(stream),
-        };
+        let _ = registry.deregister(self.source());
     }
 
     /// Returns whether an attempt to connect has succeeded, or `None` while it goes on. A dial of a free local

@@ -21,7 +21,7 @@ use super::poller::{self, Waker};
 use super::records::Records;
 use super::shared::Shared;
 use super::socket::{
-    Answered, Arrival, Credential, Dial, Limits, Linger, Listen, Mechanism, SocketEvent, SocketId,
+    Answered, Arrival, Credential, Dial, Limits, Linger, Listen, Options, SocketEvent, SocketId,
     SubscriberCounts,
 };
 use super::{acceptor, tcp};
@@ -81,24 +81,16 @@ impl Io {
         Ok(Self { sockets: sockets(&shared.agenda), shared, tcp_wakeups: Worklist::default() })
     }
 
-    /// Opens a new socket and starts to connect it. A [`SocketEvent`] reports the result. `owner` is the number
-    /// that [`Io::owner`] returns for this socket. A frame of more than `frame_bytes_max` bytes (0: no limit)
-    /// ends the connection that it arrives on.
+    /// Opens a new socket and starts to connect it. A [`SocketEvent`] reports the result.
     pub(crate) fn dial(
         &mut self,
         kind: Dial,
         endpoint: &Endpoint,
-        owner: u32,
-        frame_bytes_max: u32,
-        mechanism: Mechanism<'_>,
+        options: Options<'_>,
     ) -> Result<SocketId, IoError> {
         match &mut self.sockets {
-            Sockets::Libzmq(sockets) => {
-                sockets.dial(self.shared.registry(), kind, endpoint, owner, frame_bytes_max, mechanism)
-            }
-            Sockets::Direct(sockets) => {
-                sockets.dial(&mut self.shared, kind, endpoint, owner, frame_bytes_max, mechanism)
-            }
+            Sockets::Libzmq(sockets) => sockets.dial(self.shared.registry(), kind, endpoint, options),
+            Sockets::Direct(sockets) => sockets.dial(&mut self.shared, kind, endpoint, options),
         }
     }
 
@@ -109,17 +101,11 @@ impl Io {
         &mut self,
         kind: Listen,
         endpoint: &BindEndpoint,
-        owner: u32,
-        frame_bytes_max: u32,
-        mechanism: Mechanism<'_>,
+        options: Options<'_>,
     ) -> Result<(SocketId, BindEndpoint), IoError> {
         match &mut self.sockets {
-            Sockets::Libzmq(sockets) => {
-                sockets.listen(self.shared.registry(), kind, endpoint, owner, frame_bytes_max, mechanism)
-            }
-            Sockets::Direct(sockets) => {
-                sockets.listen(&mut self.shared, kind, endpoint, owner, frame_bytes_max, mechanism)
-            }
+            Sockets::Libzmq(sockets) => sockets.listen(self.shared.registry(), kind, endpoint, options),
+            Sockets::Direct(sockets) => sockets.listen(&mut self.shared, kind, endpoint, options),
         }
     }
 
@@ -278,13 +264,6 @@ impl Io {
     pub(crate) fn give_back(&mut self, records: &mut Records, mut record: Inbound) {
         record.offer_payload(&mut self.shared.anchors.received);
         records.give_back(record, &mut self.shared.pool);
-    }
-
-    /// Brings a socket up to date, so that a read finds every connection with input and a send every free slot.
-    /// Returns whether the socket may have unread input.
-    #[inline]
-    pub(crate) fn refresh(&mut self, socket: SocketId) -> bool {
-        either!(&mut self.sockets, sockets => sockets.refresh(socket))
     }
 
     /// Sends one record, whole or not at all. A ROUTER needs `to`, the peer's routing id. `Ok` means only
@@ -447,6 +426,13 @@ impl Io {
 
 /// What only libzmq needs or has.
 impl Io {
+    /// Brings a socket up to date, so that a read finds every connection with input and a send every free slot.
+    /// Returns whether libzmq's thread has read records that the caller has not received yet.
+    #[inline]
+    pub(crate) fn refresh(&mut self, socket: SocketId) -> bool {
+        if let Sockets::Libzmq(sockets) = &mut self.sockets { sockets.refresh(socket) } else { false }
+    }
+
     /// Does the same as [`Io::refresh`] before a read of a shared socket, unless the socket has just been found readable
     /// in this way.
     pub(crate) fn refresh_once(&mut self, socket: SocketId) {
@@ -486,11 +472,6 @@ impl Io {
     /// Returns whether sockets can use keys, if the linked ZeroMQ has CURVE.
     pub(crate) fn takes_keys(&self) -> bool {
         matches!(self.sockets, Sockets::Libzmq(_))
-    }
-
-    /// Returns whether libzmq's thread has read records of a socket that the caller has not received yet.
-    pub(crate) fn has_queued_input(&mut self, socket: SocketId) -> bool {
-        if let Sockets::Libzmq(sockets) = &mut self.sockets { sockets.refresh(socket) } else { false }
     }
 
     /// Returns whether the queue of a socket that was just found empty may have been full. libzmq's thread then needs a moment to

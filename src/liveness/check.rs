@@ -1,12 +1,11 @@
 //! The state of a single check, and the rules that need only that state. A check is for a connection, a
 //! remote publisher or a beacon.
 
-use super::ring::Neighbours;
 use super::{CHECK_INTERVAL, Look, PEER_DEADLINE, SECOND_LOOK, Silence};
 use crate::clock::{ClockTime, Moment, WatchTime};
 use std::time::Duration;
 
-/// A verdict needs this many probes without an answer (contract §2). `Liveness::next_lacking` sends an extra probe
+/// A verdict needs this many probes without an answer (contract §2). `Check::lacking_probe` sends an extra probe
 /// for a skipped grid point. That probe counts, too. An extra probe of `Liveness::probe_now` does not count.
 pub(super) const PROBES_BEFORE_VERDICT: u8 = (PEER_DEADLINE.as_secs() / CHECK_INTERVAL.as_secs()) as u8;
 // A check fits one cache line.
@@ -48,9 +47,6 @@ pub(super) struct Check {
     /// The time at which the wait for the next look started. Set after a look that found no evidence. The
     /// check is a suspect exactly while this is set.
     pub(super) suspected: Option<ClockTime>,
-    /// Whether a look has begun and is incomplete.
-    pub(super) is_looking: bool,
-    pub(super) links: Neighbours,
     /// How long the first unanswered probe waited for this engine's budget. The peer gets that much more time.
     pub(super) delay: Duration,
     pub(super) generation: u32,
@@ -115,29 +111,15 @@ impl Check {
         }
     }
 
-    /// Returns whether the deadline is near enough for a first look.
-    pub(super) fn is_near_deadline(&self, moment: &Moment) -> bool {
-        moment.watched.plus(SECOND_LOOK) >= self.deadline
-    }
-
-    /// Returns the nanoseconds of watched time until that is so.
-    pub(super) fn until_first_look(&self, moment: &Moment) -> u64 {
-        self.deadline.nanos_since(moment.watched.plus(SECOND_LOOK))
-    }
-
-    /// Returns whether the deadline has passed with too few probes. Long gaps between turns skip grid points
-    /// and cause this.
-    pub(super) fn lacks_probe(&self, moment: &Moment) -> bool {
-        moment.watched >= self.deadline
-            && self.probed < PROBES_BEFORE_VERDICT
-            && matches!(self.duty, Duty::Probe(Probe::Answered | Probe::Taken { .. }))
-    }
-
-    /// Continues the look that has begun, or begins one. Returns its result once it is complete.
-    pub(super) fn look(&mut self, look: impl FnOnce(u32, bool) -> Look) -> Option<Look> {
-        let seen = look(self.owner, self.is_looking);
-        self.is_looking = seen == Look::Begun;
-        (!self.is_looking).then_some(seen)
+    /// Hands out an extra probe if the deadline has passed with too few. Long gaps between turns skip grid points and cause this.
+    /// It counts towards the verdict once the transport takes it, and never counts as missed.
+    pub(super) fn lacking_probe(&mut self, moment: &Moment) -> Option<u64> {
+        let Duty::Probe(last @ (Probe::Answered | Probe::Taken { .. })) = self.duty else { return None };
+        (moment.watched >= self.deadline && self.probed < PROBES_BEFORE_VERDICT).then(|| {
+            let id = self.probe();
+            self.duty = Duty::Probe(Probe::Owed { sent: last != Probe::Answered });
+            id
+        })
     }
 
     pub(super) fn may_be_judged(&self, watched: WatchTime) -> bool {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::*;
-use crate::clock::{Watch, WatchTime};
+use crate::clock::{WATCH_AGAIN, Watch, WatchTime};
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -18,11 +18,40 @@ const fn s(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
+/// The reason for the next turn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Why {
+    Probe,
+    Look,
+    Watch,
+}
+
 impl Liveness {
     /// Returns when the next turn is due at the latest, and why.
     fn wanted(&self, moment: &Moment) -> Option<(ClockTime, Why)> {
-        let probe = self.probes_at().map(|at| (at, Why::Probe));
-        probe.into_iter().chain(self.looks_at(moment)).min_by_key(|(at, _)| *at)
+        let look = self.looks.due_at(moment.watched, SECOND_LOOK).map(|until| {
+            (
+                moment.watches(until),
+                if until.since(moment.watched) > WATCH_AGAIN { Why::Watch } else { Why::Look },
+            )
+        });
+        self.probes_at().map(|at| (at, Why::Probe)).into_iter().chain(look).min_by_key(|(at, _)| *at)
+    }
+
+    fn len(&self) -> usize {
+        self.checks.len()
+    }
+
+    /// Returns the id of a queued probe.
+    fn owed(&self, key: CheckKey) -> Option<u64> {
+        let check = self.find(key)?;
+        matches!(check.duty, Duty::Probe(Probe::Owed { .. })).then(|| check.id())
+    }
+
+    /// Checks that each check has the times that its duty needs.
+    fn verify(&self) {
+        let count = |other| self.checks.iter().filter(|(_, check)| check.duty != other).count();
+        assert_eq!((self.grid.len(), self.looks.len()), (count(Duty::Hear), count(Duty::Beacon)));
     }
 }
 
@@ -52,7 +81,7 @@ impl Rig {
     fn new() -> Self {
         let watch = Watch::start(ClockTime::START);
         let moment = watch.moment();
-        Self { liveness: Liveness::new(), watch, moment }
+        Self { liveness: Liveness::default(), watch, moment }
     }
 
     fn pass(&mut self, gap: Duration) {
@@ -74,33 +103,38 @@ impl Rig {
     fn work(&mut self, takes: impl Fn(u32) -> bool, look: impl Fn(u32) -> Look) -> Did {
         let mut did = Did::default();
         while let Some(due) = self.liveness.next_due(&self.moment, Duration::ZERO) {
-            match due {
-                Due::Beacon { owner } => did.beacons.push(owner),
-                Due::Probe { key, owner, id, missed } => {
-                    did.probes.push((owner, id));
-                    did.warnings.extend(missed.map(|missed| (owner, missed)));
-                    if takes(owner) {
-                        self.liveness.taken(key, &self.moment);
-                    } else {
-                        self.liveness.refused(key);
-                    }
-                }
-            }
+            self.act(due, &takes, &mut did);
         }
-        let verdicts = self.judge(|owner, _| look(owner));
-        did.verdicts = verdicts.iter().map(|verdict| (verdict.owner, verdict.silence)).collect();
+        for due in self.judge(|owner, _| look(owner)) {
+            self.act(due, &takes, &mut did);
+        }
         self.liveness.verify();
         did
     }
 
-    /// Takes a whole pass of looks.
-    fn judge(&mut self, look: impl Fn(u32, bool) -> Look) -> Vec<Verdict> {
-        let mut verdicts = Vec::new();
-        self.liveness.begin_looks(&self.moment);
-        while self.liveness.is_looking() {
-            verdicts.extend(self.liveness.judge(&self.moment, &look));
+    fn act(&mut self, due: Due, takes: impl Fn(u32) -> bool, did: &mut Did) {
+        match due {
+            Due::Beacon { owner } => did.beacons.push(owner),
+            Due::Verdict { owner, silence } => did.verdicts.push((owner, silence)),
+            Due::Probe { key, owner, id, missed } => {
+                did.probes.push((owner, id));
+                did.warnings.extend(missed.map(|missed| (owner, missed)));
+                if takes(owner) {
+                    self.liveness.taken(key, &self.moment);
+                } else {
+                    self.liveness.refused(key);
+                }
+            }
         }
-        verdicts
+    }
+
+    /// Takes a whole pass of looks.
+    fn judge(&mut self, look: impl Fn(u32, bool) -> Look) -> Vec<Due> {
+        let mut due = Vec::from_iter(self.liveness.judge(&self.moment, &look));
+        while self.liveness.looks.is_in_pass(self.moment.watched) {
+            due.extend(self.liveness.judge(&self.moment, &look));
+        }
+        due
     }
 
     /// Runs a turn after `gap` in which the transport takes every probe and every socket is read until empty.
@@ -130,9 +164,10 @@ impl Rig {
 fn a_pass_of_looks_that_has_ended_does_not_begin_again() {
     let mut rig = Rig::new();
     rig.begin(0);
-    for _ in 0..15 {
-        rig.pass(s(1));
+    for _ in 0..14 {
+        rig.turn(s(1));
     }
+    rig.pass(ms(960));
     assert_eq!(rig.judge(|_, _| Look::Begun), []);
     assert_eq!(rig.liveness.judge(&rig.moment, |_, _| panic!("a second look")), None);
 }
@@ -582,7 +617,7 @@ fn a_peer_that_answers_just_before_its_extra_probe_gets_none() {
     assert!(rig.answer(key, id));
     let story = two_probes_in_15_s(&mut rig);
     let (_, last) = story.iter().rev().find_map(|(_, did)| did.probes.first().copied()).unwrap();
-    while rig.moment.watched.since(WatchTime::START) < s(15) {
+    while rig.moment.watched.since(WatchTime::START) < ms(14_900) {
         assert_eq!(rig.turn(ms(100)), Did::default());
     }
     assert!(rig.answer(key, last));
@@ -600,10 +635,10 @@ fn a_peer_with_only_two_probes_at_its_deadline_gets_an_extra_probe() {
         story.push((rig.moment.watched.since(WatchTime::START), did));
     }
     let probed: Vec<_> = story.iter().filter(|(_, did)| !did.probes.is_empty()).map(|(at, _)| *at).collect();
-    assert_eq!(probed, [ms(5_900), ms(11_800), ms(15_100)]);
+    assert_eq!(probed, [ms(5_900), ms(11_800), ms(15_000)]);
     let judged: Vec<_> =
         story.iter().filter(|(_, did)| !did.verdicts.is_empty()).map(|(at, _)| *at).collect();
-    assert_eq!(judged, [ms(15_200)], "the verdict does not come in the turn of the third probe");
+    assert_eq!(judged, [ms(15_100)], "the verdict does not come in the turn of the third probe");
 }
 
 #[test]
@@ -666,16 +701,14 @@ fn a_pass_of_looks_goes_on_where_it_stopped_whatever_ends_or_answers_meanwhile()
     let keys: Vec<_> = (0..9).map(|owner| rig.begin(owner)).collect();
     (0..15).for_each(|_| _ = rig.turn(s(1)));
     rig.pass(s(1));
-    rig.liveness.begin_looks(&rig.moment);
     let mut judged = Vec::new();
-    while let Some(Verdict { owner, .. }) = rig.liveness.judge(&rig.moment, |_, _| Look::Empty) {
+    while let Some(Due::Verdict { owner, .. }) = rig.liveness.judge(&rig.moment, |_, _| Look::Empty) {
         judged.push(owner);
         let [(ends, _), (answers, id)] = [1, 2].map(|next| keys[(owner + next) as usize]);
         assert!(rig.liveness.end(ends) && rig.answer(answers, id));
         rig.pass(ms(1));
-        rig.liveness.begin_looks(&rig.moment);
     }
-    assert_eq!((judged, rig.liveness.is_looking()), (vec![0, 3, 6], false));
+    assert_eq!((judged, rig.liveness.looks.is_in_pass(rig.moment.watched)), (vec![0, 3, 6], false));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::transfer::egress;
 use crate::flow::Control;
+use crate::io::FULL_BYTES;
 use crate::liveness::PEER_DEADLINE;
 use crate::rotation::Load;
 use crate::state::Core;
@@ -27,9 +28,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const UNANSWERED_RECORDS_MAX: u64 = 100_000;
 /// The most records that an answer may announce, besides a full window. The largest send queue holds fewer.
 const ANSWERED_RECORDS_MAX: u64 = 1 << 20;
-/// With so much before a mark, or half of libzmq's queue, the socket may have held back what was sent in time. Then another mark
-/// follows. A fast sender looks the same, so their number is bounded.
-const FULL_BYTES: u64 = 32 << 10;
+/// Another mark follows one whose socket may have been full. A fast sender looks the same, so their number is bounded.
 const MARKS_MAX: u8 = 32;
 /// How often a wait whose time is over is reviewed, while a backlog keeps it.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
@@ -110,7 +109,7 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     let is_released = std::mem::replace(&mut last_call.is_held_back, is_held_back) && !is_held_back;
     if has_gone_on || is_released {
         last_call.until = moment.watched.plus(timeout(has_credit, last_call.revision));
-        (last_call.consumed, last_call.mark, last_call.arrived) = (consumed, None, None);
+        (last_call.consumed, last_call.mark, last_call.marks, last_call.arrived) = (consumed, None, 0, None);
     }
     let (account, ledger) = (connection.account, &connection.ledger);
     let waiting = rotation.held_pieces(account) + connection.latest.as_ref().map_or(0, |it| it.len());
@@ -118,7 +117,8 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     if is_over && last_call.arrived.is_none() && rotation.has_read(account, &mut last_call.mark) {
         let Load { records, bytes } = rotation.read_since(account, last_call.mark.take().unwrap_or_default());
         let queue = topologies.subscribing(connection.topology).filter(|_| io.queues_frames());
-        let was_full = bytes >= FULL_BYTES || queue.is_some_and(|it| records >= it.frames_max.div_ceil(2));
+        let was_full =
+            bytes >= FULL_BYTES as u64 || queue.is_some_and(|it| records >= it.frames_max.div_ceil(2));
         last_call.marks = last_call.marks.saturating_add(1);
         if was_full && last_call.marks < MARKS_MAX {
             last_call.until = moment.watched.plus(REVIEW_INTERVAL);

@@ -153,8 +153,7 @@ pub(crate) fn remember(connection: &mut Connection, admission: &Admission<'_>) {
 /// Moves an accepted connection to its next phase after our admit was sent.
 fn greeting_sent(core: &mut Core, index: ConnectionIx) {
     let moment = core.watch.moment();
-    let Some(id) = core.table.get(index).filter(|it| it.is_accepted()).map(|it| it.id) else { return };
-    if !watch_transport(core, index) {
+    if !core.table.get(index).is_some_and(Connection::is_accepted) || !watch_transport(core, index) {
         return;
     }
     let Some(connection) = core.table.get_mut(index) else { return };
@@ -172,7 +171,7 @@ fn greeting_sent(core: &mut Core, index: ConnectionIx) {
         (Phase::CompletionAdmitted, _) => return pair_admitted(core, index),
         _ => {}
     }
-    core.timers.handshake(&moment, id);
+    core.timers.handshake(&moment, index);
 }
 
 /// Notes that a pair is admitted. The engine calls this after it has sent the admit on the pair's completion lane.
@@ -338,7 +337,7 @@ fn has_unread_publications(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(connection) = core.table.get(index) else { return false };
     let is_fanout = matches!(core.topologies.get(connection.topology).name, TopologyName::Fanout(_));
     let socket = core.table.socket(connection.socket).map(|entry| entry.id);
-    is_fanout && socket.is_some_and(|socket| core.io.has_queued_input(socket))
+    is_fanout && socket.is_some_and(|socket| core.io.refresh(socket))
 }
 
 /// Begins or changes the confirmed close of a connection, or with `None` takes it back.
@@ -509,7 +508,7 @@ pub(crate) fn reject(core: &mut Core, index: ConnectionIx, reason: RejectReason)
     }
     connection.rejected = Some(now);
     // If the queue has no free slot, the reject is dropped. If libzmq has no route, the transport is gone.
-    if egress::send_reject(core, index, reason) == Err(SendRefused::NoRoute) {
+    if egress::send_now(core, index, &Record::Reject(reason)) == Err(SendRefused::NoRoute) {
         transport_lost(core, index);
     }
 }

@@ -1,6 +1,8 @@
 //! The table of all that a turn does: for each task, what it needs, one step of it, and how much time it may take. The
 //! scheduler asks a task only if something that it depends on was written, so a row without work costs nothing.
 
+use std::time::Duration;
+
 use super::closing::{confirmed_close, drain, half_close, host_state, scan, teardown};
 use super::fanout::publishing;
 use super::handshake::authentication;
@@ -82,14 +84,13 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::Tls, tls, step_tls),
     row(Task::HalfClosed, half_close::need, half_close::step),
     // Probes come before verdicts, and this host's own time-outs last.
-    row(Task::Probes, timers::need_of_probes, timers::probe),
+    row(Task::Probes, |core| Need::timer(DueReason::Probe, core.liveness.probes_at()), timers::probe),
     row(Task::Beacons, |core| Need::work(core.sending.beacon.is_some()), publishing::write_beacon),
     row(Task::Verdicts, timers::need_of_verdicts, timers::judge),
     row(Task::LateReplies, |core| Asked::Peers.need_of_late(core), |core| Asked::Peers.end_late(core)),
     row(Task::TimeOuts, |core| Asked::Peers.need(core), |core| Asked::Peers.expire(core)),
     row(Task::Cancels, |core| Need::work(!core.sending.cancelling.is_empty()), deadlines::send_cancels),
     row(Task::Subscribers, subscribers, publishing::settle),
-    row(Task::LateHandshakes, timers::need_of_late_handshakes, timers::end_late_handshake),
     row(Task::Handshakes, timers::need_of_handshakes, timers::end_handshake),
     row(Task::Reminders, |core| Need::some_time(core.timers.reminder_at()), timers::remind),
     row(Task::Certificates, |core| Need::some_time(core.timers.review_at), certificates::review_all),
@@ -180,10 +181,6 @@ fn is_running(core: &Core) -> bool {
     core.host.state != HostState::Stopped
 }
 
-fn watch(at: Option<ClockTime>) -> Need {
-    Need::timer(DueReason::Watch, at)
-}
-
 /// Takes a step in `io`, and then what it has found.
 fn in_io(core: &mut Core, step: fn(&mut Io)) {
     step(&mut core.io);
@@ -213,8 +210,9 @@ fn ports(core: &Core) -> Need {
 }
 
 fn publishers(core: &Core) -> Need {
-    let (at, is_in_pass) = core.io.tending_at();
-    watch(at).passing(at.is_some(), is_in_pass)
+    core.io.tending().map_or(Need::NONE, |queue| {
+        Need::deadlines(DueReason::Watch, queue, Duration::ZERO, &core.watch.moment())
+    })
 }
 
 fn authenticate(core: &mut Core) {
@@ -238,7 +236,9 @@ fn has_many_newcomers(core: &Core) -> bool {
 
 fn accepts(core: &Core) -> Need {
     let acceptors = &core.io.shared.acceptors;
-    watch(acceptors.rested_at()).or_work(acceptors.has_ready()).unless(has_many_newcomers(core))
+    Need::timer(DueReason::Watch, acceptors.rested_at())
+        .or_work(acceptors.has_ready())
+        .unless(has_many_newcomers(core))
 }
 
 fn accept(core: &mut Core) {
@@ -273,7 +273,8 @@ fn subscribers(core: &Core) -> Need {
 }
 
 fn dials(core: &Core) -> Need {
-    Need::timer(DueReason::Retry, core.timers.retry_at()).unless(core.events.holds_back(Source::Dials))
+    let at = core.timers.retry_at().map(|at| at.max(now(core)));
+    Need::timer(DueReason::Retry, at).unless(core.events.holds_back(Source::Dials))
 }
 
 fn stop(core: &mut Core) {

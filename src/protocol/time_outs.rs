@@ -1,7 +1,10 @@
 //! The time-outs of this host's requests, to peers and on sessions. A request whose connection has input first waits for the
 //! replies among it.
 
+use std::time::Duration;
+
 use super::{deadlines, session};
+use crate::clock::Moment;
 use crate::io::Inbound;
 use crate::requests::RequestId;
 use crate::requests::outgoing::Requests;
@@ -67,14 +70,18 @@ impl Asked {
     }
 
     pub(super) fn need_of_late(self, core: &Core) -> Need {
-        let owners = &self.requests(core).overdue.owners;
-        let need = Need::work(!owners.is_empty()).passing(!owners.is_empty(), owners.is_in_pass());
-        need.unless(core.events.holds_back(self.source()))
+        Need::deadlines(
+            DueReason::WorkLeft,
+            &self.requests(core).overdue.owners,
+            Duration::ZERO,
+            &core.watch.moment(),
+        )
+        .unless(core.events.holds_back(self.source()))
     }
 
     /// Lets some requests time out, or puts them off.
     pub(super) fn expire(self, core: &mut Core) {
-        let now = core.watch.moment().now;
+        let Moment { now, watched, .. } = core.watch.moment();
         for _ in 0..TIME_OUTS_PER_STEP {
             let Some((request, owner)) = self.requests(core).expired(now) else { return };
             let input = self.input(core, owner).unwrap_or(Input::NONE);
@@ -83,21 +90,24 @@ impl Asked {
             if input.is_read(rotation, mark) && input.replies.are_taken() {
                 self.time_out(core, request);
             } else {
-                requests.put_off(request, mark);
+                requests.put_off(request, mark, watched);
             }
         }
     }
 
     /// Goes on with the next connection of the pass over those with overdue requests.
     pub(super) fn end_late(self, core: &mut Core) {
-        let Some(owner) = self.requests_mut(core).0.overdue.owners.next_of_pass() else { return };
+        let now = core.watch.moment().watched;
+        let Some((owner, _)) = self.requests_mut(core).0.overdue.owners.next(now) else { return };
         let input = self.input(core, owner).unwrap_or(Input::NONE);
         let is_done = (0..TIME_OUTS_PER_STEP).any(|_| {
             let (requests, rotation) = self.requests_mut(core);
             let request = requests.next_overdue(owner, input.replies, |mark| input.is_read(rotation, mark));
             request.map(|request| self.time_out(core, request)).is_none()
         });
-        self.requests_mut(core).0.overdue.put_back(owner, is_done);
+        if !is_done {
+            self.requests_mut(core).0.overdue.owners.set(owner, now);
+        }
     }
 
     fn time_out(self, core: &mut Core, request: RequestId) {

@@ -4,16 +4,14 @@ use super::closing::teardown;
 use super::fanout::publishing;
 use super::handshake::{dialling, routes};
 use super::lifecycle;
-use crate::collections::worklist::SCANNED_MAX;
-use crate::liveness::{Due, Look, SECOND_LOOK, Why};
+use crate::liveness::{Due, Look, SECOND_LOOK};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::phase::Phase;
 use crate::state::events::HostEvent;
 use crate::state::file_descriptors::Supply;
 use crate::state::ids::{ConnectionIx, TopologyIx};
-use crate::state::peer::ConnectionId;
-use crate::state::schedule::{DueReason, ITEMS_PER_STEP, Need};
+use crate::state::schedule::{DueReason, Need};
 use crate::task::Task;
 use crate::wire::Command;
 
@@ -29,17 +27,22 @@ pub(super) fn check_file_descriptors(core: &mut Core) {
     }
 }
 
-pub(super) fn need_of_probes(core: &Core) -> Need {
-    Need::timer(DueReason::Probe, core.liveness.probes_at()).or_work(core.liveness.lacks_probes())
-}
-
-/// Sends the next probe or beacon that is due, and warns the host of an unanswered probe.
+/// Sends the next probe or beacon that is due.
 pub(super) fn probe(core: &mut Core) {
     let waited = core.schedule.waited(Task::Probes, core.watch.moment().now);
-    let (index, id, missed) = match core.liveness.next_due(&core.watch.moment(), waited) {
+    let due = core.liveness.next_due(&core.watch.moment(), waited);
+    act(core, due);
+}
+
+/// Does what `liveness` has decided, and warns the host of an unanswered probe.
+fn act(core: &mut Core, due: Option<Due>) {
+    let (index, id, missed) = match due {
         None => return,
         Some(Due::Probe { owner, id, missed, .. }) => (ConnectionIx::of_number(owner), id, missed),
         Some(Due::Beacon { owner }) => return publishing::beacon(core, TopologyIx::of_number(owner)),
+        Some(Due::Verdict { owner, silence }) => {
+            return lifecycle::deadline_passed(core, ConnectionIx::of_number(owner), silence);
+        }
     };
     if let (Some(asks), Some(connection)) = (missed, core.table.get_mut(index)) {
         core.topologies.get_mut(connection.topology).totals.missed += 1;
@@ -51,17 +54,14 @@ pub(super) fn probe(core: &mut Core) {
     lifecycle::send_probe(core, index, id);
 }
 
-pub(super) fn need_of_verdicts(Core { liveness, watch, .. }: &Core) -> Need {
-    let due = liveness.looks_at(&watch.moment());
-    let due = due.map(|(at, why)| (at, if why == Why::Look { DueReason::Look } else { DueReason::Watch }));
-    Need::due(due).passing(liveness.may_look(&watch.moment()), liveness.is_looking())
+pub(super) fn need_of_verdicts(core: &Core) -> Need {
+    Need::deadlines(DueReason::Look, core.liveness.looks(), SECOND_LOOK, &core.watch.moment())
 }
 
-/// Looks at some silent peers of a pass, up to the first verdict, and ends that connection.
+/// Looks at the next silent peer.
 pub(super) fn judge(core: &mut Core) {
-    core.liveness.begin_looks(&core.watch.moment());
     let Core { liveness, table, rotation, watch, .. } = core;
-    let mut look = |owner, has_begun: bool| {
+    let due = liveness.judge(&watch.moment(), |owner, has_begun| {
         let Some(Connection { account, mark, source, .. }) = table.get_mut(ConnectionIx::of_number(owner))
         else {
             return Look::Begun;
@@ -79,71 +79,46 @@ pub(super) fn judge(core: &mut Core) {
         } else {
             Look::Begun
         }
-    };
-    if let Some(verdict) = (0..ITEMS_PER_STEP).find_map(|_| liveness.judge(&watch.moment(), &mut look)) {
-        lifecycle::deadline_passed(core, ConnectionIx::of_number(verdict.owner), verdict.silence);
-    }
+    });
+    act(core, due);
 }
 
 /// Returns when the time of the oldest handshake is over, or that its entry can go.
 pub(super) fn need_of_handshakes(core: &Core) -> Need {
-    let Some(&(until, id)) = core.timers.handshakes.front() else { return Need::NONE };
-    let at = core.watch.moment().watches(until);
-    Need::timer(DueReason::Watch, Some(at)).or_work(!is_opening(core, id)).watching(true)
+    Need::deadlines(DueReason::Watch, &core.timers.handshakes, SECOND_LOOK, &core.watch.moment())
+        .or_work(completed_handshake(core).is_some())
+        .watching(core.timers.handshakes.first(core.watch.moment().watched).is_some())
 }
 
-fn is_opening(core: &Core, id: ConnectionId) -> bool {
-    core.table.find(id).is_some_and(Connection::is_opening)
-}
-
-/// Removes the entries of some handshakes that have ended, or handles one whose time is over.
-pub(super) fn end_handshake(core: &mut Core) {
-    for _ in 0..SCANNED_MAX {
-        let Some(&(until, id)) = core.timers.handshakes.front() else { return };
-        let is_opening = is_opening(core, id);
-        if is_opening && until > core.watch.moment().watched {
-            return;
-        }
-        core.timers.handshakes.pop_front();
-        if is_opening {
-            return time_out_handshake(core, id, false);
-        }
-    }
-}
-
-/// The input before a mark makes turns due by itself.
-pub(super) fn need_of_late_handshakes(Core { timers, watch, .. }: &Core) -> Need {
-    let again = (!timers.overdue.is_empty()).then(|| watch.moment().now.plus(SECOND_LOOK));
-    Need::timer(DueReason::Look, again).passing(again.is_some(), timers.overdue.is_in_pass())
-}
-
-/// Goes on with the next overdue handshake.
-pub(super) fn end_late_handshake(core: &mut Core) {
-    if let Some(id) = core.timers.overdue.next_of_pass() {
-        time_out_handshake(core, id, true);
-    }
-}
-
-/// Ends a handshake once its input is read up to a mark: the last step may lie unread.
-fn time_out_handshake(core: &mut Core, id: ConnectionId, is_marked: bool) {
-    let Core { table, rotation, timers, watch, .. } = core;
+fn completed_handshake(Core { table, timers, watch, .. }: &Core) -> Option<u32> {
+    let (number, _) = timers.handshakes.first(watch.moment().watched)?;
     // A connection with a check has a deadline of its own.
-    let Some(connection) = table.find(id).filter(|it| it.is_opening() && it.check.is_none()) else { return };
-    let completion_lane = connection.partner.filter(|_| connection.phase() == Phase::AwaitingCompletion);
-    let Some(Connection { account, mark, .. }) = table.get_mut(completion_lane.unwrap_or(id.index())) else {
+    let connection = table.get(ConnectionIx::of_number(number));
+    connection.is_none_or(|it| !it.is_opening() || it.check.is_some()).then_some(number)
+}
+
+/// Ends a handshake whose time is over, once its input is read up to a mark: the last step may lie unread.
+pub(super) fn end_handshake(core: &mut Core) {
+    if let Some(number) = completed_handshake(core) {
+        return core.timers.handshakes.remove(number);
+    }
+    let Core { table, rotation, timers, watch, .. } = core;
+    let Some((number, is_marked)) = timers.handshakes.next(watch.moment().watched) else { return };
+    let index = ConnectionIx::of_number(number);
+    let completion_lane =
+        table.get(index).and_then(|it| it.partner.filter(|_| it.phase() == Phase::AwaitingCompletion));
+    let Some(Connection { account, mark, .. }) = table.get_mut(completion_lane.unwrap_or(index)) else {
         return;
     };
     *mark = mark.filter(|_| is_marked);
     // No valid step follows a record for the host, so of the held records only a probe is an excuse.
     let first = rotation.first_held(*account).map(|held| Command::of_head(held.content().head));
     if first.is_some_and(|command| command != Some(Command::LivenessProbe)) {
-        teardown::handshake_over(core, id);
+        teardown::handshake_over(core, index);
     } else if rotation.is_held_back(*account) {
-        timers.handshake(&watch.moment(), id);
+        timers.handshake(&watch.moment(), index);
     } else if first.is_none() && rotation.has_read(*account, mark) {
-        teardown::handshake_over(core, id);
-    } else {
-        timers.overdue.push(id);
+        teardown::handshake_over(core, index);
     }
 }
 

@@ -1,31 +1,28 @@
 //! Servers and clients of ClientServer channels: their settings, their registration, and changes of them.
 
 use super::keys::ClientKind;
+use super::node::{Node, says_of_itself};
 use super::policy::{FrameBound, makes_calls, sizes_its_queues, takes_calls};
-use super::tls::{self, Duties, takes_tls};
+use super::tls::takes_tls;
 use super::{intents, keys, registry};
-use crate::config::Tuning;
 use crate::config::{MESSAGE_BYTES_MIN, check_window};
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::error::RegisterError;
 use crate::io::Listen;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, Generation, Registration, Rid, SecurityId, Weight};
-use crate::protocol::transfer::credit;
-use crate::rng::random;
 use crate::secret::Secret;
 use crate::state::Core;
 use crate::state::dial::descriptor::{Expected, ServerDescriptor, Wanted};
 use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::host::HostStatus;
 use crate::state::ids::TopologyIx;
-use crate::state::table::{Attached, SocketEntry, Traffic};
+use crate::state::table::{Attached, Traffic};
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::registry::{Descriptors, Registry};
 use crate::state::topology::routing::Selector;
 use crate::state::topology::{Policy, Topology, TopologyEnd};
-use crate::tls::Tls;
-use crate::wire::{AdmissionBody, Identity, Lane, Service};
+use crate::wire::{Lane, Service};
 use std::collections::HashMap;
 
 /// The weight of a server until another weight is known.
@@ -50,7 +47,6 @@ pub struct Server {
     bind: BindEndpoint,
     advertised: Option<Endpoint>,
     weight: Weight,
-    allowed: Option<Vec<AllowedKey>>,
     policy: Policy,
 }
 
@@ -75,101 +71,21 @@ pub struct Client {
     policy: Policy,
 }
 
-/// Settings that servers and clients share.
-#[derive(Debug, Clone)]
-struct Node {
-    rid: Rid,
-    generation: Generation,
-    security: SecurityId,
-    bytes_max: u32,
-    keys: Option<KeyPair>,
-    secret: Option<Secret>,
-    tls: Option<Tls>,
-}
-
-impl Node {
-    fn new(rid: Rid) -> Self {
-        // The draw is zero once in 2^64 times. Zero is not a valid generation, so `FIRST` replaces it.
-        let generation = Generation::new(random()).unwrap_or(Generation::FIRST);
-        Self {
-            rid,
-            generation,
-            security: SecurityId::default(),
-            bytes_max: 0,
-            keys: None,
-            secret: None,
-            tls: None,
-        }
-    }
-}
-
-/// Defines the builder methods that servers and clients share.
-macro_rules! says_of_itself {
-    ($end:ident) => {
-        impl $end {
-            /// Sets the lifecycle generation. Each run of the process needs another one.
-            pub fn generation(mut self, generation: Generation) -> Self {
-                self.node.generation = generation;
-                self
-            }
-
-            /// Sets the security identity that this end shows to its peers.
-            pub fn security(mut self, security: SecurityId) -> Self {
-                self.node.security = security;
-                self
-            }
-
-            /// Sets this end's own keys. All its connections are then encrypted with CURVE. The linked ZeroMQ
-            /// must have CURVE.
-            pub fn keys(mut self, keys: KeyPair) -> Self {
-                self.node.keys = Some(keys);
-                self
-            }
-
-            /// Sets the [`Secret`] that all ends share. It authenticates peers, but encrypts nothing.
-            pub fn secret(mut self, secret: Secret) -> Self {
-                self.node.secret = Some(secret);
-                self
-            }
-
-            /// Sets the largest record that this end accepts, header and parts together, in bytes. 0 means no
-            /// limit and is the default. Any other limit must be at least [`MESSAGE_BYTES_MIN`]. The peers
-            /// learn the limit and refuse to send larger records. A peer that sends one anyway loses its
-            /// connection.
-            ///
-            /// To a peer with flow control, a large record travels in pieces between which probes pass. To
-            /// any other peer, it must arrive within 10 s, or the connection ends.
-            pub fn message_bytes_max(mut self, bytes: u32) -> Self {
-                self.node.bytes_max = bytes;
-                self
-            }
-        }
-    };
-}
-
 says_of_itself!(Server);
 says_of_itself!(Client);
 sizes_its_queues!(Server);
 sizes_its_queues!(Client);
 takes_calls!(Server);
 makes_calls!(Client);
-takes_tls!(Server, node.tls);
-takes_tls!(Client, node.tls);
+takes_tls!(Server, node.credentials.tls);
+takes_tls!(Client, node.credentials.tls);
 
 impl Server {
     /// Creates a server that listens at `bind`. It has weight 100, a random generation, and no limit on
     /// records.
     pub fn new(channel: ChannelName, rid: Rid, bind: BindEndpoint) -> Self {
         let node = Node::new(rid);
-        Self {
-            channel,
-            node,
-            bind,
-            advertised: None,
-            weight: WEIGHT_DEFAULT,
-            allowed: None,
-            policy: Policy::default(),
-        }
+        Self { channel, node, bind, advertised: None, weight: WEIGHT_DEFAULT, policy: Policy::default() }
     }
 
     /// Sets the endpoint at which clients reach the server, if this endpoint differs from the bound one.
@@ -192,7 +108,7 @@ impl Server {
     /// # }
     /// ```
     pub fn allowed_keys<K: Into<AllowedKey>>(mut self, keys: impl IntoIterator<Item = K>) -> Self {
-        self.allowed = Some(keys.into_iter().map(Into::into).collect());
+        self.node.credentials.allowed = Some(keys.into_iter().map(Into::into).collect());
         self
     }
 
@@ -254,43 +170,30 @@ impl Client {
 
 /// Registers a server and makes it listen.
 pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, RegisterError> {
-    let Server { channel, node, bind, advertised, weight, allowed, policy } = server;
+    let Server { channel, node, bind, advertised, weight, policy } = server;
     check(&core.host, &node, &policy)?;
     if core.topologies.is_server(&channel) {
         return Err(RegisterError::SecondServer { channel });
     }
     let topology = core.topologies.client_server(&channel)?;
     keys::check_schemes(advertised.iter().map(Endpoint::as_str))?;
-    let secured = tls::settle(&core.io, &core.tuning, node.tls.as_ref(), Duties::LISTENS)?;
-    let keys = keys::settle_listener(&core.io, node.keys.clone(), std::iter::once(&bind))?;
-    keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
-    let allowed = keys::settle_allowed(keys.as_ref(), ClientKind::AsPeer, allowed.as_deref())?;
-    let socket = core.table.next_socket();
-    let kind = Listen::Router { identity: Lane::Application.bound_identity() };
-    let (id, bound) = core
-        .io
-        .listen(
-            kind,
-            &bind,
-            socket.number(),
-            FrameBound { bytes_max: node.bytes_max, has_secret: node.secret.is_some(), policy }
-                .at(&bind, &core.tuning),
-            Topology::mechanism_of_listener(keys.as_ref(), node.secret.is_some()),
-        )
-        .map_err(|error| RegisterError::Io { endpoint: bind, error })?;
+    let checked = node.credentials.check(core, (ClientKind::AsPeer, &[&bind]), None)?;
+    let (index, kind) =
+        (core.next_topology(), Listen::Router { identity: Lane::Application.bound_identity() });
+    let frames = FrameBound { bytes_max: node.bytes_max, has_secret: checked.secret.is_some(), policy };
+    let attached = Attached::Listener { topology: index, routes: Box::default() };
+    let (socket, bound) = checked.listen(
+        core,
+        (kind, &bind),
+        frames.at(&bind, &core.tuning),
+        (attached, Traffic::Application),
+    )?;
     let endpoint = advertised.or_else(|| Endpoint::try_from(&bound).ok());
     let service = Service::Server { channel: channel.clone(), max_message: node.bytes_max };
-    let body = body(&core.host, &core.tuning, service, &node, endpoint, vec![(channel.clone(), weight)]);
-    let key = core.rotation.add_shared(socket.number());
+    let body = node.body(core, service, endpoint, vec![(channel, weight)]);
     let end = TopologyEnd::Server { socket, bound: bound.clone() };
-    let index = core.next_topology();
-    let (body, bytes_max) = (Some(body), node.bytes_max);
-    let topology =
-        Topology::new(topology, body, bytes_max, None, end).under(keys, node.secret).with_allowed(allowed);
-    core.add_topology(index, Topology { policy, ..topology });
-    let attached = Attached::Listener { topology: index, routes: Box::default() };
-    core.add_socket(SocketEntry { id, key, attached, traffic: Traffic::Application }, None);
-    tls::apply(core, index, secured);
+    let topology = Topology::new(topology, Some(body), node.bytes_max, None, end);
+    checked.register(core, index, Topology { policy, ..topology });
     Ok(bound)
 }
 
@@ -311,22 +214,12 @@ pub(crate) fn connect(core: &mut Core, client: Client) -> Result<(), RegisterErr
     };
     intents::check_once(&topology, &wanted)?;
     intents::check_foreign(&topology, &node.rid, &wanted)?;
-    let secured = tls::settle(&core.io, &core.tuning, node.tls.as_ref(), Duties::DIALS)?;
-    let keys = keys::settle(&core.io, node.keys.clone(), false, wanted.iter().map(|(endpoint, _)| endpoint))?;
-    keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
-    let service = Service::Client { channel: channel.clone(), max_message: node.bytes_max };
-    let body = body(&core.host, &core.tuning, service, &node, None, Vec::new());
+    let checked = node.credentials.check(core, (ClientKind::Nobody, &[]), Some(&wanted))?;
+    let body = node.body(core, Service::Client { channel, max_message: node.bytes_max }, None, Vec::new());
     let end = TopologyEnd::Client { selector: Selector::beginning_at(core.first_pick) };
-    let index = core.next_topology();
-    let (body, bytes_max, is_described) = (Some(body), node.bytes_max, registry.is_some());
-    core.add_topology(
-        index,
-        Topology {
-            policy,
-            ..Topology::new(topology, body, bytes_max, registry, end).under(keys, node.secret)
-        },
-    );
-    tls::apply(core, index, secured);
+    let (index, is_described) = (core.next_topology(), registry.is_some());
+    let topology = Topology::new(topology, Some(body), node.bytes_max, registry, end);
+    checked.register(core, index, Topology { policy, ..topology });
     replace_servers(core, index, wanted, is_described);
     Ok(())
 }
@@ -420,23 +313,4 @@ pub(crate) fn check_limit(bytes: u32) -> Result<(), RegisterError> {
         return Err(RegisterError::MessageLimit { bytes });
     }
     Ok(())
-}
-
-fn body(
-    host: &HostStatus,
-    tuning: &Tuning,
-    service: Service,
-    node: &Node,
-    endpoint: Option<Endpoint>,
-    channels: Vec<(ChannelName, Weight)>,
-) -> AdmissionBody {
-    let identity = Identity {
-        service,
-        rid: node.rid.clone(),
-        generation: node.generation,
-        security: node.security.clone(),
-        endpoint,
-    };
-    AdmissionBody::new(identity, host.state, channels, credit::extensions(tuning, node.bytes_max, false))
-        .expect("one channel always fits an admission")
 }

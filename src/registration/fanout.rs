@@ -3,8 +3,9 @@
 
 use std::collections::VecDeque;
 
+use super::credentials::Credentials;
 use super::keys::ClientKind;
-use super::tls::{self, Duties, takes_tls};
+use super::tls::takes_tls;
 use super::{client_server, intents, keys, registry};
 use crate::config::FILTER_BYTES_MAX;
 use crate::config::{MESSAGE_BYTES_MIN, bound};
@@ -20,14 +21,13 @@ use crate::secret::Secret;
 use crate::state::Core;
 use crate::state::dial::descriptor::{Expected, PublisherDescriptor, Wanted};
 use crate::state::ids::TopologyIx;
-use crate::state::table::{Attached, SocketEntry, Traffic};
+use crate::state::table::{Attached, Traffic};
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::filters::Filters;
 use crate::state::topology::publishing::{Numbers, Publishing};
 use crate::state::topology::registry::{Descriptors, Registry};
 use crate::state::topology::subscribing::Subscribing;
 use crate::state::topology::{Topology, TopologyEnd};
-use crate::tls::Tls;
 use crate::wire::RESERVED_TOPIC;
 use crate::wire::numbered::{BATCH_BYTES_MAX, Source, channel_id};
 
@@ -80,10 +80,7 @@ const KEYED_FRAME_BYTES_MAX: u32 = 512;
 pub struct Publisher {
     channel: ChannelName,
     bind: BindEndpoint,
-    keys: Option<KeyPair>,
-    secret: Option<Secret>,
-    tls: Option<Tls>,
-    allowed: Option<Vec<AllowedKey>>,
+    credentials: Credentials,
     queue: Queue,
     filters_queued_max: u32,
     filters_max: u32,
@@ -97,10 +94,7 @@ impl Publisher {
         Self {
             channel,
             bind,
-            keys: None,
-            secret: None,
-            tls: None,
-            allowed: None,
+            credentials: Credentials::default(),
             queue: Queue::default(),
             filters_queued_max: 16,
             filters_max: 1 << 16,
@@ -112,7 +106,7 @@ impl Publisher {
     /// Sets the publisher's own keys. All its connections are then encrypted with CURVE. The linked ZeroMQ
     /// must have CURVE.
     pub fn keys(mut self, keys: KeyPair) -> Self {
-        self.keys = Some(keys);
+        self.credentials.keys = Some(keys);
         self
     }
 
@@ -120,7 +114,7 @@ impl Publisher {
     /// one. Without a list, every subscriber that knows the publisher's public key may connect.
     /// [`Outbox::set_allowed_keys`](crate::Outbox::set_allowed_keys) replaces the list.
     pub fn allowed_keys<K: Into<AllowedKey>>(mut self, keys: impl IntoIterator<Item = K>) -> Self {
-        self.allowed = Some(keys.into_iter().map(Into::into).collect());
+        self.credentials.allowed = Some(keys.into_iter().map(Into::into).collect());
         self
     }
 
@@ -186,9 +180,7 @@ pub struct Subscriber {
     descriptors: Vec<PublisherDescriptor>,
     filters: Vec<Vec<u8>>,
     queue: Queue,
-    keys: Option<KeyPair>,
-    secret: Option<Secret>,
-    tls: Option<Tls>,
+    credentials: Credentials,
 }
 
 impl Subscriber {
@@ -202,9 +194,7 @@ impl Subscriber {
             descriptors: Vec::new(),
             filters: Vec::new(),
             queue: Queue::default(),
-            keys: None,
-            secret: None,
-            tls: None,
+            credentials: Credentials::default(),
         }
     }
 
@@ -224,7 +214,7 @@ impl Subscriber {
     /// Sets the subscriber's own keys. Without them, the engine draws new keys if the publishers' endpoints
     /// have keys.
     pub fn keys(mut self, keys: KeyPair) -> Self {
-        self.keys = Some(keys);
+        self.credentials.keys = Some(keys);
         self
     }
 
@@ -329,7 +319,7 @@ macro_rules! queues {
 
             /// Sets the [`Secret`] that all ends share. It keeps other clients out, but encrypts nothing.
             pub fn secret(mut self, secret: Secret) -> Self {
-                self.secret = Some(secret);
+                self.credentials.secret = Some(secret);
                 self
             }
 
@@ -357,18 +347,15 @@ macro_rules! queues {
 }
 
 queues!(Publisher Subscriber);
-takes_tls!(Publisher, tls);
-takes_tls!(Subscriber, tls);
+takes_tls!(Publisher, credentials.tls);
+takes_tls!(Subscriber, credentials.tls);
 
 /// Registers a publisher. Its first beacon leaves at once.
 pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint, RegisterError> {
     let Publisher {
         channel,
         bind,
-        secret,
-        keys,
-        tls,
-        allowed,
+        credentials,
         queue,
         filters_queued_max,
         filters_max,
@@ -385,25 +372,13 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         return Err(RegisterError::SecondPublisher { channel });
     }
     let topology = core.topologies.fanout(&channel)?;
-    let secured = tls::settle(&core.io, &core.tuning, tls.as_ref(), Duties::LISTENS)?;
-    let keys = keys::settle_listener(&core.io, keys, std::iter::once(&bind))?;
-    keys::check_alone(keys.as_ref(), secret.as_ref())?;
-    let allowed = keys::settle_allowed(keys.as_ref(), ClientKind::Unnamed, allowed.as_deref())?;
-    let socket = core.table.next_socket();
-    let frame_bytes_max =
-        if keys.is_some() || secret.is_some() { KEYED_FRAME_BYTES_MAX } else { FILTER_FRAME_BYTES_MAX };
+    let checked = credentials.check(core, (ClientKind::Unnamed, &[&bind]), None)?;
+    let is_keyed = checked.keys.is_some() || checked.secret.is_some();
+    let frame_bytes_max = if is_keyed { KEYED_FRAME_BYTES_MAX } else { FILTER_FRAME_BYTES_MAX };
     let (filters_queued, keeps_latest) = (filters_queued_max, queue.keeps_latest);
     let kind = Listen::Pub { frames, filters_queued, filters_max, subscribers_max, keeps_latest };
-    let mechanism = Topology::mechanism_of_listener(keys.as_ref(), secret.is_some());
-    let (id, bound) = core
-        .io
-        .listen(kind, &bind, socket.number(), frame_bytes_max, mechanism)
-        .map_err(|error| RegisterError::Io { endpoint: bind, error })?;
-    let key = core.rotation.add_shared(socket.number());
-    core.add_socket(
-        SocketEntry { id, key, attached: Attached::Publisher, traffic: Traffic::Published },
-        None,
-    );
+    let (socket, bound) =
+        checked.listen(core, (kind, &bind), frame_bytes_max, (Attached::Publisher, Traffic::Published))?;
     let index = core.next_topology();
     let check = core.liveness.beacon(index.number(), &core.watch.moment());
     let state = Box::new(Publishing {
@@ -415,20 +390,14 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         ..Publishing::default()
     });
     let end = TopologyEnd::Publisher { socket, bound: bound.clone(), check, state };
-    core.add_topology(
-        index,
-        Topology::new(topology, None, queue.record_bytes_max, None, end)
-            .under(keys, secret)
-            .with_allowed(allowed),
-    );
-    tls::apply(core, index, secured);
+    checked.register(core, index, Topology::new(topology, None, queue.record_bytes_max, None, end));
     publishing::beacon(core, index);
     Ok(bound)
 }
 
 /// Registers a subscriber. Its first attempts to connect are due at once.
 pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), RegisterError> {
-    let Subscriber { channel, endpoints, descriptors, filters, queue, keys, secret, tls } = subscriber;
+    let Subscriber { channel, endpoints, descriptors, filters, queue, credentials } = subscriber;
     core.host.check_running()?;
     let (frames_max, bytes_max) = (queue.frames(core, 1)?, queue.record_bytes_max);
     if core.topologies.subscriber(&channel).is_some() {
@@ -443,9 +412,7 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
     let manual = endpoints.into_iter().map(|endpoint| (endpoint, Expected::default()));
     let wanted: Vec<_> = manual.chain(wanted_of(&descriptors)?).collect();
     intents::check_once(&topology, &wanted)?;
-    let secured = tls::settle(&core.io, &core.tuning, tls.as_ref(), Duties::DIALS)?;
-    let keys = keys::settle(&core.io, keys, false, wanted.iter().map(|(endpoint, _)| endpoint))?;
-    keys::check_alone(keys.as_ref(), secret.as_ref())?;
+    let checked = credentials.check(core, (ClientKind::Nobody, &[]), Some(&wanted))?;
     // ZeroMQ counts how often a filter is set, and needs as many removals. This list holds each filter only
     // once, so one removal is enough.
     let end = TopologyEnd::Subscriber(Subscribing {
@@ -459,8 +426,7 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
     });
     let registry = is_described.then(Registry::default);
     let index = core.next_topology();
-    core.add_topology(index, Topology::new(topology, None, bytes_max, registry, end).under(keys, secret));
-    tls::apply(core, index, secured);
+    checked.register(core, index, Topology::new(topology, None, bytes_max, registry, end));
     intents::replace(core, index, wanted, is_described);
     Ok(())
 }

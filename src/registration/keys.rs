@@ -52,22 +52,17 @@ pub(super) fn settle<'e>(
     }
 }
 
-/// Returns the keys of a topology that listens at these endpoints.
-pub(super) fn settle_listener<'b>(
+/// Checks the endpoints at which a topology listens.
+pub(super) fn check_binds(
     io: &Io,
-    own: Option<KeyPair>,
-    binds: impl Iterator<Item = &'b BindEndpoint> + Clone,
-) -> Result<Option<KeyPair>, RegisterError> {
-    check_schemes(binds.clone().map(BindEndpoint::as_str))?;
-    let Some(own) = own else { return Ok(None) };
-    check_curve(io)?;
-    for bind in binds {
-        if bind.as_str().starts_with("ipc://") {
-            return Err(RegisterError::KeysOverIpc { path: bind.as_str().into() });
-        }
+    own: Option<&KeyPair>,
+    binds: &[&BindEndpoint],
+) -> Result<(), RegisterError> {
+    check_schemes(binds.iter().map(|bind| bind.as_str()))?;
+    match own.and(binds.iter().find(|bind| bind.as_str().starts_with("ipc://"))) {
+        Some(bind) => check_curve(io).and(Err(RegisterError::KeysOverIpc { path: bind.as_str().into() })),
+        None => Ok(()),
     }
-    check_public(&own, &own.public)?;
-    Ok(Some(own))
 }
 
 /// Refuses the endpoints that only sessions can have.

@@ -1,19 +1,19 @@
 //! Mesh nodes: their settings, their registration, and changes of their peers.
 
+use super::credentials::Checked;
 use super::keys::ClientKind;
+use super::node::{Node, says_of_itself};
 use super::policy::{FrameBound, makes_calls, sizes_its_queues, takes_calls};
-use super::tls::{self, Duties, takes_tls};
+use super::tls::takes_tls;
 use super::{client_server, intents, keys, registry, verify};
 use crate::config::{SERVES_MAX, check_window};
 use crate::endpoint::{BindEndpoint, Endpoint, Lanes};
 use crate::error::RegisterError;
-use crate::io::{Listen, Mechanism};
+use crate::io::Listen;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, Generation, MeshName, Registration, Rid, SecurityId, TopologyName, Weight};
 use crate::protocol;
 use crate::protocol::handshake::dialling;
-use crate::protocol::transfer::credit;
-use crate::rng::random;
 use crate::rotation::AccountKey;
 use crate::secret::Secret;
 use crate::state::Core;
@@ -25,14 +25,13 @@ use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::host::HostStatus;
 use crate::state::ids::{ConnectionIx, IntentIx, SocketIx, TopologyIx};
 use crate::state::peer::{Failure, LostReason, PeerFacts};
-use crate::state::table::{Attached, SocketEntry, Traffic};
+use crate::state::table::{Attached, Traffic};
 use crate::state::topology::Topologies;
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::members::Members;
 use crate::state::topology::registry::Descriptors;
 use crate::state::topology::{Listening, Mesh, Policy, Topology, TopologyEnd};
-use crate::tls::Tls;
-use crate::wire::{AdmissionBody, Identity, Lane, ObjectRole, RejectReason, Service, limit};
+use crate::wire::{Lane, ObjectRole, RejectReason, Service, limit};
 
 /// Applies new weights of this node's channels to its own entry among the members. A node is a member of its
 /// own channels.
@@ -70,20 +69,13 @@ pub(crate) fn verify_all(core: &mut Core, topology: TopologyIx) {
 #[must_use = "it does nothing until it is registered"]
 pub struct MeshNode {
     mesh: MeshName,
-    rid: Rid,
-    generation: Generation,
-    security: SecurityId,
+    node: Node,
     role: ObjectRole,
     serves: Serves,
     bind: Option<Lanes<BindEndpoint>>,
     advertised: Option<Lanes<Endpoint>>,
     peers: Vec<NodeEndpoint>,
-    keys: Option<KeyPair>,
-    secret: Option<Secret>,
-    tls: Option<Tls>,
-    allowed: Option<Vec<AllowedKey>>,
     policy: Policy,
-    bytes_max: u32,
 }
 
 /// An endpoint from the host's own list of nodes to dial.
@@ -98,43 +90,23 @@ pub struct NodeEndpoint {
 sizes_its_queues!(MeshNode);
 takes_calls!(MeshNode);
 makes_calls!(MeshNode);
-takes_tls!(MeshNode, tls);
+takes_tls!(MeshNode, node.credentials.tls);
+says_of_itself!(MeshNode);
 
 impl MeshNode {
     /// Creates a node with a random generation. It does not listen, serves no channel, dials no peer, and has
     /// no object role.
     pub fn new(mesh: MeshName, rid: Rid) -> Self {
-        // The draw is zero once in 2^64 times. Zero is not a valid generation, so `FIRST` replaces it.
-        let generation = Generation::new(random()).unwrap_or(Generation::FIRST);
         Self {
             mesh,
-            rid,
-            generation,
-            security: SecurityId::default(),
+            node: Node::new(rid),
             role: ObjectRole::None,
             serves: Vec::new(),
             bind: None,
             advertised: None,
             peers: Vec::new(),
-            keys: None,
-            secret: None,
-            tls: None,
-            allowed: None,
             policy: Policy::default(),
-            bytes_max: 0,
         }
-    }
-
-    /// Sets the lifecycle generation. Each run of the process needs another one.
-    pub fn generation(mut self, generation: Generation) -> Self {
-        self.generation = generation;
-        self
-    }
-
-    /// Sets the security identity that the node shows to its peers.
-    pub fn security(mut self, security: SecurityId) -> Self {
-        self.security = security;
-        self
     }
 
     /// Sets the object role. This crate does not implement objects, so keep [`ObjectRole::None`] unless you
@@ -168,36 +140,12 @@ impl MeshNode {
         self
     }
 
-    /// Sets the node's own keys. All its lanes are then encrypted with CURVE, whichever side dials. The
-    /// linked ZeroMQ must have CURVE.
-    pub fn keys(mut self, keys: KeyPair) -> Self {
-        self.keys = Some(keys);
-        self
-    }
-
-    /// Sets the [`Secret`] that all ends share. It authenticates peers, but encrypts nothing.
-    pub fn secret(mut self, secret: Secret) -> Self {
-        self.secret = Some(secret);
-        self
-    }
-
-    /// Sets the largest record that this node accepts, header and parts together, in bytes. 0 means no limit and is
-    /// the default. Any other limit must be at least [`MESSAGE_BYTES_MIN`](crate::MESSAGE_BYTES_MIN). The peers learn
-    /// the limit and refuse to send larger records. An older peer does not, and loses its connection if it
-    /// sends one.
-    ///
-    /// This also bounds a frame that a client sends before it is authenticated: to the limit, but at least 1 MiB.
-    pub fn message_bytes_max(mut self, bytes: u32) -> Self {
-        self.bytes_max = bytes;
-        self
-    }
-
     /// Allows connections only with the owners of these keys, whichever node dials. If a key is bound to a
     /// RID or a security identity, its owner must use that name. Without a list, every node that knows this
     /// node's public key may connect. [`Outbox::set_allowed_keys`](crate::Outbox::set_allowed_keys) replaces
     /// the list.
     pub fn allowed_keys<K: Into<AllowedKey>>(mut self, keys: impl IntoIterator<Item = K>) -> Self {
-        self.allowed = Some(keys.into_iter().map(Into::into).collect());
+        self.node.credentials.allowed = Some(keys.into_iter().map(Into::into).collect());
         self
     }
 
@@ -222,62 +170,34 @@ impl MeshNode {
 /// Registers a mesh node and makes it listen. Its first attempts to connect are due at once.
 pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindEndpoint>>, RegisterError> {
     check(&core.host, &core.topologies, &node)?;
-    let name = TopologyName::RouteMesh(node.mesh.clone());
-    let wanted = wanted_of(&name, &node.rid, &node.peers)?;
-    keys::check_schemes(node.advertised.iter().flat_map(Lanes::as_array).map(Endpoint::as_str))?;
-    let secured = tls::settle(
-        &core.io,
-        &core.tuning,
-        node.tls.as_ref(),
-        Duties { listens: node.bind.is_some(), dials: true },
-    )?;
-    let own = keys::settle_listener(&core.io, node.keys.clone(), node.bind.iter().flat_map(Lanes::as_array))?;
-    let keys = keys::settle(&core.io, own, node.bind.is_some(), wanted.iter().map(|(endpoint, _)| endpoint))?;
-    keys::check_alone(keys.as_ref(), node.secret.as_ref())?;
-    let enters = if node.bind.is_some() { ClientKind::AsPeer } else { ClientKind::Nobody };
-    let allowed = keys::settle_allowed(keys.as_ref(), enters, node.allowed.as_deref())?;
+    let MeshNode { mesh, node, role, serves, bind, advertised, peers, policy } = node;
+    let name = TopologyName::RouteMesh(mesh.clone());
+    let wanted = wanted_of(&name, &node.rid, &peers)?;
+    keys::check_schemes(advertised.iter().flat_map(Lanes::as_array).map(Endpoint::as_str))?;
+    let binds: Vec<_> = bind.iter().flat_map(Lanes::as_array).collect();
+    let clients = if bind.is_some() { ClientKind::AsPeer } else { ClientKind::Nobody };
+    let checked = node.credentials.check(core, (clients, &binds), Some(&wanted))?;
     let index = core.next_topology();
-    let listening = match &node.bind {
-        Some(bind) => Some(listen(
-            core,
-            bind,
-            index,
-            FrameBound {
-                bytes_max: limit::frame_bytes_max(node.bytes_max),
-                has_secret: node.secret.is_some(),
-                policy: node.policy,
-            },
-            Topology::mechanism_of_listener(keys.as_ref(), node.secret.is_some()),
-        )?),
-        None => None,
+    let frames = FrameBound {
+        bytes_max: limit::frame_bytes_max(node.bytes_max),
+        has_secret: checked.secret.is_some(),
+        policy,
     };
+    let listening = bind.map(|bind| listen(core, &bind, index, frames, &checked)).transpose()?;
     let reached = [0, 1].map(|lane: usize| {
         let bound = listening.as_ref()?.bound.as_array()[lane];
-        let advertised = node.advertised.as_ref().map(|advertised| advertised.as_array()[lane].clone());
+        let advertised = advertised.as_ref().map(|advertised| advertised.as_array()[lane].clone());
         advertised.or_else(|| Endpoint::try_from(bound).ok())
     });
     let [endpoint, completion] = reached;
-    let service = Service::RouteMesh { mesh: node.mesh.clone(), role: node.role, completion };
-    let identity = Identity {
-        service,
-        rid: node.rid.clone(),
-        generation: node.generation,
-        security: node.security.clone(),
-        endpoint,
-    };
-    let extensions = credit::extensions(&core.tuning, node.bytes_max, true);
-    let body = AdmissionBody::new(identity, core.host.state, node.serves.clone(), extensions)
-        .expect("at most `SERVES_MAX` channels, each named once, always fit an admission");
+    let body = node.body(core, Service::RouteMesh { mesh, role, completion }, endpoint, serves.clone());
     let bound = listening.as_ref().map(|listening| listening.bound.clone());
     let loopback = loopback_connection(core, index, &name, &node);
     let mut members = Members::new(core.first_pick);
-    members.arrived(&node.rid, loopback, None, node.serves);
+    members.arrived(&node.rid, loopback, None, serves);
     let end = TopologyEnd::Mesh(Box::new(Mesh { listening, members, loopback, configuration: 0 }));
-    let topology = Topology::new(name, Some(body), node.bytes_max, None, end)
-        .under(keys, node.secret)
-        .with_allowed(allowed);
-    core.add_topology(index, Topology { policy: node.policy, ..topology });
-    tls::apply(core, index, secured);
+    let topology = Topology::new(name, Some(body), node.bytes_max, None, end);
+    checked.register(core, index, Topology { policy, ..topology });
     let is_paused = core.is_paused(index);
     core.loopback.set_node(loopback, is_paused);
     core.add_intents(index, wanted, false);
@@ -289,7 +209,7 @@ fn check(host: &HostStatus, topologies: &Topologies, node: &MeshNode) -> Result<
     if topologies.mesh(&node.mesh).is_some() {
         return Err(RegisterError::SecondMesh { mesh: node.mesh.clone() });
     }
-    client_server::check_limit(node.bytes_max)?;
+    client_server::check_limit(node.node.bytes_max)?;
     check_window(node.policy.window_bytes_max)?;
     if node.serves.len() > SERVES_MAX {
         return Err(RegisterError::TooManyChannels { channels: node.serves.len() });
@@ -320,20 +240,16 @@ fn listen(
     bind: &Lanes<BindEndpoint>,
     topology: TopologyIx,
     frames: FrameBound,
-    mechanism: Mechanism<'_>,
+    checked: &Checked,
 ) -> Result<Listening, RegisterError> {
     let mut opened = Vec::new();
     let mut bound = Vec::new();
     for (lane, endpoint) in [Lane::Application, Lane::Completion].into_iter().zip(bind.as_array()) {
-        let socket = core.table.next_socket();
         let kind = Listen::Router { identity: lane.bound_identity() };
-        match core.io.listen(kind, endpoint, socket.number(), frames.at(endpoint, &core.tuning), mechanism) {
-            Ok((id, at)) => {
-                let key = core.rotation.add_shared(socket.number());
-                let attached = Attached::Listener { topology, routes: Box::default() };
-                let traffic =
-                    if lane == Lane::Application { Traffic::Application } else { Traffic::Completion };
-                core.add_socket(SocketEntry { id, key, attached, traffic }, None);
+        let attached = Attached::Listener { topology, routes: Box::default() };
+        let traffic = if lane == Lane::Application { Traffic::Application } else { Traffic::Completion };
+        match checked.listen(core, (kind, endpoint), frames.at(endpoint, &core.tuning), (attached, traffic)) {
+            Ok((socket, at)) => {
                 opened.push(socket);
                 bound.push(at);
             }
@@ -344,7 +260,7 @@ fn listen(
                     core.rotation.remove_socket(key);
                     core.io.discard(id);
                 }
-                return Err(RegisterError::Io { endpoint: endpoint.clone(), error });
+                return Err(error);
             }
         }
     }
@@ -354,12 +270,7 @@ fn listen(
 }
 
 /// Creates the connection by which a node reaches itself.
-fn loopback_connection(
-    core: &mut Core,
-    index: TopologyIx,
-    name: &TopologyName,
-    node: &MeshNode,
-) -> ConnectionIx {
+fn loopback_connection(core: &mut Core, index: TopologyIx, name: &TopologyName, node: &Node) -> ConnectionIx {
     let id = core.table.next_id();
     let (topology, rid, generation) = (name.clone(), node.rid.clone(), node.generation);
     let peer = PeerFacts {

@@ -2,10 +2,12 @@
 //! is checked as a whole before it changes anything.
 
 pub(crate) mod client_server;
+mod credentials;
 pub(crate) mod fanout;
 pub(crate) mod intents;
 mod keys;
 pub(crate) mod mesh;
+mod node;
 mod policy;
 pub(crate) mod registry;
 pub(crate) mod session;

@@ -415,7 +415,6 @@ fn add(
         late_memory: 0,
 
         is_removed: false,
-        is_due: false,
         totals,
         is_draining: false,
     });

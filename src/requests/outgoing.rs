@@ -7,10 +7,10 @@
 use super::Full;
 use super::overdue::{Overdue, Replies};
 use super::pending::{Pending, Quota};
-use crate::clock::ClockTime;
+use crate::clock::{ClockTime, WatchTime};
+use crate::collections::deadline_queue::DeadlineQueue;
 use crate::collections::slots::{EngineNumber, Key};
 use crate::collections::timer_heap::TimerHeap;
-use crate::collections::worklist::Worklist;
 use crate::rotation::Mark;
 use crate::task::Tracked;
 
@@ -57,7 +57,7 @@ pub(crate) struct Requests {
 
 impl Requests {
     /// Allows `most` pending requests at a time.
-    pub(crate) const fn new(most: u32, engine: EngineNumber, overdue: Tracked<Worklist<u32>>) -> Self {
+    pub(crate) const fn new(most: u32, engine: EngineNumber, overdue: Tracked<DeadlineQueue>) -> Self {
         Self {
             pending: Pending::new(most, Quota::All),
             deadlines: TimerHeap::new(),
@@ -185,10 +185,10 @@ impl Requests {
     }
 
     /// Lets an expired request [wait](super::overdue) for the input before a mark.
-    pub(crate) fn put_off(&mut self, RequestId { key, .. }: RequestId, mark: Mark) {
+    pub(crate) fn put_off(&mut self, RequestId { key, .. }: RequestId, mark: Mark, now: WatchTime) {
         if let Some((owner, _)) = self.pending.get(key) {
             self.deadlines.set(key.index(), (ClockTime::END, key));
-            self.overdue.add(owner, key, mark);
+            self.overdue.add(owner, key, mark, now);
         }
     }
 

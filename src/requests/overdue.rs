@@ -3,8 +3,9 @@
 
 use std::collections::VecDeque;
 
+use crate::clock::WatchTime;
+use crate::collections::deadline_queue::DeadlineQueue;
 use crate::collections::slots::Key;
-use crate::collections::worklist::Worklist;
 use crate::rotation::Mark;
 use crate::task::Tracked;
 
@@ -32,7 +33,6 @@ struct Queue {
     /// The marks of so many are read, and this was the last reply then.
     read: usize,
     last_reply: u64,
-    is_listed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -40,23 +40,20 @@ pub(crate) struct Overdue {
     /// By the number of the connection.
     queues: Vec<Queue>,
     /// The connections that have overdue requests.
-    pub(crate) owners: Tracked<Worklist<u32>>,
+    pub(crate) owners: Tracked<DeadlineQueue>,
 }
 
 impl Overdue {
-    pub(super) const fn new(owners: Tracked<Worklist<u32>>) -> Self {
+    pub(super) const fn new(owners: Tracked<DeadlineQueue>) -> Self {
         Self { queues: Vec::new(), owners }
     }
 
-    pub(super) fn add(&mut self, owner: u32, key: Key, mark: Mark) {
+    pub(super) fn add(&mut self, owner: u32, key: Key, mark: Mark, now: WatchTime) {
         if self.queues.len() <= owner as usize {
             self.queues.resize_with(owner as usize + 1, Queue::default);
         }
-        let queue = &mut self.queues[owner as usize];
-        queue.requests.push_back((key, mark));
-        if !std::mem::replace(&mut queue.is_listed, true) {
-            self.owners.push(owner);
-        }
+        self.queues[owner as usize].requests.push_back((key, mark));
+        self.owners.set(owner, now);
     }
 
     /// Returns the next request of a connection that waits no longer. One that `has_ended` waits for nothing.
@@ -68,7 +65,11 @@ impl Overdue {
         has_ended: impl FnOnce(Key) -> bool,
     ) -> Option<Key> {
         let queue = &mut self.queues[owner as usize];
-        let (first, _) = *queue.requests.front()?;
+        let Some(&(first, _)) = queue.requests.front() else {
+            queue.requests.shrink_to(KEPT);
+            self.owners.remove(owner);
+            return None;
+        };
         if !has_ended(first) {
             if queue.read == 0 {
                 queue.read = queue.requests.partition_point(|(_, mark)| is_read(*mark));
@@ -80,17 +81,5 @@ impl Overdue {
         }
         queue.read = queue.read.saturating_sub(1);
         queue.requests.pop_front().map(|(key, _)| key)
-    }
-
-    /// Takes a connection that has left the list. If it has overdue requests, it joins the next pass, or this one unless it
-    /// `is_done` for now.
-    pub(crate) fn put_back(&mut self, owner: u32, is_done: bool) {
-        let queue = &mut self.queues[owner as usize];
-        queue.is_listed = !queue.requests.is_empty();
-        match (queue.is_listed, is_done) {
-            (false, _) => queue.requests.shrink_to(KEPT),
-            (true, true) => self.owners.push(owner),
-            (true, false) => self.owners.push_into_pass(owner),
-        }
     }
 }

@@ -30,7 +30,7 @@
 //! | [`Running`](serve::Running) | `begin_until` | `next_socket` | |
 //! | [`ServedSocket`] | `next_socket` | `next_holder`, `next_held` | `leave` |
 //! | [`Loan`](serve::Loan) | `next_held` | `may_go_on` | `finish` or `give_back` |
-//! | [`Offered`] | `offer` or `offer_more` | | `hold`, `extend_hold` or `drop_offered` |
+//! | [`Offered`] | `offer` or `offer_more` | `extend_hold` | `hold` or `drop_offered`, unless `extend_hold` has taken all its records |
 //! | [`Pass`](ahead::Pass) | `begin_ahead` | `next_ahead` | |
 //!
 //! Two rules are left to the caller. It must use up each `Loan` and `Offered`: the compiler cannot tell if one is dropped. And it

@@ -224,12 +224,7 @@ impl Unanswered {
 
     /// Returns a stable name for programs. The labels of [`Metrics`](crate::Metrics) use it.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::TimedOut => "timedOut",
-            Self::Cancelled => "cancelled",
-            Self::RouteLost => "routeLost",
-            Self::Shutdown => "shutdown",
-        }
+        Self::NAMES[self as usize]
     }
 }
 

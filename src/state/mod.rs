@@ -116,15 +116,13 @@ impl Core {
         let (engine, now) = (EngineNumber::next(), watch.moment().now);
         let seed = config.seed.unwrap_or_else(random);
         let agenda = io.shared.agenda.clone();
-        let timed =
-            [Task::LateHandshakes, Task::Handshakes, Task::Reminders, Task::Certificates, Task::Dials];
         Self {
             host: agenda.track(&[Task::Descriptors, Task::Scan, Task::Stop], HostStatus::SERVING),
             clock,
             watch,
-            timers: agenda.list(&timed),
+            timers: agenda.list(&[Task::Handshakes, Task::Reminders, Task::Certificates, Task::Dials]),
             schedule: Schedule::new(agenda.clone()),
-            liveness: agenda.track(&[Task::Probes, Task::Verdicts], Liveness::new()),
+            liveness: agenda.list(&[Task::Probes, Task::Verdicts]),
             io,
             file_descriptors: agenda.track(&[Task::Descriptors], FileDescriptors::new(now)),
             topologies: Topologies::default(),

@@ -10,6 +10,7 @@ use crate::endpoint::Endpoint;
 use crate::flow::{Confirmed, Delivery};
 use crate::keys::PublicKey;
 use crate::liveness::Silence;
+use crate::name::stable_names;
 use crate::name::{ChannelName, Generation, Rid, TopologyName};
 use crate::tls::{PeerCertificate, TlsFailure};
 use crate::wire::RejectReason;
@@ -291,50 +292,25 @@ pub enum Failure {
 }
 
 impl LostReason {
-    /// The names of all reasons.
-    pub(crate) const NAMES: [&'static str; 18] = [
-        "orderly",
-        "transport",
-        "noAnswer",
-        "noAnswerUnread",
-        "noAnswerPaused",
-        "notAskable",
-        "noRecord",
-        "protocol",
-        "rejected",
-        "neverReady",
-        "unverified",
-        "keyRevoked",
-        "replaced",
-        "closed",
-        "retired",
-        "unregistered",
-        "stopped",
-        "untrusted",
-    ];
-
-    /// Returns a stable name for programs. The labels of [`Metrics`](crate::Metrics) use it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Orderly => "orderly",
-            Self::Transport => "transport",
-            Self::Silence(Silence::NoAnswer) => "noAnswer",
-            Self::Silence(Silence::NoAnswerUnread) => "noAnswerUnread",
-            Self::Silence(Silence::NoAnswerPaused) => "noAnswerPaused",
-            Self::Silence(Silence::NotAskable) => "notAskable",
-            Self::Silence(Silence::NoRecord) => "noRecord",
-            Self::Protocol => "protocol",
-            Self::Rejected(_) => "rejected",
-            Self::NeverReady => "neverReady",
-            Self::Unverified => "unverified",
-            Self::KeyRevoked => "keyRevoked",
-            Self::Replaced => "replaced",
-            Self::Closed => "closed",
-            Self::Retired => "retired",
-            Self::Unregistered => "unregistered",
-            Self::Stopped => "stopped",
-            Self::Untrusted => "untrusted",
-        }
+    stable_names! {
+        Self::Orderly => "orderly",
+        Self::Transport => "transport",
+        Self::Silence(Silence::NoAnswer) => "noAnswer",
+        Self::Silence(Silence::NoAnswerUnread) => "noAnswerUnread",
+        Self::Silence(Silence::NoAnswerPaused) => "noAnswerPaused",
+        Self::Silence(Silence::NotAskable) => "notAskable",
+        Self::Silence(Silence::NoRecord) => "noRecord",
+        Self::Protocol => "protocol",
+        Self::Rejected(_) => "rejected",
+        Self::NeverReady => "neverReady",
+        Self::Unverified => "unverified",
+        Self::KeyRevoked => "keyRevoked",
+        Self::Replaced => "replaced",
+        Self::Closed => "closed",
+        Self::Retired => "retired",
+        Self::Unregistered => "unregistered",
+        Self::Stopped => "stopped",
+        Self::Untrusted => "untrusted",
     }
 
     /// Returns whether the end was intended, by this host or by the peer.
@@ -395,44 +371,24 @@ impl Failure {
         }
     }
 
-    /// The names of all failures but those of TLS.
-    pub(crate) const NAMES: [&'static str; 14] = [
-        "unreachable",
-        "notZeroMq",
-        "keyRefused",
-        "wrongKey",
-        "noKeys",
-        "keysWanted",
-        "timedOut",
-        "refused",
-        "unexpected",
-        "protocol",
-        "noSocket",
-        "notNumbered",
-        "secretRefused",
-        "noSecret",
-    ];
-
-    /// Returns a stable name for programs. The labels of [`Metrics`](crate::Metrics) use it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Unreachable => "unreachable",
-            Self::NotZeroMq => "notZeroMq",
-            Self::KeyRefused => "keyRefused",
-            Self::WrongKey => "wrongKey",
-            Self::NoKeys => "noKeys",
-            Self::KeysWanted => "keysWanted",
-            Self::TimedOut => "timedOut",
-            Self::Refused(_) => "refused",
-            Self::Unexpected(_) => "unexpected",
-            Self::Protocol => "protocol",
-            Self::NoSocket => "noSocket",
-            Self::NoSecret => "noSecret",
-            Self::HttpStatus(_) => "httpStatus",
-            Self::SecretRefused => "secretRefused",
-            Self::NotNumbered => "notNumbered",
-            Self::Tls(failure) => failure.name(),
-        }
+    stable_names! {
+        Self::Unreachable => "unreachable",
+        Self::NotZeroMq => "notZeroMq",
+        Self::KeyRefused => "keyRefused",
+        Self::WrongKey => "wrongKey",
+        Self::NoKeys => "noKeys",
+        Self::KeysWanted => "keysWanted",
+        Self::TimedOut => "timedOut",
+        Self::Refused(_) => "refused",
+        Self::Unexpected(_) => "unexpected",
+        Self::Protocol => "protocol",
+        Self::NoSocket => "noSocket",
+        Self::NotNumbered => "notNumbered",
+        Self::SecretRefused => "secretRefused",
+        Self::NoSecret => "noSecret",
+        ;
+        Self::HttpStatus(_) => "httpStatus",
+        Self::Tls(failure) => failure.name(),
     }
 }
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::clock::{ClockTime, Moment, RealTime, WATCH_STEP, nanos};
+use crate::clock::{ClockTime, Moment, RealTime, WATCH_AGAIN, WATCH_STEP, nanos};
+use crate::collections::deadline_queue::DeadlineQueue;
 use crate::task::{Agenda, Task, Tasks};
 
 /// One step takes so many items that need no system call, such as requests that end.
@@ -87,6 +88,19 @@ impl Need {
         due.map_or(Self::NONE, |(at, reason)| Self::timer(reason, Some(at)))
     }
 
+    /// The next deadline of a queue. Each turn passes over those that are over, and one is due for them after the time `again`.
+    pub(crate) fn deadlines(
+        reason: DueReason,
+        queue: &DeadlineQueue,
+        again: Duration,
+        moment: &Moment,
+    ) -> Self {
+        let Some(until) = queue.due_at(moment.watched, again) else { return Self::NONE };
+        let reason = if until.since(moment.watched) > WATCH_AGAIN { DueReason::Watch } else { reason };
+        let is_over = queue.first(moment.watched).is_some_and(|(_, is_over)| is_over);
+        Self::timer(reason, Some(moment.watches(until))).passing(is_over, queue.is_in_pass(moment.watched))
+    }
+
     /// Work for any turn from this time on.
     pub(crate) const fn some_time(at: Option<ClockTime>) -> Self {
         let at = if let Some(at) = at { at } else { ClockTime::END };
@@ -107,7 +121,7 @@ impl Need {
     }
 
     pub(crate) const fn watching(self, has_entries: bool) -> Self {
-        if has_entries { Self { asking: Asking::Always, ..self } } else { self }
+        if has_entries && !self.has_passes() { Self { asking: Asking::Always, ..self } } else { self }
     }
 
     pub(crate) const fn passing(self, has_entries: bool, is_in_pass: bool) -> Self {
@@ -120,7 +134,7 @@ impl Need {
 
     /// Returns the need of a task whose pass is complete. Its new time counts, also if it is later.
     pub(crate) const fn after_pass(self) -> Self {
-        self.watching(self.has_passes())
+        if self.has_passes() { Self { asking: Asking::Always, ..self } } else { self }
     }
 
     pub(crate) const fn has_passes(self) -> bool {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::collections::slots::{EngineNumber, Key};
 use crate::name::ChannelName;
+use crate::name::stable_names;
 use crate::tls::PeerCertificate;
 use crate::wire::session::CloseReason;
 
@@ -141,37 +142,19 @@ pub enum SessionEnd {
 }
 
 impl SessionEnd {
-    pub(crate) const NAMES: [&'static str; 12] = [
-        "closed",
-        "peerClosed",
-        "disconnected",
-        "silent",
-        "protocol",
-        "unfinishedFrame",
-        "notReading",
-        "drained",
-        "stopped",
-        "notLoggedIn",
-        "idle",
-        "untrusted",
-    ];
-
-    /// Returns a stable name for programs. The labels of [`Metrics`](crate::Metrics) use it.
-    pub fn name(self) -> &'static str {
-        Self::NAMES[match self {
-            Self::Closed(_) => 0,
-            Self::PeerClosed(_) => 1,
-            Self::Disconnected => 2,
-            Self::Silent => 3,
-            Self::Protocol => 4,
-            Self::UnfinishedFrame => 5,
-            Self::NotReading => 6,
-            Self::Drained => 7,
-            Self::Stopped => 8,
-            Self::NotLoggedIn => 9,
-            Self::Idle => 10,
-            Self::Untrusted => 11,
-        }]
+    stable_names! {
+        Self::Closed(_) => "closed",
+        Self::PeerClosed(_) => "peerClosed",
+        Self::Disconnected => "disconnected",
+        Self::Silent => "silent",
+        Self::Protocol => "protocol",
+        Self::UnfinishedFrame => "unfinishedFrame",
+        Self::NotReading => "notReading",
+        Self::Drained => "drained",
+        Self::Stopped => "stopped",
+        Self::NotLoggedIn => "notLoggedIn",
+        Self::Idle => "idle",
+        Self::Untrusted => "untrusted",
     }
 }
 

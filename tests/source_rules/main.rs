@@ -46,7 +46,10 @@ const ORDER: [(&str, &str); 11] = [
         "src/protocol/session",
         "input output closing calls draining frames opening dialling handshake securing accepting scan timers",
     ),
-    ("src/registration", "intents+policy+registry+verify keys+tls client_server mesh fanout session"),
+    (
+        "src/registration",
+        "intents+policy+registry+verify keys+tls credentials node client_server mesh fanout session",
+    ),
 ];
 /// Sequences of tokens, the code in which they are banned, the paths that are exempt, and what to do instead.
 const BANS: [(&[&str], Scope, &[&str], &str); 13] = [

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::handshake::Own;
 use super::publisher::Publisher;
-use crate::clock::{RealTime, WatchTime};
+use crate::clock::RealTime;
 use crate::collections::slots::Key;
 use crate::io::ipc::TemporaryPath;
 use crate::tls::Tls;
@@ -35,8 +35,6 @@ pub(super) struct Listener {
     /// How many links are opening.
     pub(super) opening: usize,
     pub(super) publisher: Option<Publisher>,
-    /// Whether it is on the list of publishers with work.
-    pub(super) is_scheduled: bool,
     /// The settings for the next connections.
     pub(super) tls: Option<Tls>,
 }
@@ -44,11 +42,5 @@ pub(super) struct Listener {
 impl Listener {
     pub(super) fn acceptor(&self) -> Option<Key> {
         if let Port::Open(acceptor) = self.port { Some(acceptor) } else { None }
-    }
-
-    /// Returns when its publisher has subscribers to count, or filters to remove.
-    pub(super) fn due_at(&self, now: WatchTime) -> Option<WatchTime> {
-        let publisher = self.acceptor().and(self.publisher.as_ref())?;
-        if publisher.is_tidy() { publisher.counts_at } else { Some(now) }
     }
 }

@@ -33,10 +33,11 @@ use mio::event::Event;
 
 use self::input::Unread;
 use self::link::{Links, Listing, Stage};
-use self::listener::Listener;
-use super::socket::{Arrival, Limits, SocketEvent, SocketId, SubscriberCounts};
+use self::listener::{Listener, Port};
+use super::socket::{Arrival, FULL_BYTES, Limits, SocketEvent, SocketId, SubscriberCounts};
 use super::stream::Stream;
-use crate::clock::{Clock, ClockTime, Moment, RealTime, nanos};
+use crate::clock::{Clock, Moment, RealTime, nanos};
+use crate::collections::deadline_queue::DeadlineQueue;
 use crate::collections::slots::{Key, Slots};
 use crate::task::{Agenda, Task, Tracked};
 
@@ -66,7 +67,7 @@ pub(super) struct Direct {
     /// How many long gaps there were between turns. It may wrap.
     gaps: u16,
     /// Publishers that have work now or at a set time.
-    scheduled: Tracked<Worklist<Key>>,
+    pub(super) scheduled: Tracked<DeadlineQueue>,
     /// The scan over all links that follows the close of a listener.
     scan: Tracked<Scan>,
     /// What the caller has not taken yet.
@@ -217,37 +218,27 @@ impl Direct {
     }
 
     fn schedule(&mut self, key: Key) {
-        if self.listeners.get_mut(key).is_some_and(|listener| !mem::replace(&mut listener.is_scheduled, true))
-        {
-            self.scheduled.push(key);
-        }
+        self.scheduled.set(key.index(), self.moment.watched);
     }
 
     /// Does a part of one publisher's work.
     pub(super) fn tend(&mut self) {
         let now = self.moment.watched;
-        let Some(key) = self.scheduled.next_of_pass() else { return };
-        let Some(listener) = self.listeners.get_mut(key) else { return };
-        let mut has_more = false;
-        if let (Some(_), Some(publisher)) = (listener.acceptor(), &mut listener.publisher) {
-            has_more = publisher.tidy(&self.links, now);
-            let changes = publisher.changes.drain(..);
-            self.heard.extend(changes.map(|count| (id_of_listener(key), SocketEvent::Subscribers(count))));
+        let Some((index, _)) = self.scheduled.next(now) else { return };
+        let Some((key, Listener { port: Port::Open(_), publisher: Some(publisher), .. })) =
+            self.listeners.entry_at(index)
+        else {
+            return self.scheduled.remove(index);
+        };
+        match (publisher.tidy(&self.links, now), publisher.counts_at) {
+            (true, _) => self.scheduled.set(index, now),
+            (false, None) => self.scheduled.remove(index),
+            (false, Some(at)) if at > now => self.scheduled.set(index, at),
+            // A subscriber has unread filters.
+            (false, Some(_)) => {}
         }
-        listener.is_scheduled = listener.due_at(now).is_some();
-        if listener.is_scheduled {
-            self.scheduled.push(key);
-        }
-        if has_more {
-            self.scheduled.begin_pass();
-        }
-    }
-
-    /// Returns when a publisher needs a turn, and whether a pass over them is under way.
-    pub(super) fn tending_at(&self) -> (Option<ClockTime>, bool) {
-        let now = self.moment.watched;
-        let times = self.scheduled.iter().map(|key| self.listeners.get(*key).and_then(|it| it.due_at(now)));
-        (times.min().map(|at| self.moment.watches(at.unwrap_or(now))), self.scheduled.is_in_pass())
+        let changes = publisher.changes.drain(..);
+        self.heard.extend(changes.map(|count| (id_of_listener(key), SocketEvent::Subscribers(count))));
     }
 
     pub(super) fn stream(&self, link: Key) -> Option<&Stream> {
@@ -308,10 +299,6 @@ impl Direct {
         }
     }
 
-    pub(super) fn refresh(&self, socket: SocketId) -> bool {
-        self.links.all.get(socket.0).is_some_and(link::Link::may_have_input)
-    }
-
     /// The poll may not have reported the input yet.
     pub(super) fn set_mark(&mut self, socket: SocketId) {
         let Some(link) = self.links.all.get_mut(socket.0).filter(|it| matches!(it.stage, Stage::Open(_)))
@@ -322,7 +309,7 @@ impl Direct {
         let (is_after_gap, prefetch_bytes) = (link.gap != self.gaps, link.prefetch_bytes as usize);
         let Some(stream) = link.stream_mut() else { return };
         // The mark must not cut a prefetch short.
-        let will_prefetch = is_after_gap && stream.mark() - stream.position() >= transfer::FULL_BYTES as u64;
+        let will_prefetch = is_after_gap && stream.mark() - stream.position() >= FULL_BYTES as u64;
         stream.set_mark(if will_prefetch { transfer::PREFETCH_BYTES } else { prefetch_bytes });
     }
 

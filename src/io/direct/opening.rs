@@ -14,7 +14,8 @@ use crate::io::error::IoError;
 use crate::io::ipc;
 use crate::io::poller::{DESCRIPTORS_SPARED, has_descriptors};
 use crate::io::socket::{
-    Answered, Arrival, Credential, Dial, Handshake as Failure, Listen, Mechanism, SocketEvent, SocketId,
+    Answered, Arrival, Credential, Dial, Handshake as Failure, Listen, Mechanism, Options, SocketEvent,
+    SocketId,
 };
 use crate::io::stream::{self, Stream};
 use crate::wire::zmtp::{self, Command, Decoded, GREETING_BYTES, SocketType};
@@ -52,9 +53,7 @@ impl Direct {
         shared: &mut Shared,
         kind: Dial,
         endpoint: &Endpoint,
-        owner: u32,
-        frame_bytes_max: u32,
-        mechanism: Mechanism<'_>,
+        Options { owner, frame_bytes_max, mechanism }: Options<'_>,
     ) -> Result<SocketId, IoError> {
         let socket_type = match kind {
             Dial::Dealer => SocketType::Dealer,
@@ -92,9 +91,7 @@ impl Direct {
         shared: &mut Shared,
         kind: Listen,
         endpoint: &BindEndpoint,
-        owner: u32,
-        frame_bytes_max: u32,
-        mechanism: Mechanism<'_>,
+        Options { owner, frame_bytes_max, mechanism }: Options<'_>,
     ) -> Result<(SocketId, BindEndpoint), IoError> {
         let (socket_type, identity, publisher) = match kind {
             Listen::Router { identity } => (SocketType::Router, Some(identity), None),
@@ -128,7 +125,6 @@ impl Direct {
             frame_bytes_max: limit_of(frame_bytes_max),
             opening: 0,
             publisher,
-            is_scheduled: false,
             tls: None,
         });
         Ok((id_of_listener(key), bound))

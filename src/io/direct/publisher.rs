@@ -242,10 +242,6 @@ impl Publisher {
         }
     }
 
-    pub(super) fn is_tidy(&self) -> bool {
-        self.gone.is_empty() && self.changes.is_empty()
-    }
-
     pub(super) fn has_links(&self) -> bool {
         self.subscribers.len() > self.gone.len()
     }

@@ -12,7 +12,7 @@ use super::{Direct, SMALL_READ_BYTES, id_of_listener};
 use crate::io::error::SendRefused;
 use crate::io::framed::Framed;
 use crate::io::inbound::{Inbound, Reading};
-use crate::io::socket::{Handshake as Failure, SocketEvent, SocketId};
+use crate::io::socket::{FULL_BYTES, Handshake as Failure, SocketEvent, SocketId};
 use crate::wire::zmtp::{self, Command, Decoded, Fault, Message};
 
 /// The size of the buffer for records. It takes two of the largest packs, or one of the largest pieces.
@@ -23,8 +23,6 @@ const RECEIVED_COMMANDS_MAX: usize = 16;
 const FILTERS_PER_STEP: usize = 64;
 const PING_FILTERS: usize = 16;
 const READ_FILTERS: usize = 4;
-/// A socket that had this many bytes may have been full.
-pub(super) const FULL_BYTES: usize = 32 << 10;
 /// How far a link reads ahead after a long gap. That covers the default window of TCP.
 pub(super) const PREFETCH_BYTES: usize = 1 << 20;
 /// What the caller gets in place of bytes that break ZMTP. It ends the connection as after any invalid record.

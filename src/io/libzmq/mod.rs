@@ -29,7 +29,7 @@ use super::inbound::{Inbound, Reading};
 use super::ipc;
 use super::poller::{DESCRIPTORS_SPARED, has_descriptors};
 use super::socket::{
-    Answered, Credential, Dial, FULL_STATUS, Handshake, Limits, Linger, Listen, Mechanism, REFUSED_STATUS,
+    Answered, Credential, Dial, FULL_STATUS, Handshake, Limits, Linger, Listen, Options, REFUSED_STATUS,
     SocketEvent, SocketId,
 };
 use crate::collections::slots::{Key, Slots};
@@ -94,11 +94,9 @@ impl Libzmq {
         registry: &Registry,
         kind: Dial,
         endpoint: &Endpoint,
-        owner: u32,
-        frame_bytes_max: u32,
-        mechanism: Mechanism<'_>,
+        options: Options<'_>,
     ) -> Result<SocketId, IoError> {
-        let key = self.open(registry, &Plan::dial(kind, endpoint, owner, frame_bytes_max, mechanism))?;
+        let key = self.open(registry, &Plan::dial(kind, endpoint, options))?;
         let begun = self.sockets[key.index()].connect(endpoint);
         Ok(self.hand_out(registry, key, begun)?.0)
     }
@@ -108,12 +106,10 @@ impl Libzmq {
         registry: &Registry,
         kind: Listen,
         endpoint: &BindEndpoint,
-        owner: u32,
-        frame_bytes_max: u32,
-        mechanism: Mechanism<'_>,
+        options: Options<'_>,
     ) -> Result<(SocketId, BindEndpoint), IoError> {
         let path = ipc::prepare(endpoint)?;
-        let key = self.open(registry, &Plan::listen(kind, endpoint, owner, frame_bytes_max, mechanism))?;
+        let key = self.open(registry, &Plan::listen(kind, endpoint, options))?;
         self.sockets[key.index()].path = path;
         let bound = self.sockets[key.index()].bind(endpoint);
         self.hand_out(registry, key, bound)
@@ -442,7 +438,7 @@ impl Libzmq {
     /// Reads up to `events_max` events from a monitor, and lists it if it has more. Returns whether it was
     /// read until empty.
     fn hear_up_to(&mut self, registry: &Registry, index: u32, events_max: usize) -> bool {
-        let is_all = self.begin_passive(registry, index, events_max);
+        let is_all = self.read_monitor(registry, index, events_max);
         if !is_all {
             self.list_monitor(index);
         }
@@ -451,7 +447,7 @@ impl Libzmq {
 
     /// Reads up to `events_max` events from a monitor. Frees the socket after its last event. Returns whether
     /// the monitor was read until empty.
-    fn begin_passive(&mut self, registry: &Registry, index: u32, events_max: usize) -> bool {
+    fn read_monitor(&mut self, registry: &Registry, index: u32, events_max: usize) -> bool {
         for _ in 0..events_max {
             let Some((key, socket)) = self.sockets.key_at(index).zip(self.sockets.at_mut(index)) else {
                 return true;

@@ -13,7 +13,7 @@ use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::calls::{catch_panic, retry};
 use crate::io::error::IoError;
 use crate::io::ipc::TemporaryPath;
-use crate::io::socket::{Dial, KEEP_ALIVE, LAST_RECORDS, Limits, Linger, Listen, Mechanism};
+use crate::io::socket::{Dial, KEEP_ALIVE, LAST_RECORDS, Limits, Linger, Listen, Mechanism, Options};
 use crate::rng::random;
 
 /// The time limit of one attempt to connect, and of ZeroMQ's own handshake on an accepted connection.
@@ -38,22 +38,14 @@ pub(super) struct Plan<'k> {
     pub(super) dialled: bool,
     pub(super) identity: Option<u8>,
     pub(super) ipv6: bool,
-    pub(super) frame_bytes_max: u32,
     /// The high-water marks for sending and receiving, if the socket has its own.
-    marks: Option<(u32, u32)>,
+    hwms: Option<(u32, u32)>,
     subscribers_max: Option<u32>,
-    pub(super) owner: u32,
-    pub(super) mechanism: Mechanism<'k>,
+    options: Options<'k>,
 }
 
 impl<'k> Plan<'k> {
-    pub(super) fn dial(
-        kind: Dial,
-        endpoint: &Endpoint,
-        owner: u32,
-        frame_bytes_max: u32,
-        mechanism: Mechanism<'k>,
-    ) -> Self {
+    pub(super) fn dial(kind: Dial, endpoint: &Endpoint, options: Options<'k>) -> Self {
         let socket_type = match kind {
             Dial::Dealer => zmq::DEALER,
             Dial::Router => zmq::ROUTER,
@@ -61,69 +53,44 @@ impl<'k> Plan<'k> {
         };
         let ipv6 = endpoint.is_ipv6();
         // A SUB sends only its filters. Above a high-water mark, libzmq would drop filters silently.
-        let marks = if let Dial::Sub(frames) = kind { Some((0, frames)) } else { None };
-        Self {
-            socket_type,
-            dialled: true,
-            marks,
-            subscribers_max: None,
-            identity: None,
-            ipv6,
-            frame_bytes_max,
-            owner,
-            mechanism,
-        }
+        let hwms = if let Dial::Sub(frames) = kind { Some((0, frames)) } else { None };
+        Self { socket_type, dialled: true, hwms, subscribers_max: None, identity: None, ipv6, options }
     }
 
-    pub(super) fn listen(
-        kind: Listen,
-        endpoint: &BindEndpoint,
-        owner: u32,
-        frame_bytes_max: u32,
-        mechanism: Mechanism<'k>,
-    ) -> Self {
+    pub(super) fn listen(kind: Listen, endpoint: &BindEndpoint, options: Options<'k>) -> Self {
         let (socket_type, identity) = match kind {
             Listen::Router { identity } => (zmq::ROUTER, Some(identity)),
             Listen::Pub { .. } => (zmq::PUB, None),
         };
         let ipv6 = endpoint.is_ipv6();
-        let (marks, subscribers_max) = match kind {
+        let (hwms, subscribers_max) = match kind {
             Listen::Pub { frames, filters_queued, subscribers_max, .. } => {
                 (Some((frames, filters_queued)), subscribers_max)
             }
             Listen::Router { .. } => (None, None),
         };
-        Self {
-            socket_type,
-            dialled: false,
-            marks,
-            subscribers_max,
-            identity,
-            ipv6,
-            frame_bytes_max,
-            owner,
-            mechanism,
-        }
+        Self { socket_type, dialled: false, hwms, subscribers_max, identity, ipv6, options }
     }
 
     /// Returns whether clients of this socket must pass authentication.
     pub(super) fn needs_zap(&self) -> bool {
-        matches!(self.mechanism, Mechanism::CurveListener(_) | Mechanism::PlainListener)
+        matches!(self.options.mechanism, Mechanism::CurveListener(_) | Mechanism::PlainListener)
             || self.subscribers_max.is_some()
     }
 
     fn configure(&self, raw: &zmq::Socket, limits: Limits, key: Key) -> zmq::Result<()> {
         raw.set_linger(0)?;
-        let (send_hwm, receive_hwm) = self.marks.unwrap_or((limits.hwm.into(), limits.hwm.into()));
+        let (send_hwm, receive_hwm) = self.hwms.unwrap_or((limits.hwm.into(), limits.hwm.into()));
         raw.set_sndhwm(send_hwm.try_into().unwrap_or(i32::MAX))?;
         raw.set_rcvhwm(receive_hwm.try_into().unwrap_or(i32::MAX))?;
-        let added = if matches!(self.mechanism, Mechanism::CurveListener(_) | Mechanism::CurveDialler(..)) {
+        let Options { frame_bytes_max, mechanism, .. } = self.options;
+        let added = if matches!(mechanism, Mechanism::CurveListener(_) | Mechanism::CurveDialler(..)) {
             CURVE_BYTES
         } else {
             0
         };
-        let unlimited = self.frame_bytes_max == 0;
-        raw.set_maxmsgsize(if unlimited { -1 } else { i64::from(self.frame_bytes_max) + added })?;
+        let unlimited = frame_bytes_max == 0;
+        raw.set_maxmsgsize(if unlimited { -1 } else { i64::from(frame_bytes_max) + added })?;
         // The engine reconnects by itself. If libzmq reconnected, it would send queued records to whichever
         // peer answers next. An interval of -1 turns reconnecting off as well, but it destroys received
         // records that are still unread.
@@ -142,7 +109,7 @@ impl<'k> Plan<'k> {
             // one it takes any other bytes, such as an HTTP request, for ZMTP 1.0, and 4.3.5 keeps that open for ever.
             raw.set_zap_domain(&ZapSocket::domain(key))?;
         }
-        match self.mechanism {
+        match mechanism {
             Mechanism::Null => {}
             Mechanism::PlainListener => raw.set_plain_server(true)?,
             Mechanism::PlainDialler(secret) => {
@@ -223,7 +190,7 @@ impl Socket {
         reader.set_linger(0)?;
         Ok(Self {
             streak: 0,
-            owner: plan.owner,
+            owner: plan.options.owner,
             context,
             dialled: plan.dialled,
             routed: plan.socket_type == zmq::ROUTER,

@@ -60,6 +60,10 @@ impl Io {
     }
 }
 
+fn plain(owner: u32, frame_bytes_max: u32) -> Options<'static> {
+    Options { owner, frame_bytes_max, mechanism: crate::io::Mechanism::Null }
+}
+
 fn io() -> Io {
     Io::new(LIMITS, false).unwrap()
 }
@@ -106,7 +110,7 @@ fn text<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
 
 fn listen(io: &mut Io, identity: u8) -> (SocketId, Endpoint) {
     let (socket, bound) =
-        io.listen(Listen::Router { identity }, &text("tcp://127.0.0.1:0"), 1, 0, Mechanism::Null).unwrap();
+        io.listen(Listen::Router { identity }, &text("tcp://127.0.0.1:0"), plain(1, 0)).unwrap();
     (socket, Endpoint::try_from(&bound).unwrap())
 }
 
@@ -114,7 +118,7 @@ fn listen(io: &mut Io, identity: u8) -> (SocketId, Endpoint) {
 /// from a hello.
 fn pair(io: &mut Io) -> (SocketId, SocketId, Vec<u8>) {
     let (router, endpoint) = listen(io, b'A');
-    let dealer = io.dial(Dial::Dealer, &endpoint, 2, 0, Mechanism::Null).unwrap();
+    let dealer = io.dial(Dial::Dealer, &endpoint, plain(2, 0)).unwrap();
     assert_eq!(event_of(io, dealer), SocketEvent::Connected);
     io.send(dealer, None, b"hello", &[]).unwrap();
     let peer = record_of(io, router).route().unwrap().to_vec();

@@ -28,10 +28,6 @@ const PEERS: usize = 3;
 type Grid = Option<(ClockTime, u128)>;
 
 /// The model's memory of one peer since its last evidence, except where a field says otherwise.
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "the model keeps plain facts, where the machine has states"
-)]
 struct Peer {
     key: CheckKey,
     /// When the connection began.
@@ -53,9 +49,21 @@ struct Peer {
     evidence: WatchTime,
     /// The looks near the deadline that count. Each is at least [`SECOND_LOOK`] after the one before.
     looks: Vec<ClockTime>,
-    /// Whether the last turn found too few probes at the deadline.
-    lacked: bool,
+    /// When the last look was, whether it counts or not, or when the wait for the next began again.
+    looked_at: Option<ClockTime>,
     judged: bool,
+}
+
+impl Peer {
+    fn probe(&mut self, id: u64, is_taken: bool) {
+        match self.outstanding {
+            Some(outstanding) => assert_eq!(id, outstanding, "an unanswered probe repeats its id"),
+            None => assert!(id > self.last_id, "an answered probe is followed by a new id"),
+        }
+        (self.outstanding, self.last_id, self.owed) = (Some(id), id, !is_taken);
+        self.sent |= is_taken;
+        self.probed += u32::from(is_taken);
+    }
 }
 
 fn gap() -> impl Strategy<Value = Duration> {
@@ -119,7 +127,7 @@ fn receive(rig: &mut Rig, peers: &mut [Peer], index: usize, reply: &Reply) {
             peer.probed = 0;
             peer.evidence = rig.moment.watched;
             peer.looks.clear();
-            peer.lacked = false;
+            peer.looked_at = None;
         }
     }
 }
@@ -149,12 +157,7 @@ fn check(rig: &Rig, peers: &mut [Peer], step: &Step, did: &Did) {
         let probes: Vec<u64> =
             did.probes.iter().filter(|probe| probe.0 == index as u32).map(|probe| probe.1).collect();
         let watched = rig.moment.watched.since(peer.evidence);
-        let beside = points == peer.points && peer.lacked && peer.probed < 3 && !peer.owed;
-        assert_eq!(
-            probes.len(),
-            usize::from(points > peer.points || beside),
-            "peer {index} must be probed in the turn of its grid point"
-        );
+        let (mut probes, is_point) = (probes.into_iter(), points > peer.points);
         let missed =
             points > peer.points && peer.at_once.is_some_and(|point| rig.moment.watching_since <= point);
         peer.missed += u8::from(missed);
@@ -166,23 +169,12 @@ fn check(rig: &Rig, peers: &mut [Peer], step: &Step, did: &Did) {
             .collect();
         let due = missed && peer.missed <= 2;
         assert_eq!(warned, if due { vec![peer.missed] } else { vec![] }, "peer {index}");
-        if let [id] = probes[..] {
-            if !beside {
-                peer.probed += u32::from(peer.owed);
-                peer.refused += u32::from(peer.owed);
-            } else if let Some(look) = peer.looks.last_mut() {
-                *look = now;
-            }
-            match peer.outstanding {
-                Some(outstanding) => assert_eq!(id, outstanding, "an unanswered probe repeats its id"),
-                None => assert!(id > peer.last_id, "an answered probe is followed by a new id"),
-            }
-            peer.outstanding = Some(id);
-            peer.last_id = id;
-            peer.owed = !bit(step.takes, index);
-            peer.sent |= !peer.owed;
-            peer.at_once = (!peer.owed && !beside).then(|| peer.began.plus(CHECK_INTERVAL * points as u32));
-            peer.probed += u32::from(!peer.owed);
+        if is_point {
+            peer.probed += u32::from(peer.owed);
+            peer.refused += u32::from(peer.owed);
+            let id = probes.next().expect("a peer is probed in the turn of its grid point");
+            peer.probe(id, bit(step.takes, index));
+            peer.at_once = (!peer.owed).then(|| peer.began.plus(CHECK_INTERVAL * points as u32));
         }
         peer.points = points;
 
@@ -190,11 +182,16 @@ fn check(rig: &Rig, peers: &mut [Peer], step: &Step, did: &Did) {
         // The first look need not be complete.
         let looked = (bit(step.looks, index) || last.is_none())
             && watched + SECOND_LOOK >= PEER_DEADLINE
-            && last.is_none_or(|last| now.since(last) >= SECOND_LOOK);
+            && peer.looked_at.is_none_or(|last| now.since(last) >= SECOND_LOOK);
         // Either all the time since the last look was watched, or there were already two looks.
         let enough = last.is_some_and(|last| rig.moment.watching_since <= last || peer.looks.len() >= 2);
         let due = looked && watched >= PEER_DEADLINE && peer.probed >= 3 && enough;
-        peer.lacked = looked && watched >= PEER_DEADLINE && peer.probed < 3 && !peer.owed;
+        if looked && watched >= PEER_DEADLINE && peer.probed < 3 && !peer.owed {
+            peer.probe(probes.next().expect("a look finds too few probes"), bit(step.takes, index));
+            peer.at_once = None;
+        }
+        assert_eq!(probes.next(), None, "peer {index}");
+        peer.looked_at = looked.then_some(now).or(peer.looked_at);
         let reason = if peer.refused > 0 { Silence::NotAskable } else { Silence::NoAnswer };
         let judged = did.verdicts.iter().find(|verdict| verdict.0 == index as u32);
         assert!(judged.is_none_or(|verdict| verdict.1 == reason));
@@ -231,7 +228,7 @@ fn run(steps: &[Step], mut inspect: impl FnMut(&Rig, &Did)) -> Vec<bool> {
                 probed: 1,
                 evidence: rig.moment.watched,
                 looks: Vec::new(),
-                lacked: false,
+                looked_at: None,
                 judged: false,
             }
         })
@@ -246,7 +243,7 @@ fn run(steps: &[Step], mut inspect: impl FnMut(&Rig, &Did)) -> Vec<bool> {
                 peer.sent = true;
                 peer.probed += 1;
                 if let Some(look) = peer.looks.last_mut().filter(|_| peer.probed == 3) {
-                    *look = rig.moment.now;
+                    (*look, peer.looked_at) = (rig.moment.now, Some(rig.moment.now));
                 }
             }
         }
@@ -496,6 +493,7 @@ proptest! {
                 }
                 match rig.liveness.next_due(&rig.moment, Duration::ZERO) {
                     Some(Due::Probe { owner, .. } | Due::Beacon { owner }) => visited.push(owner),
+                    Some(verdict) => prop_assert!(false, "{verdict:?}"),
                     None if deeds.is_empty() => break,
                     None => {}
                 }

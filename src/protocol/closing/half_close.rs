@@ -21,7 +21,7 @@ use crate::state::events::{HostEvent, Unanswered};
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::LostReason;
 use crate::state::schedule::{DueReason, ITEMS_PER_STEP, Need};
-use crate::wire::{HostState, Lane, RejectReason};
+use crate::wire::{HostState, Lane, Record, RejectReason};
 
 /// The shortest time for which a half-closed lane is read while its transport is still up. This equals the
 /// time that an orderly close gives to the last records.
@@ -220,7 +220,8 @@ fn has_nothing_left(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(connection) = core.table.get(index) else { return true };
     let socket = core.table.socket(connection.socket).map(|entry| entry.id);
     connection.is_accepted()
-        && egress::send_reject(core, index, RejectReason::NotAdmitted) == Err(SendRefused::NoRoute)
+        && egress::send_now(core, index, &Record::Reject(RejectReason::NotAdmitted))
+            == Err(SendRefused::NoRoute)
         && !socket.is_some_and(|socket| core.io.refresh(socket))
 }
 

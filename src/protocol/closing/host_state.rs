@@ -25,6 +25,7 @@ use crate::state::host::{Handlers, Leaving};
 use crate::state::ids::{ConnectionIx, SocketIx, TopologyIx};
 use crate::state::peer::LostReason;
 use crate::state::sessions::Sessions;
+use crate::state::timers::Timers;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::HostState;
 
@@ -232,7 +233,7 @@ pub(crate) fn finish_stops(core: &mut Core, now: ClockTime) {
 /// Completes the stop of the engine.
 fn finish(core: &mut Core) {
     // Clear the timers only now, because the sweep adds reminders and retries.
-    core.timers.clear();
+    *core.timers = Timers::default();
     core.sending = Sending::new(&core.schedule.agenda);
     core.io.shared.free_spares();
     core.ends.forget_all();

@@ -16,7 +16,7 @@ use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
-use crate::state::peer::{ConnectionId, Failure, FinalAccount, LostReason, PeerFacts};
+use crate::state::peer::{Failure, FinalAccount, LostReason, PeerFacts};
 use crate::state::schedule::ITEMS_PER_STEP;
 use crate::state::timers::HANDSHAKE_TIMEOUT;
 use crate::wire::{HostState, Lane, RejectReason};
@@ -174,9 +174,8 @@ pub(crate) fn keep_counts(core: &mut Core, index: ConnectionIx) {
 /// prepares its handlers. It also gets more time if the peer has just said that it is prepared, because the
 /// peer's first probe follows later, on another lane. If a held hello shows that the connection is dead, it
 /// gets no more time.
-pub(crate) fn handshake_over(core: &mut Core, id: ConnectionId) {
-    let index = id.index();
-    let Some(connection) = core.table.get_mut(index).filter(|connection| connection.id == id) else { return };
+pub(crate) fn handshake_over(core: &mut Core, index: ConnectionIx) {
+    let Some(connection) = core.table.get_mut(index) else { return };
     let is_accepted = connection.is_accepted();
     let has_just_prepared = connection.handlers == PeerHandlers::JustPrepared;
     if has_just_prepared {
@@ -204,5 +203,5 @@ pub(crate) fn handshake_over(core: &mut Core, id: ConnectionId) {
         let lane = connection.partner.unwrap_or(index);
         lifecycle::send_control(core, lane, Control::Update);
     }
-    core.timers.handshake(&core.watch.moment(), id);
+    core.timers.handshake(&core.watch.moment(), index);
 }

@@ -3,7 +3,7 @@
 
 use super::replacement;
 use crate::endpoint::Endpoint;
-use crate::io::{Dial, IoError, SocketId};
+use crate::io::{Dial, IoError, Options, SocketId};
 use crate::logs::{About, Level, anonymous};
 use crate::protocol::fanout::subscribing;
 use crate::protocol::lifecycle;
@@ -51,9 +51,7 @@ pub(crate) fn ended(core: &mut Core, intent: IntentIx, end: End) {
         }
     }
     let entry = core.table.intent_mut(intent);
-    let retry = entry.backoff.next_attempt(moment.now);
-    entry.phase = IntentPhase::waiting(retry, &moment);
-    core.timers.retry(retry, intent);
+    core.timers.retry(entry.back_off(&moment), intent);
 }
 
 /// Returns whether the intent may lead to a node that this node needs no connection to. Only two Object
@@ -112,9 +110,7 @@ pub(crate) fn uncover(core: &mut Core, connection: ConnectionIx) {
             if has_left_in_order {
                 entry.backoff.expect_successor(moment.now);
             }
-            let retry = entry.backoff.next_attempt(moment.now);
-            entry.phase = IntentPhase::waiting(retry, &moment);
-            core.timers.retry(retry, intent);
+            core.timers.retry(entry.back_off(&moment), intent);
         }
     }
 }
@@ -141,9 +137,7 @@ pub(crate) fn forget_refusals(core: &mut Core, ended: ConnectionIx) {
         }
         entry.last_end = Some(End::Unadmitted);
         if matches!(entry.phase, IntentPhase::Covered { connection } if connection != ended) {
-            let retry = entry.backoff.next_attempt(moment.now);
-            entry.phase = IntentPhase::waiting(retry, &moment);
-            core.timers.retry(retry, intent);
+            core.timers.retry(entry.back_off(&moment), intent);
         }
     }
 }
@@ -325,27 +319,28 @@ fn dial_socket(
     // intent.
     let key = core.table.intent(intent).endpoint.key().copied();
     let mechanism = registered.mechanism_to(key.as_ref())?;
-    let socket_id = match core.io.dial(kind, endpoint, socket.number(), frame_bytes_max, mechanism) {
-        Ok(socket_id) => socket_id,
-        Err(IoError::TooManySockets) => {
-            core.file_descriptors.note_missed();
-            return None;
-        }
-        Err(error) => {
-            // Log this once in an outage, because the host gets one event, too.
-            if core.table.intent(intent).outage.attempts == 0 {
-                let now = core.watch.moment().now;
-                core.logs.change(
-                    now,
-                    About::Intent,
-                    Level::Warn,
-                    anonymous!("no socket to connect with: {}", error),
-                    endpoint,
-                );
+    let socket_id =
+        match core.io.dial(kind, endpoint, Options { owner: socket.number(), frame_bytes_max, mechanism }) {
+            Ok(socket_id) => socket_id,
+            Err(IoError::TooManySockets) => {
+                core.file_descriptors.note_missed();
+                return None;
             }
-            return None;
-        }
-    };
+            Err(error) => {
+                // Log this once in an outage, because the host gets one event, too.
+                if core.table.intent(intent).outage.attempts == 0 {
+                    let now = core.watch.moment().now;
+                    core.logs.change(
+                        now,
+                        About::Intent,
+                        Level::Warn,
+                        anonymous!("no socket to connect with: {}", error),
+                        endpoint,
+                    );
+                }
+                return None;
+            }
+        };
     // The expected name comes from the intent, too.
     if let Some(tls) = registered.tls() {
         core.io.secure(socket_id, tls, tls::Side::dialling(&core.table.intent(intent).endpoint));
@@ -364,6 +359,6 @@ fn dial_socket(
     (connection.key, connection.dialled_at) = (key, Some(core.watch.moment().now));
     connection.is_ipc = endpoint.is_ipc();
     core.add_connection(connection);
-    core.timers.handshake(&core.watch.moment(), id);
+    core.timers.handshake(&core.watch.moment(), id.index());
     Some(id.index())
 }

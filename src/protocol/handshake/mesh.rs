@@ -231,7 +231,7 @@ pub(crate) fn admitted(core: &mut Core, index: ConnectionIx, admit: &Admission<'
     let Some(connection) = core.table.get_mut(index) else { return };
     lifecycle::await_completion(connection);
     if let Some(intent) = connection.intent() {
-        core.timers.complete(core.watch.moment().now, intent);
+        core.timers.complete(intent);
     }
 }
 
@@ -332,7 +332,7 @@ pub(crate) fn departed(core: &mut Core, index: ConnectionIx) {
     dialling::forget_refusals(core, index);
     dialling::uncover(core, index);
     if let Some(intent) = core.table.get(index).and_then(|ended| ended.remains().awaited_by) {
-        core.timers.complete(core.watch.moment().now, intent);
+        core.timers.complete(intent);
     }
 }
 

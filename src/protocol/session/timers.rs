@@ -44,9 +44,11 @@ pub(crate) fn take_wakeups(core: &mut Core) {
 pub(crate) fn wake(core: &mut Core) {
     let Some(((_, key), index)) = core.sessions.wakes.first() else { return };
     core.sessions.wakes.remove(index);
-    let group = &mut core.sessions.groups[index];
-    group.is_due = false;
-    if group.is_listener() { accepting::follow_state(core, key) } else { dialling::dial(core, key) }
+    if core.sessions.groups[index].is_listener() {
+        accepting::follow_state(core, key)
+    } else {
+        dialling::dial(core, key)
+    }
 }
 
 /// Checks the link with the first time limit.

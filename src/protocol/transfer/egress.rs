@@ -450,15 +450,6 @@ pub(crate) fn send_now(core: &mut Core, index: ConnectionIx, record: &Record<'_>
     core.io.send(socket.id, connection.address(), &core.sending.head, &[])
 }
 
-/// Sends a reject. Without a free slot the reject fails.
-pub(crate) fn send_reject(
-    core: &mut Core,
-    index: ConnectionIx,
-    reason: RejectReason,
-) -> Result<(), SendRefused> {
-    send_now(core, index, &Record::Reject(reason))
-}
-
 /// Sends a reject to a peer that has no place in the table.
 pub(crate) fn send_reject_on(core: &mut Core, socket: SocketId, route: Option<&[u8]>, reason: RejectReason) {
     write_head(&mut core.sending, &Record::Reject(reason));

@@ -63,6 +63,13 @@ impl Intent {
         }
     }
 
+    /// Begins to wait for the next attempt, and returns its time.
+    pub(crate) fn back_off(&mut self, moment: &Moment) -> ClockTime {
+        let retry = self.backoff.next_attempt(moment.now);
+        self.phase = IntentPhase::waiting(retry, moment);
+        retry
+    }
+
     /// Forgets earlier failures, because the connection is ready or the intent now leads to another peer.
     pub(crate) fn begin_afresh(&mut self) {
         self.backoff.reset();

@@ -81,8 +81,6 @@ pub(crate) struct Group {
 
     /// Whether the host has removed it. It stays until the scan has closed its sessions.
     pub(crate) is_removed: bool,
-    /// Whether a time is set at which it wakes.
-    pub(crate) is_due: bool,
     pub(crate) totals: SessionTotals,
     /// Whether the host drains this listener alone.
     pub(crate) is_draining: bool,

@@ -199,10 +199,8 @@ impl Sessions {
 
     /// Lets a dialler dial, or a listener open or close its port, at this time, unless a time is set already.
     pub(crate) fn wake_group(&mut self, key: Key, at: ClockTime) {
-        if self
-            .groups
-            .get_mut(key)
-            .is_some_and(|group| !group.is_removed && !std::mem::replace(&mut group.is_due, true))
+        if self.groups.get(key).is_some_and(|group| !group.is_removed)
+            && self.wakes.get(key.index()).is_none()
         {
             self.wakes.set(key.index(), (at, key));
         }

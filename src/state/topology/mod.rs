@@ -146,24 +146,6 @@ impl Topology {
         }
     }
 
-    /// Sets the keys.
-    pub(crate) fn under(self, keys: Option<KeyPair>, secret: Option<Secret>) -> Self {
-        Self { keys, secret, ..self }
-    }
-
-    /// Sets the list of keys that may connect.
-    pub(crate) fn with_allowed(self, allowed: Option<Allowed>) -> Self {
-        Self { allowed, ..self }
-    }
-
-    /// Returns the encryption of listening sockets under these keys.
-    pub(crate) fn mechanism_of_listener(keys: Option<&KeyPair>, has_secret: bool) -> Mechanism<'_> {
-        keys.map_or(
-            if has_secret { Mechanism::PlainListener } else { Mechanism::Null },
-            Mechanism::CurveListener,
-        )
-    }
-
     /// Returns the encryption for dialling an endpoint whose owner has this key.
     ///
     /// Either both sides have keys, or neither has. In any other case this returns `None`, and the endpoint

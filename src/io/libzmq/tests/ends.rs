@@ -10,7 +10,7 @@ fn a_dial_to_a_closed_port_fails() {
     let io = &mut io();
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     for endpoint in [format!("tcp://{free}"), Path::new("nobody").endpoint()] {
-        let socket = io.dial(Dial::Dealer, &text(&endpoint), 0, 0, Mechanism::Null).unwrap();
+        let socket = io.dial(Dial::Dealer, &text(&endpoint), plain(0, 0)).unwrap();
         assert_eq!(event_of(io, socket), SocketEvent::Unreachable);
         io.close(socket, Linger::None);
         assert_eq!(event_of(io, socket), SocketEvent::Stopped);
@@ -34,7 +34,7 @@ fn a_failed_zeromq_handshake_does_not_affect_other_clients() {
         last = event_of(io, router);
     }
     assert_eq!(last, SocketEvent::Departed { fd });
-    let dealer = io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
+    let dealer = io.dial(Dial::Dealer, &endpoint, plain(0, 0)).unwrap();
     assert_eq!(event_of(io, dealer), SocketEvent::Connected);
 }
 
@@ -86,7 +86,7 @@ fn a_closed_socket_stops_once_and_its_endpoint_can_be_dialled_again() {
     let endpoint = Endpoint::try_from(&endpoint_of(io, router)).unwrap();
     let mut told = Vec::new();
     for _ in 0..3 {
-        let socket = io.dial(Dial::Dealer, &endpoint, 7, 0, Mechanism::Null).unwrap();
+        let socket = io.dial(Dial::Dealer, &endpoint, plain(7, 0)).unwrap();
         assert_eq!(event_of(io, socket), SocketEvent::Connected);
         io.close(socket, Linger::None);
         io.close(socket, Linger::Orderly);
@@ -110,11 +110,11 @@ fn a_closed_socket_stops_once_and_its_endpoint_can_be_dialled_again() {
 fn calls_with_the_id_of_a_closed_socket_change_nothing() {
     let io = &mut io();
     let (router, endpoint) = listen(io, b'A');
-    let stale = io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
+    let stale = io.dial(Dial::Dealer, &endpoint, plain(0, 0)).unwrap();
     assert_eq!(event_of(io, stale), SocketEvent::Connected);
     io.close(stale, Linger::None);
     assert_eq!(event_of(io, stale), SocketEvent::Stopped);
-    let fresh = io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
+    let fresh = io.dial(Dial::Dealer, &endpoint, plain(0, 0)).unwrap();
     assert_eq!((fresh.0.index(), fresh == stale), (stale.0.index(), false));
 
     let mut record = Inbound::default();
@@ -136,10 +136,8 @@ fn a_hello_carries_the_file_descriptor_that_the_monitor_reported() {
     let io = &mut io();
     let path = Path::new("described");
     for open in ["tcp://127.0.0.1:0", &path.endpoint()] {
-        let (router, bound) =
-            io.listen(Listen::Router { identity: b'A' }, &text(open), 0, 0, Mechanism::Null).unwrap();
-        let dealer =
-            io.dial(Dial::Dealer, &Endpoint::try_from(&bound).unwrap(), 0, 0, Mechanism::Null).unwrap();
+        let (router, bound) = io.listen(Listen::Router { identity: b'A' }, &text(open), plain(0, 0)).unwrap();
+        let dealer = io.dial(Dial::Dealer, &Endpoint::try_from(&bound).unwrap(), plain(0, 0)).unwrap();
         io.send(dealer, None, b"hello", &[b"part"]).unwrap();
         let mut hello = record_of(io, router);
         let fd = hello.fd().unwrap();
@@ -153,7 +151,7 @@ fn a_hello_carries_the_file_descriptor_that_the_monitor_reported() {
 fn drain_monitor_reads_events_without_a_poll() {
     let io = &mut io();
     let (router, endpoint) = listen(io, b'A');
-    let dealer = io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
+    let dealer = io.dial(Dial::Dealer, &endpoint, plain(0, 0)).unwrap();
     io.send(dealer, None, b"hello", &[]).unwrap();
     let raw = io.socket(router).unwrap().raw.as_ref().unwrap();
     assert_eq!(raw.poll(zmq::POLLIN, 10_000), Ok(1));
@@ -189,7 +187,7 @@ fn dropping_io_amid_traffic_does_not_hang() {
     let mut other = io();
     let (router, endpoint) = listen(&mut one, b'A');
     let dealers: Vec<SocketId> =
-        (0..50).map(|_| other.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap()).collect();
+        (0..50).map(|_| other.dial(Dial::Dealer, &endpoint, plain(0, 0)).unwrap()).collect();
     let big = vec![0; 100_000];
     for &dealer in &dealers {
         other.send(dealer, None, b"hello", &[&big]).unwrap();
@@ -208,7 +206,7 @@ fn records_sent_before_an_orderly_close_arrive_even_if_io_is_dropped_at_once() {
     let (router, endpoint) = listen(one, b'A');
     for _ in 0..20 {
         let mut other = io();
-        let dealer = other.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
+        let dealer = other.dial(Dial::Dealer, &endpoint, plain(0, 0)).unwrap();
         assert_eq!(event_of(&mut other, dealer), SocketEvent::Connected);
         other.send(dealer, None, b"stopped", &[]).unwrap();
         other.close(dealer, Linger::Orderly);
@@ -221,9 +219,8 @@ fn records_sent_before_an_orderly_close_arrive_even_if_io_is_dropped_at_once() {
 fn one_step_reads_a_bounded_number_of_monitor_events() {
     const STRANGERS: usize = 1_200;
     let mut io = io();
-    let (socket, bound) = io
-        .listen(Listen::Router { identity: b'A' }, &text("tcp://127.0.0.1:0"), 0, 0, Mechanism::Null)
-        .unwrap();
+    let (socket, bound) =
+        io.listen(Listen::Router { identity: b'A' }, &text("tcp://127.0.0.1:0"), plain(0, 0)).unwrap();
     let at = bound.as_str().strip_prefix("tcp://").unwrap().to_owned();
     for _ in 0..STRANGERS {
         drop(std::net::TcpStream::connect(&at).unwrap());

@@ -10,7 +10,7 @@ fn four_hundred_sockets_share_two_contexts() {
     let io = &mut io();
     let (router, endpoint) = listen(io, b'A');
     let mut connecting: HashSet<SocketId> =
-        (0..400).map(|_| io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap()).collect();
+        (0..400).map(|_| io.dial(Dial::Dealer, &endpoint, plain(0, 0)).unwrap()).collect();
     let sockets: Vec<SocketId> = connecting.iter().copied().collect();
     assert_eq!(io.contexts(), 2);
     wait(io, "400 connections", |io| {
@@ -40,7 +40,7 @@ fn four_hundred_sockets_share_two_contexts() {
         while io.next_event().is_some() {}
         (io.sockets() == 1).then_some(())
     });
-    let again = io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap();
+    let again = io.dial(Dial::Dealer, &endpoint, plain(0, 0)).unwrap();
     assert_eq!(event_of(io, again), SocketEvent::Connected);
     assert_eq!(io.contexts(), 2);
 }
@@ -50,10 +50,8 @@ fn listen_fills_in_a_wildcard_port_or_path_and_the_result_can_be_dialled() {
     let io = &mut io();
     let path = Path::new("named");
     for open in ["tcp://127.0.0.1:0", "ipc://*", &path.endpoint(), "ipc://@wakeful-io"] {
-        let (router, bound) =
-            io.listen(Listen::Router { identity: b'A' }, &text(open), 0, 0, Mechanism::Null).unwrap();
-        let dealer =
-            io.dial(Dial::Dealer, &Endpoint::try_from(&bound).unwrap(), 0, 0, Mechanism::Null).unwrap();
+        let (router, bound) = io.listen(Listen::Router { identity: b'A' }, &text(open), plain(0, 0)).unwrap();
+        let dealer = io.dial(Dial::Dealer, &Endpoint::try_from(&bound).unwrap(), plain(0, 0)).unwrap();
         assert_eq!(event_of(io, dealer), SocketEvent::Connected, "{open}");
         io.send(dealer, None, b"hello", &[]).unwrap();
         assert_eq!(record_of(io, router).content().head, b"hello");
@@ -65,7 +63,7 @@ fn listen_fills_in_a_wildcard_port_or_path_and_the_result_can_be_dialled() {
             wait(io, "the directory to go", |_| (!directory.exists()).then_some(()));
         }
     }
-    let (_, bound) = io.listen(PUBLISHER, &text("tcp://*:0"), 0, 0, Mechanism::Null).unwrap();
+    let (_, bound) = io.listen(PUBLISHER, &text("tcp://*:0"), plain(0, 0)).unwrap();
     assert!(bound.is_wildcard() && bound.as_str() != "tcp://0.0.0.0:0");
 }
 
@@ -73,9 +71,9 @@ fn listen_fills_in_a_wildcard_port_or_path_and_the_result_can_be_dialled() {
 fn a_failed_listen_returns_a_typed_error_and_leaves_no_socket() {
     let io = &mut io();
     let kind = Listen::Router { identity: b'A' };
-    let (tcp, bound) = io.listen(kind, &text("tcp://127.0.0.1:0"), 0, 0, Mechanism::Null).unwrap();
+    let (tcp, bound) = io.listen(kind, &text("tcp://127.0.0.1:0"), plain(0, 0)).unwrap();
     let (used, file) = (Path::new("used"), Path::new("file"));
-    let (ipc, _) = io.listen(kind, &text(&used.endpoint()), 0, 0, Mechanism::Null).unwrap();
+    let (ipc, _) = io.listen(kind, &text(&used.endpoint()), plain(0, 0)).unwrap();
     std::fs::write(&file.0, b"precious").unwrap();
     for (endpoint, error) in [
         (bound.as_str(), IoError::AddressInUse),
@@ -85,7 +83,7 @@ fn a_failed_listen_returns_a_typed_error_and_leaves_no_socket() {
         ("ipc:///no/such/directory", IoError::NoSuchPath),
         ("tcp://192.0.2.1:0", IoError::AddressUnavailable),
     ] {
-        assert_eq!(io.listen(kind, &text(endpoint), 0, 0, Mechanism::Null), Err(error), "{endpoint}");
+        assert_eq!(io.listen(kind, &text(endpoint), plain(0, 0)), Err(error), "{endpoint}");
     }
     assert_eq!(std::fs::read(&file.0).unwrap(), b"precious");
 
@@ -96,7 +94,7 @@ fn a_failed_listen_returns_a_typed_error_and_leaves_no_socket() {
     while let Some((socket, _)) = io.next_event() {
         assert!(socket == tcp || socket == ipc, "an event came from a socket that failed to open");
     }
-    let dealer = io.dial(Dial::Dealer, &text(&used.endpoint()), 0, 0, Mechanism::Null).unwrap();
+    let dealer = io.dial(Dial::Dealer, &text(&used.endpoint()), plain(0, 0)).unwrap();
     assert_eq!(event_of(io, dealer), SocketEvent::Connected, "the check of the path harmed the listener");
 }
 
@@ -105,7 +103,7 @@ fn a_path_left_behind_by_a_dead_process_is_taken_over() {
     let io = &mut io();
     let path = Path::new("left");
     drop(std::os::unix::net::UnixListener::bind(&path.0).unwrap());
-    io.listen(PUBLISHER, &text(&path.endpoint()), 0, 0, Mechanism::Null).unwrap();
+    io.listen(PUBLISHER, &text(&path.endpoint()), plain(0, 0)).unwrap();
 }
 
 #[test]

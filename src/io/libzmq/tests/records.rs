@@ -84,7 +84,7 @@ fn the_last_record_keeps_its_memory_only_if_it_is_small_or_serves_as_an_anchor()
 fn a_router_addresses_a_bound_router_by_its_identity() {
     let io = &mut io();
     let (bound, endpoint) = listen(io, b'C');
-    let dialled = io.dial(Dial::Router, &endpoint, 0, 0, Mechanism::Null).unwrap();
+    let dialled = io.dial(Dial::Router, &endpoint, plain(0, 0)).unwrap();
     assert_eq!(io.send(dialled, Some(b"A"), b"another", &[]), Err(SendRefused::NoRoute));
     assert_eq!(event_of(io, dialled), SocketEvent::Connected);
     io.send(dialled, Some(b"C"), b"hello", &[]).unwrap();
@@ -97,9 +97,8 @@ fn a_router_addresses_a_bound_router_by_its_identity() {
 #[test]
 fn a_subscriber_receives_only_topics_that_match_its_filters() {
     let io = &mut io();
-    let (publisher, bound) = io.listen(PUBLISHER, &text("tcp://127.0.0.1:*"), 0, 0, Mechanism::Null).unwrap();
-    let subscriber =
-        io.dial(Dial::Sub(1000), &Endpoint::try_from(&bound).unwrap(), 0, 0, Mechanism::Null).unwrap();
+    let (publisher, bound) = io.listen(PUBLISHER, &text("tcp://127.0.0.1:*"), plain(0, 0)).unwrap();
+    let subscriber = io.dial(Dial::Sub(1000), &Endpoint::try_from(&bound).unwrap(), plain(0, 0)).unwrap();
     assert!(io.filter(subscriber, b"a", true));
     let mut record = Inbound::default();
     wait(io, "a published record", |io| {
@@ -148,13 +147,12 @@ fn excess_frames_are_discarded_in_several_receives_before_the_next_record() {
 #[test]
 fn a_frame_above_the_limit_ends_only_its_own_connection() {
     let io = &mut io();
-    let (router, bound) = io
-        .listen(Listen::Router { identity: b'A' }, &text("tcp://127.0.0.1:0"), 0, 1000, Mechanism::Null)
-        .unwrap();
+    let (router, bound) =
+        io.listen(Listen::Router { identity: b'A' }, &text("tcp://127.0.0.1:0"), plain(0, 1000)).unwrap();
     let endpoint = Endpoint::try_from(&bound).unwrap();
     let (good, bad) = (
-        io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap(),
-        io.dial(Dial::Dealer, &endpoint, 0, 0, Mechanism::Null).unwrap(),
+        io.dial(Dial::Dealer, &endpoint, plain(0, 0)).unwrap(),
+        io.dial(Dial::Dealer, &endpoint, plain(0, 0)).unwrap(),
     );
     io.send(bad, None, &[0; 1001], &[]).unwrap();
     io.send(good, None, &[0; 1000], &[]).unwrap();

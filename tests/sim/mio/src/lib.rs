@@ -151,7 +151,7 @@ pub struct Registry {
 
 impl Registry {
     /// Adds a file descriptor.
-    pub fn register(&self, source: &mut impl Source, token: Token, interest: Interest) -> io::Result<()> {
+    pub fn register(&self, source: &mut (impl Source + ?Sized), token: Token, interest: Interest) -> io::Result<()> {
         simulated::call();
         self.watched.lock().unwrap().sources.insert(source.watch(), token);
         match source.watch() {
@@ -163,12 +163,12 @@ impl Registry {
     }
 
     /// Changes what is reported of a file descriptor.
-    pub fn reregister(&self, source: &mut impl Source, token: Token, interest: Interest) -> io::Result<()> {
+    pub fn reregister(&self, source: &mut (impl Source + ?Sized), token: Token, interest: Interest) -> io::Result<()> {
         self.register(source, token, interest)
     }
 
     /// Removes a file descriptor.
-    pub fn deregister(&self, source: &mut impl Source) -> io::Result<()> {
+    pub fn deregister(&self, source: &mut (impl Source + ?Sized)) -> io::Result<()> {
         simulated::call();
         self.watched.lock().unwrap().sources.remove(&source.watch());
         Ok(())

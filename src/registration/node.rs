@@ -1,0 +1,99 @@
+//! What a server, a client and a mesh node say of themselves in their admissions.
+
+use super::credentials::Credentials;
+use crate::endpoint::Endpoint;
+use crate::name::{ChannelName, Generation, Rid, SecurityId, Weight};
+use crate::protocol::transfer::credit;
+use crate::rng::random;
+use crate::state::Core;
+use crate::wire::{AdmissionBody, Identity, Service};
+
+#[derive(Debug, Clone)]
+pub(super) struct Node {
+    pub(super) rid: Rid,
+    pub(super) generation: Generation,
+    pub(super) security: SecurityId,
+    pub(super) bytes_max: u32,
+    pub(super) credentials: Credentials,
+}
+
+impl Node {
+    pub(super) fn new(rid: Rid) -> Self {
+        // The draw is zero once in 2^64 times. Zero is not a valid generation, so `FIRST` replaces it.
+        let generation = Generation::new(random()).unwrap_or(Generation::FIRST);
+        Self {
+            rid,
+            generation,
+            security: SecurityId::default(),
+            bytes_max: 0,
+            credentials: Credentials::default(),
+        }
+    }
+
+    pub(super) fn body(
+        &self,
+        core: &Core,
+        service: Service,
+        endpoint: Option<Endpoint>,
+        channels: Vec<(ChannelName, Weight)>,
+    ) -> AdmissionBody {
+        let extensions =
+            credit::extensions(&core.tuning, self.bytes_max, matches!(service, Service::RouteMesh { .. }));
+        let (rid, generation, security) = (self.rid.clone(), self.generation, self.security.clone());
+        AdmissionBody::new(
+            Identity { service, rid, generation, security, endpoint },
+            core.host.state,
+            channels,
+            extensions,
+        )
+        .expect("at most `SERVES_MAX` channels, each named once, always fit an admission")
+    }
+}
+
+/// Defines the methods of the builders that have a [`Node`].
+macro_rules! says_of_itself {
+    ($end:ident) => {
+        impl $end {
+            /// Sets the lifecycle generation. Each run of the process needs another one.
+            pub fn generation(mut self, generation: Generation) -> Self {
+                self.node.generation = generation;
+                self
+            }
+
+            /// Sets the security identity that this end shows to its peers.
+            pub fn security(mut self, security: SecurityId) -> Self {
+                self.node.security = security;
+                self
+            }
+
+            /// Sets this end's own keys. All its connections are then encrypted with CURVE. The linked ZeroMQ
+            /// must have CURVE.
+            pub fn keys(mut self, keys: KeyPair) -> Self {
+                self.node.credentials.keys = Some(keys);
+                self
+            }
+
+            /// Sets the [`Secret`] that all ends share. It authenticates peers, but encrypts nothing.
+            pub fn secret(mut self, secret: Secret) -> Self {
+                self.node.credentials.secret = Some(secret);
+                self
+            }
+
+            /// Sets the largest record that this end accepts, header and parts together, in bytes. 0 means no
+            /// limit and is the default. Any other limit must be at least [`MESSAGE_BYTES_MIN`](crate::MESSAGE_BYTES_MIN). The peers
+            /// learn the limit and refuse to send larger records. A peer that sends one anyway loses its
+            /// connection.
+            ///
+            /// To a peer with flow control, a large record travels in pieces between which probes pass. To
+            /// any other peer, it must arrive within 10 s, or the connection ends.
+            ///
+            /// An older mesh node does not learn the limit. At a mesh node it also bounds a frame that a client sends before it is
+            /// authenticated: to the limit, but at least 1 MiB.
+            pub fn message_bytes_max(mut self, bytes: u32) -> Self {
+                self.node.bytes_max = bytes;
+                self
+            }
+        }
+    };
+}
+pub(super) use says_of_itself;
