@@ -28,11 +28,10 @@ impl Replies {
 /// The overdue requests of one connection.
 #[derive(Debug, Default)]
 struct Queue {
-    /// Some may have ended since.
-    requests: VecDeque<(Key, Mark)>,
-    /// The marks of so many are read, and this was the last reply then.
+    /// Some may have ended since. Each has its mark, and once that is read, the last reply of that moment.
+    requests: VecDeque<(Key, Mark, u64)>,
+    /// The marks of so many are read.
     read: usize,
-    last_reply: u64,
 }
 
 #[derive(Debug, Default)]
@@ -52,7 +51,7 @@ impl Overdue {
         if self.queues.len() <= owner as usize {
             self.queues.resize_with(owner as usize + 1, Queue::default);
         }
-        self.queues[owner as usize].requests.push_back((key, mark));
+        self.queues[owner as usize].requests.push_back((key, mark, u64::MAX));
         self.owners.set(owner, now);
     }
 
@@ -65,21 +64,19 @@ impl Overdue {
         has_ended: impl FnOnce(Key) -> bool,
     ) -> Option<Key> {
         let queue = &mut self.queues[owner as usize];
-        let Some(&(first, _)) = queue.requests.front() else {
+        let read =
+            queue.requests.partition_point(|&(_, mark, last_reply)| last_reply < u64::MAX || is_read(mark));
+        queue.requests.range_mut(queue.read..read).for_each(|(.., last_reply)| *last_reply = replies.last);
+        queue.read = read;
+        let Some(&(first, _, last_reply)) = queue.requests.front() else {
             queue.requests.shrink_to(KEPT);
             self.owners.remove(owner);
             return None;
         };
-        if !has_ended(first) {
-            if queue.read == 0 {
-                queue.read = queue.requests.partition_point(|(_, mark)| is_read(*mark));
-                queue.last_reply = replies.last;
-            }
-            if queue.read == 0 || replies.taken < queue.last_reply.min(replies.last) {
-                return None;
-            }
+        if !has_ended(first) && (read == 0 || replies.taken < last_reply.min(replies.last)) {
+            return None;
         }
-        queue.read = queue.read.saturating_sub(1);
-        queue.requests.pop_front().map(|(key, _)| key)
+        queue.read = read.saturating_sub(1);
+        queue.requests.pop_front().map(|(key, ..)| key)
     }
 }

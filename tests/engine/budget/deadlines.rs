@@ -104,3 +104,35 @@ fn so_does_a_stream_on_a_session() {
         );
     }
 }
+
+#[test]
+fn a_time_out_behind_an_earlier_one_waits_for_no_later_reply() {
+    let (mut server, at) = Node::server("server");
+    let mut client = Node::with(Config::default()).dialling("client", &at);
+    until(&mut [&mut server, &mut client], "ready", |nodes| nodes.iter().all(|it| it.ready_peers() == 1));
+    let answered = |client: &mut Node, server: &mut Node, time| {
+        client.engine.request(&channel(), &[b"answered"], time).unwrap();
+        let token = next_token(&mut [&mut *server]);
+        server.engine.reply(token, &[b"reply"]).unwrap();
+        arrive();
+    };
+    // The last reply of the backlog waits beyond its time-out, and the request without a reply is due a little later.
+    (0..40).for_each(|_| answered(&mut client, &mut server, s(60)));
+    answered(&mut client, &mut server, ms(10));
+    let silent = client.engine.request(&channel(), &[b"silent"], ms(30)).unwrap();
+    let _unanswered = next_token(&mut [&mut server]);
+    let (mut replies, mut has_timed_out) = (0, false);
+    while !has_timed_out && replies < 200 {
+        let mut slow = host_fn(|event, _| {
+            if let Event::Completed { request, outcome } = event {
+                assert_eq!(matches!(outcome, Completion::Reply(_)), request != silent);
+                (replies, has_timed_out) = (replies + 1, has_timed_out || request == silent);
+                std::thread::sleep(ms(3));
+            }
+        });
+        client.now += ms(5);
+        let _ = client.engine.turn_at(client.now, &mut slow);
+        answered(&mut client, &mut server, s(60));
+    }
+    assert!((42..60).contains(&replies), "{replies}");
+}
