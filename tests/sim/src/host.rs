@@ -2,6 +2,7 @@
 
 mod answers;
 mod calls;
+mod deadlines;
 mod deferring;
 mod echoes;
 mod ends;
@@ -24,6 +25,7 @@ use crate::payload;
 use crate::promises::Expected;
 use answers::Owed;
 use calls::{Asked, Call, Keyed, To, Unbooked};
+use deadlines::Passed;
 use deferring::Deferred;
 pub use ends::Drain;
 use ends::Moment;
@@ -53,6 +55,8 @@ pub struct Known {
     last_number: u64,
     /// The turns after its deadline whose events may still wait.
     past_deadline: Vec<Moment>,
+    /// The beginning of a drain that waits for this publisher.
+    drain: Option<Passed>,
 }
 
 /// The host of a node. It remembers earlier events, and checks each new event against them.
@@ -109,6 +113,9 @@ pub struct Seen {
     pub largest: usize,
     /// The watched time so far, in nanoseconds.
     pub watched: u64,
+    pub turns: u64,
+    /// The watched time and the number of the last turn in which a drain may have had to wait for a publisher.
+    pub drain_needed_at: (u64, u64),
     /// The watched time since which each turn has left work. No event has waited longer.
     pub behind_since: Option<u64>,
     /// The engine's time in the last turn: the latest time that the host's clock has shown.
@@ -213,6 +220,7 @@ impl Seen {
             watched_at_ready: self.watched_at_event(),
             last_number: 0,
             past_deadline: Vec::new(),
+            drain: None,
         }
     }
 
@@ -360,7 +368,7 @@ impl Host for Seen {
                 }
             }
             Event::Completed { request, outcome } => {
-                self.completed(request, outcome);
+                self.completed(request, outcome, outbox);
                 self.pass_back(request, matches!(outcome, Completion::Reply(_)));
                 self.ask_again(outbox);
             }
@@ -382,7 +390,10 @@ impl Host for Seen {
                 let from = node_at(publisher.endpoint());
                 self.early_gaps.range_mut((from, 0)..(from + 1, 0)).for_each(|(_, is_lost)| *is_lost = true);
                 match self.publishers.remove(&from) {
-                    Some(known) => self.lost(&known, reason),
+                    Some(known) => {
+                        self.publisher_lost(&known, reason);
+                        self.lost(&known, reason);
+                    }
                     None => self.fail(format!("{publisher} was lost, but was not ready")),
                 }
             }

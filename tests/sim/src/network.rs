@@ -2,6 +2,8 @@
 //! simulated TCP, and take only the time and their file descriptors from that world. One of the two is empty, so each
 //! fault and each question goes to both.
 
+use std::collections::BTreeMap;
+
 use mio::tcp;
 use tap::Evidence;
 use wakeful::Transport;
@@ -74,6 +76,14 @@ pub fn has_half_open(one: usize, other: usize) -> bool {
 pub fn has_unread(evidence: &Evidence) -> bool {
     let arrived = tcp::with(|network| network.ends.get(evidence.end).map_or(0, |end| end.arrived));
     world::with(|world| world.has_unread(evidence)) || tap::with(|tap| tap.has_unread(evidence, arrived))
+}
+
+/// Returns for each end of a process the number in the last reply or published record of a peer that has arrived, read or not.
+pub fn arrived(own: usize, peer: usize) -> BTreeMap<usize, u64> {
+    let bytes = |end: usize| tcp::with(|network| network.ends[end].arrived);
+    let mut numbers = tap::with(|tap| tap.numbers(own, peer, bytes));
+    numbers.extend(world::with(|world| world.unread_numbers(own, peer)));
+    numbers
 }
 
 /// Describes the sockets of a node.

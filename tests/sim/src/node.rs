@@ -313,6 +313,7 @@ impl Node {
         seen.may_echo = self.says_at != u64::MAX;
         let had_stopped = seen.has_stopped;
         seen.expected.stop_at(self.leaves_by.filter(|_| !seen.gateway.is_leaving));
+        seen.note_deadlines(engine, self.is_paused, self.leaves_by);
         let (report, broken) = self.promises.turn(engine, shown, seen);
         if let Some(broken) = broken {
             seen.fail(broken);

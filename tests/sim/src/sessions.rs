@@ -1,5 +1,6 @@
 //! Plays one run of STREAM sessions. Node 0 listens, and the others dial it over simulated TCP.
 
+mod backlog;
 mod drain;
 mod gateway;
 mod host;
@@ -114,6 +115,7 @@ pub fn run(seed: u64, is_traced: bool) -> Outcome {
     let played = panic::catch_unwind(AssertUnwindSafe(|| {
         match seed % 20 {
             7 => return gateway::play(),
+            17 => return backlog::play(&mut ledger),
             3 | 13 => return storm::play(&mut ledger),
             _ => {}
         }

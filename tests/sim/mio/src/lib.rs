@@ -151,7 +151,12 @@ pub struct Registry {
 
 impl Registry {
     /// Adds a file descriptor.
-    pub fn register(&self, source: &mut (impl Source + ?Sized), token: Token, interest: Interest) -> io::Result<()> {
+    pub fn register(
+        &self,
+        source: &mut (impl Source + ?Sized),
+        token: Token,
+        interest: Interest,
+    ) -> io::Result<()> {
         simulated::call();
         self.watched.lock().unwrap().sources.insert(source.watch(), token);
         match source.watch() {
@@ -163,7 +168,12 @@ impl Registry {
     }
 
     /// Changes what is reported of a file descriptor.
-    pub fn reregister(&self, source: &mut (impl Source + ?Sized), token: Token, interest: Interest) -> io::Result<()> {
+    pub fn reregister(
+        &self,
+        source: &mut (impl Source + ?Sized),
+        token: Token,
+        interest: Interest,
+    ) -> io::Result<()> {
         self.register(source, token, interest)
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use wakeful::{Completion, ConnectionId, DeclineReason, Outbox, RequestId, SendError, Target, Unanswered};
 
-use super::{Role, Seen};
+use super::{Passed, Role, Seen};
 use crate::ledger::{self, End, Source, TOPICS, Way};
 use crate::names::{channel, mesh, number_of, rid, stock, work};
 use crate::node::SECOND;
@@ -39,9 +39,10 @@ pub struct Asked {
     pub number: u64,
     /// The time of its time-out. It counts from the node's own clock or the time of the last turn, whichever is later.
     pub until: u64,
-    way: Way,
+    pub(super) way: Way,
     is_patient: bool,
-    is_cancelled: bool,
+    pub(super) is_cancelled: bool,
+    pub(super) passed: Option<Passed>,
 }
 
 /// An accepted call that is not in the ledger yet. A message has a receipt, and a request its earliest time-out.
@@ -197,8 +198,10 @@ impl Seen {
             self.expected.request(request, until);
             let way = Way::Call { to: self.unreported[&connection], connection };
             let is_patient = patience == PATIENCE;
-            self.requests
-                .insert(request, Asked { number: self.sent, until, way, is_patient, is_cancelled: false });
+            self.requests.insert(
+                request,
+                Asked { number: self.sent, until, way, is_patient, is_cancelled: false, passed: None },
+            );
         }
         Ok((connection, request))
     }
@@ -270,8 +273,9 @@ impl Seen {
     }
 
     /// Checks the end of a request.
-    pub(super) fn completed(&mut self, request: RequestId, outcome: Completion<'_>) {
-        let Some(Asked { number, until, way, is_patient, is_cancelled }) = self.requests.remove(&request)
+    pub(super) fn completed(&mut self, request: RequestId, outcome: Completion<'_>, outbox: &Outbox<'_>) {
+        let Some(Asked { number, until, way, is_patient, is_cancelled, passed }) =
+            self.requests.remove(&request)
         else {
             return self.fail("a request ended twice, or was never sent".into());
         };
@@ -296,6 +300,10 @@ impl Seen {
             && !self.connections.contains_key(&connection)
         {
             self.fail(format!("request {number} got a reply after its connection had ended"));
+        }
+        if let (End::TimedOut, Way::Call { connection, .. }) = (end, way) {
+            // The end of a connection drops the replies that are not read.
+            self.timed_out(number, passed.as_ref().filter(|_| outbox.is_ready(connection)));
         }
         if end == End::TimedOut && self.last_turn.unwrap_or_default() < until {
             self.fail(format!("request {number} timed out too early"));

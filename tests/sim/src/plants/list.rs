@@ -52,8 +52,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "missing-look",
         file: "liveness/mod.rs",
-        text: "let looks = if unwatched { check.looks + 1 } else { LOOKS_ACROSS_GAPS };",
-        by: "let looks = if unwatched && !PLANTED { check.looks + 1 } else { LOOKS_ACROSS_GAPS };",
+        text: "check.suspected.is_some_and(|at| at >= moment.watching_since);",
+        by: "check.suspected.is_some_and(|at| PLANTED || at >= moment.watching_since);",
     },
     // A full pack overtakes the packs that wait for a slot.
     Plant {
@@ -351,5 +351,47 @@ pub const PLANTS: &[Plant] = &[
         file: "protocol/session/draining.rs",
         text: ".for_each(|it| it.notice = Some(linger));",
         by: ".for_each(|it| it.notice = Some(linger)); if PLANTED { closing::close(core, key, crate::SessionEnd::Drained, String::new().into()); }",
+    },
+    // A mark counts as read at once.
+    Plant {
+        name: "hasty-mark",
+        file: "rotation/mark.rs",
+        text: "            || mark.number < marks.reached",
+        by: "|| PLANTED || mark.number < marks.reached",
+    },
+    // The same, for sessions.
+    Plant {
+        name: "session-hasty-mark",
+        file: "rotation/mark.rs",
+        text: "            || !marks.count_bytes &&",
+        by: "|| PLANTED || !marks.count_bytes &&",
+    },
+    // A time-out does not wait for the replies that were read.
+    Plant {
+        name: "hasty-time-out",
+        file: "protocol/time_outs.rs",
+        text: "let last = if rotation.has_held(account)",
+        by: "let last = if !PLANTED && rotation.has_held(account)",
+    },
+    // A time-out also waits for later replies.
+    Plant {
+        name: "session-late-time-out",
+        file: "requests/overdue.rs",
+        text: "replies.taken < last_reply.min(replies.last)",
+        by: "replies.taken < if PLANTED { replies.last } else { last_reply.min(replies.last) }",
+    },
+    // A subscriber stops without the records that had arrived.
+    Plant {
+        name: "hasty-subscriber",
+        file: "protocol/last_call.rs",
+        text: "|| is_over && is_handled &&",
+        by: "|| is_over && (is_handled || PLANTED && connection.source.is_some()) &&",
+    },
+    // A drain takes one mark after another.
+    Plant {
+        name: "direct-late-subscriber",
+        file: "protocol/last_call.rs",
+        text: "if was_full && last_call.marks < MARKS_MAX {",
+        by: "if was_full && last_call.marks < MARKS_MAX || PLANTED && connection.source.is_some() {",
     },
 ];

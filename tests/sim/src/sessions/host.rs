@@ -113,6 +113,8 @@ struct Asked {
     patience: u64,
     /// How many packets the host had got before the time-out.
     handled_before: u64,
+    /// How many bytes had arrived before the first turn after its time-out.
+    arrived: Option<usize>,
     is_cancelled: bool,
 }
 
@@ -190,7 +192,12 @@ impl Player {
             if now <= due {
                 asked.handled_before = self.handled;
             }
-            // The engine first handles what has arrived, in at most two looks.
+            if now >= due {
+                // A turn that has left work may have ended the request already.
+                let arrived = || tcp::with(|network| network.ends[asked.socket].arrived);
+                asked.arrived.get_or_insert_with(|| if self.has_work_left { 0 } else { arrived() });
+            }
+            // The engine first handles the responses before its mark.
             let is_looking =
                 self.has_work_left && self.handled - asked.handled_before <= 2 * (LOOK_RECORDS + pending);
             assert!(
@@ -302,7 +309,9 @@ impl Player {
             SessionOutcome::Error(_) => !was_handled && ledger.has_drained,
 
             SessionOutcome::Unanswered(Unanswered::TimedOut) => {
+                let read = tcp::with(|it| it.ends[asked.socket].arrived - it.ends[asked.socket].input.len());
                 now() >= asked.at + asked.patience
+                    && asked.arrived.is_none_or(|arrived| read >= arrived)
                     && (asked.patience < PATIENCE || ledger.was_disturbed(asked.socket, asked.at))
             }
             SessionOutcome::Unanswered(Unanswered::RouteLost) => {
@@ -467,8 +476,16 @@ impl Player {
                 outbox.session_request(session, packet, Duration::from_nanos(patience)).map(|request| {
                     self.expected.request(request, simulated::now() + patience);
                     let (payload, at, handled_before) = (payload.clone(), now(), self.handled);
-                    let asked =
-                        Asked { session, socket, payload, at, patience, handled_before, is_cancelled: false };
+                    let asked = Asked {
+                        session,
+                        socket,
+                        payload,
+                        at,
+                        patience,
+                        handled_before,
+                        arrived: None,
+                        is_cancelled: false,
+                    };
                     self.asked.insert(request, asked);
                 })
             } else if one_in(3) {

@@ -68,6 +68,7 @@ impl Tap {
     }
 
     pub(crate) fn note_evidence(&mut self, end: End, gist: Gist) {
+        self.numbers_read.extend(gist.number.map(|number| ((end.own, end.peer, end.number), number)));
         if gist.ack.is_none() && !gist.is_published {
             return;
         }

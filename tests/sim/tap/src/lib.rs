@@ -56,6 +56,8 @@ pub struct Tap {
     evidence: BTreeMap<(Process, Process), Evidence>,
     /// That of the connection before, and the watched time at which it was replaced.
     earlier_evidence: BTreeMap<(Process, Process), (Evidence, u64)>,
+    /// The last [`Gist::number`] that each end has read, by its process, its peer and its number.
+    numbers_read: BTreeMap<(Process, Process, usize), u64>,
     /// The processes that do not announce packs.
     plain: BTreeSet<Process>,
     /// The processes that offer credit.

@@ -10,6 +10,7 @@ pub(crate) const ACK: u8 = 6;
 pub(crate) const PACK: u8 = 7;
 pub(crate) const PIECE: u8 = 9;
 pub(crate) const LAST_CALL: u8 = 11;
+const REPLY: u8 = 20;
 const MESSAGES: [u8; 2] = [16, 18];
 const REQUESTS: [u8; 3] = [17, 19, 52];
 /// The first record of a pack follows this many bytes, and that of a numbered envelope the second.
@@ -24,6 +25,8 @@ pub struct Gist {
     pub(crate) ack: Option<u64>,
     /// How many messages and requests of an engine it has, or begins.
     pub(crate) calls: u64,
+    /// The number at the start of its last reply or published record.
+    pub number: Option<u64>,
 }
 
 impl Gist {
@@ -35,7 +38,22 @@ impl Gist {
             Some(PIECE) => cut(record[1].as_ref()).is_some_and(|(head, ..)| is_call(head)).into(),
             _ => is_call(head).into(),
         };
+        let number_in = |payload: &[u8]| payload.first_chunk().copied().map(u64::from_be_bytes);
+        let payload = record.get(1).map_or(&[][..], AsRef::as_ref);
+        let number = match (head, payload) {
+            _ if from >= ENGINES_MAX => None,
+            ([_], [0x5A, 0x4E, 1, ..]) => records_in(payload.get(NUMBERED_AT..).unwrap_or_default())
+                .filter_map(|it| number_in(it.1))
+                .last(),
+            _ if command(head) == Some(PACK) => {
+                unpack(head).filter(|it| command(it.0) == Some(REPLY)).filter_map(|it| number_in(it.1)).last()
+            }
+            _ => {
+                number_in(payload).filter(|_| is_published && head.len() == 1 || command(head) == Some(REPLY))
+            }
+        };
         Self {
+            number,
             is_published,
             is_probe: command(head) == Some(PROBE),
             ack: id_in(record, ACK),

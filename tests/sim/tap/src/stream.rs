@@ -6,7 +6,7 @@
 //! A read can bring more records than the engine looks at. They count as evidence at once. They count as calls and
 //! probes only when the driver knows that the engine's buffer has no whole record left.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::IoSlice;
 
 use crate::record::{ADMIT, command, published_in};
@@ -106,6 +106,24 @@ impl Tap {
     pub fn has_unread(&self, evidence: &Evidence, arrived: usize) -> bool {
         let mut records = self.streams.get(&(evidence.end ^ 1)).into_iter().flat_map(|it| &it.records);
         records.any(|(until, gist)| *until <= arrived && evidence.is_renewed_by(*gist))
+    }
+
+    /// Returns for each end the last [`Gist::number`] that it has read of a peer, or that waits in its socket. `arrived` returns how many
+    /// bytes have arrived at an end.
+    pub fn numbers(
+        &self,
+        own: Process,
+        peer: Process,
+        arrived: impl Fn(usize) -> usize,
+    ) -> BTreeMap<usize, u64> {
+        let read =
+            self.numbers_read.range((own, peer, 0)..(own, peer + 1, 0)).map(|(key, number)| (key.2, *number));
+        let streams = self.streams.iter().filter(|(_, stream)| stream.between == (peer, own));
+        let unread = streams.filter_map(|(end, stream)| {
+            let records = stream.records.iter().take_while(|(until, _)| *until <= arrived(end ^ 1));
+            Some((end ^ 1, records.filter_map(|(_, gist)| gist.number).last()?))
+        });
+        read.chain(unread).collect()
     }
 
     /// Notes that a turn has left no work. So its engine has looked at all that it has read, unless a pause has stopped

@@ -31,6 +31,26 @@ impl World {
         let is_published = self.sockets.get(&own.socket).is_some_and(|it| it.kind == SocketType::SUB);
         own.pipe.inn.iter().any(|record| evidence.is_renewed_by(Gist::of(peer.process, record, is_published)))
     }
+
+    /// Returns for each end the last [`Gist::number`] of a peer in its socket's queue.
+    pub fn unread_numbers(&self, own: tap::Process, peer: tap::Process) -> Vec<(usize, u64)> {
+        let ends = self.links.iter().flat_map(|(index, link)| {
+            [0, 1].map(|end| (2 * index + end, &link.ends[end], &link.ends[1 - end]))
+        });
+        ends.filter(|(_, one, other)| (one.process, other.process) == (own, peer))
+            .filter_map(|(number, end, _)| {
+                let is_published = self.sockets.get(&end.socket).is_some_and(|it| it.kind == SocketType::SUB);
+                Some((
+                    number,
+                    end.pipe
+                        .inn
+                        .iter()
+                        .rev()
+                        .find_map(|record| Gist::of(peer, record, is_published).number)?,
+                ))
+            })
+            .collect()
+    }
 }
 
 /// Hides the announcement of packs in a record of a plain process.
