@@ -75,7 +75,7 @@ impl Checked {
     /// Adds the topology under them.
     pub(super) fn register(self, core: &mut Core, index: TopologyIx, topology: Topology) {
         let Self { keys, secret, tls, allowed } = self;
-        core.add_topology(index, Topology { keys, secret, allowed, ..topology });
+        core.add_topology(index, Topology { keys, allowed, secret, ..topology });
         tls::apply(core, index, tls);
     }
 }

@@ -45,9 +45,9 @@ pub(crate) fn wake(core: &mut Core) {
     let Some(((_, key), index)) = core.sessions.wakes.first() else { return };
     core.sessions.wakes.remove(index);
     if core.sessions.groups[index].is_listener() {
-        accepting::follow_state(core, key)
+        accepting::follow_state(core, key);
     } else {
-        dialling::dial(core, key)
+        dialling::dial(core, key);
     }
 }
 

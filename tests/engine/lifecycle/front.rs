@@ -10,7 +10,7 @@ use wakeful_testkit::mesh::{count, mesh, plain, weight};
 use wakeful_testkit::raw::Raw;
 use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass, run};
 use wakeful_testkit::{
-    Node, WATCHDOG, any, arrive, channel, ms, pass_all, rid, s, seeded, transport, until_ready,
+    Node, WATCHDOG, any, arrive, channel, ms, pair_with, pass_all, rid, s, seeded, transport, until_ready,
 };
 
 fn drains(end: &End) -> Vec<(Registration, bool)> {
@@ -263,4 +263,30 @@ fn a_drain_is_not_complete_if_a_verdict_has_left_messages_unread() {
     assert!(count(&events, |event| matches!(event, OwnedEvent::Message { .. })) < 2_000);
     let last = events.last();
     assert!(matches!(last, Some(OwnedEvent::Drained { is_complete: false, .. })), "{last:?}");
+}
+
+/// The host takes one message in each turn, so most still wait at their sender when its 2 s are over.
+#[test]
+fn a_drain_takes_the_messages_that_a_full_socket_has_kept_at_a_client_without_credit() {
+    let (mut server, mut client) = pair_with(Node::without_credit());
+    let large = vec![7; 200_000];
+    let sent = (0..80).take_while(|_| client.engine.send(&channel(), &[&large]).is_ok()).count();
+    server.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
+    let (mut got, mut drained) = (0, None);
+    for _ in 0..140 {
+        let _ = client.turn();
+        arrive();
+        server.now += ms(100);
+        let mut slow = host_fn(|event, _| match event {
+            Event::Message { .. } => {
+                got += 1;
+                std::thread::sleep(ms(3));
+            }
+            Event::Drained { is_complete, .. } => drained = Some((got, is_complete)),
+            _ => {}
+        });
+        let _ = server.engine.turn_at(server.now, &mut slow);
+    }
+    assert!(sent > 40, "{sent}");
+    assert_eq!(drained, Some((sent, true)));
 }

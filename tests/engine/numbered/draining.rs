@@ -101,6 +101,30 @@ fn so_has_one_that_a_full_socket_has_held_back() {
 }
 
 #[test]
+fn a_fast_publisher_looks_like_a_full_socket_but_gets_only_32_marks() {
+    let (mut source, mut sink) = slow_pair(false, subscriber(false));
+    let (mut got, large) = (0, "x".repeat(40_000));
+    sink.engine.drain(sink.now + s(120)).unwrap();
+    // Two records come in each turn, and the host takes one.
+    let turns = (0..2_000).find(|_| {
+        let mut has_stopped = false;
+        (0..2).for_each(|_| publish(&mut source, "t", &large));
+        settle(&mut [&mut source]);
+        arrive();
+        sink.now += ms(50);
+        let mut slow = host_fn(|event, _| {
+            got += usize::from(matches!(event, Event::Published { .. }));
+            has_stopped |= matches!(event, Event::Stopped { .. });
+            std::thread::sleep(ms(3));
+        });
+        let _ = sink.engine.turn_at(sink.now, &mut slow);
+        has_stopped
+    });
+    // A mark takes two to five turns.
+    assert!(turns.is_some() && (2 * 32 * 2..2 * 32 * 5).contains(&got), "{got} records in {turns:?} turns");
+}
+
+#[test]
 fn a_short_queue_loses_no_backlog_and_prolongs_the_drain_only_by_its_marks() {
     let (mut source, mut sink) = slow_pair(false, subscriber(false).queue_records_max(4));
     let (got, turns) = drain(&mut source, &mut sink, (30, 2), 1);
