@@ -197,7 +197,7 @@ impl Engine {
     ) -> Result<T, RegisterError> {
         let result = change(self.core());
         if result.is_ok() || self.has_work() {
-            self.core.io.wake();
+            self.core.io.shared.poller.wake();
         }
         result
     }
@@ -310,7 +310,7 @@ impl Engine {
             && now == begun.as_clock()
             && begun.is_within(POLL_INTERVAL, at)
             && !self.is_blind
-            && !self.core.io.is_watched()
+            && !self.core.io.shared.poller.is_watched()
     }
 
     /// Sleeps until a socket is ready, the next turn is due, a signal arrives, a [`Waker`] is used, or `timeout` is
@@ -329,8 +329,8 @@ impl Engine {
             begun = self.core.clock.now();
         }
         let due = match turn::next_due_between_turns(&mut self.core, begun) {
-            Some((_, DueReason::WorkLeft)) if !self.is_blind && !self.core.io.is_watched() => {
-                self.core.io.deliver_wakeup();
+            Some((_, DueReason::WorkLeft)) if !self.is_blind && !self.core.io.shared.poller.is_watched() => {
+                self.core.io.shared.poller.deliver_wakeup();
                 return Ok(());
             }
             Some((at, _)) if at <= self.core.watch.moment().now => Some(ClockTime::START),
@@ -338,7 +338,11 @@ impl Engine {
             None => self.core.io.closes_at().map(RealTime::as_clock),
         };
         let mut limit = due.map_or(u64::MAX, |at| at.nanos_since(begun.as_clock()));
-        limit = if self.core.io.is_woken() { 0 } else { timeout.map_or(limit, |it| limit.min(nanos(it))) };
+        limit = if self.core.io.shared.poller.is_woken() {
+            0
+        } else {
+            timeout.map_or(limit, |it| limit.min(nanos(it)))
+        };
         let mut spun = None;
         if !self.core.tuning.spin_time_max.is_zero() && limit > 0 {
             spun = self.spin(begun, &mut limit)?;
@@ -349,7 +353,7 @@ impl Engine {
                 (self.poll((limit < u64::MAX).then(|| Duration::from_nanos(limit))), self.core.clock.now())
             }
         };
-        self.core.io.deliver_wakeup();
+        self.core.io.shared.poller.deliver_wakeup();
         (self.polled, self.core.sending.steps.waited) = ((at, true), at.nanos_since(begun));
         polled
     }
@@ -371,7 +375,7 @@ impl Engine {
             } else {
                 polled_at = Some(now);
                 self.poll(Some(Duration::ZERO))?;
-                self.has_work() || self.core.io.is_woken()
+                self.has_work() || self.core.io.shared.poller.is_woken()
             };
             if has_work {
                 return Ok(polled_at);
@@ -403,7 +407,7 @@ impl Engine {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn waker(&self) -> Waker {
-        self.core.io.waker()
+        self.core.io.shared.poller.waker()
     }
 
     /// Returns when the next turn is due at the latest, and why. Returns `None` while only input can make a
@@ -464,8 +468,8 @@ impl Engine {
         monitor::drain_events(&mut self.core);
         turn::deliver_to_the_last(&mut self.core, host);
         // The polls of this call have silenced the descriptor.
-        if self.core.io.is_woken() {
-            self.core.io.wake();
+        if self.core.io.shared.poller.is_woken() {
+            self.core.io.shared.poller.wake();
         }
     }
 

@@ -12,12 +12,6 @@ pub(crate) struct Worklist<T> {
 
 impl<T> Default for Worklist<T> {
     fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl<T> Worklist<T> {
-    pub(crate) const fn new() -> Self {
         Self { entries: Vec::new(), first: 0, pass_end: 0 }
     }
 }

@@ -68,8 +68,8 @@ impl<'a> Outbox<'a> {
             ahead::poll_for_grants(self.core);
         }
         // A wake-up that nobody watches is free, and the check for input is a system call.
-        if !self.core.io.is_watched() || is_due_sooner(self.core) {
-            self.core.io.wake();
+        if !self.core.io.shared.poller.is_watched() || is_due_sooner(self.core) {
+            self.core.io.shared.poller.wake();
         }
     }
 }

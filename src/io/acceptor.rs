@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use mio::{Registry, Token};
+use mio::{Interest, Registry, Token};
 
 use super::newcomers::{Entry, Places};
 use super::stream::{ListeningSocket, Stream, Unaccepted};
@@ -83,7 +83,8 @@ impl Acceptors {
         mut socket: ListeningSocket,
         owner: Owner,
     ) -> std::io::Result<Key> {
-        socket.watch(registry, Token(FIRST_TOKEN | self.all.next_key().index() as usize))?;
+        let token = Token(FIRST_TOKEN | self.all.next_key().index() as usize);
+        registry.register(socket.source(), token, Interest::READABLE)?;
         Ok(self.all.insert(Acceptor {
             socket: Some(socket),
             owner,

@@ -59,7 +59,7 @@ enum Wakeup {
 }
 
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
-pub(super) struct Poller {
+pub(crate) struct Poller {
     poll: mio::Poll,
     wakeups: mio::Events,
     /// The last poll has returned as many wake-ups as it can, so others may wait.
@@ -134,12 +134,14 @@ impl Poller {
         Ok(())
     }
 
-    pub(super) fn has_more(&self) -> bool {
+    /// Returns whether the last poll has left wake-ups in the kernel.
+    pub(crate) fn has_more(&self) -> bool {
         self.has_more
     }
 
+    /// Makes the file descriptor readable until the next poll. Further calls before that poll cost nothing.
     #[inline]
-    pub(super) fn wake(&mut self) {
+    pub(crate) fn wake(&mut self) {
         if !self.is_watched() {
             self.awake = true;
         } else if !self.awake && !self.is_abandoned {
@@ -147,23 +149,27 @@ impl Poller {
         }
     }
 
-    pub(super) fn waker(&self) -> Waker {
+    pub(crate) fn waker(&self) -> Waker {
         Waker(Arc::clone(&self.signal))
     }
 
-    pub(super) fn is_woken(&self) -> bool {
+    /// Returns whether a poll has found the use of a [`Waker`], and no wait of the host has ended since.
+    pub(crate) fn is_woken(&self) -> bool {
         self.wakeup != Wakeup::Delivered
     }
 
+    /// Makes the file descriptor readable again, if the poll of a turn has found the use of a [`Waker`]. The host may
+    /// have looked for the other thread's work just before that use.
     #[inline]
-    pub(super) fn show_wakeup(&mut self) {
+    pub(crate) fn show_wakeup(&mut self) {
         if self.wakeup == Wakeup::Found {
             self.wakeup = Wakeup::Shown;
             self.wake();
         }
     }
 
-    pub(super) fn deliver_wakeup(&mut self) {
+    /// Notes that a wait of the host ends.
+    pub(crate) fn deliver_wakeup(&mut self) {
         self.wakeup = Wakeup::Delivered;
     }
 
@@ -182,7 +188,8 @@ impl Poller {
         }
     }
 
-    pub(super) fn is_watched(&self) -> bool {
+    /// Returns whether a poller of the host may watch the file descriptor.
+    pub(crate) fn is_watched(&self) -> bool {
         self.is_watched.load(Ordering::Relaxed)
     }
 

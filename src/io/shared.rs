@@ -27,7 +27,7 @@ impl Quota {
 }
 
 pub(crate) struct Shared {
-    pub(super) poller: Poller,
+    pub(crate) poller: Poller,
     pub(crate) acceptors: Acceptors,
     pub(crate) agenda: Agenda,
     pub(crate) pool: Pool,

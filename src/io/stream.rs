@@ -111,10 +111,10 @@ impl ListeningSocket {
         UnixListener::bind_addr(&unix_address(path)?).map(Self::Unix)
     }
 
-    pub(super) fn watch(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
+    pub(super) fn source(&mut self) -> &mut dyn Source {
         match self {
-            Self::Tcp(listener) => registry.register(listener, token, Interest::READABLE),
-            Self::Unix(listener) => registry.register(listener, token, Interest::READABLE),
+            Self::Tcp(listener) => listener,
+            Self::Unix(listener) => listener,
         }
     }
 
@@ -130,10 +130,7 @@ impl ListeningSocket {
 
     /// A forked child can keep a closed socket alive, so it must leave the poller first.
     pub(super) fn close(mut self, registry: &Registry) {
-        let _ = match &mut self {
-            Self::Tcp(listener) => registry.deregister(listener),
-            Self::Unix(listener) => registry.deregister(listener),
-        };
+        let _ = registry.deregister(self.source());
     }
 }
 

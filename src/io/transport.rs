@@ -17,7 +17,7 @@ use crate::tls::{PeerCertificate, Side, Tls};
 
 use super::error::{IoError, SendRefused};
 use super::inbound::{Inbound, Reading};
-use super::poller::{self, Waker};
+use super::poller;
 use super::records::Records;
 use super::shared::Shared;
 use super::socket::{
@@ -141,11 +141,6 @@ impl Io {
         polled
     }
 
-    /// Returns whether the last poll has left wake-ups in the kernel.
-    pub(crate) fn has_unpolled(&self) -> bool {
-        self.shared.poller.has_more()
-    }
-
     pub(crate) fn pool(&mut self) -> &mut Pool {
         &mut self.shared.pool
     }
@@ -181,7 +176,7 @@ impl Io {
     /// Returns whether a socket that does not belong to the caller may have input. All other work here announces its task.
     #[inline]
     pub(crate) fn has_input(&mut self) -> bool {
-        self.has_unpolled()
+        self.shared.poller.has_more()
             || !self.tcp_wakeups.is_empty()
             || match &mut self.sockets {
                 Sockets::Libzmq(sockets) => {
@@ -212,36 +207,6 @@ impl Io {
             Sockets::Libzmq(sockets) => sockets.hear_next(self.shared.registry()),
             Sockets::Direct(sockets) => sockets.next_step(&mut self.shared),
         }
-    }
-
-    /// Makes the file descriptor readable until the next poll. Further calls before that poll cost nothing.
-    pub(crate) fn wake(&mut self) {
-        self.shared.poller.wake();
-    }
-
-    pub(crate) fn waker(&self) -> Waker {
-        self.shared.poller.waker()
-    }
-
-    /// Returns whether a poll has found the use of a [`Waker`], and no wait of the host has ended since.
-    pub(crate) fn is_woken(&self) -> bool {
-        self.shared.poller.is_woken()
-    }
-
-    /// Makes the file descriptor readable again, if the poll of a turn has found the use of a [`Waker`]. The host may
-    /// have looked for the other thread's work just before that use.
-    pub(crate) fn show_wakeup(&mut self) {
-        self.shared.poller.show_wakeup();
-    }
-
-    /// Notes that a wait of the host ends.
-    pub(crate) fn deliver_wakeup(&mut self) {
-        self.shared.poller.deliver_wakeup();
-    }
-
-    /// Returns whether a poller of the host may watch the file descriptor.
-    pub(crate) fn is_watched(&self) -> bool {
-        self.shared.poller.is_watched()
     }
 
     /// Notes that the host gets the file descriptor, and makes up for a wake-up that was only noted.

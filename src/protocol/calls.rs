@@ -159,8 +159,8 @@ fn request(
         core.rotation.await_answer(picked.account);
     }
     let serial = picked.ledger.accepted + 1;
-    let place =
-        Place { serial, number: serial - picked.ledger.withdrawn.applied, is_keyed: to.keyed().is_some() };
+    let number = serial - picked.ledger.withdrawn.applied;
+    let place = Place { serial, number, is_keyed: to.keyed().is_some(), is_late: false };
     let deadline = core.call_time(called_at).plus(timeout);
     let request = core
         .requests
@@ -199,7 +199,8 @@ fn peer_channel(
             return Err(SendError::Unsupported);
         }
         let bytes = size(&Record::ChannelSend { channel: Name::from(channel) }, parts);
-        if !connection.queue.is_half_empty_for(pack::packed_bytes(bytes, parts.len())) {
+        let packed = pack::packed_bytes(bytes, parts.len());
+        if !connection.queue.is_half_empty_for(packed) && may_call(core.host.state, to) {
             return Err(would_block(connection));
         }
     }
@@ -313,14 +314,7 @@ fn pick(
     time_bytes: usize,
 ) -> Result<ConnectionIx, SendError> {
     check_parts(parts, 1)?;
-    // A host that leaves makes no new calls, but its accepted work goes on. A relocating host may still call
-    // nodes by RID, to move its work there.
-    let may_call = match core.host.state {
-        HostState::Preparing | HostState::Serving => true,
-        HostState::Relocating => matches!(to, Target::Node(..) | Target::Peer(_)),
-        HostState::Draining | HostState::Stopped | HostState::Error => false,
-    };
-    if !may_call {
+    if !may_call(core.host.state, to) {
         return Err(SendError::ShuttingDown);
     }
     let packed = pack::packed_bytes(bytes, parts.len());
@@ -330,6 +324,13 @@ fn pick(
         Some(only) if only.takes_work() && only.queue.has_room(packed_for(only)) => Ok(only.id.index()),
         _ => select(core, to, bytes, packed_for),
     }
+}
+
+/// A host that leaves makes no new calls, but its accepted work goes on. A relocating host may still call
+/// nodes by RID, to move its work there.
+#[inline]
+fn may_call(host: HostState, to: Target<'_>) -> bool {
+    host.admits() || host == HostState::Relocating && matches!(to, Target::Node(..) | Target::Peer(_))
 }
 
 /// Selects among several members. `packed_for` returns the packed size of the call for one of them.

@@ -30,7 +30,9 @@ const UNANSWERED_RECORDS_MAX: u64 = 100_000;
 const ANSWERED_RECORDS_MAX: u64 = 1 << 20;
 /// Another mark follows one whose socket may have been full. A fast sender looks the same, so their number is bounded.
 const MARKS_MAX: u8 = 32;
-/// How often a wait whose time is over is reviewed, while a backlog keeps it.
+/// How long a full socket gets to refill. The longer that is, the more of a publisher's later records look like a backlog.
+const REFILL_TIME: Duration = Duration::from_millis(10);
+/// How often a wait is reviewed while the host works off what had arrived.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Begins to wait for the earlier calls of a peer.
@@ -117,11 +119,10 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     if is_over && last_call.arrived.is_none() && rotation.has_read(account, &mut last_call.mark) {
         let Load { records, bytes } = rotation.read_since(account, last_call.mark.take().unwrap_or_default());
         let queue = topologies.subscribing(connection.topology).filter(|_| io.queues_frames());
-        let was_full =
-            bytes >= FULL_BYTES as u64 || queue.is_some_and(|it| records >= it.frames_max.div_ceil(2));
+        let was_full = queue.map_or(bytes >= FULL_BYTES as u64, |it| records >= it.frames_max.div_ceil(2));
         last_call.marks = last_call.marks.saturating_add(1);
         if was_full && last_call.marks < MARKS_MAX {
-            last_call.until = moment.watched.plus(REVIEW_INTERVAL);
+            last_call.until = moment.watched.plus(REFILL_TIME);
         } else {
             last_call.arrived = Some(ledger.read.max(ledger.taken + waiting as u64));
         }
@@ -130,7 +131,9 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     if ledger.taken >= last_call.last || is_over && is_handled && loopback.calls(index) == 0 {
         ends.end_last_call(connection);
     } else if last_call.review_at <= moment.watched {
-        let next = last_call.until.max(moment.watched.plus(REVIEW_INTERVAL));
+        let is_reading = last_call.arrived.is_none() && !is_held_back;
+        let next =
+            last_call.until.max(moment.watched.plus(if is_reading { REFILL_TIME } else { REVIEW_INTERVAL }));
         let before = std::mem::replace(&mut last_call.review_at, next);
         ends.last_calls.remove(connection, before);
         ends.last_calls.insert(connection, next);

@@ -9,11 +9,11 @@ use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::topology::TopologyEnd;
 use crate::wire::Lane;
 
-/// Notes a change that the peers learn by an update.
-pub(crate) fn announce(core: &mut Core, topology: TopologyIx) {
+/// Notes a change that each connection must follow. If it `is_update`, the peers learn it.
+pub(crate) fn announce(core: &mut Core, topology: TopologyIx, is_update: bool) {
     let notices = &mut core.topologies.get_mut(topology).notices;
     notices.count += 1;
-    notices.update = notices.count;
+    notices.update = if is_update { notices.count } else { notices.update };
     core.ends.scan.begin(core.table.end());
 }
 

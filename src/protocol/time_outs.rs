@@ -122,7 +122,7 @@ impl Asked {
         let Core { sessions, table, loopback, rotation, .. } = core;
         if let Self::Sessions = self {
             let link = sessions.links.at_mut(owner)?;
-            link.scan();
+            link.scan(&sessions.requests);
             let replies = Replies { taken: link.reading.taken, last: link.reading.last_response };
             return Some(Input { account: link.account, replies, is_full: link.is_full() });
         }

@@ -155,9 +155,10 @@ impl SessionListener {
     /// `payload_bytes_max`, and at most 1 TiB.
     ///
     /// A frame above 1 KiB must reserve its whole length before the engine reads the rest of it. If there is no
-    /// room, the frame waits in the kernel, and that wait does not count towards the session's time-outs. The
-    /// smallest frames get room first, until a whole budget of them has overtaken the one that has waited longest. A client
-    /// that stops in the middle of a frame keeps its reservation until [`frame_time_max`](Self::frame_time_max).
+    /// room, the frame waits in the kernel, and that wait does not count towards the session's time-outs. Smaller
+    /// frames go first, but only one budget of them can overtake a waiting frame. A client that stops in the middle of a frame
+    /// keeps its reservation until it is closed as silent, or at [`frame_time_max`](Self::frame_time_max). So each budget of
+    /// such clients adds that time to the wait of the others.
     ///
     /// The budget excludes 1 KiB for each session, the last frame of a session that has ended, HTTP upgrade
     /// requests and TLS buffers. `input_memory` in a snapshot shows how much is reserved.
@@ -272,8 +273,8 @@ macro_rules! limits {
 
             /// Sets the watched time for all that comes before a session: the PROXY header, then TLS, then the HTTP upgrade.
             /// A dialler has this time again for the listener's answer to its upgrade or its certificate.
-            /// A step that this host answers only after that time leaves the other end one more gap between turns, of
-            /// at most 1 s. Default 5 s, 10 ms to a day.
+            /// If this host turns late and answers a step after the limit, the other end gets as long again as that gap between
+            /// turns, at most 1 s. Default 5 s, 10 ms to a day.
             pub fn handshake_time_max(mut self, time: Duration) -> Self {
                 self.limits.handshake_time_max = time;
                 self

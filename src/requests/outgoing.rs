@@ -42,6 +42,8 @@ pub(crate) struct Place {
     /// Without the withdrawn ones, as far as they were applied.
     pub(crate) number: u64,
     pub(crate) is_keyed: bool,
+    /// Whether the mark of its time-out is read, so that a reply which is read now comes too late.
+    pub(crate) is_late: bool,
 }
 
 /// The pending requests of this host.
@@ -184,6 +186,13 @@ impl Requests {
         Some((self.id(key), self.pending.get(key)?.0))
     }
 
+    /// Returns whether a reply that is read now can complete its request. No time-out waits for any other.
+    pub(crate) fn is_in_time(&self, correlation: u64) -> bool {
+        Key::from_u64(correlation)
+            .and_then(|key| self.pending.get(key))
+            .is_some_and(|(_, (place, _))| !place.is_late)
+    }
+
     /// Lets an expired request [wait](super::overdue) for the input before a mark.
     pub(crate) fn put_off(&mut self, RequestId { key, .. }: RequestId, mark: Mark, now: WatchTime) {
         if let Some((owner, _)) = self.pending.get(key) {
@@ -199,8 +208,7 @@ impl Requests {
         replies: Replies,
         is_read: impl Fn(Mark) -> bool,
     ) -> Option<RequestId> {
-        let has_ended = |key| self.pending.get(key).is_none();
-        self.overdue.next(owner, replies, is_read, has_ended).map(|key| self.id(key))
+        self.overdue.next(owner, replies, is_read, &mut self.pending).map(|key| self.id(key))
     }
 
     /// Returns whether no further request can begin.

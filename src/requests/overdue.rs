@@ -3,7 +3,9 @@
 
 use std::collections::VecDeque;
 
-use crate::clock::WatchTime;
+use super::outgoing::Place;
+use super::pending::Pending;
+use crate::clock::{ClockTime, WatchTime};
 use crate::collections::deadline_queue::DeadlineQueue;
 use crate::collections::slots::Key;
 use crate::rotation::Mark;
@@ -12,7 +14,7 @@ use crate::task::Tracked;
 /// A connection without overdue requests keeps room for so many.
 const KEPT: usize = 64;
 
-/// How far the host has come in the input of a connection, and where the last reply ends that was read.
+/// How far the host has come in the input of a connection, and where the last reply ends that was read in time for its request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Replies {
     pub(crate) taken: u64,
@@ -55,25 +57,28 @@ impl Overdue {
         self.owners.set(owner, now);
     }
 
-    /// Returns the next request of a connection that waits no longer. One that `has_ended` waits for nothing.
+    /// Returns the next request of a connection that waits no longer. One that has ended waits for nothing.
     pub(super) fn next(
         &mut self,
         owner: u32,
         replies: Replies,
         is_read: impl Fn(Mark) -> bool,
-        has_ended: impl FnOnce(Key) -> bool,
+        pending: &mut Pending<(Place, ClockTime)>,
     ) -> Option<Key> {
         let queue = &mut self.queues[owner as usize];
         let read =
             queue.requests.partition_point(|&(_, mark, last_reply)| last_reply < u64::MAX || is_read(mark));
-        queue.requests.range_mut(queue.read..read).for_each(|(.., last_reply)| *last_reply = replies.last);
+        for (key, _, last_reply) in queue.requests.range_mut(queue.read..read) {
+            *last_reply = replies.last;
+            pending.get_mut(*key).into_iter().for_each(|(place, _)| place.is_late = true);
+        }
         queue.read = read;
         let Some(&(first, _, last_reply)) = queue.requests.front() else {
             queue.requests.shrink_to(KEPT);
             self.owners.remove(owner);
             return None;
         };
-        if !has_ended(first) && (read == 0 || replies.taken < last_reply.min(replies.last)) {
+        if pending.get(first).is_some() && (read == 0 || replies.taken < last_reply.min(replies.last)) {
             return None;
         }
         queue.read = read.saturating_sub(1);

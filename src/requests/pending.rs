@@ -93,6 +93,10 @@ impl<T> Pending<T> {
         self.slots.get(key).map(|entry| (entry.owner, &entry.value))
     }
 
+    pub(super) fn get_mut(&mut self, key: Key) -> Option<&mut T> {
+        self.slots.get_mut(key).map(|entry| &mut entry.value)
+    }
+
     #[inline]
     pub(super) fn count(&self, owner: u32) -> u32 {
         self.chains.get(owner as usize).map_or(0, |chain| chain.len)

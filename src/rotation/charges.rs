@@ -8,11 +8,6 @@ use super::{AccountKey, Load, Rotation};
 use crate::clock::RealTime;
 
 impl<R> Rotation<R> {
-    /// Takes a reading of the clock beside the steps, because the caller has done other work.
-    pub(crate) fn note_time(&mut self, now: RealTime) {
-        self.charge_time(now);
-    }
-
     /// Ends one step: a record was handled or held, or the socket was empty. If the clock must be read, calls
     /// `now` and charges the time since the last clock reading to the peers served in that time. Otherwise
     /// charges no time yet.
@@ -21,7 +16,7 @@ impl<R> Rotation<R> {
         let wants_reading = self.metered.take().unwrap_or_else(|| self.meter.step());
         // A socket's service ends with a clock reading, so that no peer is charged for another socket.
         if wants_reading || !self.is_serving() && self.has_unmeasured() {
-            self.charge_time(now());
+            self.note_time(now());
         }
     }
 
@@ -35,7 +30,7 @@ impl<R> Rotation<R> {
     #[inline]
     pub(crate) fn leave(&mut self, _: ServedSocket, now: impl FnOnce() -> RealTime) {
         if self.meter.has_steps() && self.has_unmeasured() {
-            self.charge_time(now());
+            self.note_time(now());
         }
     }
 
@@ -82,7 +77,8 @@ impl<R> Rotation<R> {
         }
     }
 
-    fn charge_time(&mut self, now: RealTime) {
+    /// Takes a reading of the clock: after some steps, or because the caller has done other work.
+    pub(crate) fn note_time(&mut self, now: RealTime) {
         if self.meter.has_earlier_payers() {
             self.charge_earlier_payers(now);
         }

@@ -104,7 +104,7 @@ pub(crate) fn run(
 ) -> Report {
     let moment = core.watch.advance(now);
     core.io.begin_turn(&moment, budget.begun);
-    core.sending.steps.note(moment.gap_nanos, || core.io.is_watched());
+    core.sending.steps.note(moment.gap_nanos, || core.io.shared.poller.is_watched());
     if moment.gap_nanos > nanos(WATCH_STEP) {
         note_long_gap(core);
     }
@@ -131,9 +131,9 @@ pub(crate) fn run(
     core.stats.counters.turns_overdue += u64::from(done.was_overdue);
     let work_left = next.is_some_and(|(at, _)| at <= moment.now);
     if work_left {
-        core.io.wake();
+        core.io.shared.poller.wake();
     }
-    core.io.show_wakeup();
+    core.io.shared.poller.show_wakeup();
     let received = core.rotation.take_report();
     Report {
         records: received.records,

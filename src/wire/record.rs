@@ -169,6 +169,12 @@ impl<'a> Record<'a> {
             && Self::is_request(head)
     }
 
+    /// Returns the correlation in the head of a reply, without parsing the rest.
+    pub(crate) fn replied_to(head: &[u8]) -> Option<u64> {
+        let body = head.get(BODY_AT..).filter(|_| Command::of_head(head) == Some(Command::Reply))?;
+        body.first_chunk().copied().map(u64::from_be_bytes)
+    }
+
     /// Never inlined: parsing an application record should not pay for the size of an admission.
     #[inline(never)]
     fn parse_admission(

@@ -79,8 +79,8 @@ calls!(
     ///
     /// A reply that is only waiting for this host is not late. So before a request times out, the engine reads
     /// what has arrived on its connection, and delivers the replies among it, with the messages ahead of them.
-    /// Messages alone, and input that arrives later, do not put the time-out off. If the engine is already doing
-    /// this for earlier requests, it finishes that first. A pause that holds back replies cuts it short. At most
+    /// Messages alone, replies that come too late for their own requests, and input that arrives later do not put the
+    /// time-out off. Earlier time-outs of the connection go first. A pause that holds back replies cuts the wait short. At most
     /// one window of replies can arrive between two turns.
     ///
     /// libzmq does not count what has arrived. There the engine reads until the connection has no more, or at most

@@ -95,9 +95,11 @@ calls!(
     /// repeat while the peer sends, so a host that pauses often should set a deadline. When the time is over, the host
     /// still gets what has arrived. libzmq does not count that, so there a flood extends it by at most 131,072 records.
     ///
-    /// A subscriber gets at least the records that have arrived 200 ms after this call. Later ones prolong the drain only
-    /// while they could be a backlog that a full socket has held back: if 32 KiB or half of libzmq's queue have waited, the
-    /// engine takes what has arrived 50 ms later, up to 32 times in all. The same holds for the peers above.
+    /// A subscriber gets at least the records that have arrived 200 ms after this call.
+    ///
+    /// A full socket may have held back earlier records, of a peer or of a publisher. So if 32 KiB were waiting, or half of a
+    /// subscriber's queue on libzmq, the host also gets what has arrived 10 ms later. That repeats up to 32 times. A sender
+    /// of megabytes a second thus prolongs the drain by what it sends in about 64 turns.
     ///
     /// # Errors
     ///
@@ -171,7 +173,7 @@ calls!(
         let body = outbox.core.topologies.get_mut(index).body.as_mut();
         if body.and_then(|body| body.set_weight(channel, weight)) == Some(true) {
             registration::mesh::own_weights_changed(&mut outbox.core.topologies, index);
-            notices::announce(outbox.core, index);
+            notices::announce(outbox.core, index, true);
             scan::after_call(outbox.core);
         }
         true

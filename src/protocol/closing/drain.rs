@@ -94,10 +94,11 @@ pub(super) fn show_state(core: &mut Core, index: TopologyIx) {
     let Some(body) = &mut topology.body else { return };
     let before = body.state();
     if !body.set_state(state) {
-        return;
+        // A registration that drains already shows no change when its host stops making calls.
+        return notices::announce(core, index, false);
     }
     let revision = body.revision().get();
-    notices::announce(core, index);
+    notices::announce(core, index, true);
     // A node gets no update from itself. Without the new state it would go on calling itself.
     if let Some(own) = core.topologies.node(index).map(|node| node.loopback) {
         if let Some(own) = core.table.get_mut(own) {

@@ -109,5 +109,5 @@ pub(crate) fn poll_for_grants(core: &mut Core) {
     // The next turn must not report these records as its own.
     core.rotation.take_report();
     // The poll has consumed any earlier wake-up.
-    core.io.wake();
+    core.io.shared.poller.wake();
 }

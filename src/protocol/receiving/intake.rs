@@ -15,6 +15,7 @@ use crate::protocol::flushing;
 use crate::protocol::handshake::{monitor, newcomers, routes};
 use crate::protocol::session;
 use crate::protocol::transfer::{credit, egress};
+use crate::requests::outgoing::Requests;
 use crate::rotation::{Load, Offer, Offered};
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -58,13 +59,13 @@ fn take_found(core: &mut Core) -> bool {
 #[inline]
 pub(crate) fn take_poll(core: &mut Core) {
     core.rotation.begin_poll(core.watch.moment().now);
-    let is_complete = take_found(core) && !core.io.has_unpolled();
+    let is_complete = take_found(core) && !core.io.shared.poller.has_more();
     core.rotation.polled(is_complete);
 }
 
 /// Goes on with a poll that is not complete. The next turn reports a failure.
 pub(crate) fn poll_on(core: &mut Core) {
-    if core.io.has_unpolled() {
+    if core.io.shared.poller.has_more() {
         let _ = core.io.wait(Some(Duration::ZERO));
     }
     take_poll(core);
@@ -203,7 +204,7 @@ fn offer(
     let (account, left) = (connection.account, walk.rest());
     if walk.is_pack() {
         connection.ledger.read += u64::from(left.records);
-    } else if !note_plain(connection, walk.record()) {
+    } else if !note_plain(connection, &core.requests, walk.record()) {
         // Under credit, a control record acts at once, even behind held records.
         core.rotation.offer_control(account, walk.record().bytes as u64);
         return handler.handle(core, index, walk.record());
@@ -242,7 +243,7 @@ fn offer_plain(
         (connection.account, connection.may_bring_work(), connection.has_ended());
     connection.ledger.read += u64::from(may_bring_work && pack::is_application(received.head));
     let (command, is_probed) = (Command::of_head(received.head), connection.check.is_some());
-    if command == Some(Command::Reply) {
+    if command == Some(Command::Reply) && is_awaited(&core.requests, received.head) {
         connection.ledger.last_reply = connection.ledger.read;
     }
     let is_paused = core.table.get(index).is_some_and(|connection| egress::is_paused(core, connection));
@@ -270,12 +271,14 @@ fn offer_plain(
 }
 
 /// Counts a frame that is no pack, from a peer with credit. Returns whether it costs credit.
-fn note_plain(connection: &mut Connection, received: &Received<'_>) -> bool {
+fn note_plain(connection: &mut Connection, requests: &Requests, received: &Received<'_>) -> bool {
     if !connection.may_bring_work() || !is_charged(received.head) || received.is_truncated {
         return false;
     }
     if received.head == PIECE_HEAD {
-        connection.ledger.read_piece(received.parts.get(0).unwrap_or_default());
+        connection
+            .ledger
+            .read_piece(received.parts.get(0).unwrap_or_default(), |head| is_awaited(requests, head));
     } else {
         connection.ledger.read += 1;
     }
@@ -338,7 +341,8 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
     let awaits_replies = core.requests.has_any(core.table.application_lane_of(index).number());
     let Some(connection) = core.table.get_mut(index) else { return };
     let (account, has_credit) = (connection.account, connection.has_credit());
-    if let Some(behind) = awaits_replies.then(|| behind_last_reply(records.inbound.walk())).flatten() {
+    let behind = awaits_replies.then(|| behind_last_reply(&core.requests, records.inbound.walk()));
+    if let Some(behind) = behind.flatten() {
         connection.ledger.last_reply = connection.ledger.read - behind;
     }
     if has_credit {
@@ -361,11 +365,16 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
     }
 }
 
-/// Returns how many records follow the last reply, if there is one.
-fn behind_last_reply(mut walk: Walk<'_>) -> Option<u64> {
+/// Returns whether a record is a reply that comes in time.
+fn is_awaited(requests: &Requests, head: &[u8]) -> bool {
+    Record::replied_to(head).is_some_and(|correlation| requests.is_in_time(correlation))
+}
+
+/// Returns how many records follow the last such reply, if there is one.
+fn behind_last_reply(requests: &Requests, mut walk: Walk<'_>) -> Option<u64> {
     let mut behind = None;
     loop {
-        let is_reply = Command::of_head(walk.record().head) == Some(Command::Reply);
+        let is_reply = is_awaited(requests, walk.record().head);
         behind = if is_reply { Some(0) } else { behind.map(|records| records + 1) };
         if !walk.go_on() {
             return behind;

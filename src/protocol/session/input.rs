@@ -143,7 +143,7 @@ pub(crate) fn read_ahead(core: &mut Core, index: u32) {
         core.watch.moment().watched,
         core.io.pool(),
     ) {
-        link.scan();
+        link.scan(&core.sessions.requests);
         core.rotation.note_unknown_sender();
     } else if core.rotation.emptied() {
         link.stream.clear_mark();

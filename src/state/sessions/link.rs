@@ -12,6 +12,7 @@ use super::progress::Progress;
 use crate::clock::{ClockTime, WatchTime};
 use crate::collections::slots::Key;
 use crate::io::tcp::Stream;
+use crate::requests::outgoing::Requests;
 use crate::rotation::{AccountKey, Mark, SocketKey};
 use crate::state::session_view::Session;
 use crate::wire::session::websocket::WebSocket;
@@ -260,8 +261,8 @@ impl SessionLink {
         place
     }
 
-    /// Searches the input of a dialler for responses.
-    pub(crate) fn scan(&mut self) {
+    /// Searches the input of a dialler for responses that come in time.
+    pub(crate) fn scan(&mut self, requests: &Requests) {
         let (Stage::Open(open), reading) = (&mut self.stage, &mut self.reading) else { return };
         let rest = |scanned| self.input.bytes().get(scanned..).unwrap_or_default();
         while let Ok(Some(Frame { kind, bytes, .. })) =
@@ -269,7 +270,7 @@ impl SessionLink {
         {
             open.unfinished_since = None;
             reading.scanned += bytes;
-            if let Kind::Response(_) | Kind::Error(Some(_)) = kind {
+            if matches!(kind, Kind::Response(to) | Kind::Error(Some(to)) if requests.is_in_time(to.get())) {
                 reading.last_response = reading.taken + reading.scanned as u64;
             }
         }

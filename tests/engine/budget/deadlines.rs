@@ -1,10 +1,10 @@
 //! Both sides of a deadline: what had arrived counts, and later input postpones nothing.
 
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 
 use wakeful::{
-    Completion, Config, Event, OwnedEvent, SessionDialler, SessionEvent, SessionOutcome, Target, Unanswered,
-    host_fn,
+    Completion, Config, ConnectionId, Event, OwnedEvent, SessionDialler, SessionEvent, SessionId,
+    SessionOutcome, Target, Unanswered, host_fn,
 };
 use wakeful_testkit::steps::next_token;
 use wakeful_testkit::{Node, arrive, channel, ms, s, settle, until};
@@ -49,18 +49,32 @@ fn time_out(node: &mut Node, is_answered: bool, mut stream: impl FnMut()) -> (us
     (turns.unwrap(), messages)
 }
 
+/// Returns the server's connection to the client.
+fn ready_client(server: &mut Node, client: &mut Node) -> ConnectionId {
+    until(&mut [server, client], "ready", |nodes| nodes.iter().all(|it| it.ready_peers() == 1));
+    settle(&mut [server, client]);
+    let ready = server.events().into_iter().find_map(|event| match event {
+        OwnedEvent::Ready { peer, .. } => Some(peer.connection()),
+        _ => None,
+    });
+    ready.unwrap()
+}
+
+fn dialled_session() -> (Rig, TcpStream, SessionId) {
+    let port = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut rig = Rig::on(Node::with(Config::default()), crate::sessions::kit::listener());
+    let dialler = SessionDialler::new("other".parse().unwrap(), endpoint(port.local_addr().unwrap()));
+    rig.node.engine.dial_session(dialler.heartbeat(s(300), s(600))).unwrap();
+    let (server, id) = rig.accepted_by(&port);
+    (rig, server, id)
+}
+
 #[test]
 fn a_stream_of_messages_puts_a_time_out_off_only_for_a_reply_among_it() {
     for is_answered in [false, true] {
         let (mut server, at) = Node::server("server");
         let mut client = Node::with(Config::default()).dialling("client", &at);
-        until(&mut [&mut server, &mut client], "ready", |nodes| nodes.iter().all(|it| it.ready_peers() == 1));
-        settle(&mut [&mut server, &mut client]);
-        let ready = server.events().into_iter().find_map(|event| match event {
-            OwnedEvent::Ready { peer, .. } => Some(peer.connection()),
-            _ => None,
-        });
-        let (peer, stream) = (ready.unwrap(), |server: &mut Node, peer, count| {
+        let (peer, stream) = (ready_client(&mut server, &mut client), |server: &mut Node, peer, count| {
             let mut outbox = server.engine.outbox();
             (0..count).for_each(|_| outbox.send(Target::Peer(peer), &[b"streamed"]).unwrap());
         });
@@ -82,11 +96,7 @@ fn a_stream_of_messages_puts_a_time_out_off_only_for_a_reply_among_it() {
 #[test]
 fn so_does_a_stream_on_a_session() {
     for is_answered in [false, true] {
-        let port = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut rig = Rig::on(Node::with(Config::default()), crate::sessions::kit::listener());
-        let dialler = SessionDialler::new("other".parse().unwrap(), endpoint(port.local_addr().unwrap()));
-        rig.node.engine.dial_session(dialler.heartbeat(s(300), s(600))).unwrap();
-        let (mut server, id) = rig.accepted_by(&port);
+        let (mut rig, mut server, id) = dialled_session();
         for _ in 0..2 {
             rig.outbox().session_request(id, HI, ms(100)).unwrap();
         }
@@ -106,10 +116,44 @@ fn so_does_a_stream_on_a_session() {
 }
 
 #[test]
+fn a_reply_to_a_request_that_has_ended_puts_no_time_out_off() {
+    for reply in [vec![7; 10], vec![7; 3_000]] {
+        let (mut server, at) = Node::server("server");
+        let mut client = Node::with(Config::default()).dialling("client", &at);
+        let peer = ready_client(&mut server, &mut client);
+        client.engine.request(&channel(), &[b"first"], ms(1)).unwrap();
+        let token = next_token(&mut [&mut server]);
+        assert_eq!(slow_turn(&mut client), (0, vec![false]));
+        client.engine.request(&channel(), &[b"second"], ms(20)).unwrap();
+        (0..100).for_each(|_| server.engine.send(Target::Peer(peer), &[b"streamed"]).unwrap());
+        server.engine.reply(token, &[&reply]).unwrap();
+        arrive();
+        assert!((0..20).any(|_| slow_turn(&mut client).1 == [false]));
+    }
+}
+
+#[test]
+fn nor_does_such_a_response_on_a_session() {
+    let (mut rig, server, id) = dialled_session();
+    rig.outbox().session_request(id, HI, ms(1)).unwrap();
+    let sequence = u64::from_be_bytes(rig.read(&server, 18)[10..].try_into().unwrap());
+    rig.node.now += ms(5);
+    let _ = rig.node.turn();
+    rig.outbox().session_request(id, HI, ms(20)).unwrap();
+    std::io::Write::write_all(
+        &mut &server,
+        &[message(&[7; 400]).repeat(100), response(sequence, b"late")].concat(),
+    )
+    .unwrap();
+    arrive();
+    assert!((0..20).any(|_| slow_turn(&mut rig.node).1 == [false]));
+}
+
+#[test]
 fn a_time_out_behind_an_earlier_one_waits_for_no_later_reply() {
     let (mut server, at) = Node::server("server");
     let mut client = Node::with(Config::default()).dialling("client", &at);
-    until(&mut [&mut server, &mut client], "ready", |nodes| nodes.iter().all(|it| it.ready_peers() == 1));
+    ready_client(&mut server, &mut client);
     let answered = |client: &mut Node, server: &mut Node, time| {
         client.engine.request(&channel(), &[b"answered"], time).unwrap();
         let token = next_token(&mut [&mut *server]);

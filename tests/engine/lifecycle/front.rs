@@ -290,3 +290,21 @@ fn a_drain_takes_the_messages_that_a_full_socket_has_kept_at_a_client_without_cr
     assert!(sent > 40, "{sent}");
     assert_eq!(drained, Some((sent, true)));
 }
+
+#[test]
+fn a_blocked_server_gets_writable_when_its_host_drains_behind_its_registration() {
+    let (mut server, _client) = pair_with(Node::new());
+    let to = Target::Peer(server.engine.snapshot().connections[0].peer.connection());
+    assert!((0..100_000).any(|_| server.engine.send(to, &[&[7; 1_000]]) == Err(SendError::WouldBlock)));
+    server.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
+    let writable = |server: &mut Node| {
+        pass_all(&mut [&mut *server], ms(100), ms(50));
+        count(&server.events(), |event| matches!(event, OwnedEvent::Writable { .. }))
+    };
+    writable(&mut server);
+    assert!((0..100_000).any(|_| server.engine.send(to, &[&[7; 1_000]]) == Err(SendError::WouldBlock)));
+    assert_eq!(writable(&mut server), 0);
+    server.engine.drain(None).unwrap();
+    assert_eq!(writable(&mut server), 1);
+    assert_eq!(server.engine.send(to, &[b"late"]), Err(SendError::ShuttingDown));
+}

@@ -101,7 +101,7 @@ fn so_has_one_that_a_full_socket_has_held_back() {
 }
 
 #[test]
-fn a_fast_publisher_looks_like_a_full_socket_but_gets_only_32_marks() {
+fn large_records_look_like_a_full_socket_but_get_only_32_marks() {
     let (mut source, mut sink) = slow_pair(false, subscriber(false));
     let (mut got, large) = (0, "x".repeat(40_000));
     sink.engine.drain(sink.now + s(120)).unwrap();
@@ -120,8 +120,9 @@ fn a_fast_publisher_looks_like_a_full_socket_but_gets_only_32_marks() {
         let _ = sink.engine.turn_at(sink.now, &mut slow);
         has_stopped
     });
-    // A mark takes two to five turns.
-    assert!(turns.is_some() && (2 * 32 * 2..2 * 32 * 5).contains(&got), "{got} records in {turns:?} turns");
+    // A mark takes two to five turns. On libzmq only a full queue counts.
+    let expected = if sink.is_direct() { 2 * 32 * 2..2 * 32 * 5 } else { 8..20 };
+    assert!(turns.is_some() && expected.contains(&got), "{got} records in {turns:?} turns");
 }
 
 #[test]

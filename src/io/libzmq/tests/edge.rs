@@ -97,7 +97,7 @@ fn a_foreign_poller_wakes_only_for_input_and_for_the_waker() {
         });
         assert_eq!(io.receive(router, &mut Inbound::default()), Reading::Nothing);
         if io.settle() {
-            io.wake();
+            io.shared.poller.wake();
         }
     }
     while woke(Duration::from_millis(50)) {
@@ -105,7 +105,7 @@ fn a_foreign_poller_wakes_only_for_input_and_for_the_waker() {
         assert!(io.next_readable().is_none());
     }
     assert_eq!(io.as_fd().as_raw_fd(), io.as_raw_fd());
-    io.wake();
+    io.shared.poller.wake();
     assert!(woke(TIMEOUT));
     io.look(Some(TIMEOUT)).unwrap();
     assert!(io.next_readable().is_none() && !woke(Duration::from_millis(10)));
