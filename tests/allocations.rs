@@ -281,15 +281,16 @@ fn a_peer_of_the_direct_transport_that_has_fallen_idle_takes_less_than_4_kib() {
     assert!((1..4096).contains(&each), "{each} bytes");
 }
 
-/// Returns the growth of a paused server's heap, and the windows that it has granted to senders of messages of this size.
-fn heap_and_windows(senders: usize, size: usize) -> (u64, u64) {
-    let (mut nodes, payload, mut heap) = (Nodes::new(senders), vec![7; size], 0);
+/// Returns the growth of a paused server's heap, and the windows that it has granted to senders of messages of these sizes in turn.
+fn heap_and_windows(senders: usize, sizes: &[usize]) -> (u64, u64) {
+    let (mut nodes, payload, mut heap) = (Nodes::new(senders), vec![7; 70_000], 0);
+    let mut sizes = sizes.iter().cycle();
     let mut step = |nodes: &mut Nodes| {
         nodes.now += Duration::from_millis(5);
         let ((server, host), clients) = nodes.all.split_first_mut().unwrap();
         for (engine, host) in clients {
             let mut outbox = engine.outbox();
-            while outbox.send(&nodes.channel, &[&payload]).is_ok() {}
+            while outbox.send(&nodes.channel, &[&payload[..*sizes.next().unwrap()]]).is_ok() {}
             drop(outbox);
             let _ = engine.turn_at(nodes.now, host);
         }
@@ -310,12 +311,12 @@ fn heap_and_windows(senders: usize, size: usize) -> (u64, u64) {
 #[test]
 fn a_paused_host_takes_little_more_memory_than_the_windows_that_it_has_granted() {
     transport::pin(Transport::Direct);
-    for size in [1024, 4200, 70_000] {
-        let (heap, windows) = heap_and_windows(40, size);
+    for sizes in [&[1024][..], &[4200], &[70_000], &[100, 8200]] {
+        let (heap, windows) = heap_and_windows(40, sizes);
         // The spare read buffers come on top.
         assert!(
             (windows / 2..windows + windows / 8 + (5 << 20)).contains(&heap),
-            "{size}: {heap} for {windows}"
+            "{sizes:?}: {heap} for {windows}"
         );
     }
 }

@@ -279,8 +279,9 @@ impl Inbound {
         self.rest = Some(Rest { at: pack::FIRST_AT, records: 0, bytes: 0 });
     }
 
-    /// Moves as many of the records that are left in `other` as fit behind the copies here. Returns them.
-    pub(crate) fn append(&mut self, other: &mut Self) -> Rest {
+    /// Moves as many of the records that are left in `other` as fit behind the copies here. Returns them. If none fits, these
+    /// copies are complete, and give up a buffer that they leave partly empty.
+    pub(crate) fn append(&mut self, other: &mut Self, pool: &mut Pool) -> Rest {
         let (room, mut moved) = (self.copies.capacity() - self.copies.len(), other.left());
         if moved.bytes > room as u64 {
             let mut walk = other.walk();
@@ -288,6 +289,11 @@ impl Inbound {
             let left = walk.rest();
             (moved.records, moved.bytes) = (moved.records - left.records, moved.bytes - left.bytes);
             other.rest = other.rest.and(Some(left));
+        }
+        if moved.records == 0 && room > COPIES_BYTES / 8 {
+            let mut fitting = pool.take_exact(self.copies.len());
+            fitting.extend_from_slice(&self.copies);
+            pool.give_back(std::mem::replace(&mut self.copies, fitting));
         }
         let Some(rest) = self.rest.as_mut().filter(|_| moved.records > 0) else { return Rest::default() };
         if other.is_opened() {

@@ -42,7 +42,7 @@ impl Records {
     pub(crate) fn copy(&mut self, pool: &mut Pool) -> Inbound {
         let (mut copy, first) = (self.spares.pop().unwrap_or_default(), *self.inbound.walk().record());
         copy.begin_copies(pack::packed_bytes(first.bytes, first.parts.len()), pool);
-        copy.append(&mut self.inbound);
+        copy.append(&mut self.inbound, pool);
         copy
     }
 

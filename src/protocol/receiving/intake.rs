@@ -355,13 +355,18 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
     if !(has_credit && core.rotation.has_held(account) && records.inbound.is_worth_copying()) {
         return drop(core.rotation.hold_piece(offered, records.take(core.io.pool()), load));
     }
-    let mut moved = core.rotation.extend_hold(&offered, |last| load_of(last.append(&mut records.inbound)));
-    while moved < load.records {
-        let copy = records.copy(core.io.pool());
-        let (bytes, load) = (copy.walk().record().bytes as u64, load_of(copy.left()));
-        let Offer::Hold(offered) = core.rotation.offer_more(account, bytes, false) else { return };
-        drop(core.rotation.hold_piece(offered, copy, load));
-        moved += load.records;
+    let mut left = load.records;
+    while left > 0 {
+        let append = |last: &mut Inbound| load_of(last.append(&mut records.inbound, core.io.pool()));
+        let mut moved = core.rotation.extend_hold(&offered, append);
+        if moved == 0 {
+            let copy = records.copy(core.io.pool());
+            let (bytes, load) = (copy.walk().record().bytes as u64, load_of(copy.left()));
+            let Offer::Hold(offered) = core.rotation.offer_more(account, bytes, false) else { return };
+            drop(core.rotation.hold_piece(offered, copy, load));
+            moved = load.records;
+        }
+        left -= moved;
     }
 }
 

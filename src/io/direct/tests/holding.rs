@@ -79,7 +79,8 @@ fn held_records_stay_whole_and_in_order_wherever_a_pack_is_left_or_copied() {
                     continue;
                 }
                 let mut left = records.inbound.left().records;
-                left -= held.back_mut().map_or(0, |last| last.append(&mut records.inbound).records);
+                left -=
+                    held.back_mut().map_or(0, |last| last.append(&mut records.inbound, &mut pool).records);
                 while left > 0 {
                     held.push_back(records.copy(&mut pool));
                     left -= held.back().unwrap().left().records;
