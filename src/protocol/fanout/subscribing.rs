@@ -58,10 +58,8 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
     let connection = core.table.get_mut(index)?;
     connection.note_record(moment.now);
     if connection.awaits_sweep() {
-        match orphaned_run(&core.table, index) {
-            Some(run) => report_late(core, index, run, received),
-            None => core.stats.counters.unadmitted += 1,
-        }
+        let records = count_late(core, index, orphaned_run(&core.table, index), received);
+        report_dropped(core, index, received.head, records);
         return None;
     }
     let bytes_max = core.topologies.get(connection.topology).bytes_max as usize;
@@ -191,7 +189,8 @@ pub(crate) fn note_held_records(core: &mut Core, index: ConnectionIx) {
 /// has ended. The numbers of their topic have passed them, so no later record would show the gap.
 #[cold]
 pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8], records: u32) {
-    let Some(Connection { source: Some(source), topology, .. }) = core.table.get(index) else { return };
+    let connection = core.table.get(index).filter(|_| records > 0);
+    let Some(Connection { source: Some(source), topology, .. }) = connection else { return };
     let Some((state, _)) = core.topologies.get_mut(*topology).subscriber_accounts() else { return };
     let missed = u64::from(records);
     if !state.filters.fit(topic) {
@@ -269,38 +268,38 @@ fn orphaned_run(table: &Table, index: ConnectionIx) -> Option<u64> {
     run.filter(|_| !table.iter().any(|(_, other)| is_twin(other)))
 }
 
-/// Reports the records of a frame that was read after the end of its connection.
+/// Returns how many new records a frame has that was read after the end of its connection, if that leaves a `run` behind.
 #[cold]
-fn report_late(core: &mut Core, index: ConnectionIx, run: u64, &Received { head, parts, .. }: &Received<'_>) {
+fn count_late(
+    core: &mut Core,
+    index: ConnectionIx,
+    run: Option<u64>,
+    &Received { head, parts, .. }: &Received<'_>,
+) -> u32 {
+    core.stats.counters.unadmitted += u64::from(run.is_none());
     let envelope = numbered::parse(head, parts.get(0).unwrap_or_default(), 0).ok();
-    let Some((_, content)) = envelope.filter(|(source, _)| source.run == run) else { return };
-    if let Some(Published::Batch { records }) = follow(core, index, head, content) {
-        report_dropped(core, index, head, records);
+    let content = envelope.filter(|(source, _)| Some(source.run) == run).map(|(_, content)| content);
+    match content.and_then(|content| follow(core, index, head, content)) {
+        Some(Published::Batch { records }) => records,
+        _ => 0,
     }
 }
 
-/// Reports the records that are still in the socket of an ended connection.
-fn report_unread(core: &mut Core, index: ConnectionIx) {
-    let socket = core.table.get(index).and_then(|it| Some(core.table.socket(it.socket)?.id));
-    let (Some(run), Some(socket)) = (orphaned_run(&core.table, index), socket) else { return };
-    let mut records = core.receiving.records.take().unwrap_or_default();
-    for _ in 0..UNREAD_FRAMES_MAX {
-        if !matches!(core.io.receive(socket, &mut records.inbound), Reading::Record) {
-            break;
-        }
-        report_late(core, index, run, &records.inbound.content());
-    }
-    core.receiving.records = Some(records);
-}
-
-/// Notifies the host that a publisher is lost, if it was ready.
+/// Notifies the host that a publisher is lost, if it was ready. The records that are held or still in its socket make one gap
+/// for each topic.
 pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
-    let account = core.table.get(index).and_then(|it| it.source.as_ref().and(Some(it.account)));
-    let mut dropped = BTreeMap::<Vec<u8>, u32>::new();
-    while let Some(mut frame) = account.and_then(|account| core.rotation.take_held(account)) {
-        if frame.is_opened() || open_frame(core, index, &mut frame) {
-            *dropped.entry(frame.content().head.to_vec()).or_default() += frame.left().records;
-        }
+    let Some(&Connection { account, socket, source: Some(_), .. }) = core.table.get(index) else { return };
+    let run = orphaned_run(&core.table, index);
+    let mut reads =
+        run.and(core.table.socket(socket)).map(|it| it.id).into_iter().cycle().take(UNREAD_FRAMES_MAX);
+    let (mut dropped, mut frame) = (BTreeMap::<Vec<u8>, u32>::new(), Inbound::default());
+    while core.rotation.take_held(account).map(|held| frame = held).is_some()
+        || reads.next().is_some_and(|socket| core.io.receive(socket, &mut frame) == Reading::Record)
+    {
+        let received = frame.content();
+        let records =
+            if frame.is_opened() { frame.left().records } else { count_late(core, index, run, &received) };
+        *dropped.entry(received.head.to_vec()).or_default() += records;
     }
     for (topic, records) in dropped {
         report_dropped(core, index, &topic, records);
@@ -309,7 +308,6 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     while let Some(record) = take_latest(core, index, &mut spares) {
         report_dropped(core, index, record.content().head, 1);
     }
-    report_unread(core, index);
     let source = core.table.get_mut(index).and_then(|connection| connection.source.take());
     if let (Some(source), End::Lost(reason)) = (source, how) {
         core.count_lost(index, reason);

@@ -213,6 +213,14 @@ fn frames_that_are_unread_when_a_publisher_leaves_the_list_for_good_are_reported
 }
 
 #[test]
+fn the_frames_of_a_topic_that_a_stop_leaves_unread_make_one_gap() {
+    let ((_source, mut sink), mut counts) = (with_unread_frames(), (0, 0));
+    wait_until("the first record", || !work_slowly(&mut sink, &mut counts) && counts.0 > 0);
+    sink.engine.stop(&mut sink.inbox);
+    assert_eq!(story(&mut sink)[..2], [format!("t0 missed {}", 60 - counts.0), "t1 missed 30".into()]);
+}
+
+#[test]
 fn a_draining_subscriber_works_off_its_backlog() {
     let ((_source, mut sink), mut counts) = (with_unread_frames(), (0, 0));
     sink.engine.drain(sink.now + s(60)).unwrap();
