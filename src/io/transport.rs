@@ -439,12 +439,6 @@ impl Io {
         matches!(self.sockets, Sockets::Libzmq(_))
     }
 
-    /// Returns whether the queue of a socket that was just found empty may have been full. libzmq's thread then needs a moment to
-    /// fetch more from the kernel.
-    pub(crate) fn was_full(&mut self, socket: SocketId) -> bool {
-        if let Sockets::Libzmq(sockets) = &mut self.sockets { sockets.was_full(socket) } else { false }
-    }
-
     /// Returns whether the transport queues frames for each connection, as many as [`Limits`] say.
     pub(crate) fn queues_frames(&self) -> bool {
         matches!(self.sockets, Sockets::Libzmq(_))

@@ -99,7 +99,7 @@ pub(crate) fn is_earlier_call(connection: &Connection) -> bool {
 
 /// Ends the wait for a peer if its calls have all arrived, or if it has used up its time or its records.
 pub(super) fn review(core: &mut Core, index: ConnectionIx) {
-    let Core { ends, table, rotation, watch, loopback, topologies, io, .. } = core;
+    let Core { ends, table, rotation, watch, loopback, topologies, io, config, .. } = core;
     let (moment, Some(connection)) = (watch.moment(), table.get_mut(index)) else { return };
     let (consumed, has_credit) = (connection.window.consumed(), connection.has_credit());
     let Some(last_call) = &mut connection.calls.last_call else { return };
@@ -118,8 +118,11 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     let is_over = moment.watched >= last_call.until && !connection.listed.owed_credit;
     if is_over && last_call.arrived.is_none() && rotation.has_read(account, &mut last_call.mark) {
         let Load { records, bytes } = rotation.read_since(account, last_call.mark.take().unwrap_or_default());
-        let queue = topologies.subscribing(connection.topology).filter(|_| io.queues_frames());
-        let was_full = queue.map_or(bytes >= FULL_BYTES as u64, |it| records >= it.frames_max.div_ceil(2));
+        let queue = topologies
+            .subscribing(connection.topology)
+            .map_or(config.queue_frames_max.into(), |it| it.frames_max);
+        let was_full =
+            if io.queues_frames() { records >= queue.div_ceil(2) } else { bytes >= FULL_BYTES as u64 };
         last_call.marks = last_call.marks.saturating_add(1);
         if was_full && last_call.marks < MARKS_MAX {
             last_call.until = moment.watched.plus(REFILL_TIME);

@@ -8,7 +8,7 @@
 //! libzmq counts no bytes, and its sockets must really be empty. This file has all that stands in for the count.
 
 use super::peer::PeerAccount;
-use super::socket::{SocketAccount, Stop};
+use super::socket::SocketAccount;
 use super::{AccountKey, Load, Rotation};
 
 /// Without a count of bytes, a mark lies at most so many records ahead. On a shared socket, so many records also end a round.
@@ -42,8 +42,6 @@ pub(super) struct Marks {
     /// Whether a mark waits for the next pass that reads ahead.
     pub(super) need_pass: bool,
     count_bytes: bool,
-    /// The last rotation that has emptied a full queue of libzmq.
-    refill: u64,
 }
 
 /// When a peer's records were read from a shared socket.
@@ -56,16 +54,8 @@ pub(super) struct Reads {
 }
 
 impl Marks {
-    pub(super) const NONE: Self = Self {
-        reads: 1,
-        newest: 0,
-        set: 1,
-        reached: 1,
-        round: 0,
-        need_pass: false,
-        count_bytes: false,
-        refill: u64::MAX,
-    };
+    pub(super) const NONE: Self =
+        Self { reads: 1, newest: 0, set: 1, reached: 1, round: 0, need_pass: false, count_bytes: false };
 
     /// Returns whether a mark must be set before the next read.
     pub(super) fn are_unset(&self) -> bool {
@@ -192,20 +182,6 @@ impl<R> Rotation<R> {
         if let Some(serving) = self.serving.take() {
             self.change(serving.socket, |socket| socket.marks.need_pass = false);
         }
-    }
-
-    /// Returns whether the marks of the socket that was found empty must wait for the next rotation, because its queue `was_full`. That ends its service.
-    pub(crate) fn awaits_refill(&mut self, was_full: bool) -> bool {
-        let Some(serving) = &self.serving else { return false };
-        let marks = &mut self.sockets[serving.socket].marks;
-        if was_full {
-            marks.refill = self.number;
-        }
-        let waits = marks.newest >= marks.reached && self.number == marks.refill;
-        if waits {
-            self.stop(Stop::PassedOver);
-        }
-        waits
     }
 
     /// Notes that the socket being served was found empty, although its service goes on. Returns whether the caller must clear

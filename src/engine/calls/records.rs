@@ -84,7 +84,8 @@ calls!(
     /// one window of replies can arrive between two turns.
     ///
     /// libzmq does not count what has arrived. There the engine reads until the connection has no more, or at most
-    /// 131,072 records. From a peer without flow control, it reads one for each pending request plus 1,024 more.
+    /// 131,072 records. From a peer without flow control, it reads one for each pending request plus 1,024 more. Replies behind
+    /// libzmq's full queue may come too late. If the host can stall, set `queue_frames_max` to twice its pending requests.
     ///
     /// A request that times out or is ended by a stop while it is still queued is not sent, with the
     /// exceptions of [`cancel`](Self::cancel). It would only delay the requests that are still wanted.

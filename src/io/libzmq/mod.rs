@@ -208,26 +208,18 @@ impl Libzmq {
     pub(super) fn receive(&mut self, socket: SocketId, into: &mut Inbound, anchor: &mut Anchor) -> Reading {
         self.fresh = None;
         into.offer_payload(anchor);
-        let Some(Socket { raw: Some(raw), routed, input, streak, .. }) = self.socket_mut(socket) else {
+        let Some(Socket { raw: Some(raw), routed, input, .. }) = self.socket_mut(socket) else {
             into.clear();
             return Reading::Nothing;
         };
         let mut is_in_excess = *input == Input::UnreadExcess;
         let reading = into.fill(raw, *routed, &mut is_in_excess);
-        *streak = streak.saturating_add(1);
         *input = match reading {
             Reading::Nothing => Input::Quiet,
             _ if is_in_excess => Input::UnreadExcess,
             _ => Input::Unread,
         };
         reading
-    }
-
-    /// Returns whether a socket has brought half of a queue since the last call. A publisher's queue has another size.
-    pub(super) fn was_full(&mut self, socket: SocketId) -> bool {
-        let half = self.limits.hwm / 2;
-        self.socket_mut(socket)
-            .is_some_and(|it| std::mem::take(&mut it.streak) > half.max(1) && it.kind != zmq::SUB)
     }
 
     /// Makes libzmq process its pending commands. Connections that have just become readable then join the

@@ -160,8 +160,6 @@ pub(super) struct Socket {
     pub(super) raw: Option<zmq::Socket>,
     pub(super) reader: zmq::Socket,
     pub(super) input: Input,
-    /// How often it was read since it was last found empty.
-    pub(super) streak: u16,
     /// Whether its monitor is on the list of those to read.
     pub(super) is_unheard: bool,
     /// Whether the caller knows the socket. The caller gets no events of a socket that could not be opened.
@@ -189,7 +187,6 @@ impl Socket {
         reader.set_rcvhwm(0)?;
         reader.set_linger(0)?;
         Ok(Self {
-            streak: 0,
             owner: plan.options.owner,
             context,
             dialled: plan.dialled,

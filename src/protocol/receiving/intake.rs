@@ -152,7 +152,6 @@ pub(crate) fn note_no_record(core: &mut Core, socket: SocketId, reading: Reading
     match reading {
         Reading::PassedOver => core.rotation.passed_over(),
         Reading::Unfinished => core.rotation.note_part(),
-        _ if core.rotation.awaits_refill(core.io.was_full(socket)) => {}
         _ if core.rotation.emptied() => core.io.clear_mark(socket),
         _ => {}
     }

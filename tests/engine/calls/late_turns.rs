@@ -99,19 +99,28 @@ fn a_server_that_floods_puts_a_time_out_off_by_a_bounded_number_of_records() {
     server.hello(&mut client);
     server.admit(&mut client);
     let request = client.engine.request(&channel(), &[b"?"], ms(100)).unwrap();
+    let mut later = Vec::new();
+    for _ in 0..=200 {
+        client.engine.request(&channel(), &[b"?"], s(60)).unwrap();
+        later.push(server.wait(&mut client, raw::CHANNEL_REQUEST).number());
+    }
     let handled = |client: &Node| wakeful_testkit::steps::served(client, "server");
     let (before, mut sent) = (handled(&client), 0);
+    // libzmq's thread may lag, and its queue must never run empty.
+    let backlog = if client.is_direct() { 300 } else { 900 };
     client.now += ms(100);
     wait_until("the time-out", || {
-        while sent < handled(&client) + 300 {
-            server.send(&raw::reply(u64::MAX - sent, 0), &[]);
+        while sent < handled(&client) - before + backlog {
             sent += 1;
+            // Only a reply to a pending request is worth waiting for.
+            let pending = later.get(sent as usize / 10).filter(|_| sent % 10 == 0);
+            server.send(&raw::reply(pending.copied().unwrap_or(u64::MAX - sent), 0), &[]);
         }
         arrive();
         let _ = client.turn();
         client.events().contains(&timed_out(request))
     });
     // The direct transport counts the bytes that have arrived.
-    let expected = if client.is_direct() { 300..500 } else { 1_024..1_400 };
+    let expected = if client.is_direct() { 300..500 } else { 1_200..1_600 };
     assert!(expected.contains(&(handled(&client) - before)), "{}", handled(&client) - before);
 }
