@@ -1,10 +1,12 @@
 //! Time-outs that meet unread input: what has arrived comes first, within a bound.
 
-use wakeful::{Event, OwnedEvent, Pressure, RequestId, Target, Unanswered, host_fn};
+use wakeful::{Config, Event, OwnedEvent, Pressure, RequestId, Target, Unanswered, host_fn};
 use wakeful_testkit::mesh::{listening, mesh, mesh_pair, named, weight};
 use wakeful_testkit::raw::{self};
 use wakeful_testkit::steps::replied;
-use wakeful_testkit::{Node, arrive, channel, ms, pair, rid, s, settle, wait_until};
+use wakeful_testkit::{
+    Node, arrive, channel, ms, pair, pair_with, rid, s, seeded, settle, transport, wait_until,
+};
 
 const REQUESTS: usize = 100;
 
@@ -56,6 +58,18 @@ fn a_late_turn_takes_the_replies_that_have_arrived_before_any_time_out() {
 }
 
 #[test]
+fn so_it_does_with_hundreds_of_replies_if_its_queue_holds_twice_as_many() {
+    // Without flow control, no window holds them back.
+    let builder = transport::builder(Config { queue_frames_max: 1_200, ..seeded() }).flow_control(false);
+    let (mut server, mut client) = pair_with(Node::of(builder.build().unwrap()));
+    let asked: Vec<_> = (0..6).flat_map(|_| ask(&mut client, Target::Channel(&channel()))).collect();
+    settle(&mut [&mut client, &mut server]);
+    let expected = answer(&mut server, &asked);
+    settle(&mut [&mut server]);
+    assert_eq!(outcomes(&mut client), expected);
+}
+
+#[test]
 fn so_does_a_host_whose_handler_outlasts_each_turn() {
     let (mut server, mut client) = pair();
     let asked = ask(&mut client, Target::Channel(&channel()));
@@ -95,7 +109,9 @@ fn a_pause_puts_no_time_out_off() {
 #[test]
 fn a_server_that_floods_puts_a_time_out_off_by_a_bounded_number_of_records() {
     let mut server = raw::Raw::server("server");
-    let mut client = Node::client("client", &server.endpoint);
+    // Behind a short queue, libzmq's thread could let the socket run empty.
+    let config = Config { queue_frames_max: 1_000, ..seeded() };
+    let mut client = Node::with(config).dialling("client", &server.endpoint);
     server.hello(&mut client);
     server.admit(&mut client);
     let request = client.engine.request(&channel(), &[b"?"], ms(100)).unwrap();
@@ -106,11 +122,9 @@ fn a_server_that_floods_puts_a_time_out_off_by_a_bounded_number_of_records() {
     }
     let handled = |client: &Node| wakeful_testkit::steps::served(client, "server");
     let (before, mut sent) = (handled(&client), 0);
-    // libzmq's thread may lag, and its queue must never run empty.
-    let backlog = if client.is_direct() { 300 } else { 900 };
     client.now += ms(100);
     wait_until("the time-out", || {
-        while sent < handled(&client) - before + backlog {
+        while sent < handled(&client) - before + 300 {
             sent += 1;
             // Only a reply to a pending request is worth waiting for.
             let pending = later.get(sent as usize / 10).filter(|_| sent % 10 == 0);

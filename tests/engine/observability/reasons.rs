@@ -6,7 +6,7 @@ use std::io::Write;
 use std::net::TcpListener;
 
 use wakeful::{
-    Endpoint, Failure, LastFailure, LostReason, NodeEndpoint, OwnedEvent, Pressure, Registration,
+    Config, Endpoint, Failure, LastFailure, LostReason, NodeEndpoint, OwnedEvent, Pressure, Registration,
     RejectReason, Server, Silence,
 };
 use wakeful_testkit::fanout::Stage;
@@ -105,7 +105,12 @@ fn a_flooder_that_answers_no_probe_is_lost_for_silence() {
 /// The server answers no probe and sends more than a turn reads. So input is unread whenever the engine looks.
 #[test]
 fn a_silent_server_with_unread_input_is_lost_as_no_answer_unread() {
-    let (raw, mut node) = Raw::ready_server("flooder");
+    // Behind a short queue, libzmq's thread could let the socket run empty.
+    let (mut raw, config) =
+        (Raw::server("flooder"), Config { queue_frames_max: 10_000, ..wakeful_testkit::seeded() });
+    let mut node = Node::with(config).dialling("client", &raw.endpoint);
+    raw.hello(&mut node);
+    raw.admit(&mut node);
     let mut told = None;
     until(&mut [&mut node], "the verdict", |nodes| {
         for _ in 0..300 {
