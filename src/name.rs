@@ -9,22 +9,6 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-/// Defines the stable names of an enum's variants: `name`, and `NAMES` with all that come before the semicolon.
-macro_rules! stable_names {
-    ($($variant:pat => $name:literal,)+ $(; $($other:pat => $other_name:expr,)+)?) => {
-        pub(crate) const NAMES: [&'static str; [$($name),+].len()] = [$($name),+];
-
-        /// Returns a stable name for programs. The labels of [`Metrics`](crate::Metrics) use it.
-        pub fn name(self) -> &'static str {
-            match self {
-                $($variant => $name,)+
-                $($($other => $other_name,)+)?
-            }
-        }
-    };
-}
-pub(crate) use stable_names;
-
 /// The longest name, RID or security identity, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
 /// The largest weight of a server or mesh node for a channel.

@@ -10,10 +10,25 @@ use crate::endpoint::Endpoint;
 use crate::flow::{Confirmed, Delivery};
 use crate::keys::PublicKey;
 use crate::liveness::Silence;
-use crate::name::stable_names;
 use crate::name::{ChannelName, Generation, Rid, TopologyName};
 use crate::tls::{PeerCertificate, TlsFailure};
 use crate::wire::RejectReason;
+
+/// Defines the stable names of an enum's variants: `name`, and `NAMES` with all that come before the semicolon.
+macro_rules! stable_names {
+    ($($variant:pat => $name:literal,)+ $(; $($other:pat => $other_name:expr,)+)?) => {
+        pub(crate) const NAMES: [&'static str; [$($name),+].len()] = [$($name),+];
+
+        /// Returns a stable name for programs. The labels of [`Metrics`](crate::Metrics) use it.
+        pub fn name(self) -> &'static str {
+            match self {
+                $($variant => $name,)+
+                $($($other => $other_name,)+)?
+            }
+        }
+    };
+}
+pub(super) use stable_names;
 
 /// The id of one physical connection of one engine. After the end of that connection, no other connection
 /// gets this id.

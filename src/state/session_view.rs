@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::collections::slots::{EngineNumber, Key};
 use crate::name::ChannelName;
-use crate::name::stable_names;
+use crate::state::peer::stable_names;
 use crate::tls::PeerCertificate;
 use crate::wire::session::CloseReason;
 
