@@ -32,6 +32,8 @@ const ANSWERED_RECORDS_MAX: u64 = 1 << 20;
 const MARKS_MAX: u8 = 32;
 /// How long a full socket gets to refill. The longer that is, the more of a publisher's later records look like a backlog.
 const REFILL_TIME: Duration = Duration::from_millis(10);
+/// Behind so many bytes, a sender is likely to have a queue of its own, and gets a whole [`REVIEW_INTERVAL`] to send it.
+const BACKLOG_BYTES: u64 = 512 << 10;
 /// How often a wait is reviewed while the host works off what had arrived.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -124,8 +126,10 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
         let was_full =
             if io.queues_frames() { records >= queue.div_ceil(2) } else { bytes >= FULL_BYTES as u64 };
         last_call.marks = last_call.marks.saturating_add(1);
-        if was_full && last_call.marks < MARKS_MAX {
-            last_call.until = moment.watched.plus(REFILL_TIME);
+        let refill =
+            if bytes >= BACKLOG_BYTES { Some(REVIEW_INTERVAL) } else { was_full.then_some(REFILL_TIME) };
+        if let Some(refill) = refill.filter(|_| last_call.marks < MARKS_MAX) {
+            last_call.until = moment.watched.plus(refill);
         } else {
             last_call.arrived = Some(ledger.read.max(ledger.taken + waiting as u64));
         }
