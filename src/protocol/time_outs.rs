@@ -31,7 +31,7 @@ pub(super) enum Asked {
 struct Input {
     account: AccountKey,
     replies: Replies,
-    /// Whether no more is read until the host has taken some.
+    /// Whether no more of a session is read until the host has taken some.
     is_full: bool,
 }
 
@@ -135,7 +135,10 @@ impl Asked {
         let (account, taken) = (lane.account, lane.ledger.taken);
         // A reply that has arrived only in part is late.
         let last = if rotation.has_held(account) { lane.ledger.last_reply } else { 0 };
-        let input = Input { account, replies: Replies { taken, last }, is_full: rotation.is_full(account) };
-        (!rotation.is_stopped(account)).then_some(input)
+        (!rotation.is_stopped(account)).then_some(Input {
+            account,
+            replies: Replies { taken, last },
+            is_full: false,
+        })
     }
 }

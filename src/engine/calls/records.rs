@@ -80,12 +80,14 @@ calls!(
     /// A reply that is only waiting for this host is not late. So before a request times out, the engine reads
     /// what has arrived on its connection, and delivers the replies among it, with the messages ahead of them.
     /// Messages alone, replies that come too late for their own requests, and input that arrives later do not put the
-    /// time-out off. Earlier time-outs of the connection go first. A pause that holds back replies cuts the wait short. At most
-    /// one window of replies can arrive between two turns.
+    /// time-out off. The exception is a peer without flow control, whose late replies the host must handle to get to the rest.
+    /// Earlier time-outs of the connection go first. A pause that holds back replies cuts the wait short. At most one window of
+    /// replies can arrive between two turns.
     ///
     /// libzmq does not count what has arrived. There the engine reads until the connection has no more, or at most
     /// 131,072 records. From a peer without flow control, it reads one for each pending request plus 1,024 more. Replies behind
-    /// libzmq's full queue may come too late. If the host can stall, set `queue_frames_max` to twice its pending requests.
+    /// libzmq's full queue may come too late. If the host can stall, raise `queue_frames_max` to at least twice the replies and
+    /// messages that one connection can bring meanwhile.
     ///
     /// A request that times out or is ended by a stop while it is still queued is not sent, with the
     /// exceptions of [`cancel`](Self::cancel). It would only delay the requests that are still wanted.

@@ -107,6 +107,21 @@ fn a_pause_puts_no_time_out_off() {
 }
 
 #[test]
+fn a_reply_behind_late_ones_of_a_server_without_flow_control_has_arrived_too() {
+    let mut server = raw::Raw::server("server");
+    let config = Config { queue_frames_max: 1_000, ..seeded() };
+    let mut client = Node::with(config).dialling("client", &server.endpoint);
+    server.hello(&mut client);
+    server.admit(&mut client);
+    let request = client.engine.request(&channel(), &[b"?"], s(2)).unwrap();
+    let number = server.wait(&mut client, raw::CHANNEL_REQUEST).number();
+    (0..400).for_each(|late| server.send(&raw::reply(u64::MAX - late, 0), &[]));
+    server.send(&raw::reply(number, 0), &[b"!"]);
+    arrive();
+    assert_eq!(outcomes(&mut client), [replied(request, b"!")]);
+}
+
+#[test]
 fn a_server_that_floods_puts_a_time_out_off_by_a_bounded_number_of_records() {
     let mut server = raw::Raw::server("server");
     // Behind a short queue, libzmq's thread could let the socket run empty.
