@@ -80,20 +80,14 @@ fn a_peer_that_sends_and_does_not_answer_is_judged_within_16_s_beside_a_busy_cro
     for (is_strict, messages) in [(false, 1), (false, 100), (true, 1), (true, 100)] {
         let (mut node, at) = serving(hasty(is_strict));
         let client = Raw::join("client", &at, &mut node);
-        let (mut busy, mut judged) = (Busy::on(node, 100), 0);
+        let mut busy = Busy::on(node, 100);
         let turns = (1..=200).find(|_| {
-            judged += busy.rig.node.ready_peers();
             (0..messages)
                 .for_each(|_| _ = client.try_send(&channel_send(channel().as_str()), &[b"no answer"]));
             arrive();
             busy.brings(1, |event| matches!(event, Event::Lost { .. }))
         });
-        // Under a strict budget the event waits for its turn in the lap, and each busy task takes a whole turn.
-        let most = if is_strict { judged + 12 } else { 160 };
-        assert!(
-            (150..=160).contains(&judged) && turns.is_some_and(|turns| turns <= most),
-            "judged in turn {judged}, told in {turns:?}, strict: {is_strict}, messages: {messages}"
-        );
+        assert!(matches!(turns, Some(150..=160)), "{turns:?}, strict: {is_strict}, messages: {messages}");
     }
 }
 
