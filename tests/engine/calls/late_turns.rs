@@ -106,13 +106,19 @@ fn a_pause_puts_no_time_out_off() {
     assert_eq!(outcomes(&mut client), asked.into_iter().map(timed_out).collect::<Vec<_>>());
 }
 
-#[test]
-fn a_reply_behind_late_ones_of_a_server_without_flow_control_has_arrived_too() {
+/// The client has a long queue. Behind a short one, libzmq's thread could let the socket run empty.
+fn raw_pair() -> (raw::Raw, Node) {
     let mut server = raw::Raw::server("server");
     let config = Config { queue_frames_max: 1_000, ..seeded() };
     let mut client = Node::with(config).dialling("client", &server.endpoint);
     server.hello(&mut client);
     server.admit(&mut client);
+    (server, client)
+}
+
+#[test]
+fn a_reply_behind_late_ones_of_a_server_without_flow_control_has_arrived_too() {
+    let (mut server, mut client) = raw_pair();
     let request = client.engine.request(&channel(), &[b"?"], s(2)).unwrap();
     let number = server.wait(&mut client, raw::CHANNEL_REQUEST).number();
     (0..400).for_each(|late| server.send(&raw::reply(u64::MAX - late, 0), &[]));
@@ -123,12 +129,7 @@ fn a_reply_behind_late_ones_of_a_server_without_flow_control_has_arrived_too() {
 
 #[test]
 fn a_server_that_floods_puts_a_time_out_off_by_a_bounded_number_of_records() {
-    let mut server = raw::Raw::server("server");
-    // Behind a short queue, libzmq's thread could let the socket run empty.
-    let config = Config { queue_frames_max: 1_000, ..seeded() };
-    let mut client = Node::with(config).dialling("client", &server.endpoint);
-    server.hello(&mut client);
-    server.admit(&mut client);
+    let (mut server, mut client) = raw_pair();
     let request = client.engine.request(&channel(), &[b"?"], ms(100)).unwrap();
     let mut later = Vec::new();
     for _ in 0..=200 {
