@@ -41,7 +41,9 @@ fn act(core: &mut Core, due: Option<Due>) {
         Some(Due::Probe { owner, id, missed, .. }) => (ConnectionIx::of_number(owner), id, missed),
         Some(Due::Beacon { owner }) => return publishing::beacon(core, TopologyIx::of_number(owner)),
         Some(Due::Verdict { owner, silence }) => {
-            return lifecycle::deadline_passed(core, ConnectionIx::of_number(owner), silence);
+            lifecycle::deadline_passed(core, ConnectionIx::of_number(owner), silence);
+            // The sweep has no allowance of its own.
+            return teardown::sweep(core);
         }
     };
     if let (Some(asks), Some(connection)) = (missed, core.table.get_mut(index)) {

@@ -154,8 +154,8 @@ pub(crate) struct Schedule {
     /// The tasks that a turn has left although they were due, and the time of the first such turn.
     left: Tasks,
     left_since: [ClockTime; Task::COUNT],
-    /// The task with which the next turn begins.
-    pub(crate) cursor: Task,
+    /// The tasks with which the next turn begins.
+    pub(crate) first_tasks: Tasks,
     /// The engine expects the next turn by this time. Only a much later turn can be a stall.
     pub(crate) wanted_at: Option<ClockTime>,
     /// A time before the poll of the present turn.
@@ -188,7 +188,7 @@ impl Schedule {
             first_due: None,
             left: Tasks::NONE,
             left_since: [ClockTime::START; Task::COUNT],
-            cursor: Task::default(),
+            first_tasks: Tasks::ALL,
             wanted_at: None,
             polled_at: RealTime::START,
             calls: Calls::default(),

@@ -93,7 +93,7 @@ fn run_last(core: &mut Core, budget: &Budget, until: ClockTime, host: &mut dyn A
 }
 
 fn run_lap(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> Done {
-    let (now, first) = (core.watch.moment().now, Tasks::from_number(core.schedule.cursor as usize));
+    let (now, first) = (core.watch.moment().now, core.schedule.first_tasks);
     let end = budget.end.unwrap_or_else(|| budget.begun.plus_nanos(core.rotation.turn_nanos()));
     let mut lap = Lap {
         core,
@@ -122,8 +122,11 @@ fn run_lap(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> Done {
             break;
         }
     }
-    lap.core.schedule.cursor = lap.cursor.unwrap_or_default();
+    lap.core.schedule.first_tasks = Tasks::ALL;
     if lap.done.is_cut {
+        // A lap can take many turns, and the host must not learn of a verdict only at its end.
+        lap.core.schedule.first_tasks = Tasks::from_number(lap.cursor.unwrap_or_default() as usize)
+            .with(Task::Events, !first.contains(Task::Events));
         lap.use_allowance();
     }
     lap.done
