@@ -293,9 +293,12 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     let mut reads =
         run.and(core.table.socket(socket)).map(|it| it.id).into_iter().cycle().take(UNREAD_FRAMES_MAX);
     let (mut dropped, mut frame) = (BTreeMap::<Vec<u8>, u32>::new(), Inbound::default());
-    while core.rotation.take_held(account).map(|held| frame = held).is_some()
-        || reads.next().is_some_and(|socket| core.io.receive(socket, &mut frame) == Reading::Record)
-    {
+    loop {
+        if let Some(held) = core.rotation.take_held(account) {
+            frame = held;
+        } else if reads.next().is_none_or(|socket| core.io.receive(socket, &mut frame) != Reading::Record) {
+            break;
+        }
         let received = frame.content();
         let records =
             if frame.is_opened() { frame.left().records } else { count_late(core, index, run, &received) };
