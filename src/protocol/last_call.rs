@@ -30,12 +30,11 @@ const UNANSWERED_RECORDS_MAX: u64 = 100_000;
 const ANSWERED_RECORDS_MAX: u64 = 1 << 20;
 /// Another mark follows one whose socket may have been full. A fast sender looks the same, so their number is bounded.
 const MARKS_MAX: u8 = 32;
-/// How long a full socket gets to refill. The longer that is, the more of a publisher's later records look like a backlog.
-const REFILL_TIME: Duration = Duration::from_millis(10);
-/// Behind so many bytes, a sender is likely to have a queue of its own, and gets a whole [`REVIEW_INTERVAL`] to send it.
-const BACKLOG_BYTES: u64 = 512 << 10;
-/// How often a wait is reviewed while the host works off what had arrived.
-const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a full socket gets to refill. Its sender may need a turn of its own for that.
+const REFILL_TIME: Duration = Duration::from_millis(50);
+/// How often a wait is reviewed while its mark is read, and while the host works off what had arrived.
+const READING_INTERVAL: Duration = Duration::from_millis(10);
+const HANDLING_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Begins to wait for the earlier calls of a peer.
 pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
@@ -126,10 +125,8 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
         let was_full =
             if io.queues_frames() { records >= queue.div_ceil(2) } else { bytes >= FULL_BYTES as u64 };
         last_call.marks = last_call.marks.saturating_add(1);
-        let refill =
-            if bytes >= BACKLOG_BYTES { Some(REVIEW_INTERVAL) } else { was_full.then_some(REFILL_TIME) };
-        if let Some(refill) = refill.filter(|_| last_call.marks < MARKS_MAX) {
-            last_call.until = moment.watched.plus(refill);
+        if was_full && last_call.marks < MARKS_MAX {
+            last_call.until = moment.watched.plus(REFILL_TIME);
         } else {
             last_call.arrived = Some(ledger.read.max(ledger.taken + waiting as u64));
         }
@@ -139,8 +136,8 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
         ends.end_last_call(connection);
     } else if last_call.review_at <= moment.watched {
         let is_reading = last_call.arrived.is_none() && !is_held_back;
-        let next =
-            last_call.until.max(moment.watched.plus(if is_reading { REFILL_TIME } else { REVIEW_INTERVAL }));
+        let interval = if is_reading { READING_INTERVAL } else { HANDLING_INTERVAL };
+        let next = last_call.until.max(moment.watched.plus(interval));
         let before = std::mem::replace(&mut last_call.review_at, next);
         ends.last_calls.remove(connection, before);
         ends.last_calls.insert(connection, next);

@@ -98,8 +98,8 @@ calls!(
     /// A subscriber gets at least the records that have arrived 200 ms after this call.
     ///
     /// A full socket may have held back earlier records, of a peer or of a publisher. So if 32 KiB were waiting, or on libzmq
-    /// half of the connection's queue, the host also gets what has arrived 10 ms later, or 50 ms later behind 512 KiB. That
-    /// repeats up to 32 times. A sender of megabytes a second thus prolongs the drain by what it sends in about 64 turns or 2 s.
+    /// half of the connection's queue, the host also gets what has arrived 50 ms later. That repeats up to 32 times. A sender
+    /// of more than about 500 KB a second thus prolongs the drain by what it sends in 2 s and 64 turns.
     ///
     /// # Errors
     ///

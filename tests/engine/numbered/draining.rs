@@ -1,6 +1,6 @@
 //! A subscriber that drains handles what has arrived, while its publisher goes on.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use wakeful::{Config, Event, Subscriber, host_fn};
 use wakeful_testkit::{Node, arrive, ms, s, settle, transport};
@@ -77,52 +77,57 @@ fn a_backlog_beyond_the_queue_of_libzmq_has_arrived_too() {
     assert!(got.iter().copied().eq(0..3_000), "{}", got.len());
 }
 
-#[test]
-fn so_has_one_that_a_full_socket_has_held_back() {
-    let (mut source, mut sink) = slow_pair(false, subscriber(false));
-    let (mut got, large) = (0, "x".repeat(100_000));
-    (0..80).for_each(|_| publish(&mut source, "t", &large));
+/// Drains in turns that are `gap` apart, in each of which the host takes one record. Returns how many it has got.
+fn drain_singly(sink: &mut Node, gap: Duration, mut before_turn: impl FnMut(u32)) -> usize {
+    let (mut got, mut has_stopped) = (0, false);
     sink.engine.drain(sink.now + s(120)).unwrap();
-    // The host takes one record in each turn.
-    let turns = (0..2_000).find(|_| {
-        let mut has_stopped = false;
-        settle(&mut [&mut source]);
+    for turn in 0..2_000 {
+        before_turn(turn);
         arrive();
-        sink.now += ms(15);
+        sink.now += gap;
         let mut slow = host_fn(|event, _| {
             got += usize::from(matches!(event, Event::Published { .. }));
             has_stopped |= matches!(event, Event::Stopped { .. });
+            // The budget of a turn is real time.
             std::thread::sleep(ms(3));
         });
         let _ = sink.engine.turn_at(sink.now, &mut slow);
-        has_stopped
+        if has_stopped {
+            return got;
+        }
+    }
+    panic!("the drain goes on after {got} records");
+}
+
+#[test]
+fn so_has_one_that_a_full_socket_has_held_back() {
+    let ((mut source, mut sink), large) = (slow_pair(false, subscriber(false)), "x".repeat(100_000));
+    (0..80).for_each(|_| publish(&mut source, "t", &large));
+    assert_eq!(drain_singly(&mut sink, ms(15), |_| _ = settle(&mut [&mut source])), 80);
+}
+
+#[test]
+fn so_has_one_in_the_queue_of_a_publisher_that_turns_every_40_ms() {
+    let ((mut source, mut sink), large) = (slow_pair(false, subscriber(false)), "x".repeat(100_000));
+    (0..300).for_each(|_| publish(&mut source, "t", &large));
+    let got = drain_singly(&mut sink, ms(5), |turn| {
+        if turn % 8 == 0 {
+            settle(&mut [&mut source]);
+        }
     });
-    assert_eq!((got, turns.is_some()), (80, true));
+    assert_eq!(got, 300);
 }
 
 #[test]
 fn large_records_look_like_a_full_socket_but_get_only_32_marks() {
-    let (mut source, mut sink) = slow_pair(false, subscriber(false));
-    let (mut got, large) = (0, "x".repeat(40_000));
-    sink.engine.drain(sink.now + s(120)).unwrap();
-    // Two records come in each turn, and the host takes one.
-    let turns = (0..2_000).find(|_| {
-        let mut has_stopped = false;
+    let ((mut source, mut sink), large) = (slow_pair(false, subscriber(false)), "x".repeat(40_000));
+    let got = drain_singly(&mut sink, ms(50), |_| {
         (0..2).for_each(|_| publish(&mut source, "t", &large));
         settle(&mut [&mut source]);
-        arrive();
-        sink.now += ms(50);
-        let mut slow = host_fn(|event, _| {
-            got += usize::from(matches!(event, Event::Published { .. }));
-            has_stopped |= matches!(event, Event::Stopped { .. });
-            std::thread::sleep(ms(3));
-        });
-        let _ = sink.engine.turn_at(sink.now, &mut slow);
-        has_stopped
     });
     // A mark takes two to five turns. On libzmq only a full queue counts.
     let expected = if sink.is_direct() { 2 * 32 * 2..2 * 32 * 5 } else { 8..20 };
-    assert!(turns.is_some() && expected.contains(&got), "{got} records in {turns:?} turns");
+    assert!(expected.contains(&got), "{got}");
 }
 
 #[test]

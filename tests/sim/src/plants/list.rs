@@ -391,7 +391,7 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-late-subscriber",
         file: "protocol/last_call.rs",
-        text: "refill.filter(|_| last_call.marks < MARKS_MAX)",
-        by: "refill.filter(|_| last_call.marks < MARKS_MAX).or((PLANTED && connection.source.is_some()).then_some(REFILL_TIME))",
+        text: "was_full && last_call.marks < MARKS_MAX",
+        by: "was_full && last_call.marks < MARKS_MAX || PLANTED && connection.source.is_some()",
     },
 ];
