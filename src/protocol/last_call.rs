@@ -39,9 +39,9 @@ const HANDLING_INTERVAL: Duration = Duration::from_millis(50);
 /// Begins to wait for the earlier calls of a peer.
 pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
     let now = core.watched_now();
-    let Some(connection) = core.table.get_mut(index).filter(|each| each.calls.last_call.is_none()) else {
-        return;
-    };
+    // Nothing would take the wait of an ended connection off the list.
+    let may_wait = |each: &&mut Connection| each.calls.last_call.is_none() && !each.awaits_sweep();
+    let Some(connection) = core.table.get_mut(index).filter(may_wait) else { return };
     let is_own = matches!(connection.side, Side::Loopback);
     let last =
         if is_own { connection.ledger.accepted } else { window_end(connection) + UNANSWERED_RECORDS_MAX };

@@ -1,9 +1,10 @@
 //! A subscriber that drains handles what has arrived, while its publisher goes on.
 
+use std::mem::ManuallyDrop;
 use std::time::{Duration, Instant};
 
 use wakeful::{Config, Event, Subscriber, host_fn};
-use wakeful_testkit::{Node, arrive, ms, s, settle, transport};
+use wakeful_testkit::{Node, arrive, channel, ms, s, settle, transport};
 
 use super::{broadcast, expect, publish, publisher, subscriber};
 
@@ -136,6 +137,19 @@ fn a_short_queue_loses_no_backlog_and_prolongs_the_drain_only_by_its_marks() {
     let (got, turns) = drain(&mut source, &mut sink, (30, 2), 1);
     // Each of 32 marks takes up to five turns, which bring two records each.
     assert!(got.len() >= 58 && turns < 100 + 32 * 5 * 2, "{} records in {turns} turns", got.len());
+}
+
+#[test]
+fn a_connection_that_has_just_ended_does_not_hold_up_the_drain() {
+    let (mut source, at) = broadcast(publisher(false));
+    // The drop of an engine that cannot stop would never return.
+    let mut sink = ManuallyDrop::new(Node::new());
+    sink.engine.subscribe(subscriber(false)).unwrap();
+    sink.engine.set_publisher_endpoints(&channel(), &[at]).unwrap();
+    expect(&mut source, &mut sink, &["ready"]);
+    sink.engine.set_publisher_endpoints(&channel(), &[]).unwrap();
+    assert_eq!(drain_singly(&mut sink, ms(15), |_| {}), 0);
+    drop(ManuallyDrop::into_inner(sink));
 }
 
 #[test]
