@@ -243,8 +243,11 @@ impl Host {
                 self.links[at].is_blocked = true;
                 Some(token)
             }
-            Ok(())
-            | Err(ReplyError { error: SendError::RequestGone | SendError::RouteNotConnected(_), .. }) => None,
+            Ok(()) => {
+                say!("replied {} request {id} {}", self.links[at].name, bytes.len());
+                None
+            }
+            Err(ReplyError { error: SendError::RequestGone | SendError::RouteNotConnected(_), .. }) => None,
             Err(ReplyError { error, .. }) => panic!("the reply to {id} failed: {error:?}"),
         }
     }

@@ -62,9 +62,10 @@ fn absences(process: &Process) -> impl Iterator<Item = (u64, u64)> {
     frozen.chain(away).collect::<Vec<_>>().into_iter()
 }
 
-/// Returns how many bytes a process has sent on the link of a line.
+/// Returns how many bytes a process has sent on the link of a line, also as replies.
 fn sent_bytes(process: &Process, line: &Line) -> u64 {
-    process.all("sent").filter(|it| it.words[LINK] == line.words[LINK]).map(|it| it.number(SIZE)).sum()
+    let sent = process.all("sent").chain(process.all("replied"));
+    sent.filter(|it| it.words[LINK] == line.words[LINK]).map(|it| it.number(SIZE)).sum()
 }
 
 /// Returns whether a process has ended a link by itself within this time.
@@ -92,8 +93,9 @@ pub fn verdicts(all: &[Process]) -> Outcome {
                     }
                     // A peer that has closed reads only 4 MiB more, and its notice can lie behind a held request.
                     "NotReading" if sent_bytes(process, line) > 4 << 20 => {
-                        sum >= 2000
-                            || peers().any(|peer| has_left(peer, line.at.saturating_sub(25_000)..line.at))
+                        let ready = process.all("ready").find(|it| it.words[LINK] == line.words[LINK]);
+                        let open = ready.map_or(line.at, |it| it.at)..line.at;
+                        sum >= 2000 || peers().any(|peer| has_left(peer, open.clone()))
                     }
                     _ if has_sessions(all) => sum >= 2000,
                     // A probe has 10 s. An idle peer notices its absence from its own next probe on, at most 5 s later.

@@ -25,6 +25,7 @@
 //! | `ready SEAT LINK` | |
 //! | `lost SEAT LINK REASON PENDING DISCARDED` | |
 //! | `sent SEAT LINK STREAM ID BYTES PEERS` | the engine has accepted a record for so many peers |
+//! | `replied SEAT LINK request ID BYTES` | |
 //! | `got SEAT LINK STREAM ID BYTES` | comes before the confirmation |
 //! | `gap SEAT LINK STREAM MISSED` | |
 //! | `done ID OUTCOME` | a request has ended |

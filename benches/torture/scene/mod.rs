@@ -327,7 +327,7 @@ impl Scene {
             let told = process
                 .lines
                 .iter()
-                .filter(|line| !["sent", "got", "done", "state"].contains(&&*line.words[0]));
+                .filter(|line| !["sent", "replied", "got", "done", "state"].contains(&&*line.words[0]));
             lines.extend(told.map(|line| {
                 (line.at, format!("{} {:14} {}\n", line.at, process.name, line.words.join(" ")))
             }));
