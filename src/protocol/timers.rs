@@ -42,7 +42,7 @@ fn act(core: &mut Core, due: Option<Due>) {
         Some(Due::Beacon { owner }) => return publishing::beacon(core, TopologyIx::of_number(owner)),
         Some(Due::Verdict { owner, silence }) => {
             lifecycle::deadline_passed(core, ConnectionIx::of_number(owner), silence);
-            // The sweep has no allowance of its own.
+            // The sweep has no allowance, so each verdict pays for one of its steps.
             return teardown::sweep(core);
         }
     };

@@ -8,10 +8,9 @@ use wakeful::{
     Client, Completion, Config, Event, Outbox, Packet, RequestId, SessionDialler, SessionEvent,
     SessionOutcome, Unanswered, host_fn,
 };
+use wakeful_testkit::mesh::{listening, mesh, named};
 use wakeful_testkit::raw::{ACK, Raw, probe, reply};
-use wakeful_testkit::{
-    Node, Watchdog, arrive, channel, mesh::named, ms, rid, s, seeded, settle, transport, wait_until,
-};
+use wakeful_testkit::{Node, Watchdog, arrive, channel, ms, rid, s, seeded, settle, transport, wait_until};
 
 use super::{builder, crowded, hasty};
 use crate::sessions::kit::{HI, Rig, endpoint, listener, message, unless_blocked};
@@ -90,6 +89,28 @@ fn many_time_outs_for_a_slow_handler_keep_the_budget() {
         node.now += ms(500);
         ends_beside(&mut node, is_strict, &mut clients[0]);
     }
+}
+
+#[test]
+fn under_a_strict_budget_events_come_in_every_other_turn_however_long_the_lap_is() {
+    let (mut node, clients) = crowded(hasty(true), 1);
+    node.engine.join(listening("a")).unwrap();
+    let _server = unanswered(&mut node, MANY, ms(500));
+    for _ in 0..50 {
+        clients[0].message("from a client");
+        node.engine.send((&mesh(), &rid("a")), &[b"from itself"]).unwrap();
+    }
+    arrive();
+    node.now += ms(500);
+    let mut calls = String::new();
+    wait_until("all messages", || {
+        slow_turn(&mut node, |event, _| {
+            calls.push(if let Event::Message { .. } = event { 'm' } else { 'e' })
+        });
+        calls.matches('m').count() == 100
+    });
+    let beside_events = calls.trim_matches('m');
+    assert!(beside_events.len() > 150 && !beside_events.contains("mm"), "{calls}");
 }
 
 #[test]
