@@ -288,18 +288,24 @@ fn count_late(
 /// Notifies the host that a publisher is lost, if it was ready. The records that are held or still in its socket make one gap
 /// for each topic.
 pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
-    let Some(&Connection { account, socket, source: Some(_), .. }) = core.table.get(index) else { return };
-    let run = orphaned_run(&core.table, index);
+    let Some(&Connection { account, socket, run, source: Some(_), .. }) = core.table.get(index) else {
+        return;
+    };
     let mut reads =
         run.and(core.table.socket(socket)).map(|it| it.id).into_iter().cycle().take(UNREAD_FRAMES_MAX);
-    let (mut dropped, mut frame) = (BTreeMap::<Vec<u8>, u32>::new(), Inbound::default());
+    let (mut dropped, mut frame, mut orphan) = (BTreeMap::<Vec<u8>, u32>::new(), Inbound::default(), None);
     loop {
-        if let Some(held) = core.rotation.take_held(account) {
-            frame = held;
-        } else if reads.next().is_none_or(|socket| core.io.receive(socket, &mut frame) != Reading::Record) {
-            break;
+        match core.rotation.take_held(account) {
+            Some(held) => frame = held,
+            None => match reads.next().map(|socket| core.io.receive(socket, &mut frame)) {
+                Some(Reading::Record) => {}
+                Some(Reading::Unfinished | Reading::PassedOver) => continue,
+                Some(Reading::Nothing) | None => break,
+            },
         }
-        let received = frame.content();
+        // This visits all connections, so a silent publisher must not cost it.
+        let (run, received) =
+            (*orphan.get_or_insert_with(|| orphaned_run(&core.table, index)), frame.content());
         let records =
             if frame.is_opened() { frame.left().records } else { count_late(core, index, run, &received) };
         *dropped.entry(received.head.to_vec()).or_default() += records;
