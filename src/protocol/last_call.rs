@@ -43,9 +43,12 @@ pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
     let may_wait = |each: &&mut Connection| each.calls.last_call.is_none() && !each.awaits_sweep();
     let Some(connection) = core.table.get_mut(index).filter(may_wait) else { return };
     let is_own = matches!(connection.side, Side::Loopback);
-    let last =
-        if is_own { connection.ledger.accepted } else { window_end(connection) + UNANSWERED_RECORDS_MAX };
     let is_publisher = core.topologies.subscribing(connection.topology).is_some();
+    let last = match (is_own, is_publisher) {
+        (true, _) => connection.ledger.accepted,
+        (_, true) => u64::MAX,
+        _ => window_end(connection) + UNANSWERED_RECORDS_MAX,
+    };
     let time = if is_publisher { QUIET } else { timeout(connection.has_credit(), revision) };
     let until = now.plus(time);
     connection.calls.last_call = Some(Box::new(LastCallWait {
@@ -122,8 +125,7 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
         let queue = topologies
             .subscribing(connection.topology)
             .map_or(config.queue_frames_max.into(), |it| it.frames_max);
-        let was_full =
-            if io.queues_frames() { records >= queue.div_ceil(2) } else { bytes >= FULL_BYTES as u64 };
+        let was_full = bytes >= FULL_BYTES as u64 || io.queues_frames() && records >= queue.div_ceil(2);
         last_call.marks = last_call.marks.saturating_add(1);
         if was_full && last_call.marks < MARKS_MAX {
             last_call.until = moment.watched.plus(REFILL_TIME);
@@ -155,10 +157,11 @@ pub(super) fn awaits_any(core: &Core, topology: TopologyIx) -> bool {
             .any(|it| is_awaited(core, it))
 }
 
-/// Returns whether earlier calls are known to be on their way, or a peer with credit has not answered yet.
+/// Returns whether earlier calls are known to be on their way, a socket is refilling, or a peer with credit has not answered yet.
 pub(super) fn is_awaited(core: &Core, connection: &Connection) -> bool {
     connection.calls.last_call.as_ref().is_some_and(|last_call| {
         last_call.is_answered
+            || last_call.marks > 0
             || is_caller(&core.topologies, connection) && connection.is_live()
             || core.rotation.has_held(connection.account)
             || !core.rotation.is_empty(connection.account)

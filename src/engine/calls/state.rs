@@ -93,13 +93,14 @@ calls!(
     /// 100,000 more records. It waits 15 s for such a peer, or 2 s if the peer has no flow control. If a pause holds
     /// records of the peer or withholds its credit when that time ends, the time begins again after the pause. That can
     /// repeat while the peer sends, so a host that pauses often should set a deadline. When the time is over, the host
-    /// still gets what has arrived. libzmq does not count that, so there a flood extends it by at most 131,072 records.
+    /// still gets what has arrived. libzmq does not count that, so there a flood extends it by 131,072 records at a time.
     ///
     /// A subscriber gets at least the records that have arrived 200 ms after this call.
     ///
     /// A full socket may have held back earlier records, of a peer or of a publisher. So if 32 KiB were waiting, or on libzmq
-    /// half of the connection's queue, the host also gets what has arrived 50 ms later. That repeats up to 32 times. A sender
-    /// of more than about 500 KB a second thus prolongs the drain by what it sends in 2 s and 64 turns.
+    /// half of the connection's queue, the host also gets what has arrived 50 ms later. That repeats up to 32 times. So a
+    /// fast sender, or a host that turns rarely, prolongs the drain by seconds. What is still queued at a publisher after that is
+    /// not delivered: stop publishing first if you need all of a long backlog.
     ///
     /// # Errors
     ///

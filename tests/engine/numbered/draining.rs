@@ -4,9 +4,9 @@ use std::mem::ManuallyDrop;
 use std::time::{Duration, Instant};
 
 use wakeful::{Config, Event, Subscriber, host_fn};
-use wakeful_testkit::{Node, arrive, channel, ms, s, settle, transport};
+use wakeful_testkit::{Node, arrive, channel, ms, s, settle, transport, wait_until};
 
-use super::{broadcast, expect, publish, publisher, subscriber};
+use super::{broadcast, expect, publish, publish_together, publisher, subscribe, subscriber};
 
 fn slow_pair(is_numbered: bool, subscriber: Subscriber) -> (Node, Node) {
     let ((mut source, at), mut sink) = (broadcast(publisher(is_numbered)), Node::with(Config::default()));
@@ -126,9 +126,90 @@ fn large_records_look_like_a_full_socket_but_get_only_32_marks() {
         (0..2).for_each(|_| publish(&mut source, "t", &large));
         settle(&mut [&mut source]);
     });
-    // A mark takes two to five turns. On libzmq only a full queue counts.
-    let expected = if sink.is_direct() { 2 * 32 * 2..2 * 32 * 5 } else { 8..20 };
-    assert!(expected.contains(&got), "{got}");
+    // A mark takes two to five turns.
+    assert!((2 * 32 * 2..2 * 32 * 5).contains(&got), "{got}");
+}
+
+#[test]
+fn a_host_that_has_worked_off_a_full_socket_still_gives_it_time_to_refill() {
+    let ((mut source, mut sink), large) = (slow_pair(false, subscriber(false)), "x".repeat(40_000));
+    (0..44).for_each(|_| publish(&mut source, "t", &large));
+    let got = drain_singly(&mut sink, ms(5), |turn| {
+        if turn == 47 {
+            publish(&mut source, "t", "held back");
+        }
+        settle(&mut [&mut source]);
+    });
+    assert_eq!(got, 45);
+}
+
+#[test]
+fn a_publisher_of_300_kb_a_second_does_not_look_like_a_backlog() {
+    let ((mut source, mut sink), text) = (slow_pair(false, subscriber(false)), "x".repeat(4_500));
+    (0..40).for_each(|_| publish(&mut source, "t", &text));
+    let got = drain_singly(&mut sink, ms(15), |_| {
+        publish(&mut source, "t", &text);
+        settle(&mut [&mut source]);
+    });
+    assert!((53..80).contains(&got), "{got}");
+}
+
+#[test]
+fn no_number_of_records_ends_the_wait_for_a_publisher() {
+    const COUNT: usize = 120_000;
+    let (mut source, at) = broadcast(publisher(false).queue_records_max(COUNT as u32));
+    let mut sink = subscribe(subscriber(false).queue_records_max(COUNT as u32), &at);
+    expect(&mut source, &mut sink, &["ready"]);
+    sink.engine.drain(sink.now + s(120)).unwrap();
+    let (mut got, mut has_stopped) = (0, false);
+    let mut count = host_fn(|event, _| {
+        got += usize::from(matches!(event, Event::Published { .. }));
+        has_stopped |= matches!(event, Event::Stopped { .. });
+    });
+    for batch in 0..120 {
+        publish_together(&mut source, (0..COUNT / 120).map(|_| ("t", "")));
+        settle(&mut [&mut source]);
+        // The last third is left for the time after the 200 ms.
+        if batch < 80 {
+            let _ = sink.engine.turn_at(sink.now, &mut count);
+        }
+    }
+    sink.now += ms(200);
+    for _ in 0..4_000 {
+        arrive();
+        sink.now += ms(1);
+        let _ = sink.engine.turn_at(sink.now, &mut count);
+    }
+    assert_eq!((got, has_stopped), (COUNT, true));
+}
+
+#[test]
+fn a_record_that_takes_several_steps_to_read_counts_in_the_last_gap() {
+    let (mut source, at) = broadcast(publisher(true));
+    let mut sink = Node::of(transport::builder(Config::default()).strict_budget(true).build().unwrap());
+    sink.engine.subscribe(subscriber(true)).unwrap();
+    sink.engine.set_publisher_endpoints(&channel(), &[at]).unwrap();
+    expect(&mut source, &mut sink, &["ready"]);
+    publish(&mut source, "t", "last");
+    settle(&mut [&mut source]);
+    arrive();
+    // The handler uses up its turn, so the next one sweeps before it receives.
+    let mut has_left = false;
+    wait_until("the first record", || {
+        let mut leave = host_fn(|event, outbox| {
+            if let Event::Published { .. } = event {
+                has_left = outbox.set_publisher_endpoints(&channel(), &[]).is_ok();
+                std::thread::sleep(ms(3));
+            }
+        });
+        let _ = sink.engine.turn_at(sink.now, &mut leave);
+        has_left
+    });
+    publish(&mut source, "t", &"x".repeat(66_000));
+    settle(&mut [&mut source]);
+    arrive();
+    settle(&mut [&mut sink]);
+    assert_eq!(sink.engine.snapshot().counters.published_missed, 1);
 }
 
 #[test]
