@@ -105,7 +105,7 @@ fn under_a_strict_budget_events_come_in_every_other_turn_however_long_the_lap_is
     let mut calls = String::new();
     wait_until("all messages", || {
         slow_turn(&mut node, |event, _| {
-            calls.push(if let Event::Message { .. } = event { 'm' } else { 'e' })
+            calls.push(if let Event::Message { .. } = event { 'm' } else { 'e' });
         });
         calls.matches('m').count() == 100
     });

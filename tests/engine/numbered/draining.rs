@@ -104,7 +104,7 @@ fn drain_singly(sink: &mut Node, gap: Duration, mut before_turn: impl FnMut(u32)
 fn so_has_one_that_a_full_socket_has_held_back() {
     let ((mut source, mut sink), large) = (slow_pair(false, subscriber(false)), "x".repeat(100_000));
     (0..80).for_each(|_| publish(&mut source, "t", &large));
-    assert_eq!(drain_singly(&mut sink, ms(15), |_| _ = settle(&mut [&mut source])), 80);
+    assert_eq!(drain_singly(&mut sink, ms(15), |_| settle(&mut [&mut source])), 80);
 }
 
 #[test]
