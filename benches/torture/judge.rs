@@ -93,9 +93,8 @@ pub fn verdicts(all: &[Process]) -> Outcome {
                     }
                     // A peer that has closed reads only 4 MiB more, and its notice can lie behind a held request.
                     "NotReading" if sent_bytes(process, line) > 4 << 20 => {
-                        let ready = process.all("ready").find(|it| it.words[LINK] == line.words[LINK]);
-                        let open = ready.map_or(line.at, |it| it.at)..line.at;
-                        sum >= 2000 || peers().any(|peer| has_left(peer, open.clone()))
+                        sum >= 2000
+                            || peers().any(|peer| has_left(peer, line.at.saturating_sub(25_000)..line.at))
                     }
                     _ if has_sessions(all) => sum >= 2000,
                     // A probe has 10 s. An idle peer notices its absence from its own next probe on, at most 5 s later.
