@@ -100,7 +100,7 @@ calls!(
     /// A full socket may have held back earlier records, of a peer or of a publisher. So if 32 KiB were waiting, or on libzmq
     /// half of the connection's queue, the host also gets what has arrived 50 ms later. That repeats up to 32 times. So a
     /// fast sender, or a host that turns rarely, prolongs the drain by seconds. What is still queued at a publisher after that is
-    /// not delivered: stop publishing first if you need all of a long backlog.
+    /// not delivered, and no gap reports it. If you need all of a long backlog, handle it before you drain.
     ///
     /// # Errors
     ///
