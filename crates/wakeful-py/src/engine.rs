@@ -501,6 +501,8 @@ impl BaseEngine {
         let bell = self.1.get_or_init(|| heard).as_raw_fd();
         self.0.with(|state| {
             state.bell.get_or_insert(ringing);
+            // The loop takes a first turn, even if the engine's own thread is faster.
+            state.ring();
             (state.engine.as_raw_fd(), bell)
         })
     }

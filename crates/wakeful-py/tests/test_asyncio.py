@@ -191,6 +191,8 @@ def test_an_idle_engine_does_not_poll(thread: bool) -> None:
     async def main() -> None:
         async with Counting(thread=thread) as engine:
             engine.serve("orders", ANY)
+            # The engine's own thread takes over meanwhile.
+            threading.Event().wait(0.05)
             await asyncio.sleep(0.3)
             assert 1 <= engine.turns <= 6
 
