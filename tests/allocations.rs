@@ -16,7 +16,7 @@ use wakeful::{
 };
 use wakeful_testkit::mesh::named;
 use wakeful_testkit::{
-    CHANNEL, Node, any, channel, raw, require, rid, s, transport, until, until_met, wait_until, zmtp,
+    CHANNEL, Node, any, channel, ms, raw, require, rid, s, transport, until, until_met, wait_until, zmtp,
 };
 
 const PARTS: [&[u8]; 6] = [b"one", b"two", b"three", b"four", b"five", b"six"];
@@ -166,6 +166,8 @@ fn skipping_to_the_newest_published_record_allocates_nothing() {
             let mut outbox = nodes.all[0].0.outbox();
             (0..40).for_each(|number| outbox.publish(&ticks, &[number / 4], &PARTS).unwrap());
             drop(outbox);
+            // A subscriber that never finds its socket empty delivers after a time.
+            nodes.now += ms(1);
             nodes.turn();
             nodes.all[1].1.published > before + 100
         });

@@ -26,7 +26,7 @@ pub(crate) const KEEP_ALIVE_TIMEOUT: Duration =
 
 /// Identifies a socket, open or closed. The id of a closed socket never means another socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct SocketId(pub(super) Key);
+pub(crate) struct SocketId(pub(crate) Key);
 
 /// High-water marks: how many records each connection of a socket may queue in each direction. A pack counts as
 /// one record. ZeroMQ frees the slots of a queue in batches of half this number. Zero would mean no bound.

@@ -16,7 +16,7 @@ use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use mio::{Interest, Registry, Token};
 use socket2::{Domain, SockRef, TcpKeepalive, Type};
 
-use super::socket::KEEP_ALIVE;
+use super::socket::{FULL_BYTES, KEEP_ALIVE};
 use super::system;
 use crate::tls::{Layer, PeerCertificate, Side, Tls, TlsFailure, Wire};
 
@@ -253,8 +253,16 @@ impl Stream {
             Family::Tcp(stream) => system::unread_bytes(stream),
             Family::Unix(stream) => system::unread_bytes(stream),
         };
-        let most = || self.socket.as_ref().recv_buffer_size().unwrap_or(UNIX_BUFFER_BYTES);
-        self.socket.position + unread.unwrap_or_else(most) as u64
+        self.socket.position + unread.unwrap_or_else(|| self.buffer_bytes()) as u64
+    }
+
+    fn buffer_bytes(&self) -> usize {
+        self.socket.as_ref().recv_buffer_size().unwrap_or(UNIX_BUFFER_BYTES)
+    }
+
+    /// Returns [`FULL_BYTES`], or less for a small receive buffer. The kernel needs much of that for itself.
+    pub(crate) fn full_bytes(&self) -> usize {
+        FULL_BYTES.min(self.buffer_bytes() / 4)
     }
 
     /// Lets the stream seem empty so many `more` bytes behind all that has arrived. It [holds input](Self::holds_input) until the
@@ -501,6 +509,24 @@ mod tests {
             let mut stream = Self::from(Family::Unix(UnixStream::pair().unwrap().0));
             stream.socket.memory = Some(memory);
             stream
+        }
+    }
+
+    #[test]
+    fn a_full_socket_is_recognised_whatever_its_size() {
+        for (buffer, piece) in
+            [1, 4 << 10, 20 << 10, 64 << 10].into_iter().flat_map(|it| [(it, 100), (it, 9_000)])
+        {
+            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            SockRef::from(&listener).set_recv_buffer_size(buffer).unwrap();
+            let mut sender = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            SockRef::from(&sender).set_send_buffer_size(64 << 10).unwrap();
+            sender.set_write_timeout(Some(Duration::from_millis(100))).unwrap();
+            sender.set_nodelay(true).unwrap();
+            let stream = Stream::from(Family::Tcp(TcpStream::from_std(listener.accept().unwrap().0)));
+            assert!((0..100_000).any(|_| io::Write::write(&mut sender, &vec![0; piece]).is_err()));
+            let (waiting, full) = (stream.mark(), stream.full_bytes() as u64);
+            assert!((1..=waiting).contains(&full), "{waiting} of {full} bytes, in a buffer of {buffer}");
         }
     }
 

@@ -222,7 +222,7 @@ fn authenticate(core: &mut Core) {
 
 fn descriptors(core: &Core) -> Need {
     let at = Some(core.file_descriptors.check_at()).filter(|_| is_running(core));
-    Need::timer(DueReason::Descriptors, at).due_only_if(core.file_descriptors.is_in_doubt())
+    Need::timer(DueReason::Descriptors, at).due_only_if(core.file_descriptors.is_in_doubt(now(core)))
 }
 
 fn scan(core: &Core) -> Need {

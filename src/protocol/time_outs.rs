@@ -79,7 +79,7 @@ impl Asked {
         .unless(core.events.holds_back(self.source()))
     }
 
-    /// Lets some requests time out, or puts them off.
+    /// Queues some requests whose time is over. With each, the first of its connection times out if that waits for nothing.
     pub(super) fn expire(self, core: &mut Core) {
         let Moment { now, watched, .. } = core.watch.moment();
         for _ in 0..TIME_OUTS_PER_STEP {
@@ -87,10 +87,10 @@ impl Asked {
             let input = self.input(core, owner).unwrap_or(Input::NONE);
             let (requests, rotation) = self.requests_mut(core);
             let mark = rotation.mark_replies(input.account, requests.count(owner));
-            if input.is_read(rotation, mark) && input.replies.are_taken() {
-                self.time_out(core, request);
-            } else {
-                requests.put_off(request, mark, watched);
+            requests.put_off(request, mark, watched);
+            if let Some(first) = requests.next_overdue(owner, input.replies, |it| input.is_read(rotation, it))
+            {
+                self.time_out(core, first);
             }
         }
     }

@@ -176,6 +176,10 @@ impl SessionListener {
 
     /// Sets the watched time after [`Opened`](crate::SessionEvent::Opened) within which the host must call
     /// [`mark_logged_in`](crate::Outbox::mark_logged_in). Default none, 10 ms to a day.
+    ///
+    /// Make the login the client's first packet: a busy host may close the session before it handles a later one. The time can
+    /// begin anew while the first packet waits for the client's first share, or for memory. If a heartbeat has had that share,
+    /// the host still gets a login that arrived in time, but may have less than one ping interval to mark it.
     pub fn login_time_max(mut self, time: Duration) -> Self {
         self.limits.login_time_max = Some(time);
         self
@@ -293,8 +297,9 @@ macro_rules! limits {
 
             /// Sets the watched time in which a frame must be whole. Default 10 s, 10 ms to a day.
             ///
-            /// A frame may take longer while the engine finds 16 KiB of it waiting between any two pings, because a full
-            /// socket holds the sender up.
+            /// A full socket holds the sender up. So the engine then checks the session's input with each ping or every second one,
+            /// and closes it once two checks together have found less than 32 KiB, or a quarter of a smaller receive buffer. The first
+            /// check may count earlier input.
             pub fn frame_time_max(mut self, time: Duration) -> Self {
                 self.limits.frame_time_max = time;
                 self

@@ -1,4 +1,4 @@
-//! Requests whose time is over while their connection has input. Their replies may be among it, so each waits until its mark is
+//! Requests whose time is over. Their replies may be among the input of their connection, so each waits until its mark is
 //! read, and then for the replies that this has brought. This module sees only the places of these replies.
 
 use std::collections::VecDeque;
@@ -72,16 +72,15 @@ impl Overdue {
             *last_reply = replies.last;
             pending.get_mut(*key).into_iter().for_each(|(place, _)| place.is_late = true);
         }
-        queue.read = read;
-        let Some(&(first, _, last_reply)) = queue.requests.front() else {
+        let waits = queue.requests.front().is_some_and(|&(first, _, last_reply)| {
+            pending.get(first).is_some() && (read == 0 || replies.taken < last_reply.min(replies.last))
+        });
+        let first = if waits { None } else { queue.requests.pop_front() };
+        queue.read = read.saturating_sub(first.is_some().into());
+        if queue.requests.is_empty() {
             queue.requests.shrink_to(KEPT);
             self.owners.remove(owner);
-            return None;
-        };
-        if pending.get(first).is_some() && (read == 0 || replies.taken < last_reply.min(replies.last)) {
-            return None;
         }
-        queue.read = read.saturating_sub(1);
-        queue.requests.pop_front().map(|(key, ..)| key)
+        first.map(|(key, ..)| key)
     }
 }

@@ -330,7 +330,7 @@ impl<R> Rotation<R> {
 
     /// Charges a record that the caller handles in any case. That suits a socket with one peer which no pause applies to: it is
     /// read only while its share lasts.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn charge_read(&mut self, key: AccountKey, bytes: u64) {
         if let Some(serving) = &mut self.serving {
             serving.parts = 0;

@@ -68,18 +68,14 @@ impl FileDescriptors {
         self.checked_at.plus(CHECK_INTERVAL)
     }
 
-    /// Returns whether that check makes a turn due. It does not if descriptors are left and, since the last check,
-    /// none was taken and no socket failed to open.
-    pub(crate) fn is_in_doubt(&self) -> bool {
-        self.exhausted.is_some() || self.used || self.missed
+    /// Returns whether that check makes a turn due: no descriptor is left, one was wanted since the last check, or the turn at `now`
+    /// has had no time for it.
+    pub(crate) fn is_in_doubt(&self, now: ClockTime) -> bool {
+        self.exhausted.is_some() || self.used || self.missed || self.check_at() <= now
     }
 
-    /// If the last check was at least 500 ms ago, checks the supply and returns a change. `has` says whether
-    /// a given number of descriptors is free.
+    /// Checks the supply and returns a change. `has` says whether a given number of descriptors is free.
     pub(crate) fn check(&mut self, now: ClockTime, has: impl Fn(usize) -> bool) -> Option<Supply> {
-        if now < self.check_at() {
-            return None;
-        }
         let is_missed = std::mem::take(&mut self.missed);
         (self.checked_at, self.used) = (now, false);
         match self.exhausted {
@@ -131,10 +127,9 @@ mod tests {
     fn a_socket_that_cannot_be_opened_counts_as_exhaustion() {
         let start = ClockTime::START;
         let mut known = FileDescriptors::new(start);
-        assert!(!known.is_in_doubt());
+        assert!(!known.is_in_doubt(start) && known.is_in_doubt(start.plus(CHECK_INTERVAL)));
         known.note_missed();
-        assert_eq!((known.is_in_doubt(), known.check_at()), (true, start.plus(CHECK_INTERVAL)));
-        assert_eq!(known.check(start, |_| true), None, "no check is due yet");
+        assert_eq!((known.is_in_doubt(start), known.check_at()), (true, start.plus(CHECK_INTERVAL)));
         assert_eq!(known.check(start.plus(CHECK_INTERVAL), |_| true), END);
         assert_eq!(known.exhausted_since(), Some(start.plus(CHECK_INTERVAL)));
     }

@@ -45,7 +45,7 @@ pub struct Report {
     /// Whether work is left. If true, the next turn is due now, and the engine's file descriptor is readable.
     pub work_left: bool,
     /// Whether the turn went beyond its budget for a probe, a ping, a verdict, a peer's input or the stop at a drain's
-    /// deadline. It does so the more the longer such work has waited, so that none waits for over 500 ms.
+    /// deadline. It does so the more the longer such work has waited, so that no step of it waits for over 500 ms.
     pub was_overdue: bool,
     /// Set if the system refused to poll. The turn then found new input only on sockets on which the engine
     /// had sent.

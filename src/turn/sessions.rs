@@ -221,7 +221,7 @@ fn read(core: &mut Core, key: Key, mut into: &mut [u8], is_emptied: &mut bool) -
 
 /// Handles the whole frames of `input` while the share lasts. Returns how many bytes are used up. If that is all, and
 /// the input `is_last`, the step of the last frame ends with the service.
-#[inline]
+#[inline(always)]
 fn handle_frames(
     core: &mut Core,
     key: Key,
@@ -277,7 +277,7 @@ fn pass_over(core: &mut Core, account: AccountKey, bytes: usize) {
     step_done(core);
 }
 
-#[inline]
+#[inline(always)]
 fn handle(core: &mut Core, session: &Session, frame: Frame<'_>, host: &mut ToHost<'_>) {
     let (packet, mut slot) = (frame.packet, None);
     let event = match frames::take(core, session.id.key, &frame) {

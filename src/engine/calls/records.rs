@@ -82,7 +82,7 @@ calls!(
     /// Messages alone, replies that come too late for their own requests, and input that arrives later do not put the
     /// time-out off. The exception is a peer without flow control, whose late replies the host must handle to get to the rest.
     /// Earlier time-outs of the connection go first. A pause that holds back replies cuts the wait short. At most one window of
-    /// replies can arrive between two turns.
+    /// replies can arrive between two turns. A strict budget can leave a time-out to a later turn, and what arrives until then counts too.
     ///
     /// libzmq does not count what has arrived. There the engine reads until the connection has no more, or at most
     /// 131,072 records. From a peer without flow control, it reads one for each pending request plus 1,024 more. Replies behind

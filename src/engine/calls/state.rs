@@ -93,14 +93,18 @@ calls!(
     /// 100,000 more records. It waits 15 s for such a peer, or 2 s if the peer has no flow control. If a pause holds
     /// records of the peer or withholds its credit when that time ends, the time begins again after the pause. That can
     /// repeat while the peer sends, so a host that pauses often should set a deadline. When the time is over, the host
-    /// still gets what has arrived. libzmq does not count that, so there a flood extends it by 131,072 records at a time.
+    /// still gets what has arrived. A subscriber gets at least the records that have arrived 200 ms after this call.
+    /// libzmq does not count what has arrived, so there a flood extends it by 131,072 records or batches at a time.
     ///
-    /// A subscriber gets at least the records that have arrived 200 ms after this call.
+    /// A full socket may hold back earlier records, of a peer or of a publisher. So the engine reads on in steps, while each
+    /// brings 32 KiB. On the direct transport a quarter of the receive buffer is enough, and on libzmq half of the connection's
+    /// queue. A step lasts 50 ms, and at least one turn. There are at most 32, and none after 100,000 records. A fast sender
+    /// therefore prolongs the drain by about 2 s or 32 turns, and by the time that the host needs for those records. What a sender
+    /// still has then is lost, and no gap reports it. A round trip above 50 ms can end the steps early. So handle a long backlog
+    /// before you drain, and set a deadline that you can afford to reach.
     ///
-    /// A full socket may have held back earlier records, of a peer or of a publisher. So if 32 KiB were waiting, or on libzmq
-    /// half of the connection's queue, the host also gets what has arrived 50 ms later. That repeats up to 32 times. So a
-    /// fast sender, or a host that turns rarely, prolongs the drain by seconds. What is still queued at a publisher after that is
-    /// not delivered, and no gap reports it. If you need all of a long backlog, handle it before you drain.
+    /// Without flow control, a drain can end while a large record crosses a slow link. The direct transport waits for it
+    /// only within the times above. libzmq shows no part of a record, and TLS none of its first 16 KiB, so there 200 ms may be all.
     ///
     /// # Errors
     ///

@@ -297,6 +297,8 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     loop {
         match core.rotation.take_held(account) {
             Some(held) => frame = held,
+            // A twin brings what is still in the socket.
+            None if orphan == Some(None) => break,
             None => match reads.next().map(|socket| core.io.receive(socket, &mut frame)) {
                 Some(Reading::Record) => {}
                 Some(Reading::Unfinished | Reading::PassedOver) => continue,

@@ -21,8 +21,6 @@ use crate::wire::session::{self, CLOSING, CloseReason};
 
 /// How long a closed session waits for the other end's close, once its last frames could have arrived.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
-/// How soon a drained session with unread input is checked again.
-const UNREAD_WAIT: Duration = Duration::from_millis(250);
 /// So few bytes may stay in the kernel after a close.
 const LEFTOVER_BYTES_MAX: u64 = 64 << 10;
 
@@ -163,7 +161,10 @@ pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) -> Linger {
     let (until, moment) = (core.watched_now().plus(time), core.watch.moment());
     core.sessions.set_limit(key, core.clock_now().plus(LINGER));
     let link = &mut core.sessions.links[key.index()];
-    link.reading.forget_mark();
+    link.reading.mark = None;
+    if core.rotation.is_empty(link.account) && !link.reading.is_stopped {
+        link.reading.reached = [link.stream.position(); 2];
+    }
     if link.output.is_empty() {
         link.note_last_write(moment.watched);
     }
@@ -213,10 +214,11 @@ pub(super) fn check_linger(core: &mut Core, key: Key) {
     let has_backlog = link.open().is_some() && late_bytes < IN_FLIGHT_BYTES_MAX;
     let until = if has_backlog { until.plus(link.limits.transit(late_bytes)) } else { until };
     if moment.watched < until && !has_stopped_reading {
-        link.reading.forget_mark();
+        link.reading.mark = None;
         core.sessions.set_limit(key, moment.watches(until).min(moment.now.plus(WATCH_STEP)));
     } else if has_backlog && !input::has_handled_all(link, &mut core.rotation, WatchTime::START) {
-        core.sessions.set_limit(key, moment.now.plus(UNREAD_WAIT));
+        // A full socket needs a round trip or more to refill.
+        core.sessions.set_limit(key, moment.now.plus(WATCH_STEP));
     } else {
         close(core, key, SessionEnd::Drained, "".into());
         give_up(core, key, false);

@@ -93,17 +93,19 @@ pub(crate) fn is_heartbeat(frame: &Frame<'_>) -> bool {
 
 #[cold]
 fn control(core: &mut Core, key: Key, name: &str, payload: &[u8]) {
+    let (link, now) = (&mut core.sessions.links[key.index()], core.watch.moment().watched);
     match name {
         PING | PONG if !payload.is_empty() => broken(core, key, "a heartbeat has a payload"),
         PING => output::pong(core, key),
-        PONG => core.sessions.links[key.index()].progress.pong_at = Some(core.watch.moment().watched),
+        PONG => link.progress.pong_at = Some(now),
         CLOSING => match session::parse_closing(payload) {
             Some((reason, text)) => {
                 closing::close(core, key, SessionEnd::PeerClosed(reason), text.to_owned().into());
             }
             None => broken(core, key, "the closing notice is not valid"),
         },
-        _ => {}
+        // It may be large, so it must spend a stranger's time like any other packet.
+        _ => link.open_mut().into_iter().for_each(|open| open.used_at = now),
     }
 }
 

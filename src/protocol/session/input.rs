@@ -4,8 +4,6 @@
 //! Under the budget, a session reserves its input up to the end of the last frame that has begun. So whoever reads on can finish.
 //! One that waits keeps only the memory of its whole frames, which needs no other session to come back.
 
-use std::mem;
-
 use crate::clock::WatchTime;
 use crate::collections::pool::Pool;
 use crate::collections::slots::Key;
@@ -27,8 +25,8 @@ const LATE_BYTES_MAX: u64 = 4 << 20;
 pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
     let Sessions { links, groups, closes_at, .. } = &mut core.sessions;
     let Some(link) = links.get_mut(key) else { return 0 };
-    let mut bytes =
-        if link.is_holding() { HELD_BYTES_MAX.saturating_sub(link.input.len()) } else { READ_BYTES };
+    let is_holding = link.is_holding();
+    let mut bytes = if is_holding { HELD_BYTES_MAX.saturating_sub(link.input.len()) } else { READ_BYTES };
     let has_flooded = matches!(link.stage, Stage::Closing(linger) if linger.late_bytes >= LATE_BYTES_MAX);
     // An engine that stops has nobody else to serve, and waits for the close behind the flood.
     if has_flooded && link.reading.end == InputEnd::Unknown && closes_at.is_none() {
@@ -47,10 +45,10 @@ pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
             return allowed(core, key);
         }
     }
-    link.reading.is_rationed =
-        link.is_holding() || link.is_closing() || link.limits.input_budget_bytes.is_some();
+    link.reading.is_rationed = is_holding || link.is_closing() || link.limits.input_budget_bytes.is_some();
     link.reading.is_stopped = bytes == 0;
-    link.reading.was_full |= bytes == 0;
+    // The socket will seem empty, but a stopped read reaches no mark.
+    link.reading.mark.take_if(|_| bytes == 0);
     bytes.min(READ_BYTES)
 }
 
@@ -111,22 +109,26 @@ pub(super) fn has_handled(
     rotation: &mut Rotation<Inbound>,
     deadline: WatchTime,
 ) -> bool {
-    let Reading { mark, marked_for, .. } = &mut link.reading;
+    let Reading { mark, marked_for, is_stopped, .. } = &mut link.reading;
     mark.take_if(|_| *marked_for != deadline);
     *marked_for = deadline;
-    let is_handled = rotation.has_read(link.account, mark);
+    let is_handled = !*is_stopped && rotation.has_read(link.account, mark);
     mark.take_if(|_| is_handled).is_some()
 }
 
-/// Returns the same, unless a full socket may have kept the other end from sending more. Then another mark follows.
+/// Returns the same, unless the last two marks have brought so much that the socket may have been full. Then another follows.
+/// One small mark shows nothing: a kernel frees its memory in large pieces, so the last bytes of one can keep a socket full.
 pub(super) fn has_handled_all(
     link: &mut SessionLink,
     rotation: &mut Rotation<Inbound>,
     deadline: WatchTime,
 ) -> bool {
-    !link.reading.is_stopped
-        && has_handled(link, rotation, deadline)
-        && !mem::take(&mut link.reading.was_full)
+    if !has_handled(link, rotation, deadline) {
+        return false;
+    }
+    let ([before, last], position) = (link.reading.reached, link.stream.position());
+    link.reading.reached = [last, position];
+    position - before < link.stream.full_bytes() as u64
 }
 
 /// Reads once towards a mark, if the link has requests that may time out. Of any other link it reads only a first byte, which

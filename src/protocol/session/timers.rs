@@ -73,14 +73,13 @@ pub(crate) fn beat(core: &mut Core) {
 
     draining::end(core, key);
     output::flush(core, key);
-    let (moment, is_asking) = (core.watch.moment(), core.sessions.replies.has_any(key.index()));
-    let awaits_host = core.sessions.links.get(key).is_some_and(|link| core.awaits_event(link.account));
-    let Some(link) = core.sessions.links.get_mut(key).filter(|link| link.takes_frames()) else { return };
+    let Some(link) = core.sessions.links.get(key).filter(|link| link.takes_frames()) else { return };
+    excuse(core, index, core.awaits_event(link.account));
+    let (moment, link) = (core.watch.moment(), &mut core.sessions.links[index]);
     link.count_progress(moment.watched);
-    excuse(link, moment.watched, (is_asking, awaits_host), core.rotation.is_readable(link.account));
-    let limit = first_limit(link).filter(|(deadline, _)| *deadline <= moment.watched);
+    let limit = first_limit(link, moment.watched);
     if limit.is_none() {
-        link.reading.forget_mark();
+        link.reading.mark = None;
     }
     if link.has_stopped_reading(link.limits.write_time_max, moment.watched) {
         closing::close(core, key, SessionEnd::NotReading, "".into());
@@ -105,21 +104,21 @@ fn has_had_its_input(
     (deadline, end): (WatchTime, SessionEnd),
 ) -> bool {
     match end {
-        SessionEnd::UnfinishedFrame => input::has_handled_all(link, rotation, deadline),
         // A login is the first packet, so a stranger's backlog gets only one share.
-        SessionEnd::NotLoggedIn => {
-            input::has_handled(link, rotation, deadline)
-                || link.reading.mark.is_some_and(|mark| rotation.read_since(link.account, mark).records > 0)
-        }
+        SessionEnd::NotLoggedIn if link.open().is_some_and(|open| open.used_at >= deadline) => true,
+        SessionEnd::UnfinishedFrame => input::has_handled_all(link, rotation, deadline),
         _ => input::has_handled(link, rotation, deadline),
     }
 }
 
 /// Starts the limits anew that must not run now, because the session waits for this engine.
-fn excuse(link: &mut SessionLink, now: WatchTime, (is_asking, awaits_host): (bool, bool), is_readable: bool) {
+fn excuse(Core { sessions, rotation, watch, .. }: &mut Core, index: u32, awaits_host: bool) {
+    let (link, now) = (&mut sessions.links[index], watch.moment().watched);
     let Stage::Open(open) = &mut link.stage else { return };
+    // No packet has come since the time for the login last began.
+    let is_unused = open.anonymous_since >= Some(open.used_at) && !open.is_holding;
     let is_unread = link.reading.is_stopped || awaits_host;
-    if is_asking || open.is_holding || is_unread {
+    if sessions.replies.has_any(index) || open.is_holding || awaits_host {
         open.used_at = now;
     }
     // Its pongs lie behind what the engine does not read.
@@ -127,15 +126,15 @@ fn excuse(link: &mut SessionLink, now: WatchTime, (is_asking, awaits_host): (boo
         link.progress.heard_at = now;
         open.pings = 0;
     }
-    // In a rush, a login can wait long for its first share, or for memory. But requests are held only for a client that does not read.
-    let is_unserved = is_readable && link.stream.position() == open.position && link.reading.mark.is_none();
-    if is_unserved || is_unread && !open.is_holding {
+    // In a rush, a login can wait long for its first share, or for memory. But it is the first packet.
+    let is_unserved = link.stream.position() == open.position && link.reading.mark.is_none();
+    if is_unused && (is_unread || is_unserved && rotation.is_readable(link.account)) {
         open.anonymous_since = open.anonymous_since.map(|_| now);
     }
 }
 
-/// Returns the time limit of a session that is over first.
-fn first_limit(link: &SessionLink) -> Option<(WatchTime, SessionEnd)> {
+/// Returns the first time limit of a session that is over. That for the login goes before all, since input can put off another.
+fn first_limit(link: &SessionLink, now: WatchTime) -> Option<(WatchTime, SessionEnd)> {
     let (open, limits) = (link.open()?, &link.limits);
     let is_unanswered = limits.ping_interval * (open.pings + 1) >= limits.silence_time_max;
     let all: [(Option<WatchTime>, Option<Duration>, _); 4] = [
@@ -144,7 +143,8 @@ fn first_limit(link: &SessionLink) -> Option<(WatchTime, SessionEnd)> {
         (open.anonymous_since, limits.login_time_max, SessionEnd::NotLoggedIn),
         (open.unfinished_since.is_none().then_some(open.used_at), limits.idle_time_max, SessionEnd::Idle),
     ];
-    all.into_iter().filter_map(|(since, time, end)| Some((since?.plus(time?), end))).min_by_key(|(at, _)| *at)
+    let all = all.into_iter().filter_map(|(since, time, end)| Some((since?.plus(time?), end)));
+    all.filter(|(at, _)| *at <= now).min_by_key(|(at, end)| (*end != SessionEnd::NotLoggedIn, *at))
 }
 
 /// Returns when the first session needs its ping, or the next turn must come so that no time of a link goes unwatched.

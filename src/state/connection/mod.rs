@@ -27,7 +27,7 @@ use crate::io::Received;
 use crate::keys::PublicKey;
 use crate::liveness::CheckKey;
 use crate::requests::deadlines::Deadlines;
-use crate::rotation::{AccountKey, Mark};
+use crate::rotation::{AccountKey, Load, Mark};
 use crate::wire::calls::CANCELS_MAX;
 use crate::wire::credit::PIECE_HEAD;
 use crate::wire::{HostState, KeptAdmission, Lane, Pair, ProbeId, Record, pack};
@@ -92,7 +92,7 @@ pub(crate) struct CallState {
 }
 
 /// The wait for the calls that a peer made before it learned that this host leaves.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct LastCallWait {
     /// The revision of our update.
     pub(crate) revision: u64,
@@ -107,8 +107,11 @@ pub(crate) struct LastCallWait {
     /// What had arrived at `until`. Once that is read, the number of its last record.
     pub(crate) mark: Option<Mark>,
     pub(crate) arrived: Option<u64>,
-    /// How many of its marks were read.
+    /// How many of its marks were read, and all that was read of the peer at the last of them.
     pub(crate) marks: u8,
+    pub(crate) read: Load,
+    /// How many records lay between the first and the last.
+    pub(crate) further: u64,
     /// How much of the window was consumed when `until` was set.
     pub(crate) consumed: u64,
     /// Whether the host's pause kept the peer's calls back at the last review.

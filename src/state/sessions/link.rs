@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::READ_BYTES;
 use super::backlog::Backlog;
 use super::group::{Claim, Group, Limits};
 use super::output::Output;
@@ -50,7 +49,7 @@ pub(crate) struct Open {
     pub(crate) pings: u32,
     /// Pings of the other end that have met a full queue. It counts the pongs, so they follow later.
     pub(crate) pongs_owed: u8,
-    /// When it last brought a packet, or had an open request.
+    /// When it last brought a packet, had an open or held request, or waited for an event.
     pub(crate) used_at: WatchTime,
     /// Since when it waits for the host's word that it has logged in.
     pub(crate) anonymous_since: Option<WatchTime>,
@@ -128,15 +127,8 @@ pub(crate) struct Reading {
     /// What had arrived at a deadline, and that deadline.
     pub(crate) mark: Option<Mark>,
     pub(crate) marked_for: WatchTime,
-    /// Whether a read has filled its buffer or was stopped since the last mark, so that the socket may have been full.
-    pub(crate) was_full: bool,
-}
-
-impl Reading {
-    /// Notes that no deadline is over.
-    pub(crate) fn forget_mark(&mut self) {
-        (self.mark, self.was_full) = (None, false);
-    }
+    /// The position of the stream at the last two marks that others could follow, older first, or at a notice that found it empty.
+    pub(crate) reached: [u64; 2],
 }
 
 /// How much the kernel may hold unsent of a link.
@@ -248,7 +240,6 @@ impl SessionLink {
     #[inline]
     pub(crate) fn decode(&mut self, bytes: &mut [u8], now: WatchTime) -> Range<usize> {
         let all = 0..bytes.len();
-        self.reading.was_full |= all.end == READ_BYTES;
         if let Some(linger) = self.linger() {
             linger.late_bytes += all.end as u64;
         }

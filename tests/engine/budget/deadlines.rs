@@ -1,13 +1,14 @@
 //! Both sides of a deadline: what had arrived counts, and later input postpones nothing.
 
 use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
 
 use wakeful::{
-    Completion, Config, ConnectionId, Event, OwnedEvent, SessionDialler, SessionEvent, SessionId,
-    SessionOutcome, Target, Unanswered, host_fn,
+    Completion, Config, ConnectionId, Event, OwnedEvent, Pressure, ReplyToken, SessionDialler, SessionEvent,
+    SessionId, SessionOutcome, Target, Unanswered, host_fn,
 };
 use wakeful_testkit::steps::next_token;
-use wakeful_testkit::{Node, arrive, channel, ms, s, settle, until};
+use wakeful_testkit::{Node, arrive, channel, ms, s, settle, until, wait_until};
 
 use crate::sessions::kit::{HI, Rig, endpoint, message, response};
 
@@ -179,4 +180,89 @@ fn a_time_out_behind_an_earlier_one_waits_for_no_later_reply() {
         answered(&mut client, &mut server, s(60));
     }
     assert!((42..60).contains(&replies), "{replies}");
+}
+
+#[test]
+fn the_time_outs_of_a_connection_keep_their_order_under_the_least_budget() {
+    let (mut server, at) = Node::server("server");
+    let least = Duration::from_micros(100);
+    let mut client =
+        Node::with(Config { receiving_time_max: least, ..Config::default() }).dialling("client", &at);
+    let peer = ready_client(&mut server, &mut client);
+    client.engine.request(&channel(), &[b"answered"], s(60)).unwrap();
+    let token = next_token(&mut [&mut server]);
+    let silent: Vec<_> =
+        (0..200).map(|_| client.engine.request(&channel(), &[b"silent"], ms(10)).unwrap()).collect();
+    // The first time-outs wait for this reply. The last ones find nothing to wait for.
+    reply_behind(&mut server, peer, 5, token);
+    let mut timed_out = Vec::new();
+    wait_until("all time-outs", || {
+        let mut host = host_fn(|event, _| {
+            if let Event::Completed { request, outcome: Completion::Unanswered(_) } = event {
+                timed_out.push(request);
+            }
+            std::thread::sleep(least);
+        });
+        client.now += ms(10);
+        let _ = client.engine.turn_at(client.now, &mut host);
+        timed_out.len() == silent.len()
+    });
+    assert_eq!(timed_out, silent);
+}
+
+/// Sends so many messages, and then a reply.
+fn reply_behind(server: &mut Node, peer: ConnectionId, messages: usize, token: ReplyToken) {
+    let mut outbox = server.engine.outbox();
+    (0..messages).for_each(|_| outbox.send(Target::Peer(peer), &[b"ahead"]).unwrap());
+    outbox.reply(token, &[b"behind"]).unwrap();
+    drop(outbox);
+    arrive();
+}
+
+/// Returns a server and its client, whose first request has its reply behind so many messages. Also returns the token of the second.
+/// Further requests with these time-outs stay unanswered.
+fn with_a_reply_behind(messages: usize, millis: &[u64]) -> (Node, Node, ConnectionId, ReplyToken) {
+    let (mut server, at) = Node::server("server");
+    let mut client = Node::with(Config::default()).dialling("client", &at);
+    let peer = ready_client(&mut server, &mut client);
+    let [first, second] = [(); 2].map(|()| {
+        client.engine.request(&channel(), &[b"answered"], s(60)).unwrap();
+        next_token(&mut [&mut server])
+    });
+    for time in millis {
+        client.engine.request(&channel(), &[b"silent"], ms(*time)).unwrap();
+    }
+    settle(&mut [&mut server, &mut client]);
+    reply_behind(&mut server, peer, messages, first);
+    (server, client, peer, second)
+}
+
+#[test]
+fn a_reply_that_arrives_just_after_the_deadline_puts_no_time_out_off() {
+    let (mut server, mut client, peer, second) = with_a_reply_behind(8, &[&[10; 40][..], &[63]].concat());
+    let (mut second, mut messages, mut ended) = (Some(second), 0, 0);
+    let last = (1..400).find(|turn| {
+        let mut slow = host_fn(|event, _| {
+            messages += usize::from(matches!(event, Event::Message { .. }));
+            ended +=
+                usize::from(matches!(event, Event::Completed { outcome: Completion::Unanswered(_), .. }));
+            std::thread::sleep(ms(3));
+        });
+        client.now += ms(16);
+        let _ = client.engine.turn_at(client.now, &mut slow);
+        // The last deadline has passed in this turn.
+        if let Some(token) = second.take_if(|_| *turn == 4) {
+            reply_behind(&mut server, peer, 300, token);
+        }
+        ended == 41
+    });
+    assert!(last.is_some() && messages < 100, "turn {last:?}, behind {messages} messages");
+}
+
+#[test]
+fn a_pause_ends_the_wait_of_a_time_out() {
+    let (_server, mut client, ..) = with_a_reply_behind(100, &[1]);
+    assert!((0..20).all(|_| slow_turn(&mut client).1.is_empty()), "it waits for the reply");
+    client.engine.set_pressure(Pressure::Paused);
+    assert_eq!(slow_turn(&mut client), (0, vec![false]));
 }

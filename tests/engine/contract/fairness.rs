@@ -114,7 +114,7 @@ fn each_rotation_starts_after_the_connection_where_the_last_one_stopped() {
         }
     }
     until(&mut [&mut scene.node], "all replies are held", |nodes| {
-        nodes[0].engine.snapshot().connections.iter().all(|each| each.held == EACH as u64)
+        nodes[0].engine.snapshot().connections.iter().all(|each| each.unhandled == EACH as u64)
     });
     scene.node.engine.outbox().set_pressure(Pressure::Running);
 

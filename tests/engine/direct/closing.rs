@@ -55,9 +55,7 @@ fn a_host_that_only_waits_and_turns_frees_the_file_descriptor_of_a_peer_that_say
     wakeful_testkit::wait_until("a reset", || wire.offer(b"x").is_none());
 }
 
-/// Input at a closed socket would reset the connection, and destroy what the kernel has not sent.
-#[test]
-fn the_last_records_reach_a_peer_that_goes_on_writing() {
+fn stopped_with_a_large_reply() -> (Node, Wire) {
     let (mut node, at) = server();
     let mut wire = Wire::ready(&mut node, &at, "peer");
     wire.write(&mut node, &record(&[&channel_request(1, CHANNEL), b"?"]));
@@ -66,6 +64,24 @@ fn the_last_records_reach_a_peer_that_goes_on_writing() {
     // A drain gives the close time until its deadline.
     node.engine.drain(node.now + s(60)).unwrap();
     node.engine.stop(&mut node.inbox);
+    (node, wire)
+}
+
+/// A socket that closes after the stop gives its buffers back.
+#[test]
+fn a_stopped_engine_sets_no_timer_to_free_spare_buffers() {
+    let (mut node, mut wire) = stopped_with_a_large_reply();
+    until(&mut [&mut node], "the end", |_| wire.read().has_ended);
+    drop(wire);
+    until(&mut [&mut node], "the last close", |nodes| nodes[0].engine.sockets().open == 0);
+    settle(&mut [&mut node]);
+    assert_eq!(node.engine.next_due(), None);
+}
+
+/// Input at a closed socket would reset the connection, and destroy what the kernel has not sent.
+#[test]
+fn the_last_records_reach_a_peer_that_goes_on_writing() {
+    let (mut node, mut wire) = stopped_with_a_large_reply();
     until(&mut [&mut node], "the end", |_| {
         wire.offer(&record(&[&probe(3)]));
         wire.read().has_ended

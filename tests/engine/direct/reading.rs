@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use wakeful::{Config, OwnedEvent, Subscriber, Transport};
+use wakeful::{Config, HostState, OwnedEvent, Subscriber, Transport};
 use wakeful_testkit::fanout::{PAYLOAD, TOPIC, ticks};
 use wakeful_testkit::mesh::{count, listening, mesh, plain};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::channel_send;
 use wakeful_testkit::zmtp::{Trap, greeting, ready, record};
-use wakeful_testkit::{CHANNEL, Dice, Node, arrive, ms, rid, seeded, settle, transport, until, wait_until};
+use wakeful_testkit::{
+    CHANNEL, Dice, Node, arrive, ms, require, rid, seeded, settle, starvation, transport, until, until_met,
+    wait_until,
+};
 
 use super::{Wire, node_with, server};
 
@@ -95,22 +98,32 @@ fn a_connection_that_has_ended_is_read_to_its_end() {
     }
 }
 
+/// Returns the turn in which a publisher that sends only commands of this size is lost. Without a processor, each of the two looks
+/// takes six turns.
+fn verdict_behind_commands(size: usize) -> usize {
+    let config = Config { receiving_time_max: Duration::from_micros(100), ..seeded() };
+    let engine = transport::builder(config).strict_budget(true).build().unwrap();
+    let (mut node, mut wire, _) = subscribe(Node::of(engine));
+    let command = [&[6][..], &(size as u64).to_be_bytes(), b"\x01X", &vec![0; size - 2]].concat();
+    let (flood, mut written) = (command.repeat(1_000_000 / size), 0);
+    let verdict = (1..=162).find(|_| {
+        written = (written + wire.offer(&flood[written..]).unwrap_or(0)) % command.len();
+        arrive();
+        let _ = node.pass(ms(100));
+        node.events().iter().any(|event| matches!(event, OwnedEvent::PublisherLost { .. }))
+    });
+    verdict.expect("a verdict")
+}
+
 #[test]
 fn a_flood_of_commands_does_not_put_off_a_verdict_under_the_least_budget() {
     transport::pin(Transport::Direct);
     for size in [16, 4_096] {
-        let config = Config { receiving_time_max: Duration::from_micros(100), ..seeded() };
-        let engine = transport::builder(config).strict_budget(true).build().unwrap();
-        let (mut node, mut wire, _) = subscribe(Node::of(engine));
-        let command = [&[6][..], &(size as u64).to_be_bytes(), b"\x01X", &vec![0; size - 2]].concat();
-        let (flood, mut written) = (command.repeat(1_000_000 / size), 0);
-        let verdict = (1..=160).find(|_| {
-            written = (written + wire.offer(&flood[written..]).unwrap_or(0)) % command.len();
-            arrive();
-            let _ = node.pass(ms(100));
-            node.events().iter().any(|event| matches!(event, OwnedEvent::PublisherLost { .. }))
+        let verdict = until_met(|| {
+            let (verdict, starved) = starvation(|| verdict_behind_commands(size));
+            require(verdict <= 160 || starved < ms(50), "the allowance has a processor").map(|()| verdict)
         });
-        assert!(verdict.is_some_and(|turns| turns >= 150), "{verdict:?} behind commands of {size} bytes");
+        assert!((150..=160).contains(&verdict), "{verdict} behind commands of {size} bytes");
     }
 }
 
@@ -159,4 +172,39 @@ fn a_lane_of_a_node_with_flow_control_that_hangs_within_a_record_does_not_put_of
         let _ = host.turn();
         host.events().iter().any(|event| matches!(event, OwnedEvent::Lost { .. }))
     });
+}
+
+#[test]
+fn a_drain_waits_for_a_record_that_is_under_way() {
+    for (mut node, mut wire, head) in [served(), subscriber()] {
+        node.engine.drain(node.now + ms(60_000)).unwrap();
+        // It takes longer than the 2 s of a peer without flow control, or the 200 ms of a publisher.
+        for piece in record(&[&head, &vec![7; 3_000_000]]).chunks(20_000) {
+            assert_eq!(wire.offer(piece), Some(piece.len()));
+            arrive();
+            node.now += ms(if head == b"t" { 10 } else { 20 });
+            settle(&mut [&mut node]);
+        }
+        let is_record =
+            |it: &OwnedEvent| matches!(it, OwnedEvent::Message { .. } | OwnedEvent::Published { .. });
+        assert_eq!(count(&node.events(), is_record), 1);
+    }
+}
+
+#[test]
+fn but_not_for_the_reply_of_a_server_with_flow_control_that_has_frozen() {
+    let ((mut server, at), trap) = (server(), Trap::new());
+    let mut client = Node::new().dialling("client", &trap.endpoint);
+    let (mut near, mut far) = (Wire::of(trap.caught(&mut client)), Wire::connect(&at));
+    until(&mut [&mut client, &mut server], "the connection", |nodes| {
+        far.offer(&std::mem::take(&mut near.read().input)).unwrap();
+        near.offer(&std::mem::take(&mut far.read().input)).unwrap();
+        nodes.iter().all(|node| node.ready_peers() == 1)
+    });
+    near.write(&mut client, &record(&[&[7; 10_000]])[..5_000]);
+    settle(&mut [&mut client]);
+    client.engine.drain(client.now + ms(60_000)).unwrap();
+    client.now += ms(250);
+    settle(&mut [&mut client]);
+    assert_eq!(client.engine.snapshot().host, HostState::Stopped);
 }

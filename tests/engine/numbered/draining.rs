@@ -3,7 +3,7 @@
 use std::mem::ManuallyDrop;
 use std::time::{Duration, Instant};
 
-use wakeful::{Config, Event, Subscriber, host_fn};
+use wakeful::{Config, Event, HostState, OwnedEvent, Subscriber, host_fn};
 use wakeful_testkit::{Node, arrive, channel, ms, s, settle, transport, wait_until};
 
 use super::{broadcast, expect, publish, publish_together, publisher, subscribe, subscriber};
@@ -144,6 +144,27 @@ fn a_host_that_has_worked_off_a_full_socket_still_gives_it_time_to_refill() {
 }
 
 #[test]
+fn so_does_one_that_has_emptied_it_just_before_the_mark() {
+    // The publisher sends in the turns before each mark, and one record takes longer than two marks.
+    for (size, count) in [(100_000, 500), (60_000_000, 1)] {
+        let (mut source, at) = broadcast(publisher(false));
+        let mut sink = subscribe(subscriber(false).message_bytes_max(64 << 20), &at);
+        expect(&mut source, &mut sink, &["ready"]);
+        let large = "x".repeat(size);
+        (0..count).for_each(|_| publish(&mut source, "t", &large));
+        sink.engine.drain(sink.now + s(120)).unwrap();
+        let has_stopped = |sink: &Node| sink.engine.snapshot().host == HostState::Stopped;
+        for _ in 0..100 {
+            settle(&mut [&mut source]);
+            settle(&mut [&mut sink]);
+            sink.now += ms(if has_stopped(&sink) { 0 } else { 40 });
+        }
+        let got = sink.events().iter().filter(|it| matches!(it, OwnedEvent::Published { .. })).count();
+        assert_eq!((got, has_stopped(&sink)), (count, true));
+    }
+}
+
+#[test]
 fn a_publisher_of_300_kb_a_second_does_not_look_like_a_backlog() {
     let ((mut source, mut sink), text) = (slow_pair(false, subscriber(false)), "x".repeat(4_500));
     (0..40).for_each(|_| publish(&mut source, "t", &text));
@@ -181,6 +202,29 @@ fn no_number_of_records_ends_the_wait_for_a_publisher() {
         let _ = sink.engine.turn_at(sink.now, &mut count);
     }
     assert_eq!((got, has_stopped), (COUNT, true));
+}
+
+#[test]
+fn a_flood_gets_100_000_records_behind_the_first_mark() {
+    let (mut source, mut sink) = slow_pair(false, subscriber(false));
+    sink.engine.drain(sink.now + s(120)).unwrap();
+    sink.now += ms(200);
+    let (mut got, mut has_stopped) = (0, false);
+    for _ in 0..400 {
+        // The 32 marks would last for more than 300,000 records.
+        publish_together(&mut source, (0..1_000).map(|_| ("t", "12345678")));
+        settle(&mut [&mut source]);
+        sink.now += ms(5);
+        let mut count = host_fn(|event, _| {
+            got += usize::from(matches!(event, Event::Published { .. }));
+            has_stopped |= matches!(event, Event::Stopped { .. });
+        });
+        while sink.engine.turn_at(sink.now, &mut count).work_left {}
+        if has_stopped {
+            break;
+        }
+    }
+    assert!(has_stopped && (100_000..120_000).contains(&got), "{got}");
 }
 
 #[test]
@@ -231,6 +275,19 @@ fn a_connection_that_has_just_ended_does_not_hold_up_the_drain() {
     sink.engine.set_publisher_endpoints(&channel(), &[]).unwrap();
     assert_eq!(drain_singly(&mut sink, ms(15), |_| {}), 0);
     drop(ManuallyDrop::into_inner(sink));
+}
+
+#[test]
+fn a_publisher_that_is_dialled_in_the_200_ms_counts_too() {
+    let (mut source, at) = broadcast(publisher(false));
+    let mut sink = subscribe(subscriber(false), &at);
+    let got = drain_singly(&mut sink, ms(5), |turn| {
+        if turn == 30 {
+            (0..50).for_each(|_| publish(&mut source, "t", ""));
+        }
+        settle(&mut [&mut source]);
+    });
+    assert_eq!(got, 50);
 }
 
 #[test]

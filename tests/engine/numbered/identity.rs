@@ -39,6 +39,23 @@ fn a_second_path_delivers_no_duplicate_and_takes_over() {
 }
 
 #[test]
+fn a_path_that_is_removed_leaves_its_unread_records_to_the_other() {
+    let (mut source, at) = broadcast(publisher(true));
+    let proxy = Proxy::to(&at);
+    let mut sink = subscribe(subscriber(true).publisher(at.clone()), &proxy.endpoint);
+    expect(&mut source, &mut sink, &["ready", "ready"]);
+    for _ in 0..200 {
+        publish(&mut source, "t", "");
+        settle(&mut [&mut source]);
+    }
+    sink.engine.set_publisher_endpoints(&channel(), std::slice::from_ref(&proxy.endpoint)).unwrap();
+    until(&mut [&mut sink], "all records", |nodes| nodes[0].inbox.events.len() > 200);
+    let counters = sink.engine.snapshot().counters;
+    // One share of the removed path may come before its sweep.
+    assert!(counters.published_missed == 0 && counters.unadmitted <= 65, "{counters:?}");
+}
+
+#[test]
 fn a_stop_is_orderly_and_a_restart_is_no_gap() {
     let bind = wakeful_testkit::stream::ALL[2].bind();
     let mut sink = subscribe(subscriber(true), &(&bind).try_into().unwrap());

@@ -234,6 +234,43 @@ fn a_client_that_ignores_the_notice_of_a_drain_has_2_s() {
     }
 }
 
+/// The last few bytes of a full socket can hold back all that follows. No read is large here.
+#[test]
+fn a_drain_reads_on_until_two_marks_in_a_row_have_brought_little() {
+    for wire in WIRES {
+        let mut rig = Rig::with(wire.listener());
+        let (mut client, id) = rig.join(wire);
+        let mut send = |rig: &mut Rig, messages| {
+            for _ in 0..messages {
+                client.send(&message(&LARGEST[..4_000]));
+                assert_eq!(rig.payload().len(), 4_000);
+            }
+        };
+        rig.node.engine.drain_sessions(&channel(), None).unwrap();
+        rig.pass(ms(100));
+        send(&mut rig, 10);
+        // These bytes have until 3.3 s at the least rate. Then the marks are 1 s apart, and the second brings nothing.
+        rig.pass(ms(4_900));
+        send(&mut rig, 10);
+        rig.pass(ms(2_600));
+        assert!(rig.node.engine.snapshot().sessions.is_empty());
+        assert_eq!(rig.closed(), (id, SessionEnd::Drained));
+    }
+}
+
+#[test]
+fn input_before_the_notice_of_a_drain_gives_a_client_no_more_time() {
+    let mut rig = Rig::new();
+    let (mut client, id) = rig.join(Wire::Tcp);
+    client.send(&message(LARGEST));
+    assert_eq!(rig.payload(), LARGEST);
+    rig.pass(ms(100));
+    rig.node.engine.drain_sessions(&channel(), None).unwrap();
+    rig.pass(ms(2_200));
+    assert!(rig.node.engine.snapshot().sessions.is_empty());
+    assert_eq!(rig.closed(), (id, SessionEnd::Drained));
+}
+
 #[test]
 fn a_drain_waits_for_a_backlog_that_arrives_slowly_or_is_handled_slowly() {
     for (wire, is_link_slow) in WIRES.into_iter().flat_map(|wire| [(wire, false), (wire, true)]) {

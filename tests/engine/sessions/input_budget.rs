@@ -2,8 +2,8 @@
 
 use std::io::Write;
 
-use wakeful::{SessionEnd, SessionId};
-use wakeful_testkit::{Dice, s, settle};
+use wakeful::{Config, Event, SessionEnd, SessionEvent, SessionId, host_fn};
+use wakeful_testkit::{Dice, Node, arrive, channel, ms, s, settle};
 
 use super::client::*;
 use super::kit::*;
@@ -67,6 +67,95 @@ fn a_login_that_waits_for_memory_is_not_late() {
     rig.is_quiet();
     drop(stopped);
     while !matches!(rig.next(), Told::Message { .. }) {}
+}
+
+#[test]
+fn only_the_wait_of_the_first_packet_for_memory_begins_the_time_for_the_login_anew() {
+    let unknown_control = frame(&[b"\xF2\x05\0\0\x02$x"], b"");
+    let firsts = [(PONG.to_vec(), false), (message(b"first"), true), (unknown_control, true)];
+    for (wire, (first, is_late)) in WIRES.into_iter().flat_map(|wire| firsts.clone().map(|it| (wire, it))) {
+        let mut rig = Rig::with(wire.listener().input_budget_bytes(BUDGET).login_time_max(s(3)));
+        let (mut client, _) = rig.join(wire);
+        rig.pass(ms(500));
+        client.send(&first);
+        settle(&mut [&mut rig.node]);
+        rig.node.events();
+        let stopped = stopping(&mut rig, wire, 4);
+        assert!(stopped.iter().all(|(_, id)| rig.outbox().mark_logged_in(*id)));
+        client.send(&message(LARGEST));
+        settle(&mut [&mut rig.node]);
+        rig.pass(ms(4_500));
+        rig.is_quiet();
+        drop(stopped);
+        while !matches!(rig.next(), Told::Message { .. }) {}
+        rig.pass(ms(1_500));
+        let mut told = std::iter::from_fn(|| rig.told());
+        assert_eq!(told.any(|it| matches!(it, Told::Closed { end: SessionEnd::NotLoggedIn, .. })), is_late);
+    }
+}
+
+/// The drain finds the socket readable, because the other sessions have used up the last turn.
+#[test]
+fn a_drain_leaves_no_work_for_a_session_that_waits_for_memory() {
+    let mut rig = Rig::on(Node::with(Config::default()), listener().input_budget_bytes(BUDGET));
+    let _stopped = stopping(&mut rig, Wire::Tcp, 4);
+    let (waiting, crowd) = (rig.open().0, [(); 5].map(|()| rig.open().0));
+    let large = message(LARGEST);
+    rig.write(&waiting, &large[..20_000]);
+    settle(&mut [&mut rig.node]);
+    for other in &crowd {
+        (&*other).write_all(&message(b"move").repeat(3)).unwrap();
+    }
+    let mut slow = host_fn(|_, _| std::thread::sleep(ms(3)));
+    arrive();
+    let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);
+    (&waiting).write_all(&large[20_000..20_100]).unwrap();
+    arrive();
+    let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);
+    rig.node.engine.drain_sessions(&channel(), None).unwrap();
+    assert!((0..200).any(|_| !rig.node.engine.turn_at(rig.node.now, &mut slow).work_left));
+}
+
+/// The packet arrives at 1.8 s. Its read stops for memory after the deadline, and has gone on at the next ping.
+#[test]
+fn a_read_that_stops_for_memory_does_not_make_a_packet_late() {
+    let limits = [listener().login_time_max(s(2)), listener().idle_time_max(s(2))];
+    for (limit, crowd) in limits.iter().flat_map(|limit| (3..9).map(move |crowd| (limit, crowd))) {
+        let node = Node::with(Config { share_bytes_max: 4 << 10, ..Config::default() });
+        let mut rig = Rig::on(node, limit.clone().input_budget_bytes(BUDGET));
+        let (client, id) = rig.open();
+        rig.answers_ping(&client);
+        let stopped = stopping(&mut rig, Wire::Tcp, 4);
+        let crowd: Vec<_> = (0..crowd).map(|_| rig.open()).collect();
+        assert!(stopped.iter().all(|(_, id)| rig.outbox().mark_logged_in(*id)));
+        for (other, id) in &crowd {
+            assert!(rig.outbox().mark_logged_in(*id));
+            rig.write(other, &message(b"move").repeat(200));
+        }
+        // Each turn has time for one packet.
+        let mut first = None;
+        for turn in 1..200 {
+            rig.node.now += ms(100);
+            let mut slow = host_fn(|event, _| match event {
+                Event::Session(SessionEvent::Message { session, .. }) if session.id() == id => {
+                    first = Some(Ok(()));
+                }
+                Event::Session(SessionEvent::Closed { session, end, .. }) if session.id() == id => {
+                    first = first.or(Some(Err(end)));
+                }
+                Event::Session(SessionEvent::Message { .. }) => std::thread::sleep(ms(3)),
+                _ => {}
+            });
+            let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);
+            match turn {
+                18 => (&client).write_all(&message(&LARGEST[..60_000])).unwrap(),
+                23 => assert!(stopped.iter().all(|(_, id)| rig.outbox().reset_session(*id))),
+                _ if first.is_some() => break,
+                _ => {}
+            }
+        }
+        assert_eq!(first, Some(Ok(())), "beside {}", crowd.len());
+    }
 }
 
 #[test]
@@ -181,4 +270,32 @@ fn smaller_frames_overtake_a_large_one_only_for_a_while() {
             .any(|bytes| bytes == LARGEST.len())
     });
     assert!(has_come && (13..30).contains(&passed), "{passed}");
+}
+
+/// The reads of each session stop and go on many times, and a stopped read says nothing about its socket.
+#[test]
+fn a_drain_waits_for_backlogs_that_take_turns_at_the_budget() {
+    let mut rig = Rig::on(Node::with(Config::default()), listener().input_budget_bytes(BUDGET));
+    let clients: Vec<_> = (0..40).map(|_| rig.open().0).collect();
+    let backlog = [8_000, 100, 8_000, 20_000].map(|bytes| message(&LARGEST[..bytes])).concat().repeat(2);
+    for client in &clients {
+        rig.write(client, &backlog);
+    }
+    arrive();
+    rig.node.engine.drain_sessions(&channel(), None).unwrap();
+    // Each turn has time for one message.
+    let (mut messages, mut closed) = (0, 0);
+    let mut slow = host_fn(|event, _| match event {
+        Event::Session(SessionEvent::Message { .. }) => {
+            messages += 1;
+            std::thread::sleep(ms(3));
+        }
+        Event::Session(SessionEvent::Closed { .. }) => closed += 1,
+        _ => {}
+    });
+    for _ in 0..2_000 {
+        rig.node.now += ms(200);
+        let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);
+    }
+    assert_eq!((messages, closed), (8 * clients.len(), clients.len()));
 }

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use wakeful::{Config, Event, SessionEnd, SessionEvent, SessionId, host_fn};
-use wakeful_testkit::{Node, WATCHDOG, arrive, channel, ms, s};
+use wakeful_testkit::{Node, WATCHDOG, arrive, channel, ms, s, settle};
 
 use super::client::*;
 use super::kit::*;
@@ -282,6 +282,31 @@ fn a_login_that_waits_for_its_first_share_is_not_late() {
     }
 }
 
+#[test]
+fn the_host_has_time_to_check_a_login_that_has_waited_for_its_first_share() {
+    let limits = listener().login_time_max(s(3)).heartbeat(s(1), s(600));
+    let mut rig = Rig::on(Node::with(Config::default()), limits);
+    let clients: Vec<_> = (0..12).map(|_| rig.open().0).collect();
+    for client in &clients {
+        rig.write(client, &message(b"login"));
+    }
+    arrive();
+    // Each turn has time for one session, and the check of a login takes three turns.
+    let (mut checks, mut logins) = (Vec::new(), 0);
+    for turn in 0..30 {
+        rig.node.now += ms(500);
+        let mut slow = host_fn(|event, _| {
+            if let Event::Session(SessionEvent::Message { session, .. }) = event {
+                checks.push((turn + 3, session.id()));
+                std::thread::sleep(ms(3));
+            }
+        });
+        let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);
+        logins += checks.iter().filter(|(at, id)| *at == turn && rig.outbox().mark_logged_in(*id)).count();
+    }
+    assert_eq!(logins, clients.len());
+}
+
 /// A client's heartbeat is often its first frame.
 #[test]
 fn a_login_behind_a_ping_that_waits_for_its_share_is_not_late() {
@@ -332,6 +357,49 @@ fn a_backlog_of_packets_does_not_put_the_time_for_the_login_off() {
         let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);
     }
     assert_eq!(late, strangers.len());
+}
+
+/// The stranger has new input in each turn. It gets a share every few seconds, and its held requests stop that read.
+#[test]
+fn held_requests_do_not_put_the_time_for_the_login_off() {
+    let limits = listener().unsent_bytes_max(16 << 10).login_time_max(s(2)).heartbeat(s(1), s(600));
+    let mut rig = Rig::on(Node::with(Config::default()), limits);
+    let crowd: Vec<_> = (0..30).map(|_| rig.open()).collect();
+    let (mut stranger, id) = rig.join_slowly(Wire::Tcp);
+    rig.fill(id);
+    stranger.send(&(1..=700).flat_map(|sequence| request(sequence, &[7; 100])).collect::<Vec<_>>());
+    settle(&mut [&mut rig.node]);
+    for (client, id) in &crowd {
+        assert!(rig.outbox().mark_logged_in(*id));
+        rig.write(client, &message(b"move").repeat(500));
+    }
+    // Each turn has time for one packet.
+    let mut ends = Vec::new();
+    let mut slow = host_fn(|event, _| match event {
+        Event::Session(SessionEvent::Message { .. }) => std::thread::sleep(ms(3)),
+        Event::Session(SessionEvent::Closed { session, end, .. }) => ends.push((session.id(), end)),
+        _ => {}
+    });
+    for sequence in 701..790 {
+        stranger.send(&request(sequence, b""));
+        rig.node.now += ms(100);
+        let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);
+    }
+    assert_eq!(ends, [(id, SessionEnd::NotLoggedIn)]);
+}
+
+#[test]
+fn a_frame_that_goes_on_fast_does_not_put_the_time_for_the_login_off() {
+    let limits = listener().payload_bytes_max(4 << 20).frame_time_max(s(1)).login_time_max(s(4));
+    let mut rig = Rig::with(limits);
+    let (stranger, id) = rig.open();
+    for piece in message(&vec![7; 4 << 20]).chunks(5_000).take(60) {
+        rig.write(&stranger, piece);
+        arrive();
+        rig.pass(ms(100));
+    }
+    assert!(rig.node.engine.snapshot().sessions.is_empty());
+    assert_eq!(rig.closed(), (id, SessionEnd::NotLoggedIn));
 }
 
 /// A host that turns rarely accepts more connections in one turn than the listener has places for.

@@ -270,6 +270,21 @@ fn a_client_that_hangs_after_a_download_is_closed_within_17_s_also_in_a_drain() 
 }
 
 #[test]
+fn a_pong_counts_as_long_as_the_slowest_link_takes_for_the_largest_packet() {
+    let (mut rig, large) = (Rig::with(listener().payload_bytes_max(1 << 20)), vec![0; 1 << 20]);
+    let (mut client, id) = rig.join(Wire::Tcp);
+    client.send(PONG);
+    // Its pings keep it from being silent.
+    let end = (1..60).find_map(|second| {
+        while rig.outbox().push(id, Packet::new("m", &large)).is_ok() {}
+        client.send(PING);
+        rig.pass(s(1));
+        has_ended(&mut rig).map(|end| (second, end))
+    });
+    assert!(matches!(end, Some((32..=35, SessionEnd::NotReading))), "{end:?}");
+}
+
+#[test]
 fn pongs_keep_a_client_whose_socket_takes_nothing_until_the_slowest_link_would_be_done() {
     for (wire, is_closed) in WIRES.into_iter().zip([false, true]) {
         let mut rig = Rig::with(wire.listener());

@@ -13,6 +13,6 @@ pub const FIONREAD: u64 = 0x541B;
 pub unsafe fn ioctl(descriptor: c_int, request: u64, bytes: &mut c_int) -> c_int {
     assert_eq!(request, FIONREAD, "no other request is simulated");
     std::simulated::call();
-    *bytes = mio::tcp::with(|network| network.ends[descriptor as usize].input.len()) as c_int;
+    *bytes = mio::tcp::with(|network| network.ends[descriptor as usize].count_input()) as c_int;
     0
 }

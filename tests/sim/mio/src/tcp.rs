@@ -55,6 +55,10 @@ pub struct End {
     /// Whether the path from this end is cut for ever. The connection is then half-open.
     is_lost: bool,
     pub(crate) is_closed: bool,
+    /// The input that its close has left unread. More can arrive afterwards, until the reset.
+    pub unread_at_close: Option<usize>,
+    /// How many bytes had arrived when its program last counted them.
+    counted: Option<usize>,
     pub(crate) has_input_ended: bool,
     pub(crate) has_edge: bool,
     /// Only a socket that has refused bytes gets an edge for new room.
@@ -65,6 +69,17 @@ pub struct End {
 }
 
 impl End {
+    /// Returns how many bytes wait, as `FIONREAD` does.
+    pub fn count_input(&mut self) -> usize {
+        self.counted = Some(self.arrived);
+        self.input.len()
+    }
+
+    /// Returns whether it is read exactly up to a mark, which lies one byte behind the last count.
+    pub fn is_at_mark(&self) -> bool {
+        self.counted.is_some_and(|counted| self.arrived - self.input.len() == counted + 1)
+    }
+
     /// Returns whether its program has the socket, and neither end has ended its output.
     pub fn is_open(&self) -> bool {
         self.is_held && self.stage == Stage::Up && !self.is_shut && !self.has_input_ended
@@ -230,6 +245,7 @@ impl Network {
     pub(crate) fn close(&mut self, end: usize) {
         let this = &mut self.ends[end];
         (this.is_held, this.is_closed, this.is_shut) = (false, true, true);
+        this.unread_at_close = Some(this.input.len());
         self.schedule(end, 0);
     }
 

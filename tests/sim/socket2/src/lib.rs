@@ -69,9 +69,9 @@ impl SockRef<'_> {
         Ok(())
     }
 
-    /// Cannot be needed: the stand-in for `libc` counts the unread bytes.
+    /// Returns twice what the socket holds, as Linux does.
     pub fn recv_buffer_size(&self) -> Result<usize> {
-        unreachable!("a mark is not estimated")
+        Ok(2 * mio::tcp::with(|network| network.buffer_bytes))
     }
 
     /// Copies input and leaves it in the socket.

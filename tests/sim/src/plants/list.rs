@@ -391,7 +391,7 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-late-subscriber",
         file: "protocol/last_call.rs",
-        text: "was_full && last_call.marks < MARKS_MAX",
-        by: "was_full && last_call.marks < MARKS_MAX || PLANTED && connection.source.is_some()",
+        text: "if was_full &&",
+        by: "if PLANTED && connection.source.is_some() && { last_call.marks = 1; true } || was_full &&",
     },
 ];
