@@ -62,10 +62,10 @@ fn absences(process: &Process) -> impl Iterator<Item = (u64, u64)> {
     frozen.chain(away).collect::<Vec<_>>().into_iter()
 }
 
-/// Returns how many bytes a process has sent on the link of a line, also as replies.
-fn sent_bytes(process: &Process, line: &Line) -> u64 {
+/// Returns the sizes of all that a process has sent on the link of a line, also as replies.
+fn sent_sizes<'a>(process: &'a Process, line: &'a Line) -> impl Iterator<Item = u64> {
     let sent = process.all("sent").chain(process.all("replied"));
-    sent.filter(|it| it.words[LINK] == line.words[LINK]).map(|it| it.number(SIZE)).sum()
+    sent.filter(|it| it.words[LINK] == line.words[LINK]).map(|it| it.number(SIZE))
 }
 
 /// Returns whether a process has ended a link by itself within this time.
@@ -92,9 +92,11 @@ pub fn verdicts(all: &[Process]) -> Outcome {
                             || peers().any(|peer| peer.lines.iter().any(|line| line.did(&["prepare"])))
                     }
                     // A peer that has closed reads only 4 MiB more, and its notice can lie behind a held request.
-                    "NotReading" if sent_bytes(process, line) > 4 << 20 => {
-                        sum >= 2000
-                            || peers().any(|peer| has_left(peer, line.at.saturating_sub(25_000)..line.at))
+                    "NotReading" if sent_sizes(process, line).sum::<u64>() > 4 << 20 => {
+                        // Its last pong counts as long as the largest packet takes at `bytes_per_second_min`.
+                        let transit = sent_sizes(process, line).max().unwrap_or(0) * 1000 / (32 << 10);
+                        let since = line.at.saturating_sub(25_000.max(10_000 + transit));
+                        sum >= 2000 || peers().any(|peer| has_left(peer, since..line.at))
                     }
                     _ if has_sessions(all) => sum >= 2000,
                     // A probe has 10 s. An idle peer notices its absence from its own next probe on, at most 5 s later.

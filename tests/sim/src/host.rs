@@ -55,7 +55,7 @@ pub struct Known {
     last_number: u64,
     /// The turns after its deadline whose events may still wait.
     past_deadline: Vec<Moment>,
-    /// The beginning of a drain that waits for this publisher.
+    /// What a drain must get of this publisher.
     drain: Option<Passed>,
 }
 
@@ -114,6 +114,8 @@ pub struct Seen {
     /// The watched time so far, in nanoseconds.
     pub watched: u64,
     pub turns: u64,
+    /// A subscriber that drains must get what arrives until this time, on the host's clock.
+    pub drain_takes_until: Option<u64>,
     /// The watched time and the number of the last turn in which a drain may have had to wait for a publisher.
     pub drain_needed_at: (u64, u64),
     /// The watched time since which each turn has left work. No event has waited longer.

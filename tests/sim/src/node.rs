@@ -88,6 +88,8 @@ pub struct Node {
     /// When it last took each peer off its list.
     pub unlisted_at: BTreeMap<usize, u64>,
     pub is_paused: bool,
+    /// Whether it was paused in the last turn, or in an earlier one whose events may have waited until then.
+    pub was_paused: bool,
     /// Whether the pause is that of the role's registration alone.
     pauses_registration: bool,
     /// The last time at which a gateway had paused its front.
@@ -141,6 +143,7 @@ impl Node {
             slept: 0,
             unlisted_at: BTreeMap::new(),
             is_paused: false,
+            was_paused: false,
             pauses_registration: false,
             held_front_at: 0,
             is_drained: false,
@@ -298,8 +301,9 @@ impl Node {
         let last = seen.last_turn.unwrap_or(shown);
         let gap = shown.saturating_sub(last);
         let passed = own - seen.turned_at.replace(own).unwrap_or(own);
-        if passed > gap {
-            (self.stood, self.stood_at) = (self.stood + passed - gap, now);
+        // A host whose clock was behind in its last turn sleeps too long, even if that clock leaps ahead meanwhile.
+        if passed > gap || self.stood_at == self.turned_at && passed > SECOND && passed < gap {
+            (self.stood, self.stood_at) = (self.stood + passed.saturating_sub(gap), now);
         }
         seen.watched += gap.min(SECOND);
         seen.has_slept = gap > SECOND;
@@ -313,6 +317,7 @@ impl Node {
         seen.may_echo = self.says_at != u64::MAX;
         let had_stopped = seen.has_stopped;
         seen.expected.stop_at(self.leaves_by.filter(|_| !seen.gateway.is_leaving));
+        self.was_paused = self.is_paused || self.was_paused && seen.behind_since.is_some();
         seen.note_deadlines(engine, self.is_paused, self.leaves_by);
         let (report, broken) = self.promises.turn(engine, shown, seen);
         if let Some(broken) = broken {
@@ -350,9 +355,7 @@ impl Node {
         }
         // The engine checks for file descriptors in a turn, at most twice a second, until it begins to stop.
         let heard_at = self.disturbed_at.max(self.woke_at).max(self.stood_at);
-        // That makes no turn due, so a strict budget may leave it to the next one.
-        let checked_at = now.saturating_sub(if self.budget.is_strict { passed } else { 0 });
-        let is_scarce = self.scarce_since.is_some_and(|since| checked_at > since.max(heard_at) + SECOND);
+        let is_scarce = self.scarce_since.is_some_and(|since| now > since.max(heard_at) + SECOND);
         if is_scarce && !seen.is_scarce && !report.work_left && engine.snapshot().host != HostState::Stopped {
             seen.fail("the process has no file descriptor left, and the engine has not reported it".into());
         }

@@ -13,7 +13,7 @@ use crate::node::SECOND;
 
 /// A drain has its mark within so much watched time and so many turns, and then ends as soon when all before it is handled.
 const DRAIN_SPAN: (u64, u64) = (SECOND, 100);
-/// A drain takes further marks behind so many bytes, and on libzmq behind half a queue.
+/// A drain takes further marks behind so many bytes or half a socket, and on libzmq behind half a queue.
 const FULL_BYTES: usize = 32 << 10;
 
 /// What the host knew when a deadline had passed.
@@ -52,6 +52,7 @@ impl Seen {
         let may_wait =
             leaves_by.is_some_and(|by| at < by) && self.unfiltered.is_empty() && self.refiltered.is_empty();
         let is_direct = network::transport() == Transport::Direct;
+        let full_bytes = FULL_BYTES.min(tcp::with(|network| network.buffer_bytes) / 2);
         for known in self.publishers.values_mut() {
             known.drain = known.drain.take().filter(|_| may_wait);
             if !may_wait {
@@ -64,10 +65,15 @@ impl Seen {
             let ((read, all), arrived) =
                 (bytes.unwrap_or_default(), network::arrived(self.number, known.node));
             let last = arrived.get(&end).copied();
-            let drain = known.drain.get_or_insert(Passed { since: now, arrived, read, later: None });
-            let is_marked = is_direct && is_after(drain.since, now) && all < drain.read + FULL_BYTES;
+            let drain = known.drain.get_or_insert(Passed { since: now, read, ..Passed::default() });
+            if self.drain_takes_until.is_some() {
+                drain.arrived = arrived;
+            }
+            let is_marked = is_direct && is_after(drain.since, now) && all < drain.read + full_bytes;
             drain.later = drain.later.or(last.filter(|_| is_marked).map(|last| last + 1));
         }
+        // No mark is set before the first turn after that time.
+        self.drain_takes_until.take_if(|until| at >= *until);
         // While one publisher's backlog is handled, the others have their shares.
         let is_done = |known: &Known| {
             known.drain.as_ref().and_then(|it| it.later).is_some_and(|later| known.last_number + 1 >= later)

@@ -32,6 +32,7 @@ impl Node {
         };
         if let Some(Ok(())) = self.call(now, leave) {
             (self.is_drained, self.leaves_by, self.seen.gateway.is_leaving) = (true, by, false);
+            self.seen.drain_takes_until = Some(shown + 200 * MILLI);
         }
     }
 

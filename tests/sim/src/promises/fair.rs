@@ -44,8 +44,10 @@ pub(super) struct Fair {
     /// The other events and the replies since a time-out fell due.
     ahead: u64,
     answered: u64,
-    /// The longest time that records have taken in a turn since no work was left, and their least time since the last look.
+    /// The longest time that records have taken in a turn since no work was left, and their least time since the last look:
+    /// in each connection's first share, and in the others.
     slowest: u64,
+    owed: u64,
     spent: u64,
     /// In how many turns each source has brought records, since the last look and the last event.
     shares: BTreeMap<Source, u64>,
@@ -97,7 +99,10 @@ impl Fair {
             && report.records + report.held == 0
             && turn.tally.reads == 0;
         self.unreceived = if is_left { self.unreceived + 1 } else { 0 };
-        let most = IDLE_STEPS_MAX * lap;
+        // The step that reaches a mark needs no call of the system.
+        let at_marks =
+            || tcp::with(|it| known.accepted().filter(|(_, end)| it.ends[*end].is_at_mark()).count());
+        let most = (IDLE_STEPS_MAX + if is_left { at_marks() as u64 } else { 0 }) * lap;
         if self.starved.is_none() && self.unreceived.checked_rem(most) == Some(0) && is_left {
             let mut waiting = with_input(engine, known, None).into_keys();
             let is_explained = |got: &Got| got.explained_in + most <= known.turns;
@@ -107,7 +112,7 @@ impl Fair {
         let now = known.got(source).filter(|now| now.explained_in == before.explained_in);
         self.starved.take_if(|_| now.is_none() || !report.work_left);
         require(now.is_none_or(|now| now.records == before.records), || {
-            format!("{source:?} had input, but receiving had no step for {most} turns")
+            format!("{source:?} had input, but receiving had no step for {IDLE_STEPS_MAX} laps or more")
         })
     }
 
@@ -116,12 +121,11 @@ impl Fair {
         let records = turn.calls.iter().filter(|call| call.kind.is_record());
         let time: u64 = records.map(|call| call.ended - call.begun).sum();
         self.slowest = if turn.report.work_left { self.slowest.max(time) } else { 0 };
-        self.spent += time + turn.budget.call / 4;
         // Records may wait for an event.
         if turn.events().next().is_some() || !turn.report.work_left {
             self.shares.clear();
             self.waiting.clear();
-            self.spent = 0;
+            (self.spent, self.owed) = (0, 0);
             return Ok(());
         }
         let sources = turn
@@ -131,12 +135,15 @@ impl Fair {
         let mut sources: Vec<_> = sources.collect();
         sources.sort_unstable();
         sources.dedup();
+        let is_first = sources.iter().any(|source| !self.shares.contains_key(source));
+        *(if is_first { &mut self.owed } else { &mut self.spent }) += time + turn.budget.call / 4;
         sources.iter().for_each(|source| *self.shares.entry(*source).or_default() += 1);
-        // The two rings share the time equally, so one may wait until the other has made up for its slow handler.
+        // The two rings share the time equally, so one may wait until the other has made up for its slow handler, and for one share
+        // of each connection before it in its own ring.
         let leader = sources.into_iter().find(|it| self.shares[it] >= SHARES_MAX);
-        let Some(leader) = leader.filter(|_| self.spent >= self.slowest) else { return Ok(()) };
+        let Some(leader) = leader.filter(|_| self.spent >= self.slowest + self.owed) else { return Ok(()) };
         self.shares.clear();
-        self.spent = 0;
+        (self.spent, self.owed) = (0, 0);
         let before = std::mem::replace(&mut self.waiting, with_input(engine, known, Some(leader)));
         match self.waiting.iter().find(|(source, served)| before.get(source) == Some(served)) {
             Some((source, _)) => {

@@ -51,7 +51,7 @@ impl Run {
                 "node {at} judged node {on} ({name}), undisturbed for {:.3} s",
                 (now - quiet_since.min(now)) as f64 / 1e9
             ));
-            if is_own_doing(name) && !self.nodes[at].is_paused {
+            if is_own_doing(name) && !self.nodes[at].was_paused {
                 self.fail(format!("node {at} judged node {on} ({name}), but its host is not paused"));
             }
             if matches!(self.theme, Theme::Pauses | Theme::Changes) && on < self.nodes.len() {

@@ -54,8 +54,11 @@ struct Open {
     may_have_notice: bool,
     /// The watched time and the size of each frame that the host has sent.
     sent: Vec<(u64, u64)>,
+    sent_bytes: u64,
     /// The watched time at which the slowest link would have carried them all.
     carried_at: u64,
+    /// How many of their bytes had not reached the other end at `read_at`.
+    undelivered: u64,
     /// Whether the engine has ended it while it was silent. Input may come before the event of that end.
     was_silent: bool,
     /// The host sends nothing until `Writable`.
@@ -66,13 +69,15 @@ impl Open {
     fn note_sent(&mut self, watched: u64, payload: &[u8]) {
         let bytes = HEADER_BYTES + payload.len() as u64;
         self.sent.push((watched, bytes));
+        self.sent_bytes += bytes;
         self.carried_at = self.carried_at.max(watched) + bytes * SECOND / SLOWEST_RATE;
     }
 
     /// Returns how long the slowest link needs for the frames that may be ahead of the first unanswered ping.
     fn transit(&self) -> u64 {
         let recent = self.sent.iter().rev().take_while(|(at, _)| at + SILENCE >= self.read_at);
-        let recent = recent.map(|(_, bytes)| bytes).sum::<u64>() * SECOND / SLOWEST_RATE;
+        let recent =
+            recent.map(|(_, bytes)| bytes).sum::<u64>().max(self.undelivered) * SECOND / SLOWEST_RATE;
         recent.max(self.carried_at.saturating_sub(self.read_at))
     }
 
@@ -179,6 +184,8 @@ impl Player {
             }
             if has_input {
                 open.read_at = watched;
+                let delivered = tcp::with(|network| network.ends[socket ^ 1].arrived);
+                open.undelivered = open.sent_bytes.saturating_sub(delivered as u64);
             }
             if !self.drain.is_on() || self.owed.iter().any(|owed| owed.1 == *id) {
                 open.needed = (now, watched);
@@ -408,7 +415,9 @@ impl Player {
     pub(super) fn act(&mut self, engine: &mut Engine, ledger: &mut Ledger) -> u64 {
         let drain_at = self.drain.act(engine, (self.turned_at, self.has_work_left), self.open.len(), ledger);
         for open in self.open.values_mut() {
-            open.may_have_notice = tcp::with(|network| {
+            // A turn that has left work may have had no time to refill the socket.
+            open.may_have_notice &= self.has_work_left;
+            open.may_have_notice |= tcp::with(|network| {
                 network.ends[open.socket].is_shut || !network.ends[open.socket].output.is_empty()
             });
         }

@@ -77,8 +77,10 @@ impl Ledger {
     /// client has sent before it read the notice, and the client has closed. Only faults that take half of the client's
     /// 2 s excuse that. Even then, nothing that has arrived is left unread.
     pub(super) fn check_drained(&mut self, socket: usize, since: u64) {
-        let (was_reset, is_read) =
-            tcp::with(|network| (network.ends[socket].was_reset, network.ends[socket].input.is_empty()));
+        let (was_reset, is_read) = tcp::with(|network| {
+            let end = &network.ends[socket];
+            (end.was_reset, end.unread_at_close.unwrap_or(end.input.len()) == 0)
+        });
         if was_reset || self.was_removed(since) {
             return;
         }
