@@ -165,7 +165,9 @@ pub(crate) fn first_due(core: &mut Core) -> Due {
         TABLE.iter().find(|row| core.schedule.misses(row.task, (row.need)(core))).map(|it| it.task),
         None
     );
-    match core.schedule.first_due {
+    // After `Event::Stopped` no timer is left (contract §7). The last sockets then end in a wait, or when the engine is dropped.
+    let has_timers = is_running(core) || core.host.undone.is_some();
+    match core.schedule.first_due.filter(|(_, reason)| has_timers || *reason == DueReason::WorkLeft) {
         Some((_, DueReason::WorkLeft)) => Some((now(core), DueReason::WorkLeft)),
         Some(due) if due.0 < now(core) => Some(due),
         _ if core.io.has_input() => Some((now(core), DueReason::WorkLeft)),
@@ -196,12 +198,10 @@ fn links(core: &Core) -> Need {
     Need::NONE.passing(core.io.has_discarded(), false).or_work(core.io.has_steps())
 }
 
-/// The time of a closed link is real, so it is converted anew in each turn. After `Event::Stopped` no timer is left (contract §7).
-/// The last sockets then end in a wait, or when the engine is dropped.
+/// The time of a closed link is real, so it is converted anew in each turn.
 fn closed_links(core: &Core) -> Need {
     let at = core.io.closes_at().map(|at| now(core).plus(at.since(core.schedule.polled_at)));
-    let has_timers = is_running(core) || core.host.undone.is_some();
-    Need::timer(DueReason::Closing, at).due_only_if(has_timers).watching(at.is_some())
+    Need::timer(DueReason::Closing, at).watching(at.is_some())
 }
 
 fn ports(core: &Core) -> Need {

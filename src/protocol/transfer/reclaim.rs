@@ -7,7 +7,6 @@ use crate::collections::worklist::SCANNED_MAX;
 use crate::flow::Control;
 use crate::state::Core;
 use crate::state::schedule::{DueReason, Need};
-use crate::wire::HostState::Stopped;
 
 /// How often the engine searches, while there is anything to take back.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -47,9 +46,9 @@ pub(crate) fn ask_idle_senders(core: &mut Core) {
     }
 }
 
-/// Returns when [`free_buffers`] has work. A stopped engine has no timer, so what its last sockets give back goes when it is dropped.
-pub(crate) fn need_of_buffers(Core { io, sending, watch, host, .. }: &Core) -> Need {
-    let at = (io.shared.has_excess() && host.state != Stopped).then(|| sending.trimmed_at.plus(INTERVAL));
+/// Returns when [`free_buffers`] has work.
+pub(crate) fn need_of_buffers(Core { io, sending, watch, .. }: &Core) -> Need {
+    let at = io.shared.has_excess().then(|| sending.trimmed_at.plus(INTERVAL));
     Need::timer(DueReason::Reclaim, io.shared.pool.has_discarded().then(|| watch.moment().now).or(at))
 }
 

@@ -27,6 +27,18 @@ fn until_filters(node: &mut Node, filters: &[usize]) {
     until(&mut [node], "the filters", |nodes| subscribers(nodes[0]).iter().map(|it| &it.filters).eq(filters));
 }
 
+/// Contract §7: no timer remains after a stop.
+#[test]
+fn a_publisher_that_stops_while_it_waits_for_filters_has_no_turn_due() {
+    let (mut node, at) = publisher(|it| it);
+    let wire = Wire::met(&mut node, &at, "SUB");
+    until_filters(&mut node, &[0]);
+    drop(wire);
+    node.engine.stop(&mut node.inbox);
+    wakeful_testkit::settle(&mut [&mut node]);
+    assert_eq!(node.engine.next_due(), None);
+}
+
 #[test]
 fn each_record_is_either_delivered_or_counted_as_dropped_for_each_subscriber() {
     const RECORDS: usize = 3000;
