@@ -65,6 +65,11 @@ impl Framed {
         &self.bytes()[self.message.encoded - self.message.last..]
     }
 
+    /// Returns whether the record is small, or may stay in its read buffer.
+    pub(super) fn waits_cheaply(&self, pool: &mut Pool) -> bool {
+        self.message.encoded < KEPT_BYTES_MIN || self.buffer.as_ref().is_some_and(|it| pool.lets_wait(it))
+    }
+
     /// Copies the record out of the read buffer, unless it fills a good part of it.
     pub(super) fn set_aside(&mut self, pool: &mut Pool) {
         let Self { buffer, at, own, message, .. } = self;

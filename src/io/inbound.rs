@@ -263,8 +263,12 @@ impl Inbound {
     }
 
     /// Returns whether copies take much less memory. A small frame keeps a whole read buffer alive. And the packs of the direct transport
-    /// have all sizes, so spare buffers would fit them badly.
-    pub(crate) fn is_worth_copying(&self) -> bool {
+    /// have all sizes, so spare buffers would fit them badly. A frame that `is_alone` in its hold is mostly handled soon, so it stays
+    /// whole unless that needs such a buffer.
+    pub(crate) fn is_worth_copying(&self, is_alone: bool, pool: &mut Pool) -> bool {
+        if is_alone && self.framed.as_ref().is_none_or(|framed| framed.waits_cheaply(pool)) {
+            return false;
+        }
         let record = self.content();
         let is_small = record.bytes < record.parts.len().max(1) * COPIES_BYTES / 2;
         is_small && !record.is_truncated && u16::try_from(record.head.len()).is_ok()

@@ -351,7 +351,7 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
         calls.deadlines.note_held(window.place() + window.held(), window.place(), now);
     }
     let load = load_of(records.inbound.left());
-    if !(has_credit && core.rotation.has_held(account) && records.inbound.is_worth_copying()) {
+    if !(has_credit && records.inbound.is_worth_copying(!core.rotation.has_held(account), core.io.pool())) {
         return drop(core.rotation.hold_piece(offered, records.take(core.io.pool()), load));
     }
     let mut left = load.records;

@@ -63,6 +63,21 @@ fn handle(inbound: &mut Inbound, most: usize, expected: &mut VecDeque<Parts>) ->
     true
 }
 
+/// A buffer of its own would stay as a spare for each sender, which no later copy fits.
+#[test]
+fn of_the_large_packs_that_begin_a_hold_only_one_stays_whole() {
+    with_seeds(5, |dice, _| {
+        let mut pool = Pool::default();
+        let mut packs = [(); 3].map(|()| Inbound::default());
+        for pack in &mut packs {
+            while receive(dice, &mut pool, pack).len() < 2
+                || !(8 << 10..120 << 10).contains(&pack.left().bytes)
+            {}
+        }
+        assert_eq!(packs.each_ref().map(|pack| pack.is_worth_copying(true, &mut pool)), [false, true, true]);
+    });
+}
+
 #[test]
 fn held_records_stay_whole_and_in_order_wherever_a_pack_is_left_or_copied() {
     with_seeds(20, |dice, _| {
@@ -74,7 +89,7 @@ fn held_records_stay_whole_and_in_order_wherever_a_pack_is_left_or_copied() {
                 if held.is_empty() && !handle(&mut records.inbound, dice.below(3), &mut expected) {
                     continue;
                 }
-                if dice.below(4) == 0 || !records.inbound.is_worth_copying() {
+                if dice.below(4) == 0 || !records.inbound.is_worth_copying(held.is_empty(), &mut pool) {
                     held.push_back(records.take(&mut pool));
                     continue;
                 }
