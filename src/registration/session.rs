@@ -157,8 +157,8 @@ impl SessionListener {
     /// A frame above 1 KiB must reserve its whole length before the engine reads the rest of it. If there is no
     /// room, the frame waits in the kernel, and that wait does not count towards the session's time-outs. Smaller
     /// frames go first, but only one budget of them can overtake a waiting frame. A client that stops in the middle of a frame
-    /// keeps its reservation until it is closed as silent, or at [`frame_time_max`](Self::frame_time_max). So each budget of
-    /// such clients adds that time to the wait of the others.
+    /// keeps its reservation until it is closed as silent, or at [`frame_time_max`](Self::frame_time_max). So whenever
+    /// such clients fill the budget, the others wait that long.
     ///
     /// The budget excludes 1 KiB for each session, the last frame of a session that has ended, HTTP upgrade
     /// requests and TLS buffers. `input_memory` in a snapshot shows how much is reserved.
@@ -297,9 +297,9 @@ macro_rules! limits {
 
             /// Sets the watched time in which a frame must be whole. Default 10 s, 10 ms to a day.
             ///
-            /// A full socket holds the sender up. So the engine then checks the session's input with each ping or every second one,
-            /// and closes it once two checks together have found less than 32 KiB, or a quarter of a smaller receive buffer. The first
-            /// check may count earlier input.
+            /// A full socket holds the sender up. So after that time the engine checks the input with each ping or every second one,
+            /// and closes the session once two checks together have found less than 32 KiB, or a quarter of a smaller receive buffer.
+            /// The first check may count earlier input.
             pub fn frame_time_max(mut self, time: Duration) -> Self {
                 self.limits.frame_time_max = time;
                 self

@@ -415,7 +415,8 @@ pub struct FlowStatus {
     pub in_flight: u64,
     /// What was accepted, and waits for credit or for the transport.
     pub queued: u64,
-    /// How much this host holds for the peer at most. In a mesh, this is the sum of the windows of both lanes.
+    /// The window that this host now grants the peer; in a mesh, the sum of both lanes. After it has shrunk, `unhandled` can
+    /// exceed it, because earlier grants stay valid.
     pub receive_window: u64,
     /// What was received, and is not handled yet.
     pub unhandled: u64,

@@ -75,7 +75,7 @@ calls!(
     }
 
     /// Sends a request of 1 to 255 parts to one peer. The request ends exactly once, with
-    /// [`Event::Completed`](crate::Event::Completed), at the latest when `timeout` of clock time is over and a turn has time for it.
+    /// [`Event::Completed`](crate::Event::Completed). It times out when `timeout` of clock time is over and a turn has time for it.
     ///
     /// A reply that is only waiting for this host is not late. So before a request times out, the engine reads
     /// what has arrived on its connection, and delivers the replies among it, with the messages ahead of them.

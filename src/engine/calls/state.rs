@@ -98,8 +98,8 @@ calls!(
     ///
     /// A full socket may hold back earlier records, of a peer or of a publisher. So the engine reads on in steps, while each
     /// brings 32 KiB. On the direct transport a quarter of the receive buffer is enough, and on libzmq half of the connection's
-    /// queue. A step lasts 50 ms, and at least one turn. There are at most 32, and none after 100,000 records. A fast sender
-    /// therefore prolongs the drain by about 2 s or 32 turns, and by the time that the host needs for those records. What a sender
+    /// queue. A step lasts 50 ms, and at least one turn. There are at most 32, and none after 100,000 records. A sender of about
+    /// 500 KB/s or more therefore prolongs the drain by 2 s or 32 turns, and by the time that the host needs for those records. What it
     /// still has then is lost, and no gap reports it. A round trip above 50 ms can end the steps early. So handle a long backlog
     /// before you drain, and set a deadline that you can afford to reach.
     ///
