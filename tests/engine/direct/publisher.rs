@@ -35,7 +35,6 @@ fn a_publisher_that_stops_while_it_waits_for_filters_has_no_turn_due() {
     until_filters(&mut node, &[0]);
     drop(wire);
     node.engine.stop(&mut node.inbox);
-    wakeful_testkit::settle(&mut [&mut node]);
     assert_eq!(node.engine.next_due(), None);
 }
 
