@@ -9,7 +9,7 @@ use crate::wire::credit::PACK_BYTES_MAX;
 use crate::wire::zmtp::{self, Message};
 
 /// Bytes that fill less than this part of a buffer are copied before they wait, so that they keep no large buffer
-/// alive. So is every frame that credit allows, because a window must bound the memory.
+/// alive. So is every frame up to the size of a pack, so that a window bounds its memory closely.
 pub(super) const BUFFER_PARTS: usize = 4;
 
 /// Fewer bytes are always copied, because that costs less than another buffer for the next read.
