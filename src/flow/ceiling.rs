@@ -62,7 +62,7 @@ impl CeilingWatch {
         let (began, before) = self.began;
         let (took, cost) = (now.since(began), carried.cost - before.cost);
         let (frames, records) = (carried.frames - before.frames, carried.records - before.records);
-        if took < PERIOD {
+        if took < PERIOD.max(round_trip * CYCLES_MIN) {
             return false;
         }
         let trips = took.as_nanos().checked_div(round_trip.as_nanos()).unwrap_or(0) as u64;

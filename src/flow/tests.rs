@@ -60,7 +60,6 @@ struct Link {
     accepted: u64,
     wire: VecDeque<Frame>,
     slots: usize,
-    round_trip: Duration,
     is_grant_due: bool,
     /// The credit that the sender has released, and the number of frames on the wire before that record.
     released: Option<(u64, usize)>,
@@ -84,7 +83,6 @@ impl Link {
             accepted: 0,
             wire: VecDeque::new(),
             slots: usize::MAX,
-            round_trip: Duration::ZERO,
             is_grant_due: false,
             released: None,
         }
@@ -188,7 +186,7 @@ impl Link {
     fn grant(&mut self) -> Option<Grant> {
         std::mem::take(&mut self.is_grant_due).then(|| {
             let (limit, consumed) = self.window.grant(&self.watch.moment(), false, &mut self.budget);
-            self.window.watch_ceiling(self.watch.moment().now, self.round_trip, (0, u64::MAX));
+            self.window.watch_ceiling(self.watch.moment().now, (0, u64::MAX));
             Grant { limit, consumed, ..Grant::default() }
         })
     }
@@ -222,6 +220,7 @@ impl Link {
         let size =
             |frame: &Frame| frame.iter().map(|record| cost(record) - credit::RECORD_CHARGE).sum::<u64>();
         let (mut frames, mut grants) = (VecDeque::new(), VecDeque::new());
+        self.window.note_round_trip(MILLI * round_trip as u32);
         let (mut free_at, mut carried, mut wait_max) = (0, 0, 0);
         for now in 0..millis {
             self.pass(MILLI);
@@ -302,6 +301,25 @@ fn a_window_fills_a_link_of_100_mbit_with_a_round_trip_of_50_ms() {
     for bytes in [1_000, 256 << 10] {
         let (percent, wait) = Link::new(true).flood(bytes, 12_500, 50, 1_500);
         assert!(percent >= 80 && wait < 1_000, "{bytes} B: {percent} %, {wait} ms");
+    }
+}
+
+#[test]
+fn a_long_link_carries_most_of_the_largest_window_in_each_round_trip() {
+    for (bytes, round_trip) in [(1_000, 400), (64 << 10, 600), (256 << 10, 400), (20_000, 1_500)] {
+        let mut link = Link::new(true);
+        // The window can fill half of this link.
+        let rate = 2 * u64::from(link.window.ceiling) / round_trip;
+        let (percent, _) = link.flood(bytes, rate, round_trip, 30 * round_trip);
+        assert!(percent >= 40 && link.window.is_limited, "{bytes} B at {round_trip} ms: {percent} %");
+    }
+}
+
+#[test]
+fn a_probe_and_its_answer_pass_a_link_that_is_both_slow_and_long_in_time() {
+    for (rate, round_trip) in [(30, 600), (100, 600), (40, 2_000), (100, 2_000), (60, 3_000)] {
+        let (_, wait) = Link::new(true).flood(1_000, rate, round_trip, 60_000);
+        assert!(wait + round_trip < 7_000, "{rate} KB/s at {round_trip} ms: {wait} ms");
     }
 }
 
@@ -395,7 +413,6 @@ fn a_ceiling_counts_as_the_limit_only_if_the_link_has_room() {
         [(125_000, 50, true), (12_500, 2, false), (12_500, 30, false)]
     {
         let mut link = Link::new(true);
-        link.round_trip = MILLI * round_trip;
         link.flood(20_000, bytes_a_milli, round_trip.into(), 4_000);
         assert_eq!(link.window.is_limited, is_limited, "{bytes_a_milli} KB/s, {round_trip} ms");
     }

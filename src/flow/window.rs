@@ -1,7 +1,7 @@
 //! The receiver's side of credit: how much it has promised to hold.
 //!
 //! A probe waits behind at most one window of data. So a window follows the rate at which it is consumed, and
-//! holds about a second of traffic at most, whether the link or the handler sets that rate.
+//! holds about a second of traffic besides what its round trip needs, whether the link or the handler sets that rate.
 
 use std::time::Duration;
 
@@ -11,10 +11,12 @@ use crate::clock::{ClockTime, Moment, WATCH_STEP};
 use crate::wire::credit::{CLOSING_ALLOWANCE, FRAME_CHARGE, WINDOW_MIN};
 
 const SIZE_MIN: u64 = WINDOW_MIN as u64;
-/// A window doubles if all of it was consumed within this time. The gap before the turn does not count.
+/// A window doubles if all of it was consumed within this time. The wait for the sender to get its credit does not count.
 const GROW_WITHIN: Duration = Duration::from_millis(500);
 /// A window halves if consuming it took longer than this.
 const SHRINK_AFTER: Duration = Duration::from_millis(1_500);
+/// A longer round trip counts as this one, so that a probe still passes the window in time.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 
 /// Why a frame is not held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +36,8 @@ pub(crate) struct Window {
     size: u64,
     pub(crate) ceiling: u32,
     pub(crate) credit_kind: CreditKind,
+    /// The shortest round trip of a probe to the peer: the delay of the link without a queue.
+    round_trip: Option<Duration>,
     limit: u64,
     received: u64,
     consumed: u64,
@@ -64,6 +68,7 @@ impl Window {
             size: SIZE_MIN,
             ceiling: WINDOW_MIN,
             credit_kind: CreditKind::Lasting,
+            round_trip: None,
             limit: 0,
             received: 0,
             consumed: 0,
@@ -83,6 +88,10 @@ impl Window {
     /// Sets the first limit, which the admission announces.
     pub(crate) fn open(&mut self, limit: u32, now: ClockTime) {
         (self.limit, self.epoch, self.used) = (limit.into(), (now, 0), (now, 0));
+    }
+
+    pub(crate) fn note_round_trip(&mut self, trip: Duration) {
+        self.round_trip = Some(trip.min(self.round_trip.unwrap_or(ROUND_TRIP_MAX)));
     }
 
     /// Counts a frame that was read.
@@ -135,7 +144,9 @@ impl Window {
 
     fn resize(&mut self, moment: &Moment, budget: &Budget) {
         let (began, consumed) = self.epoch;
-        let took = moment.now.since(began).saturating_sub(moment.gap().min(WATCH_STEP));
+        // A round trip includes a gap between turns, so only the longer of the two is taken off.
+        let idle = moment.gap().min(WATCH_STEP).max(self.round_trip.unwrap_or_default());
+        let took = moment.now.since(began).saturating_sub(idle);
         let wanted = if took > SHRINK_AFTER {
             SIZE_MIN.max(self.size / 2)
         } else if self.consumed - consumed < self.size * 3 / 4 {
@@ -150,19 +161,14 @@ impl Window {
     }
 
     /// Notes that a grant has left. Returns true once, when the ceiling has limited the connection for seconds.
-    pub(crate) fn watch_ceiling(
-        &mut self,
-        now: ClockTime,
-        round_trip: Duration,
-        (steps, records): (u64, u64),
-    ) -> bool {
+    pub(crate) fn watch_ceiling(&mut self, now: ClockTime, (steps, records): (u64, u64)) -> bool {
         if self.is_limited || self.size < self.ceiling.into() {
             self.at_ceiling = None;
             return false;
         }
         let carried = Carried { cost: self.consumed, frames: self.overhead / FRAME_CHARGE, records, steps };
         let watch = self.at_ceiling.get_or_insert_with(|| CeilingWatch::new(now, carried));
-        self.is_limited = watch.note(now, carried, self.size, round_trip);
+        self.is_limited = watch.note(now, carried, self.size, self.round_trip.unwrap_or_default());
         self.is_limited
     }
 

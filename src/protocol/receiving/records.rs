@@ -487,6 +487,9 @@ fn answered(core: &mut Core, index: ConnectionIx, id: u64) {
         (connection.calls.has_missed, connection.calls.timed_out) = (false, 0);
         if let Some(trip) = trip {
             core.topologies.get_mut(topology).totals.round_trips.add(nanos(trip));
+            for lane in core.table.pair(index) {
+                core.table.get_mut(lane).into_iter().for_each(|it| it.window.note_round_trip(trip));
+            }
         }
         replacement::refuse_held(core, held);
     } else {

@@ -269,8 +269,6 @@ pub(crate) fn note_room(core: &mut Core, index: ConnectionIx) {
 /// Follows a window after each grant: lists it if it has grown, and tells the host if its ceiling is too low.
 fn note_granted(core: &mut Core, index: ConnectionIx) {
     let now = core.watch.moment().now;
-    let application = core.table.get(core.table.application_lane_of(index));
-    let round_trip = application.and_then(|it| it.round_trips.shortest).unwrap_or_default();
     let Some(connection) = core.table.get_mut(index) else { return };
     if connection.may_have_unused_credit() && !std::mem::replace(&mut connection.listed.grown, true) {
         if core.sending.grown.is_empty() {
@@ -278,7 +276,7 @@ fn note_granted(core: &mut Core, index: ConnectionIx) {
         }
         core.sending.grown.push(connection.id);
     }
-    if connection.window.watch_ceiling(now, round_trip, (core.sending.steps.count, connection.ledger.read)) {
+    if connection.window.watch_ceiling(now, (core.sending.steps.count, connection.ledger.read)) {
         let (name, bytes) = (&core.topologies.get(connection.topology).name, connection.window.ceiling);
         let application = core.table.get(core.table.application_lane_of(index));
         let Some(peer) = application.and_then(|it| Some(it.peer.as_ref()?.rid())) else { return };

@@ -1,5 +1,5 @@
 //! The records sent on a connection, and the round trips of its probes. Snapshots, metrics and the log read
-//! this; the engine itself never does.
+//! this. The engine itself only sizes its windows by the round trips.
 
 use std::time::Duration;
 
@@ -57,8 +57,6 @@ pub(crate) struct RoundTrips {
     asked: Option<(u64, ClockTime)>,
     /// `None` before the first answer.
     pub(crate) measured: Option<Measured>,
-    /// The shortest so far: the delay of the link without a queue.
-    pub(crate) shortest: Option<Duration>,
 }
 
 /// The round trips so far.
@@ -84,7 +82,6 @@ impl RoundTrips {
         let (_, at) = self.asked.filter(|(asked, _)| *asked == id)?;
         self.asked = None;
         let trip = now.since(at);
-        self.shortest = Some(self.shortest.map_or(trip, |shortest| shortest.min(trip)));
         self.measured = Some(match self.measured {
             None => Measured { last: trip, smoothed: trip, worst: trip },
             Some(Measured { smoothed, worst, .. }) => {
