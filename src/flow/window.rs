@@ -174,13 +174,8 @@ impl Window {
 
     /// Returns whether the window would shrink if an idle sender were asked for its credit.
     pub(crate) fn is_reclaimable(&self) -> bool {
-        self.is_grown() && (self.has_spare_credit() || self.held() == 0)
-    }
-
-    /// Returns whether it would at least once its held records are handled.
-    pub(crate) fn is_grown(&self) -> bool {
         self.credit_kind == CreditKind::Returnable
-            && (self.has_spare_credit() || self.reserved > 0)
+            && (self.has_spare_credit() || self.reserved > 0 && self.held() == 0)
             && !(self.is_reclaiming || self.is_closing)
     }
 

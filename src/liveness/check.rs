@@ -35,8 +35,16 @@ pub(super) enum Duty {
     Beacon,
     /// Waits for a publisher's records.
     Hear,
+    /// Waits for records on a completion lane. The probes of the check at this index cause them, and both checks end together.
+    Lane(u32),
     /// Probes a connection at each grid point and waits for the answers.
     Probe(Probe),
+}
+
+impl Duty {
+    pub(super) fn is_passive(self) -> bool {
+        matches!(self, Self::Hear | Self::Lane(_))
+    }
 }
 
 /// The state of a check.
@@ -82,7 +90,7 @@ impl Check {
                 true
             }
             Duty::Probe(Probe::Owed { sent: false } | Probe::Handed { sent: false }) => false,
-            Duty::Probe(Probe::Answered) | Duty::Beacon | Duty::Hear => {
+            Duty::Probe(Probe::Answered) | Duty::Beacon | Duty::Hear | Duty::Lane(_) => {
                 self.sequence = self.sequence.wrapping_add(1).max(1);
                 false
             }
@@ -124,12 +132,13 @@ impl Check {
 
     pub(super) fn may_be_judged(&self, watched: WatchTime) -> bool {
         watched >= self.deadline.plus(self.delay)
-            && (self.duty == Duty::Hear || self.probed >= PROBES_BEFORE_VERDICT)
+            && (self.duty.is_passive() || self.probed >= PROBES_BEFORE_VERDICT)
     }
 
     pub(super) fn silence(&self, look: Look) -> Silence {
         match look {
             _ if self.duty == Duty::Hear => Silence::NoRecord,
+            _ if self.duty.is_passive() => Silence::NoCompletionLane,
             _ if self.refused => Silence::NotAskable,
             Look::Paused => Silence::NoAnswerPaused,
             Look::Unread => Silence::NoAnswerUnread,

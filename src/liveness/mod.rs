@@ -3,10 +3,11 @@
 //! record and no host. Its caller sends the probes and reports whether the transport took them. The caller
 //! also looks at the sockets and reports the results.
 //!
-//! A [`Check`] is for one of three things:
+//! A [`Check`] is for one of four things:
 //!
 //! * a connection that the engine probes and judges,
 //! * a remote publisher that the engine judges by its records,
+//! * the completion lane of a mesh pair, which it judges in the same way while the peer answers probes,
 //! * a publisher of this engine that sends beacons.
 //!
 //! Sending follows clock time. A check that sends probes or beacons sends one every 5 s from its start. These
@@ -123,6 +124,8 @@ pub enum Silence {
     NotAskable,
     /// The publisher sent no record for 15 s of watched time.
     NoRecord,
+    /// A mesh node answers probes, but its completion lane, which carries the replies, brought nothing for 15 s of watched time.
+    NoCompletionLane,
 }
 
 impl std::error::Error for Silence {}
@@ -135,6 +138,7 @@ impl fmt::Display for Silence {
             Self::NoAnswerPaused => "no answer for 15 s while this host was paused",
             Self::NotAskable => "no room for a probe in the queue to the peer",
             Self::NoRecord => "no record from the publisher for 15 s",
+            Self::NoCompletionLane => "no record on the completion lane for 15 s",
         })
     }
 }
@@ -185,6 +189,11 @@ impl Liveness {
         self.insert(owner, Duty::Hear, moment)
     }
 
+    /// Adds a check for the completion lane of a pair that became ready. The caller must end it with that of the `probes`.
+    pub(crate) fn begin_lane(&mut self, owner: u32, probes: CheckKey, moment: &Moment) -> CheckKey {
+        self.insert(owner, Duty::Lane(probes.index), moment)
+    }
+
     /// Adds a check for a publisher that this engine opened. The check's grid points count from now. The
     /// caller must send the first beacon at once.
     pub(crate) fn beacon(&mut self, owner: u32, moment: &Moment) -> CheckKey {
@@ -231,7 +240,7 @@ impl Liveness {
     pub(crate) fn probe_now(&mut self, key: CheckKey) -> Option<u64> {
         let check = self.find_mut(key)?;
         match &mut check.duty {
-            Duty::Beacon | Duty::Hear => return None,
+            Duty::Beacon | Duty::Hear | Duty::Lane(_) => return None,
             Duty::Probe(Probe::Answered) => {
                 check.probe();
                 check.duty = Duty::Probe(Probe::Taken { at_once: false });
@@ -263,10 +272,10 @@ impl Liveness {
         true
     }
 
-    /// Handles a valid record of a remote publisher.
+    /// Handles a valid record of a remote publisher, or any frame on a completion lane.
     pub(crate) fn heard(&mut self, key: CheckKey, moment: &Moment) {
         let deadline = moment.watched.plus(PEER_DEADLINE);
-        if self.find(key).is_some_and(|check| check.duty == Duty::Hear && check.deadline < deadline) {
+        if self.find(key).is_some_and(|check| check.duty.is_passive() && check.deadline < deadline) {
             self.rearm(key.index, moment);
         }
     }
@@ -301,6 +310,12 @@ impl Liveness {
     /// `look` gets the owner, and whether it goes on with a look that has [begun](Look::Begun).
     pub(crate) fn judge(&mut self, moment: &Moment, look: impl FnOnce(u32, bool) -> Look) -> Option<Due> {
         let (index, has_begun) = self.looks.next(moment.watched)?;
+        // A lane is silent, too, if no probe reaches the peer. Then only the probes may decide.
+        let is_late = |probes: u32| self.checks[probes as usize].deadline.since(moment.watched) <= LATE;
+        if matches!(self.checks[index as usize].duty, Duty::Lane(probes) if is_late(probes)) {
+            self.rearm(index, moment);
+            return None;
+        }
         let check = &mut self.checks[index as usize];
         let (owner, seen) = (check.owner, look(check.owner, has_begun));
         // The second look covers all that the first would, so only the first need not be complete.
@@ -343,7 +358,7 @@ impl Liveness {
             refused: false,
             looks: 0,
         });
-        if duty != Duty::Hear {
+        if !duty.is_passive() {
             self.grid.set(index as u32, (moment.now.plus(CHECK_INTERVAL), self.generation));
         }
         if duty != Duty::Beacon {
@@ -356,7 +371,7 @@ impl Liveness {
     pub(crate) fn standing(&self, key: CheckKey, moment: &Moment) -> Option<Standing> {
         let check = self.find(key)?;
         let asks = match check.duty {
-            Duty::Probe(Probe::Answered) | Duty::Beacon | Duty::Hear => 0,
+            Duty::Probe(Probe::Answered) | Duty::Beacon | Duty::Hear | Duty::Lane(_) => 0,
             Duty::Probe(_) => check.probed.max(1),
         };
         Some(Standing { left: check.deadline.since(moment.watched), asks })

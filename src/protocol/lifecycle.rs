@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::transfer::{credit, egress};
 use crate::flow::{Control, TransportLost};
 use crate::io::{Linger, SendRefused};
-use crate::liveness::{PEER_DEADLINE, Silence};
+use crate::liveness::{CheckKey, PEER_DEADLINE, Silence};
 use crate::logs::About;
 use crate::name::{Rid, TopologyName};
 use crate::protocol::plain::{self, Symptom};
@@ -74,6 +74,24 @@ pub(super) fn send_extra_probe(core: &mut Core, index: ConnectionIx, id: u64) {
     connection.ledger.probe_left(id, Some(1));
     if egress::send_now(core, index, &Record::LivenessProbe(probe)) == Err(SendRefused::NoRoute) {
         transport_lost(core, index);
+    }
+}
+
+/// Sends a harmless record on the completion lane of a pair. An idle lane would fail unseen, and a NAT would forget it.
+pub(super) fn keep_completion_alive(core: &mut Core, index: ConnectionIx) {
+    let Some(lane) =
+        core.table.get(index).filter(|it| it.stands()).and_then(|it| core.table.get(it.partner?))
+    else {
+        return;
+    };
+    send_control(core, lane.id.index(), if lane.has_credit() { Control::Grant } else { Control::Update });
+}
+
+/// Starts the deadline of a pair's completion lane, if the peer has promised such records.
+fn watch_completion(core: &mut Core, index: ConnectionIx, probes: CheckKey) {
+    let completion = core.table.get(index).and_then(|connection| connection.partner);
+    if let Some(lane) = completion.and_then(|it| core.table.get_mut(it)).filter(|it| it.is_watched_lane) {
+        lane.check = Some(core.liveness.begin_lane(lane.id.index().number(), probes, &core.watch.moment()));
     }
 }
 
@@ -285,6 +303,7 @@ fn make_ready(core: &mut Core, index: ConnectionIx) {
     }
     core.explain(index, HostEvent::Ready(peer));
     emit_state(core, index, HostState::Serving);
+    watch_completion(core, index, key);
     send_probe(core, index, id);
 }
 
@@ -513,10 +532,12 @@ pub(crate) fn reject(core: &mut Core, index: ConnectionIx, reason: RejectReason)
     }
 }
 
-/// Stops the probes and the deadline of a connection.
+/// Stops the probes and the deadlines of a connection and its pair.
 fn withdraw(core: &mut Core, index: ConnectionIx) {
-    if let Some(key) = core.table.get_mut(index).and_then(|connection| connection.check.take()) {
-        core.liveness.end(key);
+    for lane in core.table.pair(index) {
+        if let Some(key) = core.table.get_mut(lane).and_then(|connection| connection.check.take()) {
+            core.liveness.end(key);
+        }
     }
 }
 
@@ -530,10 +551,10 @@ pub(crate) fn close(core: &mut Core, index: ConnectionIx) {
     end(core, index, End::Lost(LostReason::Closed));
 }
 
-/// Ends a connection after a verdict. `liveness` has removed the check already.
+/// Ends a connection or a pair after a verdict.
 pub(crate) fn deadline_passed(core: &mut Core, index: ConnectionIx, silence: Silence) {
-    let Some(connection) = core.table.get_mut(index) else { return };
-    connection.check = None;
+    let index = core.table.application_lane_of(index);
+    let Some(connection) = core.table.get(index) else { return };
     let (is_live, topology) = (connection.is_live(), connection.topology);
     if connection.source.is_some() && !connection.has_beacon && connection.run.is_none() {
         plain::suspect(core, topology, Symptom::Silence);

@@ -326,6 +326,7 @@ impl LostReason {
         Self::Unregistered => "unregistered",
         Self::Stopped => "stopped",
         Self::Untrusted => "untrusted",
+        Self::Silence(Silence::NoCompletionLane) => "noCompletionLane",
     }
 
     /// Returns whether the end was intended, by this host or by the peer.

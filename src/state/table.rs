@@ -412,6 +412,9 @@ impl Table {
             assert_eq!(connection.id.index(), index);
             let is_judged = match connection.side {
                 Side::Loopback => false,
+                _ if connection.is_watched_lane => {
+                    connection.partner.and_then(|it| self.get(it)).is_some_and(Connection::is_live)
+                }
                 Side::Dialled { .. } => connection.is_live(),
                 Side::Accepted { .. } => connection.is_live() || connection.waits_for_host(),
             };

@@ -10,6 +10,9 @@ pub(crate) use super::grant::Grant;
 pub(crate) const CREDIT_EXTENSION: u8 = 2;
 /// The id of the admission extension by which a node takes part in reclaiming credit. It has no content.
 pub(crate) const RECLAIM_EXTENSION: u8 = 5;
+/// The id of the admission extension by which a mesh node promises a grant on the completion lane for each probe. It has no
+/// content.
+pub(crate) const WATCHED_LANE_EXTENSION: u8 = 6;
 /// What each record costs besides its packed size.
 pub(crate) const RECORD_CHARGE: u64 = 32;
 /// What each ZeroMQ message with payload costs besides its records. It bounds the number of reads between a

@@ -193,6 +193,9 @@ fn offer(
             &records.inbound.content(),
         );
     };
+    if let (true, Some(key)) = (connection.is_watched_lane, connection.check) {
+        core.liveness.heard(key, &core.watch.moment());
+    }
     let mut pack = open_pack(&core.topologies, connection, &records.inbound);
     let has_credit = connection.has_credit() && !connection.is_fenced();
     let walk = match &mut pack {

@@ -10,7 +10,9 @@ use crate::state::connection::sending::Sending;
 use crate::state::ids::ConnectionIx;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::calls::CALLS_EXTENSION;
-use crate::wire::credit::{CREDIT_EXTENSION, FRAME_CHARGE, Grant, RECLAIM_EXTENSION, Terms, WINDOW_MIN};
+use crate::wire::credit::{
+    CREDIT_EXTENSION, FRAME_CHARGE, Grant, RECLAIM_EXTENSION, Terms, WATCHED_LANE_EXTENSION, WINDOW_MIN,
+};
 use crate::wire::{Admission, Lane, RejectReason, limit, pack};
 
 /// Returns the extensions of this node's admission, by ascending id. `bytes_max` is the topology's limit on records.
@@ -19,6 +21,7 @@ pub(crate) fn extensions(tuning: &Tuning, bytes_max: u32, is_mesh: bool) -> Vec<
     if tuning.flow_control {
         extensions.push((CREDIT_EXTENSION, Terms::own(WINDOW_MIN, bytes_max).to_bytes().into()));
         extensions.extend([CALLS_EXTENSION, RECLAIM_EXTENSION].map(|id| (id, Box::default())));
+        extensions.extend(is_mesh.then(|| (WATCHED_LANE_EXTENSION, Box::default())));
     }
     extensions.extend(limit::announce(bytes_max).filter(|_| is_mesh));
     extensions.sort_unstable();
@@ -50,6 +53,7 @@ pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'
     }
     let has = |wanted| greeting.extensions().any(|(id, content)| id == wanted && content.is_empty());
     connection.calls.is_extended = has(CALLS_EXTENSION);
+    connection.is_watched_lane = connection.lane == Lane::Completion && has(WATCHED_LANE_EXTENSION);
     connection.window.credit_kind =
         if has(RECLAIM_EXTENSION) { CreditKind::Returnable } else { CreditKind::Lasting };
     connection.window.ceiling = core.tuning.window_ceiling(policy.window_bytes_max, connection.is_ipc);

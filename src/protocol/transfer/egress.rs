@@ -270,7 +270,7 @@ pub(crate) fn note_room(core: &mut Core, index: ConnectionIx) {
 fn note_granted(core: &mut Core, index: ConnectionIx) {
     let now = core.watch.moment().now;
     let Some(connection) = core.table.get_mut(index) else { return };
-    if connection.may_have_unused_credit() && !std::mem::replace(&mut connection.listed.grown, true) {
+    if connection.window.is_reclaimable() && !std::mem::replace(&mut connection.listed.grown, true) {
         if core.sending.grown.is_empty() {
             core.sending.reclaimed_at = now;
         }

@@ -39,7 +39,7 @@ pub(crate) fn ask_idle_senders(core: &mut Core) {
             egress::flush_soon(&mut core.sending, connection);
         }
         // The next grant lists it again.
-        connection.listed.grown = connection.may_have_unused_credit();
+        connection.listed.grown = connection.window.is_reclaimable();
         if connection.listed.grown {
             core.sending.grown.push(id);
         }

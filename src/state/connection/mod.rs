@@ -144,6 +144,8 @@ pub(crate) struct Connection {
     pub(crate) lane: Lane,
     /// The connection on the other lane of its pair.
     pub(crate) partner: Option<ConnectionIx>,
+    /// Whether it is a completion lane on which the peer answers each probe, so that its silence counts.
+    pub(crate) is_watched_lane: bool,
     /// The identity of the bound ROUTER that we dialled. Our ROUTER addresses records by it.
     pub(crate) bound_as: Option<[u8; 1]>,
     pub(crate) side: Side,
@@ -227,6 +229,7 @@ impl Connection {
             socket,
             lane: Lane::Application,
             partner: None,
+            is_watched_lane: false,
             bound_as: None,
             side,
             phase,
@@ -366,12 +369,6 @@ impl Connection {
     /// Sets the largest record that the peer takes; 0 if it has no limit.
     pub(crate) fn set_peer_limit(&mut self, bytes_max: u32) {
         self.peer_bytes_max = if bytes_max == 0 { u32::MAX } else { bytes_max };
-    }
-
-    /// Returns whether the engine must go on searching for unused credit. Otherwise the next grant starts that again. No
-    /// probe causes a grant on a completion lane, so its last records may be handled without one.
-    pub(crate) fn may_have_unused_credit(&self) -> bool {
-        self.window.is_reclaimable() || self.lane == Lane::Completion && self.window.is_grown()
     }
 
     /// Returns whether the newest record of a topic waits for the host.
