@@ -1,6 +1,7 @@
 //! The settings of an engine, with their defaults and bounds. The fixed values (5 s, 15 s, 64
 //! records) are not here: contract §2 lets no host change them.
 
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -152,10 +153,32 @@ pub enum Transport {
     Direct,
 }
 
+/// The settings of the engine's own TCP sockets.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Network {
+    pub(crate) source_address: Option<IpAddr>,
+    pub(crate) dscp: Option<u8>,
+    pub(crate) caps_retransmission: bool,
+}
+
+impl Default for Network {
+    fn default() -> Self {
+        Self { source_address: None, dscp: None, caps_retransmission: true }
+    }
+}
+
+impl Network {
+    /// Returns the name of a setting that libzmq would ignore.
+    pub(crate) fn needing_direct(&self) -> Option<&'static str> {
+        self.source_address.and(Some("source_address")).or(self.dscp.and(Some("dscp")))
+    }
+}
+
 /// The settings that [`Config`] lacks, because a new field would break callers.
 #[derive(Debug, Clone)]
 pub(crate) struct Tuning {
     pub(crate) transport: Transport,
+    pub(crate) network: Network,
     pub(crate) deferred_flush: bool,
     pub(crate) strict_budget: bool,
     pub(crate) reserved_connections: u32,
@@ -171,6 +194,7 @@ impl Default for Tuning {
     fn default() -> Self {
         Self {
             transport: Transport::default(),
+            network: Network::default(),
             deferred_flush: false,
             strict_budget: false,
             reserved_connections: 0,
@@ -194,6 +218,7 @@ impl Tuning {
         )?;
         let tls_time_max = self.tls_time_max.as_nanos().try_into().unwrap_or(u64::MAX);
         bound("tls_time_max", tls_time_max, 100_000..=100_000_000)?;
+        bound("dscp", self.network.dscp.map_or(0, u64::from), 0..=63)?;
         bound("reserve_connections", self.reserved_connections.into(), 0..=1_000_000)?;
         bound("window_budget_bytes", self.window_budget_bytes, 0..=1 << 40)
     }

@@ -79,13 +79,17 @@ impl Engine {
     fn start(config: Config, tuning: Tuning) -> Result<Self, StartError> {
         config.check()?;
         tuning.check()?;
+        if let (Transport::Libzmq, Some(setting)) = (tuning.transport, tuning.network.needing_direct()) {
+            return Err(StartError::NeedsDirect { setting });
+        }
         let limits = Limits { hwm: config.queue_frames_max };
         let clock = Clock::start();
         let watch = Watch::start(clock.now().as_clock());
-        let io = match tuning.transport {
+        let mut io = match tuning.transport {
             Transport::Libzmq => Io::new(limits, tuning.strict_budget)?,
             Transport::Direct => Io::direct(limits, tuning.strict_budget, clock, watch.moment())?,
         };
+        io.shared.network = tuning.network;
         let mut core = Core::new(config, tuning, clock, watch, io);
         if core.tuning.reserved_connections > 0 {
             core.reserve(core.tuning.reserved_connections as usize);

@@ -22,6 +22,13 @@ pub enum StartError {
     /// The system refused to create the poller.
     #[error("cannot create the poller: {0}")]
     Io(#[from] IoError),
+    /// A setting applies only to the engine's own sockets, and the transport is libzmq.
+    #[error("{setting} needs the direct transport")]
+    #[non_exhaustive]
+    NeedsDirect {
+        /// The name of the method of [`EngineBuilder`](crate::EngineBuilder).
+        setting: &'static str,
+    },
 }
 
 /// The reason why a registration, or a change of a registration, was refused. Nothing was changed.

@@ -1,5 +1,6 @@
 //! The builder of an engine, with all its settings.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Engine;
@@ -170,7 +171,7 @@ impl EngineBuilder {
     ///
     /// The first wait after a loss is 100 to 200 ms. Further waits double up to this value. When a node
     /// returns, all its peers are connected again within this time plus the time that connecting takes. This
-    /// takes up to 5 s longer if packets to the absent node vanished without an error.
+    /// takes up to 1 s longer if packets to the absent node vanished without an error, and 3 s before Linux 6.5.
     ///
     /// After an orderly end of the peer, a successor is likely. So for a minute no wait exceeds a tenth of this value,
     /// or 100 ms if that is more.
@@ -279,6 +280,41 @@ impl EngineBuilder {
         self
     }
 
+    /// Sets the address from which the engine dials over TCP, for sessions too. Default: the system chooses. It needs
+    /// [`Transport::Direct`].
+    ///
+    /// A dial fails as [`NoSocket`](crate::Failure::NoSocket) while the machine lacks this address, or if the peer's has the other
+    /// version of IP. The system's routes still choose the interface.
+    pub fn source_address(mut self, address: IpAddr) -> Self {
+        self.tuning.network.source_address = Some(address.to_canonical());
+        self
+    }
+
+    /// Marks all packets that the engine sends over TCP with this DSCP (RFC 2474), for sessions too. Default none, 0 to 63. It
+    /// needs [`Transport::Direct`].
+    ///
+    /// ```
+    /// use wakeful::{EngineBuilder, StartError, Transport};
+    /// let expedited = EngineBuilder::new().dscp(46);
+    /// assert!(matches!(expedited.clone().build(), Err(StartError::NeedsDirect { .. })));
+    /// assert!(expedited.transport(Transport::Direct).build().is_ok());
+    /// ```
+    pub fn dscp(mut self, code_point: u8) -> Self {
+        self.tuning.network.dscp = Some(code_point);
+        self
+    }
+
+    /// Sets whether TCP retransmits at least every 2 s, so that a short outage of the network costs no connection. Default true.
+    /// It applies to the direct transport and to sessions, on Linux 6.15 or later.
+    ///
+    /// TCP then gives a connection up after about 30 s without an acknowledgement, and not after 15 minutes. A session that may be
+    /// silent for longer than 15 s gets a higher cap. Turn it off on links whose round trip exceeds 2 s, where it causes needless
+    /// retransmissions.
+    pub fn cap_retransmission(mut self, is_capped: bool) -> Self {
+        self.tuning.network.caps_retransmission = is_capped;
+        self
+    }
+
     /// Sets whether the engine offers flow control to its peers. Default true. Turn it off only to test how your
     /// host fares beside peers that lack it.
     pub fn flow_control(mut self, is_offered: bool) -> Self {
@@ -312,8 +348,8 @@ impl EngineBuilder {
     ///
     /// # Errors
     ///
-    /// [`StartError::Config`] for a setting outside its bounds, [`StartError::Io`] where the system refuses a
-    /// poller.
+    /// [`StartError::Config`] for a setting outside its bounds, [`StartError::NeedsDirect`] for one that libzmq lacks, and
+    /// [`StartError::Io`] where the system refuses a poller.
     pub fn build(self) -> Result<Engine, StartError> {
         Engine::start(self.config, self.tuning)
     }

@@ -23,6 +23,7 @@ mod framed;
 mod inbound;
 mod ipc;
 mod libzmq;
+mod network;
 mod newcomers;
 mod parts;
 mod poller;

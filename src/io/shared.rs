@@ -8,6 +8,7 @@ use super::anchor::Anchors;
 use super::error::IoError;
 use super::poller::Poller;
 use crate::collections::pool::Pool;
+use crate::config::Network;
 use crate::task::{Agenda, Task, Tracked};
 
 /// Under a strict budget, one step reads or writes about this much.
@@ -29,6 +30,7 @@ impl Quota {
 pub(crate) struct Shared {
     pub(crate) poller: Poller,
     pub(crate) acceptors: Acceptors,
+    pub(crate) network: Network,
     pub(crate) agenda: Agenda,
     pub(crate) pool: Pool,
     pub(crate) anchors: Tracked<Anchors>,
@@ -49,6 +51,7 @@ impl Shared {
         Ok(Self {
             poller: Poller::new(is_strict)?,
             acceptors: Acceptors::new(&agenda),
+            network: Network::default(),
             pool: Pool::new(&agenda),
             anchors: agenda.list(&[Task::Buffers]),
             agenda,

@@ -14,15 +14,22 @@ use crate::tls::{PeerCertificate, TlsFailure};
 pub(crate) const ORDERLY: Duration = Duration::from_millis(200);
 /// The most time that the last records get while an engine is dropped. The rest of its second is for the sockets to close.
 pub(crate) const LAST_RECORDS: Duration = Duration::from_millis(700);
-/// Idle time, probe interval and probe count of TCP keep-alive. They free the file descriptor of a half-open
+/// Idle time, probe interval and probe count of TCP keep-alive.
+pub(super) type KeepAlive = (Duration, Duration, i32);
+/// These free the file descriptor of a half-open
 /// connection, unless libzmq lacks keep-alive. The engine bases no decision on them. While sent data is
-/// not acknowledged, Linux retransmits it and sends no keep-alive probes. It gives up only after some 15
-/// minutes.
-pub(super) const KEEP_ALIVE: (Duration, Duration, i32) = (Duration::from_secs(15), Duration::from_secs(5), 3);
+/// not acknowledged, Linux retransmits it and sends no keep-alive probes. Without a cap on its retransmission
+/// time-out, it gives up only after some 15 minutes.
+pub(super) const KEEP_ALIVE: KeepAlive = (Duration::from_secs(15), Duration::from_secs(5), 3);
+/// A subscriber sends nothing else that would show that another machine has taken its publisher's address.
+pub(super) const SUBSCRIBER_KEEP_ALIVE: KeepAlive = (Duration::from_secs(1), Duration::from_secs(1), 29);
 /// How long keep-alive takes to end an idle connection whose peer is gone.
 #[allow(dead_code, reason = "Rust 1.85 does not count the use in a constant assertion")]
 pub(crate) const KEEP_ALIVE_TIMEOUT: Duration =
     KEEP_ALIVE.0.saturating_add(KEEP_ALIVE.1.saturating_mul(KEEP_ALIVE.2.unsigned_abs()));
+/// How long a dial waits for TCP's answer. Linux repeats a SYN each second for 5 s, and then ever more rarely. So a new dial finds
+/// the end of an outage sooner.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(5_500);
 
 /// Identifies a socket, open or closed. The id of a closed socket never means another socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

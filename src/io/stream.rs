@@ -6,7 +6,7 @@
 
 use std::io::{self, ErrorKind, IoSlice, Read};
 use std::mem::MaybeUninit;
-use std::net::{IpAddr, Shutdown, SocketAddr};
+use std::net::{Shutdown, SocketAddr};
 use std::os::unix::net::SocketAddr as UnixAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,15 +14,12 @@ use std::time::Duration;
 use mio::event::Source;
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use mio::{Interest, Registry, Token};
-use socket2::{Domain, SockRef, TcpKeepalive, Type};
+use socket2::SockRef;
 
-use super::socket::{FULL_BYTES, KEEP_ALIVE};
-use super::system;
+use super::socket::{FULL_BYTES, KeepAlive};
+use super::{network, system};
+use crate::config::Network;
 use crate::tls::{Layer, PeerCertificate, Side, Tls, TlsFailure, Wire};
-
-/// The most connections that may wait to be accepted, unless the system allows fewer. After a restart, all peers of
-/// a process reconnect at once, and they wait here for the host's next turn.
-const BACKLOG: i32 = 4096;
 
 /// Nothing but this buffer moves bytes between two turns. TCP's grows to 4 MiB by itself. Linux doubles this number, and
 /// takes the memory only while bytes wait.
@@ -57,6 +54,7 @@ struct Socket {
     position: u64,
     mark: u64,
     is_reset: bool,
+    is_capped: bool,
     has_written: bool,
     /// Takes the place of the socket in reads and writes.
     #[cfg(test)]
@@ -76,6 +74,7 @@ impl From<Family> for Stream {
             position: 0,
             mark: NO_MARK,
             is_reset: false,
+            is_capped: false,
             has_written: false,
             #[cfg(test)]
             memory: None,
@@ -99,9 +98,8 @@ pub(crate) enum Unaccepted {
 
 impl ListeningSocket {
     /// Listens at a port. Returns the address that it got.
-    pub(super) fn at_port(at: SocketAddr) -> io::Result<(Self, SocketAddr)> {
-        let listener = if at.is_ipv6() { for_both_versions(at) } else { TcpListener::bind(at) }?;
-        SockRef::from(&listener).listen(BACKLOG)?;
+    pub(super) fn at_port(at: SocketAddr, network: &Network) -> io::Result<(Self, SocketAddr)> {
+        let listener = network::listen(at, network)?;
         let bound = listener.local_addr()?;
         Ok((Self::Tcp(listener), bound))
     }
@@ -135,15 +133,9 @@ impl ListeningSocket {
 }
 
 impl Stream {
-    /// Begins to connect. A wake-up follows when [`Stream::is_connected`] knows the result.
-    pub(super) fn to_port(to: SocketAddr) -> io::Result<Self> {
-        // A system may keep IPv4 away from sockets of IPv6.
-        let plain = Some(to.ip().to_canonical()).filter(IpAddr::is_ipv4);
-        let stream = TcpStream::connect(plain.map_or(to, |ip| (ip, to.port()).into()))?;
-        // The system may have given this socket the port of a local server that is down. That server must be able to
-        // bind it all the same, also while this socket is in TIME_WAIT.
-        let _ = SockRef::from(&stream).set_reuse_address(true);
-        Ok(Family::Tcp(stream).into())
+    /// Begins to [connect](network::connect). A wake-up follows when [`Stream::is_connected`] knows the result.
+    pub(super) fn to_port(to: SocketAddr, network: &Network) -> io::Result<Option<Self>> {
+        Ok(network::connect(to, network)?.map(|stream| Family::Tcp(stream).into()))
     }
 
     pub(super) fn to_path(path: &str) -> io::Result<Self> {
@@ -175,22 +167,31 @@ impl Stream {
         }
     }
 
-    /// Turns on TCP keep-alive, or enlarges the buffer of a Unix socket. The engine bases no decision on either, so a
-    /// refusal does not matter.
-    pub(super) fn set_options(&self) {
-        let Family::Tcp(stream) = &self.socket.family else {
-            let _ = self.socket.as_ref().set_send_buffer_size(UNIX_BUFFER_BYTES);
-            return;
-        };
-        let (idle, interval, tries) = KEEP_ALIVE;
-        let settings =
-            TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(tries.unsigned_abs());
-        let _ = SockRef::from(stream).set_tcp_keepalive(&settings);
+    /// Turns on TCP keep-alive, or enlarges the buffer of a Unix socket.
+    pub(super) fn set_options(&self, keep_alive: KeepAlive) {
+        match &self.socket.family {
+            Family::Tcp(stream) => network::keep_alive(stream, keep_alive),
+            Family::Unix(_) => _ = self.socket.as_ref().set_send_buffer_size(UNIX_BUFFER_BYTES),
+        }
+    }
+
+    /// [Caps](network::cap_retransmission) TCP's retransmission time-out once, unless the host has turned that off. The peer may
+    /// be silent for the time `patience`.
+    pub(crate) fn cap_retransmission(&mut self, patience: Duration, network: &Network) {
+        if let Family::Tcp(stream) = &self.socket.family {
+            if network.caps_retransmission && !std::mem::replace(&mut self.socket.is_capped, true) {
+                network::cap_retransmission(stream, patience);
+            }
+        }
     }
 
     /// A forked child can keep a closed socket alive, so it must leave the poller first.
     pub(super) fn close(mut self, registry: &Registry) {
         let _ = registry.deregister(self.source());
+        // Linux drops the output of a closed socket as soon as its wait for a slow reader has reached the cap.
+        if let (Family::Tcp(stream), true) = (&self.socket.family, self.socket.is_capped) {
+            network::cap_retransmission(stream, Duration::MAX);
+        }
     }
 
     /// Returns whether an attempt to connect has succeeded, or `None` while it goes on. A dial of a free local
@@ -293,9 +294,15 @@ impl Stream {
         if time.is_zero() {
             let _ = self.socket.as_ref().set_linger(Some(time));
         } else {
-            #[cfg(any(target_os = "linux", target_os = "android"))]
-            let _ = self.socket.as_ref().set_tcp_user_timeout(Some(time));
+            self.limit_unacknowledged(Some(time));
         }
+    }
+
+    /// Lets TCP give up when a packet has stayed unacknowledged for this time. Only Linux has the option.
+    pub(super) fn limit_unacknowledged(&self, time: Option<Duration>) {
+        #[cfg(any(target_os = "linux", target_os = "android"))]
+        let _ = self.socket.as_ref().set_tcp_user_timeout(time);
+        let _ = (self, time);
     }
 
     /// Notes that the poller has reported an error.
@@ -460,17 +467,6 @@ impl Wire for Socket {
     fn end_reading(&self) {
         let _ = self.as_ref().shutdown(Shutdown::Read);
     }
-}
-
-/// Binds an address of IPv6. As in libzmq, its wildcard takes clients of IPv4, too, whatever the system's default is.
-fn for_both_versions(at: SocketAddr) -> io::Result<TcpListener> {
-    let socket = socket2::Socket::new(Domain::IPV6, Type::STREAM, None)?;
-    // Some systems have no such sockets.
-    let _ = socket.set_only_v6(false);
-    socket.set_reuse_address(true)?;
-    socket.set_nonblocking(true)?;
-    socket.bind(&at.into())?;
-    Ok(TcpListener::from_std(socket.into()))
 }
 
 /// Says what an error of `accept` means.

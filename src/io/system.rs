@@ -4,6 +4,7 @@
 #![allow(unsafe_code)]
 
 use std::os::fd::AsRawFd;
+use std::time::Duration;
 
 /// Returns how many bytes have arrived at a socket and are not read yet. TCP counts only up to its urgent byte.
 pub(super) fn unread_bytes(socket: &impl AsRawFd) -> Option<usize> {
@@ -11,4 +12,20 @@ pub(super) fn unread_bytes(socket: &impl AsRawFd) -> Option<usize> {
     // SAFETY: `FIONREAD` writes one `int` through its argument, and does nothing else.
     let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::FIONREAD, &mut bytes) };
     usize::try_from(bytes).ok().filter(|_| result == 0)
+}
+
+/// Sets the longest time between two retransmissions of TCP, from 1 s to 120 s. It needs Linux 6.15.
+pub(super) fn set_retransmission_time_max(socket: &impl AsRawFd, time: Duration) -> Option<()> {
+    const TCP_RTO_MAX_MS: libc::c_int = 44;
+    let millis = libc::c_int::try_from(time.as_millis()).ok().filter(|_| cfg!(target_os = "linux"))?;
+    let (value, size) = ((&raw const millis).cast(), size_of_val(&millis) as libc::socklen_t);
+    // SAFETY: The call reads `size` bytes at `value`, and keeps no pointer.
+    let result =
+        unsafe { libc::setsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_RTO_MAX_MS, value, size) };
+    (result == 0).then_some(())
+}
+
+/// Returns whether a `connect` goes on in the background. The standard library has no stable name for that.
+pub(super) fn is_in_progress(error: &std::io::Error) -> bool {
+    error.raw_os_error() == Some(libc::EINPROGRESS)
 }

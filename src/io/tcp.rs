@@ -39,7 +39,7 @@ pub(crate) struct Tcp<'a>(pub(super) &'a mut Shared);
 impl Tcp<'_> {
     /// Listens for the listener of sessions with this key. Returns the key among the acceptors, and the address.
     pub(crate) fn listen(&mut self, at: SocketAddr, group: Key) -> Result<(Key, SocketAddr), IoError> {
-        let (listener, bound) = ListeningSocket::at_port(at)?;
+        let (listener, bound) = ListeningSocket::at_port(at, &self.0.network)?;
         Ok((self.0.acceptors.add(self.0.poller.registry(), listener, Owner::Sessions(group))?, bound))
     }
 
@@ -54,8 +54,8 @@ impl Tcp<'_> {
     }
 
     /// Begins to connect. A wake-up follows when [`Stream::is_connected`] knows the result.
-    pub(crate) fn connect(&self, to: SocketAddr, number: u32) -> Result<Stream, IoError> {
-        Ok(self.watch(Stream::to_port(to)?, number)?)
+    pub(crate) fn connect(&self, to: SocketAddr, number: u32) -> io::Result<Option<Stream>> {
+        Stream::to_port(to, &self.0.network)?.map(|stream| self.watch(stream, number)).transpose()
     }
 
     fn watch(&self, mut stream: Stream, number: u32) -> io::Result<Stream> {

@@ -23,7 +23,7 @@ const ORDER: [(&str, &str); 11] = [
     ),
     (
         "src/io",
-        "error anchor calls socket poller parts framed inbound records ipc system stream acceptor+newcomers shared tcp libzmq direct transport steps",
+        "error anchor calls socket poller parts framed inbound records ipc system network stream acceptor+newcomers shared tcp libzmq direct transport steps",
     ),
     (
         "src/state",

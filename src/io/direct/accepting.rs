@@ -10,7 +10,7 @@ use crate::clock::WATCH_STEP;
 use crate::collections::slots::Key;
 use crate::io::newcomers::Newcomer;
 use crate::io::shared::Shared;
-use crate::io::socket::{Handshake as Failure, SocketEvent};
+use crate::io::socket::{Handshake as Failure, KEEP_ALIVE, SocketEvent};
 use crate::io::stream::{Stream, Unaccepted};
 use crate::tls::Side;
 use crate::wire::HEAD_BYTES_MAX;
@@ -54,6 +54,7 @@ impl Direct {
         let mut link =
             Link::new(Stage::Handshaking(handshake), listener.frame_bytes_max.min(2 * HEAD_BYTES_MAX as u32));
         (link.listener, link.is_opening) = (Some(key), true);
+        stream.set_options(KEEP_ALIVE);
         let link = self.links.insert(shared, link, stream).inspect_err(|_| self.links.out.clear()).ok()?;
         self.links.put(shared, link.index());
         listener.opening += 1;

@@ -16,6 +16,7 @@ use crate::collections::slots::{Key, Slots};
 use crate::collections::worklist::Worklist;
 use crate::io::error::SendRefused;
 use crate::io::stream::Stream;
+use crate::liveness::PEER_DEADLINE;
 use crate::task::{Agenda, Task, Tracked};
 use crate::tls::PeerCertificate;
 use crate::wire::zmtp;
@@ -142,6 +143,13 @@ impl Link {
         self.stream.as_mut()
     }
 
+    /// Lets TCP retransmit often enough that a short outage causes no verdict.
+    pub(super) fn cap_retransmission(&mut self, shared: &Shared) {
+        if let Some(stream) = &mut self.stream {
+            stream.cap_retransmission(PEER_DEADLINE, &shared.network);
+        }
+    }
+
     /// Returns what its handshake waits for, while it has one.
     pub(super) fn awaited(&self) -> Option<Awaited> {
         if let Stage::Handshaking(handshake) = &self.stage { Some(handshake.awaited) } else { None }
@@ -246,7 +254,6 @@ impl Links {
     ) -> std::io::Result<Key> {
         link.output.wants_room = link.listener.is_none();
         stream.watch(shared.registry(), token(self.all.next_key().index()), link.output.wants_room)?;
-        stream.set_options();
         link.stream = Some(stream);
         Ok(self.all.insert(link))
     }

@@ -14,8 +14,8 @@ use crate::io::error::IoError;
 use crate::io::ipc;
 use crate::io::poller::{DESCRIPTORS_SPARED, has_descriptors};
 use crate::io::socket::{
-    Answered, Arrival, Credential, Dial, Handshake as Failure, Listen, Mechanism, Options, SocketEvent,
-    SocketId,
+    Answered, Arrival, CONNECT_TIMEOUT, Credential, Dial, Handshake as Failure, KEEP_ALIVE, Listen,
+    Mechanism, Options, SUBSCRIBER_KEEP_ALIVE, SocketEvent, SocketId,
 };
 use crate::io::stream::{self, Stream};
 use crate::wire::zmtp::{self, Command, Decoded, GREETING_BYTES, SocketType};
@@ -73,10 +73,16 @@ impl Direct {
         let mut link = Link::new(Stage::Handshaking(Handshake::new(own, secret)), limit_of(frame_bytes_max));
         link.owner = Some(owner);
         let stream = match endpoint.socket_addr() {
-            Some(address) => Stream::to_port(address),
-            None => Stream::to_path(path_of(endpoint.as_str())),
+            Some(address) => Stream::to_port(address, &shared.network)?,
+            None => Stream::to_path(path_of(endpoint.as_str())).ok(),
         };
-        if let Ok(stream) = stream {
+        if let Some(stream) = stream {
+            stream.set_options(if socket_type == SocketType::Sub {
+                SUBSCRIBER_KEEP_ALIVE
+            } else {
+                KEEP_ALIVE
+            });
+            stream.limit_unacknowledged(Some(CONNECT_TIMEOUT));
             return Ok(SocketId(self.links.insert(shared, link, stream)?));
         }
         // Whether the system refuses at once or later makes no difference to the caller.
@@ -108,7 +114,7 @@ impl Direct {
         let path = ipc::prepare(endpoint)?;
         let endpoint = path.as_ref().map_or(endpoint, |path| &path.endpoint);
         let (listening, bound) = if let Some(mut address) = endpoint.socket_addr() {
-            let (listening, bound) = stream::ListeningSocket::at_port(address)?;
+            let (listening, bound) = stream::ListeningSocket::at_port(address, &shared.network)?;
             address.set_port(bound.port());
             (listening, address.into())
         } else {
@@ -226,6 +232,9 @@ impl Direct {
         let Some(key) = self.links.all.key_at(index) else { return };
         let link = &mut self.links.all[index];
         let Some(listener) = link.listener else {
+            // That limit would also end a live peer that does not read.
+            link.stream().inspect(|stream| stream.limit_unacknowledged(None));
+            link.cap_retransmission(shared);
             link.stage = Stage::Open(met);
             self.heard.push_back((SocketId(key), SocketEvent::Connected));
             if !link.input.is_empty() || link.may_have_input() {
@@ -234,6 +243,7 @@ impl Direct {
             return;
         };
         let Some(publisher) = self.listeners.get_mut(listener).and_then(|it| it.publisher.as_mut()) else {
+            link.cap_retransmission(shared);
             link.stage = Stage::Silent(met);
             return;
         };

@@ -183,6 +183,11 @@ impl Publisher {
         }
     }
 
+    /// Returns whether a subscriber has asked for beacons by name, and so notices if they stop.
+    pub(super) fn is_watched_by(&self, number: u32) -> bool {
+        self.subscribers[number as usize].filters.contains(&RESERVED_TOPIC[..])
+    }
+
     /// Sets or removes a filter. Fails if the subscriber has too many.
     pub(super) fn filter(&mut self, number: u32, command: Command<'_>, now: WatchTime) -> Result<(), Fault> {
         let (Command::Subscribe(prefix) | Command::Cancel(prefix)) = command else { return Ok(()) };

@@ -13,10 +13,12 @@ use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::calls::{catch_panic, retry};
 use crate::io::error::IoError;
 use crate::io::ipc::TemporaryPath;
-use crate::io::socket::{Dial, KEEP_ALIVE, LAST_RECORDS, Limits, Linger, Listen, Mechanism, Options};
+use crate::io::socket::{
+    CONNECT_TIMEOUT, Dial, KEEP_ALIVE, LAST_RECORDS, Limits, Linger, Listen, Mechanism, Options,
+};
 use crate::rng::random;
 
-/// The time limit of one attempt to connect, and of ZeroMQ's own handshake on an accepted connection.
+/// The time limit of ZeroMQ's own handshake.
 /// libzmq's timers may follow the wall clock, so the engine does not rely on them. They only remove
 /// connections that nothing waits for.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -95,7 +97,7 @@ impl<'k> Plan<'k> {
         // peer answers next. An interval of -1 turns reconnecting off as well, but it destroys received
         // records that are still unread.
         raw.set_reconnect_ivl(i32::MAX)?;
-        raw.set_connect_timeout(TIMEOUT.as_millis() as i32)?;
+        raw.set_connect_timeout(CONNECT_TIMEOUT.as_millis() as i32)?;
         raw.set_handshake_ivl(TIMEOUT.as_millis() as i32)?;
         raw.set_backlog(BACKLOG)?;
         let (idle, interval, tries) = KEEP_ALIVE;

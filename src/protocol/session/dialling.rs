@@ -17,12 +17,12 @@ const DIAL_TIME_MAX: Duration = Duration::from_secs(5);
 pub(super) fn dial(core: &mut Core, key: Key) {
     let to = core.sessions.groups[key.index()].address;
     match core.io.tcp().connect(to, core.sessions.links.next_key().index()) {
-        Ok(stream) => {
+        Ok(Some(stream)) => {
             let link = opening::add(core, key, stream, to);
             core.sessions.set_limit(link, core.watch.moment().now.plus(DIAL_TIME_MAX));
         }
-        Err(_) if core.io.has_descriptors(1) => failed(core, key, Failure::Unreachable),
-        Err(_) => failed(core, key, Failure::NoSocket),
+        Ok(None) if core.io.has_descriptors(1) => failed(core, key, Failure::Unreachable),
+        Ok(None) | Err(_) => failed(core, key, Failure::NoSocket),
     }
 }
 

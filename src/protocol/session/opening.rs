@@ -120,6 +120,7 @@ pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
         certificate: link.stream.certificate(),
     });
     (link.session, link.progress.heard_at) = (Some(session.clone()), moment.watched);
+    link.stream.cap_retransmission(link.limits.longest_silence(), &core.io.shared.network);
     if let Some(bytes) = link.limits.unsent_bytes_max {
         link.stream.limit_unsent(bytes);
         link.writing.unsent = Unsent::Limited;

@@ -49,6 +49,11 @@ impl Limits {
         Duration::from_millis(bytes.saturating_sub(FREE_BYTES).saturating_mul(1_000) / rate)
     }
 
+    /// Returns how long a session may be silent if the most data lies ahead of its next ping.
+    pub(crate) fn longest_silence(&self) -> Duration {
+        self.silence_time_max + self.transit(super::output::PING_DISTANCE + u64::from(self.payload_bytes_max))
+    }
+
     #[inline]
     pub(crate) fn queue_budget(&self) -> u64 {
         self.queue_budget_bytes.unwrap_or_else(|| (4 * u64::from(self.queue_bytes_max)).max(256 << 20))

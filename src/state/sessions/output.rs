@@ -6,7 +6,7 @@ use super::latest::Latest;
 use crate::collections::pool::Pool;
 
 /// A ping comes before the next frame after so many bytes. So a client that reads sends pongs, however much is ahead of it.
-const PING_DISTANCE: u64 = 256 << 10;
+pub(super) const PING_DISTANCE: u64 = 256 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Output {

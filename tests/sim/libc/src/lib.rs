@@ -16,3 +16,21 @@ pub unsafe fn ioctl(descriptor: c_int, request: u64, bytes: &mut c_int) -> c_int
     *bytes = mio::tcp::with(|network| network.ends[descriptor as usize].count_input()) as c_int;
     0
 }
+
+/// The level of TCP's options.
+pub const IPPROTO_TCP: c_int = 6;
+/// The error of a `connect` that goes on.
+pub const EINPROGRESS: c_int = 115;
+
+/// The size of an option.
+#[expect(non_camel_case_types, reason = "it has the real name")]
+pub type socklen_t = u32;
+
+/// Has no effect.
+///
+/// # Safety
+///
+/// It needs none, and has only the signature of the real call.
+pub unsafe fn setsockopt(_: c_int, _: c_int, _: c_int, _: *const std::ffi::c_void, _: socklen_t) -> c_int {
+    0
+}

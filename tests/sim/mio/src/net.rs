@@ -83,6 +83,11 @@ impl Source for TcpListener {
 pub struct TcpStream(usize);
 
 impl TcpStream {
+    /// Takes a socket that is connecting already.
+    pub fn from_std(stream: Self) -> Self {
+        stream
+    }
+
     /// Begins to connect.
     pub fn connect(to: SocketAddr) -> Result<Self> {
         simulated::call_with_effect();

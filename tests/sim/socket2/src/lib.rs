@@ -29,6 +29,12 @@ impl From<&UnixStream> for SockRef<'_> {
     }
 }
 
+impl From<&Socket> for SockRef<'_> {
+    fn from(socket: &Socket) -> Self {
+        match *socket {}
+    }
+}
+
 impl SockRef<'_> {
     fn stream(&self) -> &TcpStream {
         self.0.expect("a listener carries no bytes")
@@ -66,6 +72,16 @@ impl SockRef<'_> {
 
     /// Has no effect.
     pub fn set_linger(&self, _: Option<Duration>) -> Result<()> {
+        Ok(())
+    }
+
+    /// Has no effect.
+    pub fn set_tos_v4(&self, _: u32) -> Result<()> {
+        Ok(())
+    }
+
+    /// Has no effect.
+    pub fn set_tclass_v6(&self, _: u32) -> Result<()> {
         Ok(())
     }
 
@@ -133,6 +149,13 @@ pub enum Domain {
     IPV6,
 }
 
+impl Domain {
+    /// Returns any family, because no [`Socket`] can be made.
+    pub fn for_address(_: SocketAddr) -> Self {
+        Self::IPV6
+    }
+}
+
 /// The kind of a socket.
 #[derive(Debug)]
 pub enum Type {
@@ -140,7 +163,7 @@ pub enum Type {
     STREAM,
 }
 
-/// A socket that is not bound yet. The engine makes one only for IPv6, which is not simulated.
+/// A socket that is not bound yet. The engine makes one only for IPv6, a source address or a DSCP, which are not simulated.
 #[derive(Debug)]
 pub enum Socket {}
 
@@ -166,12 +189,23 @@ impl Socket {
     }
 
     /// Cannot be called.
+    pub fn connect(&self, _: &SocketAddr) -> Result<()> {
+        match *self {}
+    }
+
+    /// Cannot be called.
     pub fn bind(&self, _: &SocketAddr) -> Result<()> {
         match *self {}
     }
 }
 
 impl From<Socket> for TcpListener {
+    fn from(socket: Socket) -> Self {
+        match socket {}
+    }
+}
+
+impl From<Socket> for TcpStream {
     fn from(socket: Socket) -> Self {
         match socket {}
     }

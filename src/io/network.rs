@@ -1,0 +1,92 @@
+//! How the engine's own TCP sockets meet the network: their addresses, their class of service, and the timers of TCP.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use mio::net::{TcpListener, TcpStream};
+use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
+
+use super::socket::KeepAlive;
+use super::system;
+use crate::config::Network;
+
+/// The most connections that may wait to be accepted, unless the system allows fewer. After a restart, all peers of
+/// a process reconnect at once, and they wait here for the host's next turn.
+const BACKLOG: i32 = 4096;
+
+/// The bounds of a cap on TCP's retransmission time-out. With a cap of 1 s, links with a round trip of 3 s fail. The upper
+/// bound is the default of Linux.
+const CAP_MIN: Duration = Duration::from_secs(2);
+const CAP_MAX: Duration = Duration::from_secs(120);
+
+pub(super) fn listen(at: SocketAddr, network: &Network) -> io::Result<TcpListener> {
+    let listener = if at.is_ipv6() { for_both_versions(at) } else { TcpListener::bind(at) }?;
+    // Accepted sockets inherit the class.
+    set_class(&SockRef::from(&listener), at, network)?;
+    SockRef::from(&listener).listen(BACKLOG)?;
+    Ok(listener)
+}
+
+/// Binds an address of IPv6. As in libzmq, its wildcard takes clients of IPv4, too, whatever the system's default is.
+fn for_both_versions(at: SocketAddr) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::IPV6, Type::STREAM, None)?;
+    // Some systems have no such sockets.
+    let _ = socket.set_only_v6(false);
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&at.into())?;
+    Ok(TcpListener::from_std(socket.into()))
+}
+
+/// Begins to connect. Returns `None` if the peer is known to be out of reach, and fails if the system refuses a setting.
+pub(super) fn connect(to: SocketAddr, network: &Network) -> io::Result<Option<TcpStream>> {
+    // A system may keep IPv4 away from sockets of IPv6.
+    let to = Some(to.ip().to_canonical()).filter(IpAddr::is_ipv4).map_or(to, |ip| (ip, to.port()).into());
+    let stream = if network.source_address.is_none() && network.dscp.is_none() {
+        TcpStream::connect(to).ok()
+    } else {
+        let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
+        socket.set_nonblocking(true)?;
+        set_class(&SockRef::from(&socket), to, network)?;
+        if let Some(source) = network.source_address {
+            socket.bind(&source_for(to, source)?.into())?;
+        }
+        let has_begun = socket.connect(&to.into()).err().is_none_or(|error| system::is_in_progress(&error));
+        has_begun.then(|| TcpStream::from_std(socket.into()))
+    };
+    // The system may have given this socket the port of a local server that is down. That server must be able to
+    // bind it all the same, also while this socket is in TIME_WAIT.
+    Ok(stream.inspect(|stream| _ = SockRef::from(stream).set_reuse_address(true)))
+}
+
+/// Returns the address to bind. A link-local one gets the interface of the peer's.
+fn source_for(mut peer: SocketAddr, source: IpAddr) -> io::Result<SocketAddr> {
+    if source.is_ipv4() != peer.is_ipv4() {
+        return Err(io::ErrorKind::AddrNotAvailable.into());
+    }
+    peer.set_ip(source);
+    peer.set_port(0);
+    Ok(peer)
+}
+
+fn set_class(socket: &SockRef<'_>, address: SocketAddr, network: &Network) -> io::Result<()> {
+    // The two lowest bits of the field belong to ECN.
+    let Some(class) = network.dscp.map(|dscp| u32::from(dscp) << 2) else { return Ok(()) };
+    // On Linux, a listener of IPv6 uses this for its clients of IPv4. Other systems refuse it there.
+    let for_ipv4 = socket.set_tos_v4(class);
+    if address.is_ipv6() { socket.set_tclass_v6(class) } else { for_ipv4 }
+}
+
+/// Lets TCP probe an idle connection. The engine bases no decision on that, so a refusal does not matter.
+pub(super) fn keep_alive(stream: &TcpStream, (idle, interval, tries): KeepAlive) {
+    let settings =
+        TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(tries.unsigned_abs());
+    let _ = SockRef::from(stream).set_tcp_keepalive(&settings);
+}
+
+/// Caps the doubling of TCP's retransmission time-out, so that traffic resumes soon after an outage. TCP still tries for longer
+/// than `patience`: its 15 retries take 13 times the smallest cap, and 7.7 times the largest.
+pub(super) fn cap_retransmission(stream: &TcpStream, patience: Duration) {
+    system::set_retransmission_time_max(stream, (patience / 15 * 2).clamp(CAP_MIN, CAP_MAX));
+}
