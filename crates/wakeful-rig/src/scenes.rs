@@ -1,0 +1,216 @@
+//! What the manual promises on a real network. Each scene panics, or returns what it has seen.
+
+use std::time::Duration;
+
+use wakeful::EngineBuilder;
+use wakeful::Transport::{self, Direct, Libzmq};
+
+use crate::hosts::{COMPLETION_PORT, Host, PORT};
+use crate::measures::{Stack, long_path, on};
+use crate::plain::Zmq;
+use crate::router::Path;
+use crate::stage::{DIALLER, LISTENER, Load, SPARE, Stage, ms, s};
+
+/// A name, the transports to play it on, and the play.
+type Scene = (&'static str, &'static [Transport], fn(EngineBuilder) -> String);
+
+const BOTH: &[Transport] = &[Direct, Libzmq];
+
+pub const ALL: &[Scene] = &[
+    ("a NAT forgets no lane of a quiet mesh", BOTH, |it| quiet_behind_nat(&it, &it)),
+    ("a NAT forgets no lane without flow control", &[Libzmq], |it| {
+        quiet_behind_nat(&it, &it.clone().flow_control(false))
+    }),
+    ("a cut completion lane is noticed", BOTH, |it| cut_lane(&it)),
+    ("an outage of 7.5 s loses nobody", &[Direct], |it| survived(&Stack::Channel(it), ms(0), ms(7_500))),
+    ("an outage of 7.5 s at 110 ms loses nobody", &[Direct], |it| {
+        survived(&Stack::Channel(it), ms(110), ms(7_500))
+    }),
+    ("an outage of 8 s loses peers without the cap", &[Direct], uncapped),
+    ("an outage of 40 s fits a heartbeat of 60 s", &[Direct], |it| {
+        survived(&Stack::Session(it, 60), ms(0), s(40))
+    }),
+    ("an outage of 40 s leaves a plain SUB connected", &[Direct], |it| plain_subscriber(&it)),
+    ("an unanswered dial times out", BOTH, |it| unanswered_dial(&it)),
+    ("traffic resumes after a minute", BOTH, |it| resumed(it, s(5))),
+    ("traffic resumes sooner with shorter waits", BOTH, |it| resumed(it, s(1))),
+    ("an upload at 400 ms uses its window", BOTH, |it| uses_window(it, ms(400))),
+    ("an upload at 600 ms uses its window", BOTH, |it| uses_window(it, ms(600))),
+    ("an upload with a large window keeps up with TCP", BOTH, keeps_up),
+    ("an upload survives a slow link with loss", BOTH, slow_and_lossy),
+    ("a round trip of 3 s loses nobody", &[Direct], very_long),
+    ("a publisher's address moves", &[Direct], |it| publisher_moves(&it)),
+    ("a subscriber's address changes", &[Direct], |it| subscriber_moves(&it)),
+    ("a subscriber that does not read stays", &[Direct], |it| subscriber_stands_still(&it)),
+    ("packets have the chosen source and class", &[Direct], source_and_class),
+];
+
+/// Returns a mesh pair that has carried a request, and its caller.
+fn mesh(path: Path, serving: &EngineBuilder, calling: &EngineBuilder) -> (Stage, usize) {
+    let mut stage = Stage::new(path);
+    stage.listen(Load::Quiet, || Host::serving_node(serving));
+    let caller = stage.dial(Load::Steady, || Host::calling_node(calling));
+    stage.until("a reply", s(10), |stage| stage.players[caller].diary.replies > 0);
+    stage.players[caller].load = Load::Quiet;
+    (stage, caller)
+}
+
+fn quiet_behind_nat(serving: &EngineBuilder, calling: &EngineBuilder) -> String {
+    let (mut stage, caller) = mesh(Path { forgets_after: Some(s(10)), ..Path::default() }, serving, calling);
+    stage.play(s(60));
+    stage.players[caller].load = Load::Steady;
+    stage.until("100 replies", s(20), |stage| stage.players[caller].diary.replies >= 100);
+    assert_eq!((stage.players[caller].diary.failed_requests, stage.losses()), (0, vec![]));
+    "no request failed".into()
+}
+
+fn cut_lane(builder: &EngineBuilder) -> String {
+    let (mut stage, _) = mesh(Path::default(), builder, builder);
+    stage.play(s(6));
+    stage.router.state().path.cut_port = Some(COMPLETION_PORT);
+    let took = stage.until("the loss at both ends", s(15), |stage| stage.losses().len() == 2);
+    assert!(stage.losses().contains(&"Silence(NoCompletionLane)"), "{:?}", stage.losses());
+    format!("after {took:.1?}")
+}
+
+fn survived(stack: &Stack, round_trip: Duration, outage: Duration) -> String {
+    let (losses, recovery) = stack.outage(round_trip, outage);
+    assert_eq!(losses, 0, "losses");
+    format!("traffic {recovery:.1?} later")
+}
+
+fn uncapped(builder: EngineBuilder) -> String {
+    let (losses, _) = Stack::Channel(builder.cap_retransmission(false)).outage(ms(0), s(8));
+    assert_ne!(losses, 0, "losses");
+    format!("{losses} of 20 ends")
+}
+
+fn plain_subscriber(builder: &EngineBuilder) -> String {
+    let mut stage = Stage::new(Path::default());
+    stage.listen(Load::Steady, || Host::publisher(builder));
+    let subscriber = stage.dial(Load::Quiet, || Zmq::dial(zmq::SUB, PORT));
+    stage.until_traffic(&[subscriber], s(10));
+    stage.outage(s(40));
+    format!("traffic {:.1?} later", stage.until_traffic(&[subscriber], s(45)))
+}
+
+fn unanswered_dial(builder: &EngineBuilder) -> String {
+    let mut stage = Stage::new(Path { cut_port: Some(PORT), ..Path::default() });
+    let client = stage.dial(Load::Quiet, || Host::client(builder, PORT));
+    let took = stage.until("a failure", s(10), |stage| !stage.players[client].diary.failed_dials.is_empty());
+    assert_eq!(stage.players[client].diary.failed_dials, [wakeful::Failure::TimedOut]);
+    format!("after {took:.1?}")
+}
+
+fn resumed(builder: EngineBuilder, wait: Duration) -> String {
+    let (_, recovery) = Stack::Channel(builder.retry_wait_max(wait)).outage(ms(0), s(60));
+    assert!(recovery <= wait + s(1), "{recovery:?}");
+    format!("{recovery:.1?} later")
+}
+
+fn uses_window(builder: EngineBuilder, round_trip: Duration) -> String {
+    let most = f64::from(896 << 10) / 1e6 / round_trip.as_secs_f64();
+    reaches(Stack::Channel(builder).rate(long_path(round_trip)), most)
+}
+
+fn keeps_up(builder: EngineBuilder) -> String {
+    let path = long_path(ms(400));
+    reaches(Stack::Channel(builder.window_bytes_max(16 << 20)).rate(path), Stack::Tcp.rate(path))
+}
+
+fn reaches(rate: f64, most: f64) -> String {
+    let seen = format!("{rate:.2} of {most:.2} MB/s");
+    assert!(rate >= 0.8 * most, "{seen}");
+    seen
+}
+
+fn slow_and_lossy(builder: EngineBuilder) -> String {
+    let path =
+        Path { round_trip: ms(200), bytes_per_second: Some(200_000), lost_percent: 1, ..Path::default() };
+    let rate = Stack::Channel(builder).rate(path);
+    assert!(rate > 0.0);
+    format!("{rate:.2} MB/s")
+}
+
+fn very_long(builder: EngineBuilder) -> String {
+    let mut stage = Stage::new(Path { round_trip: s(3), ..Path::default() });
+    let server = Stack::Channel(builder).start(&mut stage, Load::Steady);
+    let took = stage.until_traffic(&[server], s(20));
+    stage.play(s(55));
+    assert_eq!(stage.losses(), [""; 0]);
+    format!("connected in {took:.1?}")
+}
+
+/// Returns a channel that has carried a record, its publisher and its subscriber.
+fn fanout(builder: &EngineBuilder) -> (Stage, usize, usize) {
+    let mut stage = Stage::new(Path::default());
+    let publisher = stage.listen(Load::Steady, || Host::publisher(builder));
+    let subscriber = stage.dial(Load::Quiet, || Host::subscriber(builder));
+    stage.until_traffic(&[subscriber], s(10));
+    stage.play(s(6));
+    (stage, publisher, subscriber)
+}
+
+fn publisher_moves(builder: &EngineBuilder) -> String {
+    let (mut stage, _, subscriber) = fanout(builder);
+    let began = stage.router.fail_for(s(1)) - s(1);
+    stage.listener = stage.router.machine(LISTENER);
+    stage.listen(Load::Steady, || Host::publisher(builder));
+    stage.play(ms(500));
+    stage.until_traffic(&[subscriber], s(3).saturating_sub(began.elapsed()));
+    format!("deaf for {:.1?}", began.elapsed())
+}
+
+fn subscriber_moves(builder: &EngineBuilder) -> String {
+    let (mut stage, _, subscriber) = fanout(builder);
+    stage.router.assign(SPARE, &stage.dialler);
+    stage.dialler.remove_address(DIALLER);
+    stage.play(s(1));
+    format!("back after {:.1?}", s(1) + stage.until_traffic(&[subscriber], s(44)))
+}
+
+fn subscriber_stands_still(builder: &EngineBuilder) -> String {
+    let (mut stage, publisher, subscriber) = fanout(builder);
+    for (publishing, subscribing, time) in [
+        (Load::Flood, Load::Frozen, s(3)),
+        (Load::Steady, Load::Frozen, s(55)),
+        (Load::Steady, Load::Quiet, s(10)),
+    ] {
+        (stage.players[publisher].load, stage.players[subscriber].load) = (publishing, subscribing);
+        stage.play(time);
+    }
+    stage.until_traffic(&[subscriber], s(3));
+    assert_eq!(stage.losses(), [""; 0]);
+    "for 58 s".into()
+}
+
+fn source_and_class(builder: EngineBuilder) -> String {
+    let mut stage = Stage::new(Path::default());
+    stage.router.assign(SPARE, &stage.dialler);
+    let builder = builder.source_address(SPARE.into()).dscp(46);
+    let stacks = [Stack::Channel(builder.clone()), Stack::Session(builder, 5)];
+    let receivers = stacks.map(|stack| stack.start(&mut stage, Load::Steady));
+    stage.until_traffic(&receivers, s(10));
+    let seen = stage.router.state().seen.clone();
+    assert_eq!(seen, [(LISTENER, 46), (SPARE, 46)].into());
+    format!("{seen:?}")
+}
+
+/// Plays the scenes whose names contain these words, side by side. Returns whether there were any, and all have passed.
+pub fn play(words: &str) -> bool {
+    let mut plays = Vec::new();
+    for &(name, transports, play) in ALL.iter().filter(|scene| scene.0.contains(words)) {
+        for &transport in transports {
+            let name = format!("{name} ({transport:?})");
+            let thread = std::thread::Builder::new().name(name.clone()).spawn(move || play(on(transport)));
+            plays.push((name, thread.unwrap()));
+        }
+    }
+    let mut has_passed = !plays.is_empty();
+    for (name, thread) in plays {
+        let seen = thread.join();
+        has_passed &= seen.is_ok();
+        println!("{name}: {}", seen.as_deref().unwrap_or("FAILED"));
+    }
+    has_passed
+}
