@@ -95,11 +95,21 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: SocketEvent) {
             };
             lifecycle::end_as(core, connection, LostReason::Transport, failure);
         }
+        SocketEvent::Unreachable if has_waited_for_tcp(core, connection) => {
+            lifecycle::end_as(core, connection, LostReason::Transport, Failure::TimedOut);
+        }
         SocketEvent::Unreachable | SocketEvent::Disconnected => {
             lifecycle::transport_lost(core, connection);
         }
         _ => {}
     }
+}
+
+/// Returns whether a dial went unanswered for long, in real time and without a stall. libzmq does not say why one has failed.
+fn has_waited_for_tcp(core: &Core, connection: ConnectionIx) -> bool {
+    let dialled_at = core.table.get(connection).and_then(|it| it.dialled_at);
+    let since = dialled_at.map(|at| at.max(core.watch.moment().watching_since));
+    since.is_some_and(|at| core.clock.now().as_clock().since(at) >= CUT_OFF_AT_ONCE)
 }
 
 /// Translates a failed ZMTP handshake into a failure of the attempt. `took` is the time since the dial.
