@@ -596,6 +596,12 @@ typedef struct wakeful_config {
     // Makes room for so many peers and their file descriptors, so that no turn pauses while a table grows.
     // Default none; 1 to 1,000,000.
     uint32_t reserve_connections;
+    // The IP address from which the engine dials. It may be null, and otherwise needs the direct transport.
+    wakeful_text source_address;
+    // Marks all packets with this DSCP. It needs the direct transport. Default none; 1 to 63.
+    uint32_t dscp;
+    // 1 to leave TCP's retransmission time-out as the system has it. Otherwise the engine caps it on its own sockets.
+    uint32_t uncapped_retransmission;
 } wakeful_config;
 
 // The other end in an event: a peer, a publisher or a session. What is not known is zero or empty.

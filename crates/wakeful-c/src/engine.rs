@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::{Config, Engine, EngineBuilder, Report, Transport};
 
-use crate::abi::{self, Growing, WAKEFUL_FOREVER, nanos, need, time_limit};
+use crate::abi::{self, Growing, WAKEFUL_FOREVER, nanos, need, time_limit, wakeful_text};
 use crate::event::wakeful_on_event;
 use crate::handle::{enter, wakeful_engine, with_outbox};
 use crate::host::Foreign;
@@ -72,6 +72,12 @@ pub struct wakeful_config {
     /// Makes room for so many peers and their file descriptors, so that no turn pauses while a table grows.
     /// Default none; 1 to 1,000,000.
     pub reserve_connections: u32,
+    /// The IP address from which the engine dials. It may be null, and otherwise needs the direct transport.
+    pub source_address: wakeful_text,
+    /// Marks all packets with this DSCP. It needs the direct transport. Default none; 1 to 63.
+    pub dscp: u32,
+    /// 1 to leave TCP's retransmission time-out as the system has it. Otherwise the engine caps it on its own sockets.
+    pub uncapped_retransmission: u32,
 }
 
 /// What a turn has done.
@@ -92,7 +98,7 @@ pub struct wakeful_report {
     pub was_overdue: u64,
 }
 
-// SAFETY: Numbers and a raw pointer after the size, without padding.
+// SAFETY: Numbers and raw pointers after the size, without padding.
 unsafe impl Growing for wakeful_config {}
 // SAFETY: Numbers after the size, without padding.
 unsafe impl Growing for wakeful_report {}
@@ -126,6 +132,13 @@ impl wakeful_config {
         }
         if self.tls_time_max != 0 {
             builder = builder.tls_time_max(Duration::from_nanos(self.tls_time_max));
+        }
+        builder = builder.cap_retransmission(self.uncapped_retransmission == 0);
+        if let Some(address) = self.source_address.optional("source_address")? {
+            builder = builder.source_address(address);
+        }
+        if self.dscp != 0 {
+            builder = builder.dscp(self.dscp.try_into().unwrap_or(u8::MAX));
         }
         if !self.tls.is_null() {
             // SAFETY: Only the caller makes this struct, and its pointer is valid for the call.

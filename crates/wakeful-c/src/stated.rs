@@ -17,7 +17,7 @@ use crate::status::WAKEFUL_ERROR_INVALID;
 
 const HEADER: &str = include_str!("../include/wakeful.h");
 /// Fields that are no amounts.
-const CHOICES: [&str; 9] = [
+const CHOICES: [&str; 10] = [
     "size",
     "role",
     "flags",
@@ -26,6 +26,7 @@ const CHOICES: [&str; 9] = [
     "seed",
     "transport",
     "deferred_flush",
+    "uncapped_retransmission",
     "strict_budget",
 ];
 const DAY: u64 = 86_400_000_000_000;
@@ -175,9 +176,22 @@ fn the_header_states_the_true_default_and_bounds_of_each_setting_of_an_engine() 
     let makers = settings! {
         config() => queue_frames_max published_records_max share_bytes_max share_time_max receiving_time_max
             pause_bytes_max pause_records_max snapshot_entries_max connections_max requests_max replies_max
-            window_bytes_max window_budget_bytes retry_wait_max spin_time_max tls_time_max reserve_connections;
+            window_bytes_max window_budget_bytes retry_wait_max spin_time_max tls_time_max reserve_connections dscp;
     };
     check("wakeful_config", &makers);
+}
+
+#[test]
+fn the_settings_of_the_network_reach_the_builder() {
+    let from = |text| wakeful_config {
+        source_address: wakeful_text::lend(text),
+        uncapped_retransmission: 1,
+        ..config()
+    };
+    let expected =
+        config().builder().ok().unwrap().source_address([10, 0, 0, 1].into()).cap_retransmission(false);
+    assert_eq!(format!("{:?}", from(c"10.0.0.1").builder().ok().unwrap()), format!("{expected:?}"));
+    assert!(from(c"localhost").builder().is_err());
 }
 
 #[test]

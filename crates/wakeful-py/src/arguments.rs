@@ -104,11 +104,11 @@ macro_rules! arguments {
 }
 
 arguments! {
-    bool, u16, u32, u64, usize, String => |_, value| value.extract();
+    bool, u8, u16, u32, u64, usize, String => |_, value| value.extract();
     Duration => |name, value| seconds(name, value.extract()?);
     Box<[u8]> => |_, value| Ok(bytes(value)?.as_bytes().into());
     w::Tls => |_, value| Ok(value.cast::<Tls>()?.get().0.clone());
-    w::ChannelName, w::BindEndpoint, w::Endpoint, wakeful_dns::Name => |name, value| parse(name, value.extract()?);
+    w::ChannelName, w::BindEndpoint, w::Endpoint, wakeful_dns::Name, std::net::IpAddr => |name, value| parse(name, value.extract()?);
     w::Weight => |name, value| Self::new(value.extract()?).map_err(|error| errors::argument(name, error));
     w::Rid => |name, value| match value.extract::<&str>() {
         Ok(text) => Self::new(text),

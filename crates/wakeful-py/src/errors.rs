@@ -73,7 +73,9 @@ pub(crate) fn state(error: impl Display) -> PyErr {
 
 pub(crate) fn start(error: w::StartError) -> PyErr {
     match error {
-        w::StartError::Config(error) => ArgumentError::new_err(error.to_string()),
+        w::StartError::Config(_) | w::StartError::NeedsDirect { .. } => {
+            ArgumentError::new_err(error.to_string())
+        }
         w::StartError::Io(cause) => io(Os(error.to_string(), Os::from(cause).1)),
         error => io(Os(error.to_string(), None)),
     }

@@ -332,3 +332,13 @@ def test_an_array_is_a_payload(make: Make) -> None:
     server, client = pair(make)
     client.send("orders", numpy.arange(4, dtype=numpy.uint8))
     assert until(server, w.Message).data == bytes(range(4))
+
+
+def test_a_source_address_and_a_dscp_need_the_direct_transport() -> None:
+    with pytest.raises(w.ArgumentError, match="source_address needs the direct transport"):
+        w.Engine(transport="libzmq", source_address="127.0.0.2")
+    with pytest.raises(w.ArgumentError, match="dscp needs the direct transport"):
+        w.Engine(transport="libzmq", dscp=46)
+    with pytest.raises(w.ArgumentError, match="source_address"):
+        w.Engine(transport="direct", source_address="localhost")
+    w.Engine(transport="direct", source_address="127.0.0.2", dscp=46, cap_retransmission=False).close()

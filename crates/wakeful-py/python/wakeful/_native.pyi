@@ -65,6 +65,9 @@ class _EngineOptions(TypedDict, total=False):
     receiving_time_max: float
     strict_budget: bool
     reserve_connections: int
+    source_address: str
+    dscp: int
+    cap_retransmission: bool
     seed: int | None
 
 @type_check_only
