@@ -413,7 +413,7 @@ fn a_ceiling_counts_as_the_limit_only_if_the_link_has_room() {
         [(125_000, 50, true), (12_500, 2, false), (12_500, 30, false)]
     {
         let mut link = Link::new(true);
-        link.flood(20_000, bytes_a_milli, round_trip.into(), 4_000);
+        link.flood(20_000, bytes_a_milli, round_trip, 4_000);
         assert_eq!(link.window.is_limited, is_limited, "{bytes_a_milli} KB/s, {round_trip} ms");
     }
 }

@@ -4,6 +4,7 @@ mod closing;
 mod handshakes;
 mod meeting;
 mod memory;
+mod network;
 mod publisher;
 mod publisher_ends;
 mod reading;

@@ -5,6 +5,7 @@ mod bad_answers;
 mod cables;
 mod calls;
 mod chaos;
+mod completion_lane;
 mod covered_endpoints;
 mod crowd;
 mod descriptors;

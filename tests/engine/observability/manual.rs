@@ -111,6 +111,7 @@ macro_rules! arguments {
 
 arguments! {
     bool: number => Some(number == 1),
+    u8: number => number.try_into().ok(),
     u16: number => number.try_into().ok(),
     u32: number => number.try_into().ok(),
     u64: number => Some(number),
@@ -196,9 +197,14 @@ fn the_manual_has_the_defaults_and_bounds_of_the_engine() {
         receiving_time_max share_time_max share_bytes_max tls_time_max spin_time_max deferred_flush
         window_budget_bytes window_bytes_max queue_frames_max published_records_max flow_control pause_records_max
         pause_bytes_max connections_max requests_max replies_max retry_wait_max snapshot_entries_max seed
-        strict_budget reserve_connections
+        strict_budget reserve_connections dscp cap_retransmission
     );
-    check("engine", &EngineBuilder::new(), |builder| builder.build().is_ok(), setters);
+    check(
+        "engine",
+        &EngineBuilder::new(),
+        |builder| builder.transport(Transport::Direct).build().is_ok(),
+        setters,
+    );
 }
 
 #[test]

@@ -22,7 +22,7 @@ use wakeful_testkit::{
 
 /// All values of the label `reason` of `wakeful_connections_lost_total`.
 const LOST: &str = "orderly transport noAnswer noAnswerUnread noAnswerPaused notAskable noRecord protocol rejected \
-                    neverReady unverified keyRevoked replaced closed retired unregistered stopped untrusted";
+                    neverReady unverified keyRevoked replaced closed retired unregistered stopped untrusted noCompletionLane";
 /// All values of the label `reason` of `wakeful_connect_failures_total`.
 const FAILED: &str = "unreachable notZeroMq keyRefused wrongKey noKeys keysWanted timedOut refused unexpected protocol \
                       noSocket \

@@ -31,6 +31,7 @@ pub struct Drain {
 #[derive(Debug, Clone, Copy)]
 pub struct Moment {
     evidence: Evidence,
+    completion_read: Option<u64>,
     is_unread: bool,
     watched: u64,
     has_slept: bool,
@@ -74,6 +75,7 @@ impl Seen {
         });
         Moment {
             evidence,
+            completion_read: tap::with(|tap| tap.completion_read(self.number, known.node, &evidence)),
             is_unread: network::has_unread(&evidence),
             watched: self.watched,
             has_slept: self.has_slept,
@@ -90,7 +92,8 @@ impl Seen {
                 known.past_deadline.retain(|moment| moment.watched + 50 * MILLI > self.watched);
             } else if self.watched >= known.watched_at_ready + DEADLINE {
                 let moment = self.moment_of(known);
-                let is_past = moment.watched >= moment.evidence.watched + DEADLINE;
+                let oldest = moment.evidence.watched.min(moment.completion_read.unwrap_or(u64::MAX));
+                let is_past = moment.watched >= oldest + DEADLINE;
                 known.past_deadline.extend(is_past.then_some(moment));
             }
         }
@@ -99,12 +102,16 @@ impl Seen {
 
     /// Returns what would be wrong with a verdict at this moment.
     fn objection(&self, known: &Known, silence: Silence, moment: Moment) -> Option<&'static str> {
-        let Moment { evidence, is_unread, watched, has_slept } = moment;
+        let Moment { evidence, completion_read, is_unread, watched, has_slept } = moment;
         // A pause or the peer's own backlog can hold back an ACK that has arrived (contract §3). Then only the
         // time since the connection became ready counts.
         let is_held_back = matches!(silence, Silence::NoAnswerPaused | Silence::NoAnswerUnread)
             && !has_credit(self.number, known.node);
-        let evidence_at = if is_held_back { 0 } else { evidence.watched };
+        let evidence_at = match silence {
+            Silence::NoCompletionLane => completion_read.unwrap_or(watched),
+            _ if is_held_back => 0,
+            _ => evidence.watched,
+        };
         let watched = watched - known.watched_at_ready.max(evidence_at);
         let wrong = match silence {
             _ if known.node == FUZZER => return None,
@@ -117,6 +124,9 @@ impl Seen {
                 "though the ACK of a peer with credit was unread"
             }
             Silence::NoAnswer if evidence.probes < 3 => "after fewer than 3 probes",
+            Silence::NoCompletionLane if !has_credit(self.number, known.node) => {
+                "though the peer has no credit"
+            }
             Silence::NotAskable if !evidence.was_full => "though the queue was never full",
             _ => return None,
         };

@@ -159,7 +159,7 @@ impl Run {
     }
 
     /// Returns whether nothing delays the calls of a stream, or their answers. A path that was blocked can leave a
-    /// completion lane half-open. The engine does not check that lane.
+    /// completion lane half-open until its verdict, and without credit for ever.
     fn is_prompt(&self, source: Source) -> bool {
         let (from, Way::Call { to, .. }) = (source.from, source.way) else { return false };
         let was_blocked = [(from, to), (to, from)].iter().any(|path| self.disturbed.contains_key(path));

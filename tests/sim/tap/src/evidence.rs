@@ -43,6 +43,11 @@ impl Tap {
             .map(|(evidence, _)| *evidence)
     }
 
+    /// Returns when a process last read the completion lane that was opened next after the connection of this evidence.
+    pub fn completion_read(&self, of: Process, on: Process, evidence: &Evidence) -> Option<u64> {
+        self.completions_read.range((of, on, evidence.end)..(of, on, usize::MAX)).next().map(|(_, at)| *at)
+    }
+
     /// Returns the evidence of one end of a connection. It begins anew with each connection.
     fn evidence_at(&mut self, end: End) -> &mut Evidence {
         let evidence = self.evidence.entry((end.own, end.peer)).or_default();
@@ -69,6 +74,10 @@ impl Tap {
 
     pub(crate) fn note_evidence(&mut self, end: End, gist: Gist) {
         self.numbers_read.extend(gist.number.map(|number| ((end.own, end.peer, end.number), number)));
+        let key = (end.own, end.peer, end.number);
+        if gist.opens_completion || self.completions_read.contains_key(&key) {
+            self.completions_read.insert(key, self.watched);
+        }
         if gist.ack.is_none() && !gist.is_published {
             return;
         }

@@ -58,6 +58,8 @@ pub struct Tap {
     earlier_evidence: BTreeMap<(Process, Process), (Evidence, u64)>,
     /// The last [`Gist::number`] that each end has read, by its process, its peer and its number.
     numbers_read: BTreeMap<(Process, Process, usize), u64>,
+    /// The watched time at which each end of a completion lane last read a record, by the same keys.
+    completions_read: BTreeMap<(Process, Process, usize), u64>,
     /// The processes that do not announce packs.
     plain: BTreeSet<Process>,
     /// The processes that offer credit.

@@ -22,6 +22,8 @@ const NUMBERED_AT: usize = 27;
 pub struct Gist {
     pub(crate) is_published: bool,
     pub(crate) is_probe: bool,
+    /// Whether it is the hello or admit of a completion lane.
+    pub(crate) opens_completion: bool,
     pub(crate) ack: Option<u64>,
     /// How many messages and requests of an engine it has, or begins.
     pub(crate) calls: u64,
@@ -56,6 +58,7 @@ impl Gist {
             number,
             is_published,
             is_probe: command(head) == Some(PROBE),
+            opens_completion: matches!(command(head), Some(HELLO | ADMIT)) && head.get(6) == Some(&2),
             ack: id_in(record, ACK),
             calls: calls as u64,
         }
