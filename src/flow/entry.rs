@@ -149,8 +149,8 @@ impl Entry {
             let is_in_pieces = !self.is_pack
                 && (self.at > FIRST_AT || self.rest().len() > piece_bytes_max.saturating_mul(2));
             if is_in_pieces || cost > credit.frame_cost_max() {
-                // A large part of a pack leaves at once, because unused credit is missing on a long link.
-                let splits = self.is_pack && credit.available() >= WINDOW_MIN.into();
+                // A large part leaves at once, because unused credit is missing on a long link.
+                let splits = credit.available() >= WINDOW_MIN.into();
                 if !is_in_pieces && !splits && credit.is_worth_waiting(cost) {
                     return Ok(None);
                 }
@@ -187,7 +187,8 @@ impl Entry {
         } else {
             let window = if credit.may_exceed { credit.frame_cost_max() } else { credit.window() };
             let quarter = window.clamp(WINDOW_MIN.into(), u32::MAX.into()) / 4;
-            rest.len().min(bytes_max).min((quarter - piece_cost(0)) as usize)
+            let cost_max = quarter.min(credit.available().max(WINDOW_MIN.into()));
+            rest.len().min(bytes_max).min((cost_max - piece_cost(0)) as usize)
         };
         if piece_cost(bytes) > credit.available() {
             return Ok(None);

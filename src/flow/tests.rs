@@ -306,9 +306,19 @@ fn a_window_fills_a_link_of_100_mbit_with_a_round_trip_of_50_ms() {
 
 #[test]
 fn a_long_link_carries_most_of_the_largest_window_in_each_round_trip() {
-    for (bytes, round_trip) in [(1_000, 400), (64 << 10, 600), (256 << 10, 400), (20_000, 1_500)] {
+    for (bytes, round_trip) in [
+        (1_000, 400),
+        (64 << 10, 600),
+        (100_000, 400),
+        (256 << 10, 400),
+        (320_000, 400),
+        (500_000, 400),
+        (2 << 20, 400),
+        (20_000, 1_500),
+    ] {
         let mut link = Link::new(true);
         // The window can fill half of this link.
+        link.queue.bound(4 << 20);
         let rate = 2 * u64::from(link.window.ceiling) / round_trip;
         let (percent, _) = link.flood(bytes, rate, round_trip, 30 * round_trip);
         assert!(percent >= 40 && link.window.is_limited, "{bytes} B at {round_trip} ms: {percent} %");
