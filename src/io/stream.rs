@@ -175,23 +175,27 @@ impl Stream {
         }
     }
 
-    /// [Caps](network::cap_retransmission) TCP's retransmission time-out once, unless the host has turned that off. The peer may
-    /// be silent for the time `patience`.
+    /// [Caps](network::cap_retransmission) TCP's retransmission time-out for a peer that may be silent for the time `patience`.
+    ///
+    /// A peer that is there but does not read loses the cap until the next call. TCP would probe it more often, and Linux drops
+    /// the output of a closed socket after ten such probes, or as soon as their distance has reached the cap.
     pub(crate) fn cap_retransmission(&mut self, patience: Duration, network: &Network) {
-        if let Family::Tcp(stream) = &self.socket.family {
-            if network.caps_retransmission && !std::mem::replace(&mut self.socket.is_capped, true) {
-                network::cap_retransmission(stream, patience);
-            }
+        if let (Family::Tcp(stream), true) = (&self.socket.family, network.caps_retransmission) {
+            self.set_cap((system::waits_for_reader(stream) == Some(false)).then_some(patience));
+        }
+    }
+
+    fn set_cap(&mut self, patience: Option<Duration>) {
+        let was_capped = std::mem::replace(&mut self.socket.is_capped, patience.is_some());
+        if let (Family::Tcp(stream), true) = (&self.socket.family, was_capped != patience.is_some()) {
+            network::cap_retransmission(stream, patience.unwrap_or(Duration::MAX));
         }
     }
 
     /// A forked child can keep a closed socket alive, so it must leave the poller first.
     pub(super) fn close(mut self, registry: &Registry) {
         let _ = registry.deregister(self.source());
-        // Linux drops the output of a closed socket as soon as its wait for a slow reader has reached the cap.
-        if let (Family::Tcp(stream), true) = (&self.socket.family, self.socket.is_capped) {
-            network::cap_retransmission(stream, Duration::MAX);
-        }
+        self.set_cap(None);
     }
 
     /// Returns whether an attempt to connect has succeeded, or `None` while it goes on. A dial of a free local

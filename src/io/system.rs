@@ -25,6 +25,18 @@ pub(super) fn set_retransmission_time_max(socket: &impl AsRawFd, time: Duration)
     (result == 0).then_some(())
 }
 
+/// Returns whether TCP waits for a closed receive window, and gets answers to its probes. It needs Linux.
+pub(super) fn waits_for_reader(socket: &impl AsRawFd) -> Option<bool> {
+    const TCP_INFO: libc::c_int = 11;
+    let mut info = cfg!(target_os = "linux").then_some([0_u8; 5])?;
+    let (value, mut size) = (info.as_mut_ptr().cast(), info.len() as libc::socklen_t);
+    // SAFETY: The call writes at most `size` bytes at `value`, and keeps no pointer.
+    let result =
+        unsafe { libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_INFO, value, &raw mut size) };
+    let [_state, _congestion, retransmissions, unanswered_probes, backoff] = info;
+    (result == 0).then_some(backoff > 0 && retransmissions == 0 && unanswered_probes < 2)
+}
+
 /// Returns whether a `connect` goes on in the background. The standard library has no stable name for that.
 pub(super) fn is_in_progress(error: &std::io::Error) -> bool {
     error.raw_os_error() == Some(libc::EINPROGRESS)

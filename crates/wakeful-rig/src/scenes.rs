@@ -42,6 +42,7 @@ pub const ALL: &[Scene] = &[
     ("a publisher's address moves", &[Direct], |it| publisher_moves(&it)),
     ("a subscriber's address changes", &[Direct], |it| subscriber_moves(&it)),
     ("a subscriber that does not read stays", &[Direct], |it| subscriber_stands_still(&it)),
+    ("a subscriber that stood still gets the last records", &[Direct], |it| last_records(&it)),
     ("packets have the chosen source and class", &[Direct], source_and_class),
 ];
 
@@ -144,6 +145,9 @@ fn very_long(builder: EngineBuilder) -> String {
 /// Returns a channel that has carried a record, its publisher and its subscriber.
 fn fanout(builder: &EngineBuilder) -> (Stage, usize, usize) {
     let mut stage = Stage::new(Path::default());
+    stage.listener.enter();
+    // One step of a flood then fits the publisher's socket, but not the subscriber's.
+    std::fs::write("/proc/sys/net/ipv4/tcp_wmem", "4096 4194304 4194304").unwrap();
     let publisher = stage.listen(Load::Steady, || Host::publisher(builder));
     let subscriber = stage.dial(Load::Quiet, || Host::subscriber(builder));
     stage.until_traffic(&[subscriber], s(10));
@@ -182,6 +186,23 @@ fn subscriber_stands_still(builder: &EngineBuilder) -> String {
     stage.until_traffic(&[subscriber], s(3));
     assert_eq!(stage.losses(), [""; 0]);
     "for 58 s".into()
+}
+
+fn last_records(builder: &EngineBuilder) -> String {
+    let (mut stage, publisher, subscriber) = fanout(builder);
+    stage.players[publisher].load = Load::Quiet;
+    stage.play(s(1));
+    (stage.players[subscriber].load, stage.players[subscriber].diary.bytes) = (Load::Frozen, 0);
+    for (load, time) in [(Load::Flood, s(0)), (Load::Quiet, s(20))] {
+        stage.players[publisher].load = load;
+        stage.play(time);
+    }
+    stage.players.remove(publisher);
+    stage.play(s(20));
+    stage.players[0].load = Load::Quiet;
+    stage.until("the end", s(20), |stage| !stage.losses().is_empty());
+    assert_eq!(stage.players[0].diary.bytes, 1 << 20);
+    "20 s after the publisher has gone".into()
 }
 
 fn source_and_class(builder: EngineBuilder) -> String {

@@ -79,6 +79,8 @@ struct Batch {
     bytes: Vec<u8>,
     messages: Vec<Batched>,
     has_stored: bool,
+    /// Whether a beacon, or another message without records, is among them.
+    has_beacon: bool,
     /// The subscribers that have messages in it, the longest wait first. A number may be out of date.
     readers: VecDeque<u32>,
 }
@@ -181,11 +183,6 @@ impl Publisher {
             self.dropped += records;
             self.store.release(message, pool);
         }
-    }
-
-    /// Returns whether a subscriber has asked for beacons by name, and so notices if they stop.
-    pub(super) fn is_watched_by(&self, number: u32) -> bool {
-        self.subscribers[number as usize].filters.contains(&RESERVED_TOPIC[..])
     }
 
     /// Sets or removes a filter. Fails if the subscriber has too many.
@@ -307,6 +304,7 @@ impl Publisher {
                 self.batch.bytes = pool.take_for(parts.iter().map(|part| part.len()).sum());
             }
             self.batch.messages.push(Batched { at: self.batch.bytes.len(), records, stored: None });
+            self.batch.has_beacon |= records == 0;
             zmtp::put_message(&mut self.batch.bytes, topic, parts);
         }
         // Half of a queue is sure to be free for a burst. So the batch must fit into the other half.
@@ -325,6 +323,7 @@ impl Publisher {
                 }
             }
             self.batch.messages.clear();
+            self.batch.has_beacon = false;
             shared.pool.give_back(mem::take(&mut self.batch.bytes));
         }
     }
@@ -359,6 +358,10 @@ impl Publisher {
             return;
         };
         let Some(link) = subscriber.link else { return };
+        // With the cap TCP gives up sooner. A plain SUB, which watches no beacons, would never learn of that.
+        if self.batch.has_beacon && subscriber.filters.contains(&RESERVED_TOPIC[..]) {
+            links.all[link].cap_retransmission(shared);
+        }
         // A socket that has refused bytes is tried again when it has room, or before a drop.
         if subscriber.waiting() > self.frames_max && (may_write || !links.all[link].is_full()) {
             self.make_room(shared, links, number);

@@ -309,12 +309,6 @@ impl Direct {
     pub(super) fn serve_subscriber(&mut self, shared: &mut Shared, index: u32) {
         let listener = self.links.all[index].listener;
         let result = self.take_filters(shared, index);
-        let link = &mut self.links.all[index];
-        let publisher = listener.and_then(|key| self.listeners.get(key)?.publisher.as_ref());
-        // With the cap TCP gives up sooner, and a plain SUB would never learn of that.
-        if publisher.zip(link.subscriber).is_some_and(|(publisher, number)| publisher.is_watched_by(number)) {
-            link.cap_retransmission(shared);
-        }
         if let Some(listener) = listener {
             self.schedule(listener);
         }

@@ -34,3 +34,12 @@ pub type socklen_t = u32;
 pub unsafe fn setsockopt(_: c_int, _: c_int, _: c_int, _: *const std::ffi::c_void, _: socklen_t) -> c_int {
     0
 }
+
+/// Fails, as on a system that lacks the option.
+///
+/// # Safety
+///
+/// It needs none, and has only the signature of the real call.
+pub unsafe fn getsockopt(_: c_int, _: c_int, _: c_int, _: *mut std::ffi::c_void, _: *mut socklen_t) -> c_int {
+    -1
+}
