@@ -36,7 +36,7 @@ pub(crate) struct Window {
     size: u64,
     pub(crate) ceiling: u32,
     pub(crate) credit_kind: CreditKind,
-    /// The shortest round trip of a probe to the peer: the delay of the link without a queue.
+    /// The shortest round trip to the peer: the delay of the link without a queue.
     round_trip: Option<Duration>,
     limit: u64,
     received: u64,
@@ -88,6 +88,11 @@ impl Window {
     /// Sets the first limit, which the admission announces.
     pub(crate) fn open(&mut self, limit: u32, now: ClockTime) {
         (self.limit, self.epoch, self.used) = (limit.into(), (now, 0), (now, 0));
+    }
+
+    /// Returns when the window was opened, or its size was last reviewed.
+    pub(crate) fn sized_at(&self) -> ClockTime {
+        self.epoch.0
     }
 
     pub(crate) fn note_round_trip(&mut self, trip: Duration) {

@@ -414,6 +414,11 @@ fn opening<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Tak
             {
                 connection.peer_state = HostState::Serving;
             }
+            // This probe answers our last admit. Every ACK may wait behind the dialler's payload, and so seem to come from afar.
+            let last_lane = connection.partner.unwrap_or(index);
+            if let Some(lane) = core.table.get(last_lane).filter(|_| is_first) {
+                credit::note_round_trip(core, index, core.watch.moment().now.since(lane.window.sized_at()));
+            }
             if lifecycle::opened(core, index) {
                 mesh::became_ready(core, index);
             } else {
@@ -488,9 +493,7 @@ fn answered(core: &mut Core, index: ConnectionIx, id: u64) {
         (connection.calls.has_missed, connection.calls.timed_out) = (false, 0);
         if let Some(trip) = trip {
             core.topologies.get_mut(topology).totals.round_trips.add(nanos(trip));
-            for lane in core.table.pair(index) {
-                core.table.get_mut(lane).into_iter().for_each(|it| it.window.note_round_trip(trip));
-            }
+            credit::note_round_trip(core, index, trip);
         }
         replacement::refuse_held(core, held);
     } else {

@@ -1,5 +1,7 @@
 //! Credit between two engines: agrees on it, charges what arrives, and says when a grant is due.
 
+use std::time::Duration;
+
 use super::egress;
 use crate::config::Tuning;
 use crate::flow::{Budget, Control, CreditKind, Overrun};
@@ -91,6 +93,13 @@ pub(crate) fn grant_soon(sending: &mut Sending, connection: &mut Connection) {
     if connection.has_credit() {
         connection.queue.controls.insert(Control::Grant);
         egress::flush_soon(sending, connection);
+    }
+}
+
+/// Tells the windows of a connection and its pair how long an answer has taken.
+pub(crate) fn note_round_trip(core: &mut Core, index: ConnectionIx, trip: Duration) {
+    for lane in core.table.pair(index) {
+        core.table.get_mut(lane).into_iter().for_each(|it| it.window.note_round_trip(trip));
     }
 }
 
