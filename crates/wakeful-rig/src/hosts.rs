@@ -108,7 +108,7 @@ impl Program for Host {
             Event::Failed { failure, .. } => diary.failed_dials.push(failure),
             Event::Completed { .. } => diary.failed_requests += 1,
             Event::Lost { reason, .. } | Event::PublisherLost { reason, .. } => {
-                diary.losses.push(format!("{reason:?}"))
+                diary.losses.push(format!("{reason:?}"));
             }
             Event::Session(SessionEvent::Opened { session, .. }) => self.session = Some(session.id()),
             Event::Session(SessionEvent::Message { packet, .. }) => diary.bytes += packet.payload().len(),
