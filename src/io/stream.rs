@@ -175,17 +175,14 @@ impl Stream {
         }
     }
 
-    /// [Caps](network::cap_retransmission) TCP's retransmission time-out for a peer that may be silent for the time `patience`.
-    ///
-    /// A peer that is there but does not read loses the cap until the next call. TCP would probe it more often, and Linux drops
-    /// the output of a closed socket after ten such probes, or as soon as their distance has reached the cap.
-    pub(crate) fn cap_retransmission(&mut self, patience: Duration, network: &Network) {
-        if let (Family::Tcp(stream), true) = (&self.socket.family, network.caps_retransmission) {
-            self.set_cap((system::waits_for_reader(stream) == Some(false)).then_some(patience));
-        }
+    /// Returns whether TCP is known to miss an answer of the peer's machine.
+    pub(super) fn is_unanswered(&self) -> bool {
+        matches!(&self.socket.family, Family::Tcp(stream) if system::is_unanswered(stream) == Some(true))
     }
 
-    fn set_cap(&mut self, patience: Option<Duration>) {
+    /// [Caps](network::cap_retransmission) TCP's retransmission time-out for a peer that may be silent for the time `patience`,
+    /// or lifts the cap. Under a cap, Linux soon drops the output of a closed socket whose peer reads slowly.
+    pub(crate) fn cap_retransmission(&mut self, patience: Option<Duration>) {
         let was_capped = std::mem::replace(&mut self.socket.is_capped, patience.is_some());
         if let (Family::Tcp(stream), true) = (&self.socket.family, was_capped != patience.is_some()) {
             network::cap_retransmission(stream, patience.unwrap_or(Duration::MAX));
@@ -195,7 +192,7 @@ impl Stream {
     /// A forked child can keep a closed socket alive, so it must leave the poller first.
     pub(super) fn close(mut self, registry: &Registry) {
         let _ = registry.deregister(self.source());
-        self.set_cap(None);
+        self.cap_retransmission(None);
     }
 
     /// Returns whether an attempt to connect has succeeded, or `None` while it goes on. A dial of a free local

@@ -25,16 +25,16 @@ pub(super) fn set_retransmission_time_max(socket: &impl AsRawFd, time: Duration)
     (result == 0).then_some(())
 }
 
-/// Returns whether TCP waits for a closed receive window, and gets answers to its probes. It needs Linux.
-pub(super) fn waits_for_reader(socket: &impl AsRawFd) -> Option<bool> {
+/// Returns whether TCP has timed out on a packet or on a probe of a closed window, and has had no answer since. It needs Linux.
+pub(super) fn is_unanswered(socket: &impl AsRawFd) -> Option<bool> {
     const TCP_INFO: libc::c_int = 11;
-    let mut info = cfg!(target_os = "linux").then_some([0_u8; 5])?;
+    let mut info = cfg!(target_os = "linux").then_some([0_u8; 4])?;
     let (value, mut size) = (info.as_mut_ptr().cast(), info.len() as libc::socklen_t);
     // SAFETY: The call writes at most `size` bytes at `value`, and keeps no pointer.
     let result =
         unsafe { libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_INFO, value, &raw mut size) };
-    let [_state, _congestion, retransmissions, unanswered_probes, backoff] = info;
-    (result == 0).then_some(backoff > 0 && retransmissions == 0 && unanswered_probes < 2)
+    let [_state, _congestion, retransmissions, unanswered_probes] = info;
+    (result == 0).then_some(retransmissions > 0 || unanswered_probes > 1)
 }
 
 /// Returns whether a `connect` goes on in the background. The standard library has no stable name for that.

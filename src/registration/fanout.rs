@@ -149,7 +149,7 @@ impl Publisher {
     /// [`RejectReason::ResourceLimit`](crate::RejectReason::ResourceLimit), and tries again. Subscribers take no place
     /// of [`EngineBuilder::connections_max`](crate::EngineBuilder::connections_max).
     ///
-    /// A subscriber whose machine vanishes keeps its place until TCP gives up: within 45 s where
+    /// A subscriber whose machine vanishes keeps its place until TCP gives up: if it was reading, within 45 s where
     /// [`cap_retransmission`](crate::EngineBuilder::cap_retransmission) applies, and otherwise after some 15 minutes. On libzmq,
     /// a handshake with any listener of the engine may then wait for a turn.
     ///

@@ -143,10 +143,13 @@ impl Link {
         self.stream.as_mut()
     }
 
-    /// Lets TCP retransmit often enough that a short outage causes no verdict.
+    /// Lets TCP retransmit often enough that a short outage causes no verdict. A subscriber may stop reading for any time,
+    /// so it has the cap only while its machine does not answer.
     pub(super) fn cap_retransmission(&mut self, shared: &Shared) {
         if let Some(stream) = &mut self.stream {
-            stream.cap_retransmission(PEER_DEADLINE, &shared.network);
+            let is_capped =
+                shared.network.caps_retransmission && (self.subscriber.is_none() || stream.is_unanswered());
+            stream.cap_retransmission(is_capped.then_some(PEER_DEADLINE));
         }
     }
 

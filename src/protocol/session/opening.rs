@@ -120,7 +120,9 @@ pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
         certificate: link.stream.certificate(),
     });
     (link.session, link.progress.heard_at) = (Some(session.clone()), moment.watched);
-    link.stream.cap_retransmission(link.limits.longest_silence(), &core.io.shared.network);
+    link.stream.cap_retransmission(
+        core.io.shared.network.caps_retransmission.then(|| link.limits.longest_silence()),
+    );
     if let Some(bytes) = link.limits.unsent_bytes_max {
         link.stream.limit_unsent(bytes);
         link.writing.unsent = Unsent::Limited;
