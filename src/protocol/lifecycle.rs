@@ -78,13 +78,12 @@ pub(super) fn send_extra_probe(core: &mut Core, index: ConnectionIx, id: u64) {
 }
 
 /// Sends a harmless record on the completion lane of a pair. An idle lane would fail unseen, and a NAT would forget it.
-pub(super) fn keep_completion_alive(core: &mut Core, index: ConnectionIx) {
-    let Some(lane) =
-        core.table.get(index).filter(|it| it.stands()).and_then(|it| core.table.get(it.partner?))
-    else {
-        return;
-    };
-    send_control(core, lane.id.index(), if lane.has_credit() { Control::Grant } else { Control::Update });
+/// Under credit that is a grant, with each ACK. Otherwise it is the last update, which can be large, so it goes with our own probes.
+pub(super) fn keep_completion_alive(core: &mut Core, index: ConnectionIx, kind: Control) {
+    let lane = core.table.get(index).filter(|it| it.stands()).and_then(|it| core.table.get(it.partner?));
+    if let Some(lane) = lane.filter(|lane| lane.has_credit() == (kind == Control::Grant)) {
+        send_control(core, lane.id.index(), kind);
+    }
 }
 
 /// Starts the deadline of a pair's completion lane, if the peer has promised such records.

@@ -192,17 +192,14 @@ fn a_pair_has_two_physical_lanes_for_different_records() {
         raw.sync_completion(&mut scene.node);
         raw.poll();
         let mut came = [APPLICATION, COMPLETION].map(|leg| {
-            let mut seen: Vec<Seen> = std::mem::take(&mut raw.lane(leg).seen);
+            let seen: Vec<Seen> = std::mem::take(&mut raw.lane(leg).seen);
             assert!(seen.iter().all(|seen| seen.route == raw.lane(leg).route), "one connection a lane");
-            // Each probe makes the node repeat its last update.
-            let mut updates = std::collections::BTreeSet::new();
-            seen.retain(|seen| seen.command() != raw::UPDATE || updates.insert(seen.frames.clone()));
             let mut commands: Vec<u8> = seen.iter().map(Seen::command).collect();
             commands.sort_unstable();
             commands
         });
         came[0].retain(|command| *command != raw::PROBE && *command != raw::ACK);
-        assert_eq!(came, [&[raw::NODE_SEND, raw::NODE_REQUEST][..], &[raw::UPDATE, raw::UPDATE, raw::REPLY]]);
+        assert_eq!(came, [[raw::NODE_SEND, raw::NODE_REQUEST], [raw::UPDATE, raw::REPLY]]);
         let accepted = raw.lanes.iter().flatten().map(|lane| lane.accepted).collect::<Vec<_>>();
         assert!(accepted == [1, 1] || accepted == [0, 0], "{accepted:?}");
     }
