@@ -165,14 +165,19 @@ pub(crate) fn first_due(core: &mut Core) -> Due {
         TABLE.iter().find(|row| core.schedule.misses(row.task, (row.need)(core))).map(|it| it.task),
         None
     );
-    // After `Event::Stopped` no timer is left (contract §7). The last sockets then end in a wait, or when the engine is dropped.
-    let has_timers = is_running(core) || core.host.undone.is_some();
-    match core.schedule.first_due.filter(|(_, reason)| has_timers || *reason == DueReason::WorkLeft) {
+    match if is_running(core) { core.schedule.first_due } else { due_after_stop(core) } {
         Some((_, DueReason::WorkLeft)) => Some((now(core), DueReason::WorkLeft)),
         Some(due) if due.0 < now(core) => Some(due),
         _ if core.io.has_input() => Some((now(core), DueReason::WorkLeft)),
         due => due,
     }
+}
+
+/// After `Event::Stopped` no timer is left (contract §7). The last sockets then end in a wait, or when the engine is dropped.
+#[cold]
+#[inline(never)]
+fn due_after_stop(core: &Core) -> Due {
+    core.schedule.first_due.filter(|(_, reason)| core.host.undone.is_some() || *reason == DueReason::WorkLeft)
 }
 
 fn now(core: &Core) -> ClockTime {
