@@ -1,6 +1,7 @@
 //! The flags that say how a connection is made. Every command that listens or dials takes them.
 
 use std::error::Error;
+use std::net::IpAddr;
 
 use clap::builder::ArgPredicate;
 use clap::{Arg, Args, ValueEnum};
@@ -16,9 +17,18 @@ pub struct ConnectionFlags {
     pub credentials: Credentials,
     #[command(flatten)]
     pub tls: TlsFlags,
-    /// How bytes move. The wire is the same, so each end chooses for itself [default: libzmq; under TLS, direct]
+    /// How bytes move. The wire is the same, so each end chooses for itself [default: libzmq; direct if another flag needs it]
     #[arg(long, value_enum)]
     transport: Option<Choice>,
+    /// Dial from this address of the machine. Needs the direct transport.
+    #[arg(long, value_name = "IP", conflicts_with = "keys")]
+    source_address: Option<IpAddr>,
+    /// Mark all packets with this class of service, 0 to 63. Needs the direct transport.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..64), conflicts_with = "keys")]
+    dscp: Option<u8>,
+    /// Let TCP wait longer than 2 s between retransmissions, for a link with a longer round trip.
+    #[arg(long)]
+    uncapped_retransmission: bool,
 }
 
 /// Makes the direct transport the default of `--transport`, except under keys.
@@ -41,11 +51,17 @@ impl ConnectionFlags {
         // A node has installed its own logger by now.
         Logger::Warnings(&[CERTIFICATES]).install();
         let tls = self.tls.settings()?;
-        let transport = match (self.transport, &tls) {
-            (Some(Choice::Libzmq), _) | (None, None) => Transport::Libzmq,
-            (Some(Choice::Direct), _) | (None, Some(_)) => Transport::Direct,
+        let needs_direct = tls.is_some() || self.source_address.is_some() || self.dscp.is_some();
+        let transport = match (self.transport, needs_direct) {
+            (Some(Choice::Libzmq), _) | (None, false) => Transport::Libzmq,
+            (Some(Choice::Direct), _) | (None, true) => Transport::Direct,
         };
-        Ok(tls.into_iter().fold(Engine::builder(Config::default()).transport(transport), EngineBuilder::tls))
+        let builder = Engine::builder(Config::default())
+            .transport(transport)
+            .cap_retransmission(!self.uncapped_retransmission);
+        let builder = self.source_address.into_iter().fold(builder, EngineBuilder::source_address);
+        let builder = self.dscp.into_iter().fold(builder, EngineBuilder::dscp);
+        Ok(tls.into_iter().fold(builder, EngineBuilder::tls))
     }
 
     pub fn engine(&self) -> Result<Engine, Box<dyn Error>> {

@@ -148,6 +148,9 @@ pub fn main(name: &'static str) -> ExitCode {
     }
     match error.downcast_ref() {
         None if error.is::<tls::BadFiles>() => ExitCode::from(2),
+        None if matches!(error.downcast_ref(), Some(wakeful::StartError::NeedsDirect { .. })) => {
+            ExitCode::from(2)
+        }
         None | Some(RegisterError::Io { .. }) => ExitCode::FAILURE,
         // A refused registration is caused by bad flags, such as the same endpoint twice.
         Some(_) => ExitCode::from(2),

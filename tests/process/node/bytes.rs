@@ -327,3 +327,14 @@ fn bench_refuses_a_node_that_does_not_echo() {
     };
     serve(transport::engine(Config::default()), "bench", b"", other).fails(1, "the reply is not the request");
 }
+
+#[test]
+fn a_command_dials_from_its_source_address_unless_it_is_told_to_use_libzmq() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let ping = format!("ping --channel orders --connect tcp://{}", listener.local_addr().unwrap());
+    refuses(&format!("{ping} --dscp 46 --transport libzmq"), 2, "needs the direct transport");
+    refuses(&format!("{ping} --dscp 64"), 2, "--dscp");
+    let _call =
+        Call::start(&format!("{ping} --source-address 127.0.0.9 --dscp 46 --uncapped-retransmission"), b"");
+    assert_eq!(listener.accept().unwrap().1.ip().to_string(), "127.0.0.9");
+}
