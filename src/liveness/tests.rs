@@ -52,8 +52,9 @@ impl Liveness {
 
     /// Checks that each check has the times that its duty needs.
     fn verify(&self) {
-        let count = |other| self.checks.iter().filter(|(_, check)| check.duty != other).count();
-        assert_eq!((self.grid.len(), self.looks.len()), (count(Duty::Hear), count(Duty::Beacon)));
+        let count = |has: fn(Duty) -> bool| self.checks.iter().filter(|(_, check)| has(check.duty)).count();
+        assert_eq!(self.grid.len(), count(|duty| !duty.is_passive()));
+        assert_eq!(self.looks.len(), count(|duty| duty != Duty::Beacon));
     }
 }
 

@@ -385,3 +385,36 @@ fn a_host_that_turns_when_due_never_sleeps_longer_than_a_step_while_a_deadline_r
     }
     assert_eq!(rig.liveness.len(), 0);
 }
+
+#[test]
+fn a_silent_completion_lane_is_blamed_only_while_the_probes_are_answered() {
+    for (answers_until, lane_until, expected) in [
+        (99, 0, (15, (1, Silence::NoCompletionLane))),
+        (99, 7, (22, (1, Silence::NoCompletionLane))),
+        (5, 5, (20, (0, Silence::NoAnswer))),
+        (5, 99, (20, (0, Silence::NoAnswer))),
+    ] {
+        let mut rig = Rig::new();
+        let (probes, _) = rig.begin(0);
+        let lane = rig.liveness.begin_lane(1, probes, &rig.moment);
+        let first = (1..4_000).map(|step| ms(10) * step).find_map(|time| {
+            rig.pass(ms(10));
+            let mut did = Did::default();
+            while let Some(due) = rig.liveness.next_due(&rig.moment, Duration::ZERO) {
+                rig.act(due, |_| true, &mut did);
+            }
+            for (_, id) in did.probes.iter().filter(|_| time <= s(answers_until)) {
+                assert!(rig.answer(probes, *id));
+            }
+            if time <= s(lane_until) {
+                rig.liveness.heard(lane, &rig.moment);
+            }
+            // The first verdict ends both checks.
+            if let Some(due) = (0..2).find_map(|_| rig.liveness.judge(&rig.moment, |_, _| Look::Empty)) {
+                rig.act(due, |_| true, &mut did);
+            }
+            did.verdicts.first().map(|verdict| (time, *verdict))
+        });
+        assert_eq!(first, Some((s(expected.0), expected.1)));
+    }
+}

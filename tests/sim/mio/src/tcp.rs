@@ -9,8 +9,9 @@ use std::simulated::draw;
 
 use zmq::world::Process;
 
-/// The time after which TCP tries a cut path again, in nanoseconds.
+/// The time after which TCP tries a cut path again, in nanoseconds. For data it doubles up to the engine's cap.
 const RETRY: u64 = 200_000_000;
+const RETRY_MAX: u64 = 2_000_000_000;
 /// The longest time between two pieces on a slow path.
 const GAP_MAX: u64 = 2_000_000_000;
 
@@ -66,6 +67,8 @@ pub struct End {
     /// Whether its poller was asked to report room.
     pub(crate) reports_room: bool,
     is_scheduled: bool,
+    /// The last wait for a retransmission, while the path is cut.
+    backoff: u64,
 }
 
 impl End {
@@ -276,8 +279,11 @@ impl Network {
             return;
         }
         if self.cuts.contains(&(from.process, to.process)) {
-            return self.schedule(end, RETRY);
+            let backoff = (2 * from.backoff).clamp(RETRY, RETRY_MAX);
+            from.backoff = backoff;
+            return self.schedule(end, backoff);
         }
+        from.backoff = 0;
         // Input for a closed socket resets the connection, and what it has not sent is lost.
         if from.is_closed && !from.input.is_empty() {
             self.fail(end);

@@ -34,6 +34,13 @@ pub const PLANTS: &[Plant] = &[
         text: "if !awaited || check.id() != id {",
         by: "if !awaited || !PLANTED && check.id() != id {",
     },
+    // Records on the completion lane do not extend its deadline.
+    Plant {
+        name: "unheard-lane",
+        file: "protocol/receiving/intake.rs",
+        text: "(connection.is_watched_lane, connection.check)",
+        by: "(connection.is_watched_lane && !PLANTED, connection.check)",
+    },
     // The cursor stays at the served socket, so each rotation begins at the same socket.
     Plant {
         name: "cursor-reset",
