@@ -19,6 +19,8 @@ const BACKLOG: i32 = 4096;
 /// bound is the default of Linux.
 const CAP_MIN: Duration = Duration::from_secs(2);
 const CAP_MAX: Duration = Duration::from_secs(120);
+/// How long Linux retransmits without a cap.
+pub(super) const RETRANSMISSION_TIME: Duration = Duration::from_secs(924);
 
 pub(super) fn listen(at: SocketAddr, network: &Network) -> io::Result<TcpListener> {
     let listener = if at.is_ipv6() { for_both_versions(at) } else { TcpListener::bind(at) }?;
@@ -86,7 +88,7 @@ pub(super) fn keep_alive(stream: &TcpStream, (idle, interval, tries): KeepAlive)
 }
 
 /// Caps the doubling of TCP's retransmission time-out, so that traffic resumes soon after an outage. TCP still tries for longer
-/// than `patience`: its 15 retries take 13 times the smallest cap, and 7.7 times the largest.
-pub(super) fn cap_retransmission(stream: &TcpStream, patience: Duration) {
-    system::set_retransmission_time_max(stream, (patience / 15 * 2).clamp(CAP_MIN, CAP_MAX));
+/// than `patience`: its 15 retries take 13 times the smallest cap, and 7.7 times the largest. Returns whether the system has such a cap.
+pub(super) fn cap_retransmission(stream: &TcpStream, patience: Duration) -> bool {
+    system::set_retransmission_time_max(stream, (patience / 15 * 2).clamp(CAP_MIN, CAP_MAX)).is_some()
 }

@@ -183,9 +183,19 @@ impl Stream {
     /// [Caps](network::cap_retransmission) TCP's retransmission time-out for a peer that may be silent for the time `patience`,
     /// or lifts the cap. Under a cap, Linux soon drops the output of a closed socket whose peer reads slowly.
     pub(crate) fn cap_retransmission(&mut self, patience: Option<Duration>) {
-        let was_capped = std::mem::replace(&mut self.socket.is_capped, patience.is_some());
-        if let (Family::Tcp(stream), true) = (&self.socket.family, was_capped != patience.is_some()) {
-            network::cap_retransmission(stream, patience.unwrap_or(Duration::MAX));
+        if let (Family::Tcp(stream), true) =
+            (&self.socket.family, self.socket.is_capped != patience.is_some())
+        {
+            let is_set = network::cap_retransmission(stream, patience.unwrap_or(Duration::MAX));
+            self.socket.is_capped = is_set && patience.is_some();
+        }
+    }
+
+    /// Keeps a cap from ending a connection that the engine itself gives up after the time `patience`. Linux can count the
+    /// time of its retries from an earlier outage. Keep-alive then waits as long, too.
+    pub(crate) fn outlast(&self, patience: Duration) {
+        if self.socket.is_capped {
+            self.limit_unacknowledged(Some(patience + network::RETRANSMISSION_TIME));
         }
     }
 

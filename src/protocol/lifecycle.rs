@@ -77,12 +77,21 @@ pub(super) fn send_extra_probe(core: &mut Core, index: ConnectionIx, id: u64) {
     }
 }
 
-/// Sends a harmless record on the completion lane of a pair. An idle lane would fail unseen, and a NAT would forget it.
-/// Under credit that is a grant, with each ACK. Otherwise it is the last update, which can be large, so it goes with our own probes.
-pub(super) fn keep_completion_alive(core: &mut Core, index: ConnectionIx, kind: Control) {
-    let lane = core.table.get(index).filter(|it| it.stands()).and_then(|it| core.table.get(it.partner?));
-    if let Some(lane) = lane.filter(|lane| lane.has_credit() == (kind == Control::Grant)) {
-        send_control(core, lane.id.index(), kind);
+fn completion_lane(core: &Core, index: ConnectionIx) -> Option<&Connection> {
+    core.table.get(core.table.get(index).filter(|it| it.stands())?.partner?)
+}
+
+/// Answers a probe on the completion lane of a pair, too. An idle lane would fail unseen, and a NAT would forget it.
+pub(super) fn grant_on_completion(core: &mut Core, index: ConnectionIx) {
+    if let Some(lane) = completion_lane(core, index).filter(|lane| lane.has_credit()) {
+        send_control(core, lane.id.index(), Control::Grant);
+    }
+}
+
+/// Keeps a completion lane without credit alive. An update can be large, so it goes with our own probes, and no peer can cause it.
+pub(super) fn repeat_update_on_completion(core: &mut Core, index: ConnectionIx) {
+    if let Some(lane) = completion_lane(core, index).filter(|lane| !lane.has_credit()) {
+        send_control(core, lane.id.index(), Control::Update);
     }
 }
 
@@ -303,6 +312,10 @@ fn make_ready(core: &mut Core, index: ConnectionIx) {
     core.explain(index, HostEvent::Ready(peer));
     emit_state(core, index, HostState::Serving);
     watch_completion(core, index, key);
+    // Where `liveness` judges, TCP must not.
+    for lane in core.table.pair(index).filter_map(|it| core.table.get(it)).filter(|it| it.check.is_some()) {
+        core.table.socket(lane.socket).inspect(|socket| core.io.outlast(socket.id, PEER_DEADLINE));
+    }
     send_probe(core, index, id);
 }
 

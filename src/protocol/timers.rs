@@ -4,7 +4,6 @@ use super::closing::teardown;
 use super::fanout::publishing;
 use super::handshake::{dialling, routes};
 use super::lifecycle;
-use crate::flow::Control;
 use crate::liveness::{Due, Look, SECOND_LOOK};
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -55,7 +54,7 @@ fn act(core: &mut Core, due: Option<Due>) {
         }
     }
     lifecycle::send_probe(core, index, id);
-    lifecycle::keep_completion_alive(core, index, Control::Update);
+    lifecycle::repeat_update_on_completion(core, index);
 }
 
 pub(super) fn need_of_verdicts(core: &Core) -> Need {

@@ -26,6 +26,11 @@ pub const ALL: &[Scene] = &[
     ("an outage of 7.5 s at 110 ms loses nobody", &[Direct], |it| {
         survived(&Stack::Channel(it), ms(110), ms(7_500))
     }),
+    ("outages in a row lose nobody", &[Direct], outages_in_a_row),
+    ("an outage of 4.5 s needs no cap", &[Libzmq], |it| survived(&Stack::Channel(it), ms(100), ms(4_500))),
+    ("an outage of 1.5 s loses no session", &[Direct], |it| {
+        survived(&Stack::Session(it, 5), ms(100), ms(1_500))
+    }),
     ("an outage of 8 s loses peers without the cap", &[Direct], uncapped),
     ("an outage of 40 s fits a heartbeat of 60 s", &[Direct], |it| {
         survived(&Stack::Session(it, 60), ms(0), s(40))
@@ -38,6 +43,7 @@ pub const ALL: &[Scene] = &[
     ("an upload at 600 ms uses its window", BOTH, |it| uses_window(it, ms(600))),
     ("an upload with a large window keeps up with TCP", BOTH, keeps_up),
     ("an upload survives a slow link with loss", BOTH, slow_and_lossy),
+    ("uploads that share a slow link keep small windows", &[Direct], shared_link),
     ("a round trip of 3 s loses nobody", &[Direct], very_long),
     ("a publisher's address moves", &[Direct], |it| publisher_moves(&it)),
     ("a subscriber's address changes", &[Direct], |it| subscriber_moves(&it)),
@@ -78,6 +84,23 @@ fn survived(stack: &Stack, round_trip: Duration, outage: Duration) -> String {
     let (losses, recovery) = stack.outage(round_trip, outage);
     assert_eq!(losses, 0, "losses");
     format!("traffic {recovery:.1?} later")
+}
+
+fn outages_in_a_row(builder: EngineBuilder) -> String {
+    let (mut stage, stack) =
+        (Stage::new(Path { round_trip: ms(110), ..Path::default() }), Stack::Channel(builder));
+    let receivers = [(); 20].map(|()| {
+        stage.play(ms(230));
+        stack.start(&mut stage, Load::Steady)
+    });
+    stage.until_traffic(&receivers, s(10));
+    for calm in [2, 18, 18, 18] {
+        stage.play(s(calm));
+        stage.outage(ms(7_500));
+    }
+    stage.until_traffic(&receivers, s(5));
+    assert_eq!(stage.losses(), [""; 0]);
+    "four of 7.5 s".into()
 }
 
 fn uncapped(builder: EngineBuilder) -> String {
@@ -131,6 +154,21 @@ fn slow_and_lossy(builder: EngineBuilder) -> String {
     let rate = Stack::Channel(builder).rate(path);
     assert!(rate > 0.0);
     format!("{rate:.2} MB/s")
+}
+
+/// Their queue in the router must not count as a long round trip.
+fn shared_link(builder: EngineBuilder) -> String {
+    let path = Path { round_trip: ms(40), bytes_per_second: Some(100_000), bloat: s(2), ..Path::default() };
+    let (mut stage, stack) = (Stage::new(path), Stack::Channel(builder));
+    let servers = [(); 4].map(|()| stack.start(&mut stage, Load::Flood));
+    stage.play(s(70));
+    let windows = servers.map(|it| stage.players[it].program.window_bytes().unwrap() >> 10);
+    assert!(
+        windows.iter().all(|it| (64..=128).contains(it)) && stage.losses().is_empty(),
+        "{windows:?} KiB, {:?}",
+        stage.losses()
+    );
+    format!("{windows:?} KiB")
 }
 
 fn very_long(builder: EngineBuilder) -> String {

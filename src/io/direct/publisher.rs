@@ -80,7 +80,7 @@ struct Batch {
     messages: Vec<Batched>,
     has_stored: bool,
     /// Whether a beacon, or another message without records, is among them.
-    has_beacon: bool,
+    has_control: bool,
     /// The subscribers that have messages in it, the longest wait first. A number may be out of date.
     readers: VecDeque<u32>,
 }
@@ -304,7 +304,7 @@ impl Publisher {
                 self.batch.bytes = pool.take_for(parts.iter().map(|part| part.len()).sum());
             }
             self.batch.messages.push(Batched { at: self.batch.bytes.len(), records, stored: None });
-            self.batch.has_beacon |= records == 0;
+            self.batch.has_control |= records == 0;
             zmtp::put_message(&mut self.batch.bytes, topic, parts);
         }
         // Half of a queue is sure to be free for a burst. So the batch must fit into the other half.
@@ -323,7 +323,7 @@ impl Publisher {
                 }
             }
             self.batch.messages.clear();
-            self.batch.has_beacon = false;
+            self.batch.has_control = false;
             shared.pool.give_back(mem::take(&mut self.batch.bytes));
         }
     }
@@ -359,7 +359,7 @@ impl Publisher {
         };
         let Some(link) = subscriber.link else { return };
         // With the cap TCP gives up sooner. A plain SUB, which watches no beacons, would never learn of that.
-        if self.batch.has_beacon && subscriber.filters.contains(&RESERVED_TOPIC[..]) {
+        if self.batch.has_control && subscriber.filters.contains(&RESERVED_TOPIC[..]) {
             links.all[link].cap_retransmission(shared);
         }
         // A socket that has refused bytes is tried again when it has room, or before a drop.

@@ -254,7 +254,7 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
                 connection.queue.controls.insert(Control::Grant);
             }
             lifecycle::send_control(core, index, Control::Ack);
-            lifecycle::keep_completion_alive(core, index, Control::Grant);
+            lifecycle::grant_on_completion(core, index);
         }
         Record::LivenessAck(id) => answered(core, index, id.get()),
         Record::Grant(ref grant) => {

@@ -120,9 +120,9 @@ pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
         certificate: link.stream.certificate(),
     });
     (link.session, link.progress.heard_at) = (Some(session.clone()), moment.watched);
-    link.stream.cap_retransmission(
-        core.io.shared.network.caps_retransmission.then(|| link.limits.longest_silence()),
-    );
+    let silence = link.limits.longest_silence();
+    link.stream.cap_retransmission(core.tuning.network.caps_retransmission.then_some(silence));
+    link.stream.outlast(silence.max(link.limits.write_time_max));
     if let Some(bytes) = link.limits.unsent_bytes_max {
         link.stream.limit_unsent(bytes);
         link.writing.unsent = Unsent::Limited;
