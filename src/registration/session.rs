@@ -32,9 +32,9 @@ const DEFAULTS: Limits = Limits {
     sessions_max: 16_384,
     sessions_per_address_max: None,
     ping_interval: Duration::from_secs(1),
-    silence_time_max: Duration::from_secs(5),
+    silence_time_max: Limits::SILENCE,
     frame_time_max: Duration::from_secs(10),
-    write_time_max: Duration::from_secs(10),
+    write_time_max: None,
     handshake_time_max: Duration::from_secs(5),
     login_time_max: None,
     idle_time_max: None,
@@ -246,6 +246,9 @@ macro_rules! limits {
             /// Sets how many bytes may wait for one socket, besides those in the kernel. The frame that crosses
             /// the limit is accepted, and the next call gets `WouldBlock`. Default 256 KiB, 1 KiB to 1 GiB.
             ///
+            /// For a payload of up to 4 KiB, only the bytes behind the last larger one count. So a download leaves room for small
+            /// packets, and a queue can reach twice this size.
+            ///
             /// A full queue also applies backpressure to a listener's client. After another 4 KiB of answers, the
             /// engine holds back the client's requests and the packets behind them. That leaves room for every
             /// reply from a request's own handler, and for the engine's own errors. The engine reads up to 64 KiB
@@ -306,7 +309,7 @@ macro_rules! limits {
             }
 
             /// Sets the write time-out: the connection is reset if its socket accepts none of the queued bytes for
-            /// this much watched time. Default 10 s, 10 ms to a day.
+            /// this much watched time. Default 10 s or the [heartbeat](Self::heartbeat)'s silence, whichever is longer; 10 ms to a day.
             ///
             /// Pongs extend the time-out, because they suggest that the other end is still reading what the kernel
             /// has buffered. The extension ends when the data in flight should have arrived at
@@ -314,7 +317,7 @@ macro_rules! limits {
             /// nine minutes at the default rate. A client can send pongs without reading, so give every drain a
             /// deadline.
             pub fn write_time_max(mut self, time: Duration) -> Self {
-                self.limits.write_time_max = time;
+                self.limits.write_time_max = Some(time);
                 self
             }
         }
@@ -490,7 +493,7 @@ fn check_limits(limits: &Limits) -> Result<(), ConfigError> {
     bound("ping_time_apart", nanos(limits.ping_interval), least..=day / 2)?;
     bound("silence_time_max", nanos(limits.silence_time_max), 2 * nanos(limits.ping_interval)..=day)?;
     bound("frame_time_max", nanos(limits.frame_time_max), least..=day)?;
-    bound("write_time_max", nanos(limits.write_time_max), least..=day)?;
+    bound("write_time_max", nanos(limits.write_time()), least..=day)?;
     bound("handshake_time_max", nanos(limits.handshake_time_max), least..=day)?;
     bound("bytes_per_second_min", limits.bytes_per_second_min.into(), 1 << 10..=u32::MAX.into())?;
     [

@@ -60,6 +60,8 @@ pub struct SessionStatus {
     pub queued_bytes: usize,
     /// Its frames that were handled, heartbeats included.
     pub received: Volume,
+    /// Its [round trip](Session::round_trip) at the time of the snapshot.
+    pub round_trip: Option<Duration>,
 }
 
 impl Snapshot {
@@ -96,6 +98,7 @@ impl Snapshot {
                 session: link.session.clone()?,
                 open_for: moment.now.since(link.open()?.opened_at),
                 silent_for: moment.watched.since(link.progress.heard_at),
+                round_trip: link.session.as_ref()?.round_trip(),
                 queued_bytes: link.output.len(),
                 received: Volume { records: counted.served, bytes: counted.bytes },
             })

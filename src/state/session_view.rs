@@ -3,6 +3,9 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use crate::collections::slots::{EngineNumber, Key};
 use crate::name::ChannelName;
@@ -26,7 +29,31 @@ pub struct Session {
     pub(crate) is_dialled: bool,
     pub(crate) request: Option<Arc<HttpRequest>>,
     pub(crate) certificate: Option<Arc<PeerCertificate>>,
+    pub(crate) round_trip: SharedAverage,
 }
+
+/// A moving average in microseconds that all clones see; 0 without a sample. It has no part in a comparison.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SharedAverage(Arc<AtomicU32>);
+
+impl SharedAverage {
+    pub(crate) fn add(&self, time: Duration) {
+        let average = self.get().map_or(time, |before| (before * 7 + time) / 8);
+        self.0.store((average.as_micros() as u32).max(1), Relaxed);
+    }
+
+    fn get(&self) -> Option<Duration> {
+        Some(Duration::from_micros(self.0.load(Relaxed).into())).filter(|time| !time.is_zero())
+    }
+}
+
+impl PartialEq for SharedAverage {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for SharedAverage {}
 
 /// What a WebSocket client has asked for.
 #[derive(PartialEq, Eq)]
@@ -66,6 +93,14 @@ impl Session {
     /// IPv4 address on every listener.
     pub fn remote_address(&self) -> SocketAddr {
         self.remote
+    }
+
+    /// Returns the smoothed round trip of the heartbeat; `None` until a ping is answered. A clone of the session stays up to date.
+    ///
+    /// Each pong moves it by an eighth of the difference. It includes the wait for a turn at both ends. A wait of 1 s or more counts
+    /// as a stall and is left out, so the value is wrong on a link that is always as slow.
+    pub fn round_trip(&self) -> Option<Duration> {
+        self.round_trip.get()
     }
 
     /// Returns whether this engine has dialled.

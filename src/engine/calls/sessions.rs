@@ -130,7 +130,8 @@ calls!(
     /// Within the handler of [`Opened`](crate::SessionEvent::Opened), and before any push, this refuses the upgrade of a
     /// WebSocket client: with the HTTP status 503 for [`CloseReason::Drain`], and otherwise 403.
     ///
-    /// So that the last packets arrive, the engine keeps the socket until the other end closes it. It waits for 2 s
+    /// So that the last packets arrive, the engine keeps the socket until the other end closes it. It waits for 2 s, or for the silence of a
+    /// [heartbeat](crate::SessionListener::heartbeat) that exceeds the default,
     /// plus the time that the outstanding data takes at
     /// [`bytes_per_second_min`](crate::SessionListener::bytes_per_second_min), or less if the other end falls
     /// silent or stops reading. If much data may still be buffered after that, it resets the connection.

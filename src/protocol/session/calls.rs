@@ -261,6 +261,7 @@ fn send(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>, is_owed: boo
                 && bytes <= group.limits.payload_bytes_max as usize =>
         {
             group.totals.sent.count(bytes);
+            link.output.note_payload(bytes);
         }
         _ => make_way(core, key, (bytes, session::frame_bytes(kind, packet)), is_owed)?,
     }
@@ -280,10 +281,11 @@ fn make_way(
     if admit(&mut core.sessions, key, bytes, has_room)? {
         output::queue_ping(core, key);
     }
+    core.sessions.links[key.index()].output.note_payload(bytes);
     Ok(())
 }
 
-/// Counts a payload of `bytes`, or refuses it. Returns whether a ping must come first.
+/// Counts a payload of `bytes`, or refuses it. A small one may find room behind bulk. Returns whether a ping must come first.
 #[inline]
 fn admit(sessions: &mut Sessions, key: Key, bytes: usize, has_room: bool) -> Result<bool, SendError> {
     let (link, group) = sessions.open(key).ok_or(LOST)?;
@@ -291,7 +293,7 @@ fn admit(sessions: &mut Sessions, key: Key, bytes: usize, has_room: bool) -> Res
     if bytes > bytes_max as usize {
         return Err(SendError::TooLarge { bytes, bytes_max });
     }
-    if !has_room {
+    if !has_room && !output::fits(link, group, link.output.len_for(bytes)) {
         link.open_mut().ok_or(LOST)?.wants_room = true;
         group.totals.sent.queue_full += 1;
         return Err(SendError::WouldBlock);

@@ -13,7 +13,7 @@ use crate::state::Core;
 use crate::state::dial::backoff::STABLE_AFTER;
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
 use crate::state::session_view::SessionEnd;
-use crate::state::sessions::{IN_FLIGHT_BYTES_MAX, InputEnd, Linger, Open, Role, SessionLink, Stage};
+use crate::state::sessions::{IN_FLIGHT_BYTES_MAX, InputEnd, Limits, Linger, Open, Role, SessionLink, Stage};
 use crate::wire::HostState;
 use crate::wire::session::http::{self, Status};
 use crate::wire::session::websocket::WebSocket;
@@ -64,7 +64,7 @@ fn close_as(
         _ if has_notice => (SessionEnd::Drained, "".into()),
         _ => (end, text),
     };
-    let time = if end == SessionEnd::Silent { LINGER } else { close_timeout(link, watched) };
+    let time = close_timeout(link, end, watched);
     if let (SessionEnd::Protocol | SessionEnd::UnfinishedFrame, Some(websocket)) = (end, &mut link.websocket)
     {
         websocket.note_broken(&text);
@@ -131,11 +131,18 @@ fn reason_of(end: SessionEnd, is_dialled: bool) -> Option<CloseReason> {
 }
 
 /// Returns how long a link waits for the other end's close at most. That end's pings would reset a closed socket, and
-/// destroy what it has not read yet.
-pub(super) fn close_timeout(link: &mut SessionLink, now: WatchTime) -> Duration {
+/// destroy what it has not read yet. A host that allows long pauses also allows one before its own close.
+pub(super) fn close_timeout(link: &mut SessionLink, end: SessionEnd, now: WatchTime) -> Duration {
+    let pause = match end {
+        SessionEnd::Silent => return LINGER,
+        SessionEnd::Closed(_) | SessionEnd::Drained if link.limits.silence_time_max > Limits::SILENCE => {
+            link.limits.silence_time_max
+        }
+        _ => LINGER,
+    };
     link.count_progress(now);
-    let time = LINGER + link.limits.transit(link.unread());
-    if link.writing.full_since.is_some() { time.max(link.limits.write_time_max) } else { time }
+    let time = pause + link.limits.transit(link.unread());
+    if link.writing.full_since.is_some() { time.max(link.limits.write_time()) } else { time }
 }
 
 /// Sends the closing notice behind all other output. A WebSocket client that has got nothing yet is refused in
@@ -208,8 +215,7 @@ pub(super) fn check_linger(core: &mut Core, key: Key) {
         return remove(core, key);
     };
     link.count_progress(moment.watched);
-    let has_stopped_reading =
-        link.has_stopped_reading(link.limits.write_time_max.max(LINGER), moment.watched);
+    let has_stopped_reading = link.has_stopped_reading(link.limits.write_time().max(LINGER), moment.watched);
     let until = if link.output.is_empty() { until.min(link.reads_until()) } else { until };
     let has_backlog = link.open().is_some() && late_bytes < IN_FLIGHT_BYTES_MAX;
     let until = if has_backlog { until.plus(link.limits.transit(late_bytes)) } else { until };
@@ -276,7 +282,7 @@ pub(super) fn remove(core: &mut Core, key: Key) {
     core.io.shared.acceptors.leave(Newcomer::Session(key));
     if link.linger().is_some_and(|linger| linger.leaves_much) {
         // Only the kernel sees whether the bytes that it holds still move.
-        link.stream.limit_leftovers(link.limits.write_time_max.max(LINGER));
+        link.stream.limit_leftovers(link.limits.write_time().max(LINGER));
     }
     // Only a host or a listener that leaves cuts sessions that have done no wrong. A flood must not cost a serving host
     // this time.

@@ -9,6 +9,7 @@ use crate::collections::slots::Key;
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::schedule::{DueReason, Need};
+use crate::state::session_view::SessionEnd;
 use crate::state::sessions::{Group, SessionLink, Sessions};
 use crate::wire::session::CloseReason;
 
@@ -54,7 +55,7 @@ pub(super) fn end(core: &mut Core, key: Key) {
     if holding.is_some_and(|open| now < *open.held_until.get_or_insert(now.plus(HELD_TIME_MAX))) {
         return;
     }
-    let time = closing::close_timeout(link, now);
+    let time = closing::close_timeout(link, SessionEnd::Drained, now);
     closing::send_notice(core, key, CloseReason::Drain, "");
     let linger = closing::await_close(core, key, time);
     core.sessions

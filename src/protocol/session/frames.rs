@@ -97,7 +97,7 @@ fn control(core: &mut Core, key: Key, name: &str, payload: &[u8]) {
     match name {
         PING | PONG if !payload.is_empty() => broken(core, key, "a heartbeat has a payload"),
         PING => output::pong(core, key),
-        PONG => link.progress.pong_at = Some(now),
+        PONG => link.note_pong(&core.watch.moment()),
         CLOSING => match session::parse_closing(payload) {
             Some((reason, text)) => {
                 closing::close(core, key, SessionEnd::PeerClosed(reason), text.to_owned().into());

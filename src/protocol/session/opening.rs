@@ -10,7 +10,7 @@ use crate::io::tcp::Stream;
 use crate::io::{Newcomer, TlsStep};
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
-use crate::state::session_view::{HttpRequest, Session, SessionId};
+use crate::state::session_view::{HttpRequest, Session, SessionId, SharedAverage};
 use crate::state::sessions::{
     Awaited, Backlog, FIRST_OWNER, Open, Output, Progress, Reading, Role, SessionLink, Stage, Unsent, Writing,
 };
@@ -118,11 +118,12 @@ pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
         is_dialled: !group.is_listener(),
         request: request.map(Arc::new),
         certificate: link.stream.certificate(),
+        round_trip: SharedAverage::default(),
     });
     (link.session, link.progress.heard_at) = (Some(session.clone()), moment.watched);
     let silence = link.limits.longest_silence();
     link.stream.cap_retransmission(core.tuning.network.caps_retransmission.then_some(silence));
-    link.stream.outlast(silence.max(link.limits.write_time_max));
+    link.stream.outlast(silence.max(link.limits.write_time()));
     if let Some(bytes) = link.limits.unsent_bytes_max {
         link.stream.limit_unsent(bytes);
         link.writing.unsent = Unsent::Limited;

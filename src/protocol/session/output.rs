@@ -132,11 +132,15 @@ pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut Shared<'_>, 
     let (Sessions { links, groups, .. }, io) = (&mut core.sessions, &mut core.io.shared);
     let Some(link) = links.get_mut(key) else { return };
     let (name, may_write) = (shared.packet.name(), io.allows(shared.quota));
+    let payload_bytes = shared.packet.payload().len();
     let frame = shared.bytes_for(link.websocket.as_deref_mut(), &mut io.pool);
     if is_latest {
         link.writing.unsent = link.writing.unsent.max(Unsent::ToBeLimited);
     }
     let is_next = link.output.is_empty();
+    if !is_latest || link.output.find_latest(name).is_none() {
+        link.output.note_payload(payload_bytes);
+    }
     let written = if is_next && may_write { write(link, Some(frame), io).unwrap_or(0) } else { 0 };
     link.output.bypass(written);
     if written == frame.len() {
@@ -228,13 +232,16 @@ pub(super) fn ping(core: &mut Core, key: Key) {
     }
     link.open_mut().into_iter().for_each(|open| open.pings += 1);
     if has_room || !link.output.holds_ping() {
+        link.progress.stopwatch.note_beat(core.watch.moment().now);
         queue_ping(core, key);
     }
 }
 
 #[cold]
 pub(super) fn queue_ping(core: &mut Core, key: Key) {
-    core.sessions.links[key.index()].output.note_ping();
+    let link = &mut core.sessions.links[key.index()];
+    link.output.note_ping();
+    link.progress.stopwatch.note_ping();
     queue_control(core, key, PING, &[]);
 }
 

@@ -81,7 +81,7 @@ pub(crate) fn beat(core: &mut Core) {
     if limit.is_none() {
         link.reading.mark = None;
     }
-    if link.has_stopped_reading(link.limits.write_time_max, moment.watched) {
+    if link.has_stopped_reading(link.limits.write_time(), moment.watched) {
         closing::close(core, key, SessionEnd::NotReading, "".into());
     } else if let Some((_, end)) = limit.filter(|limit| has_had_its_input(link, &mut core.rotation, *limit)) {
         let text = match end {

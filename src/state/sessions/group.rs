@@ -34,7 +34,7 @@ pub(crate) struct Limits {
     pub(crate) ping_interval: Duration,
     pub(crate) silence_time_max: Duration,
     pub(crate) frame_time_max: Duration,
-    pub(crate) write_time_max: Duration,
+    pub(crate) write_time_max: Option<Duration>,
     pub(crate) handshake_time_max: Duration,
     pub(crate) login_time_max: Option<Duration>,
     pub(crate) idle_time_max: Option<Duration>,
@@ -43,10 +43,18 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
+    /// The default of `silence_time_max`.
+    pub(crate) const SILENCE: Duration = Duration::from_secs(5);
+
     /// Returns how long these bytes may take to reach the other end.
     pub(crate) fn transit(&self, bytes: u64) -> Duration {
         let rate = u64::from(self.bytes_per_second_min);
         Duration::from_millis(bytes.saturating_sub(FREE_BYTES).saturating_mul(1_000) / rate)
+    }
+
+    /// An end that may be silent may also stop reading.
+    pub(crate) fn write_time(&self) -> Duration {
+        self.write_time_max.unwrap_or(self.silence_time_max.max(Duration::from_secs(10)))
     }
 
     /// Returns how long a session may be silent if the most data lies ahead of its next ping.

@@ -6,6 +6,7 @@ mod latest;
 mod link;
 mod output;
 mod progress;
+mod round_trip;
 
 use std::collections::BTreeSet;
 

@@ -7,6 +7,8 @@ use crate::collections::pool::Pool;
 
 /// A ping comes before the next frame after so many bytes. So a client that reads sends pongs, however much is ahead of it.
 pub(super) const PING_DISTANCE: u64 = 256 << 10;
+/// A larger payload is bulk, which must leave room for the others.
+const SMALL_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Output {
@@ -19,12 +21,28 @@ pub(crate) struct Output {
     /// The position behind the first byte of the last ping, and the most bytes that have been between two.
     pinged_at: u64,
     distance_max: u64,
+    /// About the position behind the last frame of bulk.
+    bulk_end: u64,
 }
 
 impl Output {
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.backlog.len().wrapping_add_signed(self.growth)
+    }
+
+    /// Returns how many of the waiting bytes count against a payload of this size: for a small one, only those behind all bulk.
+    pub(crate) fn len_for(&self, payload_bytes: usize) -> usize {
+        let from = if payload_bytes > SMALL_BYTES_MAX { 0 } else { self.bulk_end };
+        self.end().saturating_sub(from.max(self.written)) as usize
+    }
+
+    /// Notes that a frame with a payload of this size is appended next.
+    #[inline]
+    pub(crate) fn note_payload(&mut self, bytes: usize) {
+        if bytes > SMALL_BYTES_MAX {
+            self.bulk_end = self.end() + bytes as u64;
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use super::link::SessionLink;
-use crate::clock::WatchTime;
+use super::round_trip::Stopwatch;
+use crate::clock::{Moment, WatchTime};
 
 /// No kernel holds more of one connection.
 pub(crate) const IN_FLIGHT_BYTES_MAX: u64 = 16 << 20;
@@ -20,15 +21,31 @@ pub(crate) struct Progress {
     /// When bytes of the session last arrived, and when its last pong.
     pub(crate) heard_at: WatchTime,
     pub(crate) pong_at: Option<WatchTime>,
+    pub(crate) stopwatch: Stopwatch,
 }
 
 impl Progress {
     pub(crate) fn new(now: WatchTime) -> Self {
-        Self { behind: 0, counted_at: now, counted_end: 0, awaited: 0, heard_at: now, pong_at: None }
+        Self {
+            behind: 0,
+            counted_at: now,
+            counted_end: 0,
+            awaited: 0,
+            heard_at: now,
+            pong_at: None,
+            stopwatch: Stopwatch::default(),
+        }
     }
 }
 
 impl SessionLink {
+    pub(crate) fn note_pong(&mut self, moment: &Moment) {
+        self.progress.pong_at = Some(moment.watched);
+        if let (Some(time), Some(session)) = (self.progress.stopwatch.note_pong(moment.now), &self.session) {
+            session.round_trip.add(time);
+        }
+    }
+
     /// Brings the estimate up to date. New output counts as written just now.
     pub(crate) fn count_progress(&mut self, now: WatchTime) {
         let (progress, end) = (&mut self.progress, self.output.end());

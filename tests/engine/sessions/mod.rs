@@ -15,6 +15,7 @@ mod limits;
 mod listener;
 mod observability;
 mod open_port;
+mod players;
 mod slow_links;
 mod streams;
 mod websocket;
