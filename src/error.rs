@@ -298,6 +298,11 @@ pub enum RegisterError {
         /// The kind of the first one's key.
         key: &'static str,
     },
+    /// A publisher is to retain records, and libzmq cannot send one to a single subscriber.
+    #[error(
+        "libzmq cannot retain records: choose the direct transport (`Transport::Direct`, `--transport direct`)"
+    )]
+    RetainNeedsDirect,
 }
 
 /// The reason why the host did not change its state. Nothing was changed.
@@ -379,6 +384,9 @@ pub enum SendError {
     /// A topic of a numbered channel is longer than [`TOPIC_BYTES_MAX`], or there are [`TOPICS_MAX`] others.
     #[error("a numbered publisher has at most {TOPICS_MAX} topics, each of at most {TOPIC_BYTES_MAX} bytes")]
     TopicLimit,
+    /// The record would exceed the bound of [`retain_latest`](crate::Publisher::retain_latest), and was not published.
+    #[error("the retained records have no room for this one; forget some topics, or raise the bound")]
+    RetainLimit,
 }
 
 /// The reason why no connection leads to the target.
@@ -393,7 +401,7 @@ pub enum NoRoute {
     #[error("no such node is known, or no node serves the channel")]
     NotFound,
     /// For a call by channel: members are known, but none is ready and serves. For a call by RID: the node is
-    /// known, but is not ready or does not serve. [`Event::Ready`](crate::Event) and
+    /// known, but is not ready or does not serve; or no such server is ready and serves. [`Event::Ready`](crate::Event) and
     /// [`Event::StateChanged`](crate::Event) say when to try again.
     #[error("no node for this call is ready and serving")]
     Unavailable,

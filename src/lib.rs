@@ -233,7 +233,7 @@ pub use tls::TlsFailure;
 #[cfg(feature = "tls")]
 pub use tls::{PeerCertificate, Tls, TlsError};
 pub use turn::{DueReason, NextDue, Report, StopReason};
-pub use wire::numbered::{TOPIC_BYTES_MAX, TOPICS_MAX};
+pub use wire::numbered::{Sequence, TOPIC_BYTES_MAX, TOPICS_MAX};
 pub use wire::session::{CloseReason, Codec, OwnedPacket, Packet, PacketError};
 pub use wire::{DeclineReason, HostState, ObjectRole, RejectReason, UnknownReason};
 

@@ -198,7 +198,7 @@ pub enum Event<'a> {
         /// Why the connection ended.
         reason: LostReason,
     },
-    /// A published record arrived.
+    /// A published record arrived. On a numbered channel, [`Outbox::sequence`] has its number.
     Published {
         /// The publisher.
         publisher: &'a PublisherInfo,
@@ -221,7 +221,7 @@ pub enum Event<'a> {
     /// An event of a STREAM session.
     Session(SessionEvent<'a>),
     /// Records of a numbered channel never arrived. The event comes before the next record of the topic, or with the
-    /// publisher's next beacon. A topic is followed from its first record that arrives.
+    /// publisher's next beacon. Lost first records of a topic show only with the next one that arrives.
     #[non_exhaustive]
     Gap {
         /// The publisher.

@@ -35,6 +35,8 @@ pub(crate) struct Inbound {
     truncated: bool,
     /// The records that are left, if the record is an opened pack.
     rest: Option<Rest>,
+    /// The sequence number of the last of them, if it is a batch.
+    last_number: u64,
     /// Copies of small records in the layout of a pack. If there are any, they are the content.
     copies: Vec<u8>,
     /// The record, if the direct transport has read it. There are no `messages` then.
@@ -231,8 +233,15 @@ impl Inbound {
 
     /// Lets [`walk`](Self::walk) go through the records that lie in the last frame from the byte `at` on. The caller
     /// has checked them.
-    pub(crate) fn open_batch(&mut self, at: usize, records: u32) {
+    pub(crate) fn open_batch(&mut self, at: usize, records: u32, last_number: u64) {
         self.rest = Some(Rest { at, records, bytes: (self.pack().len() - at) as u64 });
+        self.last_number = last_number;
+    }
+
+    /// Returns the sequence number of the record at which a walk through this batch stands.
+    #[inline]
+    pub(crate) fn number_at(&self, walk: &Walk<'_>) -> u64 {
+        self.last_number + 1 - u64::from(walk.left)
     }
 
     /// Returns whether it has a [remainder](Self::keep).

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use crate::wire::{pack, zmtp};
 
-/// The payload parts of a received record. They are borrowed, not copied.
+/// The payload parts of a received record. They are borrowed, not copied, and have no alignment.
 #[derive(Clone, Copy)]
 pub struct Parts<'a> {
     /// The content of the first part; empty if there is none.

@@ -102,8 +102,10 @@ pub(crate) enum Listen {
         filters_max: u32,
         /// How many subscribers it takes, if that is limited.
         subscribers_max: Option<u32>,
-        /// Whether a message replaces a waiting one of its topic, on the direct transport.
-        keeps_latest: bool,
+        /// If a message replaces a waiting one of its topic: how many frames the direct transport queues then.
+        latest_frames: Option<u32>,
+        /// How many bytes of the newest messages the direct transport retains for later filters.
+        retained_bytes: Option<u64>,
     },
 }
 

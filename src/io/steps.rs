@@ -41,9 +41,9 @@ impl Io {
         on_direct!(self, sockets => sockets.step_queued_tls(&mut self.shared, link));
     }
 
-    /// Does a part of the work of publishers: counting subscribers, and removing their filters.
+    /// Does a part of the work of publishers: replaying retained messages, counting subscribers, and removing their filters.
     pub(crate) fn tend(&mut self) {
-        on_direct!(self, sockets => sockets.tend());
+        on_direct!(self, sockets => sockets.tend(&mut self.shared));
     }
 
     /// Returns when each publisher has such work.

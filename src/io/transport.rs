@@ -513,6 +513,12 @@ impl Io {
         }
     }
 
+    /// Drops the message that a publisher retains for a topic. Returns whether there was one.
+    pub(crate) fn forget_retained(&mut self, socket: SocketId, topic: &[u8]) -> bool {
+        let Sockets::Direct(sockets) = &mut self.sockets else { return false };
+        sockets.forget_retained(&mut self.shared, socket, topic)
+    }
+
     /// Lets a socket seem empty behind the bytes that have arrived, until [`Io::clear_mark`]. Returns whether it can count them.
     pub(crate) fn set_mark(&mut self, socket: SocketId) -> bool {
         self.own_mut().map(|sockets| sockets.set_mark(socket)).is_some()

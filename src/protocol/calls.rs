@@ -327,10 +327,12 @@ fn pick(
 }
 
 /// A host that leaves makes no new calls, but its accepted work goes on. A relocating host may still call
-/// nodes by RID, to move its work there.
+/// peers by RID, to move its work there.
 #[inline]
 fn may_call(host: HostState, to: Target<'_>) -> bool {
-    host.admits() || host == HostState::Relocating && matches!(to, Target::Node(..) | Target::Peer(_))
+    host.admits()
+        || host == HostState::Relocating
+            && matches!(to, Target::Node(..) | Target::Server(..) | Target::Peer(_))
 }
 
 /// Selects among several members. `packed_for` returns the packed size of the call for one of them.

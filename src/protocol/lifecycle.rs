@@ -246,7 +246,7 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
         rid: wanted.expected.rid.clone(),
         generation: wanted.expected.generation,
         certificate: core.certificate(connection),
-        keeps_latest: matches!(&core.topologies.get(connection.topology).end, TopologyEnd::Subscriber(it) if it.keeps_latest),
+        keeps_latest: matches!(&core.topologies.get(connection.topology).end, TopologyEnd::Subscriber(it) if it.latest_frames.is_some()),
     });
     core.table.intent_mut(intent).note_ready(moment.now);
     let Some(connection) = core.table.get_mut(index) else { return };

@@ -8,7 +8,7 @@ use super::keys::ClientKind;
 use super::tls::takes_tls;
 use super::{client_server, intents, keys, registry};
 use crate::config::FILTER_BYTES_MAX;
-use crate::config::{MESSAGE_BYTES_MIN, bound};
+use crate::config::{Config, MESSAGE_BYTES_MIN, Transport, bound};
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::error::RegisterError;
 use crate::io::Listen;
@@ -29,7 +29,7 @@ use crate::state::topology::registry::{Descriptors, Registry};
 use crate::state::topology::subscribing::Subscribing;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::RESERVED_TOPIC;
-use crate::wire::numbered::{BATCH_BYTES_MAX, Source, channel_id};
+use crate::wire::numbered::{BATCH_BYTES_MAX, Source, TOPICS_MAX, channel_id};
 
 /// The largest frame that a publisher's socket accepts. Subscribers send only filters. Each filter comes in
 /// one frame, after the name of a ZeroMQ command such as `SUBSCRIBE`.
@@ -86,6 +86,7 @@ pub struct Publisher {
     filters_max: u32,
     subscribers_max: Option<u32>,
     reports: bool,
+    retained_bytes: Option<u64>,
 }
 
 impl Publisher {
@@ -100,6 +101,7 @@ impl Publisher {
             filters_max: 1 << 16,
             subscribers_max: None,
             reports: false,
+            retained_bytes: None,
         }
     }
 
@@ -115,6 +117,20 @@ impl Publisher {
     /// [`Outbox::set_allowed_keys`](crate::Outbox::set_allowed_keys) replaces the list.
     pub fn allowed_keys<K: Into<AllowedKey>>(mut self, keys: impl IntoIterator<Item = K>) -> Self {
         self.credentials.allowed = Some(keys.into_iter().map(Into::into).collect());
+        self
+    }
+
+    /// Retains the newest record of each topic, and sends it to each subscriber that connects or adds a matching filter later.
+    /// It needs [`Transport::Direct`](crate::Transport::Direct) at this end only.
+    ///
+    /// `bytes_max` bounds all retained records together, from 4 KiB to 1 TiB. Each costs its size, its topic once more, and under
+    /// 200 bytes. Beyond that, `publish` fails with [`RetainLimit`](crate::SendError::RetainLimit) until
+    /// [`forget_retained`](crate::Outbox::forget_retained) makes room.
+    ///
+    /// Retained records leave as fast as their subscriber reads, between new records, and until the publisher closes. If a topic
+    /// gets a new record first, the subscriber gets only that. On a numbered channel, records no longer share frames.
+    pub fn retain_latest(mut self, bytes_max: u64) -> Self {
+        self.retained_bytes = Some(bytes_max);
         self
     }
 
@@ -263,12 +279,24 @@ impl Queue {
         client_server::check_limit(self.record_bytes_max)?;
         let records = self.records_max.unwrap_or(core.config.published_records_max.into());
         bound("queue_records_max", records.into(), 2..=1_000_000)?;
-        let Some(bytes) = self.bytes_max else { return Ok(records * slots) };
+        self.within_bytes(records * slots)
+    }
+
+    /// Returns the length of a queue that keeps the latest, if this one does. Unless the host bounds it, all topics fit.
+    fn latest_frames(self, core: &Core, frames: u32) -> Result<Option<u32>, RegisterError> {
+        let is_bounded = self.records_max.is_some()
+            || core.config.published_records_max != Config::default().published_records_max;
+        let frames = if is_bounded { frames } else { self.within_bytes(TOPICS_MAX as u32 + frames)? };
+        Ok(self.keeps_latest.then_some(frames))
+    }
+
+    fn within_bytes(self, frames: u32) -> Result<u32, RegisterError> {
+        let Some(bytes) = self.bytes_max else { return Ok(frames) };
         bound("record_bytes_max", self.record_bytes_max.into(), MESSAGE_BYTES_MIN.into()..=u32::MAX.into())?;
         let frame =
             u64::from(self.record_bytes_max).max(if self.is_numbered { BATCH_BYTES_MAX as u64 } else { 0 });
         bound("queue_bytes_max", bytes, 4 * frame..=u64::MAX)?;
-        Ok((bytes / frame).min((records * slots).into()) as u32)
+        Ok((bytes / frame).min(frames.into()) as u32)
     }
 }
 
@@ -285,7 +313,7 @@ macro_rules! queues {
             /// topic's sequence numbers, until the second beacon after the filter is restored.
             ///
             /// A publisher can use up to [`TOPICS_MAX`](crate::TOPICS_MAX) topics in one run, and each adds 8 bytes
-            /// to every beacon. A subscriber keeps up to 64 bytes for each of the publisher's topics. For a topic
+            /// to every beacon. A subscriber keeps up to 80 bytes for each of the publisher's topics. For a topic
             /// that it has received, it also keeps the name and some 50 bytes more. It remembers this for up to 64
             /// disconnected runs, after which a new run displaces the oldest.
             pub fn numbered(mut self) -> Self {
@@ -310,7 +338,9 @@ macro_rules! queues {
             /// [`Counters::published_replaced`](crate::Counters::published_replaced), which is part of
             /// `published_dropped`. libzmq's queues keep every record.
             ///
-            /// [`queue_records_max`](Self::queue_records_max) limits how many topics can wait. With more topics, a
+            /// [`TOPICS_MAX`](crate::TOPICS_MAX) topics can wait, unless you bound the queue with
+            /// [`queue_records_max`](Self::queue_records_max), [`queue_bytes_max`](Self::queue_bytes_max) or another
+            /// [`published_records_max`](crate::EngineBuilder::published_records_max) than the default. With more topics, a
             /// publisher drops records as usual, and a subscriber delivers before it reads on, so it can fall
             /// behind.
             pub fn keep_latest(mut self) -> Self {
@@ -362,10 +392,17 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         filters_max,
         subscribers_max,
         reports,
+        retained_bytes,
     } = publisher;
     bound("filters_max", filters_max.into(), 1..=1 << 24)?;
     bound("subscribers_max", subscribers_max.unwrap_or(1).into(), 1..=1_000_000)?;
     bound("filters_queued_max", filters_queued_max.into(), 2..=1 << 16)?;
+    if let Some(bytes) = retained_bytes {
+        bound("retain_latest", bytes, 4 << 10..=1 << 40)?;
+        if core.tuning.transport != Transport::Direct {
+            return Err(RegisterError::RetainNeedsDirect);
+        }
+    }
     // libzmq frees the slots of a queue only in halves, so only half of them are sure to be free for a burst.
     let frames = queue.frames(core, 2)?;
     core.host.check_running()?;
@@ -376,8 +413,9 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
     let checked = credentials.check(core, (ClientKind::Unnamed, &[&bind]), None)?;
     let is_keyed = checked.keys.is_some() || checked.secret.is_some();
     let frame_bytes_max = if is_keyed { KEYED_FRAME_BYTES_MAX } else { FILTER_FRAME_BYTES_MAX };
-    let (filters_queued, keeps_latest) = (filters_queued_max, queue.keeps_latest);
-    let kind = Listen::Pub { frames, filters_queued, filters_max, subscribers_max, keeps_latest };
+    let (filters_queued, latest_frames) = (filters_queued_max, queue.latest_frames(core, frames)?);
+    let kind =
+        Listen::Pub { frames, filters_queued, filters_max, subscribers_max, latest_frames, retained_bytes };
     let (socket, bound) =
         checked.listen(core, (kind, &bind), frame_bytes_max, (Attached::Publisher, Traffic::Published))?;
     let index = core.next_topology();
@@ -385,9 +423,9 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
     let state = Box::new(Publishing {
         refresh_every: (frames / 8).clamp(1, RECORDS_PER_REFRESH),
         reports: reports.then(std::collections::VecDeque::new),
-        numbers: queue
-            .is_numbered
-            .then(|| Numbers::new(Source { channel: channel_id(&channel), run: random() })),
+        numbers: queue.is_numbered.then(|| {
+            Numbers::new(Source { channel: channel_id(&channel), run: random() }, retained_bytes.is_none())
+        }),
         ..Publishing::default()
     });
     let end = TopologyEnd::Publisher { socket, bound: bound.clone(), check, state };
@@ -401,6 +439,7 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
     let Subscriber { channel, endpoints, descriptors, filters, queue, credentials } = subscriber;
     core.host.check_running()?;
     let (frames_max, bytes_max) = (queue.frames(core, 1)?, queue.record_bytes_max);
+    let latest_frames = queue.latest_frames(core, frames_max)?;
     if core.topologies.subscriber(&channel).is_some() {
         return Err(RegisterError::SecondSubscriber { channel });
     }
@@ -419,7 +458,8 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
     let end = TopologyEnd::Subscriber(Subscribing {
         filters: Filters::new(filters),
         frames_max,
-        keeps_latest: queue.keeps_latest,
+        latest_frames,
+        serial: 0,
         channel: queue.is_numbered.then(|| channel_id(&channel)),
         runs: Vec::new(),
         removals: 0,
@@ -481,7 +521,7 @@ pub(crate) fn set_filter(
     check_filter(prefix)?;
     let now = core.watch.moment().watched;
     let (index, state) = subscription(core, channel)?;
-    let is_changed = if wanted { state.filters.add(prefix) } else { state.remove_filter(prefix, now) };
+    let is_changed = if wanted { state.add_filter(prefix) } else { state.remove_filter(prefix, now) };
     if !is_changed {
         return Ok(false);
     }

@@ -21,6 +21,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
+use self::connection::latest::CatchUp;
 use crate::clock::{Clock, ClockTime, RealTime, WATCH_STEP, Watch, WatchTime};
 use crate::collections::slots::EngineNumber;
 use crate::config::{Config, Tuning};
@@ -105,6 +106,10 @@ pub(crate) struct Receiving {
     pub(crate) records: Option<Box<Records>>,
     /// The peer of the last record that the host received. [`Core::peer_of`] reuses this `Arc`.
     pub(crate) last_peer: Option<Arc<Peer>>,
+    /// The connection and the number of the published record that is in its handler.
+    pub(crate) published: Option<(ConnectionIx, u64)>,
+    /// The time in which subscribers that keep the latest may catch up, after the last long absence of the host.
+    pub(crate) catch_up: CatchUp,
     /// The start of the current one-second window, and the rejects sent in it to clients without a place in the
     /// table. The number of these rejects is limited. All such clients share the limit, because they have no
     /// state of their own.
@@ -134,6 +139,8 @@ impl Core {
                 budget: Budget::new(tuning.window_budget_bytes, &agenda),
                 records: None,
                 last_peer: None,
+                published: None,
+                catch_up: CatchUp::NONE,
                 unplaced_rejects: (now, 0),
             },
             sending: Sending::new(&agenda),

@@ -41,7 +41,7 @@ pub(super) fn serve(
         step_done(core);
     }
     let state = core.table.get(index).and_then(|it| core.topologies.subscribing(it.topology));
-    if state.is_some_and(|state| state.keeps_latest) {
+    if state.is_some_and(|state| state.latest_frames.is_some()) {
         return serve_latest(core, socket, index, records, host);
     }
     while core.rotation.may_read() {
@@ -106,7 +106,7 @@ fn serve_latest(
     let is_over = |core: &Core| {
         core.rotation.now() >= until && (gap_nanos < nanos(LONG_GAP) || core.rotation.has_other_ready())
     };
-    let mut is_emptied = false;
+    let (mut is_emptied, is_behind) = (false, subscribing::is_behind(core, index, socket));
     while core.rotation.may_read() {
         let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
         if latest.is_some_and(|it| !it.is_empty() && (is_emptied || it.must_flush(now))) {
@@ -117,12 +117,15 @@ fn serve_latest(
             is_emptied = false;
             match core.io.receive(socket, &mut records.inbound) {
                 Reading::Record => keep(core, index, records),
+                // The publisher was held up within a record, so it has newer ones.
+                Reading::Nothing if is_behind && core.io.has_input_left(socket) => {
+                    reach_mark(core, socket);
+                    core.rotation.passed_over();
+                }
                 // The least turn has one step, so that must also deliver.
                 Reading::Nothing if core.table.get(index).is_some_and(Connection::has_latest) => {
                     is_emptied = true;
-                    if core.rotation.reach_mark() {
-                        core.io.clear_mark(socket);
-                    }
+                    reach_mark(core, socket);
                     deliver_latest(core, index, records, host);
                 }
                 other => intake::note_no_record(core, socket, other),
@@ -132,13 +135,19 @@ fn serve_latest(
     }
 }
 
+fn reach_mark(core: &mut Core, socket: SocketId) {
+    if core.rotation.reach_mark() {
+        core.io.clear_mark(socket);
+    }
+}
+
 fn keep(core: &mut Core, index: ConnectionIx, records: &mut Records) {
     scan::update(core, index);
     core.rotation.note_unknown_sender();
     match subscribing::take(core, index, &records.inbound.content()) {
         Some(Published::Record) => subscribing::keep_latest(core, index, records, 1),
-        Some(Published::Batch { records: count }) => {
-            records.inbound.open_batch(RECORDS_AT, count);
+        Some(Published::Batch { records: count, last }) => {
+            records.inbound.open_batch(RECORDS_AT, count, last);
             let mut walk = records.inbound.walk();
             while walk.go_on() {}
             let last = walk.rest();
@@ -170,26 +179,34 @@ fn handle(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mu
     let received = records.inbound.content();
     let only = match subscribing::take(core, index, &received) {
         None => return core.rotation.charge_read(account, received.bytes as u64),
-        Some(Published::Record) => (!core.is_in_the_way()).then_some(received),
+        Some(Published::Record) => (!core.is_in_the_way()).then_some((received, 0)),
         // With many topics, most batches have one record. That needs no walk.
-        Some(Published::Batch { records: 1 }) if !core.is_in_the_way() => {
+        Some(Published::Batch { records: 1, last }) if !core.is_in_the_way() => {
             let Some(only) = received.parts.get(0).and_then(|batch| pack::cut(batch, RECORDS_AT)) else {
                 return;
             };
-            Some(Received { head: received.head, ..Received::packed(only) })
+            Some((Received { head: received.head, ..Received::packed(only) }, last))
         }
-        Some(Published::Batch { records: count }) => {
-            records.inbound.open_batch(RECORDS_AT, count);
+        Some(Published::Batch { records: count, last }) => {
+            records.inbound.open_batch(RECORDS_AT, count, last);
             None
         }
     };
-    let Some(Received { head: topic, parts, bytes, .. }) = only else {
+    let Some((Received { head: topic, parts, bytes, .. }, number)) = only else {
         return offer(core, index, account, records, host);
     };
     core.rotation.charge_read(account, bytes as u64);
     if let Some(publisher) = subscribing::wanted(core, index, topic) {
-        host.pass(core, Event::Published { publisher: &publisher, topic, parts });
+        pass(core, (index, number), Event::Published { publisher: &publisher, topic, parts }, host);
     }
+}
+
+/// Gives the host a record, whose connection and number its handler can ask for.
+#[inline]
+fn pass(core: &mut Core, place: (ConnectionIx, u64), event: Event<'_>, host: &mut ToHost<'_>) {
+    core.receiving.published = Some(place);
+    host.pass(core, event);
+    core.receiving.published = None;
 }
 
 /// Delivers the records of the frame that was just read, and holds those that must wait.
@@ -243,7 +260,8 @@ fn deliver_batch<Stop>(
             publisher = subscribing::wanted(core, index, topic);
         }
         if let Some(publisher) = &publisher {
-            host.pass(core, Event::Published { publisher, topic, parts: walk.record().parts });
+            let event = Event::Published { publisher, topic, parts: walk.record().parts };
+            pass(core, (index, batch.number_at(&walk)), event, host);
         }
         if !walk.go_on() {
             return None;

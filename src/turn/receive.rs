@@ -52,6 +52,7 @@ pub(super) fn run(
 ) -> RotationEnd {
     let (running, host) = (core.rotation.begin_until(now, end), &mut ToHost::new(core, host));
     if core.watch.moment().gap_nanos >= nanos(LONG_GAP) || begun >= core.sending.polled_at.plus(LONG_GAP) {
+        core.receiving.catch_up.note_turn(&core.watch.moment(), now);
         let time = end.nanos_since(now).min(core.rotation.turn_nanos());
         ahead::read(core, (now, now.plus_nanos(time / 2)), false);
         core.rotation.end_at(end);

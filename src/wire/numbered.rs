@@ -18,6 +18,8 @@ pub const TOPIC_BYTES_MAX: usize = 255;
 pub(crate) const BATCH_BYTES_MAX: usize = 32 << 10;
 /// The position of the first record in an envelope.
 pub(crate) const RECORDS_AT: usize = 27;
+/// How many counts a publisher puts into each envelope but the last.
+pub(crate) const COUNTS_MAX: usize = (BATCH_BYTES_MAX - RECORDS_AT) / 8;
 
 const MAGIC: [u8; 2] = [0x5A, 0x4E];
 const RECORDS: u8 = 1;
@@ -29,6 +31,16 @@ const STOPPED: u8 = 3;
 pub(crate) struct Source {
     pub(crate) channel: u32,
     pub(crate) run: u64,
+}
+
+/// The place of a record in its topic, on a numbered channel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Sequence {
+    /// Stands for one registration of a publisher, and is random. Only numbers of the same run can be compared.
+    pub run: u64,
+    /// How many records the topic has had, up to and including this one.
+    pub number: u64,
 }
 
 /// Returns the number that stands for a channel.

@@ -25,6 +25,7 @@ use crate::requests::ReplyToken;
 use crate::requests::deadlines::RequestStatus;
 use crate::state::peer::{Confirmation, ConnectionId};
 use crate::state::topology::routing::Target;
+use crate::wire::numbered::Sequence;
 
 impl Engine {
     /// Returns whether a caller still waits, as [`Outbox::request_status`].
@@ -71,6 +72,14 @@ impl Outbox<'_> {
     #[inline]
     pub fn defer_confirmation(&mut self, connection: ConnectionId) -> Option<Confirmation> {
         confirmation::defer(self.core, connection)
+    }
+
+    /// Returns the sequence number of the record that this handler has got in [`Event::Published`](crate::Event::Published). It is
+    /// `None` for any other event, and unless the subscriber is [numbered](crate::Subscriber::numbered).
+    #[inline]
+    pub fn sequence(&self) -> Option<Sequence> {
+        let (connection, number) = self.core.receiving.published?;
+        Some(Sequence { run: self.core.table.get(connection)?.run?, number })
     }
 
     /// Returns the time left of a claimed request, and whether its caller has cancelled. Returns `None` if the

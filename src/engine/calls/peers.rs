@@ -175,6 +175,11 @@ calls!(
         self.core.table.find(connection).is_some_and(Connection::is_in_use)
     }
 
+    /// Returns whether a call to a channel can pick this connection: its peer is ready, and serves that channel with a weight above 0.
+    pub fn takes_calls(&self, connection: ConnectionId, channel: &ChannelName) -> bool {
+        selection::takes_calls(&self.core.topologies, &self.core.table, connection, channel)
+    }
+
     /// Returns whether a mesh node can be reached, as far as the engine has seen. The answer applies only to
     /// the run of the node's process that `generation` identifies. This is evidence for an
     /// [`Authority`](crate::Authority) (contract §8).

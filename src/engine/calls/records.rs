@@ -14,6 +14,7 @@ use crate::requests::{ReplyError, ReplyToken, RequestId};
 use crate::state::events::Unanswered;
 use crate::state::peer::{Confirmation, ConnectionId, Peer, PublisherInfo, Receipt};
 use crate::state::topology::routing::Target;
+use crate::wire::numbered::Sequence;
 use crate::wire::{DeclineReason, Outcome};
 
 calls!(
@@ -184,9 +185,26 @@ calls!(
     /// # Errors
     ///
     /// `ReservedTopic`, `TooManyParts` and `UnknownChannel` of [`SendError`], and `ShuttingDown` after a stop.
-    /// `TooLarge` above the limit of the publisher, and `TopicLimit` on a numbered channel.
+    /// `TooLarge` above the limit of the publisher, `TopicLimit` on a numbered channel, and `RetainLimit`.
     pub fn publish(&mut self, channel: &ChannelName, topic: &[u8], parts: &[&[u8]]) -> Result<(), SendError> {
         publishing::publish(self.lend().core, channel, topic, parts)
+    }
+
+    /// Returns the sequence number of the last record that this host has published on a topic; before the first, that is 0. Send it
+    /// with a snapshot, so that a subscriber can compare it with [`Outbox::sequence`](crate::Outbox::sequence). Returns `None`
+    /// unless this host is the channel's [numbered](crate::Publisher::numbered) publisher.
+    pub fn last_sequence(&self, channel: &ChannelName, topic: &[u8]) -> Option<Sequence> {
+        publishing::last_sequence(&self.core.topologies, channel, topic)
+    }
+
+    /// Drops the [retained](crate::Publisher::retain_latest) record of exactly this topic, and returns whether there was one.
+    /// Subscribers are not told, and still get it if it is in their queue.
+    ///
+    /// # Errors
+    ///
+    /// `UnknownChannel` of [`SendError`].
+    pub fn forget_retained(&mut self, channel: &ChannelName, topic: &[u8]) -> Result<bool, SendError> {
+        publishing::forget_retained(self.lend().core, channel, topic)
     }
 
     /// Notes that a queue of the host has replaced so many `records` of a topic by a newer one, for a subscriber that

@@ -113,7 +113,7 @@ impl Direct {
         true
     }
 
-    fn publisher_mut(&mut self, socket: SocketId) -> Option<&mut Publisher> {
+    pub(super) fn publisher_mut(&mut self, socket: SocketId) -> Option<&mut Publisher> {
         self.listeners.get_mut(key_of_listener(socket))?.publisher.as_mut()
     }
 

@@ -46,10 +46,16 @@ impl Filters {
         }
     }
 
+    /// Returns the prefixes of a topic that can be filters.
+    #[inline]
+    pub(super) fn prefixes_of<'t>(&self, topic: &'t [u8]) -> impl Iterator<Item = &'t [u8]> {
+        self.lengths.iter().map_while(|(length, _)| topic.get(..*length))
+    }
+
     /// Calls `found` for each filter that matches a topic. A subscriber can have several.
     #[inline]
     pub(super) fn find(&self, topic: &[u8], mut found: impl FnMut(u32)) {
-        for prefix in self.lengths.iter().map_while(|(length, _)| topic.get(..*length)) {
+        for prefix in self.prefixes_of(topic) {
             self.subscribers.get(prefix).into_iter().flatten().copied().for_each(&mut found);
         }
     }

@@ -222,7 +222,7 @@ impl Direct {
     }
 
     /// Does a part of one publisher's work.
-    pub(super) fn tend(&mut self) {
+    pub(super) fn tend(&mut self, shared: &mut Shared) {
         let now = self.moment.watched;
         let Some((index, _)) = self.scheduled.next(now) else { return };
         let Some((key, Listener { port: Port::Open(_), publisher: Some(publisher), .. })) =
@@ -230,7 +230,8 @@ impl Direct {
         else {
             return self.scheduled.remove(index);
         };
-        match (publisher.tidy(&self.links, now), publisher.counts_at) {
+        let is_replaying = publisher.replay(shared, &mut self.links);
+        match (publisher.tidy(&self.links, now) || is_replaying, publisher.counts_at) {
             (true, _) => self.scheduled.set(index, now),
             (false, None) => self.scheduled.remove(index),
             (false, Some(at)) if at > now => self.scheduled.set(index, at),

@@ -4,7 +4,9 @@
 //! Messages gather in one batch, and a flush writes each subscriber's part of it. Only what a socket refuses is
 //! queued. What a queue refuses is dropped, and so is the queue of a link that ends. Each dropped record is counted.
 
-use std::collections::{BTreeSet, VecDeque};
+mod retained;
+
+use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::ops::Range;
 use std::time::Duration;
@@ -13,12 +15,13 @@ use crate::collections::pool::Pool;
 use crate::io::shared::{Quota, Shared};
 use slab::Slab;
 
+use self::retained::{Replay, Retained};
 use super::filters::{Filters, Prefix};
 use super::latest::Latest;
 use super::link::Links;
 use super::store::Store;
 use crate::clock::WatchTime;
-use crate::config::FILTER_BYTES_MAX;
+use crate::io::error::SendRefused;
 use crate::io::socket::SubscriberCounts;
 use crate::wire::RESERVED_TOPIC;
 use crate::wire::zmtp::{self, Command, Fault};
@@ -42,8 +45,8 @@ const LATEST_UNSENT_BYTES: usize = 16 << 10;
 struct Subscriber {
     /// `None` once it has gone, while its filters are being removed.
     link: Option<u32>,
-    /// No counts, because libzmq's subscriber sends each subscription to a prefix, but only its last cancellation.
-    filters: BTreeSet<Prefix>,
+    /// With their serials. No counts, because libzmq's subscriber sends each subscription to a prefix, but only its last cancellation.
+    filters: BTreeMap<Prefix, u64>,
     /// Whether its last change added a filter.
     is_growing: bool,
     /// Its messages in the batch, by their numbers.
@@ -51,6 +54,9 @@ struct Subscriber {
     /// Its messages in the store, and how many of their bytes were written. Under TLS, written ones stay until they have left.
     queue: VecDeque<u32>,
     at: usize,
+    /// How many messages of the queue have no records.
+    controls: usize,
+    replay: Replay,
     latest: Option<Box<Latest>>,
     dropped: u64,
     /// Until it counts: when it will if no further filter comes, and at the latest.
@@ -97,10 +103,17 @@ pub(super) struct Publisher {
     filters: Filters,
     batch: Batch,
     store: Store,
+    retained: Option<Retained>,
+    /// The serial of the last filter.
+    serial: u64,
+    /// The subscribers whose replay can take a step, the longest wait first. A number may be out of date.
+    replays: VecDeque<u32>,
+    /// The bounds of a queue: for all messages, and for those without records, which nothing replaces.
     frames_max: usize,
+    controls_max: usize,
     filters_max: usize,
     subscribers_max: usize,
-    pub(super) keeps_latest: bool,
+    keeps_latest: bool,
     /// How many subscribers count, and each change of that number which the caller has not taken.
     count: usize,
     pub(super) changes: Vec<usize>,
@@ -121,7 +134,11 @@ impl Publisher {
             filters: Filters::default(),
             batch: Batch::default(),
             store: Store::default(),
+            retained: None,
+            serial: 0,
+            replays: VecDeque::new(),
             frames_max: frames_max as usize,
+            controls_max: frames_max as usize,
             filters_max: filters_max as usize,
             subscribers_max: subscribers_max.map_or(usize::MAX, |most| most as usize),
             keeps_latest: false,
@@ -134,13 +151,22 @@ impl Publisher {
         }
     }
 
+    /// Lets a message replace a waiting one of its topic, in queues of this length.
+    pub(super) fn keep_latest(self, frames_max: u32) -> Self {
+        Self { keeps_latest: true, frames_max: frames_max as usize, ..self }
+    }
+
+    pub(super) fn retain_latest(self, bytes_max: u64) -> Self {
+        Self { retained: Some(Retained::new(bytes_max)), ..self }
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.subscribers.len() - self.gone.len() >= self.subscribers_max
     }
 
     /// Lets the last messages of a publisher pass the bound of the queues.
     pub(super) fn allow_last(&mut self) {
-        self.frames_max = usize::MAX;
+        (self.frames_max, self.controls_max) = (usize::MAX, usize::MAX);
     }
 
     /// Adds the subscriber behind a link, and returns its number.
@@ -149,11 +175,13 @@ impl Publisher {
         self.counts_at.get_or_insert(latest);
         self.subscribers.insert(Subscriber {
             link: Some(link),
-            filters: BTreeSet::new(),
+            filters: BTreeMap::new(),
             is_growing: false,
             runs: Vec::new(),
             queue: VecDeque::new(),
             at: 0,
+            controls: 0,
+            replay: Replay::default(),
             latest: self.keeps_latest.then(Box::default),
             dropped: 0,
             counts_at: Some((latest, latest)),
@@ -176,7 +204,8 @@ impl Publisher {
     /// Drops what waits for a subscriber whose link can carry nothing more.
     fn drop_queue(&mut self, number: u32, pool: &mut Pool) {
         let subscriber = &mut self.subscribers[number as usize];
-        subscriber.at = 0;
+        (subscriber.at, subscriber.controls) = (0, 0);
+        subscriber.replay.filters.clear();
         for message in mem::take(&mut subscriber.queue) {
             let records = u64::from(self.store.records(message));
             subscriber.dropped += records;
@@ -190,7 +219,7 @@ impl Publisher {
         let (Command::Subscribe(prefix) | Command::Cancel(prefix)) = command else { return Ok(()) };
         let is_wanted = matches!(command, Command::Subscribe(_));
         let subscriber = &mut self.subscribers[number as usize];
-        subscriber.is_growing = is_wanted && !subscriber.filters.contains(prefix);
+        subscriber.is_growing = is_wanted && !subscriber.filters.contains_key(prefix);
         if let Some((quiet, latest)) = &mut subscriber.counts_at {
             let is_last = is_wanted && (prefix.is_empty() || prefix == RESERVED_TOPIC);
             *quiet = if is_last { now } else { now.plus(FILTERS_QUIET).min(*latest) };
@@ -201,11 +230,17 @@ impl Publisher {
             if subscriber.filters.len() > self.filters_max {
                 return Err(Fault::TooLarge);
             }
-            subscriber.filters.insert(prefix.into());
+            self.serial += 1;
+            subscriber.filters.insert(prefix.into(), self.serial);
+            if self.retained.is_some() {
+                subscriber.replay.filters.insert(self.serial, (prefix.len(), prefix.into()));
+                self.list_replay(number);
+            }
             self.filters.add(prefix, number);
             // Subscribers that come and go must not add filters faster than they are removed.
             self.remove_gone(2);
-        } else if !is_wanted && subscriber.filters.remove(prefix) {
+        } else if let Some(serial) = (!is_wanted).then(|| subscriber.filters.remove(prefix)).flatten() {
+            subscriber.replay.filters.remove(&serial);
             self.filters.remove(prefix, number);
         }
         Ok(())
@@ -235,7 +270,7 @@ impl Publisher {
     fn remove_gone(&mut self, most: usize) {
         for _ in 0..most {
             let Some(&number) = self.gone.last() else { return };
-            if let Some(prefix) = self.subscribers[number as usize].filters.pop_first() {
+            if let Some((prefix, _)) = self.subscribers[number as usize].filters.pop_first() {
                 self.filters.remove(&prefix, number);
             } else {
                 self.subscribers.remove(number as usize);
@@ -251,7 +286,7 @@ impl Publisher {
     pub(super) fn counts(&self, links: &Links) -> impl Iterator<Item = SubscriberCounts> {
         self.subscribers.iter().filter_map(|(_, subscriber)| {
             let Subscriber { link, filters, queue, dropped, .. } = subscriber;
-            let filters = filters.len() - usize::from(filters.contains(&RESERVED_TOPIC[..]));
+            let filters = filters.len() - usize::from(filters.contains_key(&RESERVED_TOPIC[..]));
             Some(SubscriberCounts {
                 certificate: links.all[(*link)?].certificate.clone(),
                 remote: links.all[(*link)?].remote,
@@ -265,8 +300,8 @@ impl Publisher {
     /// Returns how many subscribers want a topic, and the longest of their queues.
     pub(super) fn reach(&self, topic: &[u8]) -> (usize, usize) {
         let wanting = self.subscribers.iter().map(|(_, subscriber)| subscriber).filter(|subscriber| {
-            let mut prefixes = (0..=topic.len().min(FILTER_BYTES_MAX)).map(|length| &topic[..length]);
-            subscriber.link.is_some() && prefixes.any(|prefix| subscriber.filters.contains(prefix))
+            let mut prefixes = self.filters.prefixes_of(topic);
+            subscriber.link.is_some() && prefixes.any(|prefix| subscriber.filters.contains_key(prefix))
         });
         wanting.fold((0, 0), |(count, queued), subscriber| (count + 1, queued.max(subscriber.queue.len())))
     }
@@ -280,9 +315,19 @@ impl Publisher {
         self.batch.readers.len()
     }
 
-    /// Adds a message to the batch, if a subscriber wants it. Returns whether the batch is full.
+    /// Adds a message to the batch, if a subscriber wants it. Returns whether the batch is full. Refuses one that it cannot retain.
     #[inline]
-    pub(super) fn publish(&mut self, pool: &mut Pool, topic: &[u8], parts: &[&[u8]], records: u32) -> bool {
+    pub(super) fn publish(
+        &mut self,
+        pool: &mut Pool,
+        topic: &[u8],
+        parts: &[&[u8]],
+        records: u32,
+    ) -> Result<bool, SendRefused> {
+        let retained = self.retained.as_mut().filter(|_| records > 0);
+        if retained.is_some_and(|it| !it.put(topic, parts, self.serial, &mut self.store, pool)) {
+            return Err(SendRefused::WouldBlock);
+        }
         let (number, mut is_wanted) = (self.batch.messages.len() as u32, false);
         self.filters.find(topic, |reader| {
             // The filters of a subscriber that has gone are removed in steps.
@@ -308,7 +353,7 @@ impl Publisher {
             zmtp::put_message(&mut self.batch.bytes, topic, parts);
         }
         // Half of a queue is sure to be free for a burst. So the batch must fit into the other half.
-        self.batch.bytes.len() >= BATCH_BYTES || self.batch.messages.len() >= self.frames_max / 2
+        Ok(self.batch.bytes.len() >= BATCH_BYTES || self.batch.messages.len() >= self.controls_max / 2)
     }
 
     /// Writes the batch to its subscribers, as far as `quota` allows.
@@ -359,7 +404,7 @@ impl Publisher {
         };
         let Some(link) = subscriber.link else { return };
         // With the cap TCP gives up sooner. A plain SUB, which watches no beacons, would never learn of that.
-        if self.batch.has_control && subscriber.filters.contains(&RESERVED_TOPIC[..]) {
+        if self.batch.has_control && subscriber.filters.contains_key(&RESERVED_TOPIC[..]) {
             links.all[link].cap_retransmission(shared);
         }
         // A socket that has refused bytes is tried again when it has room, or before a drop.
@@ -404,10 +449,12 @@ impl Publisher {
                 written -= bytes.len();
                 continue;
             }
-            let Subscriber { latest, queue, at, .. } = subscriber;
+            let Subscriber { latest, queue, at, controls, .. } = subscriber;
             let place = latest.as_ref().and_then(|it| it.find(bytes, queue, &self.store, *at));
             let mut dropped = records;
-            if place.is_some() || queue.len() < self.frames_max {
+            if place.is_some()
+                || queue.len() < self.frames_max && (records > 0 || *controls < self.controls_max)
+            {
                 let stored = stored.unwrap_or_else(|| self.store.insert(bytes, records, &mut shared.pool));
                 (self.batch.messages[message as usize].stored, self.batch.has_stored) = (Some(stored), true);
                 self.store.retain(stored);
@@ -422,6 +469,7 @@ impl Publisher {
                     }
                     // Bytes were written only if the queue was empty. It then has room for the whole batch.
                     (*at, dropped) = (*at + mem::take(&mut written), 0);
+                    *controls += usize::from(records == 0);
                     queue.push_back(stored);
                 }
             }
@@ -443,7 +491,9 @@ impl Publisher {
 
     /// Writes what is queued for a subscriber. Returns whether nothing is left.
     pub(super) fn drain(&mut self, shared: &mut Shared, links: &mut Links, number: u32) -> bool {
-        let Subscriber { link: Some(link), queue, at, .. } = &mut self.subscribers[number as usize] else {
+        let Subscriber { link: Some(link), queue, at, controls, replay, .. } =
+            &mut self.subscribers[number as usize]
+        else {
             return true;
         };
         if !links.flush(shared, *link) {
@@ -472,6 +522,8 @@ impl Publisher {
                 return false;
             }
             *at -= bytes;
+            *controls -= usize::from(self.store.records(first) == 0);
+            replay.ahead = replay.ahead.saturating_sub(1);
             queue.pop_front();
             self.store.release(first, &mut shared.pool);
         }

@@ -1,4 +1,4 @@
-//! Published messages that wait for slow subscribers. All who wait for a message share one copy. This module must not
+//! Published messages that wait for slow or late subscribers. All who wait for a message share one copy. This module must not
 //! know a subscriber.
 
 use slab::Slab;
@@ -9,7 +9,7 @@ struct Stored {
     bytes: Vec<u8>,
     /// How many of the host's records it carries.
     records: u32,
-    /// How many subscribers wait for it, and the batch.
+    /// How many subscribers wait for it, and the batch or its retained topic.
     waiting: u32,
 }
 
@@ -24,6 +24,11 @@ impl Store {
         // The bound on the bytes of a queue should hold for its memory, too.
         let mut bytes = pool.take_exact(message.len());
         bytes.extend_from_slice(message);
+        self.adopt(bytes, records)
+    }
+
+    /// Does the same without a copy.
+    pub(super) fn adopt(&mut self, bytes: Vec<u8>, records: u32) -> u32 {
         self.messages.insert(Stored { bytes, records, waiting: 1 }) as u32
     }
 

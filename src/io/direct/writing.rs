@@ -23,11 +23,20 @@ impl Direct {
         let listener = self.listeners.get_mut(key).filter(|listener| listener.acceptor().is_some());
         let publisher =
             listener.and_then(|listener| listener.publisher.as_mut()).ok_or(SendRefused::NoSocket)?;
-        let is_full = publisher.publish(&mut shared.pool, topic, parts, records);
+        let is_full = publisher.publish(&mut shared.pool, topic, parts, records)?;
         if publisher.readers() > 0 && !std::mem::replace(&mut publisher.is_listed, true) {
             self.unflushed.push(key);
         }
         Ok(is_full)
+    }
+
+    pub(in crate::io) fn forget_retained(
+        &mut self,
+        shared: &mut Shared,
+        socket: SocketId,
+        topic: &[u8],
+    ) -> bool {
+        self.publisher_mut(socket).is_some_and(|publisher| publisher.forget(topic, &mut shared.pool))
     }
 
     pub(in crate::io) fn empty_batch(&mut self, shared: &mut Shared, socket: SocketId) {
@@ -128,7 +137,13 @@ impl Direct {
         let Link { listener, subscriber, .. } = self.links.all[index];
         let publisher = listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
         let is_drained = match publisher.zip(subscriber) {
-            Some((publisher, number)) => publisher.drain(shared, &mut self.links, number),
+            Some((publisher, number)) => {
+                let is_drained = publisher.drain(shared, &mut self.links, number);
+                if let Some(listener) = listener.filter(|_| publisher.list_replay(number)) {
+                    self.schedule(listener);
+                }
+                is_drained
+            }
             None => self.links.flush(shared, index),
         };
         self.links.want_room(shared, index, !is_drained);

@@ -22,7 +22,8 @@ const PUBLISHER: Listen = Listen::Pub {
     filters_queued: 16,
     filters_max: 16,
     subscribers_max: None,
-    keeps_latest: false,
+    latest_frames: None,
+    retained_bytes: None,
 };
 
 impl Io {

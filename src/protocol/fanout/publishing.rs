@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::clock::ClockTime;
 use crate::error::{NoRoute, SendError};
-use crate::io::{Io, SocketId};
+use crate::io::{Io, SendRefused, SocketId};
 use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
 use crate::state::Core;
@@ -15,7 +15,7 @@ use crate::state::table::Table;
 use crate::state::topology::Topologies;
 use crate::state::topology::TopologyEnd;
 use crate::state::topology::publishing::{Numbers, Publishing};
-use crate::wire::numbered::{BATCH_BYTES_MAX, RECORDS_AT, STATUS_TOPIC};
+use crate::wire::numbered::{BATCH_BYTES_MAX, COUNTS_MAX, STATUS_TOPIC, Sequence, TOPICS_MAX};
 use crate::wire::{BEACON_PAYLOAD, HostState, PARTS_MAX, RESERVED_TOPIC, pack};
 
 /// The most parts of a published record, without its topic.
@@ -75,18 +75,50 @@ pub(crate) fn publish(
                 if !numbers.begin(topic) {
                     return Err(SendError::TopicLimit);
                 }
-                if size == 0 {
+                if size == 0 && numbers.shares_frames {
                     sending.batches.push(index);
                 }
             }
             pack::put(&mut numbers.batch, &[], parts);
+            if numbers.shares_frames {
+                numbers.batched += 1;
+            } else {
+                let sent = sender.send(topic, &[&numbers.batch], 1);
+                numbers.batch.clear();
+                sent?;
+            }
             numbers.counts[numbers.index as usize] += 1;
-            numbers.batched += 1;
         }
     }
     sender.finish();
     topology.totals.sent.count(bytes);
     Ok(())
+}
+
+/// Returns the place of the last record of a topic, if its channel is numbered.
+pub(crate) fn last_sequence(
+    topologies: &Topologies,
+    channel: &ChannelName,
+    topic: &[u8],
+) -> Option<Sequence> {
+    let TopologyEnd::Publisher { state, .. } = &topologies.get(topologies.publisher(channel)?).end else {
+        return None;
+    };
+    state
+        .numbers
+        .as_ref()
+        .map(|numbers| Sequence { run: numbers.source.run, number: numbers.count_of(topic) })
+}
+
+/// Drops the retained record of a topic. Returns whether there was one.
+pub(crate) fn forget_retained(
+    core: &mut Core,
+    channel: &ChannelName,
+    topic: &[u8],
+) -> Result<bool, SendError> {
+    let publisher = core.topologies.publisher(channel).and_then(|index| core.topologies.publishing(index));
+    let (socket, _) = publisher.ok_or(SendError::UnknownChannel)?;
+    Ok(core.table.socket(socket).is_some_and(|socket| core.io.forget_retained(socket.id, topic)))
 }
 
 /// Sends the open batches.
@@ -219,7 +251,12 @@ pub(crate) fn settle(core: &mut Core) {
         sender.refresh_next();
         if let Some(numbers) = numbers {
             sender.send_batch(numbers);
-            sender.send_some_counts(numbers, 0..0);
+            // All counts would be too much for each change. That of the next topic shows which ones are still to begin.
+            match numbers.counts.len() {
+                TOPICS_MAX => numbers.source.emit_counts(0, &[], &mut numbers.batch),
+                next => numbers.source.emit_counts(next as u32, &[0], &mut numbers.batch),
+            }
+            sender.send_status(&mut numbers.batch);
         }
         while let Some(count) = next_report(&mut core.topologies, index, now) {
             if let TopologyName::Fanout(channel) = &core.topologies.get(index).name {
@@ -296,7 +333,10 @@ impl<'a> Sender<'a> {
             *self.frames = 0;
             self.io.refresh(socket);
         }
-        if self.io.publish(socket, topic, parts, records).map_err(|_| lost)? {
+        // A full queue refuses nothing.
+        let error_of =
+            |refusal| if refusal == SendRefused::WouldBlock { SendError::RetainLimit } else { lost };
+        if self.io.publish(socket, topic, parts, records).map_err(error_of)? {
             self.full = Some(socket);
         }
         Ok(())
@@ -318,17 +358,13 @@ impl<'a> Sender<'a> {
     }
 
     fn send_counts(&mut self, numbers: &mut Numbers) {
-        const EACH: usize = (BATCH_BYTES_MAX - RECORDS_AT) / 8;
         self.send_batch(numbers);
         let topics = numbers.counts.len();
-        for first in (0..topics.max(1)).step_by(EACH) {
-            self.send_some_counts(numbers, first..topics.min(first + EACH));
+        for first in (0..topics.max(1)).step_by(COUNTS_MAX) {
+            let counts = &numbers.counts[first..topics.min(first + COUNTS_MAX)];
+            numbers.source.emit_counts(first as u32, counts, &mut numbers.batch);
+            self.send_status(&mut numbers.batch);
         }
-    }
-
-    fn send_some_counts(&mut self, numbers: &mut Numbers, topics: std::ops::Range<usize>) {
-        numbers.source.emit_counts(topics.start as u32, &numbers.counts[topics], &mut numbers.batch);
-        self.send_status(&mut numbers.batch);
     }
 
     fn send_status(&mut self, envelope: &mut Vec<u8>) {

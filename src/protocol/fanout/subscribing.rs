@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::io::{Inbound, Reading, Received, Records};
+use crate::io::{Inbound, Reading, Received, Records, SocketId};
 use crate::protocol::lifecycle;
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -37,9 +37,14 @@ pub(crate) fn frame_bytes_max(topology: &Topology) -> u32 {
 /// order, a beacon proves that the publisher knows every filter. An application record proves only that the
 /// publisher knows one filter.
 pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
-    let Some(connection) = core.table.get(index) else { return };
-    let TopologyEnd::Subscriber(state) = &core.topologies.get(connection.topology).end else { return };
-    let Some(socket) = core.table.socket(connection.socket) else { return };
+    let Some(connection) = core.table.get_mut(index) else { return };
+    let TopologyEnd::Subscriber(state) = &mut core.topologies.get_mut(connection.topology).end else {
+        return;
+    };
+    connection.serial = state.next_serial();
+    connection.latest = state.latest_frames.map(|frames| Box::new(Latest::new(frames)));
+    let socket = connection.socket;
+    let Some(socket) = core.table.socket(socket) else { return };
     for filter in state.filters.iter() {
         core.io.filter(socket.id, filter, true);
     }
@@ -49,7 +54,11 @@ pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
 /// What a frame has for the host.
 pub(crate) enum Published {
     Record,
-    Batch { records: u32 },
+    /// With the sequence number of its last record.
+    Batch {
+        records: u32,
+        last: u64,
+    },
 }
 
 /// Handles one record or envelope of a publisher.
@@ -112,8 +121,8 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
 /// Does the same for a frame that has waited, and opens its batch. Returns whether it has records for the host.
 pub(crate) fn open_frame(core: &mut Core, index: ConnectionIx, frame: &mut Inbound) -> bool {
     let taken = take(core, index, &frame.content());
-    if let Some(Published::Batch { records }) = taken {
-        frame.open_batch(numbered::RECORDS_AT, records);
+    if let Some(Published::Batch { records, last }) = taken {
+        frame.open_batch(numbered::RECORDS_AT, records, last);
     }
     taken.is_some()
 }
@@ -132,9 +141,10 @@ fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_
     let connection = table.get(index)?;
     let (source, (state, totals)) =
         (connection.source.as_ref()?, topologies.get_mut(connection.topology).subscriber_accounts()?);
-    let at = state.run_on(connection.run?, connection.id, watch.moment().watched, |id| {
-        table.find(id).is_some_and(Connection::may_deliver)
-    })?;
+    let at =
+        state.run_on(connection.run?, (connection.id, connection.serial), watch.moment().watched, |id| {
+            table.find(id).is_some_and(Connection::may_deliver)
+        })?;
     let report = |(topic, missed): Gap| {
         totals.missed_records = totals.missed_records.saturating_add(missed);
         core.stats.counters.published_missed = core.stats.counters.published_missed.saturating_add(missed);
@@ -143,13 +153,15 @@ fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_
     };
     match content {
         Content::Records { topic, first, count } => {
-            let (is_new, gap) = state.records(at, topic, name, first..first + u64::from(count));
+            let last = first + u64::from(count);
+            let (is_new, gap) = state.records(at, topic, name, first..last);
             gap.map(report);
-            return is_new.then_some(Published::Batch { records: count });
+            return is_new.then_some(Published::Batch { records: count, last });
         }
         Content::Counts { topic, counts } => {
             let counts =
                 counts.chunks_exact(8).filter_map(|bytes| bytes.try_into().ok().map(u64::from_be_bytes));
+            state.runs[at].note_starts(topic as usize, counts.clone());
             (topic as usize..)
                 .zip(counts)
                 .filter_map(|(topic, count)| state.runs[at].count(topic, count, &state.filters))
@@ -190,8 +202,9 @@ pub(crate) fn note_held_records(core: &mut Core, index: ConnectionIx) {
 #[cold]
 pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8], records: u32) {
     let connection = core.table.get(index).filter(|_| records > 0);
-    let Some(Connection { source: Some(source), topology, .. }) = connection else { return };
+    let Some(Connection { source: Some(source), topology, run, .. }) = connection else { return };
     let Some((state, _)) = core.topologies.get_mut(*topology).subscriber_accounts() else { return };
+    state.note_dropped(*run, topic);
     let missed = u64::from(records);
     if !state.filters.fit(topic) {
         core.stats.counters.unsubscribed += missed;
@@ -200,6 +213,14 @@ pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8],
     } else {
         core.stats.counters.unadmitted += missed;
     }
+}
+
+/// Returns whether the host's absence has held a publisher up, which may still catch up. libzmq's thread has read on meanwhile.
+pub(crate) fn is_behind(core: &mut Core, index: ConnectionIx, socket: SocketId) -> bool {
+    let is_full =
+        || core.io.stream(socket.0).is_some_and(|it| it.mark() - it.position() >= it.full_bytes() as u64);
+    let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
+    latest.is_some_and(|it| it.is_behind(core.receiving.catch_up, core.rotation.now(), is_full))
 }
 
 /// Makes the record that was just read the newest of its topic. It is the last of so many `records`.
@@ -213,7 +234,7 @@ pub(crate) fn keep_latest(core: &mut Core, index: ConnectionIx, read: &mut Recor
         core.stats.counters.unsubscribed += u64::from(records);
         return;
     }
-    let latest = connection.latest.get_or_insert_with(|| Box::new(Latest::new(state.frames_max)));
+    let Some(latest) = &mut connection.latest else { return };
     let (place, skipped) = latest.add(topic, records, core.watch.moment().now);
     read.exchange(place, core.io.pool());
     totals.skipped_records += skipped;
@@ -280,7 +301,7 @@ fn count_late(
     let envelope = numbered::parse(head, parts.get(0).unwrap_or_default(), 0).ok();
     let content = envelope.filter(|(source, _)| Some(source.run) == run).map(|(_, content)| content);
     match content.and_then(|content| follow(core, index, head, content)) {
-        Some(Published::Batch { records }) => records,
+        Some(Published::Batch { records, .. }) => records,
         _ => 0,
     }
 }

@@ -60,7 +60,7 @@ fn read_published(core: &mut Core, socket: SocketId, index: ConnectionIx, record
     let Some(connection) = core.table.get(index) else { return };
     let account = connection.account;
     // Its shares read to the end before they deliver anything.
-    if core.topologies.subscribing(connection.topology).is_none_or(|state| state.keeps_latest) {
+    if core.topologies.subscribing(connection.topology).is_none_or(|state| state.latest_frames.is_some()) {
         return core.rotation.leave_to_shares();
     }
     while core.rotation.may_read() {

@@ -41,8 +41,7 @@ fn list(sending: &mut Sending, connection: &mut Connection, now: ClockTime) {
 /// Leaves the disposition of a connection's last message to the host.
 #[inline]
 pub(crate) fn defer(core: &mut Core, id: ConnectionId) -> Option<Confirmation> {
-    let gets_confirmations = |it: &Connection| it.has_credit() || matches!(it.side, Side::Loopback);
-    let connection = core.table.find_mut(id).filter(|it| it.stands() && gets_confirmations(it))?;
+    let connection = core.table.find_mut(id).filter(|it| it.stands() && it.confirms())?;
     let has_awaited = connection.awaits_confirmation();
     let number = connection.ledger.dispositions.defer()?;
     core.topologies.get_mut(connection.topology).deferring += usize::from(!has_awaited);

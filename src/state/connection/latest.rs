@@ -4,11 +4,29 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::ClockTime;
+use crate::clock::{ClockTime, Moment, RealTime};
 use crate::io::Inbound;
 
 /// The host gets the records although the socket has more, once the reading has taken so long.
 const READING_MAX: Duration = Duration::from_millis(20);
+/// After so long a gap, the records in a full socket are old. A catch-up takes a quarter of the gap, and this time at most.
+const ABSENCE: Duration = Duration::from_millis(100);
+
+/// The time after an absence of the host in which a publisher may refill its socket, before the host gets anything.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct CatchUp {
+    until: RealTime,
+}
+
+impl CatchUp {
+    pub(crate) const NONE: Self = Self { until: RealTime::START };
+
+    pub(crate) fn note_turn(&mut self, moment: &Moment, now: RealTime) {
+        if moment.gap() >= ABSENCE {
+            self.until = now.plus(ABSENCE.min(moment.gap() / 4));
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Topic {
@@ -29,6 +47,9 @@ pub(crate) struct Latest {
     read_since: Option<ClockTime>,
     /// Since when records are delivered although the socket has more. That takes no longer than the reading.
     flushing_since: Option<ClockTime>,
+    /// The last catch-up that it has seen, and whether it still takes part in that.
+    catch_up: CatchUp,
+    is_behind: bool,
 }
 
 impl Latest {
@@ -39,6 +60,8 @@ impl Latest {
             topics_max: topics_max as usize,
             read_since: None,
             flushing_since: None,
+            catch_up: CatchUp::NONE,
+            is_behind: false,
         }
     }
 
@@ -50,6 +73,20 @@ impl Latest {
         self.waiting.len()
     }
 
+    /// Returns whether newer records than those in the socket are worth a wait. No record waits through two catch-ups.
+    pub(crate) fn is_behind(
+        &mut self,
+        catch_up: CatchUp,
+        now: RealTime,
+        is_full: impl FnOnce() -> bool,
+    ) -> bool {
+        if std::mem::replace(&mut self.catch_up, catch_up) != catch_up {
+            self.is_behind = self.read_since.is_none() && is_full();
+        }
+        self.is_behind &= now < catch_up.until;
+        self.is_behind
+    }
+
     /// Returns whether the records must go to the host before more is read.
     pub(crate) fn must_flush(&mut self, now: ClockTime) -> bool {
         let is_over = |since: ClockTime| now.since(since) >= READING_MAX;
@@ -57,7 +94,7 @@ impl Latest {
             .flushing_since
             .filter(|since| !is_over(*since))
             .or(self.read_since.filter(|since| is_over(*since)).map(|_| now));
-        self.flushing_since.is_some() || self.waiting.len() > self.topics_max
+        self.flushing_since.is_some() && !self.is_behind || self.waiting.len() > self.topics_max
     }
 
     /// Notes so many `records` of a topic. Returns the place for the last of them, and how many records that replaces.
@@ -82,6 +119,7 @@ impl Latest {
         let name = self.waiting.pop_front()?;
         (self.read_since, self.flushing_since) =
             (None, self.flushing_since.filter(|_| !self.waiting.is_empty()));
+        self.is_behind = false;
         let topic = self.topics.get_mut(&name)?;
         topic.is_waiting = false;
         Some((name, topic))

@@ -181,6 +181,8 @@ pub(crate) struct Connection {
     pub(crate) calls: CallState,
     /// The run of a numbered publisher, from its first envelope on.
     pub(crate) run: Option<u64>,
+    /// The place of its dial among the dials and filters of a subscriber.
+    pub(crate) serial: u64,
     /// Whether its publisher has sent a beacon. A plain PUB socket sends none.
     pub(crate) has_beacon: bool,
     /// The records of a publisher whose subscriber keeps the latest, from the first on.
@@ -254,6 +256,7 @@ impl Connection {
             remote: None,
             is_ipc: false,
             run: None,
+            serial: 0,
             has_beacon: false,
             latest: None,
             notice: 0,
@@ -354,6 +357,12 @@ impl Connection {
     #[inline]
     pub(crate) fn has_credit(&self) -> bool {
         self.queue.credit().is_some()
+    }
+
+    /// Returns whether its ends confirm each other's messages.
+    #[inline]
+    pub(crate) fn confirms(&self) -> bool {
+        self.has_credit() || matches!(self.side, Side::Loopback)
     }
 
     /// Returns whether the peer could still get a confirmation that the host has deferred.

@@ -1,35 +1,40 @@
 //! The filters of one subscriber: a set of prefixes, checked once for each received record. This module knows
 //! bytes, but no socket and no publisher.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
 /// Up to this many prefixes are compared one by one, which costs less than a search.
 const FEW: usize = 4;
 
-/// A sorted set of prefixes.
+/// A sorted set of prefixes, each with the serial of its addition.
 #[derive(Debug)]
-pub(crate) struct Filters(BTreeSet<Vec<u8>>);
+pub(crate) struct Filters(BTreeMap<Vec<u8>, u64>);
 
 impl Filters {
     /// Makes a set of these prefixes, without duplicates.
     pub(crate) fn new(prefixes: Vec<Vec<u8>>) -> Self {
-        Self(prefixes.into_iter().collect())
+        Self(prefixes.into_iter().map(|prefix| (prefix, 0)).collect())
     }
 
     /// Adds a prefix. Returns whether it is new.
-    pub(crate) fn add(&mut self, prefix: &[u8]) -> bool {
-        self.0.insert(prefix.to_vec())
+    pub(crate) fn add(&mut self, prefix: &[u8], serial: u64) -> bool {
+        !self.0.contains_key(prefix) && self.0.insert(prefix.to_vec(), serial).is_none()
     }
 
     /// Removes a prefix. Returns whether it was there.
     pub(crate) fn remove(&mut self, prefix: &[u8]) -> bool {
-        self.0.remove(prefix)
+        self.0.remove(prefix).is_some()
     }
 
     /// Returns every prefix once.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &[u8]> {
-        self.0.iter().map(Vec::as_slice)
+        self.0.keys().map(Vec::as_slice)
+    }
+
+    /// Returns whether a topic begins with a prefix that is older than this serial.
+    pub(crate) fn fit_before(&self, topic: &[u8], serial: u64) -> bool {
+        (0..=topic.len()).any(|length| self.0.get(&topic[..length]).is_some_and(|added| *added < serial))
     }
 
     /// Returns whether a topic begins with one of the prefixes.
@@ -42,7 +47,7 @@ impl Filters {
             // begins with that prefix. So if any entry is a prefix of the topic, the nearest entry before the
             // topic begins with that prefix, too. If the nearest entry itself is no prefix of the topic, the
             // next round searches with the beginning that the topic and this entry share.
-            let Some(nearest) = self.0.range::<[u8], _>((Unbounded, Included(topic))).next_back() else {
+            let Some((nearest, _)) = self.0.range::<[u8], _>((Unbounded, Included(topic))).next_back() else {
                 return false;
             };
             if topic.starts_with(nearest) {
@@ -81,7 +86,7 @@ mod tests {
             let mut filters = Filters::new(Vec::new());
             for (added, prefix) in steps {
                 if added {
-                    prop_assert_eq!(filters.add(&prefix), left.insert(prefix));
+                    prop_assert_eq!(filters.add(&prefix, 0), left.insert(prefix));
                 } else {
                     prop_assert_eq!(filters.remove(&prefix), left.remove(&prefix));
                 }

@@ -35,10 +35,12 @@ pub(crate) struct Numbers {
     pub(crate) batch: Vec<u8>,
     /// How many records it has.
     pub(crate) batched: u32,
+    /// A record that is retained needs an envelope of its own.
+    pub(crate) shares_frames: bool,
 }
 
 impl Numbers {
-    pub(crate) fn new(source: Source) -> Self {
+    pub(crate) fn new(source: Source, shares_frames: bool) -> Self {
         Self {
             source,
             indexes: HashMap::default(),
@@ -47,7 +49,13 @@ impl Numbers {
             index: 0,
             batch: Vec::new(),
             batched: 0,
+            shares_frames,
         }
+    }
+
+    /// Returns how many records were published on a topic.
+    pub(crate) fn count_of(&self, topic: &[u8]) -> u64 {
+        self.indexes.get(topic).map_or(0, |index| self.counts[*index as usize])
     }
 
     /// Begins a batch. Returns false if the topic is too long, or one too many.

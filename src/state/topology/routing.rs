@@ -44,6 +44,9 @@ pub enum Target<'a> {
     MeshKeyed(&'a MeshName, &'a ChannelName, &'a [u8]),
     /// The peer of this connection: a server, a mesh node, or a client. A client takes only messages.
     Peer(ConnectionId),
+    /// The server of this channel with this RID, whatever its weight. While it is not ready and serving, the call fails with
+    /// [`NoRoute::Unavailable`](crate::NoRoute::Unavailable), and goes to no other server.
+    Server(&'a ChannelName, &'a Rid),
 }
 
 /// How calls by channel are spread. Each way passes over members with a full queue, and over members with a missed
@@ -54,7 +57,8 @@ pub enum Balancing {
     /// In turn, by weight. Each engine begins at a random place.
     #[default]
     RoundRobin,
-    /// To a member with the fewest pending requests of this host, and among equals in turn. A request that has timed
+    /// To a member with the fewest pending requests and [pending](crate::Delivery::pending) messages of this host, and among
+    /// equals in turn. Messages count only if the member confirms them. A request that has timed
     /// out counts until the member's next reply or ACK. A slow or hung member so gets few calls.
     FewestPending,
 }
@@ -77,6 +81,7 @@ impl<'a> Target<'a> {
         match self {
             Self::Channel(channel)
             | Self::Keyed(channel, _)
+            | Self::Server(channel, _)
             | Self::MeshKeyed(_, channel, _)
             | Self::MeshChannel(_, channel) => Some(channel),
             Self::Node(..) | Self::Peer(_) => None,
@@ -238,6 +243,10 @@ impl<K: Copy + Ord> Selector<K> {
 
     pub(crate) fn contains(&self, number: K) -> bool {
         self.find(number).is_ok()
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = K> {
+        self.members.iter().map(|member| member.number)
     }
 
     /// Returns the members that can be picked at all.

@@ -10,7 +10,7 @@ use crate::rng::{Draws, fnv1a};
 use crate::state::connection::Connection;
 use crate::state::dial::intents::IntentPhase;
 use crate::state::ids::{ConnectionIx, IntentIx};
-use crate::state::peer::Evidence;
+use crate::state::peer::{ConnectionId, Evidence};
 use crate::state::table::Table;
 
 /// Returns where a call goes, or an error if this engine has no such client or node. A call by channel passes
@@ -30,6 +30,9 @@ pub(crate) fn select(
             (topologies.get_mut(topologies.mesh(mesh).ok_or(SendError::UnknownMesh)?), channel)
         }
         Target::Node(mesh, rid) => return node(topologies, table, mesh, rid).ok_or(SendError::UnknownMesh),
+        Target::Server(channel, rid) => {
+            return server(topologies, table, channel, rid).ok_or(SendError::UnknownChannel);
+        }
         Target::Peer(id) => {
             let connection = table
                 .find(id)
@@ -71,13 +74,17 @@ pub(crate) fn select(
         return Ok(Destination::Connection(member.id.index()));
     }
     let counts = topology.policy.balancing == Balancing::FewestPending;
-    let load = |member: &Connection| {
-        if counts { requests.count(member.id.index().number()) + member.calls.timed_out } else { 0 }
-    };
+    let load = |member: &Connection| if counts { pending(member, requests) } else { 0 };
     Ok(match serving(end, table, channel).filter(|each| is_fit(each)).map(load).min() {
         Some(least) => in_turn(end, table, channel, |member, _| is_fit(member) && load(member) == least),
         None => Destination::Full(healthiest.id.index()),
     })
+}
+
+/// Returns how many calls of this host a member is known not to have finished.
+fn pending(member: &Connection, requests: &Requests) -> u64 {
+    let messages = if member.confirms() { member.ledger.delivery().pending } else { 0 };
+    u64::from(requests.count(member.id.index().number()) + member.calls.timed_out) + messages
 }
 
 /// Returns how much a member wants a key, from the hashes of both. The highest score owns the key.
@@ -150,6 +157,18 @@ pub(crate) fn serving<'t>(
         .filter(|each| takes_work(table, each))
 }
 
+/// Returns whether a connection is among them.
+pub(crate) fn takes_calls(
+    topologies: &Topologies,
+    table: &Table,
+    id: ConnectionId,
+    channel: &ChannelName,
+) -> bool {
+    let Some(index) = table.find(id).map(|it| it.topology) else { return false };
+    (topologies.node(index).is_some() || topologies.client(channel) == Some(index))
+        && serving(&topologies.get(index).end, table, channel).any(|it| it.id == id)
+}
+
 #[inline]
 fn takes_work(table: &Table, connection: &Connection) -> bool {
     connection.takes_work() && !table.is_retired(connection)
@@ -205,6 +224,20 @@ pub(crate) fn evidence(
         Some(Destination::Connection(_)) => Evidence::Ready,
         _ => Evidence::NotReady,
     }
+}
+
+/// Returns the connection to one server of a channel; `None` if this engine is no client of that channel.
+fn server(
+    topologies: &mut Topologies,
+    table: &Table,
+    channel: &ChannelName,
+    rid: &Rid,
+) -> Option<Destination> {
+    let TopologyEnd::Client { selector } = &topologies.called(channel)?.end else { return None };
+    let mut servers = selector.all().filter_map(|intent| table.get(connected(table, intent)?));
+    let named =
+        servers.find(|it| it.peer.as_ref().is_some_and(|peer| peer.rid() == rid) && takes_work(table, it));
+    Some(named.map_or(Destination::Unavailable, |it| Destination::Connection(it.id.index())))
 }
 
 /// Returns the connection to one node of a mesh; `None` if this engine has no node of that mesh.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::filters::Filters;
 use crate::clock::WatchTime;
 use crate::state::peer::ConnectionId;
+use crate::wire::numbered::COUNTS_MAX;
 
 /// The most runs without a connection whose numbers are kept for a reconnect.
 const ABSENT_RUNS_MAX: usize = 64;
@@ -24,8 +25,10 @@ pub(crate) struct Subscribing {
     pub(crate) filters: Filters,
     /// How many frames each connection queues.
     pub(crate) frames_max: u32,
-    /// Whether the host gets only the newest record of each topic.
-    pub(crate) keeps_latest: bool,
+    /// If the host gets only the newest record of each topic: how many may wait.
+    pub(crate) latest_frames: Option<u32>,
+    /// Counts dials and added filters, to tell their order.
+    pub(crate) serial: u64,
     /// The number that stands for the channel, if it is numbered.
     pub(crate) channel: Option<u32>,
     /// By ascending id.
@@ -44,6 +47,14 @@ pub(crate) struct Run {
     /// numbers of two would show false gaps.
     path: ConnectionId,
     heard_at: WatchTime,
+    /// The subscriber's serial at that time, and whether the path was dialled while an earlier one still brought records.
+    heard_serial: u64,
+    is_twin: bool,
+    /// The serial of its first connection. The publisher knew all older filters before it sent any count.
+    first_serial: u64,
+    /// The first count of each topic, or `u64::MAX`. If the list `is_whole`, all further topics have begun since.
+    starts: Vec<u64>,
+    is_whole: bool,
     topics: Vec<Option<Topic>>,
     /// The index of each topic that has arrived, so that a filter finds its topics.
     indexes: BTreeMap<Arc<[u8]>, u32>,
@@ -57,18 +68,25 @@ struct Topic {
     excuses: u32,
     /// For how many more counts they may, once a filter matches again.
     doubt: u8,
+    /// Whether the host has missed the last record, or has removed its filter since. It then wants a retained copy.
+    lacks_last: bool,
 }
 
 /// Records of a topic that never arrived.
 pub(crate) type Gap = (Arc<[u8]>, u64);
 
 impl Subscribing {
+    pub(crate) fn next_serial(&mut self) -> u64 {
+        self.serial += 1;
+        self.serial
+    }
+
     /// Returns the place of a run, unless its records count on another connection.
     #[inline]
     pub(crate) fn run_on(
         &mut self,
         id: u64,
-        path: ConnectionId,
+        (path, serial): (ConnectionId, u64),
         now: WatchTime,
         is_up: impl Fn(ConnectionId) -> bool,
     ) -> Option<usize> {
@@ -80,16 +98,32 @@ impl Subscribing {
                 self.runs.remove(at);
             }
             let at = self.runs.partition_point(|run| run.id < id);
-            self.runs
-                .insert(at, Run { id, path, heard_at: now, topics: Vec::new(), indexes: BTreeMap::new() });
+            self.runs.insert(at, Run::new(id, (path, serial), now));
             at
         });
         let run = &mut self.runs[at];
-        if run.path != path && is_up(run.path) && now.since(run.heard_at) < PATH_TIMEOUT {
-            return None;
+        if run.path != path {
+            if is_up(run.path) && now.since(run.heard_at) < PATH_TIMEOUT {
+                return None;
+            }
+            (run.path, run.is_twin) = (path, serial <= run.heard_serial);
         }
-        (run.path, run.heard_at) = (path, now);
+        (run.heard_at, run.heard_serial) = (now, self.serial);
         Some(at)
+    }
+
+    /// Adds a filter. Returns whether it is new.
+    pub(crate) fn add_filter(&mut self, prefix: &[u8]) -> bool {
+        let serial = self.next_serial();
+        self.filters.add(prefix, serial)
+    }
+
+    /// Notes that the last records of a topic were read, and did not reach the host.
+    pub(crate) fn note_dropped(&mut self, run: Option<u64>, name: &[u8]) {
+        let run = self.runs.iter_mut().find(|it| Some(it.id) == run);
+        if let Some(topic) = run.and_then(|run| run.topics[*run.indexes.get(name)? as usize].as_mut()) {
+            topic.lacks_last = true;
+        }
     }
 
     /// Removes a filter. Returns whether it existed.
@@ -112,6 +146,7 @@ impl Subscribing {
             for (_, &index) in named.filter(|(name, _)| !self.filters.fit(name)) {
                 if let Some(topic) = &mut topics[index as usize] {
                     (topic.excuses, topic.doubt) = (topic.excuses.saturating_add(1), COUNTS_IN_DOUBT);
+                    topic.lacks_last = true;
                 }
             }
         }
@@ -127,7 +162,8 @@ impl Subscribing {
         name: &[u8],
         numbers: std::ops::Range<u64>,
     ) -> (bool, Option<Gap>) {
-        let Run { topics, indexes, heard_at, .. } = &mut self.runs[at];
+        let Run { topics, indexes, heard_at, is_twin, first_serial, starts, is_whole, .. } =
+            &mut self.runs[at];
         if topics.len() <= index as usize {
             topics.resize_with(index as usize + 1, || None);
         }
@@ -136,12 +172,27 @@ impl Subscribing {
                 self.removed.iter().rev().take_while(|(at, _)| heard_at.since(*at) < REMOVED_TIMEOUT);
             let removals = recent.filter(|(_, prefix)| name.starts_with(prefix)).count() as u32;
             let excuses = removals.max((!self.filters.fit(name)).into());
+            let start = starts.get(index as usize).copied().or(is_whole.then_some(0));
+            let start =
+                start.filter(|start| *start < numbers.start && self.filters.fit_before(name, *first_serial));
             let name = Arc::<[u8]>::from(name);
             indexes.insert(name.clone(), index);
-            Topic { name, next: numbers.start, excuses, doubt: COUNTS_IN_DOUBT }
+            Topic {
+                name,
+                next: start.unwrap_or(numbers.start),
+                excuses,
+                doubt: COUNTS_IN_DOUBT,
+                lacks_last: true,
+            }
         });
-        let Some(missed) = numbers.start.checked_sub(topic.next) else { return (false, None) };
-        topic.next = numbers.end;
+        // A path repeats only a retained record, but a twin also repeats what the other path has brought.
+        let is_retained =
+            || topic.lacks_last && !*is_twin && (numbers.start + 1, numbers.end) == (topic.next, topic.next);
+        let Some(missed) = numbers.start.checked_sub(topic.next).or_else(|| is_retained().then_some(0))
+        else {
+            return (false, None);
+        };
+        (topic.next, topic.lacks_last) = (numbers.end, topic.lacks_last && !self.filters.fit(name));
         if missed == 0 || !self.filters.fit(name) {
             return (true, None);
         }
@@ -152,10 +203,36 @@ impl Subscribing {
 }
 
 impl Run {
+    fn new(id: u64, (path, serial): (ConnectionId, u64), now: WatchTime) -> Self {
+        Self {
+            id,
+            path,
+            heard_at: now,
+            heard_serial: serial,
+            is_twin: false,
+            first_serial: serial,
+            starts: Vec::new(),
+            is_whole: false,
+            topics: Vec::new(),
+            indexes: BTreeMap::new(),
+        }
+    }
+
+    /// Keeps the first counts of the topics from this index on. Their names come only with their records.
+    pub(crate) fn note_starts(&mut self, first: usize, counts: impl Iterator<Item = u64> + Clone) {
+        if !self.is_whole {
+            let length = counts.clone().count();
+            self.starts.resize(self.starts.len().max(first + length), u64::MAX);
+            self.is_whole = (1..COUNTS_MAX).contains(&length);
+        }
+        self.starts.iter_mut().skip(first).zip(counts).for_each(|(start, count)| *start = count.min(*start));
+    }
+
     /// Notes how many records were published on a topic. Returns the gap that this shows.
     pub(crate) fn count(&mut self, index: usize, count: u64, filters: &Filters) -> Option<Gap> {
         let topic = self.topics.get_mut(index)?.as_mut()?;
         let missed = count.saturating_sub(topic.next);
+        topic.lacks_last |= missed > 0;
         if topic.excuses == 0 {
             topic.next += missed;
             return (missed > 0).then(|| (topic.name.clone(), missed));

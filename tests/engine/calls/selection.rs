@@ -217,3 +217,38 @@ fn only_the_keys_of_a_leaving_member_move_and_a_missed_probe_moves_none() {
         assert_eq!(send_keyed(kind, &mut caller, 0), Err(SendError::RouteNotConnected(NoRoute::Unavailable)));
     }
 }
+
+#[test]
+fn unconfirmed_messages_count_as_pending_where_the_peer_confirms() {
+    for (kind, confirms) in KINDS.into_iter().flat_map(|kind| [(kind, true), (kind, false)]) {
+        let (mut servers, at) = kind.servers(&[100; 2]);
+        let node = if confirms { Node::new() } else { Node::without_credit() };
+        let mut caller = ready(kind.dial(node, "caller", &at, Balancing::FewestPending), &mut servers);
+        let slow = super::peer(&caller, "s0");
+        (0..10).for_each(|_| caller.engine.send(&slow, &[b"job"]).unwrap());
+        assert_eq!(shares(kind, &mut caller, &mut servers, 8), if confirms { [0, 8] } else { [4, 4] });
+        servers[0].now += ms(100);
+        wakeful_testkit::settle(&mut [&mut servers[0], &mut caller]);
+        assert_eq!(shares(kind, &mut caller, &mut servers, 8), [4, 4]);
+    }
+}
+
+#[test]
+fn a_call_to_a_server_by_its_rid_fails_while_it_is_away_and_follows_it_to_its_next_run() {
+    let (kind, channel, name) = (Kind::ClientServer, channel(), wakeful_testkit::rid("s1"));
+    let (mut servers, mut at) = kind.servers(&[100, 0]);
+    let (mut caller, to) =
+        (kind.dial(Node::new(), "caller", &at, Balancing::default()), Target::Server(&channel, &name));
+    assert_eq!(servers[0].engine.send(to, &[b"?"]), Err(SendError::UnknownChannel));
+    for _ in 0..2 {
+        assert_eq!(caller.engine.send(to, &[b"?"]), Err(SendError::RouteNotConnected(NoRoute::Unavailable)));
+        caller = ready(caller, &mut servers);
+        let is_picked = |name| caller.engine.takes_calls(super::peer(&caller, name).connection(), &channel);
+        assert_eq!(["s0", "s1"].map(is_picked), [true, false]);
+        (0..3).for_each(|_| _ = caller.engine.request(to, &[b"?"], s(60)).unwrap());
+        assert_eq!(shares(kind, &mut caller, &mut servers, 0), [0, 3]);
+        (servers[1], at[1]) = kind.serve(Node::new(), "s1", 0, super::Policy::HandleAll);
+        run(&mut caller, &mut [], "the loss", |nodes| nodes[0].ready_peers() == 1);
+        caller.engine.set_server_endpoints(&channel, &at).unwrap();
+    }
+}

@@ -1,8 +1,11 @@
 //! Ends that keep only the newest record of each topic.
 
-use wakeful::{OwnedEvent, Registration, Transport};
-use wakeful_testkit::{Dice, Node, arrive, channel, ms, settle, transport, until};
+use std::io::Write;
 
+use wakeful::{OwnedEvent, Registration, Transport};
+use wakeful_testkit::{Dice, Node, arrive, channel, ms, settle, transport, until, zmtp};
+
+use super::wire::{raw_pair_of, records};
 use super::{hear, pair, publish, publish_together, publisher, story, subscriber};
 
 /// libzmq's thread reads what a publisher on the direct transport would have to queue.
@@ -162,4 +165,62 @@ fn as_many_topics_as_the_bound_are_still_skipped() {
     (0..6).for_each(|number| publish(&mut source, &format!("t{}", number % 3), &number.to_string()));
     arrive();
     hear(&mut sink, &["t0=3", "t1=4", "t2=5"]);
+}
+
+#[test]
+fn without_a_bound_of_the_host_each_of_many_topics_gets_its_last_record_through() {
+    let (mut source, mut sink) = direct_pair(false, true);
+    let topics: Vec<_> = (0..3_000).map(|number| format!("t{number}")).collect();
+    for round in 0..6 {
+        publish_together(&mut source, topics.iter().map(|topic| (&**topic, [round; 200])));
+    }
+    let mut newest = 0;
+    until(&mut [&mut sink, &mut source], "the last records", |nodes| {
+        let is_newest = |event: &&_| matches!(event, OwnedEvent::Published { parts, .. } if parts[0][0] == 5);
+        newest += nodes[0].events().iter().filter(is_newest).count();
+        newest == topics.len()
+    });
+    // These fit into the sockets, so it is the subscriber that must skip them.
+    for text in ["old", "new"] {
+        publish_together(&mut source, topics[..1_500].iter().map(|topic| (&**topic, text)));
+    }
+    settle(&mut [&mut source]);
+    settle(&mut [&mut sink]);
+    assert_eq!(
+        story(&mut sink),
+        topics[..1_500].iter().map(|topic| format!("{topic}=new")).collect::<Vec<_>>()
+    );
+}
+
+#[test]
+fn beacons_for_a_subscriber_that_stands_still_take_no_room_of_the_topics() {
+    let (mut source, _sink) = direct_pair(false, true);
+    publish_together(&mut source, [("t", vec![0; 16 << 20])]);
+    (0..2_500).for_each(|_| source.engine.send_beacon(&channel()).unwrap());
+    publish(&mut source, "t2", "x");
+    settle(&mut [&mut source]);
+    assert_eq!(source.engine.snapshot().subscribers[0].queued, 2_002);
+}
+
+#[test]
+fn after_an_absence_a_viewer_gives_the_frame_that_is_under_way_a_little_time() {
+    transport::pin(Transport::Direct);
+    let (mut raw, mut sink) = raw_pair_of(subscriber(true).keep_latest());
+    for (first, gap, waits) in [(0, 20, false), (2, 500, true)] {
+        raw.send(b"t", &[&records(0, first, &["old"])]);
+        let next = zmtp::record(&[b"t", &records(0, first + 1, &[&"x".repeat(50_000)])]);
+        raw.0.write_all(&next[..40_000]).unwrap();
+        arrive();
+        #[expect(clippy::disallowed_methods, reason = "a catch-up takes real time")]
+        let began = std::time::Instant::now();
+        let mut report = sink.pass(ms(gap));
+        while sink.inbox.events.is_empty() {
+            assert!(report.work_left);
+            report = sink.turn();
+        }
+        assert!(!waits || began.elapsed() >= ms(100));
+        assert_eq!(story(&mut sink), ["t=old"]);
+        raw.0.write_all(&next[40_000..]).unwrap();
+        hear(&mut sink, &[&format!("t={}", "x".repeat(50_000))]);
+    }
 }

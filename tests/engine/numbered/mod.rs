@@ -5,6 +5,8 @@ mod gaps;
 mod identity;
 mod latest;
 mod queues;
+mod retained;
+mod sequences;
 mod wire;
 
 use wakeful::{Endpoint, OwnedEvent, Publisher, Subscriber};

@@ -32,7 +32,7 @@ pub(super) fn counts(counts: &[u64]) -> Vec<u8> {
 }
 
 /// A publisher over plain TCP. It ignores filters, so a test decides what is on its way.
-pub(super) struct RawPublisher(TcpStream);
+pub(super) struct RawPublisher(pub(super) TcpStream);
 
 impl RawPublisher {
     pub(super) fn send(&self, topic: &[u8], parts: &[&[u8]]) {
@@ -42,9 +42,13 @@ impl RawPublisher {
 
 /// Returns a raw publisher, and its ready subscriber of "t" and "mark".
 pub(super) fn raw_pair() -> (RawPublisher, Node) {
+    raw_pair_of(subscriber(true).filter(b"mark"))
+}
+
+pub(super) fn raw_pair_of(subscriber: wakeful::Subscriber) -> (RawPublisher, Node) {
     let (listener, at) = wakeful_testkit::mute();
     listener.set_nonblocking(true).unwrap();
-    let (mut sink, mut accepted) = (subscribe(subscriber(true).filter(b"mark"), &at), None);
+    let (mut sink, mut accepted) = (subscribe(subscriber, &at), None);
     until(&mut [&mut sink], "the dial", |_| {
         accepted = listener.accept().ok();
         accepted.is_some()

@@ -149,7 +149,7 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
                         serial += 1;
                         let topic = [&[b't', dice.pick(b"011")][..], &serial.to_be_bytes()].concat();
                         let parts = if sizes == 0 { vec![] } else { dice.parts(&SIZES[..sizes]) };
-                        if publisher.publish(&mut shared.pool, &topic, &parts, 1) {
+                        if publisher.publish(&mut shared.pool, &topic, &parts, 1).unwrap() {
                             publisher.empty_batch(shared, &mut links);
                         }
                         for (.., wanted) in subscribers.iter_mut().filter(|it| topic.starts_with(it.2)) {
@@ -202,7 +202,7 @@ fn what_a_subscriber_cannot_read_when_its_link_ends_counts_as_dropped_wherever_t
             peer.make_room(&mut links, dice.below(50_000));
             publisher.drain(shared, &mut links, number);
             for _ in 0..dice.below(100_000 / (size + 200)) {
-                if publisher.publish(&mut shared.pool, b"t", &[part], 1) {
+                if publisher.publish(&mut shared.pool, b"t", &[part], 1).unwrap() {
                     publisher.empty_batch(shared, &mut links);
                 }
                 records += 1;

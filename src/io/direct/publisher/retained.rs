@@ -1,0 +1,151 @@
+//! The newest message of each topic, and its replay for a subscriber's new filters.
+//!
+//! Each filter gets a serial, and each message notes the last one. The replay for a filter leaves out the messages that have met
+//! that filter already, and the topics of the subscriber's older filters. So no message follows a newer one, or comes twice.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
+
+use super::{BATCH_BYTES, Publisher, Subscriber};
+use crate::collections::pool::Pool;
+use crate::io::direct::filters::Prefix;
+use crate::io::direct::link::Links;
+use crate::io::direct::store::Store;
+use crate::io::shared::Shared;
+use crate::wire::zmtp;
+
+/// What a topic costs besides its name and its message.
+const ENTRY_BYTES: usize = 128;
+/// One step of a replay visits so many topics.
+const VISITED_MAX: usize = 128;
+
+struct Entry {
+    /// Its number in the store.
+    stored: u32,
+    serial: u64,
+}
+
+pub(super) struct Retained {
+    topics: BTreeMap<Box<[u8]>, Entry>,
+    bytes_free: u64,
+}
+
+/// What a subscriber is still owed.
+#[derive(Default)]
+pub(super) struct Replay {
+    /// By the serial of each filter: its length, and the topic at which it goes on, which begins with the filter.
+    pub(super) filters: BTreeMap<u64, (usize, Prefix)>,
+    /// How many messages must leave its queue before the next step.
+    pub(super) ahead: usize,
+    is_listed: bool,
+}
+
+fn cost(topic: &[u8], message_bytes: usize) -> u64 {
+    (ENTRY_BYTES + topic.len() + message_bytes) as u64
+}
+
+impl Retained {
+    pub(super) fn new(bytes_max: u64) -> Self {
+        Self { topics: BTreeMap::new(), bytes_free: bytes_max }
+    }
+
+    /// Makes a message of one record the newest of its topic. Returns false, and changes nothing, if it has no room.
+    #[inline(never)]
+    pub(super) fn put(
+        &mut self,
+        topic: &[u8],
+        parts: &[&[u8]],
+        serial: u64,
+        store: &mut Store,
+        pool: &mut Pool,
+    ) -> bool {
+        let bytes = parts.iter().chain([&topic]).map(|it| zmtp::header_bytes(it.len()) + it.len()).sum();
+        let old = self.topics.get_mut(topic);
+        let freed = old.as_ref().map_or(0, |old| cost(topic, store.get(old.stored).len()));
+        let Some(free) = (self.bytes_free + freed).checked_sub(cost(topic, bytes)) else { return false };
+        self.bytes_free = free;
+        if let Some(old) = &old {
+            store.release(old.stored, pool);
+        }
+        let mut message = pool.take_exact(bytes);
+        zmtp::put_message(&mut message, topic, parts);
+        let new = Entry { stored: store.adopt(message, 1), serial };
+        match old {
+            Some(old) => *old = new,
+            None => _ = self.topics.insert(topic.into(), new),
+        }
+        true
+    }
+}
+
+impl Publisher {
+    /// Drops the retained message of a topic. Returns whether there was one.
+    pub(in crate::io::direct) fn forget(&mut self, topic: &[u8], pool: &mut Pool) -> bool {
+        let Some(retained) = &mut self.retained else { return false };
+        let Some(Entry { stored, .. }) = retained.topics.remove(topic) else { return false };
+        retained.bytes_free += cost(topic, self.store.get(stored).len());
+        self.store.release(stored, pool);
+        true
+    }
+
+    /// Lists a subscriber whose replay can take a step. Returns whether it has.
+    pub(in crate::io::direct) fn list_replay(&mut self, number: u32) -> bool {
+        let replay = &mut self.subscribers[number as usize].replay;
+        let is_due = !replay.filters.is_empty() && replay.ahead == 0 && !replay.is_listed;
+        if is_due {
+            replay.is_listed = true;
+            self.replays.push_back(number);
+        }
+        is_due
+    }
+
+    /// Takes a step of the replay that has waited longest. Returns whether more steps can follow.
+    pub(in crate::io::direct) fn replay(&mut self, shared: &mut Shared, links: &mut Links) -> bool {
+        let Some(number) = self.replays.pop_front() else { return false };
+        if let Some(link) =
+            self.subscribers.get(number as usize).filter(|it| it.replay.is_listed).and_then(|it| it.link)
+        {
+            // The batch may have an older message for it, from a filter that is gone.
+            self.serve(shared, links, number, true);
+            self.queue_retained(number);
+            if !links.all[link].wants_room() {
+                let is_drained = self.drain(shared, links, number);
+                links.want_room(shared, link, !is_drained);
+            }
+            self.subscribers[number as usize].replay.is_listed = false;
+            self.list_replay(number);
+        }
+        !self.replays.is_empty()
+    }
+
+    /// Queues the next messages of a subscriber's oldest replay. They leave half of the queue to new ones.
+    fn queue_retained(&mut self, number: u32) {
+        let Subscriber { filters, queue, latest, replay, .. } = &mut self.subscribers[number as usize];
+        let (Some(retained), Some(mut first)) = (&self.retained, replay.filters.first_entry()) else {
+            return;
+        };
+        let (serial, (length, from)) = (*first.key(), first.get());
+        let topics = retained.topics.range::<[u8], _>((Included(&from[..]), Unbounded));
+        let mut topics = topics.take_while(|(topic, _)| topic.starts_with(&from[..*length]));
+        let (room, mut bytes) = (self.frames_max.saturating_sub(queue.len()).min(self.frames_max / 2), 0);
+        for (topic, entry) in topics.by_ref().take(room.min(VISITED_MAX)) {
+            let is_older = |prefix| filters.get(prefix).is_some_and(|other| *other < serial);
+            if entry.serial < serial && !self.filters.prefixes_of(topic).any(is_older) {
+                self.store.retain(entry.stored);
+                if let Some(latest) = latest {
+                    latest.add(self.store.get(entry.stored), queue.len());
+                }
+                queue.push_back(entry.stored);
+                bytes += self.store.get(entry.stored).len();
+            }
+            if bytes >= BATCH_BYTES {
+                break;
+            }
+        }
+        replay.ahead = if bytes > 0 { queue.len() } else { usize::from(room == 0) };
+        match topics.next() {
+            Some((topic, _)) => first.get_mut().1 = topic[..].into(),
+            None => _ = first.remove(),
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Publishers that retain the newest record of each topic.
+
+use std::collections::BTreeMap;
+
+use wakeful::{Endpoint, EngineBuilder, OwnedEvent, Publisher, RegisterError, SendError, Transport};
+use wakeful_testkit::{Dice, Node, channel, context, settle, until};
+
+use super::{expect, publish, publish_together, publisher, story, subscribe, subscriber};
+
+/// The subscribers keep the transport of the run.
+fn retaining(publisher: Publisher, bytes_max: u64) -> (Node, Endpoint) {
+    let mut node = Node::of(EngineBuilder::new().transport(Transport::Direct).build().unwrap());
+    let at =
+        Endpoint::try_from(&node.engine.bind_publisher(publisher.retain_latest(bytes_max)).unwrap()).unwrap();
+    wakeful_testkit::claim(at.as_str());
+    (node, at)
+}
+
+#[test]
+fn only_a_late_subscriber_gets_the_newest_record_of_each_of_its_topics_and_once() {
+    for is_numbered in [false, true] {
+        let (mut source, at) = retaining(publisher(is_numbered), 1 << 20);
+        publish_together(&mut source, [("t1", "old"), ("t1", "a"), ("t2", "b"), ("u", "c")]);
+        let mut sinks = [(); 2].map(|()| {
+            let mut sink = subscribe(subscriber(is_numbered).filter(b"t2"), &at);
+            expect(&mut source, &mut sink, &["ready", "t1=a", "t2=b"]);
+            sink
+        });
+        sinks[0].engine.add_filter(&channel(), b"").unwrap();
+        expect(&mut source, &mut sinks[0], &["u=c"]);
+        publish(&mut source, "t1", "new");
+        for sink in &mut sinks {
+            expect(&mut source, sink, &["t1=new"]);
+        }
+    }
+}
+
+#[test]
+fn a_filter_that_comes_back_brings_the_retained_record_again() {
+    for is_numbered in [false, true] {
+        let (mut source, at) = retaining(publisher(is_numbered), 1 << 20);
+        publish(&mut source, "t", "a");
+        let mut sink = subscribe(subscriber(is_numbered), &at);
+        expect(&mut source, &mut sink, &["ready", "t=a"]);
+        for (meanwhile, line) in [(None, "t=a"), (Some("b"), "t=b")] {
+            sink.engine.remove_filter(&channel(), b"t").unwrap();
+            meanwhile.inspect(|text| publish(&mut source, "t", text));
+            settle(&mut [&mut sink, &mut source]);
+            sink.engine.add_filter(&channel(), b"t").unwrap();
+            expect(&mut source, &mut sink, &[line]);
+        }
+    }
+}
+
+#[test]
+fn a_reconnect_brings_the_present_state_and_on_a_numbered_channel_only_its_changes() {
+    for (is_numbered, second) in [(false, "t1=a"), (true, "t2 missed 1")] {
+        let (mut source, at) = retaining(publisher(is_numbered), 1 << 20);
+        publish_together(&mut source, [("t1", "a"), ("t2", "b")]);
+        let mut sink = subscribe(subscriber(is_numbered), &at);
+        expect(&mut source, &mut sink, &["ready", "t1=a", "t2=b"]);
+        sink.engine.set_publisher_endpoints(&channel(), &[]).unwrap();
+        settle(&mut [&mut sink, &mut source]);
+        story(&mut sink);
+        publish_together(&mut source, [("t2", "c"), ("t2", "d")]);
+        sink.engine.set_publisher_endpoints(&channel(), &[at]).unwrap();
+        expect(&mut source, &mut sink, &["ready", second, "t2=d"]);
+    }
+}
+
+#[test]
+fn a_plain_sub_gets_the_retained_record() {
+    let (mut source, at) = retaining(publisher(false), 1 << 20);
+    publish(&mut source, "t", "a");
+    let socket = context().socket(zmq::SUB).unwrap();
+    socket.set_subscribe(b"t").unwrap();
+    socket.connect(at.as_str()).unwrap();
+    until(&mut [&mut source], "a record", |_| socket.poll(zmq::POLLIN, 0) == Ok(1));
+    assert_eq!([(); 2].map(|()| socket.recv_bytes(0).unwrap()), [b"t", b"a"]);
+}
+
+#[test]
+fn a_record_beyond_the_bound_is_refused_and_takes_no_number_until_a_topic_is_forgotten() {
+    let (mut source, at) = retaining(publisher(true), 4 << 10);
+    publish(&mut source, "t2", "small");
+    (0..3).for_each(|_| publish(&mut source, "t1", &"x".repeat(3_000)));
+    assert_eq!(source.engine.publish(&channel(), b"t2", &[&[0; 1_000]]), Err(SendError::RetainLimit));
+    assert_eq!([(); 2].map(|()| source.engine.forget_retained(&channel(), b"t1")), [Ok(true), Ok(false)]);
+    let mut sink = subscribe(subscriber(true), &at);
+    expect(&mut source, &mut sink, &["ready", "t2=small"]);
+    publish(&mut source, "t2", &"y".repeat(1_000));
+    expect(&mut source, &mut sink, &[&format!("t2={}", "y".repeat(1_000))]);
+}
+
+#[test]
+fn a_publisher_on_libzmq_refuses_to_retain() {
+    let refused =
+        EngineBuilder::new().build().unwrap().bind_publisher(publisher(false).retain_latest(1 << 20));
+    assert_eq!(refused, Err(RegisterError::RetainNeedsDirect));
+}
+
+#[test]
+fn a_replay_far_beyond_the_queue_drops_nothing_and_never_follows_a_newer_record() {
+    for (seed, is_numbered, keeps_latest) in [(1, false, false), (2, true, false), (3, true, true)] {
+        let end = publisher(is_numbered).queue_records_max(100);
+        let (mut source, at) = retaining(if keeps_latest { end.keep_latest() } else { end }, 1 << 30);
+        let (mut dice, mut state, mut seen, mut versions) =
+            (Dice(seed), BTreeMap::new(), BTreeMap::new(), 0..3_080_u32);
+        let mut change = |source: &mut Node, state: &mut BTreeMap<_, _>| {
+            let Some(version) = versions.next() else { return };
+            let topic =
+                format!("t{}", if version < 3_000 { version.into() } else { dice.roll(3_000) }).into_bytes();
+            source
+                .engine
+                .publish(&channel(), &topic, &[&version.to_be_bytes(), &vec![7; 1 << dice.index(16)]])
+                .unwrap();
+            state.insert(topic, version.to_be_bytes().to_vec());
+        };
+        (0..3_000).for_each(|_| change(&mut source, &mut state));
+        let mut sink = subscribe(subscriber(is_numbered), &at);
+        until(&mut [&mut sink, &mut source], "ready", |nodes| !nodes[0].inbox.events.is_empty());
+        settle(&mut [&mut source]);
+        source.engine.send_beacon(&channel()).unwrap();
+        until(&mut [&mut sink, &mut source], "the whole state", |nodes| {
+            change(nodes[1], &mut state);
+            assert!(nodes[1].engine.snapshot().subscribers[0].queued <= 200);
+            for event in nodes[0].events() {
+                let OwnedEvent::Published { topic, parts, .. } = event else { continue };
+                assert!(seen.insert(topic, parts[0].clone()).is_none_or(|before| before < parts[0]));
+            }
+            seen == state
+        });
+        let counters = source.engine.snapshot().counters;
+        assert_eq!(counters.published_dropped, counters.published_replaced);
+    }
+}

@@ -1,0 +1,80 @@
+//! The numbers that hosts can read, and the first records of a topic.
+
+use wakeful::{Event, Sequence, host_fn};
+use wakeful_testkit::{channel, settle, wait_until};
+
+use super::wire::{STATUS, counts, raw_pair, records};
+use super::{hear, pair, publish, publish_together, publisher, story, subscriber};
+
+#[test]
+fn a_handler_reads_the_number_that_the_publisher_has_read() {
+    for (is_numbered, keeps_latest) in [(true, false), (true, true), (false, false)] {
+        let end = subscriber(is_numbered);
+        let (mut source, mut sink) =
+            pair(publisher(is_numbered), if keeps_latest { end.keep_latest() } else { end });
+        let number = |sequence: Option<Sequence>| sequence.map(|it| it.number);
+        assert_eq!(number(source.engine.last_sequence(&channel(), b"t")), is_numbered.then_some(0));
+        // The batch is longer than a share, so a part of it is held.
+        publish_together(&mut source, (1..200_u8).map(|number| ("t", [number])));
+        publish_together(&mut source, [("t2", [1]), ("t", [200])]);
+        let mut last = None;
+        wait_until("the last record", || {
+            let mut host = host_fn(|event, outbox| {
+                let Event::Published { parts, .. } = event else {
+                    return assert_eq!(outbox.sequence(), None);
+                };
+                let place = u64::from(parts.get(0).unwrap()[0]);
+                assert_eq!(number(outbox.sequence()), is_numbered.then_some(place));
+                last = last.or((place == 200).then(|| outbox.sequence()));
+            });
+            let _ = (source.turn(), sink.engine.turn_at(sink.now, &mut host));
+            last.is_some()
+        });
+        assert_eq!(
+            (last, sink.engine.outbox().sequence()),
+            (Some(source.engine.last_sequence(&channel(), b"t")), None)
+        );
+    }
+}
+
+#[test]
+fn lost_first_records_are_reported_from_the_first_counts_on() {
+    let (raw, mut sink) = raw_pair();
+    raw.send(b"t0", &[&records(0, 3, &["a"])]);
+    raw.send(STATUS, &[&counts(&[4, 10])]);
+    raw.send(STATUS, &[&counts(&[4, 11, 1])]);
+    raw.send(b"t1", &[&records(1, 12, &["b"])]);
+    raw.send(b"t2", &[&records(2, 1, &["c"])]);
+    hear(&mut sink, &["t0=a", "t1 missed 2", "t1=b", "t2 missed 1", "t2=c"]);
+    // The publisher may not have known this filter yet.
+    sink.engine.add_filter(&channel(), b"u").unwrap();
+    raw.send(b"u", &[&records(3, 5, &["d"])]);
+    hear(&mut sink, &["u=d"]);
+}
+
+#[test]
+fn a_subscriber_that_has_just_become_ready_learns_of_a_first_record_that_met_a_full_queue() {
+    let (mut source, mut sink) =
+        pair(publisher(true).queue_records_max(2), subscriber(true).queue_records_max(2));
+    // Each round lets the sockets take what they can.
+    for _ in 0..30 {
+        publish_together(&mut source, [("t", vec![b'x'; 1 << 20])]);
+        settle(&mut [&mut source]);
+    }
+    publish(&mut source, "t-new", "first");
+    settle(&mut [&mut sink, &mut source]);
+    assert!(!story(&mut sink).iter().any(|line| line.starts_with("t-new")));
+    publish(&mut source, "t-new", "second");
+    hear(&mut sink, &["t-new missed 1", "t-new=second"]);
+}
+
+#[test]
+fn a_retained_copy_makes_up_for_the_last_record_of_a_gap_once() {
+    let (raw, mut sink) = raw_pair();
+    raw.send(b"t", &[&records(0, 0, &["a"])]);
+    raw.send(STATUS, &[&counts(&[3])]);
+    for (first, text) in [(1, "b"), (2, "c"), (2, "c"), (3, "d")] {
+        raw.send(b"t", &[&records(0, first, &[text])]);
+    }
+    hear(&mut sink, &["t=a", "t missed 2", "t=c", "t=d"]);
+}
