@@ -71,6 +71,7 @@ pub struct Seen {
     /// The ready publishers, by the number of their node.
     pub publishers: BTreeMap<usize, Known>,
     pub is_numbered: bool,
+    pub is_retaining: bool,
     /// How many subscribers want each topic, if the engine tells.
     pub reach: [u64; TOPICS as usize],
     /// The published records, each counted once for each of those subscribers.
@@ -237,8 +238,7 @@ impl Seen {
         Source::of(self.number, self.sent, way)
     }
 
-    /// Enters a gap in the ledger. Only the end of a connection may report records before a topic's first one: those
-    /// that had arrived.
+    /// Enters a gap in the ledger. One that comes before a topic's first record must be followed by that record, or by the end of the connection.
     fn missed(&mut self, from: usize, topic: u8, missed: u64) {
         match ledger::with(|ledger| ledger.miss(from, topic, missed, self.number)) {
             Ok(true) => {}
@@ -391,6 +391,7 @@ impl Host for Seen {
                 self.note(format_args!("publisher lost {publisher}: {reason}"));
                 let from = node_at(publisher.endpoint());
                 self.early_gaps.range_mut((from, 0)..(from + 1, 0)).for_each(|(_, is_lost)| *is_lost = true);
+                ledger::with(|ledger| ledger.lose_publisher(self.number, from));
                 match self.publishers.remove(&from) {
                     Some(known) => {
                         self.publisher_lost(&known, reason);
@@ -412,8 +413,14 @@ impl Host for Seen {
                 let from = node_at(publisher.endpoint());
                 let number = self.number_in(from, parts);
                 self.book(|ledger, own| ledger.handle(from, number.unwrap_or_default(), own));
+                self.early_gaps.remove(&(from, topic[0]));
+                let (sequence, is_retained) =
+                    ledger::with(|ledger| ledger.published(from, number?)).unwrap_or_default();
+                if outbox.sequence().map(|it| it.number) != sequence {
+                    self.fail(format!("record {sequence:?} of its topic has {:?}", outbox.sequence()));
+                }
                 match (self.publishers.get_mut(&from), number) {
-                    (Some(known), Some(number)) if number > known.last_number => {
+                    (Some(known), Some(number)) if is_retained || number > known.last_number => {
                         (known.last_number, known.published_at) = (number, simulated::now());
                     }
                     (Some(known), _) => {

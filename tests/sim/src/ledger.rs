@@ -22,7 +22,7 @@ pub enum Way {
     /// To one node, which may be the sender.
     Call { to: usize, connection: ConnectionId },
     /// To all subscribers. `run` counts the publisher's registrations.
-    Topic { run: u64, topic: u8, is_numbered: bool },
+    Topic { run: u64, topic: u8, is_numbered: bool, is_retained: bool },
 }
 
 /// The name of a stream. `life` is the number of the sender's process.
@@ -79,6 +79,9 @@ struct Reader {
     next: usize,
     /// How many jumps were put down to removed filters.
     jumps: u32,
+    /// The place of the last record that its host has got, and how many it has got again.
+    last: Option<usize>,
+    repeats: u32,
 }
 
 #[derive(Debug, Default)]
@@ -103,6 +106,8 @@ pub struct Ledger {
     followed: BTreeMap<(usize, usize, u8), Source>,
     /// How often a subscriber has removed the filter of a topic.
     removals: BTreeMap<(usize, u8), u32>,
+    /// How often a subscriber has lost a publisher.
+    losses: BTreeMap<(usize, usize), u32>,
     /// The last time at which each node could refuse work.
     refused_at: BTreeMap<usize, u64>,
     /// The last time at which each node has ended its registration, and with it all its requests.
@@ -225,6 +230,24 @@ impl Ledger {
         *self.removals.entry((subscriber, topic)).or_default() += 1;
     }
 
+    /// Notes that a subscriber has lost a publisher.
+    pub fn lose_publisher(&mut self, subscriber: usize, from: usize) {
+        *self.losses.entry((subscriber, from)).or_default() += 1;
+    }
+
+    /// Returns the sequence number that a published record must have, and whether its publisher retains.
+    pub fn published(&self, from: usize, number: u64) -> Option<(Option<u64>, bool)> {
+        let (source, place) = self.places.get(&(from, number))?;
+        let Way::Topic { is_numbered, is_retained, .. } = source.way else { return None };
+        Some((is_numbered.then_some(*place as u64 + 1), is_retained))
+    }
+
+    /// Returns whether a host has got the last record of a stream.
+    pub fn has_last(&self, source: Source, to: usize) -> bool {
+        let Stream { records, readers, .. } = &self.streams[&source];
+        readers.get(&to).is_some_and(|reader| reader.last == Some(records.len() - 1))
+    }
+
     /// Notes that a subscriber has registered. It follows no topic yet.
     pub fn subscribe(&mut self, subscriber: usize) {
         for stream in self.streams.values_mut() {
@@ -242,10 +265,24 @@ impl Ledger {
         };
         let Stream { records, readers, .. } = self.streams.get_mut(&source).expect("a place has its stream");
         if let Way::Topic { topic, .. } = source.way {
-            readers.entry(to).or_insert(Reader { next: place, jumps: 0 });
+            readers.entry(to).or_insert(Reader { next: place, ..Reader::default() });
             self.followed.insert((to, from, topic), source);
         }
         let Some(reader) = readers.get_mut(&to) else { return wrong("arrived at the wrong node") };
+        let is_twice = reader.last.replace(place) == Some(place);
+        // A filter that is back brings the retained record again. So does a reconnect, but on a numbered channel only for a gap.
+        if let Way::Topic { topic, is_numbered, is_retained: true, .. } = source.way
+            && (is_twice || place + 1 == reader.next)
+        {
+            let losses = self.losses.get(&(to, from)).filter(|_| !(is_numbered && is_twice));
+            let causes = self.removals.get(&(to, topic)).into_iter().chain(losses).sum();
+            reader.repeats += u32::from(is_twice);
+            return if reader.repeats.max(1) > causes {
+                wrong("was repeated without a cause")
+            } else {
+                Ok(())
+            };
+        }
         let Some(passed) = records.get(reader.next..place) else {
             return wrong("arrived twice, after a later one, or after it was reported as missed");
         };

@@ -45,6 +45,8 @@ pub struct Node {
     /// Whether the engine of a mesh node also has a server. Only guests dial that server.
     pub also_serves: bool,
     pub is_numbered: bool,
+    /// Whether its publisher retains records, if it is on the direct transport.
+    pub may_retain: bool,
     /// The length of the node's queues for published records.
     pub fanout_queue: u32,
     /// The nodes that the host has taken off its list.
@@ -118,6 +120,7 @@ impl Node {
             is_described: false,
             also_serves: false,
             is_numbered: false,
+            may_retain: false,
             fanout_queue: 1_000,
             unlisted: BTreeSet::new(),
             sizes: Sizes::default(),
@@ -366,7 +369,7 @@ impl Node {
             (seen.late_turns, seen.has_stale_drain) = (0, false);
             tap::with(|tap| tap.settle(self.number, self.is_paused));
             if seen.early_gaps.values().any(|is_lost| !is_lost) {
-                seen.fail("a gap came before the first record of its topic, and no end has followed".into());
+                seen.fail("a gap came before the first record of its topic, and neither that nor an end has followed".into());
             }
             seen.check_writable(engine);
         }

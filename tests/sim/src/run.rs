@@ -324,6 +324,7 @@ impl Run {
             self.check_healed();
             self.check_standing();
             self.check_filters();
+            self.check_retained();
         }
         if self.failure.is_none() {
             self.finish();

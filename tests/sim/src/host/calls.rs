@@ -138,7 +138,12 @@ impl Seen {
         let parts = payload::parts(self.sent, &payload);
         outbox.publish(&channel(), &[topic], &parts).inspect_err(|error| self.check_refusal(*error))?;
         self.copies += self.reach[usize::from(topic)];
-        let way = Way::Topic { run: self.registrations, topic, is_numbered: self.is_numbered };
+        let way = Way::Topic {
+            run: self.registrations,
+            topic,
+            is_numbered: self.is_numbered,
+            is_retained: self.is_retaining,
+        };
         ledger::with(|ledger| ledger.accept(self.number, self.sent, way, None));
         Ok(())
     }

@@ -173,11 +173,12 @@ impl Seen {
     }
 
     /// Checks that each record that a publisher has accepted for a subscriber has reached that subscriber's socket whole,
-    /// or is counted as dropped, and none is both. Unless `is_done`, some may still wait.
+    /// or is counted as dropped, and none is both. Unless `is_done`, some may still wait. Retained records come on top.
     pub fn check_copies(&mut self, dropped: u64, is_done: bool) {
         let written =
             tap::with(|tap| tap.departures.published.get(&self.number).copied()).unwrap_or_default();
-        if written + dropped > self.copies || is_done && written + dropped < self.copies {
+        if written + dropped > self.copies && !self.is_retaining || is_done && written + dropped < self.copies
+        {
             let copies = self.copies;
             self.fail(format!(
                 "of {copies} records for subscribers, {written} were written and {dropped} count as dropped"

@@ -76,6 +76,9 @@ impl Node {
             }
             Role::Publisher => {
                 let publisher = Publisher::new(channel(), bind(5000)).queue_records_max(self.fanout_queue);
+                self.seen.is_retaining = self.may_retain && engine.transport() == wakeful::Transport::Direct;
+                let publisher =
+                    if self.seen.is_retaining { publisher.retain_latest(1 << 30) } else { publisher };
                 engine.broadcast(if self.is_numbered { publisher.numbered() } else { publisher }).map(drop)
             }
             Role::Subscriber { .. } => {
@@ -181,6 +184,7 @@ impl Node {
             }
             Some(Ok(true)) => {
                 self.seen.unfiltered.insert(topic);
+                self.seen.early_gaps.retain(|(_, of), _| *of != topic);
                 self.seen.refiltered.remove(&topic);
                 ledger::with(|ledger| ledger.remove_filter(self.number, topic));
             }

@@ -41,6 +41,13 @@ pub const PLANTS: &[Plant] = &[
         text: "(connection.is_watched_lane, connection.check)",
         by: "(connection.is_watched_lane && !PLANTED, connection.check)",
     },
+    // A new filter brings no retained record.
+    Plant {
+        name: "direct-no-replay",
+        file: "io/direct/publisher.rs",
+        text: "if self.retained.is_some() {",
+        by: "if self.retained.is_some() && !PLANTED {",
+    },
     // The cursor stays at the served socket, so each rotation begins at the same socket.
     Plant {
         name: "cursor-reset",

@@ -127,6 +127,34 @@ impl Run {
             && subscriber.own(self.now) > known.ready_at.max(heard_at.unwrap_or_default()) + BEACONS
     }
 
+    /// Checks that a subscriber has each retained record that is older than its connection or its filter.
+    pub(super) fn check_retained(&mut self) {
+        let lacks = |node: &Node, topic: u8, (source, at): (Source, u64), has_last: bool| {
+            let Some(known) = node.seen.publishers.get(&source.from) else { return false };
+            let is_owed = match node.seen.refiltered.get(&topic) {
+                Some(since) => at < *since && self.now > since + BEACONS,
+                None => at < known.ready_at && !has_last && !node.seen.unfiltered.contains(&topic),
+            };
+            // A short queue can drop a new record before its subscriber is ready.
+            is_owed
+                && matches!(source.way, Way::Topic { is_retained: true, .. })
+                && self.nodes[source.from].fanout_queue >= 1_000
+                && self.has_counts(source, node.number)
+        };
+        let is_stale = |node: &&Node| {
+            ledger::with(|ledger| {
+                (0..ledger::TOPICS).any(|topic| {
+                    ledger
+                        .last_of_topic(topic)
+                        .any(|last| lacks(node, topic, last, ledger.has_last(last.0, node.number)))
+                })
+            })
+        };
+        if let Some(node) = self.nodes.iter().filter(|node| !self.is_flooded(node.number)).find(is_stale) {
+            self.fail(format!("node {} lacks a retained record", node.number));
+        }
+    }
+
     /// Checks that a filter that is back has brought a record. Gaps alone would satisfy the ledger.
     pub(super) fn check_filters(&mut self) {
         let is_owed = |node: &Node, since: u64, (source, at): (Source, u64)| {

@@ -286,6 +286,7 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
         node.keeps_generation = one_in(8);
         // Short queues lose records without any fault.
         node.fanout_queue = if one_in(2) { between(4, 16) as u32 } else { 1_000 };
+        node.may_retain = node.role == Role::Publisher && one_in(3);
         (node.is_described, node.is_numbered) = (is_described, is_numbered);
         (node.sizes, node.defers_flush) = (draw_sizes(), one_in(4));
         // One small window in each turn must get the large records through in time.
