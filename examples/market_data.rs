@@ -1,0 +1,168 @@
+//! A feed of market data, and a trader who joins late.
+//!
+//! * Each quote is a whole state, so the retained one is all that the trader needs.
+//! * Trades are changes. The trader asks for a snapshot of the volume, and joins it to them by their sequence numbers.
+//! * All payloads are structs of a fixed size, which `zerocopy` reads where they lie. They have no alignment, so their fields are
+//!   `Unaligned`.
+//!
+//! `cargo run --example market_data`
+
+use std::error::Error;
+use std::time::Duration;
+
+use wakeful::{
+    ChannelName, Client, Completion, Endpoint, Engine, EngineBuilder, Event, Host, Outbox, Parts, Publisher,
+    RequestId, Sequence, Server, Subscriber, Transport, host_fn,
+};
+use zerocopy::little_endian::U64;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+
+const TRADES: &[u8] = b"trades/ACME";
+
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct Quote {
+    bid: U64,
+    ask: U64,
+}
+
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct Trade {
+    shares: U64,
+}
+
+/// The sum of all trades up to a sequence number.
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct Volume {
+    run: U64,
+    number: U64,
+    shares: U64,
+}
+
+fn view<T: FromBytes + Immutable + KnownLayout + Unaligned>(parts: Parts<'_>) -> Option<&T> {
+    T::ref_from_bytes(parts.get(0)?).ok()
+}
+
+struct Exchange {
+    engine: Engine,
+    feed: ChannelName,
+    volume: u64,
+}
+
+impl Exchange {
+    fn trade(&mut self, shares: u64) -> Outcome {
+        self.engine.publish(&self.feed, TRADES, &[Trade { shares: shares.into() }.as_bytes()])?;
+        self.volume += shares;
+        Ok(())
+    }
+
+    fn turn(&mut self) -> Outcome {
+        let mut host = host_fn(|event, outbox| {
+            if let (Event::Request { token, .. }, Some(last)) =
+                (event, outbox.last_sequence(&self.feed, TRADES))
+            {
+                let snapshot =
+                    Volume { run: last.run.into(), number: last.number.into(), shares: self.volume.into() };
+                // A trader without an answer asks again.
+                let _ = outbox.reply(token, &[snapshot.as_bytes()]);
+            }
+        });
+        self.engine.turn(&mut host).polled()?;
+        Ok(())
+    }
+}
+
+#[derive(Default)]
+struct Trader {
+    /// `None` while it needs a snapshot.
+    volume: Option<Volume>,
+    asked: Option<RequestId>,
+    /// The trades that have come since it asked.
+    early: Vec<(Sequence, u64)>,
+}
+
+impl Trader {
+    fn apply(&mut self, sequence: Sequence, shares: u64) {
+        match &mut self.volume {
+            None => self.early.extend(self.asked.map(|_| (sequence, shares))),
+            // The exchange has restarted, or a trade is missing.
+            Some(it) if sequence.run != it.run.get() || sequence.number > it.number.get() + 1 => {
+                self.volume = None
+            }
+            // The snapshot includes it.
+            Some(it) if sequence.number <= it.number.get() => {}
+            Some(it) => (it.number, it.shares) = (sequence.number.into(), it.shares + shares),
+        }
+    }
+}
+
+impl Host for Trader {
+    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        match event {
+            Event::Published { topic: TRADES, parts, .. } => {
+                if let (Some(trade), Some(sequence)) = (view::<Trade>(parts), outbox.sequence()) {
+                    self.apply(sequence, trade.shares.get());
+                }
+            }
+            Event::Published { topic, parts, .. } => {
+                view::<Quote>(parts)
+                    .inspect(|it| println!("{}: {} to {}", topic.escape_ascii(), it.bid, it.ask));
+            }
+            // A snapshot that is under way may lack the lost trades, too.
+            Event::Gap { topic: TRADES, .. } => *self = Self::default(),
+            Event::Completed { request, outcome } if self.asked == Some(request) => {
+                self.asked = None;
+                if let Completion::Reply(parts) = outcome {
+                    self.volume = view::<Volume>(parts)
+                        .inspect(|it| println!("snapshot after trade {}", it.number))
+                        .copied();
+                }
+                for (sequence, shares) in std::mem::take(&mut self.early) {
+                    self.apply(sequence, shares);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+fn main() -> Outcome {
+    let (feed, snapshots) = (ChannelName::new("feed")?, ChannelName::new("snapshots")?);
+    let (direct, any_port) = (EngineBuilder::new().transport(Transport::Direct), "tcp://127.0.0.1:0");
+
+    let mut engine = direct.clone().build()?;
+    let feed_at = engine
+        .bind_publisher(Publisher::new(feed.clone(), any_port.parse()?).numbered().retain_latest(1 << 20))?;
+    let snapshots_at =
+        engine.serve(Server::new(snapshots.clone(), "exchange".parse()?, any_port.parse()?))?;
+    for (topic, bid) in [(b"quotes/ACME", 10_125), (b"quotes/BOLT", 870)] {
+        engine.publish(&feed, topic, &[Quote { bid: bid.into(), ask: (bid + 5).into() }.as_bytes()])?;
+    }
+    let mut exchange = Exchange { engine, feed: feed.clone(), volume: 0 };
+    (1..=100).try_for_each(|shares| exchange.trade(shares))?;
+
+    let (mut engine, mut trader) = (direct.build()?, Trader::default());
+    engine
+        .subscribe(Subscriber::new(feed).numbered().filter(b"").publisher(Endpoint::try_from(&feed_at)?))?;
+    engine.connect(
+        Client::new(snapshots.clone(), "trader".parse()?).server(Endpoint::try_from(&snapshots_at)?),
+    )?;
+
+    let mut later = 101..=200;
+    while trader.volume.is_none_or(|it| it.number.get() < 200) {
+        later.next().map(|shares| exchange.trade(shares)).transpose()?;
+        exchange.turn()?;
+        if trader.volume.is_none() && trader.asked.is_none() {
+            trader.asked = engine.request(&snapshots, &[TRADES], Duration::from_secs(1)).ok();
+        }
+        engine.wait(Some(Duration::from_millis(1)))?;
+        engine.turn(&mut trader).polled()?;
+    }
+    assert_eq!(trader.volume.map(|it| it.shares.get()), Some(exchange.volume));
+    println!("after trade 200, both have a volume of {}", exchange.volume);
+    Ok(())
+}
