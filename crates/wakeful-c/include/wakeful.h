@@ -136,6 +136,7 @@ enum wakeful_event_kind
     // The publisher `peer` is gone for `reason`, with `text`.
     WAKEFUL_EVENT_PUBLISHER_LOST = 18,
     // `peer` has published `parts` under the topic `name`.
+    // On a numbered channel, `value` is its sequence number from 1 on, and `other_value` the run of its publisher.
     WAKEFUL_EVENT_PUBLISHED = 19,
     // `value` numbered records of `peer` with the topic `name` never arrived.
     WAKEFUL_EVENT_GAP = 20,
@@ -502,6 +503,8 @@ typedef struct wakeful_counters {
     uint64_t turns_overdue;
     // Published records that a newer one has replaced at a subscriber with `WAKEFUL_FLAG_KEEP_LATEST`.
     uint64_t published_skipped;
+    // The same at a publisher. They are part of `published_dropped`.
+    uint64_t published_replaced;
 } wakeful_counters;
 
 // What is known of sent messages. If both numbers are 0, the peers have handled all.
@@ -810,7 +813,7 @@ typedef struct wakeful_registration {
     uint64_t silence_time_max;
     // Sessions: how long a frame may stay unfinished. Default 10 s; 10 ms to 24 h.
     uint64_t frame_time_max;
-    // Sessions: how long the other end may read nothing. Default 10 s; 10 ms to 24 h.
+    // Sessions: how long the other end may read nothing. Default the longer of 10 s and the silence; 10 ms to 24 h.
     uint64_t write_time_max;
     // Session dialler: the path and the query of a `ws://` endpoint, percent-encoded. Default `/`, at most 8 KiB.
     wakeful_text path;
@@ -845,6 +848,9 @@ typedef struct wakeful_registration {
     uint64_t input_budget_bytes;
     // Session listener: the subprotocols of WebSocket that it accepts, with commas between them.
     wakeful_text subprotocols;
+    // Publisher on the direct transport: retains the newest record of each topic for late subscribers, in so many bytes.
+    // Beyond them, publishing fails with `WAKEFUL_ERROR_TOO_LARGE`. Default none; 4 KiB to 1 TiB.
+    uint64_t retain_latest;
 } wakeful_registration;
 
 // A pair of CURVE keys. Each is 40 characters of Z85 and a NUL.
@@ -890,6 +896,10 @@ wakeful_status wakeful_target_channel(wakeful_text mesh, wakeful_text channel, s
 // Makes a target for one node of a mesh.
 wakeful_status wakeful_target_node(wakeful_text mesh, struct wakeful_bytes rid, struct wakeful_target **target);
 
+// Makes a target for the server of a channel with this RID. While that is away, calls fail with
+// `WAKEFUL_ERROR_NOT_CONNECTED`.
+wakeful_status wakeful_target_server(wakeful_text channel, struct wakeful_bytes rid, struct wakeful_target **target);
+
 // Makes a target for the connection with the id of a `wakeful_peer`. A client takes only messages.
 wakeful_status wakeful_target_peer(uint64_t peer, struct wakeful_target **target);
 
@@ -931,6 +941,19 @@ wakeful_status wakeful_publish(struct wakeful_engine *engine,
                                struct wakeful_bytes topic,
                                const struct wakeful_bytes *parts,
                                size_t part_count);
+
+// Gives the sequence number of the last record that a numbered publisher has published on a topic, or 0, and the run of that
+// publisher. Either pointer may be null.
+wakeful_status wakeful_last_sequence(struct wakeful_engine *engine,
+                                     wakeful_text channel,
+                                     struct wakeful_bytes topic,
+                                     uint64_t *number,
+                                     uint64_t *run);
+
+// Drops the retained record of exactly this topic. Fails with `WAKEFUL_ERROR_GONE` if there is none.
+wakeful_status wakeful_forget_retained(struct wakeful_engine *engine,
+                                       wakeful_text channel,
+                                       struct wakeful_bytes topic);
 
 // Sends the beacon of a publisher now, in addition to those every 5 s. A new subscriber is ready at its first beacon, or
 // hangs up if it refuses the publisher.
@@ -1151,6 +1174,9 @@ wakeful_status wakeful_session_close(struct wakeful_engine *engine,
 // not arrived is lost in both directions. An open session ends as closed with `WAKEFUL_CLOSE_TRANSPORT_ERROR`.
 wakeful_status wakeful_session_reset(struct wakeful_engine *engine,
                                      uint64_t session);
+
+// Gives the smoothed round trip of a session's heartbeat in nanoseconds, or 0 until a ping is answered.
+wakeful_status wakeful_session_round_trip(struct wakeful_engine *engine, uint64_t session, uint64_t *time);
 
 // Enters a `wakeful_state` other than stopped, and tells the peers. It lasts until the next change.
 wakeful_status wakeful_set_state(struct wakeful_engine *engine, uint32_t state);

@@ -268,6 +268,9 @@ public:
     static Target channel(const char* name) { return channel(nullptr, name); }
     static Target channel(const char* mesh, const char* name) { return Target(wakeful_target_channel, mesh, name); }
     static Target node(const char* mesh, std::string_view rid) { return Target(wakeful_target_node, mesh, bytes(rid)); }
+    static Target server(const char* channel, std::string_view rid) {
+        return Target(wakeful_target_server, channel, bytes(rid));
+    }
     static Target peer(uint64_t id) { return Target(wakeful_target_peer, id); }
 
     void set_key(std::string_view key) { check(wakeful_target_set_key(target_.get(), bytes(key))); }
@@ -447,6 +450,23 @@ public:
         return wakeful_publish(get(), to.get(), bytes(topic), parts.data(), parts.size());
     }
     void send_beacon(const char* channel) { check(wakeful_send_beacon(get(), channel)); }
+    uint64_t last_sequence(const char* channel, std::string_view topic, uint64_t* run = nullptr) {
+        uint64_t number = 0;
+        check(wakeful_last_sequence(get(), channel, bytes(topic), &number, run));
+        return number;
+    }
+    // Returns whether the topic had a retained record.
+    bool forget_retained(const char* channel, std::string_view topic) {
+        const Status status = wakeful_forget_retained(get(), channel, bytes(topic));
+        if (status != WAKEFUL_ERROR_GONE) check(status);
+        return status == WAKEFUL_OK;
+    }
+    // Zero until a ping is answered.
+    Time round_trip(uint64_t session) {
+        uint64_t time = 0;
+        check(wakeful_session_round_trip(get(), session, &time));
+        return Time(time);
+    }
     [[nodiscard]] Status push(uint64_t session, const wakeful_packet& content) noexcept {
         return wakeful_push(get(), session, &content);
     }

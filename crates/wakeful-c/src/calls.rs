@@ -18,6 +18,7 @@ enum To {
     MeshChannel(MeshName, ChannelName),
     Keyed(Option<MeshName>, ChannelName, Vec<u8>),
     Node(MeshName, Rid),
+    Server(ChannelName, Rid),
     Peer(u64),
 }
 
@@ -37,6 +38,7 @@ pub(crate) fn resolve<'a>(handle: &wakeful_engine, target: Option<&'a wakeful_ta
         To::Keyed(None, channel, key) => Target::Keyed(channel, key),
         To::Keyed(Some(mesh), channel, key) => Target::MeshKeyed(mesh, channel, key),
         To::Node(mesh, rid) => Target::Node(mesh, rid),
+        To::Server(channel, rid) => Target::Server(channel, rid),
         To::Peer(peer) => {
             Target::Peer(connection(handle, *peer).ok_or(SendError::RouteNotConnected(NoRoute::Lost))?)
         }
@@ -76,6 +78,17 @@ pub extern "C" fn wakeful_target_node(
     make(target, || Ok(To::Node(mesh.parse("mesh")?, rid.rid()?)))
 }
 
+/// Makes a target for the server of a channel with this RID. While that is away, calls fail with
+/// `WAKEFUL_ERROR_NOT_CONNECTED`.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_target_server(
+    channel: wakeful_text,
+    rid: wakeful_bytes,
+    target: Option<&mut MaybeUninit<*mut wakeful_target>>,
+) -> wakeful_status {
+    make(target, || Ok(To::Server(channel.parse("channel")?, rid.rid()?)))
+}
+
 /// Makes a target for the connection with the id of a `wakeful_peer`. A client takes only messages.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_target_peer(
@@ -105,7 +118,9 @@ pub extern "C" fn wakeful_target_set_key(
             To::MeshChannel(mesh, channel) => {
                 *to = To::Keyed(Some(mesh.clone()), channel.clone(), key.into());
             }
-            To::Node(..) | To::Peer(_) => return Err(invalid("target", "only a channel takes a key")),
+            To::Node(..) | To::Server(..) | To::Peer(_) => {
+                return Err(invalid("target", "only a channel takes a key"));
+            }
         }
         Ok(())
     })
@@ -225,6 +240,38 @@ pub unsafe extern "C" fn wakeful_publish(
             return Err(invalid("target", "a publisher needs a channel without a mesh or a key"));
         };
         with_slices(parts, |parts| handle.outbox(|outbox| Ok(outbox.publish(channel, topic, parts)?)))
+    })
+}
+
+/// Gives the sequence number of the last record that a numbered publisher has published on a topic, or 0, and the run of that
+/// publisher. Either pointer may be null.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_last_sequence(
+    engine: Option<&wakeful_engine>,
+    channel: wakeful_text,
+    topic: wakeful_bytes,
+    number: Option<&mut MaybeUninit<u64>>,
+    run: Option<&mut MaybeUninit<u64>>,
+) -> wakeful_status {
+    with_outbox(engine, |outbox| {
+        let last = outbox.last_sequence(&channel.parse("channel")?, topic.read("topic")?);
+        let last = last.ok_or_else(|| invalid("channel", "it has no numbered publisher here"))?;
+        offer(number, last.number);
+        offer(run, last.run);
+        Ok(())
+    })
+}
+
+/// Drops the retained record of exactly this topic. Fails with `WAKEFUL_ERROR_GONE` if there is none.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_forget_retained(
+    engine: Option<&wakeful_engine>,
+    channel: wakeful_text,
+    topic: wakeful_bytes,
+) -> wakeful_status {
+    with_outbox(engine, |outbox| {
+        let was_there = outbox.forget_retained(&channel.parse("channel")?, topic.read("topic")?)?;
+        if was_there { Ok(()) } else { Err(gone("retained record")) }
     })
 }
 

@@ -79,6 +79,8 @@ pub struct wakeful_counters {
     pub turns_overdue: u64,
     /// Published records that a newer one has replaced at a subscriber with `WAKEFUL_FLAG_KEEP_LATEST`.
     pub published_skipped: u64,
+    /// The same at a publisher. They are part of `published_dropped`.
+    pub published_replaced: u64,
 }
 
 // SAFETY: Numbers after the size, without padding.
@@ -167,6 +169,7 @@ pub unsafe extern "C" fn wakeful_read_counters(
             evictions: found.evictions,
             turns_overdue: found.turns_overdue,
             published_skipped: found.published_skipped,
+            published_replaced: found.published_replaced,
         });
         Ok(())
     })

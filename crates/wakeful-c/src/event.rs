@@ -52,6 +52,7 @@ pub enum wakeful_event_kind {
     /// The publisher `peer` is gone for `reason`, with `text`.
     WAKEFUL_EVENT_PUBLISHER_LOST = 18,
     /// `peer` has published `parts` under the topic `name`.
+    /// On a numbered channel, `value` is its sequence number from 1 on, and `other_value` the run of its publisher.
     WAKEFUL_EVENT_PUBLISHED = 19,
     /// `value` numbered records of `peer` with the topic `name` never arrived.
     WAKEFUL_EVENT_GAP = 20,

@@ -43,7 +43,12 @@ impl Host for Foreign<'_> {
                 self.with_token(token, |id| self.tell_parts(outbox, event.id(id), parts));
             }
             Event::Published { publisher, topic, parts } => {
-                self.tell_parts(outbox, WAKEFUL_EVENT_PUBLISHED.about(&source(publisher)).name(topic), parts);
+                let (number, run) = outbox.sequence().map_or((0, 0), |it| (it.number, it.run));
+                self.tell_parts(
+                    outbox,
+                    WAKEFUL_EVENT_PUBLISHED.about(&source(publisher)).name(topic).values(number, run),
+                    parts,
+                );
             }
             Event::Completed { request, outcome } => self.completed(outbox, request, outcome),
             Event::Session(event) => self.session(outbox, event),

@@ -22,7 +22,7 @@ pub(crate) struct Ids {
     pub(crate) connections: Table<ConnectionId, Option<Rc<Known>>>,
     /// The connection whose loss the running callback handles, and what its peer has confirmed in the end.
     pub(crate) lost: Option<(u64, Confirmed)>,
-    pub(crate) sessions: Table<SessionId, Rc<Known>>,
+    pub(crate) sessions: Table<SessionId, (Rc<Known>, Session)>,
     /// The scheme of each session dialler's endpoint.
     pub(crate) schemes: HashMap<ChannelName, String>,
     pub(crate) requests: Table<RequestId, u64>,
@@ -60,6 +60,10 @@ impl<K: Copy + Eq + Hash, V> Table<K, V> {
 
     pub(crate) fn id(&self, number: u64) -> Option<K> {
         self.ids.get(&number).copied()
+    }
+
+    pub(crate) fn get(&self, number: u64) -> Option<&V> {
+        self.entries.get(self.ids.get(&number)?).map(|(_, value)| value)
     }
 
     pub(crate) fn remove(&mut self, id: K) -> Option<V> {
@@ -133,7 +137,7 @@ impl Ids {
     }
 
     pub(crate) fn session(&mut self, session: &Session) -> Rc<Known> {
-        let (_, known) = self.sessions.entry(session.id(), |id| {
+        let (_, (known, _)) = self.sessions.entry(session.id(), |id| {
             let address = session.remote_address();
             let scheme = self.schemes.get(session.channel()).filter(|_| session.is_dialled());
             let bytes = [
@@ -148,7 +152,7 @@ impl Ids {
                 text(session.subprotocol()),
             ];
             let numbers = wakeful_peer { id, port: address.port().into(), ..Growing::zeroed() };
-            Known::new(numbers, bytes, session.certificate(), None)
+            (Known::new(numbers, bytes, session.certificate(), None), session.clone())
         });
         Rc::clone(known)
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use wakeful::{NoRoute, Outbox, Packet, SendError, SessionId};
 
-use crate::abi::{self, Growing, List, array, lookup, offer, wakeful_bytes, wakeful_text};
+use crate::abi::{self, Growing, List, array, lookup, need, offer, wakeful_bytes, wakeful_text};
 use crate::answers::Answer;
 use crate::handle::{enter, wakeful_engine, with_outbox};
 use crate::state::deadline;
@@ -284,5 +284,25 @@ pub extern "C" fn wakeful_session_reset(engine: Option<&wakeful_engine>, session
             let was_there = find(handle, session).is_ok_and(|id| outbox.reset_session(id));
             if was_there { Ok(()) } else { Err(gone("session")) }
         })
+    })
+}
+
+/// Gives the smoothed round trip of a session's heartbeat in nanoseconds, or 0 until a ping is answered.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_session_round_trip(
+    engine: Option<&wakeful_engine>,
+    session: u64,
+    time: Option<&mut MaybeUninit<u64>>,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        let found = handle
+            .ids
+            .borrow()
+            .sessions
+            .get(session)
+            .map(|(_, it)| it.round_trip())
+            .ok_or_else(|| gone("session"))?;
+        need(time, "time")?.write(found.map_or(0, |it| it.as_nanos() as u64));
+        Ok(())
     })
 }

@@ -108,7 +108,9 @@ impl From<SendError> for wakeful_status {
             SendError::RouteNotConnected(NoRoute::NotFound) => WAKEFUL_ERROR_NOT_FOUND,
             SendError::RouteNotConnected(_) => WAKEFUL_ERROR_NOT_CONNECTED,
             SendError::UnknownChannel | SendError::UnknownMesh => WAKEFUL_ERROR_NOT_REGISTERED,
-            SendError::TooLarge { .. } | SendError::TooManyParts { .. } => WAKEFUL_ERROR_TOO_LARGE,
+            SendError::TooLarge { .. } | SendError::TooManyParts { .. } | SendError::RetainLimit => {
+                WAKEFUL_ERROR_TOO_LARGE
+            }
             SendError::TooManyRequests => WAKEFUL_ERROR_TOO_MANY_REQUESTS,
             SendError::RequestGone => WAKEFUL_ERROR_GONE,
             SendError::ShuttingDown => WAKEFUL_ERROR_STATE,
@@ -130,6 +132,7 @@ impl From<RegisterError> for wakeful_status {
             RegisterError::NoCurve
             | RegisterError::KeysNeedLibzmq
             | RegisterError::TlsNeedsDirect
+            | RegisterError::RetainNeedsDirect
             | RegisterError::FeatureMissing { .. } => WAKEFUL_ERROR_UNSUPPORTED,
             RegisterError::ShuttingDown => WAKEFUL_ERROR_STATE,
             _ => WAKEFUL_ERROR_INVALID,

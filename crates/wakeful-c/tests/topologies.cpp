@@ -489,3 +489,34 @@ TEST(a_subscriber_that_keeps_the_latest_counts_what_it_skips) {
     OK(wakeful_read_counters(p.near.get(), &counters));
     assert(counters.published_skipped == 2);
 }
+
+TEST(a_late_subscriber_gets_the_retained_record_with_its_number) {
+    auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
+    auto direct = sized<wakeful_config>();
+    const wakeful_bytes filter = bytes("");
+    direct.transport = WAKEFUL_TRANSPORT_DIRECT, publisher.retain_latest = 4096;
+    publisher.flags = subscriber.flags = WAKEFUL_FLAG_NUMBERED;
+    subscriber.filters = &filter, subscriber.filter_count = 1;
+    Pair p(publisher, subscriber, remote(nullptr), direct);
+    for (const char* topic : {"CHF", "EUR", "EUR"}) OK(p.far.publish(p.orders, topic, "1.1"));
+    FAILS(p.far.publish(p.orders, "EUR", std::string(5000, 'x')), TOO_LARGE, "retained");
+    assert(p.far.forget_retained("orders", "CHF") && !p.far.forget_retained("orders", "CHF"));
+    const Seen record = p.next(p.near, WAKEFUL_EVENT_PUBLISHED);
+    uint64_t run = 0;
+    assert(p.far.last_sequence("orders", "EUR", &run) == 2);
+    assert(record.name == "EUR" && record.value == 2 && record.other_value == run);
+}
+
+TEST(a_target_names_one_server) {
+    Pair p;
+    FAILS(p.near.send(Target::server("orders", "other"), "x"), NOT_CONNECTED, "");
+    OK(p.near.send(Target::server("orders", "far"), "y"));
+    assert(p.next(p.far, WAKEFUL_EVENT_MESSAGE).payload == "y");
+}
+
+TEST(a_session_has_a_round_trip_after_its_first_pong) {
+    Sessions p;
+    p.until([&] { return p.near.round_trip(p.dialled) > 0s; });
+    uint64_t time = 0;
+    FAILS(wakeful_session_round_trip(p.far.get(), p.dialled, &time), GONE, "session");
+}

@@ -141,7 +141,7 @@ impl<'a, 'py> Call<'a, 'py> {
 
     /// Returns the exception of a refusal. If there is no route, it names the topology and its latest failure.
     fn refusal(&self, state: &State, error: SendError) -> PyErr {
-        use w::Target::{Channel, Keyed, MeshChannel, MeshKeyed, Node};
+        use w::Target::{Channel, Keyed, MeshChannel, MeshKeyed, Node, Server};
         let to = match (&self.0, error) {
             (Form::Record(Destination::Channel(name), _), SendError::UnknownChannel) => {
                 let hint = format!("call that of a mesh as Target({name:?}, mesh=...)");
@@ -152,7 +152,9 @@ impl<'a, 'py> Call<'a, 'py> {
         };
         let name = match to {
             Destination::Channel(name) => name,
-            Destination::Target(Channel(channel) | Keyed(channel, _)) => channel.as_str(),
+            Destination::Target(Channel(channel) | Keyed(channel, _) | Server(channel, _)) => {
+                channel.as_str()
+            }
             Destination::Target(MeshChannel(mesh, _) | MeshKeyed(mesh, ..) | Node(mesh, _)) => mesh.as_str(),
             Destination::Target(_) => return errors::send(error),
         };

@@ -181,7 +181,7 @@ impl BaseEngine {
     /// Becomes the publisher of a channel. Returns the endpoint, with the actual port.
     ///
     /// Settings: `secret`, `tls`, `numbered`, `keep_latest`, `queue_records_max`, `queue_bytes_max`, `filters_max`,
-    /// `subscribers_max`, `report_subscribers`.
+    /// `subscribers_max`, `retain_latest`, `report_subscribers`.
     #[pyo3(signature = (channel, bind, **options))]
     fn bind_publisher(
         &self,
@@ -343,6 +343,21 @@ impl BaseEngine {
             };
             state.call(may_wait, publish).map_err(errors::send)
         })?
+    }
+
+    /// Returns the run of a numbered publisher, and the sequence number of its last record on a topic, which is 0 before
+    /// the first. Returns `None` if the channel has no such publisher here.
+    fn last_sequence(&self, channel: &str, topic: &Bound<'_, PyAny>) -> PyResult<Option<(u64, u64)>> {
+        let (channel, topic) = (parse("channel", channel)?, arguments::bytes(topic)?);
+        self.0.with(|state| {
+            state.engine.last_sequence(&channel, topic.as_bytes()).map(|it| (it.run, it.number))
+        })
+    }
+
+    /// Drops the retained record of exactly this topic. Returns whether there was one.
+    fn forget_retained(&self, channel: &str, topic: &Bound<'_, PyAny>) -> PyResult<bool> {
+        let (channel, topic) = (parse("channel", channel)?, arguments::bytes(topic)?);
+        self.0.with(|state| state.engine.forget_retained(&channel, topic.as_bytes()))?.map_err(errors::send)
     }
 
     /// Pushes a packet to sessions, and returns how many had room. With `latest`, it replaces a waiting one of its name.

@@ -153,10 +153,17 @@ record!(Reply {
 pub(crate) struct Published {
     pub(crate) publisher: Arc<w::PublisherInfo>,
     pub(crate) topic: SmallVec<[u8; 16]>,
+    pub(crate) sequence: Option<w::Sequence>,
     pub(crate) content: Content,
 }
 
 record!(Published {
+    /// On a numbered channel: the run of its publisher, and its sequence number in its topic.
+    #[getter]
+    fn sequence(&self) -> Option<(u64, u64)> {
+        self.sequence.map(|it| (it.run, it.number))
+    }
+
     #[getter]
     fn topic(&self) -> &[u8] {
         &self.topic

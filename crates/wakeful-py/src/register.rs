@@ -107,7 +107,7 @@ macro_rules! apply_to_fanout {
 pub(crate) fn publisher(channel: &str, bind: &str, options: Options<'_>) -> PyResult<w::Publisher> {
     let mut end = w::Publisher::new(parse("channel", channel)?, parse("bind", bind)?);
     apply_to_fanout!(options, end);
-    apply!(options, end: filters_max, subscribers_max; report_subscribers);
+    apply!(options, end: filters_max, subscribers_max, retain_latest; report_subscribers);
     options.finish().map(|()| end)
 }
 

@@ -99,6 +99,12 @@ impl Session {
         (self.0.remote_address().ip().to_string(), self.0.remote_address().port())
     }
 
+    /// The smoothed round trip of its heartbeat in seconds; `None` until a ping is answered.
+    #[getter]
+    fn round_trip(&self) -> Option<f64> {
+        self.0.round_trip().map(|time| time.as_secs_f64())
+    }
+
     #[getter]
     fn is_dialled(&self) -> bool {
         self.0.is_dialled()
@@ -232,24 +238,34 @@ pub(crate) struct Target(Place);
 enum Place {
     Channel(Option<w::MeshName>, w::ChannelName, Option<Box<[u8]>>),
     Node(w::MeshName, w::Rid),
+    Server(w::ChannelName, w::Rid),
 }
 
 #[pymethods]
 impl Target {
     #[new]
-    #[pyo3(signature = (channel = None, *, mesh = None, key = None, node = None))]
+    #[pyo3(signature = (channel = None, *, mesh = None, key = None, node = None, server = None))]
     fn new(
         channel: Option<&str>,
         mesh: Option<&str>,
         key: Option<&Bound<'_, PyAny>>,
         node: Option<&Bound<'_, PyAny>>,
+        server: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Self> {
         let mesh = mesh.map(|mesh| parse("mesh", mesh)).transpose()?;
         let key = key.map(|key| arguments::read("key", key)).transpose()?;
-        Ok(Self(match (channel, mesh, key, node) {
-            (Some(channel), mesh, key, None) => Place::Channel(mesh, parse("channel", channel)?, key),
-            (None, Some(mesh), None, Some(node)) => Place::Node(mesh, arguments::read("node", node)?),
-            _ => return Err(errors::argument("Target", "give a channel, or only a mesh and a node")),
+        Ok(Self(match (channel, mesh, key, node, server) {
+            (Some(channel), mesh, key, None, None) => Place::Channel(mesh, parse("channel", channel)?, key),
+            (None, Some(mesh), None, Some(node), None) => Place::Node(mesh, arguments::read("node", node)?),
+            (Some(channel), None, None, None, Some(rid)) => {
+                Place::Server(parse("channel", channel)?, arguments::read("server", rid)?)
+            }
+            _ => {
+                return Err(errors::argument(
+                    "Target",
+                    "give a channel, or only a mesh and a node, or only a channel and a server",
+                ));
+            }
         }))
     }
 }
@@ -262,6 +278,7 @@ impl Target {
             Place::Channel(Some(mesh), channel, None) => w::Target::MeshChannel(mesh, channel),
             Place::Channel(Some(mesh), channel, Some(key)) => w::Target::MeshKeyed(mesh, channel, key),
             Place::Node(mesh, rid) => w::Target::Node(mesh, rid),
+            Place::Server(channel, rid) => w::Target::Server(channel, rid),
         }
     }
 }

@@ -269,3 +269,33 @@ def test_metrics_and_logs_tell_of_a_loss(make: Make, caplog: pytest.LogCaptureFi
     assert count(server, "wakeful_connections_lost_total") == 1
     lines = [text for name, level, text in caplog.record_tuples if (name, level) == ("wakeful.connection", 20)]
     assert any("ready" in text for text in lines) and any("lost" in text for text in lines), lines
+
+
+def test_a_late_subscriber_gets_the_retained_record_with_its_number(make: Make) -> None:
+    with w.Engine(transport="direct", thread=True) as feed:
+        at, trader = feed.bind_publisher("prices", ANY, numbered=True, retain_latest=4096), make()
+        for topic in (b"CHF", b"EUR", b"EUR"):
+            feed.publish("prices", topic, b"1.1")
+        with pytest.raises(w.SendError, match="retained"):
+            feed.publish("prices", b"EUR", bytes(5000))
+        assert feed.forget_retained("prices", b"CHF")
+        trader.subscribe("prices", at, numbered=True)
+        record = until(trader, w.Published)
+        assert record.sequence is not None and record.sequence == feed.last_sequence("prices", b"EUR")
+        assert (record.topic, record.sequence[1]) == (b"EUR", 2)
+
+
+def test_a_target_names_one_server(make: Make) -> None:
+    server, client = make(thread=True), make(thread=True)
+    client.connect("books", server.serve("books", ANY, rid="first"))
+    client.send(w.Target("books", server="first"), b"order")
+    assert until(server, w.Message).data == b"order"
+    with pytest.raises(w.NoRouteError):
+        client.send(w.Target("books", server="second"), b"order", timeout=0)
+
+
+def test_a_session_has_a_round_trip_after_its_first_pong(make: Make) -> None:
+    gateway, player = make(thread=True), make(thread=True)
+    player.dial_session("bot", gateway.listen_sessions("players", ANY, heartbeat=(0.02, 60)))
+    session = until(gateway, w.SessionOpened).session
+    eventually(lambda: 0 < (session.round_trip or 0) < 1)

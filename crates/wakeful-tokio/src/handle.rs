@@ -76,6 +76,8 @@ pub struct Drained {
     /// The published records that did not leave for a subscriber, since the start of the engine. Only the direct transport
     /// counts them.
     pub published_dropped: u64,
+    /// Whether the time ran out before the drain was done. On libzmq, only this shows that a publisher may have lost its last records.
+    pub is_incomplete: bool,
 }
 
 impl Handle {
@@ -254,8 +256,8 @@ impl Handle {
         })
     }
 
-    /// Returns why a call to this target may find no peer: each host name that does not resolve, and each endpoint whose last
-    /// attempt or connection has failed. It takes a snapshot of the engine, so call it after an error, and not before each call.
+    /// Returns why a call to this target may find no peer: a [`Cause`] for each host name, endpoint and peer that is of no use
+    /// to it. It takes a snapshot of the engine, so call it after an error, and not before each call.
     pub fn causes<'t>(&self, to: impl Into<Target<'t>>) -> Vec<Cause> {
         let State { engine, host } = &*self.lock();
         host.causes.of(to.into(), engine)
@@ -325,7 +327,7 @@ impl Handle {
             let is_done = host.stopped.is_some() && is_closed && host.queued(true) == 0;
             is_done.then_some(()).ok_or(SendError::WouldBlock)
         };
-        let _ = tokio::time::timeout(time, self.until(Wait::State, is_done)).await;
+        let is_late = tokio::time::timeout(time, self.until(Wait::State, is_done)).await.is_err();
         let result = |State { engine, host }: &mut State| {
             let unfinished = host.stopped.ok_or(SendError::WouldBlock)?;
             let discarded = host.messages.discarded() + host.published.discarded();
@@ -338,6 +340,7 @@ impl Handle {
                 discarded,
                 unhandled,
                 published_dropped,
+                is_incomplete: is_late || host.drain_deadline.is_some(),
             })
         };
         self.until(Wait::State, result).await.unwrap_or_default()

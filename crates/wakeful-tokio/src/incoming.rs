@@ -118,13 +118,17 @@ impl<T> Incoming<T> {
     /// | requests | 256, 4 MiB | the senders wait |
     /// | messages | 1,024, 4 MiB | the senders wait |
     /// | published records, events | 16,384, 64 MiB | the oldest is [discarded](Self::discarded) |
+    /// | published records with `keep_latest` | 262,144, 64 MiB | the same |
     ///
     /// If making the senders wait could hold up the calls of this host, a queue first takes a reserve: up to 64 times
     /// these records, and 16 times these bytes.
     #[must_use]
     pub fn bounded(self, records_max: usize, bytes_max: usize) -> Self {
         let bounds = Bounds { records: records_max.max(1), bytes: bytes_max.max(1) };
-        self.queue(&mut self.handle.lock().host).bounds = bounds;
+        let mut state = self.handle.lock();
+        let queue = self.queue(&mut state.host);
+        (queue.bounds, queue.is_bounded_by_host) = (bounds, true);
+        drop(state);
         self
     }
 

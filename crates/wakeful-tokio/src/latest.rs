@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 
-use wakeful::Outbox;
+use wakeful::{Outbox, TOPICS_MAX};
 
-use crate::queue::{Entry, Queue, Wakeups};
+use crate::queue::{Bounds, Entry, Queue, Wakeups};
 use crate::records::Published;
 
 /// The number of each topic's last record in its queue, by a hash of publisher and topic. It may have left.
@@ -19,7 +19,7 @@ impl Queue<Published> {
         outbox: &mut Outbox<'_>,
         wakeups: &mut Wakeups,
     ) {
-        let Published { publisher, parts } = &new.record;
+        let Published { publisher, parts, .. } = &new.record;
         let key = self.latest.0.hasher().hash_one((publisher.endpoint().as_str(), parts.topic()));
         let is_alike = |old: &Published| old.topic() == parts.topic() && old.publisher == *publisher;
         let number =
@@ -27,7 +27,8 @@ impl Queue<Published> {
         if let Some(number) = number {
             return self.replace(number, new, outbox);
         }
-        self.make_room(self.bounds, outbox);
+        let records = if self.is_bounded_by_host { self.bounds.records } else { TOPICS_MAX };
+        self.make_room(Bounds { records, ..self.bounds }, outbox);
         if self.latest.0.len() > 2 * self.len() + 16 {
             let first = self.popped;
             self.latest.0.retain(|_, number| *number >= first);

@@ -96,13 +96,22 @@ impl Lines {
             Target::Channel(channel) => (None, Some(channel), None, None),
             Target::MeshChannel(mesh, channel) => (Some(mesh), Some(channel), None, None),
             Target::Node(mesh, rid) => (Some(mesh), None, Some(rid.as_bytes()), None),
+            Target::Server(channel, rid) => (None, Some(channel), Some(rid.as_bytes()), None),
             Target::Keyed(channel, key) => (None, Some(channel), Some(key), None),
             Target::MeshKeyed(mesh, channel, key) => (Some(mesh), Some(channel), Some(key), None),
             Target::Peer(connection) => (None, None, None, Some(connection)),
             _ => return self.ticket(Wait::State),
         };
         let is_small = parts.iter().map(|part| part.len()).sum::<usize>() <= SMALL_BYTES_MAX;
-        let line = self.hasher.hash_one((mesh, channel, key, peer, is_request, is_small));
+        let line = self.hasher.hash_one((
+            std::mem::discriminant(&to),
+            mesh,
+            channel,
+            key,
+            peer,
+            is_request,
+            is_small,
+        ));
         Ticket { line, number: self.issued }
     }
 

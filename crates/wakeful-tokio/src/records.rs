@@ -1,7 +1,7 @@
 //! What the streams yield: requests, messages and published records.
 
 use wakeful::{
-    ConnectionId, DeclineReason, Engine, Peer, PublisherInfo, ReplyToken, RequestStatus, SendError,
+    ConnectionId, DeclineReason, Engine, Peer, PublisherInfo, ReplyToken, RequestStatus, SendError, Sequence,
 };
 
 use crate::handle::Handle;
@@ -26,6 +26,8 @@ pub struct Published {
     pub publisher: PublisherInfo,
     /// The parts after the topic. There may be none.
     pub parts: OwnedParts,
+    /// Its place in its topic, if the subscriber is [numbered](wakeful::Subscriber::numbered).
+    pub sequence: Option<Sequence>,
 }
 
 impl Published {

@@ -135,6 +135,7 @@ impl wakeful_registration {
             ("queue_records_max", self.queue_records_max != 0, fanout),
             ("window_bytes_max", self.window_bytes_max != 0, answers || client),
             ("filters_max", self.filters_max != 0, publisher),
+            ("retain_latest", self.retain_latest != 0, publisher),
             ("subscribers_max", self.subscribers_max != 0, publisher),
             ("filters_queued_max", self.filters_queued_max != 0, publisher),
             ("sessions_max", self.sessions_max != 0, listener),
@@ -306,6 +307,7 @@ impl wakeful_registration {
                 end.queue_bytes_max(bytes, self.message_bytes_max)
             })
             .when(self.has(WAKEFUL_FLAG_KEEP_LATEST), Publisher::keep_latest)
+            .with(given(self.retain_latest), Publisher::retain_latest)
             .when(self.has(WAKEFUL_FLAG_NUMBERED), Publisher::numbered)
             .when(self.has(WAKEFUL_FLAG_REPORT_SUBSCRIBERS), Publisher::report_subscribers))
     }

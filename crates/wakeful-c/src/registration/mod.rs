@@ -121,7 +121,7 @@ pub struct wakeful_registration {
     pub silence_time_max: u64,
     /// Sessions: how long a frame may stay unfinished. Default 10 s; 10 ms to 24 h.
     pub frame_time_max: u64,
-    /// Sessions: how long the other end may read nothing. Default 10 s; 10 ms to 24 h.
+    /// Sessions: how long the other end may read nothing. Default the longer of 10 s and the silence; 10 ms to 24 h.
     pub write_time_max: u64,
     /// Session dialler: the path and the query of a `ws://` endpoint, percent-encoded. Default `/`, at most 8 KiB.
     pub path: wakeful_text,
@@ -156,6 +156,9 @@ pub struct wakeful_registration {
     pub input_budget_bytes: u64,
     /// Session listener: the subprotocols of WebSocket that it accepts, with commas between them.
     pub subprotocols: wakeful_text,
+    /// Publisher on the direct transport: retains the newest record of each topic for late subscribers, in so many bytes.
+    /// Beyond them, publishing fails with `WAKEFUL_ERROR_TOO_LARGE`. Default none; 4 KiB to 1 TiB.
+    pub retain_latest: u64,
 }
 
 // SAFETY: Numbers and raw pointers after the size, without padding.

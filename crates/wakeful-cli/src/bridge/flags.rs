@@ -239,6 +239,7 @@ impl Flags {
                 channel,
                 bind,
                 publish: None,
+                retain_latest: None,
                 numbered,
                 keep_latest,
                 rid,

@@ -36,7 +36,7 @@ pub enum Line<'a> {
     Denied { keys_refused: u64, secrets_refused: u64, tls_failures: u64 },
     PublisherReady { #[serde(flatten)] tls: Option<Certificate> },
     PublisherLost { reason: String },
-    Published { #[serde(flatten)] topic: Topic, #[serde(flatten)] parts: Parts },
+    Published { #[serde(flatten)] topic: Topic, #[serde(flatten)] parts: Parts, #[serde(skip_serializing_if = "Option::is_none")] number: Option<u64> },
     Gap { #[serde(flatten)] topic: Topic, missed: u64 },
     SessionOpened { #[serde(flatten)] tls: Option<Certificate>, #[serde(flatten)] upgrade: Option<Upgrade> },
     SessionMessage(Payload),

@@ -32,7 +32,7 @@ fn each_kind_of_line_has_exactly_these_bytes() {
         (None, Line::Denied { keys_refused: 1, secrets_refused: 2, tls_failures: 3 }, r#""event":"denied","keys_refused":1,"secrets_refused":2,"tls_failures":3"#),
         (at(b""), Line::PublisherReady { tls: tls() }, r#""endpoint":"e","event":"publisher_ready","name":"n","rid":null,"tls_names":["x"],"topology":"T""#),
         (at(b""), Line::PublisherLost { reason: why() }, r#""endpoint":"e","event":"publisher_lost","name":"n","reason":"Why","rid":null,"topology":"T""#),
-        (at(b""), Line::Published { topic: Topic::of(b"t"), parts: Parts::of(&[b""]) }, r#""endpoint":"e","event":"published","name":"n","parts":[""],"rid":null,"topic":"t","topology":"T""#),
+        (at(b""), Line::Published { topic: Topic::of(b"t"), parts: Parts::of(&[b""]), number: None }, r#""endpoint":"e","event":"published","name":"n","parts":[""],"rid":null,"topic":"t","topology":"T""#),
         (at(b""), Line::Gap { topic: Topic::of(b"\xff"), missed: 9 }, r#""endpoint":"e","event":"gap","missed":9,"name":"n","rid":null,"topic":"�","topic_base64":"/w==","topology":"T""#),
         (session(), Line::SessionOpened { tls: None, upgrade: None }, r#""event":"session_opened","name":"n","remote":"r","topology":"T""#),
         (session(), Line::SessionOpened { tls: tls(), upgrade }, r#""event":"session_opened","name":"n","origin":null,"path":"/","remote":"r","tls_names":["x"],"topology":"T""#),

@@ -182,6 +182,9 @@ pub struct PublisherFlags {
     /// Keep only the newest record of each topic for a slow subscriber. It needs the direct transport.
     #[arg(long)]
     pub keep_latest: bool,
+    /// Send late subscribers the newest record of each topic, and keep at most so many bytes for that. It needs the direct transport.
+    #[arg(long, value_name = "BYTES")]
+    pub retain_latest: Option<u64>,
     /// The publisher's name in the registry [default: publisher- and a random number].
     #[arg(long, requires = "registry")]
     pub rid: Option<Rid>,

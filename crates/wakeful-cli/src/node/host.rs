@@ -245,7 +245,8 @@ impl Node {
             }
             Event::Published { publisher, topic, parts } => {
                 let Some(parts) = self.take(parts) else { return };
-                self.lines.publisher(publisher, Line::Published { topic: Topic::of(topic), parts });
+                let number = outbox.sequence().map(|it| it.number);
+                self.lines.publisher(publisher, Line::Published { topic: Topic::of(topic), parts, number });
                 if publisher.keeps_latest() {
                     output::await_reader();
                 }

@@ -154,6 +154,7 @@ fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, Common
     if flags.keep_latest {
         publisher = publisher.keep_latest();
     }
+    publisher = flags.retain_latest.into_iter().fold(publisher, Publisher::retain_latest);
     publisher = flags.queue.into_iter().fold(publisher, Publisher::queue_records_max);
     publisher = flags.door.allowed().fold(publisher, Publisher::allowed_keys);
     let (bound, key) = (engine.broadcast(publisher)?, own.public());

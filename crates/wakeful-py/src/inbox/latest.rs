@@ -4,7 +4,7 @@ use std::hash::BuildHasher;
 
 use wakeful::{self as w, Outbox};
 
-use super::{Inbox, Item, Kind};
+use super::{Inbox, Item, Kind, Numbered};
 use crate::events::Copied;
 
 impl Inbox {
@@ -17,7 +17,7 @@ impl Inbox {
         &mut self,
         publisher: &w::PublisherInfo,
         topic: &[u8],
-    ) -> Option<(&mut Copied, &mut u64, &mut usize)> {
+    ) -> Option<(&mut Numbered, &mut u64, &mut usize)> {
         let number = publisher.keeps_latest().then(|| self.latest.get(&self.key(publisher, topic)))??;
         match self.items.get_mut(usize::try_from(number.checked_sub(self.popped)?).ok()?)? {
             (Item::Published(from, name, copied, missed), _, bytes)
@@ -42,8 +42,8 @@ impl Inbox {
         if is_full && topic.len() + parts.iter().map(<[u8]>::len).sum::<usize>() > *bytes {
             return false;
         }
-        *copied = Copied::of(parts);
-        let (before, after) = (std::mem::replace(bytes, topic.len() + copied.bytes()), *bytes);
+        *copied = (Copied::of(parts), outbox.sequence());
+        let (before, after) = (std::mem::replace(bytes, topic.len() + copied.0.bytes()), *bytes);
         let load = &mut self.loads[Kind::Latest as usize];
         load.bytes = load.bytes - before + after;
         outbox.note_skipped(publisher, topic, 1);

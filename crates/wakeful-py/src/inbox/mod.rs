@@ -24,6 +24,8 @@ use crate::values::{Packet, RequestId, Session};
 
 /// The ceiling of a load, as a multiple of its bound.
 const CEILING: usize = 64;
+/// The same for the number of newest records. Under the default bound, all topics of a publisher then fit.
+const LATEST_CEILING: usize = 256;
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Load {
@@ -46,11 +48,13 @@ enum Kind {
     Own,
 }
 
+type Numbered = (Copied, Option<w::Sequence>);
+
 pub(crate) enum Item {
     Message(Arc<Origin>, Copied, Option<w::Confirmation>),
     Request(Arc<Origin>, Copied, w::ReplyToken),
     /// The number is a gap that the program must see first.
-    Published(Arc<w::PublisherInfo>, SmallVec<[u8; 16]>, Copied, u64),
+    Published(Arc<w::PublisherInfo>, SmallVec<[u8; 16]>, Numbered, u64),
     SessionPacket(&'static str, Arc<w::Session>, Packet),
     SessionRequest(Arc<w::Session>, Packet, w::ReplyToken),
     Ended(w::RequestId, Outcome),
@@ -365,7 +369,11 @@ impl Inbox {
             return;
         }
         let kind = if publisher.keeps_latest() { Kind::Latest } else { Kind::Published };
-        if self.reaches(kind, CEILING) {
+        let Load { records, bytes } = self.loads[kind as usize];
+        let topics_max = self.bound.records.saturating_mul(LATEST_CEILING);
+        if self.reaches(kind, CEILING)
+            && !(publisher.keeps_latest() && records < topics_max && bytes < self.ceiling_bytes())
+        {
             return self.count_dropped(1, 0);
         }
         if publisher.keeps_latest() {
@@ -376,7 +384,11 @@ impl Inbox {
             Arc::clone(self.last_publisher.insert(known.unwrap_or_else(|| Arc::new(publisher.clone()))));
         let copied = Copied::of(parts);
         let bytes = topic.len() + copied.bytes();
-        self.push(Item::Published(publisher, SmallVec::from_slice(topic), copied, 0), kind, bytes);
+        self.push(
+            Item::Published(publisher, SmallVec::from_slice(topic), (copied, outbox.sequence()), 0),
+            kind,
+            bytes,
+        );
     }
 
     /// Counts a packet of a session. At the ceiling, a session with at least the mean number of packets gets no place.
@@ -557,8 +569,9 @@ impl Item {
                 let duty = Duty::new(shared, token);
                 return Request { origin, content: copied.to_python(py)?, duty }.into_bound_py_any(py);
             }
-            Self::Published(publisher, topic, copied, _) => {
-                return Published { publisher, topic, content: copied.to_python(py)? }.into_bound_py_any(py);
+            Self::Published(publisher, topic, (copied, sequence), _) => {
+                return Published { publisher, topic, sequence, content: copied.to_python(py)? }
+                    .into_bound_py_any(py);
             }
             Self::SessionRequest(session, packet, token) => {
                 let duty = Duty::new(shared, token);

@@ -5,7 +5,10 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use wakeful::{Client, Failure, LastFailure, Registration, RejectReason, ResolveError, SendError, Transport};
+use wakeful::{
+    Client, Failure, HostState, LastFailure, Registration, RejectReason, ResolveError, SendError, Target,
+    Transport, Weight,
+};
 use wakeful_tokio::{Cause, Handle, Names, RequestError};
 
 use crate::support::*;
@@ -127,4 +130,38 @@ async fn a_stream_that_nobody_reads_a_misspelt_one_and_a_missing_one_each_get_on
         scene("spelling", Some("speling"), "check the name; this engine has server of spelling"),
         scene("streamless", None, "open one"),
     );
+}
+
+#[tokio::test]
+async fn the_causes_name_each_way_in_which_a_server_is_of_no_use() {
+    let ((client, _), server, work) =
+        (without_servers("useless"), start(Transport::Direct), channel("useless"));
+    let only = async |is_it: fn(&Cause) -> bool| {
+        let is_alone = || matches!(&client.causes(&work)[..], [cause] if is_it(cause));
+        tokio::time::timeout(LONG, until(is_alone))
+            .await
+            .unwrap_or_else(|_| panic!("{:?}", client.causes(&work)));
+    };
+    let dial = |at| client.with(|engine| engine.set_server_endpoints(&work, &[at])).unwrap();
+    only(|it| matches!(it, Cause::NoEndpoint)).await;
+    let hung = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    dial(format!("tcp://{}", hung.local_addr().unwrap()).parse().unwrap());
+    only(|it| matches!(it, Cause::Connecting { .. })).await;
+    server.with(wakeful::Engine::prepare).unwrap();
+    dial(serve(&server, &work));
+    only(|it| matches!(it, Cause::NotServing { state: HostState::Preparing, .. })).await;
+    server.with(wakeful::Engine::resume).unwrap();
+    until(|| client.causes(&work).is_empty()).await;
+    server.with(|engine| engine.set_weight(&work, Weight::new(0).unwrap())).unwrap();
+    only(|it| matches!(it, Cause::NoWeight { .. })).await;
+
+    assert!(matches!(client.causes(Target::Server(&work, &rid("other")))[..], [Cause::NoSuchPeer { .. }]));
+    let (name, mut requests) = (rid("server"), server.requests(&work));
+    let drain = async {
+        let open = requests.recv().await.unwrap();
+        server.with(|engine| engine.drain(None)).unwrap();
+        only(|it| matches!(it, Cause::NotServing { state: HostState::Draining, .. })).await;
+        open.responder.reply(&[]).unwrap();
+    };
+    tokio::join!(client.request(Target::Server(&work, &name), &[b"?"], LONG), drain).0.unwrap();
 }

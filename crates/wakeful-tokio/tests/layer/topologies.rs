@@ -135,3 +135,37 @@ fn the_queue_of_a_subscriber_that_keeps_the_latest_has_one_record_of_each_topic(
         assert_eq!(handle.with(|engine| engine.snapshot().counters.published_skipped), 19);
     });
 }
+
+#[tokio::test]
+async fn a_late_subscriber_that_keeps_the_latest_queues_more_topics_than_others_do() {
+    let (handle, prices) = (start(Transport::Direct), channel("prices"));
+    let publisher = Publisher::new(prices.clone(), any_port()).numbered().retain_latest(16 << 20);
+    let at = Endpoint::try_from(&handle.with(|engine| engine.bind_publisher(publisher)).unwrap()).unwrap();
+    for topic in 0..17_000_u16 {
+        handle.publish(&prices, &topic.to_be_bytes(), &[]).await.unwrap();
+    }
+    let subscriber = Subscriber::new(prices.clone()).numbered().keep_latest().filter(b"").publisher(at);
+    handle.with(|engine| engine.subscribe(subscriber)).unwrap();
+    let mut records = handle.published(&prices);
+    until(|| records.queued() as u64 + records.discarded() == 17_000).await;
+    let last = handle.with(|engine| engine.last_sequence(&prices, &[0, 0])).unwrap();
+    assert_eq!((records.discarded(), records.recv().await.unwrap().sequence), (0, Some(last)));
+}
+
+#[test]
+fn a_drain_is_incomplete_if_a_subscriber_has_not_taken_its_records() {
+    everywhere(async |transport| {
+        let (handle, frames) = (start(transport), channel("frames"));
+        let publisher = Publisher::new(frames.clone(), any_port()).numbered();
+        let at =
+            Endpoint::try_from(&handle.with(|engine| engine.bind_publisher(publisher)).unwrap()).unwrap();
+        let (mut stalled, mut inbox) =
+            (engine(Transport::Direct, wakeful::Config::default()), wakeful::Inbox::default());
+        stalled.subscribe(Subscriber::new(frames.clone()).numbered().filter(b"").publisher(at)).unwrap();
+        until(|| stalled.turn(&mut inbox).polled().is_ok() && !inbox.is_empty()).await;
+        for _ in 0..500 {
+            handle.publish(&frames, b"t", &[&LARGE]).await.unwrap();
+        }
+        assert!(handle.drain(std::time::Duration::from_millis(50)).await.is_incomplete);
+    });
+}
