@@ -1,7 +1,7 @@
 //! How the engine's own TCP sockets meet the network: their addresses, their class of service, and the timers of TCP.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use mio::net::{TcpListener, TcpStream};
@@ -64,7 +64,8 @@ pub(super) fn connect(to: SocketAddr, network: &Network) -> io::Result<Option<Tc
 
 /// Returns the address to bind. A link-local one gets the interface of the peer's.
 fn source_for(mut peer: SocketAddr, source: IpAddr) -> io::Result<SocketAddr> {
-    if source.is_ipv4() != peer.is_ipv4() {
+    // Linux binds the address of a group, but dials from its own.
+    if source.is_ipv4() != peer.is_ipv4() || source.is_multicast() || source == Ipv4Addr::BROADCAST {
         return Err(io::ErrorKind::AddrNotAvailable.into());
     }
     peer.set_ip(source);

@@ -24,7 +24,7 @@ pub struct ConnectionFlags {
     #[arg(long, value_name = "IP", conflicts_with = "keys")]
     source_address: Option<IpAddr>,
     /// Mark all packets with this class of service, 0 to 63. Needs the direct transport.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..64), conflicts_with = "keys")]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..=63), conflicts_with = "keys")]
     dscp: Option<u8>,
     /// Let TCP wait longer than 2 s between retransmissions, for a link with a longer round trip.
     #[arg(long)]

@@ -27,7 +27,7 @@ fn a_dial_comes_from_the_source_address() {
 #[test]
 fn a_source_address_that_is_absent_or_of_the_other_version_fails_the_dial() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    for source in ["203.0.113.77", "::1"] {
+    for source in ["224.0.0.1", "203.0.113.77", "::1"] {
         let mut node = dial_from(source.parse().unwrap(), &listener);
         until(&mut [&mut node], "the failure", |nodes| !nodes[0].inbox.events.is_empty());
         assert!(
