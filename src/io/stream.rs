@@ -188,6 +188,9 @@ impl Stream {
         {
             let is_set = network::cap_retransmission(stream, patience.unwrap_or(Duration::MAX));
             self.socket.is_capped = is_set && patience.is_some();
+            if patience.is_none() {
+                self.limit_unacknowledged(None);
+            }
         }
     }
 
@@ -301,7 +304,9 @@ impl Stream {
 
     /// Bounds how long the kernel keeps the output of a closed socket whose other end takes nothing. With zero, the
     /// close resets the connection. Only Linux has other times.
-    pub(crate) fn limit_leftovers(&self, time: Duration) {
+    pub(crate) fn limit_leftovers(&mut self, time: Duration) {
+        // Otherwise the close would lift this limit with the cap.
+        self.cap_retransmission(None);
         if time.is_zero() {
             let _ = self.socket.as_ref().set_linger(Some(time));
         } else {
