@@ -118,10 +118,6 @@ impl Program for Host {
         self.engine.turn_for(ms(20), &mut host).polled().unwrap();
     }
 
-    fn window_bytes(&self) -> Option<u64> {
-        Some(self.engine.snapshot().connections.first()?.flow.receive_window)
-    }
-
     fn send(&mut self, payload: &[u8]) -> bool {
         match self.call {
             Call::Send => self.engine.send(&channel(), &[payload]).is_ok(),

@@ -17,8 +17,6 @@ const QUEUE_TIME_MAX: Duration = Duration::from_secs(1);
 pub struct Path {
     pub round_trip: Duration,
     pub bytes_per_second: Option<u32>,
-    /// How much longer than usual such a link queues.
-    pub bloat: Duration,
     pub lost_percent: u64,
     /// All packets between these times are dropped.
     pub outage: Option<(Instant, Instant)>,
@@ -102,7 +100,7 @@ impl State {
             || path.cut_port.is_some_and(|port| port == from.port() || port == to.port())
             || path.forgets_after.is_some_and(|time| !is_syn && now > *last + time)
             || (self.dice >> 33) % 100 < path.lost_percent
-            || *free_at > now + QUEUE_TIME_MAX + self.path.bloat
+            || *free_at > now + QUEUE_TIME_MAX
         {
             return None;
         }

@@ -43,7 +43,6 @@ pub const ALL: &[Scene] = &[
     ("an upload at 600 ms uses its window", BOTH, |it| uses_window(it, ms(600))),
     ("an upload with a large window keeps up with TCP", BOTH, keeps_up),
     ("an upload survives a slow link with loss", BOTH, slow_and_lossy),
-    ("uploads that share a slow link keep small windows", &[Direct], shared_link),
     ("a round trip of 3 s loses nobody", &[Direct], very_long),
     ("a publisher's address moves", &[Direct], |it| publisher_moves(&it)),
     ("a subscriber's address changes", &[Direct], |it| subscriber_moves(&it)),
@@ -154,21 +153,6 @@ fn slow_and_lossy(builder: EngineBuilder) -> String {
     let rate = Stack::Channel(builder).rate(path);
     assert!(rate > 0.0);
     format!("{rate:.2} MB/s")
-}
-
-/// Their queue in the router must not count as a long round trip.
-fn shared_link(builder: EngineBuilder) -> String {
-    let path = Path { round_trip: ms(40), bytes_per_second: Some(100_000), bloat: s(2), ..Path::default() };
-    let (mut stage, stack) = (Stage::new(path), Stack::Channel(builder));
-    let servers = [(); 4].map(|()| stack.start(&mut stage, Load::Flood));
-    stage.play(s(70));
-    let windows = servers.map(|it| stage.players[it].program.window_bytes().unwrap() >> 10);
-    assert!(
-        windows.iter().all(|it| (64..=128).contains(it)) && stage.losses().is_empty(),
-        "{windows:?} KiB, {:?}",
-        stage.losses()
-    );
-    format!("{windows:?} KiB")
 }
 
 fn very_long(builder: EngineBuilder) -> String {

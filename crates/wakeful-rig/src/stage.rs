@@ -36,10 +36,6 @@ pub trait Program {
     fn turn(&mut self, diary: &mut Diary);
     /// Returns whether the message was accepted.
     fn send(&mut self, payload: &[u8]) -> bool;
-    /// Returns the size of the window that it grants its first peer.
-    fn window_bytes(&self) -> Option<u64> {
-        None
-    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,7 +51,7 @@ pub enum Load {
 
 pub struct Player {
     machine: Machine,
-    pub program: Box<dyn Program>,
+    program: Box<dyn Program>,
     pub load: Load,
     pub diary: Diary,
 }

@@ -242,3 +242,27 @@ fn a_drain_delivers_a_large_window_of_small_messages_before_their_sender_answers
         assert_eq!(ends[0].host.messages, 130_000);
     }
 }
+
+/// A dialler that sends at once has payload ahead of every ACK. On a slow link, that wait must not count as a round trip.
+#[test]
+fn a_window_does_not_grow_because_every_ack_is_late() {
+    for way in TCP {
+        let (receiver, at) = way.receiver();
+        let mut ends = [receiver, way.sender(&[at])];
+        // The dialler stands still from its first probe on, so the listener's first ACK takes a second.
+        run(&mut ends, |[_, sender]| sender.host.ready == 1);
+        run(&mut ends[..1], |ends| ends[0].host.ready == 1);
+        let first = ends[0].status().flow.receive_window;
+        for _ in 0..10 {
+            pass(&mut ends, ms(100));
+            ends[0].turn();
+        }
+        // 60 KB/s, until shortly before the next probe.
+        for _ in 0..35 {
+            ends[1].send(6_000).unwrap();
+            run(&mut ends, |[receiver, sender]| receiver.host.messages == sender.sent);
+            pass(&mut ends, ms(100));
+        }
+        assert_eq!(ends[0].status().flow.receive_window, first, "{way:?}");
+    }
+}
