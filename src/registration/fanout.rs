@@ -124,7 +124,7 @@ impl Publisher {
     /// It needs [`Transport::Direct`](crate::Transport::Direct) at this end only.
     ///
     /// `bytes_max` bounds all retained records together, from 4 KiB to 1 TiB. Each costs its size, its topic once more, and under
-    /// 200 bytes. Beyond that, `publish` fails with [`RetainLimit`](crate::SendError::RetainLimit) until
+    /// 200 bytes; records of varying size can take twice that in memory. Beyond the bound, `publish` fails with [`RetainLimit`](crate::SendError::RetainLimit) until
     /// [`forget_retained`](crate::Outbox::forget_retained) makes room.
     ///
     /// Retained records leave as fast as their subscriber reads, between new records, and until the publisher closes. If a topic

@@ -47,9 +47,6 @@ pub(crate) struct Run {
     /// numbers of two would show false gaps.
     path: ConnectionId,
     heard_at: WatchTime,
-    /// The subscriber's serial at that time, and whether the path was dialled while an earlier one still brought records.
-    heard_serial: u64,
-    is_twin: bool,
     /// The serial of its first connection. The publisher knew all older filters before it sent any count.
     first_serial: u64,
     /// The first count of each topic, or `u64::MAX`. If the list `is_whole`, all further topics have begun since.
@@ -102,13 +99,10 @@ impl Subscribing {
             at
         });
         let run = &mut self.runs[at];
-        if run.path != path {
-            if is_up(run.path) && now.since(run.heard_at) < PATH_TIMEOUT {
-                return None;
-            }
-            (run.path, run.is_twin) = (path, serial <= run.heard_serial);
+        if run.path != path && is_up(run.path) && now.since(run.heard_at) < PATH_TIMEOUT {
+            return None;
         }
-        (run.heard_at, run.heard_serial) = (now, self.serial);
+        (run.path, run.heard_at) = (path, now);
         Some(at)
     }
 
@@ -162,8 +156,7 @@ impl Subscribing {
         name: &[u8],
         numbers: std::ops::Range<u64>,
     ) -> (bool, Option<Gap>) {
-        let Run { topics, indexes, heard_at, is_twin, first_serial, starts, is_whole, .. } =
-            &mut self.runs[at];
+        let Run { topics, indexes, heard_at, first_serial, starts, is_whole, .. } = &mut self.runs[at];
         if topics.len() <= index as usize {
             topics.resize_with(index as usize + 1, || None);
         }
@@ -185,9 +178,7 @@ impl Subscribing {
                 lacks_last: true,
             }
         });
-        // A path repeats only a retained record, but a twin also repeats what the other path has brought.
-        let is_retained =
-            || topic.lacks_last && !*is_twin && (numbers.start + 1, numbers.end) == (topic.next, topic.next);
+        let is_retained = || topic.lacks_last && (numbers.start + 1, numbers.end) == (topic.next, topic.next);
         let Some(missed) = numbers.start.checked_sub(topic.next).or_else(|| is_retained().then_some(0))
         else {
             return (false, None);
@@ -208,8 +199,6 @@ impl Run {
             id,
             path,
             heard_at: now,
-            heard_serial: serial,
-            is_twin: false,
             first_serial: serial,
             starts: Vec::new(),
             is_whole: false,

@@ -42,6 +42,15 @@ fn a_filter_that_comes_back_brings_the_retained_record_again() {
         publish(&mut source, "t", "a");
         let mut sink = subscribe(subscriber(is_numbered), &at);
         expect(&mut source, &mut sink, &["ready", "t=a"]);
+        // The path changes while both are up.
+        let second = wakeful_testkit::proxy::Proxy::to(&at);
+        sink.engine.set_publisher_endpoints(&channel(), &[at, second.endpoint.clone()]).unwrap();
+        expect(&mut source, &mut sink, if is_numbered { &["ready"] } else { &["ready", "t=a"] });
+        source.engine.send_beacon(&channel()).unwrap();
+        settle(&mut [&mut sink, &mut source]);
+        sink.engine.set_publisher_endpoints(&channel(), std::slice::from_ref(&second.endpoint)).unwrap();
+        settle(&mut [&mut sink, &mut source]);
+        story(&mut sink);
         for (meanwhile, line) in [(None, "t=a"), (Some("b"), "t=b")] {
             sink.engine.remove_filter(&channel(), b"t").unwrap();
             meanwhile.inspect(|text| publish(&mut source, "t", text));
