@@ -322,7 +322,7 @@ fn pick(
     let only = if let Target::Channel(channel) = to { only_server(core, channel) } else { None };
     match only.and_then(|index| core.table.get(index)) {
         Some(only) if only.takes_work() && only.queue.has_room(packed_for(only)) => Ok(only.id.index()),
-        _ => select(core, to, bytes, packed_for),
+        _ => select(core, (to, time_bytes > 0), bytes, packed_for),
     }
 }
 
@@ -339,12 +339,12 @@ fn may_call(host: HostState, to: Target<'_>) -> bool {
 #[inline(never)]
 fn select(
     core: &mut Core,
-    to: Target<'_>,
+    (to, is_request): (Target<'_>, bool),
     bytes: usize,
     packed_for: impl Fn(&Connection) -> usize,
 ) -> Result<ConnectionIx, SendError> {
     let Core { topologies, table, loopback, config, requests, .. } = core;
-    match selection::select(topologies, table, requests, to, |member| {
+    match selection::select(topologies, table, requests, (to, is_request), |member| {
         has_room(member, packed_for(member), loopback, config)
     })? {
         Destination::Connection(connection) => {

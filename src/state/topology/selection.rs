@@ -19,7 +19,7 @@ pub(crate) fn select(
     topologies: &mut Topologies,
     table: &Table,
     requests: &Requests,
-    to: Target<'_>,
+    (to, is_request): (Target<'_>, bool),
     has_room: impl Fn(&Connection) -> bool,
 ) -> Result<Destination, SendError> {
     let (topology, channel) = match to {
@@ -74,17 +74,19 @@ pub(crate) fn select(
         return Ok(Destination::Connection(member.id.index()));
     }
     let counts = topology.policy.balancing == Balancing::FewestPending;
-    let load = |member: &Connection| if counts { pending(member, requests) } else { 0 };
+    let load = |member: &Connection| if counts { pending(member, requests, is_request) } else { (0, 0) };
     Ok(match serving(end, table, channel).filter(|each| is_fit(each)).map(load).min() {
         Some(least) => in_turn(end, table, channel, |member, _| is_fit(member) && load(member) == least),
         None => Destination::Full(healthiest.id.index()),
     })
 }
 
-/// Returns how many calls of this host a member is known not to have finished.
-fn pending(member: &Connection, requests: &Requests) -> u64 {
+/// Returns how many calls of this host a member is known not to have finished. Handled messages are confirmed late, so
+/// they make a healthy member seem busy. For a request, which has a deadline, they therefore only break a tie.
+fn pending(member: &Connection, requests: &Requests, is_request: bool) -> (u64, u64) {
     let messages = if member.confirms() { member.ledger.delivery().pending } else { 0 };
-    u64::from(requests.count(member.id.index().number()) + member.calls.timed_out) + messages
+    let requests = u64::from(requests.count(member.id.index().number()) + member.calls.timed_out);
+    if is_request { (requests, messages) } else { (requests + messages, 0) }
 }
 
 /// Returns how much a member wants a key, from the hashes of both. The highest score owns the key.

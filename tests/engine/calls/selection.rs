@@ -226,10 +226,17 @@ fn unconfirmed_messages_count_as_pending_where_the_peer_confirms() {
         let mut caller = ready(kind.dial(node, "caller", &at, Balancing::FewestPending), &mut servers);
         let slow = super::peer(&caller, "s0");
         (0..10).for_each(|_| caller.engine.send(&slow, &[b"job"]).unwrap());
-        assert_eq!(shares(kind, &mut caller, &mut servers, 8), if confirms { [0, 8] } else { [4, 4] });
-        servers[0].now += ms(100);
-        wakeful_testkit::settle(&mut [&mut servers[0], &mut caller]);
-        assert_eq!(shares(kind, &mut caller, &mut servers, 8), [4, 4]);
+        let (mesh, channel) = (mesh(), channel());
+        let to =
+            if kind == Kind::Mesh { Target::MeshChannel(&mesh, &channel) } else { Target::Channel(&channel) };
+        (0..8).for_each(|_| caller.engine.send(to, &[b"job"]).unwrap());
+        assert_eq!(
+            caller.engine.delivery_to(slow.connection()).unwrap().pending,
+            if confirms { 10 } else { 14 }
+        );
+        (0..100).for_each(|_| caller.engine.send(&slow, &[b"job"]).unwrap());
+        let shares = shares(kind, &mut caller, &mut servers, 7);
+        assert!(shares == [3, 4] || !confirms && shares == [4, 3], "{shares:?}");
     }
 }
 
