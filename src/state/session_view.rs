@@ -29,17 +29,16 @@ pub struct Session {
     pub(crate) is_dialled: bool,
     pub(crate) request: Option<Arc<HttpRequest>>,
     pub(crate) certificate: Option<Arc<PeerCertificate>>,
-    pub(crate) round_trip: SharedAverage,
+    pub(crate) round_trip: SharedTime,
 }
 
-/// A moving average in microseconds that all clones see; 0 without a sample. It has no part in a comparison.
+/// A time in microseconds that all clones see; 0 without a sample. It has no part in a comparison.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct SharedAverage(Arc<AtomicU32>);
+pub(crate) struct SharedTime(Arc<AtomicU32>);
 
-impl SharedAverage {
-    pub(crate) fn add(&self, time: Duration) {
-        let average = self.get().map_or(time, |before| (before * 7 + time) / 8);
-        self.0.store((average.as_micros() as u32).max(1), Relaxed);
+impl SharedTime {
+    pub(crate) fn set(&self, micros: u32) {
+        self.0.store(micros, Relaxed);
     }
 
     fn get(&self) -> Option<Duration> {
@@ -47,13 +46,13 @@ impl SharedAverage {
     }
 }
 
-impl PartialEq for SharedAverage {
+impl PartialEq for SharedTime {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for SharedAverage {}
+impl Eq for SharedTime {}
 
 /// What a WebSocket client has asked for.
 #[derive(PartialEq, Eq)]
@@ -97,8 +96,8 @@ impl Session {
 
     /// Returns the smoothed round trip of the heartbeat; `None` until a ping is answered. A clone of the session stays up to date.
     ///
-    /// Each pong moves it by an eighth of the difference. It includes the wait for a turn at both ends. A wait of 1 s or more counts
-    /// as a stall and is left out, so the value is wrong on a link that is always as slow.
+    /// It is the median of the last five, and includes the wait for a turn at both ends. A wait of 1 s or more counts as a stall and is
+    /// left out, so the value is wrong on a link that is always as slow. With pings less than 1 s apart, a client must answer every one.
     pub fn round_trip(&self) -> Option<Duration> {
         self.round_trip.get()
     }

@@ -10,7 +10,7 @@ use crate::io::tcp::Stream;
 use crate::io::{Newcomer, TlsStep};
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
-use crate::state::session_view::{HttpRequest, Session, SessionId, SharedAverage};
+use crate::state::session_view::{HttpRequest, Session, SessionId, SharedTime};
 use crate::state::sessions::{
     Awaited, Backlog, FIRST_OWNER, Open, Output, Progress, Reading, Role, SessionLink, Stage, Unsent, Writing,
 };
@@ -118,7 +118,7 @@ pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
         is_dialled: !group.is_listener(),
         request: request.map(Arc::new),
         certificate: link.stream.certificate(),
-        round_trip: SharedAverage::default(),
+        round_trip: SharedTime::default(),
     });
     (link.session, link.progress.heard_at) = (Some(session.clone()), moment.watched);
     let silence = link.limits.longest_silence();

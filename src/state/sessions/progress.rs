@@ -42,7 +42,7 @@ impl SessionLink {
     pub(crate) fn note_pong(&mut self, moment: &Moment) {
         self.progress.pong_at = Some(moment.watched);
         if let (Some(time), Some(session)) = (self.progress.stopwatch.note_pong(moment.now), &self.session) {
-            session.round_trip.add(time);
+            session.round_trip.set(self.progress.stopwatch.median_with(time));
         }
     }
 

@@ -13,6 +13,8 @@ pub(crate) struct Stopwatch {
     /// When the timed ping was sent, and how many pongs come before its own.
     timed: Option<(ClockTime, u32)>,
     pongs_since_beat: u32,
+    /// The last samples in microseconds, the newest first, or 0.
+    samples: [u32; 5],
 }
 
 impl Stopwatch {
@@ -38,6 +40,16 @@ impl Stopwatch {
         let (at, before) = self.timed?;
         self.timed = before.checked_sub(1).map(|before| (at, before));
         Some(now.since(at)).filter(|time| before == 0 && *time < ROUND_TRIP_MAX)
+    }
+
+    /// Adds a sample, and returns the median of the last ones in microseconds. An average would remember one pause for long.
+    pub(crate) fn median_with(&mut self, sample: Duration) -> u32 {
+        self.samples.rotate_right(1);
+        self.samples[0] = (sample.as_micros() as u32).max(1);
+        let mut sorted = self.samples;
+        sorted.sort_unstable();
+        let taken = &sorted[sorted.partition_point(|it| *it == 0)..];
+        taken[(taken.len() - 1) / 2]
     }
 }
 

@@ -64,7 +64,7 @@ fn a_session_and_the_snapshot_have_the_smoothed_round_trip() {
     let Told::Opened { session, .. } = rig.next() else { panic!() };
     assert_eq!(session.round_trip(), None);
     rig.pass(s(1));
-    for (delay, expected) in [(100, 100), (500, 150)] {
+    for (delay, expected) in [(800, 800), (100, 100), (100, 100), (300, 100), (300, 300)] {
         rig.sends(&socket, PING);
         rig.pass(ms(delay));
         rig.write(&socket, PONG);
