@@ -246,7 +246,7 @@ macro_rules! limits {
             /// Sets how many bytes may wait for one socket, besides those in the kernel. The frame that crosses
             /// the limit is accepted, and the next call gets `WouldBlock`. Default 256 KiB, 1 KiB to 1 GiB.
             ///
-            /// For a payload of up to 4 KiB, only the bytes behind the last larger one count. So a download leaves room for small
+            /// For a payload below 4 KiB, only the bytes behind the last larger one count. So a download leaves room for small
             /// packets, and a queue can reach twice this size.
             ///
             /// A full queue also applies backpressure to a listener's client. After another 4 KiB of answers, the

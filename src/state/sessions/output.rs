@@ -8,7 +8,7 @@ use crate::collections::pool::Pool;
 /// A ping comes before the next frame after so many bytes. So a client that reads sends pongs, however much is ahead of it.
 pub(super) const PING_DISTANCE: u64 = 256 << 10;
 /// A larger payload is bulk, which must leave room for the others.
-const SMALL_BYTES_MAX: usize = 4 << 10;
+const SMALL_BYTES_MAX: usize = (4 << 10) - 1;
 
 #[derive(Debug, Default)]
 pub(crate) struct Output {

@@ -58,14 +58,14 @@ fn a_full_queue_refuses_calls_until_writable_and_loses_nothing() {
     // This is far more than the kernel takes, so the queue stays full until the client reads.
     let payload = vec![1; 16 << 20];
     rig.outbox().push(id, Packet::new("m", &payload)).unwrap();
-    rig.outbox().push(id, Packet::new("m", &payload[..4 << 10])).unwrap();
+    rig.outbox().push(id, Packet::new("m", &payload[..4_095])).unwrap();
     let refused = rig.outbox().session_reply(token, HI).unwrap_err();
     assert_eq!(refused.error, SendError::WouldBlock);
     assert_eq!(rig.outbox().push_many([id, other_id], HI), Ok(1));
     rig.sends(&other, &message(b"hi"));
     rig.is_quiet();
 
-    rig.sends(&slow, &[&message(&payload), PING, &message(&payload[..4 << 10])].concat());
+    rig.sends(&slow, &[&message(&payload), PING, &message(&payload[..4_095])].concat());
     assert!(matches!(rig.next(), Told::Writable { session, .. } if session.id() == id));
     rig.outbox().session_reply(refused.token, HI).unwrap();
     rig.sends(&slow, &response(1, b"hi"));

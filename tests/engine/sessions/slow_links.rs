@@ -147,7 +147,7 @@ fn a_full_queue_takes_a_push_that_replaces_one_of_its_size_and_no_other() {
     outbox.push_many([id], Packet::new("m", &block)).unwrap();
     outbox.push_latest(id, Packet::new("a", b"one")).unwrap();
     outbox.push(id, Packet::new("m", &block)).unwrap();
-    assert!((0..4_000).any(|_| outbox.push(id, Packet::new("m", &block[..4 << 10])).is_err()));
+    assert!((0..4_000).any(|_| outbox.push(id, Packet::new("m", &block[..4_095])).is_err()));
     assert_eq!(outbox.push_latest(id, Packet::new("a", b"two")), Ok(()));
     assert_eq!(outbox.push_latest(id, Packet::new("a", b"three")), Err(SendError::WouldBlock));
     assert_eq!(outbox.push_latest(id, Packet::new("b", b"")), Err(SendError::WouldBlock));
