@@ -77,6 +77,7 @@ pub struct Drained {
     /// counts them.
     pub published_dropped: u64,
     /// Whether the time ran out before the drain was done. On libzmq, only this shows that a publisher may have lost its last records.
+    /// Nothing shows what libzmq has dropped at a full [queue](wakeful::Publisher::queue_records_max) before.
     pub is_incomplete: bool,
 }
 

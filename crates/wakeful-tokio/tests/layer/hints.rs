@@ -152,7 +152,7 @@ async fn the_causes_name_each_way_in_which_a_server_is_of_no_use() {
     only(|it| matches!(it, Cause::NotServing { state: HostState::Preparing, .. })).await;
     server.with(wakeful::Engine::resume).unwrap();
     until(|| client.causes(&work).is_empty()).await;
-    server.with(|engine| engine.set_weight(&work, Weight::new(0).unwrap())).unwrap();
+    assert!(server.with(|engine| engine.set_weight(&work, Weight::new(0).unwrap())));
     only(|it| matches!(it, Cause::NoWeight { .. })).await;
 
     assert!(matches!(client.causes(Target::Server(&work, &rid("other")))[..], [Cause::NoSuchPeer { .. }]));

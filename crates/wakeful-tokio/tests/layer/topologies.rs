@@ -3,7 +3,7 @@
 use tokio::task::JoinSet;
 use wakeful::{
     Config, Endpoint, Lanes, MeshName, MeshNode, OwnedEvent, Packet, Publisher, SessionDialler, SessionEvent,
-    SessionListener, SessionOutcome, Subscriber, Target, Weight,
+    SessionListener, SessionOutcome, Subscriber, Target, Transport, Weight,
 };
 
 use crate::support::*;
