@@ -157,7 +157,8 @@ impl Causes {
             causes.extend(
                 wanted
                     .map(|rid| Cause::NoSuchPeer { rid: rid.clone() })
-                    .or(causes.is_empty().then_some(Cause::NoEndpoint)),
+                    .or((causes.is_empty() && !self.followers.contains_key(&end))
+                        .then_some(Cause::NoEndpoint)),
             );
         }
         causes

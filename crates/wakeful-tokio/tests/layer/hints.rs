@@ -66,7 +66,7 @@ async fn a_request_without_a_peer_has_its_cause_in_the_log_and_in_the_handle() {
         ] {
             let client = start(transport);
             connect(&client, &name, "twin", at.clone());
-            until(|| !client.causes(&name).is_empty()).await;
+            until(|| !matches!(client.causes(&name)[..], [Cause::Connecting { .. }])).await;
             let [Cause::NotConnected { endpoint, failure, .. }] = &client.causes(&name)[..] else { panic!() };
             assert_eq!((endpoint, *failure), (&at, LastFailure::Failed(expected)));
             for _ in 0..3 {
