@@ -58,7 +58,7 @@ pub enum Balancing {
     #[default]
     RoundRobin,
     /// To a member with the fewest pending requests and [pending](crate::Delivery::pending) messages of this host, and among
-    /// equals in turn. Messages count only if the member confirms them, and for a request only to break a tie. A request that has timed
+    /// equals in turn. Messages count only if the member confirms them, and only to place a message. A request that has timed
     /// out counts until the member's next reply or ACK. A slow or hung member so gets few calls.
     FewestPending,
 }

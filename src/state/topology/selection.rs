@@ -74,7 +74,7 @@ pub(crate) fn select(
         return Ok(Destination::Connection(member.id.index()));
     }
     let counts = topology.policy.balancing == Balancing::FewestPending;
-    let load = |member: &Connection| if counts { pending(member, requests, is_request) } else { (0, 0) };
+    let load = |member: &Connection| if counts { pending(member, requests, is_request) } else { 0 };
     Ok(match serving(end, table, channel).filter(|each| is_fit(each)).map(load).min() {
         Some(least) => in_turn(end, table, channel, |member, _| is_fit(member) && load(member) == least),
         None => Destination::Full(healthiest.id.index()),
@@ -82,11 +82,10 @@ pub(crate) fn select(
 }
 
 /// Returns how many calls of this host a member is known not to have finished. Handled messages are confirmed late, so
-/// they make a healthy member seem busy. For a request, which has a deadline, they therefore only break a tie.
-fn pending(member: &Connection, requests: &Requests, is_request: bool) -> (u64, u64) {
-    let messages = if member.confirms() { member.ledger.delivery().pending } else { 0 };
-    let requests = u64::from(requests.count(member.id.index().number()) + member.calls.timed_out);
-    if is_request { (requests, messages) } else { (requests + messages, 0) }
+/// they make a healthy member seem busy. For a request, which has a deadline, they therefore do not count.
+fn pending(member: &Connection, requests: &Requests, is_request: bool) -> u64 {
+    let messages = if member.confirms() && !is_request { member.ledger.delivery().pending } else { 0 };
+    u64::from(requests.count(member.id.index().number()) + member.calls.timed_out) + messages
 }
 
 /// Returns how much a member wants a key, from the hashes of both. The highest score owns the key.

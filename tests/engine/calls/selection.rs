@@ -235,8 +235,7 @@ fn unconfirmed_messages_count_as_pending_where_the_peer_confirms() {
             if confirms { 10 } else { 14 }
         );
         (0..100).for_each(|_| caller.engine.send(&slow, &[b"job"]).unwrap());
-        let shares = shares(kind, &mut caller, &mut servers, 7);
-        assert!(shares == [3, 4] || !confirms && shares == [4, 3], "{shares:?}");
+        assert_eq!(shares(kind, &mut caller, &mut servers, 8), [4, 4]);
     }
 }
 
