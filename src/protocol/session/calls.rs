@@ -293,7 +293,7 @@ fn admit(sessions: &mut Sessions, key: Key, bytes: usize, has_room: bool) -> Res
     if bytes > bytes_max as usize {
         return Err(SendError::TooLarge { bytes, bytes_max });
     }
-    if !has_room && !output::fits(link, group, link.output.len_for(bytes)) {
+    if !has_room && !output::fits_behind_bulk(link, group, bytes) {
         link.open_mut().ok_or(LOST)?.wants_room = true;
         group.totals.sent.queue_full += 1;
         return Err(SendError::WouldBlock);

@@ -179,11 +179,23 @@ fn write(link: &mut SessionLink, frame: Option<&[u8]>, io: &mut io::Shared) -> O
 /// given to fewer sessions add up, so they shrink to nothing as all queues approach three times the budget.
 #[inline]
 pub(super) fn fits(link: &SessionLink, group: &Group, queued: usize) -> bool {
+    fits_as(link, group, queued, link.writing.memory)
+}
+
+/// Returns whether a full queue takes a payload because it is small, and the rest is bulk.
+#[cold]
+pub(super) fn fits_behind_bulk(link: &SessionLink, group: &Group, payload_bytes: usize) -> bool {
+    let queued = link.output.len_for(payload_bytes);
+    queued < link.output.len() && fits_as(link, group, queued, 0)
+}
+
+#[inline]
+fn fits_as(link: &SessionLink, group: &Group, queued: usize, memory: u64) -> bool {
     let is_within = || {
         let budget = link.limits.queue_budget();
         let shared = (3 * budget).saturating_sub(group.queue_memory).min(budget);
         group.queue_memory < budget
-            || link.writing.memory.max(queued as u64) * u64::from(group.open) < shared
+            || memory.max(queued as u64) * u64::from(group.open) < shared
             || link.writing.memory > 0
                 && link.writing.is_latecomer
                 && group.late_memory < link.limits.queue_reserve()

@@ -76,3 +76,13 @@ fn a_session_and_the_snapshot_have_the_smoothed_round_trip() {
         rig.pass(ms(1_000 - delay));
     }
 }
+
+#[test]
+fn downloads_that_use_up_the_budget_of_their_listener_leave_room_for_a_broadcast() {
+    let mut rig = Rig::with(listener().unsent_bytes_max(16 << 10).queue_budget_bytes(1 << 20));
+    let (_clients, ids): (Vec<_>, Vec<_>) = (0..8).map(|_| rig.join_slowly(Wire::Tcp)).unzip();
+    for _ in 0..20 {
+        wakeful_testkit::fill_by(|| ids.iter().map(|id| rig.fill(*id)).sum());
+        assert_eq!(rig.outbox().push_many(ids.clone(), HI), Ok(8));
+    }
+}
