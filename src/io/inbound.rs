@@ -238,6 +238,11 @@ impl Inbound {
         self.last_number = last_number;
     }
 
+    /// Returns whether two batches of a topic end with the same record.
+    pub(crate) fn ends_like(&self, other: &Self) -> bool {
+        self.is_opened() && self.last_number == other.last_number
+    }
+
     /// Returns the sequence number of the record at which a walk through this batch stands.
     #[inline]
     pub(crate) fn number_at(&self, walk: &Walk<'_>) -> u64 {

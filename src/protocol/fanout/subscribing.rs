@@ -235,7 +235,7 @@ pub(crate) fn keep_latest(core: &mut Core, index: ConnectionIx, read: &mut Recor
         return;
     }
     let Some(latest) = &mut connection.latest else { return };
-    let (place, skipped) = latest.add(topic, records, core.watch.moment().now);
+    let (place, skipped) = latest.add(topic, &read.inbound, records, core.watch.moment().now);
     read.exchange(place, core.io.pool());
     totals.skipped_records += skipped;
     core.stats.counters.published_skipped += skipped;

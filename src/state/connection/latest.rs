@@ -98,7 +98,13 @@ impl Latest {
     }
 
     /// Notes so many `records` of a topic. Returns the place for the last of them, and how many records that replaces.
-    pub(crate) fn add(&mut self, name: &[u8], records: u32, now: ClockTime) -> (&mut Inbound, u64) {
+    pub(crate) fn add(
+        &mut self,
+        name: &[u8],
+        new: &Inbound,
+        records: u32,
+        now: ClockTime,
+    ) -> (&mut Inbound, u64) {
         self.read_since.get_or_insert(now);
         let name = self.topics.get_key_value(name).map_or_else(|| name.into(), |(known, _)| known.clone());
         if self.topics.len() > 2 * self.topics_max {
@@ -109,7 +115,8 @@ impl Latest {
         if !was_waiting {
             self.waiting.push_back(name);
         }
-        let skipped = u64::from(records) - u64::from(!was_waiting);
+        // A retained copy of the waiting record skips nothing.
+        let skipped = u64::from(records) - u64::from(!was_waiting || new.ends_like(&topic.record));
         topic.skipped += skipped;
         (&mut topic.record, skipped)
     }

@@ -143,3 +143,17 @@ fn a_replay_far_beyond_the_queue_drops_nothing_and_never_follows_a_newer_record(
         assert_eq!(counters.published_dropped, counters.published_replaced);
     }
 }
+
+#[test]
+fn a_retained_copy_of_a_record_that_still_waits_is_no_gap() {
+    let (mut source, at) = retaining(publisher(true), 1 << 20);
+    (0..500).for_each(|topic| publish(&mut source, &format!("t{topic}"), "x"));
+    let mut sink = subscribe(subscriber(true).keep_latest(), &at);
+    until(&mut [&mut sink, &mut source], "a record", |nodes| nodes[0].inbox.events.len() > 1);
+    sink.engine.remove_filter(&channel(), b"t").unwrap();
+    sink.engine.add_filter(&channel(), b"t").unwrap();
+    settle(&mut [&mut source]);
+    settle(&mut [&mut sink, &mut source]);
+    assert!(story(&mut sink).len() > 500);
+    assert_eq!(sink.engine.snapshot().counters.published_missed, 0);
+}

@@ -108,6 +108,11 @@ impl Publisher {
             // The batch may have an older message for it, from a filter that is gone.
             self.serve(shared, links, number, true);
             self.queue_retained(number);
+            // New records must not wait behind megabytes of a replay in the kernel. A queue of the latest has such a limit anyway.
+            if let Some(stream) = links.all[link].stream().filter(|_| !self.keeps_latest) {
+                let is_over = self.subscribers[number as usize].replay.filters.is_empty();
+                stream.limit_unsent(if is_over { 0 } else { BATCH_BYTES as u32 });
+            }
             if !links.all[link].wants_room() {
                 let is_drained = self.drain(shared, links, number);
                 links.want_room(shared, link, !is_drained);
