@@ -37,7 +37,7 @@ enum wakeful_status
     WAKEFUL_ERROR_INVALID = 2,
     // This call is not allowed inside a callback of the same engine, or inside the log callback.
     WAKEFUL_ERROR_IN_CALLBACK = 3,
-    // The token or id is spent, has ended, or belongs to another engine.
+    // The token or id is spent, has ended, or belongs to another engine; or the topic has no retained record.
     WAKEFUL_ERROR_GONE = 4,
     // The queue is full. Try again at `WAKEFUL_EVENT_WRITABLE` or `WAKEFUL_EVENT_SESSION_WRITABLE`.
     WAKEFUL_ERROR_WOULD_BLOCK = 5,
@@ -48,6 +48,7 @@ enum wakeful_status
     // This engine has no such registration.
     WAKEFUL_ERROR_NOT_REGISTERED = 8,
     // The record has too many bytes or parts.
+    // A record that `retain_latest` has no room for gets this, too.
     WAKEFUL_ERROR_TOO_LARGE = 9,
     // Too many requests wait for their replies.
     WAKEFUL_ERROR_TOO_MANY_REQUESTS = 10,
@@ -218,7 +219,8 @@ enum wakeful_flag
  {
     // Client, subscriber: `remotes` are descriptors of a service registry.
     WAKEFUL_FLAG_DESCRIBED = 1,
-    // Client, mesh node: a call goes to the member with the fewest pending requests.
+    // Client, mesh node: a call goes to the member with the fewest pending requests. A message also counts
+    // the unconfirmed messages.
     WAKEFUL_FLAG_FEWEST_PENDING = 2,
     // Server, mesh node: peers without flow control are refused.
     WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL = 4,
@@ -794,7 +796,8 @@ typedef struct wakeful_registration {
     // * Sessions: the largest payload. Default 64 KiB; 1 KiB to 16 MiB.
     // * Others: the largest record. A publisher takes it only with `queue_bytes_max`. Default none; from 4 KiB.
     uint32_t message_bytes_max;
-    // Publisher, subscriber: the length of each queue. Default `published_records_max`; 2 to 1,000,000.
+    // Publisher, subscriber: the length of each queue; if unset, 262,144 topics fit under `WAKEFUL_FLAG_KEEP_LATEST`.
+    // Default `published_records_max`; 2 to 1,000,000.
     uint32_t queue_records_max;
     // The bytes in the queue of each connection.
     //
@@ -1175,8 +1178,11 @@ wakeful_status wakeful_session_close(struct wakeful_engine *engine,
 wakeful_status wakeful_session_reset(struct wakeful_engine *engine,
                                      uint64_t session);
 
-// Gives the smoothed round trip of a session's heartbeat in nanoseconds, or 0 until a ping is answered.
-wakeful_status wakeful_session_round_trip(struct wakeful_engine *engine, uint64_t session, uint64_t *time);
+// Gives the smoothed round trip of a session's heartbeat in nanoseconds, or 0 until a ping is answered. It is too low on a
+// link slower than 1 s.
+wakeful_status wakeful_session_round_trip(struct wakeful_engine *engine,
+                                          uint64_t session,
+                                          uint64_t *time);
 
 // Enters a `wakeful_state` other than stopped, and tells the peers. It lasts until the next change.
 wakeful_status wakeful_set_state(struct wakeful_engine *engine, uint32_t state);

@@ -287,7 +287,8 @@ pub extern "C" fn wakeful_session_reset(engine: Option<&wakeful_engine>, session
     })
 }
 
-/// Gives the smoothed round trip of a session's heartbeat in nanoseconds, or 0 until a ping is answered.
+/// Gives the smoothed round trip of a session's heartbeat in nanoseconds, or 0 until a ping is answered. It is too low on a
+/// link slower than 1 s.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_session_round_trip(
     engine: Option<&wakeful_engine>,

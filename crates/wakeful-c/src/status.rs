@@ -19,7 +19,7 @@ pub enum wakeful_status {
     WAKEFUL_ERROR_INVALID = 2,
     /// This call is not allowed inside a callback of the same engine, or inside the log callback.
     WAKEFUL_ERROR_IN_CALLBACK = 3,
-    /// The token or id is spent, has ended, or belongs to another engine.
+    /// The token or id is spent, has ended, or belongs to another engine; or the topic has no retained record.
     WAKEFUL_ERROR_GONE = 4,
     /// The queue is full. Try again at `WAKEFUL_EVENT_WRITABLE` or `WAKEFUL_EVENT_SESSION_WRITABLE`.
     WAKEFUL_ERROR_WOULD_BLOCK = 5,
@@ -30,6 +30,7 @@ pub enum wakeful_status {
     /// This engine has no such registration.
     WAKEFUL_ERROR_NOT_REGISTERED = 8,
     /// The record has too many bytes or parts.
+    /// A record that `retain_latest` has no room for gets this, too.
     WAKEFUL_ERROR_TOO_LARGE = 9,
     /// Too many requests wait for their replies.
     WAKEFUL_ERROR_TOO_MANY_REQUESTS = 10,

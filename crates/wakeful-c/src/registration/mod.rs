@@ -22,7 +22,8 @@ pub(crate) use wakeful_role::*;
 pub enum wakeful_flag {
     /// Client, subscriber: `remotes` are descriptors of a service registry.
     WAKEFUL_FLAG_DESCRIBED = 1,
-    /// Client, mesh node: a call goes to the member with the fewest pending requests.
+    /// Client, mesh node: a call goes to the member with the fewest pending requests. A message also counts
+    /// the unconfirmed messages.
     WAKEFUL_FLAG_FEWEST_PENDING = 2,
     /// Server, mesh node: peers without flow control are refused.
     WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL = 4,
@@ -102,7 +103,8 @@ pub struct wakeful_registration {
     /// * Sessions: the largest payload. Default 64 KiB; 1 KiB to 16 MiB.
     /// * Others: the largest record. A publisher takes it only with `queue_bytes_max`. Default none; from 4 KiB.
     pub message_bytes_max: u32,
-    /// Publisher, subscriber: the length of each queue. Default `published_records_max`; 2 to 1,000,000.
+    /// Publisher, subscriber: the length of each queue; if unset, 262,144 topics fit under `WAKEFUL_FLAG_KEEP_LATEST`.
+    /// Default `published_records_max`; 2 to 1,000,000.
     pub queue_records_max: u32,
     /// The bytes in the queue of each connection.
     ///
