@@ -54,7 +54,9 @@ impl Stack {
         stage.until_traffic(&receivers, s(10));
         stage.play(s(2));
         stage.outage(time);
+        let step = std::mem::replace(&mut stage.step, ms(5));
         let recovery = stage.until_traffic(&receivers, s(70));
+        stage.step = step;
         // A verdict can still follow, if the other direction is late.
         stage.play(s(16).saturating_sub(time));
         (stage.losses().len(), recovery)
