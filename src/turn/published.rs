@@ -106,7 +106,8 @@ fn serve_latest(
     let is_over = |core: &Core| {
         core.rotation.now() >= until && (gap_nanos < nanos(LONG_GAP) || core.rotation.has_other_ready())
     };
-    let (mut is_emptied, is_behind) = (false, subscribing::is_behind(core, index, socket));
+    subscribing::follow_catch_up(core, index, socket);
+    let mut is_emptied = false;
     while core.rotation.may_read() {
         let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
         if latest.is_some_and(|it| !it.is_empty() && (is_emptied || it.must_flush(now))) {
@@ -117,8 +118,7 @@ fn serve_latest(
             is_emptied = false;
             match core.io.receive(socket, &mut records.inbound) {
                 Reading::Record => keep(core, index, records),
-                // The publisher was held up within a record, so it has newer ones.
-                Reading::Nothing if is_behind && core.io.has_input_left(socket) => {
+                Reading::Nothing if subscribing::expects_more(core, index, socket) => {
                     reach_mark(core, socket);
                     core.rotation.passed_over();
                 }

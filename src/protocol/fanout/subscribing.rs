@@ -215,12 +215,20 @@ pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8],
     }
 }
 
-/// Returns whether the host's absence has held a publisher up, which may still catch up. libzmq's thread has read on meanwhile.
-pub(crate) fn is_behind(core: &mut Core, index: ConnectionIx, socket: SocketId) -> bool {
+/// Lets a publisher catch up that the host's absence has held up. libzmq's thread has read on meanwhile.
+pub(crate) fn follow_catch_up(core: &mut Core, index: ConnectionIx, socket: SocketId) {
     let is_full =
         || core.io.stream(socket.0).is_some_and(|it| it.mark() - it.position() >= it.full_bytes() as u64);
     let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
-    latest.is_some_and(|it| it.is_behind(core.receiving.catch_up, core.rotation.now(), is_full))
+    if let Some(latest) = latest {
+        latest.follow(core.receiving.catch_up, core.rotation.now(), is_full);
+    }
+}
+
+/// Returns whether it has not caught up yet, although its socket is empty.
+pub(crate) fn expects_more(core: &mut Core, index: ConnectionIx, socket: SocketId) -> bool {
+    let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
+    latest.is_some_and(|it| it.expects_more(core.io.has_input_left(socket), core.rotation.now()))
 }
 
 /// Makes the record that was just read the newest of its topic. It is the last of so many `records`.

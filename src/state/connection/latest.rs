@@ -11,6 +11,8 @@ use crate::io::Inbound;
 const READING_MAX: Duration = Duration::from_millis(20);
 /// After so long a gap, the records in a full socket are old. A catch-up takes a quarter of the gap, and this time at most.
 const ABSENCE: Duration = Duration::from_millis(100);
+/// A publisher with a backlog of large records begins the next one within this time.
+const NEXT_RECORD: Duration = Duration::from_millis(5);
 
 /// The time after an absence of the host in which a publisher may refill its socket, before the host gets anything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +52,7 @@ pub(crate) struct Latest {
     /// The last catch-up that it has seen, and whether it still takes part in that.
     catch_up: CatchUp,
     is_behind: bool,
+    caught_up_at: RealTime,
 }
 
 impl Latest {
@@ -62,6 +65,7 @@ impl Latest {
             flushing_since: None,
             catch_up: CatchUp::NONE,
             is_behind: false,
+            caught_up_at: RealTime::START,
         }
     }
 
@@ -73,18 +77,20 @@ impl Latest {
         self.waiting.len()
     }
 
-    /// Returns whether newer records than those in the socket are worth a wait. No record waits through two catch-ups.
-    pub(crate) fn is_behind(
-        &mut self,
-        catch_up: CatchUp,
-        now: RealTime,
-        is_full: impl FnOnce() -> bool,
-    ) -> bool {
+    /// Takes part in a new catch-up if the socket `is_full`, and leaves one that is over. No record waits through two catch-ups.
+    pub(crate) fn follow(&mut self, catch_up: CatchUp, now: RealTime, is_full: impl FnOnce() -> bool) {
         if std::mem::replace(&mut self.catch_up, catch_up) != catch_up {
             self.is_behind = self.read_since.is_none() && is_full();
         }
         self.is_behind &= now < catch_up.until;
-        self.is_behind
+    }
+
+    /// Returns whether an empty socket is about to bring newer records, because its publisher is within one or just was.
+    pub(crate) fn expects_more(&mut self, is_within_record: bool, now: RealTime) -> bool {
+        if is_within_record {
+            self.caught_up_at = now.plus(NEXT_RECORD);
+        }
+        self.is_behind && now < self.caught_up_at
     }
 
     /// Returns whether the records must go to the host before more is read.
