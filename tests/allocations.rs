@@ -153,9 +153,11 @@ fn a_record_of_a_peer_that_reaches_its_cap_in_every_turn_allocates_nothing() {
 }
 
 #[test]
-fn skipping_to_the_newest_published_record_allocates_nothing() {
+fn retaining_and_skipping_to_the_newest_published_record_allocates_nothing() {
     let mut nodes = Nodes::new(1);
     let publisher = Publisher::new(named("ticks"), any()).numbered().keep_latest();
+    let can_retain = nodes.all[0].0.transport() == wakeful::Transport::Direct;
+    let publisher = if can_retain { publisher.retain_latest(1 << 20) } else { publisher };
     let at = Endpoint::try_from(&nodes.all[0].0.bind_publisher(publisher).unwrap()).unwrap();
     let subscriber = Subscriber::new(named("ticks")).numbered().keep_latest();
     nodes.all[1].0.subscribe(subscriber.filter(b"").publisher(at)).unwrap();

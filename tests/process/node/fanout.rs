@@ -200,3 +200,13 @@ fn a_subscriber_that_keeps_the_latest_skips_what_the_reader_of_its_pipe_has_no_t
     let mut slowly = lines.take(50).inspect(|_| (0..10).for_each(|_| drop(pace.next("published"))));
     assert!(slowly.any(|line| line.unwrap().contains(r#""event":"gap""#)));
 }
+
+#[test]
+fn a_late_subscriber_prints_the_retained_record_with_its_number() {
+    let flags = "--publish EUR=1.1 --every 600000 --numbered --retain-latest 4096 --transport direct";
+    let (_publisher, endpoint) = Node::publisher(flags);
+    for _ in 0..2 {
+        let heard = Node::subscriber(&[&endpoint], "--subscribe EUR --numbered").next("published");
+        assert_eq!((&heard["parts"], &heard["number"]), (&json!(["1.1"]), &json!(1)));
+    }
+}
