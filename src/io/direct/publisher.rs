@@ -386,6 +386,10 @@ impl Publisher {
     /// to the budget.
     #[cold]
     fn make_room(&mut self, shared: &mut Shared, links: &mut Links, number: u32) {
+        // The limit of a replay must cost no record.
+        let link =
+            self.subscribers[number as usize].link.filter(|_| self.retained.is_some() && !self.keeps_latest);
+        link.and_then(|link| links.all[link].stream()).inspect(|stream| stream.limit_unsent(0));
         loop {
             let place = |it: &Subscriber| (it.queue.len(), it.at);
             let before = place(&self.subscribers[number as usize]);

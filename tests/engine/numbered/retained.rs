@@ -157,3 +157,16 @@ fn a_retained_copy_of_a_record_that_still_waits_is_no_gap() {
     assert!(story(&mut sink).len() > 500);
     assert_eq!(sink.engine.snapshot().counters.published_missed, 0);
 }
+
+#[test]
+fn new_records_behind_a_stalled_replay_may_still_fill_the_socket() {
+    wakeful_testkit::transport::pin(Transport::Direct);
+    let (mut source, at) = retaining(publisher(true).queue_records_max(100), 1 << 30);
+    (0..2_000).for_each(|topic| publish(&mut source, &format!("t{topic}"), &"x".repeat(4_000)));
+    let mut sink = subscribe(subscriber(true), &at);
+    until(&mut [&mut sink, &mut source], "ready", |nodes| !nodes[0].inbox.events.is_empty());
+    settle(&mut [&mut source]);
+    (0..1_000).for_each(|_| publish(&mut source, "t", "new"));
+    settle(&mut [&mut source]);
+    assert_eq!(source.engine.snapshot().counters.published_dropped, 0);
+}
