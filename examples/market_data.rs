@@ -91,7 +91,7 @@ impl Trader {
             None => self.early.extend(self.asked.map(|_| (sequence, shares))),
             // The exchange has restarted, or a trade is missing.
             Some(it) if sequence.run != it.run.get() || sequence.number > it.number.get() + 1 => {
-                self.volume = None
+                self.volume = None;
             }
             // The snapshot includes it.
             Some(it) if sequence.number <= it.number.get() => {}
