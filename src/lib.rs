@@ -237,6 +237,15 @@ pub use wire::numbered::{Sequence, TOPIC_BYTES_MAX, TOPICS_MAX};
 pub use wire::session::{CloseReason, Codec, OwnedPacket, Packet, PacketError};
 pub use wire::{DeclineReason, HostState, ObjectRole, RejectReason, UnknownReason};
 
+/// What the other crates of this project share with the library. It is no part of the API, so they need its exact version.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::io::direct::handshake;
+    #[cfg(feature = "tls")]
+    pub use crate::tls::x509;
+    pub use crate::wire::zmtp;
+}
+
 #[cfg(doctest)]
 mod manual {
     #[doc = include_str!("../README.md")]

@@ -17,7 +17,7 @@
 mod acceptor;
 mod anchor;
 mod calls;
-mod direct;
+pub(crate) mod direct;
 mod error;
 mod framed;
 mod inbound;

@@ -175,7 +175,8 @@ pub(crate) enum SocketEvent {
 
 /// The way in which ZeroMQ's own handshake failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Handshake {
+#[doc(hidden)]
+pub enum Handshake {
     /// Authentication refused the key: on a dialled socket the other side refused our key, on a listening socket
     /// we refused theirs.
     KeyRefused,

@@ -25,7 +25,8 @@ mod settings;
 #[cfg(all(test, feature = "tls"))]
 mod tests;
 #[cfg(feature = "tls")]
-mod x509;
+#[doc(hidden)]
+pub mod x509;
 
 use std::io::IoSlice;
 use std::net::IpAddr;

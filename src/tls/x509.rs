@@ -1,6 +1,4 @@
 //! What webpki does not read or check in a certificate: its names, its algorithms, and whether it may issue others.
-//!
-//! `wakeful-etcd` has a link to this file, so it must import nothing from its crate.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -42,17 +40,17 @@ type Algorithms<'a> = &'a [&'a dyn SignatureVerificationAlgorithm];
 /// Trusted certificates. webpki lets each of them issue others, whatever it says of itself. It also ignores the key
 /// usage of an intermediate one.
 #[derive(Debug)]
-pub(super) struct Trusted {
+pub struct Trusted {
     /// In the order of `roots`.
     pub(super) certificates: Vec<CertificateDer<'static>>,
-    pub(super) roots: Arc<RootCertStore>,
+    pub roots: Arc<RootCertStore>,
     /// The lowest [`Fields::path_length`] among them.
     path_length_min: Option<usize>,
 }
 
 impl Trusted {
     /// Fails with the index of a malformed certificate.
-    pub(super) fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, usize> {
+    pub fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, usize> {
         let mut roots = RootCertStore::empty();
         for (at, certificate) in certificates.iter().enumerate() {
             roots.add(certificate.clone()).map_err(|_| at)?;
@@ -66,10 +64,7 @@ impl Trusted {
     }
 
     /// Names the kind of key of an authority that cannot be used. That is an error if no authority can.
-    pub(super) fn unsupported(
-        &self,
-        algorithms: Algorithms<'_>,
-    ) -> Result<Option<&'static str>, &'static str> {
+    pub fn unsupported(&self, algorithms: Algorithms<'_>) -> Result<Option<&'static str>, &'static str> {
         let keys = || self.certificates.iter().filter_map(|it| Fields::of(it)?.unsupported_key(algorithms));
         match keys().next() {
             Some(key) if keys().count() == self.certificates.len() => Err(key),
@@ -78,7 +73,7 @@ impl Trusted {
     }
 
     /// Takes webpki's verdict on a chain against these roots, and returns the final one.
-    pub(super) fn judge(
+    pub fn judge(
         &self,
         verified: Result<(), Error>,
         (own, others): (&CertificateDer<'_>, &[CertificateDer<'_>]),
@@ -284,7 +279,7 @@ impl<'a> Fields<'a> {
 
 /// Loads a private key. Java writes one of ECDSA without its public half, which ring needs. That half then comes from
 /// the certificate, and ring checks that the two belong together.
-pub(super) fn load_key(
+pub fn load_key(
     key: PrivateKeyDer<'static>,
     chain: &[CertificateDer<'_>],
     provider: &CryptoProvider,

@@ -23,7 +23,8 @@ pub(crate) mod session;
 #[cfg(test)]
 mod tests;
 mod values;
-pub(crate) mod zmtp;
+#[doc(hidden)]
+pub mod zmtp;
 
 pub(crate) use self::{
     admission::{Admission, AdmissionChange, KeptAdmission, RevisionOrder, UpdateFault},

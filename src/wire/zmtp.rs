@@ -1,16 +1,14 @@
-//! ZeroMQ's own wire, ZMTP 3.0 and 3.1 (ZeroMQ RFC 23 and 37), as far as the direct transport needs it: the greeting,
+//! ZeroMQ's own wire, ZMTP 3.0 and 3.1 (ZeroMQ RFC 23 and 37), as far as the direct transport and the bridge need it: the greeting,
 //! the commands of the mechanisms NULL and PLAIN (RFC 24), and frames. This file does no input or output, and
 //! allocates nothing while it reads.
-//!
-//! The bridge of `wakeful-cli` has a link to this file, so it must import nothing from its crate.
 
 use std::ops::Range;
 
-pub(crate) const GREETING_BYTES: usize = 64;
+pub const GREETING_BYTES: usize = 64;
 /// The signature and the major version. A peer that has got these sends its whole greeting.
-pub(crate) const GREETING_BEGINNING: usize = 11;
+pub const GREETING_BEGINNING: usize = 11;
 /// The largest command, in bytes.
-pub(crate) const COMMAND_BYTES_MAX: usize = 4096;
+pub const COMMAND_BYTES_MAX: usize = 4096;
 /// The most frames of a message: a head and 255 parts.
 const FRAMES_MAX: u16 = 256;
 /// The most commands between the frames of one message. libzmq puts at most a PING and a PONG before each frame.
@@ -29,7 +27,7 @@ const MECHANISM_AT: Range<usize> = 12..32;
 
 /// How a peer has broken ZMTP. Each fault ends its connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub enum Fault {
     /// The bytes are not ZMTP 3.
     Foreign,
     /// The greeting names another mechanism than ours.
@@ -43,17 +41,19 @@ pub(crate) enum Fault {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mechanism {
+pub enum Mechanism {
     Null,
     Plain,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SocketType {
+pub enum SocketType {
     Dealer,
     Router,
     Pub,
     Sub,
+    Push,
+    Pull,
 }
 
 impl SocketType {
@@ -63,23 +63,27 @@ impl SocketType {
             Self::Router => b"ROUTER",
             Self::Pub => b"PUB",
             Self::Sub => b"SUB",
+            Self::Push => b"PUSH",
+            Self::Pull => b"PULL",
         }
     }
 
     /// Returns whether a socket of this type may talk to one that has this name for its type.
-    pub(crate) fn meets(self, other: &[u8]) -> bool {
+    pub fn meets(self, other: &[u8]) -> bool {
         matches!(
             (self, other),
             (Self::Dealer, b"ROUTER" | b"DEALER" | b"REP")
                 | (Self::Router, b"ROUTER" | b"DEALER" | b"REQ")
                 | (Self::Pub, b"SUB" | b"XSUB")
                 | (Self::Sub, b"PUB" | b"XPUB")
+                | (Self::Push, b"PULL")
+                | (Self::Pull, b"PUSH")
         )
     }
 }
 
 /// Returns our greeting, for ZMTP 3.1.
-pub(crate) fn greeting(mechanism: Mechanism, listens: bool) -> [u8; GREETING_BYTES] {
+pub fn greeting(mechanism: Mechanism, listens: bool) -> [u8; GREETING_BYTES] {
     let mut bytes = [0; GREETING_BYTES];
     // Byte 8 makes a peer of ZMTP 1.0 read the signature as an empty frame.
     (bytes[0], bytes[8], bytes[9], bytes[10], bytes[11]) = (0xFF, 1, 0x7F, 3, 1);
@@ -91,13 +95,13 @@ pub(crate) fn greeting(mechanism: Mechanism, listens: bool) -> [u8; GREETING_BYT
 
 /// What the greeting of a peer says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Greeting {
+pub struct Greeting {
     /// Whether the peer speaks ZMTP 3.1 or later, which subscribes by commands.
-    pub(crate) has_commands: bool,
+    pub has_commands: bool,
 }
 
 /// Checks as much of a greeting as has arrived. Returns `None` while it is incomplete.
-pub(crate) fn read_greeting(bytes: &[u8], own: Mechanism) -> Result<Option<Greeting>, Fault> {
+pub fn read_greeting(bytes: &[u8], own: Mechanism) -> Result<Option<Greeting>, Fault> {
     let is_wrong = |at: usize, is_right: fn(u8) -> bool| bytes.get(at).is_some_and(|&byte| !is_right(byte));
     if is_wrong(0, |byte| byte == 0xFF)
         || is_wrong(9, |byte| byte & 1 == 1)
@@ -116,13 +120,13 @@ pub(crate) fn read_greeting(bytes: &[u8], own: Mechanism) -> Result<Option<Greet
 
 /// What a socket says of itself at the end of the handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Metadata<'a> {
-    pub(crate) socket_type: &'a [u8],
-    pub(crate) identity: &'a [u8],
+pub struct Metadata<'a> {
+    pub socket_type: &'a [u8],
+    pub identity: &'a [u8],
 }
 
 impl<'a> Metadata<'a> {
-    pub(crate) const fn of(socket_type: SocketType, identity: &'a [u8]) -> Self {
+    pub const fn of(socket_type: SocketType, identity: &'a [u8]) -> Self {
         Self { socket_type: socket_type.name(), identity }
     }
 
@@ -156,7 +160,7 @@ impl<'a> Metadata<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Command<'a> {
+pub enum Command<'a> {
     Ready(Metadata<'a>),
     Error {
         reason: &'a [u8],
@@ -171,6 +175,8 @@ pub(crate) enum Command<'a> {
     /// PLAIN: the dialler's counterpart of READY.
     Initiate(Metadata<'a>),
     Ping {
+        /// Its time to live in tenths of a second, or 0. The engine ignores it, because only its own probes decide who is alive.
+        ttl: u16,
         context: &'a [u8],
     },
     Pong {
@@ -184,7 +190,7 @@ pub(crate) enum Command<'a> {
 
 impl<'a> Command<'a> {
     /// Reads the body of a command frame.
-    pub(crate) fn parse(body: &'a [u8]) -> Result<Self, Fault> {
+    pub fn parse(body: &'a [u8]) -> Result<Self, Fault> {
         let named =
             body.strip_prefix(LIBZMQ_ERROR).map(|data| (&b"ERROR"[..], data)).or_else(|| split_short(body));
         let parsed = named.and_then(|(name, data)| match name {
@@ -197,10 +203,10 @@ impl<'a> Command<'a> {
                 rest.is_empty().then_some(Self::Hello { user, password })
             }
             b"WELCOME" => data.is_empty().then_some(Self::Welcome),
-            // The first two bytes are a time to live. Only the engine's own probes decide who is alive.
-            b"PING" => {
-                data.get(2..).map(|all| Self::Ping { context: &all[..all.len().min(PING_CONTEXT_MAX)] })
-            }
+            b"PING" => data.split_first_chunk().map(|(ttl, all)| Self::Ping {
+                ttl: u16::from_be_bytes(*ttl),
+                context: &all[..all.len().min(PING_CONTEXT_MAX)],
+            }),
             b"PONG" => Some(Self::Pong { context: data }),
             b"SUBSCRIBE" => Some(Self::Subscribe(data)),
             b"CANCEL" => Some(Self::Cancel(data)),
@@ -210,7 +216,7 @@ impl<'a> Command<'a> {
     }
 
     /// Appends the whole frame.
-    pub(crate) fn emit(self, out: &mut Vec<u8>) {
+    pub fn emit(self, out: &mut Vec<u8>) {
         let mut length = 0;
         self.emit_body(&mut |bytes| length += bytes.len());
         put_header(out, COMMAND, length);
@@ -242,14 +248,14 @@ impl<'a> Command<'a> {
                 put_short(user, put);
                 put_short(password, put);
             }
-            Self::Ping { context } => [&[0, 0], context].into_iter().for_each(put),
+            Self::Ping { ttl, context } => [&ttl.to_be_bytes(), context].into_iter().for_each(put),
             Self::Pong { context: data } | Self::Subscribe(data) | Self::Cancel(data) => put(data),
             Self::Welcome | Self::Other(_) => {}
         }
     }
 
     /// Reads a subscription of ZMTP 3.0, which is a frame that begins with 1 or 0.
-    pub(crate) fn of_subscription(frame: &'a [u8]) -> Option<Self> {
+    pub fn of_subscription(frame: &'a [u8]) -> Option<Self> {
         match frame.split_first()? {
             (1, prefix) => Some(Self::Subscribe(prefix)),
             (0, prefix) => Some(Self::Cancel(prefix)),
@@ -259,7 +265,7 @@ impl<'a> Command<'a> {
 }
 
 /// Appends a change of a filter, in the form that the publisher knows.
-pub(crate) fn put_filter(out: &mut Vec<u8>, peer: Greeting, prefix: &[u8], is_wanted: bool) {
+pub fn put_filter(out: &mut Vec<u8>, peer: Greeting, prefix: &[u8], is_wanted: bool) {
     match (peer.has_commands, is_wanted) {
         (true, true) => Command::Subscribe(prefix).emit(out),
         (true, false) => Command::Cancel(prefix).emit(out),
@@ -294,19 +300,19 @@ fn put_header(out: &mut Vec<u8>, flags: u8, length: usize) {
 
 /// Appends what comes before a frame of this length.
 #[inline]
-pub(crate) fn put_frame_header(out: &mut Vec<u8>, length: usize, has_more: bool) {
+pub fn put_frame_header(out: &mut Vec<u8>, length: usize, has_more: bool) {
     put_header(out, if has_more { MORE } else { 0 }, length);
 }
 
 /// Returns how many bytes come before a frame of this length.
 #[inline]
-pub(crate) const fn header_bytes(length: usize) -> usize {
+pub const fn header_bytes(length: usize) -> usize {
     if length <= u8::MAX as usize { 2 } else { 9 }
 }
 
 /// Appends a whole message.
 #[inline]
-pub(crate) fn put_message(out: &mut Vec<u8>, head: &[u8], parts: &[&[u8]]) {
+pub fn put_message(out: &mut Vec<u8>, head: &[u8], parts: &[&[u8]]) {
     put_frame_header(out, head.len(), !parts.is_empty());
     out.extend_from_slice(head);
     for (number, part) in (1..).zip(parts) {
@@ -316,12 +322,12 @@ pub(crate) fn put_message(out: &mut Vec<u8>, head: &[u8], parts: &[&[u8]]) {
 }
 
 /// Returns the head of a message that [`put_message`] has made.
-pub(crate) fn head_of(message: &[u8]) -> &[u8] {
+pub fn head_of(message: &[u8]) -> &[u8] {
     header(message).and_then(|(_, length, at)| message.get(at..at + length as usize)).unwrap_or_default()
 }
 
 /// Returns whether a frame that begins with this byte is a command.
-pub(crate) const fn is_command(flags: u8) -> bool {
+pub const fn is_command(flags: u8) -> bool {
     flags & COMMAND != 0
 }
 
@@ -338,7 +344,7 @@ fn header(bytes: &[u8]) -> Option<(u8, u64, usize)> {
 
 /// Returns the first frame in the bytes of a decoded message, and the bytes behind it. Skips commands.
 #[inline]
-pub(crate) fn next_frame(mut bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+pub fn next_frame(mut bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     loop {
         let (flags, length, at) = header(bytes)?;
         let (frame, rest) = bytes[at..].split_at_checked(length.try_into().ok()?)?;
@@ -351,21 +357,21 @@ pub(crate) fn next_frame(mut bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// A message at the beginning of the input.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Message {
+pub struct Message {
     /// Its size on the wire.
-    pub(crate) encoded: usize,
+    pub encoded: usize,
     /// The size of its frames together.
-    pub(crate) bytes: usize,
+    pub bytes: usize,
     /// The size of its last frame.
-    pub(crate) last: usize,
+    pub last: usize,
     /// The number of frames after the first.
-    pub(crate) parts: u8,
+    pub parts: u8,
     /// The message goes on beyond a bound. The input behind it has no meaning.
-    pub(crate) is_truncated: bool,
+    pub is_truncated: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Decoded {
+pub enum Decoded {
     /// The input must have at least this many bytes before anything more is known.
     Needs(usize),
     /// A command with its body at this place. The caller removes `used` bytes from the input. That is none if the
@@ -378,7 +384,7 @@ pub(crate) enum Decoded {
 /// Finds messages and commands in the input after the greeting. It remembers how far it has come in a message, so it
 /// looks at each header once. It checks each length before it asks for the bytes.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Decoder {
+pub struct Decoder {
     /// Where the next frame begins.
     at: usize,
     /// The frames so far.
@@ -390,13 +396,23 @@ pub(crate) struct Decoder {
 impl Decoder {
     /// Decodes the beginning of `input`. A frame may have `frame_bytes_max` bytes, and a message little more.
     #[inline]
-    pub(crate) fn next(&mut self, input: &[u8], frame_bytes_max: u32) -> Result<Decoded, Fault> {
+    pub fn next(&mut self, input: &[u8], frame_bytes_max: u32) -> Result<Decoded, Fault> {
+        self.next_within::<COMMAND_BYTES_MAX>(input, frame_bytes_max)
+    }
+
+    /// Does the same with another limit for the bytes of a command.
+    #[inline]
+    pub fn next_within<const BYTES_MAX: usize>(
+        &mut self,
+        input: &[u8],
+        frame_bytes_max: u32,
+    ) -> Result<Decoded, Fault> {
         loop {
             let Some((flags, length, header)) = header(&input[self.at..]) else {
                 return Ok(Decoded::Needs(input.len() + 1));
             };
             if flags & !(MORE | LONG) != 0 {
-                return self.command(input, flags, length, header);
+                return self.command::<BYTES_MAX>(input, flags, length, header);
             }
             if length > frame_bytes_max.into() {
                 return Err(Fault::TooLarge);
@@ -420,7 +436,7 @@ impl Decoder {
 
     /// Does the same, but only for a whole message of one frame.
     #[inline]
-    pub(crate) fn single(&self, input: &[u8], frame_bytes_max: u32) -> Option<Message> {
+    pub fn single(&self, input: &[u8], frame_bytes_max: u32) -> Option<Message> {
         let (flags, length, header) = header(input)?;
         let is_single = self.at == 0 && flags & !LONG == 0 && length <= frame_bytes_max.into();
         let last = Some(length as usize).filter(|length| is_single && *length <= input.len() - header)?;
@@ -433,11 +449,17 @@ impl Decoder {
     }
 
     #[cold]
-    fn command(&mut self, input: &[u8], flags: u8, length: u64, header: usize) -> Result<Decoded, Fault> {
+    fn command<const BYTES_MAX: usize>(
+        &mut self,
+        input: &[u8],
+        flags: u8,
+        length: u64,
+        header: usize,
+    ) -> Result<Decoded, Fault> {
         if flags & !LONG != COMMAND {
             return Err(Fault::Flags);
         }
-        if length > COMMAND_BYTES_MAX as u64 || self.commands == COMMANDS_WITHIN_MAX {
+        if length > BYTES_MAX as u64 || self.commands == COMMANDS_WITHIN_MAX {
             return Err(Fault::TooLarge);
         }
         let body = self.at + header..self.at + header + length as usize;
@@ -453,7 +475,7 @@ impl Decoder {
 }
 
 /// Writes an ERROR in the form that libzmq reads under this mechanism.
-pub(crate) fn put_error(out: &mut Vec<u8>, mechanism: Mechanism, reason: &[u8]) {
+pub fn put_error(out: &mut Vec<u8>, mechanism: Mechanism, reason: &[u8]) {
     const NAME: &[u8] = b"ERROR";
     if mechanism == Mechanism::Plain {
         return Command::Error { reason }.emit(out);

@@ -13,7 +13,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         Command::Hello { user: b"user", password: b"password" },
         Command::Welcome,
         Command::Error { reason: b"400" },
-        Command::Ping { context: b"context" },
+        Command::Ping { ttl: 0, context: b"context" },
         Command::Subscribe(b"topic"),
         Command::Cancel(b"topic"),
     ];

@@ -35,8 +35,6 @@ mod own;
 mod table;
 mod tls;
 mod worker;
-#[allow(dead_code, reason = "this is a link to a file of the library, which uses all of it")]
-mod x509;
 
 pub use discovery::Discovery;
 pub use entry::{EntryError, read_entry};

@@ -15,8 +15,7 @@ use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tokio_rustls::TlsConnector;
-
-use crate::x509::{self, Trusted};
+use wakeful::internal::x509::{self, Trusted};
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 

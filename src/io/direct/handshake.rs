@@ -1,6 +1,7 @@
 //! The steps of ZeroMQ's own handshake, under the mechanisms NULL and PLAIN. This module must not know a socket.
 
-use crate::io::socket::{FULL_STATUS, Handshake as Failure, REFUSED_STATUS};
+pub use crate::io::socket::Handshake as Failure;
+use crate::io::socket::{FULL_STATUS, REFUSED_STATUS};
 use crate::secret::Secret;
 use crate::tls::{self, TlsFailure};
 use crate::wire::zmtp::{self, Command, GREETING_BEGINNING, Greeting, Mechanism, Metadata, SocketType};
@@ -9,13 +10,13 @@ const USER: &[u8] = b"wakeful";
 
 /// What one end is, as far as its handshakes say it.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Own {
-    pub(super) socket_type: SocketType,
-    pub(super) mechanism: Mechanism,
-    pub(super) identity: Option<u8>,
-    pub(super) listens: bool,
+pub struct Own {
+    pub socket_type: SocketType,
+    pub mechanism: Mechanism,
+    pub identity: Option<u8>,
+    pub listens: bool,
     /// Whether it may refuse a dialler for lack of a place.
-    pub(super) may_be_full: bool,
+    pub may_be_full: bool,
 }
 
 impl Own {
@@ -27,7 +28,7 @@ impl Own {
 
 /// What a handshake waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Awaited {
+pub enum Awaited {
     Connection,
     /// The end of the handshake of TLS.
     Tls,
@@ -44,26 +45,35 @@ pub(super) enum Awaited {
 
 /// What a complete handshake has shown of the peer.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Met {
-    pub(super) greeting: Greeting,
+pub struct Met {
+    pub greeting: Greeting,
     /// Its identity, if that has one byte.
-    pub(super) identity: Option<u8>,
+    pub identity: Option<u8>,
 }
 
-pub(super) struct Handshake {
+pub struct Handshake {
     own: Own,
     /// The password of a dialler.
     secret: Option<Secret>,
-    pub(super) awaited: Awaited,
+    pub awaited: Awaited,
     greeting: Greeting,
     /// The changes of a subscriber's filters so far, as messages of ZMTP 3.0.
     filters: Vec<u8>,
+    /// An identity of any length, for an end without one of a single byte.
+    pub name: Box<[u8]>,
 }
 
 impl Handshake {
-    pub(super) fn new(own: Own, secret: Option<Secret>) -> Self {
+    pub fn new(own: Own, secret: Option<Secret>) -> Self {
         let greeting = Greeting { has_commands: false };
-        Self { own, secret, awaited: Awaited::Connection, greeting, filters: Vec::new() }
+        Self {
+            own,
+            secret,
+            awaited: Awaited::Connection,
+            greeting,
+            filters: Vec::new(),
+            name: Box::default(),
+        }
     }
 
     /// Writes what leaves as soon as the connection is up.
@@ -71,7 +81,7 @@ impl Handshake {
     /// libzmq closes as soon as it reads a whole greeting with another mechanism, even before it has sent a byte. A dialler
     /// could then not say why, and a listener with a secret would take the attempt for a health check. So these two send only
     /// the beginning of their greeting. Any other listener sends all that it can.
-    pub(super) fn begin(&mut self, out: &mut Vec<u8>) {
+    pub fn begin(&mut self, out: &mut Vec<u8>) {
         let greeting = zmtp::greeting(self.own.mechanism, self.own.listens);
         let (bytes, awaited) = match (self.own.listens, self.own.mechanism) {
             (true, Mechanism::Null) => (greeting.len(), Awaited::Greeting),
@@ -86,13 +96,13 @@ impl Handshake {
     }
 
     /// Writes the rest of the greeting that [`Handshake::begin`] has cut short.
-    pub(super) fn complete_greeting(&mut self, out: &mut Vec<u8>) {
+    pub fn complete_greeting(&mut self, out: &mut Vec<u8>) {
         out.extend_from_slice(&zmtp::greeting(self.own.mechanism, self.own.listens)[GREETING_BEGINNING..]);
         self.awaited = Awaited::Greeting;
     }
 
     /// Takes the peer's greeting from the beginning of `input`. Returns whether it is complete.
-    pub(super) fn greet(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<bool, Failure> {
+    pub fn greet(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<bool, Failure> {
         let read = zmtp::read_greeting(input, self.own.mechanism);
         if !self.own.listens && matches!(read, Ok(Some(_)) | Err(zmtp::Fault::Mechanism)) {
             self.complete_greeting(out);
@@ -120,7 +130,7 @@ impl Handshake {
     }
 
     /// Takes a command. A listener that `is_full` refuses the dialler in the end. Returns what is known of the peer if the handshake is complete.
-    pub(super) fn take(
+    pub fn take(
         &mut self,
         command: Command<'_>,
         is_full: bool,
@@ -152,7 +162,7 @@ impl Handshake {
     }
 
     /// Tells the dialler the engine's decision about its password.
-    pub(super) fn decide(&mut self, is_let_in: bool, out: &mut Vec<u8>) {
+    pub fn decide(&mut self, is_let_in: bool, out: &mut Vec<u8>) {
         if is_let_in {
             Command::Welcome.emit(out);
         } else {
@@ -166,7 +176,7 @@ impl Handshake {
     }
 
     /// Keeps a change of a filter until the handshake is complete.
-    pub(super) fn keep_filter(&mut self, prefix: &[u8], is_wanted: bool) {
+    pub fn keep_filter(&mut self, prefix: &[u8], is_wanted: bool) {
         zmtp::put_filter(&mut self.filters, Greeting { has_commands: false }, prefix, is_wanted);
     }
 
@@ -184,6 +194,9 @@ impl Handshake {
     }
 
     fn metadata(&self) -> Metadata<'_> {
-        Metadata::of(self.own.socket_type, self.own.identity.as_slice())
+        Metadata::of(
+            self.own.socket_type,
+            self.own.identity.as_ref().map_or(&self.name, std::slice::from_ref),
+        )
     }
 }

@@ -7,7 +7,8 @@
 mod accepting;
 mod closing;
 mod filters;
-mod handshake;
+#[doc(hidden)]
+pub mod handshake;
 mod input;
 mod latest;
 mod link;

@@ -241,7 +241,7 @@ impl Direct {
         match (Command::parse(&link.input.bytes()[body])?, publisher.zip(link.subscriber)) {
             // A peer for which output waits is not reading. When it does, that output shows that we are there.
             (Command::Ping { .. }, Some((publisher, number))) if publisher.has_queue(number) => {}
-            (Command::Ping { context }, _) if !link.has_rest() => {
+            (Command::Ping { context, .. }, _) if !link.has_rest() => {
                 Command::Pong { context }.emit(&mut self.links.out);
             }
             (Command::Subscribe(_) | Command::Cancel(_), _) if is_large => return Err(Fault::TooLarge),

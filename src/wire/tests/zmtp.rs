@@ -56,7 +56,7 @@ fn each_command_has_the_bytes_that_libzmq_uses() {
         (Command::Hello { user: b"u", password: b"pw" }, b"\x04\x0b\x05HELLO\x01u\x02pw"),
         (Command::Welcome, b"\x04\x08\x07WELCOME"),
         (Command::Error { reason: b"400" }, b"\x04\x09\x5ERROR\x03400"),
-        (Command::Ping { context: b"hi" }, PING),
+        (Command::Ping { ttl: 0, context: b"hi" }, PING),
         (Command::Pong { context: b"hi" }, b"\x04\x07\x04PONGhi"),
         (Command::Cancel(b"a"), b"\x04\x08\x06CANCELa"),
     ];

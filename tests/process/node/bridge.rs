@@ -11,14 +11,14 @@ use wakeful_testkit::{wait_until, zmtp};
 use super::call::{Call, numbers, refuses, side_by_side, times_out};
 use super::process::{Node, binary, vacant};
 
-fn plain(kind: zmq::SocketType) -> zmq::Socket {
+pub fn plain(kind: zmq::SocketType) -> zmq::Socket {
     let socket = zmq::Context::new().socket(kind).unwrap();
     socket.set_linger(0).and(socket.set_rcvtimeo(60_000)).and(socket.set_sndtimeo(60_000)).unwrap();
     socket
 }
 
 /// Starts a bridge to a server, and returns a plain socket that has connected to it.
-fn from(kind: zmq::SocketType, server: &str, more: &str) -> (Node, zmq::Socket) {
+pub fn from(kind: zmq::SocketType, server: &str, more: &str) -> (Node, zmq::Socket) {
     let (at, socket) = (vacant(), plain(kind));
     let mut bridge = Node::start(&format!(
         "bridge --from {kind:?} --plain-bind {at} --channel orders --connect {server} {more}"
@@ -43,12 +43,12 @@ fn request(at: &str, more: &str, input: &[u8]) -> Call {
     Call::start(&format!("request --channel orders --connect {at} --timeout 1m {more}"), input)
 }
 
-fn counts(bridge: &mut Node) -> Value {
+pub fn counts(bridge: &mut Node) -> Value {
     bridge.snapshot();
     bridge.all("bridged").pop().unwrap().clone()
 }
 
-fn ask(socket: &zmq::Socket, text: &str) -> String {
+pub fn ask(socket: &zmq::Socket, text: &str) -> String {
     socket.send(text, 0).unwrap();
     socket.recv_string(0).unwrap().unwrap()
 }
@@ -198,7 +198,7 @@ fn a_drain_answers_the_open_request_and_counts_the_messages_that_it_cannot_deliv
     (0..7).for_each(|_| push.send("stranded", 0).unwrap());
     push.set_linger(-1).unwrap();
     drop(push);
-    wait_until("the messages", || counts(&mut bridge)["waiting"] == 1);
+    wait_until("the messages", || counts(&mut bridge)["waiting"] == 7);
     bridge.signal(Signal::TERM);
     assert_eq!(bridge.end().code(), Some(1));
     assert_eq!(bridge.all("bridged").pop().unwrap()["dropped"], 7);

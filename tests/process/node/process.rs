@@ -60,7 +60,7 @@ impl Node {
         Self::run(Command::new("ip").args(enter).arg(binary()).args(flags.split_whitespace()))
     }
 
-    fn run(command: &mut Command) -> Self {
+    pub fn run(command: &mut Command) -> Self {
         if command.get_args().all(|flag| flag != "--transport") {
             command.args(["--transport", transport::name(transport::next())]);
         }

@@ -67,16 +67,17 @@ pub struct Remote(Arc<Mutex<Vec<Endpoint>>>);
 
 impl Remote {
     pub fn of(name: String) -> io::Result<Self> {
-        let found = wakeful::resolve(&name).inspect_err(|error| say!("warning: {name}: {error}"));
-        let remote = Self(Arc::new(Mutex::new(found.unwrap_or_default())));
-        let shared = Arc::downgrade(&remote.0);
+        let remote = Self(Arc::new(Mutex::new(Vec::from_iter(name.parse().ok()))));
+        let (shared, mut is_first) = (Arc::downgrade(&remote.0), true);
         if name.parse::<Endpoint>().is_err() {
             thread::Builder::new().spawn(move || {
                 while let Some(answer) = shared.upgrade() {
-                    thread::sleep(LOOK_UP_INTERVAL);
-                    if let Ok(found) = wakeful::resolve(&name) {
-                        *answer.lock().unwrap_or_else(PoisonError::into_inner) = found;
+                    match (wakeful::resolve(&name), std::mem::take(&mut is_first)) {
+                        (Ok(found), _) => *answer.lock().unwrap_or_else(PoisonError::into_inner) = found,
+                        (Err(error), true) => say!("warning: {name}: {error}"),
+                        (Err(_), false) => {}
                     }
+                    thread::sleep(LOOK_UP_INTERVAL);
                 }
             })?;
         }

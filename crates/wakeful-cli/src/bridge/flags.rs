@@ -57,9 +57,9 @@ pub struct Flags {
     /// The address that peers dial for them, if it is another.
     #[arg(long, value_name = "EP", requires = "advertise", requires = "mesh")]
     advertise_completion: Option<Endpoint>,
-    /// The bridge's routing id [default: bridge- and a random number].
+    /// The bridge's routing id. If it is given, a plain ROUTER can call it by that, too [default: bridge- and a random number].
     #[arg(long)]
-    rid: Option<Rid>,
+    pub rid: Option<Rid>,
     /// The lifecycle generation of a server or mesh node [default: random].
     #[arg(long, value_name = "N", value_parser = generation)]
     generation: Option<Generation>,
@@ -86,7 +86,7 @@ pub struct Flags {
     subscribe: Vec<String>,
     /// For fanout: wakeful's channel is numbered.
     #[arg(long)]
-    numbered: bool,
+    pub numbered: bool,
     #[command(flatten)]
     door: AccessFlags,
     #[command(flatten)]

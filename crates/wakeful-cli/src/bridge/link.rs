@@ -11,8 +11,9 @@ use rustix::io::Errno;
 use rustix::net::SendFlags;
 use smallvec::SmallVec;
 use socket2::Socket;
+use wakeful::internal::handshake::{self, Awaited, Failure, Handshake};
 
-use super::zmtp::{self, Command, Decoded, Decoder, Fault, GREETING_BYTES, Greeting, Mechanism, Metadata};
+use super::zmtp::{self, Command, Decoded, Decoder, Fault, GREETING_BYTES, Mechanism, SocketType};
 
 const READ_BYTES: usize = 64 << 10;
 const READ_AHEAD_BYTES_MAX: usize = 1 << 20;
@@ -21,6 +22,11 @@ const MESSAGE_BYTES_MAX: u32 = 1 << 30;
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(20);
 const MISMATCH: &str = "a plain peer has another type than --from or --to names, or wants CURVE or PLAIN";
+const OLD: &str = "a plain peer speaks ZMTP 2 or another protocol; the bridge needs ZMTP 3, as in libzmq 4";
+const UNKNOWN: &str =
+    "a plain peer hung up before it named its version: it speaks only ZMTP 2, or wants CURVE or PLAIN";
+const TOO_LARGE: &str = "a plain peer is closed, because a part has over 1 GiB, or a filter over 1 MiB";
+const COMMAND_BYTES_MAX: usize = 1 << 20;
 /// With this flag, the last bytes leave in one packet with the end of the stream.
 #[cfg(target_os = "linux")]
 const WITH_END: SendFlags = SendFlags::MORE;
@@ -31,10 +37,30 @@ pub type Parts<'a> = SmallVec<[&'a [u8]; 8]>;
 
 /// What the bridge is to its plain peers.
 pub struct Own {
-    pub socket_type: &'static str,
+    pub socket_type: SocketType,
     pub peer_types: &'static [&'static str],
     /// The filters of a SUB socket.
     pub prefixes: Vec<String>,
+    /// The routing id by which a ROUTER can call it, or nothing.
+    pub identity: Vec<u8>,
+}
+
+impl Own {
+    pub fn new(socket_type: SocketType, peer_types: &'static [&'static str]) -> Self {
+        Self { socket_type, peer_types, prefixes: Vec::new(), identity: Vec::new() }
+    }
+
+    fn handshake(&self, listens: bool) -> Handshake {
+        let (socket_type, mechanism) = (self.socket_type, Mechanism::Null);
+        // A peer sends as soon as it has our READY. So that waits for the peer's own, and a drain can still turn it away.
+        let mut handshake = Handshake::new(
+            handshake::Own { socket_type, mechanism, identity: None, listens, may_be_full: true },
+            None,
+        );
+        handshake.name = self.identity[..].into();
+        self.prefixes.iter().for_each(|prefix| handshake.keep_filter(prefix.as_bytes(), true));
+        handshake
+    }
 }
 
 /// What a direction keeps for each link.
@@ -45,8 +71,7 @@ pub trait State: Default {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
-    Greeting,
-    Ready(Greeting),
+    Handshake,
     Open { peer_type: &'static str },
     Ended,
 }
@@ -72,7 +97,17 @@ pub struct Link<T> {
     socket: Socket,
     own: Rc<Own>,
     stage: Stage,
+    handshake: Handshake,
     begun: Instant,
+    /// The routing id that its peer has chosen.
+    pub identity: Option<Rc<[u8]>>,
+    /// How long its peer has promised never to be silent, in its last PING.
+    time_to_live: Option<Duration>,
+    /// How many bytes were read in all. And that count and the time after each read that has brought waiting input.
+    position: u64,
+    arrivals: VecDeque<(u64, Instant)>,
+    /// How many whole messages the last search has found behind the first.
+    behind: usize,
 
     input: Vec<u8>,
     taken: usize,
@@ -100,6 +135,8 @@ pub struct Link<T> {
 
 impl<T: State> Link<T> {
     pub fn new(id: usize, dial: Option<usize>, socket: Socket, own: Rc<Own>) -> Self {
+        let (mut handshake, mut output) = (own.handshake(dial.is_none()), Vec::new());
+        handshake.begin(&mut output);
         Self {
             id,
             dial,
@@ -108,7 +145,13 @@ impl<T: State> Link<T> {
             fault: None,
             socket,
             own,
-            stage: Stage::Greeting,
+            stage: Stage::Handshake,
+            handshake,
+            identity: None,
+            time_to_live: None,
+            position: 0,
+            arrivals: VecDeque::new(),
+            behind: 0,
             begun: Instant::now(),
             input: Vec::new(),
             taken: 0,
@@ -120,7 +163,7 @@ impl<T: State> Link<T> {
             is_readable: false,
             has_hung_up: false,
             has_read: false,
-            output: zmtp::greeting(Mechanism::Null, dial.is_none()).into(),
+            output,
             written: 0,
             ends: VecDeque::new(),
             is_writable: false,
@@ -160,15 +203,7 @@ impl<T: State> Link<T> {
                 Ok(false) if self.read() => {}
                 Ok(false) => break,
                 Err(fault) => {
-                    self.fault = Some(match fault {
-                        Fault::TooLarge => {
-                            "a plain peer is closed, because a part has over 1 GiB, or a command over 4 KiB"
-                        }
-                        Fault::Mechanism | Fault::Refusal => MISMATCH,
-                        _ => {
-                            "a peer of the plain side does not speak ZMTP 3, which libzmq does from version 4 on"
-                        }
-                    });
+                    self.fault = Some(fault);
                     self.end();
                 }
             }
@@ -183,29 +218,31 @@ impl<T: State> Link<T> {
 
     pub fn take(&mut self) {
         self.taken += self.message.take().unwrap_or(0);
+        self.behind = self.behind.saturating_sub(1);
+    }
+
+    /// Returns how many messages are known to wait.
+    pub fn untaken(&self) -> usize {
+        self.behind + usize::from(self.message.is_some())
+    }
+
+    /// Returns when the first of them was read.
+    pub fn arrived_at(&mut self) -> Instant {
+        let end = self.position - (self.input.len() - self.taken - self.message.unwrap_or(0)) as u64;
+        self.arrivals.drain(..self.arrivals.partition_point(|(position, _)| *position < end));
+        self.arrivals.front().map_or(self.begun, |(_, at)| *at)
     }
 
     /// Returns false if it needs more input.
-    fn decode(&mut self) -> Result<bool, Fault> {
+    fn decode(&mut self) -> Result<bool, &'static str> {
         let input = &self.input[self.taken..];
-        if self.stage == Stage::Greeting {
-            let Some(greeting) = zmtp::read_greeting(input, Mechanism::Null)? else { return Ok(false) };
-            // Dialling a local port without a listener ends in this, once the kernel picks that same port as the source.
-            let [own, peer] =
-                [self.socket.local_addr(), self.socket.peer_addr()].map(|at| at.ok()?.as_socket());
-            if own.is_some() && own == peer {
-                let _ = self.socket.set_linger(Some(Duration::ZERO));
-                self.end();
-                return Ok(true);
-            }
-            (self.stage, self.taken) = (Stage::Ready(greeting), self.taken + GREETING_BYTES);
-            Command::Ready(Metadata { socket_type: self.own.socket_type.as_bytes(), identity: &[] })
-                .emit(&mut self.output);
-            return Ok(true);
+        if self.handshake.awaited == Awaited::Greeting {
+            return if input.is_empty() { Ok(false) } else { self.greet() };
         }
-        match self.decoder.next(input, MESSAGE_BYTES_MAX)? {
+        let words = |fault| if fault == Fault::TooLarge { TOO_LARGE } else { OLD };
+        match self.decoder.next_within::<COMMAND_BYTES_MAX>(input, MESSAGE_BYTES_MAX).map_err(words)? {
             Decoded::Needs(_) => return Ok(false),
-            Decoded::Message(_) if matches!(self.stage, Stage::Ready(_)) => return Err(Fault::Command),
+            Decoded::Message(_) if self.stage == Stage::Handshake => return Err(OLD),
             // The decoder takes the rest of a truncated message for the next one.
             Decoded::Message(message) => {
                 if std::mem::replace(&mut self.is_truncated, message.is_truncated) {
@@ -215,18 +252,20 @@ impl<T: State> Link<T> {
                 }
             }
             Decoded::Command { body, used } => {
-                match (self.stage, Command::parse(&input[body])?) {
-                    (Stage::Ready(greeting), Command::Ready(peer)) => {
+                match (self.stage, Command::parse(&input[body]).map_err(words)?) {
+                    (Stage::Handshake, ready @ Command::Ready(peer)) => {
+                        self.handshake.take(ready, false, &mut self.output).or(Err(MISMATCH))?;
                         let fitting = self.own.peer_types.iter().find(|it| it.as_bytes() == peer.socket_type);
-                        self.stage = Stage::Open { peer_type: fitting.ok_or(Fault::Refusal)? };
-                        for prefix in &self.own.prefixes {
-                            zmtp::put_filter(&mut self.output, greeting, prefix.as_bytes(), true);
-                        }
+                        self.stage = Stage::Open { peer_type: fitting.ok_or(MISMATCH)? };
+                        self.identity = (!peer.identity.is_empty()).then(|| peer.identity.into());
                     }
-                    (Stage::Ready(_), _) => return Err(Fault::Refusal),
-                    (_, Command::Ping { .. }) if self.pings_answered > 0 => self.pings_answered -= 1,
-                    (_, Command::Ping { context }) if self.has_room() => {
-                        Command::Pong { context }.emit(&mut self.output);
+                    (Stage::Handshake, _) => return Err(MISMATCH),
+                    (_, Command::Ping { ttl, context }) => {
+                        self.time_to_live = (ttl > 0).then(|| Duration::from_millis(100) * ttl.into());
+                        if self.pings_answered == 0 && self.has_room() {
+                            Command::Pong { context }.emit(&mut self.output);
+                        }
+                        self.pings_answered = self.pings_answered.saturating_sub(1);
                     }
                     (_, command) => self.state.obey(command),
                 }
@@ -234,6 +273,19 @@ impl<T: State> Link<T> {
             }
         }
         Ok(true)
+    }
+
+    fn greet(&mut self) -> Result<bool, &'static str> {
+        // Dialling a local port without a listener ends in this, once the kernel picks that same port as the source.
+        let [own, peer] = [self.socket.local_addr(), self.socket.peer_addr()].map(|at| at.ok()?.as_socket());
+        if own.is_some() && own == peer {
+            let _ = self.socket.set_linger(Some(Duration::ZERO));
+            self.end();
+            return Ok(true);
+        }
+        let greeted = self.handshake.greet(&self.input, &mut self.output);
+        self.taken = if greeted == Ok(true) { GREETING_BYTES } else { 0 };
+        greeted.map_err(|failure| if failure == Failure::Mechanism { MISMATCH } else { OLD })
     }
 
     /// Returns whether more input has come.
@@ -246,14 +298,26 @@ impl<T: State> Link<T> {
         self.is_searched = false;
         match rustix::io::read(&self.socket, spare_capacity(&mut self.input)) {
             // A short read has emptied the socket, except for an end that no further event will report.
-            Ok(1..) => self.is_readable = self.input.len() == self.input.capacity() || self.has_hung_up,
+            Ok(bytes @ 1..) => {
+                self.is_readable = self.input.len() == self.input.capacity() || self.has_hung_up;
+                if self.message.is_none() {
+                    self.arrivals.clear();
+                }
+                self.position += bytes as u64;
+                self.arrivals.push_back((self.position, Instant::now()));
+            }
             Err(Errno::AGAIN) => self.is_readable = false,
             Err(Errno::INTR) => {}
             Ok(0) | Err(_) if self.message.is_some() => self.has_hung_up = true,
             Ok(0) | Err(_) => {
-                let has_spoken = matches!(self.stage, Stage::Ready(_))
-                    || self.stage == Stage::Greeting && !self.input.is_empty();
-                self.fault = (has_spoken && self.writing == Writing::Open).then_some(MISMATCH);
+                let has_greeted = self.handshake.awaited != Awaited::Greeting;
+                let has_spoken = self.stage == Stage::Handshake && (has_greeted || !self.input.is_empty());
+                let has_version = has_greeted || self.input.len() >= zmtp::GREETING_BEGINNING;
+                self.fault = (has_spoken && self.writing == Writing::Open).then_some(if has_version {
+                    MISMATCH
+                } else {
+                    UNKNOWN
+                });
                 self.end();
             }
         }
@@ -268,7 +332,7 @@ impl<T: State> Link<T> {
 
     /// Ends the output in order. The peer then closes, and keeps its later messages for its next connection.
     pub fn end_writing(&mut self) {
-        if self.stage == Stage::Greeting {
+        if self.handshake.awaited == Awaited::Greeting {
             self.end();
         } else if self.writing == Writing::Open {
             self.writing = Writing::Ending;
@@ -335,9 +399,10 @@ impl<T: State> Link<T> {
     }
 
     /// Reads a little beyond a message that has to wait, because a peer with heartbeats hangs up unless its PING is answered.
-    fn answer_pings(&mut self) {
+    fn read_ahead(&mut self) {
+        let mut before = None;
         while self.is_readable
-            && self.is_open()
+            && before.replace(self.position) != Some(self.position)
             && self.input.len() - self.taken - self.message.unwrap_or(0) < READ_AHEAD_BYTES_MAX
         {
             self.has_read = false;
@@ -348,13 +413,17 @@ impl<T: State> Link<T> {
         }
         let (mut decoder, mut rest, mut pings) =
             (Decoder::default(), &self.input[self.taken + self.message.unwrap_or(0)..], 0);
+        self.behind = 0;
         loop {
-            rest = match decoder.next(rest, MESSAGE_BYTES_MAX) {
-                Ok(Decoded::Message(message)) => &rest[message.encoded..],
+            rest = match decoder.next_within::<COMMAND_BYTES_MAX>(rest, MESSAGE_BYTES_MAX) {
+                Ok(Decoded::Message(message)) => {
+                    self.behind += usize::from(!message.is_truncated);
+                    &rest[message.encoded..]
+                }
                 Ok(Decoded::Command { body, used }) => {
-                    if let Ok(Command::Ping { context }) = Command::parse(&rest[body]) {
+                    if let Ok(Command::Ping { context, .. }) = Command::parse(&rest[body]) {
                         pings += 1;
-                        if pings > self.pings_answered && self.has_room() {
+                        if pings > self.pings_answered && self.has_room() && self.is_open() {
                             Command::Pong { context }.emit(&mut self.output);
                         }
                     }
@@ -366,14 +435,21 @@ impl<T: State> Link<T> {
         self.pings_answered = pings;
     }
 
-    /// Ends a handshake whose time is over, and frees what a large message has left.
+    /// Ends a handshake or a silence whose time is over, and frees what a large message has left.
     pub fn tidy(&mut self, now: Instant) {
-        if matches!(self.stage, Stage::Greeting | Stage::Ready(_)) && now >= self.begun + HANDSHAKE_TIME_MAX {
+        if self.stage == Stage::Handshake && now >= self.begun + HANDSHAKE_TIME_MAX {
             self.end();
         }
         self.input.drain(..std::mem::take(&mut self.taken));
-        if self.message.is_some() && self.is_open() {
-            self.answer_pings();
+        if self.message.is_some() {
+            self.read_ahead();
+            self.arrived_at();
+        }
+        let heard = self.arrivals.back().zip(self.time_to_live);
+        if !self.is_readable && heard.is_some_and(|((_, at), time)| now > *at + time) {
+            // The input that has come is still read to its end.
+            let _ = self.socket.shutdown(Shutdown::Both);
+            (self.is_readable, self.has_hung_up, self.writing) = (true, true, Writing::Ended);
         }
         for buffer in [&mut self.input, &mut self.output] {
             buffer.shrink_to(2 * buffer.len() + READ_BYTES);
@@ -402,7 +478,7 @@ mod tests {
         let socket = Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
         socket.bind(&std::net::SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
         socket.connect(&socket.local_addr().unwrap()).unwrap();
-        let own = Own { socket_type: "DEALER", peer_types: &["DEALER"], prefixes: Vec::new() };
+        let own = Own::new(SocketType::Dealer, &["DEALER"]);
         let mut link = Link::<()>::new(1, Some(0), socket, Rc::new(own));
         (link.is_readable, link.is_writable) = (true, true);
         link.flush();

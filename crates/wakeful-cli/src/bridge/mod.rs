@@ -2,24 +2,21 @@
 
 mod address;
 mod flags;
+mod forwarder;
 mod from_plain;
 mod link;
 mod service;
 mod socket;
 mod to_service;
 mod to_subscribers;
-#[allow(
-    dead_code,
-    clippy::inline_always,
-    reason = "this is a link to a file of the library, which uses all of it"
-)]
-mod zmtp;
+mod topics;
 
 use std::error::Error;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use wakeful::internal::zmtp;
 use wakeful::{Engine, Event, Outbox};
 
 use crate::lines::Lines;

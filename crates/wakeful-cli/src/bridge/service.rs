@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use super::flags::Receiver;
 use super::link::{Link, Own, State};
 use super::socket::Plain;
+use super::zmtp::SocketType;
 use super::{CONCURRENCY, Flags, TIMEOUT, zmtp};
 
 /// A REP socket handles one request at a time. A few more keep it busy, and many would only grow old there.
@@ -62,14 +63,14 @@ impl<T> State for Worker<T> {}
 impl<T> Service<T> {
     pub fn open(flags: &Flags, kind: Receiver) -> Result<Self, Box<dyn Error>> {
         let (socket_type, peer_types, links_each): (_, &[_], _) = match kind {
-            Receiver::Pull => ("PUSH", &["PULL"], 1),
+            Receiver::Pull => (SocketType::Push, &["PULL"], 1),
             Receiver::Router => {
-                ("DEALER", &["ROUTER"], 1 + usize::from(flags.concurrency.unwrap_or(CONCURRENCY)))
+                (SocketType::Dealer, &["ROUTER"], 1 + usize::from(flags.concurrency.unwrap_or(CONCURRENCY)))
             }
-            _ => ("DEALER", &["REP", "ROUTER", "DEALER"], 1),
+            _ => (SocketType::Dealer, &["REP", "ROUTER", "DEALER"], 1),
         };
         Ok(Self {
-            socket: Plain::open(flags, Own { socket_type, peer_types, prefixes: Vec::new() }, links_each)?,
+            socket: Plain::open(flags, Own::new(socket_type, peer_types), links_each)?,
             kind,
             has_delimiter: flags.delimiter || kind == Receiver::Rep,
             concurrency: flags.concurrency,

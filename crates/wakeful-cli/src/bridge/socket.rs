@@ -31,6 +31,7 @@ pub struct Plain<T> {
     pub links: Vec<Link<T>>,
     /// Messages that the end of their link has cut off.
     pub dropped: u64,
+    pub may_dial: bool,
     own: Rc<Own>,
     poll: Poll,
     events: Events,
@@ -92,6 +93,7 @@ impl<T: State> Plain<T> {
         Ok(Self {
             links: Vec::new(),
             dropped: 0,
+            may_dial: true,
             own: Rc::new(own),
             poll,
             events: Events::with_capacity(1_024),
@@ -108,6 +110,15 @@ impl<T: State> Plain<T> {
 
     pub fn link(&mut self, id: usize) -> Option<&mut Link<T>> {
         find(&mut self.links, id)
+    }
+
+    /// Returns the link for a reply: that of its request, or as in a ROUTER a later one of the same routing id.
+    pub fn way_back(&mut self, id: usize, identity: Option<&[u8]>) -> Option<&mut Link<T>> {
+        let identity = identity.filter(|_| !self.link(id).is_some_and(|link| link.is_open()));
+        let successor = identity.and_then(|name| {
+            self.links.iter().find(|it| it.is_open() && it.identity.as_deref() == Some(name))
+        });
+        self.link(successor.map_or(id, |link| link.id))
     }
 
     /// Begins a round: polls, accepts and dials.
@@ -138,7 +149,7 @@ impl<T: State> Plain<T> {
         }
         for number in 0..self.dials.len() {
             let dial = &mut self.dials[number];
-            if dial.due.is_some_and(|due| due <= now) {
+            if self.may_dial && dial.due.is_some_and(|due| due <= now) {
                 dial.attempts += 1;
                 let added =
                     dial.remote.dial(dial.attempts - 1).and_then(|socket| self.add(socket, Some(number)));

@@ -8,8 +8,8 @@ use wakeful::{Event, Outbox};
 
 use super::link::{Own, Parts, State};
 use super::socket::{AnyPlain, Plain};
-use super::zmtp::Command;
-use super::{Counts, Direction, Drain, Flags, QUEUE_BYTES_MAX};
+use super::zmtp::{Command, SocketType};
+use super::{Counts, Direction, Drain, Flags, QUEUE_BYTES_MAX, topics};
 use crate::lines::Lines;
 
 pub struct ToSubscribers {
@@ -52,23 +52,26 @@ impl Filters {
 
 impl ToSubscribers {
     pub fn open(flags: &Flags) -> Result<Self, Box<dyn Error>> {
-        let own = Own { socket_type: "PUB", peer_types: &["SUB", "XSUB"], prefixes: Vec::new() };
+        let own = Own::new(SocketType::Pub, &["SUB", "XSUB"]);
         Ok(Self { socket: Plain::open(flags, own, 1)?, counts: Counts::default() })
     }
 }
 
 impl Direction for ToSubscribers {
-    fn on_event<'a>(&mut self, event: Event<'a>, _: &mut Outbox<'_>) -> Option<Event<'a>> {
+    fn on_event<'a>(&mut self, event: Event<'a>, outbox: &mut Outbox<'_>) -> Option<Event<'a>> {
         let Event::Published { topic, parts, .. } = event else { return Some(event) };
-        let parts: Parts<'_> = [topic].into_iter().chain(parts.iter()).collect();
-        self.counts.forwarded += 1;
-        for link in self.socket.links.iter_mut().filter(|link| link.state.want(topic)) {
+        let is_shortened = outbox.sequence().and(parts.get(0)).and_then(topics::shortened) == Some(topic);
+        let parts: Parts<'_> = (!is_shortened).then_some(topic).into_iter().chain(parts.iter()).collect();
+        let mut is_forwarded = false;
+        for link in self.socket.links.iter_mut().filter(|link| link.state.want(parts[0])) {
             if link.unsent_bytes() < QUEUE_BYTES_MAX {
                 link.send(&[], &parts);
+                is_forwarded = true;
             } else {
                 self.counts.dropped += 1;
             }
         }
+        self.counts.forwarded += u64::from(is_forwarded);
         None
     }
 

@@ -1,0 +1,301 @@
+//! Passes the records of plain senders to the engine, and the ends of their requests back.
+
+use std::collections::{HashMap, VecDeque};
+use std::fmt::Display;
+use std::io::Write;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use wakeful::{ChannelName, Completion, DeclineReason, MeshName, Outbox, RequestId, SendError, Target};
+
+use super::flags::Sender;
+use super::link::{Link, State, parts_of};
+use super::socket::Plain;
+use super::{CONCURRENCY, Counts, Flags, TIMEOUT, topics, zmtp};
+use crate::errors::is_temporary;
+use crate::output::say;
+
+/// A host may decline a request as `ShuttingDown` and go on serving, so it would get that request again and again.
+const ATTEMPTS_MAX: u8 = 8;
+const SPARE_BYTES_MAX: usize = 128 << 10;
+const SPARES_MAX: usize = 256;
+
+#[derive(Default)]
+pub struct Caller {
+    /// Its requests that a server has, or that are `declined`.
+    pub open_requests: u16,
+    /// Those that wait for another server.
+    pub declined: VecDeque<Request>,
+    /// Since when the engine refuses its records.
+    refused_since: Option<Instant>,
+    /// In a drain, since when it has sent nothing.
+    pub quiet_since: Option<Instant>,
+}
+
+impl State for Caller {}
+
+pub struct Request {
+    link: usize,
+    identity: Option<Rc<[u8]>>,
+    /// The encoded parts. Those before `payload_at` lead the reply back.
+    bytes: Vec<u8>,
+    payload_at: usize,
+    deadline: Instant,
+    attempts: u8,
+}
+
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
+pub struct Forwarder {
+    pub sender: Sender,
+    pub channel: ChannelName,
+    mesh: Option<MeshName>,
+    is_numbered: bool,
+    /// `None` if the records are no requests.
+    pub timeout: Option<Duration>,
+    error_reply: Option<String>,
+    concurrency: u16,
+    pub pending: HashMap<RequestId, Request>,
+    spares: Vec<Vec<u8>>,
+    scratch: Vec<u8>,
+    pub is_draining: bool,
+    /// Whether records have a way on, now or when there is room.
+    pub has_route: bool,
+    has_hinted: bool,
+    pub counts: Counts,
+}
+
+impl Forwarder {
+    pub fn new(flags: &Flags, sender: Sender) -> Self {
+        let error_reply = flags.error_reply.as_deref().unwrap_or("wakeful-error: {reason}");
+        Self {
+            sender,
+            channel: flags.channel.clone(),
+            mesh: flags.mesh.clone(),
+            timeout: flags.takes_requests().then(|| flags.timeout.unwrap_or(TIMEOUT)),
+            error_reply: (!flags.no_error_reply).then(|| error_reply.to_owned()),
+            concurrency: flags.concurrency.unwrap_or(CONCURRENCY),
+            pending: HashMap::new(),
+            scratch: Vec::new(),
+            is_draining: false,
+            has_hinted: false,
+            counts: Counts::default(),
+            is_numbered: flags.numbered,
+            spares: Vec::new(),
+            has_route: false,
+        }
+    }
+
+    /// Returns whether a link ends once its requests are answered. A sender that binds must give its work to others while the
+    /// bridge has no server.
+    pub fn is_leaving(&self, link: &Link<Caller>) -> bool {
+        self.is_draining || !self.has_route && link.dial.is_some()
+    }
+
+    pub fn serve(&mut self, link: &mut Link<Caller>, outbox: &mut Outbox<'_>, now: Instant) {
+        self.repeat_declined(link, outbox, now);
+        // Refusals must not overtake replies, because a DEALER may match them by their order.
+        let open_max =
+            if self.is_leaving(link) || !link.state.declined.is_empty() { 1 } else { self.concurrency };
+        while link.has_message() {
+            let is_taken = match self.timeout {
+                None if link.is_truncated => {
+                    self.drop_record(&"it has over 256 parts or 1 GiB");
+                    true
+                }
+                None => self.send(&link.message().0, outbox),
+                Some(_) if link.state.open_requests >= open_max || !link.has_room() => {
+                    return;
+                }
+                Some(timeout) => self.request(link, timeout, outbox, now),
+            };
+            if !is_taken {
+                link.state.refused_since.get_or_insert(now);
+                return;
+            }
+            link.take();
+        }
+        link.state.refused_since = None;
+    }
+
+    pub fn takes_messages(&self) -> bool {
+        self.timeout.is_none() && self.sender != Sender::Pub
+    }
+
+    fn target(&self) -> Target<'_> {
+        self.mesh
+            .as_ref()
+            .map_or(Target::Channel(&self.channel), |mesh| Target::MeshChannel(mesh, &self.channel))
+    }
+
+    /// Returns false if the record has to wait.
+    fn send(&mut self, parts: &[&[u8]], outbox: &mut Outbox<'_>) -> bool {
+        let sent = match self.sender {
+            Sender::Pub => match topics::shortened(parts[0]).filter(|_| self.is_numbered) {
+                Some(topic) => outbox.publish(&self.channel, topic, parts),
+                None => outbox.publish(&self.channel, parts[0], &parts[1..]),
+            },
+            _ => outbox.send(self.target(), parts),
+        };
+        match sent {
+            Ok(()) => self.counts.forwarded += 1,
+            Err(error) if is_temporary(error) => return false,
+            Err(error) => self.drop_record(&error),
+        }
+        true
+    }
+
+    /// Returns false if the request has to wait.
+    fn request(
+        &mut self,
+        link: &mut Link<Caller>,
+        timeout: Duration,
+        outbox: &mut Outbox<'_>,
+        now: Instant,
+    ) -> bool {
+        let refused_since = link.state.refused_since;
+        // Its caller has given up, and may have asked again.
+        if refused_since.is_some() && !link.is_open() {
+            self.counts.failed += 1;
+            return true;
+        }
+        let deadline = refused_since.map_or(now, |since| since.max(link.arrived_at())) + timeout;
+        let refusal = match () {
+            () if self.is_draining => Some("ShuttingDown"),
+            () if link.is_truncated => Some("TooLarge"),
+            () => (deadline <= now || !link.can_answer() || self.is_leaving(link)).then_some("Unavailable"),
+        };
+        let (has_envelope, (parts, _)) = (self.sender == Sender::Req || link.is("REQ"), link.message());
+        let split = if has_envelope {
+            parts.iter().position(|part| part.is_empty()).map(|at| at + 1)
+        } else {
+            Some(0)
+        };
+        let Some(split) = split.filter(|split| *split < parts.len()) else {
+            // `ZMQ_PROBE_ROUTER` sends one empty part.
+            if !matches!(parts[..], [[]]) {
+                self.drop_record(&"it has no empty part in front, so its sender needs --from dealer");
+            }
+            return true;
+        };
+        let sent = refusal.map(Err).or_else(|| self.ask(&parts[split..], deadline - now, outbox));
+        let Some(sent) = sent else { return false };
+        let mut bytes = self.spares.pop().unwrap_or_default();
+        zmtp::put_message(&mut bytes, parts[0], &parts[1..]);
+        let payload_at =
+            parts.into_iter().take(split).map(|it| zmtp::header_bytes(it.len()) + it.len()).sum();
+        let request = Request {
+            link: link.id,
+            identity: link.identity.clone(),
+            bytes,
+            payload_at,
+            deadline,
+            attempts: 1,
+        };
+        match sent {
+            Ok(id) => {
+                self.counts.forwarded += 1;
+                link.state.open_requests += 1;
+                link.state.refused_since = None;
+                self.pending.insert(id, request);
+            }
+            Err(reason) => self.fail(link, request, reason),
+        }
+        true
+    }
+
+    /// Returns `None` if the request has to wait.
+    fn ask(
+        &self,
+        parts: &[&[u8]],
+        time: Duration,
+        outbox: &mut Outbox<'_>,
+    ) -> Option<Result<RequestId, &'static str>> {
+        match outbox.request(self.target(), parts, time) {
+            Err(error) if is_temporary(error) => None,
+            Err(SendError::TooLarge { .. } | SendError::TooManyParts { .. }) => Some(Err("TooLarge")),
+            sent => Some(sent.or(Err("Unavailable"))),
+        }
+    }
+
+    fn repeat_declined(&mut self, link: &mut Link<Caller>, outbox: &mut Outbox<'_>, now: Instant) {
+        while let Some(request) = link.state.declined.pop_front() {
+            let is_over = request.deadline <= now || !link.is_open();
+            let sent = if is_over {
+                None
+            } else {
+                self.ask(&parts_of(&request.bytes[request.payload_at..]), request.deadline - now, outbox)
+            };
+            match sent {
+                Some(Ok(id)) => {
+                    _ = self.pending.insert(id, Request { attempts: request.attempts + 1, ..request })
+                }
+                None if !is_over && !self.is_leaving(link) => return link.state.declined.push_front(request),
+                _ => {
+                    link.state.open_requests -= 1;
+                    self.fail(link, request, DeclineReason::ShuttingDown);
+                }
+            }
+        }
+    }
+
+    pub fn drop_record(&mut self, why: &dyn Display) {
+        self.counts.dropped += 1;
+        if !std::mem::replace(&mut self.has_hinted, true) {
+            say!("hint: a record is dropped: {why}");
+        }
+    }
+
+    fn fail(&mut self, link: &mut Link<Caller>, request: Request, reason: impl Display) {
+        self.counts.failed += 1;
+        if let Some(text) = &self.error_reply {
+            self.scratch.clear();
+            for (number, piece) in text.split("{reason}").enumerate() {
+                if number > 0 {
+                    let _ = write!(self.scratch, "{reason}");
+                }
+                self.scratch.extend(piece.bytes());
+            }
+            link.send(&request.bytes[..request.payload_at], &[&self.scratch]);
+        }
+        self.recycle(request);
+    }
+
+    fn recycle(&mut self, Request { mut bytes, .. }: Request) {
+        if bytes.capacity() <= SPARE_BYTES_MAX && self.spares.len() < SPARES_MAX {
+            bytes.clear();
+            self.spares.push(bytes);
+        }
+    }
+
+    pub fn complete(&mut self, socket: &mut Plain<Caller>, id: RequestId, outcome: Completion<'_>) {
+        let Some(request) = self.pending.remove(&id) else { return };
+        if let Some(link) = socket.link(request.link) {
+            link.state.open_requests -= 1;
+        }
+        let Some(link) = socket.way_back(request.link, request.identity.as_deref()) else {
+            self.counts.failed += 1;
+            return self.recycle(request);
+        };
+        match outcome {
+            Completion::Reply(parts) => {
+                self.counts.replied += 1;
+                link.send(&request.bytes[..request.payload_at], &parts.slices());
+                self.recycle(request);
+            }
+            // Only this reason says that nothing was handled.
+            Completion::Declined(DeclineReason::ShuttingDown)
+                if request.attempts < ATTEMPTS_MAX && link.state.open_requests < self.concurrency =>
+            {
+                link.state.open_requests += 1;
+                link.state.declined.push_back(Request { link: link.id, ..request });
+            }
+            Completion::Declined(why) => self.fail(link, request, why),
+            Completion::Unanswered(why) => {
+                let (first, rest) = why.name().split_at(1);
+                let first = char::from(first.as_bytes()[0].to_ascii_uppercase());
+                self.fail(link, request, format_args!("{first}{rest}"));
+            }
+            _ => self.fail(link, request, "Unknown"),
+        }
+    }
+}

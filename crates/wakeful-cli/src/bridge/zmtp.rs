@@ -1,1 +1,0 @@
-../../../../src/wire/zmtp.rs
