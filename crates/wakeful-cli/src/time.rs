@@ -4,7 +4,7 @@ use std::time::Duration;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
-const FORM: &str = "it must be a whole number, or have one of the units ms, s, m, h and d, as in 1.5s";
+const FORM: &str = "it must be a number, and may have one of the units ms, s, m, h and d, as in 1.5s";
 
 /// Reads a text in which each number has its unit.
 fn with_units(text: &str) -> Option<Duration> {
@@ -32,16 +32,22 @@ fn with_units(text: &str) -> Option<Duration> {
 
 /// Reads a number of seconds that may have a fraction or units.
 pub fn fractional_seconds(text: &str) -> Option<f64> {
-    let bare = text.strip_suffix('s').unwrap_or(text).trim_end().parse().ok();
+    let bare = text.trim().strip_suffix('s').unwrap_or(text).trim().parse().ok();
     bare.or_else(|| Some(with_units(text)?.as_secs_f64()))
 }
 
+fn read(text: &str, unit: fn(u64) -> Duration) -> Result<Duration, &'static str> {
+    let text = text.trim();
+    let fraction = || Duration::try_from_secs_f64(text.parse::<f64>().ok()? * unit(1).as_secs_f64()).ok();
+    text.parse().ok().map(unit).or_else(fraction).or_else(|| with_units(text)).ok_or(FORM)
+}
+
 pub fn any_millis(text: &str) -> Result<Duration, &'static str> {
-    text.parse().ok().map(Duration::from_millis).or_else(|| with_units(text)).ok_or(FORM)
+    read(text, Duration::from_millis)
 }
 
 pub fn any_seconds(text: &str) -> Result<Duration, &'static str> {
-    text.parse().ok().map(Duration::from_secs).or_else(|| with_units(text)).ok_or(FORM)
+    read(text, Duration::from_secs)
 }
 
 pub fn millis(text: &str) -> Result<Duration, String> {
@@ -84,6 +90,11 @@ mod tests {
             assert_eq!(fractional_seconds(text), Some(expected.as_secs_f64()));
         }
         assert_eq!((millis("5"), seconds("5")), (Ok(5 * MILLISECOND), Ok(5 * SECOND)));
+        assert_eq!((millis(" 5000 \r"), seconds("0.3")), (Ok(5 * SECOND), Ok(300 * MILLISECOND)));
+        assert_eq!(
+            (millis("1.5"), fractional_seconds(" 2\r")),
+            (Ok(Duration::from_micros(1_500)), Some(2.0))
+        );
         for bad in [
             "",
             "s",
@@ -92,7 +103,7 @@ mod tests {
             "-1s",
             "1m30",
             "5x",
-            "1.5",
+            "NaN",
             "1,5s",
             "infs",
             "50d",

@@ -83,7 +83,8 @@ pub struct Caller<'a> {
 
 impl<'a> Caller<'a> {
     pub fn dial(remote: Remote<'a>, flags: &DialFlags) -> Outcome<Self> {
-        let names = known(flags.connect.iter().map(|url| url.name.clone()).collect(), false)?;
+        let names =
+            known(flags.connect.iter().map(|url| url.name.clone()).collect(), false, Some(flags.timeout()))?;
         let mut endpoints = names.endpoints();
         signals::catch()?;
         let (mut engine, own) = (flags.connection.engine()?, &flags.connection.credentials);
@@ -126,7 +127,8 @@ impl<'a> Caller<'a> {
         let names = match remote {
             Remote::Server(channel) => Some(Follower::client(&engine, channel.clone(), names)?),
             Remote::Node(mesh, _) => Some(Follower::mesh(&engine, mesh.clone(), names)?),
-            Remote::Publisher(_) | Remote::Sessions(..) => None,
+            Remote::Publisher(channel) => Some(Follower::subscriber(&engine, channel.clone(), names)?),
+            Remote::Sessions(..) => None,
         };
         let troubles = endpoints.iter().map(|at| (at.as_str().to_owned(), SILENT.to_owned())).collect();
         Ok(Self {

@@ -1,9 +1,19 @@
 //! The endpoints that a command dials, given as addresses or host names.
 
+use std::collections::HashMap;
 use std::error::Error;
+use std::io::ErrorKind;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
 
-use wakeful::{Endpoint, PublicKey};
+use wakeful::{Endpoint, PublicKey, ResolveError};
 use wakeful_dns::{Name, Names, Notice, ParseError};
+
+/// A command that can begin waits so long for its other names. Their look-ups then go on in the background.
+const STRAGGLERS: Duration = Duration::from_millis(100);
+
+type Answer = Result<Vec<Endpoint>, ResolveError>;
 
 /// Checks the text of an endpoint. It has an address or a host name, and may end with a `#` and the public
 /// key of the other side.
@@ -16,14 +26,17 @@ pub fn with_key(endpoint: Endpoint, key: Option<PublicKey>) -> Endpoint {
 }
 
 /// A node must not leave peers that answer, only because a name server rotates its answers.
-pub fn known(texts: Vec<String>, listens: bool) -> Result<Names, Box<dyn Error>> {
-    resolved(texts, listens).map(Names::sticky)
+pub fn known(texts: Vec<String>, listens: bool, limit: Option<Duration>) -> Result<Names, Box<dyn Error>> {
+    resolved(texts, listens, limit).map(Names::sticky)
 }
 
-/// Resolves the names at the start. A name that does not resolve is an error only if there is nothing else to dial,
+/// Resolves the names at the start, within a time `limit`. A name that does not resolve is an error only if there is nothing else to dial,
 /// and nobody can come by itself to a node that `listens`. In Kubernetes, a name has no address until its first node is ready.
-pub fn resolved(texts: Vec<String>, listens: bool) -> Result<Names, Box<dyn Error>> {
-    let mut names = Names::new(texts.into_iter().map(|text| text.parse()).collect::<Result<Vec<_>, _>>()?);
+pub fn resolved(texts: Vec<String>, listens: bool, limit: Option<Duration>) -> Result<Names, Box<dyn Error>> {
+    let names = texts.into_iter().map(|text| text.parse()).collect::<Result<Vec<Name>, _>>()?;
+    let answers = first_answers(&names, listens.then_some(STRAGGLERS).or(limit), wakeful::resolve)?;
+    let late = ResolveError::Unresolved { kind: ErrorKind::TimedOut };
+    let mut names = Names::new(names).resolver(move |name| answers.get(name).cloned().unwrap_or(Err(late)));
     let failures = names.look_up().into_iter().filter(|notice| matches!(notice, Notice::Unresolved { .. }));
     let failures = failures.map(|notice| notice.to_string()).collect::<Vec<_>>().join("; ");
     if !failures.is_empty() {
@@ -32,5 +45,50 @@ pub fn resolved(texts: Vec<String>, listens: bool) -> Result<Names, Box<dyn Erro
         }
         crate::output::say!("{failures}");
     }
-    Ok(names)
+    Ok(names.resolver(wakeful::resolve))
+}
+
+/// Looks the names up side by side, until shortly after the first has an address.
+fn first_answers(
+    names: &[Name],
+    limit: Option<Duration>,
+    resolve: fn(&str) -> Answer,
+) -> std::io::Result<HashMap<String, Answer>> {
+    let ((sender, receiver), begun) = (mpsc::channel(), Instant::now());
+    for name in names {
+        let (sender, text) = (sender.clone(), name.as_str().to_owned());
+        match text.parse() {
+            Ok(endpoint) => _ = sender.send((Ok(vec![endpoint]), text)),
+            Err(_) => _ = thread::Builder::new().spawn(move || sender.send((resolve(&text), text)))?,
+        }
+    }
+    drop(sender);
+    let (mut answers, mut limit) = (HashMap::new(), limit.unwrap_or(Duration::MAX));
+    while let Ok((answer, text)) = receiver.recv_timeout(limit.saturating_sub(begun.elapsed())) {
+        if answer.is_ok() {
+            limit = limit.min(begun.elapsed() + STRAGGLERS);
+        }
+        answers.insert(text, answer);
+    }
+    Ok(answers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_look_up_that_hangs_holds_up_no_other_name_and_no_time_limit() {
+        let resolve = |text: &str| {
+            if text.contains("hangs") {
+                thread::park_timeout(Duration::from_secs(60));
+            }
+            wakeful::resolve("tcp://127.0.0.1:1")
+        };
+        for other in ["tcp://works:1", "tcp://127.0.0.1:2"] {
+            let names = ["tcp://hangs:1", other].map(|text| text.parse().unwrap());
+            assert!(first_answers(&names, None, resolve).unwrap().keys().eq([other]));
+            assert!(first_answers(&names[..1], Some(STRAGGLERS), resolve).unwrap().is_empty());
+        }
+    }
 }

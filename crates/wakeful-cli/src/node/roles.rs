@@ -73,7 +73,7 @@ fn connect(
     let rid = flags.rid.map_or_else(|| own_rid("client"), Ok)?;
     let mut client = Client::new(flags.channel.clone(), rid);
     client = own.protect(client, Client::keys, Client::secret);
-    let targets = known(flags.connect, is_bridge)?;
+    let targets = known(flags.connect, is_bridge, flags.common.seconds)?;
     if flags.registry.is_given() {
         client = client.described([]);
     } else if targets.endpoints().is_empty() {
@@ -116,7 +116,7 @@ fn join(
     let serves: Vec<_> = flags.serve.into_iter().map(|each| (each.channel, each.weight)).collect();
     options =
         serves.iter().fold(options, |options, (channel, weight)| options.serve(channel.clone(), *weight));
-    let targets = known(flags.connect, listens || is_bridge)?;
+    let targets = known(flags.connect, listens || is_bridge, flags.common.seconds)?;
     let bound = engine.join(targets.endpoints().into_iter().fold(options, MeshNode::peer))?;
     node.names = Some(Follower::mesh(engine, flags.mesh.clone(), targets)?);
     let key = own.public();
@@ -179,7 +179,7 @@ fn subscribe(
     is_bridge: bool,
 ) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     let (mut node, own) = (Node::new(FANOUT, &flags.common), &flags.common.connection.credentials);
-    let targets = resolved(flags.connect, is_bridge)?;
+    let targets = resolved(flags.connect, is_bridge, flags.common.seconds)?;
     // A classic subscriber would get each record twice from a publisher's old and new address, too.
     let targets = if flags.numbered { targets.sticky() } else { targets.one_family() };
     let mut subscriber = Subscriber::new(flags.channel.clone());
