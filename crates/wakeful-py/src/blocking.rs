@@ -196,6 +196,7 @@ impl Engine {
         timeout: Option<Duration>,
         attempt: impl Fn(&mut State, &Wait) -> PyResult<Result<T, w::SendError>>,
     ) -> PyResult<T> {
+        self.0.log_earlier(to.py())?;
         let (mut wait, mut place, mut held_since) = (Wait::new(timeout), None, None);
         let destination = || to.hash().map(|hash| (hash, is_request));
         loop {

@@ -334,6 +334,7 @@ impl BaseEngine {
     /// Publishes a record. A subscriber whose queue is full misses it.
     #[pyo3(signature = (channel, topic, /, *parts))]
     fn publish(&self, channel: &str, topic: &Bound<'_, PyAny>, parts: &Bound<'_, PyTuple>) -> PyResult<()> {
+        self.0.log_earlier(topic.py())?;
         let (topic, parts) = (arguments::bytes(topic)?, Parts::read(parts)?);
         self.0.with(|state| {
             let (may_wait, channel) =
@@ -365,6 +366,7 @@ impl BaseEngine {
     fn push(&self, sessions: &Bound<'_, PyAny>, packet: &Packet, latest: bool) -> PyResult<usize> {
         let id = |each: PyResult<Bound<'_, PyAny>>| Ok(each?.cast::<Session>()?.get().0.id());
         let ids: Vec<_> = sessions.try_iter()?.map(id).collect::<PyResult<_>>()?;
+        self.0.log_earlier(sessions.py())?;
         let pushed = self.0.with(|state| {
             let may_wait = state.begin_call(true);
             state.call(may_wait, |outbox, _| {

@@ -76,6 +76,10 @@ pub(crate) struct Shared {
     usage: AtomicU32,
     calls: AtomicU32,
     is_closed: AtomicBool,
+    /// The result of every close.
+    unconfirmed: OnceLock<u64>,
+    /// A copy of that of the state, which needs no lock.
+    may_have_logged: AtomicBool,
     pub(crate) is_woken: AtomicBool,
     /// The threads that sleep beside the leader. It is locked only under the GIL.
     sleepers: Mutex<Vec<Thread>>,
@@ -116,6 +120,8 @@ impl Shared {
             usage: AtomicU32::new(0),
             calls: AtomicU32::new(0),
             is_closed: AtomicBool::new(false),
+            unconfirmed: OnceLock::new(),
+            may_have_logged: AtomicBool::new(false),
             is_woken: AtomicBool::new(false),
             sleepers: Mutex::default(),
             line: Mutex::default(),
@@ -199,6 +205,7 @@ impl Shared {
         let mut guard = self.take_over();
         let state = guard.as_deref_mut().ok_or_else(closed)?;
         let result = work(state);
+        self.may_have_logged.store(state.may_have_logged, Relaxed);
         // An event loop sends the backlog itself. If no thread can start, the program's next call does.
         if std::mem::take(&mut state.may_have_backlog)
             && !self.has_thread
@@ -296,6 +303,12 @@ impl Shared {
         if is_level_old { logs::follow_level(py) } else { Ok(()) }
     }
 
+    /// Does the same before a call that sends, for a program that never waits. If a handler raises, nothing was sent.
+    #[inline]
+    pub(crate) fn log_earlier(&self, py: Python<'_>) -> PyResult<()> {
+        if self.may_have_logged.load(Relaxed) { self.log(py) } else { Ok(()) }
+    }
+
     pub(crate) fn wake(&self) -> PyResult<()> {
         self.check()?;
         self.is_woken.store(true, SeqCst);
@@ -346,7 +359,8 @@ impl Shared {
         }
         let (unconfirmed, lines) = py.detach(|| {
             let mut guard = lock(&self.state);
-            guard.take().map(|state| linger.finish(*state)).unwrap_or_default()
+            let (unconfirmed, lines) = guard.take().map(|state| linger.finish(*state)).unwrap_or_default();
+            (*self.unconfirmed.get_or_init(|| unconfirmed), lines)
         });
         let logged = if lines.is_empty() { Ok(()) } else { logs::emit(py, lines) };
         signalled.and(logged).map(|()| unconfirmed)
@@ -406,6 +420,7 @@ impl Shared {
             if state.step((!self.has_thread).then_some(BACKLOGS_APART)).is_err() {
                 return;
             }
+            self.may_have_logged.store(true, Relaxed);
             // This thread keeps the due times itself.
             if state.has_news() {
                 state.ring();

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import weakref
 from collections import OrderedDict
 from time import monotonic
 from typing import TYPE_CHECKING, Any, overload
@@ -37,11 +38,30 @@ class _Line(OrderedDict[object, "asyncio.Future[None]"]):
         self.advance()
 
 
+class _Callbacks:
+    """What the event loop holds of an engine. It keeps the engine alive only for the tasks that wait on it."""
+
+    def __init__(self, engine: AsyncEngine) -> None:
+        self._engine = weakref.ref(engine)
+        self.awaited: set[asyncio.Future[Any]] = set()
+
+    def turn(self) -> None:
+        if engine := self._engine():
+            engine._turn()
+
+    def on_timer(self) -> None:
+        if engine := self._engine():
+            engine._timer = None
+            engine._turn()
+
+
 class AsyncEngine(BaseEngine):
     """An engine of the running event loop. With `thread=True` it also runs while that loop is blocked.
 
     It takes the settings of `Engine`.
     """
+
+    _bell = -1
 
     def __init__(self, **options: Unpack[_EngineOptions]) -> None:
         try:
@@ -53,10 +73,20 @@ class AsyncEngine(BaseEngine):
         self._senders: dict[tuple[object, bool], _Line] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._yield_at = 0.0
+        self._callbacks = _Callbacks(self)
         self._descriptor, self._bell = self._descriptors()
         self._is_watching = False
         self._watch(True)
-        self._loop.add_reader(self._bell, self._turn)
+        self._loop.add_reader(self._bell, self._callbacks.turn)
+
+    def __del__(self) -> None:
+        # The loop must forget the descriptors before they close, and only its own thread may tell it.
+        if self._bell < 0 or self._is_forked or self._loop.is_closed():
+            return
+        if self._loop.is_running() and asyncio._get_running_loop() is not self._loop:
+            self._loop.call_soon_threadsafe(self._leave_loop)
+        else:
+            self._leave_loop()
 
     @overload
     async def send(self, to: _To, /, *parts: _Payload, timeout: float | None = None) -> None: ...
@@ -83,9 +113,11 @@ class AsyncEngine(BaseEngine):
         assert result is not None
         self._watch(True)
         answer = self._requests[result] = self._loop.create_future()
+        self._callbacks.awaited.add(answer)
         try:
             return await answer
         finally:
+            self._callbacks.awaited.discard(answer)
             if self._requests.pop(result, None) is not None:
                 self._give_up(result)
             # An exception of the future would otherwise keep this frame, and so the caller's requests, in a cycle.
@@ -123,7 +155,12 @@ class AsyncEngine(BaseEngine):
             self._check_loop()
             self._begin_close(timeout)
             self._leave_loop()
-        return await asyncio.shield(asyncio.get_running_loop().run_in_executor(None, self._close, timeout))
+        try:
+            closing = asyncio.get_running_loop().run_in_executor(None, self._close, timeout)
+        except RuntimeError:
+            # No executor takes work once the main thread has returned.
+            return self._close(timeout)
+        return await asyncio.shield(closing)
 
     async def __aenter__(self) -> Self:
         self._check_open()
@@ -175,9 +212,11 @@ class AsyncEngine(BaseEngine):
         self._watch(True)
         future = line[place] = self._loop.create_future()
         timer = None if seconds is None else self._loop.call_later(seconds, _release, future)
+        self._callbacks.awaited.add(future)
         try:
             await future
         finally:
+            self._callbacks.awaited.discard(future)
             if timer:
                 timer.cancel()
         self._yield_at = monotonic() + _SLICE
@@ -186,13 +225,9 @@ class AsyncEngine(BaseEngine):
         if is_wanted != self._is_watching and self._descriptor >= 0:
             self._is_watching = is_wanted
             if is_wanted:
-                self._loop.add_reader(self._descriptor, self._turn)
+                self._loop.add_reader(self._descriptor, self._callbacks.turn)
             else:
                 self._loop.remove_reader(self._descriptor)
-
-    def _on_timer(self) -> None:
-        self._timer = None
-        self._turn()
 
     def _turn(self) -> None:
         answers, has_events, has_changed, is_resting, seconds = self._pump(not self._senders)
@@ -216,5 +251,5 @@ class AsyncEngine(BaseEngine):
             if self._timer is None or when < self._timer.when() - 0.001:
                 if self._timer:
                     self._timer.cancel()
-                self._timer = self._loop.call_at(when, self._on_timer)
+                self._timer = self._loop.call_at(when, self._callbacks.on_timer)
         self._log()

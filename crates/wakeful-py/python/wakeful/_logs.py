@@ -1,6 +1,9 @@
 """Hands the engine's lines to `logging`."""
 
 import logging
+from contextlib import suppress
+
+from .errors import ClosedError
 
 _ROOT = logging.getLogger("wakeful")
 _CHILDREN = [
@@ -14,4 +17,6 @@ def least_level() -> int:
 
 def emit(lines: list[tuple[str, int, str]]) -> None:
     for name, level, text in lines:
-        logging.getLogger(name).log(level, text)
+        # A handler may send through the engine whose close has written the line.
+        with suppress(ClosedError):
+            logging.getLogger(name).log(level, text)

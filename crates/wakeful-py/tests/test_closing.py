@@ -1,0 +1,93 @@
+"""Closes from unusual places, and the log of a program that never waits."""
+
+import asyncio
+import gc
+import logging
+import os
+import weakref
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from kit import ANY, PATIENCE, Make, ending, eventually, pair, program, until
+
+import wakeful as w
+
+
+def test_a_thread_closes_an_async_engine_after_the_main_thread_has_returned() -> None:
+    source = """
+        import asyncio, threading
+        async def run():
+            engine = w.AsyncEngine()
+            threading.main_thread().join()
+            print(await engine.close())
+        threading.Thread(target=asyncio.run, args=[run()]).start()
+    """
+    with program(source) as process:
+        assert ending(process) == (0, "0\n")
+
+
+@pytest.mark.parametrize("on_thread", [False, True])
+def test_dropped_async_engines_close_while_their_loop_lives(on_thread: bool) -> None:
+    async def scene() -> None:
+        before = len(os.listdir("/dev/fd"))
+        engines = [w.AsyncEngine(transport="direct") for _ in range(20)]
+        watched = [weakref.ref(engine) for engine in engines if engine.serve("orders", ANY)]
+        await asyncio.sleep(0.01)
+        if on_thread:
+            await asyncio.to_thread(engines.clear)
+        engines.clear()
+        await asyncio.sleep(0.01)
+        assert not any(each() for each in watched) and len(os.listdir("/dev/fd")) <= before
+
+    asyncio.run(scene())
+
+
+def test_a_task_that_nobody_holds_keeps_the_engine_on_which_it_waits() -> None:
+    async def serve(engine: w.AsyncEngine) -> None:
+        async for event in engine:
+            if isinstance(event, w.Request):
+                event.reply(b"here")
+
+    async def scene() -> None:
+        server = w.AsyncEngine()
+        at, task = server.serve("orders", ANY), asyncio.create_task(serve(server))
+        del server, task
+        await asyncio.sleep(0.01)
+        gc.collect()
+        async with w.AsyncEngine() as client:
+            client.connect("orders", at)
+            assert (await client.request("orders", b"?", timeout=PATIENCE)).data == b"here"
+
+    asyncio.run(scene())
+
+
+def test_every_close_returns_the_count_although_a_handler_of_logging_sends(make: Make) -> None:
+    _server, client = pair(make)
+
+    class Sending(logging.Handler):
+        def emit(self, record: logging.LogRecord) -> None:
+            client.send("orders", record.getMessage().encode())
+
+    for _ in range(10):
+        client.send("orders", b"never taken")
+    logger, handler = logging.getLogger("wakeful"), Sending()
+    logger.addHandler(handler)
+    try:
+        with ThreadPoolExecutor() as pool:
+            assert list(pool.map(client.close, [0.1, 0.1])) == [10, 10]
+    finally:
+        logger.removeHandler(handler)
+
+
+@pytest.mark.parametrize("call", ["publish", "send"])
+def test_a_program_that_only_sends_gets_the_log(make: Make, caplog: pytest.LogCaptureFixture, call: str) -> None:
+    caplog.set_level(logging.INFO, "wakeful")
+    server, client = make(thread=True, inbox_records_max=100_000), make(thread=True)
+    client.bind_publisher("ticks", ANY)
+    client.connect("orders", server.serve("orders", ANY))
+    until(client, w.Ready)
+    make(thread=True).connect("late", client.serve("late", ANY))
+    caplog.clear()
+    channel = "ticks" if call == "publish" else "orders"
+    eventually(lambda: getattr(client, call)(channel, b"x") or "ready" in caplog.text)
+    server.close(0)
