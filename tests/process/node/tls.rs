@@ -291,3 +291,19 @@ fn a_key_of_keytool_works_and_loading_names_an_unsupported_algorithm() {
         says("--tls-cert trader.pem --tls-key orders.key", 2, "does not belong to the certificate");
     }
 }
+
+#[test]
+fn the_probe_of_the_recipe_for_kubernetes_reaches_the_server_of_that_recipe() {
+    let folder = Folder::of(&Authority::new("ours"));
+    let mut commands =
+        include_str!("../../../docs/deploy.md").split("command: [wakeful,").skip(1).map(|rest| {
+            let flags = rest.split(']').next().unwrap().replace([',', '"'], "").replace("$(POD)", "pod");
+            let flags = flags.replace("tls.", "orders.").replace(".crt", ".pem");
+            flags.replace("/tls/", &format!("{}/", folder.0.path().display()))
+        });
+    let server = commands.next().unwrap().replace("0.0.0.0:5555", "127.0.0.1:0");
+    let (_server, at) = Node::listening(&format!("{server} --transport direct"));
+    let (code, said) =
+        folder.run(&commands.next().unwrap().replace("tcp://127.0.0.1:5555", &at).replace("=2s", "=1m"));
+    assert_eq!(code, 0, "{said}");
+}
