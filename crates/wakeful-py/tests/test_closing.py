@@ -62,14 +62,15 @@ def test_a_task_that_nobody_holds_keeps_the_engine_on_which_it_waits() -> None:
 
 
 def test_every_close_returns_the_count_although_a_handler_of_logging_sends(make: Make) -> None:
-    _server, client = pair(make)
+    _server, client = pair(make, inbox_records_max=1)
 
     class Sending(logging.Handler):
         def emit(self, record: logging.LogRecord) -> None:
             client.send("orders", record.getMessage().encode())
 
-    for _ in range(10):
-        client.send("orders", b"never taken")
+    for _ in range(11):
+        client.send("orders", b"one fits into the inbox")
+    eventually(lambda: client.unconfirmed == 10)
     logger, handler = logging.getLogger("wakeful"), Sending()
     logger.addHandler(handler)
     try:

@@ -227,7 +227,7 @@ impl Forwarder {
             };
             match sent {
                 Some(Ok(id)) => {
-                    _ = self.pending.insert(id, Request { attempts: request.attempts + 1, ..request })
+                    _ = self.pending.insert(id, Request { attempts: request.attempts + 1, ..request });
                 }
                 None if !is_over && !self.is_leaving(link) => return link.state.declined.push_front(request),
                 _ => {

@@ -91,7 +91,7 @@ impl Direction for FromPlain {
     fn on_event<'a>(&mut self, event: Event<'a>, _: &mut Outbox<'_>) -> Option<Event<'a>> {
         match event {
             Event::Completed { request, outcome } => {
-                self.forwarder.complete(&mut self.socket, request, outcome)
+                self.forwarder.complete(&mut self.socket, request, outcome);
             }
             Event::Ready { peer } => {
                 self.peers.push(peer.connection());
