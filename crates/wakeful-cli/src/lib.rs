@@ -48,16 +48,16 @@ enum Task {
     /// Requests and messages:
     /// * With --from req, each reply gets the envelope of its request. With --from dealer, replies from
     ///   different servers can arrive out of order. A reply without parts becomes one empty part.
-    /// * While no server accepts requests, --timeout runs from the first request of that plain caller
-    ///   that had to wait, and not from each later one.
+    /// * With --from dealer, the probe of a DEALER with PROBE_ROUTER is an empty request.
     /// * With --to rep, the bridge discards the replies to one-way messages.
     /// * With --to router, the bridge sends as a DEALER does, or with --delimiter as REQ does. It opens
     ///   a connection for each request in flight, so the ROUTER must bind, and must answer each request
     ///   at most once. A request can overtake messages, and its connection may close after a time-out.
     /// * With --to pull, the bridge declines requests as NotConfigured.
     ///
-    /// A numbered channel limits its topics, so --numbered does not suit records of one part, where the
-    /// whole record is the topic.
+    /// A numbered channel limits its topics, so --numbered does not suit records of one part below
+    /// 256 bytes, each of which is a topic. A longer one goes under its first word, which is all that
+    /// the filters on wakeful's side see.
     ///
     /// If a name in --plain-connect has several addresses, the bridge dials one, and tries the next if
     /// that fails.

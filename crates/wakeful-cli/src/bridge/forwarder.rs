@@ -86,9 +86,10 @@ impl Forwarder {
     }
 
     /// Returns whether a link ends once its requests are answered. A sender that binds must give its work to others while the
-    /// bridge has no server.
+    /// bridge has no server. But it would drop its backlog of messages, and passes over a full connection anyway.
     pub fn is_leaving(&self, link: &Link<Caller>) -> bool {
-        self.is_draining || !self.has_route && link.dial.is_some()
+        let has_backlog = self.takes_messages() && link.has_unread();
+        self.is_draining || !self.has_route && link.dial.is_some() && !has_backlog
     }
 
     pub fn serve(&mut self, link: &mut Link<Caller>, outbox: &mut Outbox<'_>, now: Instant) {
@@ -272,7 +273,9 @@ impl Forwarder {
         if let Some(link) = socket.link(request.link) {
             link.state.open_requests -= 1;
         }
-        let Some(link) = socket.way_back(request.link, request.identity.as_deref()) else {
+        // A caller that has reconnected would take an error for the answer to its next request.
+        let identity = request.identity.as_deref().filter(|_| matches!(outcome, Completion::Reply(_)));
+        let Some(link) = socket.way_back(request.link, identity) else {
             self.counts.failed += 1;
             return self.recycle(request);
         };
@@ -283,11 +286,9 @@ impl Forwarder {
                 self.recycle(request);
             }
             // Only this reason says that nothing was handled.
-            Completion::Declined(DeclineReason::ShuttingDown)
-                if request.attempts < ATTEMPTS_MAX && link.state.open_requests < self.concurrency =>
-            {
+            Completion::Declined(DeclineReason::ShuttingDown) if request.attempts < ATTEMPTS_MAX => {
                 link.state.open_requests += 1;
-                link.state.declined.push_back(Request { link: link.id, ..request });
+                link.state.declined.push_back(request);
             }
             Completion::Declined(why) => self.fail(link, request, why),
             Completion::Unanswered(why) => {

@@ -190,6 +190,10 @@ impl<T: State> Link<T> {
         self.stage == Stage::Ended
     }
 
+    pub fn has_unread(&self) -> bool {
+        self.is_readable
+    }
+
     /// Returns whether all that the peer has sent so far is taken.
     pub fn is_idle(&self) -> bool {
         !self.is_readable && self.taken == self.input.len()

@@ -116,7 +116,7 @@ impl<T: State> Plain<T> {
     pub fn way_back(&mut self, id: usize, identity: Option<&[u8]>) -> Option<&mut Link<T>> {
         let identity = identity.filter(|_| !self.link(id).is_some_and(|link| link.is_open()));
         let successor = identity.and_then(|name| {
-            self.links.iter().find(|it| it.is_open() && it.identity.as_deref() == Some(name))
+            self.links.iter().rfind(|it| it.id > id && it.is_open() && it.identity.as_deref() == Some(name))
         });
         self.link(successor.map_or(id, |link| link.id))
     }
