@@ -151,7 +151,8 @@ impl<'a> Run<'a> {
 
     fn measure(&mut self, caller: &mut Caller<'_>, limit: Limit) -> Outcome {
         let mut progress = Progress::new(self.flags.quiet, self.span.0);
-        let (mut last_sent, timeout) = (self.span.0, self.flags.dial.timeout());
+        let timeout = self.flags.dial.timeout().saturating_sub(std::mem::take(&mut caller.look_up_time));
+        let mut last_sent = self.span.0;
         loop {
             let (mut outbox, mut refusal) = (caller.engine.outbox(), None);
             let mut now = Instant::now();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use wakeful::{
@@ -18,7 +18,7 @@ use crate::call::records::Record;
 use crate::call::{Outcome, wait};
 use crate::errors::usage;
 use crate::identity::{random_generation, unique_rid};
-use crate::node::names::known;
+use crate::node::names::{known, of_sessions};
 use crate::node::registry::{Part, Registry};
 use crate::signals;
 
@@ -79,13 +79,18 @@ pub struct Caller<'a> {
     names: Option<Follower>,
     /// Why each endpoint, or the registry, is of no use so far.
     pub troubles: BTreeMap<String, String>,
+    /// The first wait takes this off its time-out.
+    pub look_up_time: Duration,
 }
 
 impl<'a> Caller<'a> {
     pub fn dial(remote: Remote<'a>, flags: &DialFlags) -> Outcome<Self> {
-        let names =
-            known(flags.connect.iter().map(|url| url.name.clone()).collect(), false, Some(flags.timeout()))?;
-        let mut endpoints = names.endpoints();
+        let (texts, begun) = (flags.connect.iter().map(|url| url.name.clone()).collect(), Instant::now());
+        let names = match remote {
+            Remote::Sessions(..) => of_sessions(texts, flags.timeout())?,
+            _ => known(texts, false, Some(flags.timeout()))?,
+        };
+        let (mut endpoints, look_up_time) = (names.endpoints(), begun.elapsed());
         signals::catch()?;
         let (mut engine, own) = (flags.connection.engine()?, &flags.connection.credentials);
         // Process ids repeat among containers, and a peer takes one connection for each RID.
@@ -137,6 +142,7 @@ impl<'a> Caller<'a> {
             names,
             registry: registry.unwrap_or_default(),
             troubles,
+            look_up_time,
         })
     }
 
@@ -148,7 +154,7 @@ impl<'a> Caller<'a> {
     }
 
     pub fn turn(&mut self, mut handler: impl FnMut(&Event<'_>)) -> Outcome {
-        let Self { engine, route, registry, names, troubles } = self;
+        let Self { engine, route, registry, names, troubles, .. } = self;
         if let Some(names) = names {
             names.apply(engine);
         }

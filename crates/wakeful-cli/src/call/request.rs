@@ -184,7 +184,8 @@ fn send(
             Err(error) => return Some(Err(error)),
         };
         let now = Instant::now();
-        let left = deadline.get_or_insert(now + open.flags.dial.timeout()).saturating_duration_since(now);
+        let timeout = open.flags.dial.timeout().saturating_sub(std::mem::take(&mut caller.look_up_time));
+        let left = deadline.get_or_insert(now + timeout).saturating_duration_since(now);
         match caller.route.request(&mut outbox, &parts, left.max(Duration::from_millis(1))) {
             Ok(request) => {
                 let line = parts.last().filter(|_| open.flags.payload.lines).map(|line| line.to_vec());

@@ -1,7 +1,7 @@
 //! `send`: sends one-way messages as fast as their receivers take them, and succeeds only if all are confirmed.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use wakeful::{
@@ -131,10 +131,12 @@ fn deliver(
         let bytes = seen.connections.iter().map(|status| status.flow.queued + status.flow.in_flight).sum();
         let now = [records.taken(), pending, bytes];
         if std::mem::replace(&mut progress, now) != now || pending == 0 && refusal.is_none() {
-            since = Instant::now();
+            (since, caller.look_up_time) = (Instant::now(), Duration::ZERO);
         }
         let awaits_probe = pending > 0 && seen.connections.iter().any(|status| !status.has_flow_control);
-        if since.elapsed() >= flags.dial.timeout() + CHECK_INTERVAL * awaits_probe.into() {
+        if since.elapsed() + caller.look_up_time
+            >= flags.dial.timeout() + CHECK_INTERVAL * awaits_probe.into()
+        {
             return Err(match refusal.filter(|_| pending == 0) {
                 Some(error) => records.at_next(&caller.explain_refusal("the message was not sent", error)),
                 None => caller.explain("no confirmation within --timeout"),
