@@ -74,3 +74,8 @@ pub(crate) fn follow_level(py: Python<'_>) -> PyResult<()> {
 pub(crate) fn emit(py: Python<'_>, lines: Vec<Line>) -> PyResult<()> {
     py.import("wakeful._logs")?.call_method1("emit", (lines,)).map(drop)
 }
+
+/// Does the same on a thread of its own.
+pub(crate) fn emit_aside(py: Python<'_>, lines: Vec<Line>) -> PyResult<()> {
+    py.import("wakeful._logs")?.call_method1("emit_aside", (lines,)).map(drop)
+}

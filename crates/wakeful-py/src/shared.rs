@@ -78,8 +78,8 @@ pub(crate) struct Shared {
     is_closed: AtomicBool,
     /// The result of every close.
     unconfirmed: OnceLock<u64>,
-    /// A copy of that of the state, which needs no lock.
-    may_have_logged: AtomicBool,
+    /// Whether the program has not taken the log for long, because it never waits.
+    is_log_overdue: AtomicBool,
     pub(crate) is_woken: AtomicBool,
     /// The threads that sleep beside the leader. It is locked only under the GIL.
     sleepers: Mutex<Vec<Thread>>,
@@ -121,7 +121,7 @@ impl Shared {
             calls: AtomicU32::new(0),
             is_closed: AtomicBool::new(false),
             unconfirmed: OnceLock::new(),
-            may_have_logged: AtomicBool::new(false),
+            is_log_overdue: AtomicBool::new(false),
             is_woken: AtomicBool::new(false),
             sleepers: Mutex::default(),
             line: Mutex::default(),
@@ -205,7 +205,7 @@ impl Shared {
         let mut guard = self.take_over();
         let state = guard.as_deref_mut().ok_or_else(closed)?;
         let result = work(state);
-        self.may_have_logged.store(state.may_have_logged, Relaxed);
+        self.review_log(state);
         // An event loop sends the backlog itself. If no thread can start, the program's next call does.
         if std::mem::take(&mut state.may_have_backlog)
             && !self.has_thread
@@ -285,6 +285,10 @@ impl Shared {
 
     /// Hands the waiting lines to `logging`.
     pub(crate) fn log(&self, py: Python<'_>) -> PyResult<()> {
+        self.log_by(py, logs::emit)
+    }
+
+    fn log_by(&self, py: Python<'_>, emit: fn(Python<'_>, Vec<logs::Line>) -> PyResult<()>) -> PyResult<()> {
         // If the engine is closed, its lines are those of the close.
         let Ok((lines, is_level_old)) = self.with(|state| {
             logs::collect(&mut state.lines);
@@ -298,15 +302,22 @@ impl Shared {
             return Ok(());
         };
         if !lines.is_empty() {
-            logs::emit(py, lines)?;
+            emit(py, lines)?;
         }
         if is_level_old { logs::follow_level(py) } else { Ok(()) }
     }
 
-    /// Does the same before a call that sends, for a program that never waits. If a handler raises, nothing was sent.
+    #[inline]
+    fn review_log(&self, state: &State) {
+        if self.has_thread {
+            self.is_log_overdue.store(state.turned_at >= state.levelled_at + 2 * LEVELS_APART, Relaxed);
+        }
+    }
+
+    /// Hands overdue lines over before a call that sends. Its caller may hold a lock that a handler needs.
     #[inline]
     pub(crate) fn log_earlier(&self, py: Python<'_>) -> PyResult<()> {
-        if self.may_have_logged.load(Relaxed) { self.log(py) } else { Ok(()) }
+        if self.is_log_overdue.load(Relaxed) { self.log_by(py, logs::emit_aside) } else { Ok(()) }
     }
 
     pub(crate) fn wake(&self) -> PyResult<()> {
@@ -420,7 +431,7 @@ impl Shared {
             if state.step((!self.has_thread).then_some(BACKLOGS_APART)).is_err() {
                 return;
             }
-            self.may_have_logged.store(true, Relaxed);
+            self.review_log(state);
             // This thread keeps the due times itself.
             if state.has_news() {
                 state.ring();

@@ -4,6 +4,7 @@ import asyncio
 import gc
 import logging
 import os
+import threading
 import weakref
 from concurrent.futures import ThreadPoolExecutor
 
@@ -36,8 +37,24 @@ def test_dropped_async_engines_close_while_their_loop_lives(on_thread: bool) -> 
         if on_thread:
             await asyncio.to_thread(engines.clear)
         engines.clear()
-        await asyncio.sleep(0.01)
-        assert not any(each() for each in watched) and len(os.listdir("/dev/fd")) <= before
+        await asyncio.to_thread(
+            eventually, lambda: not any(each() for each in watched) and len(os.listdir("/dev/fd")) <= before
+        )
+
+    asyncio.run(scene())
+
+
+def test_the_loop_runs_while_a_dropped_engine_delivers_its_backlog() -> None:
+    async def scene() -> None:
+        async with w.AsyncEngine(thread=True, inbox_records_max=1) as server:
+            client, taken = w.AsyncEngine(), 0
+            client.connect("orders", server.serve("orders", ANY))
+            for _ in range(50):
+                await client.send("orders", bytes(65536), timeout=PATIENCE)
+            del client
+            while not isinstance(event := await anext(server), w.Lost):
+                taken += isinstance(event, w.Message)
+            assert taken == 50
 
     asyncio.run(scene())
 
@@ -91,4 +108,5 @@ def test_a_program_that_only_sends_gets_the_log(make: Make, caplog: pytest.LogCa
     caplog.clear()
     channel = "ticks" if call == "publish" else "orders"
     eventually(lambda: getattr(client, call)(channel, b"x") or "ready" in caplog.text)
+    assert all(record.thread != threading.get_ident() for record in caplog.records)
     server.close(0)

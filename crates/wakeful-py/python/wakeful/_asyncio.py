@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import weakref
 from collections import OrderedDict
+from contextlib import suppress
 from time import monotonic
 from typing import TYPE_CHECKING, Any, overload
 
@@ -46,11 +47,11 @@ class _Callbacks:
         self.awaited: set[asyncio.Future[Any]] = set()
 
     def turn(self) -> None:
-        if engine := self._engine():
+        if (engine := self._engine()) is not None:
             engine._turn()
 
     def on_timer(self) -> None:
-        if engine := self._engine():
+        if (engine := self._engine()) is not None:
             engine._timer = None
             engine._turn()
 
@@ -83,8 +84,8 @@ class AsyncEngine(BaseEngine):
         # The loop must forget the descriptors before they close, and only its own thread may tell it.
         if self._bell < 0 or self._is_forked or self._loop.is_closed():
             return
-        if self._loop.is_running() and asyncio._get_running_loop() is not self._loop:
-            self._loop.call_soon_threadsafe(self._leave_loop)
+        if self._loop.is_running():
+            self._loop.call_soon_threadsafe(self._close_aside)
         else:
             self._leave_loop()
 
@@ -169,6 +170,12 @@ class AsyncEngine(BaseEngine):
     async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
         # Ctrl-C cancels the main task.
         await self.close(0 if isinstance(error, KeyboardInterrupt | asyncio.CancelledError) else None)
+
+    def _close_aside(self) -> None:
+        self._leave_loop()
+        # Without an executor, the engine closes as it is freed.
+        with suppress(RuntimeError):
+            self._loop.run_in_executor(None, self._close, None)
 
     def _leave_loop(self) -> None:
         self._watch(False)

@@ -1,6 +1,7 @@
 """Hands the engine's lines to `logging`."""
 
 import logging
+import threading
 from contextlib import suppress
 
 from .errors import ClosedError
@@ -20,3 +21,10 @@ def emit(lines: list[tuple[str, int, str]]) -> None:
         # A handler may send through the engine whose close has written the line.
         with suppress(ClosedError):
             logging.getLogger(name).log(level, text)
+
+
+def emit_aside(lines: list[tuple[str, int, str]]) -> None:
+    try:
+        threading.Thread(target=emit, args=[lines], name="wakeful-log").start()
+    except RuntimeError:
+        emit(lines)
