@@ -35,7 +35,9 @@ fn a_newcomer_among_clients_that_were_busy_once_gets_a_whole_window_at_once() {
         let mut ends = once_busy(way);
         for _ in 0..2 {
             pass(&mut ends, ms(50));
-            ends[0].turn();
+            // Under a strict budget, the search for idle senders can take several turns.
+            let End { engine, host, now, .. } = &mut ends[0];
+            while engine.turn_at(*now, host).work_left {}
         }
         run(&mut ends, |ends| free(&ends[0]) == BUDGET);
         let before = ends[0].host.messages;
