@@ -78,7 +78,9 @@ def test_a_task_that_nobody_holds_keeps_the_engine_on_which_it_waits() -> None:
     asyncio.run(scene())
 
 
-def test_every_close_returns_the_count_although_a_handler_of_logging_sends(make: Make) -> None:
+def test_every_close_returns_the_count_although_a_handler_of_logging_sends(
+    make: Make, capsys: pytest.CaptureFixture[str]
+) -> None:
     _server, client = pair(make, inbox_records_max=1)
 
     class Sending(logging.Handler):
@@ -95,6 +97,7 @@ def test_every_close_returns_the_count_although_a_handler_of_logging_sends(make:
             assert list(pool.map(client.close, [0.1, 0.1])) == [10, 10]
     finally:
         logger.removeHandler(handler)
+    assert "never confirmed: 10" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("call", ["publish", "send"])

@@ -2,7 +2,6 @@
 
 import logging
 import threading
-from contextlib import suppress
 
 from .errors import ClosedError
 
@@ -18,9 +17,12 @@ def least_level() -> int:
 
 def emit(lines: list[tuple[str, int, str]]) -> None:
     for name, level, text in lines:
-        # A handler may send through the engine whose close has written the line.
-        with suppress(ClosedError):
+        try:
             logging.getLogger(name).log(level, text)
+        except ClosedError:
+            # A handler has sent through the engine whose close wrote the line, which may be the only sign of a loss.
+            if logging.lastResort and level >= logging.lastResort.level:
+                logging.lastResort.handle(logging.makeLogRecord({"name": name, "levelno": level, "msg": text}))
 
 
 def emit_aside(lines: list[tuple[str, int, str]]) -> None:
