@@ -27,8 +27,15 @@ fn a_caller_that_reconnects_gets_no_error_for_its_earlier_request() {
 
 #[test]
 fn the_backlog_of_a_sender_that_binds_outlasts_the_only_server() {
-    let ((mut server, at), place, sender) = (kit::Node::server("first"), vacant(), plain(zmq::PUSH));
-    sender.bind(&place).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    for place in [vacant(), format!("ipc://{}/plain", folder.path().display())] {
+        restart_under_a_backlog(&place);
+    }
+}
+
+fn restart_under_a_backlog(place: &str) {
+    let ((mut server, at), sender) = (kit::Node::server("first"), plain(zmq::PUSH));
+    sender.bind(place).unwrap();
     let mut bridge = Node::start(&format!("bridge --from push --plain-connect {place} --channel orders --connect {at}"));
     kit::until(&mut [&mut server], "the bridge", |_| sender.poll(zmq::POLLOUT, 0) == Ok(1));
     let mut sent = 0;

@@ -88,8 +88,8 @@ impl Forwarder {
     /// Returns whether a link ends once its requests are answered. A sender that binds must give its work to others while the
     /// bridge has no server. But it would drop its backlog of messages, and passes over a full connection anyway.
     pub fn is_leaving(&self, link: &Link<Caller>) -> bool {
-        let has_backlog = self.takes_messages() && link.has_unread();
-        self.is_draining || !self.has_route && link.dial.is_some() && !has_backlog
+        let has_backlog = || self.takes_messages() && link.may_have_backlog();
+        self.is_draining || !self.has_route && link.dial.is_some() && !has_backlog()
     }
 
     pub fn serve(&mut self, link: &mut Link<Caller>, outbox: &mut Outbox<'_>, now: Instant) {

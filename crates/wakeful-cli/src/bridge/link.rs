@@ -13,6 +13,7 @@ use smallvec::SmallVec;
 use socket2::Socket;
 use wakeful::internal::handshake::{self, Awaited, Failure, Handshake};
 
+use super::LAST_RECORDS;
 use super::zmtp::{self, Command, Decoded, Decoder, Fault, GREETING_BYTES, Mechanism, SocketType};
 
 const READ_BYTES: usize = 64 << 10;
@@ -21,6 +22,8 @@ const MESSAGE_BYTES_MAX: u32 = 1 << 30;
 /// While this much output waits, the peer is slow.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(20);
+/// What a byte takes on a slow network, of 100 kB/s.
+const BYTE_TIME: Duration = Duration::from_micros(10);
 const MISMATCH: &str = "a plain peer has another type than --from or --to names, or wants CURVE or PLAIN";
 const OLD: &str = "a plain peer speaks ZMTP 2 or another protocol; the bridge needs ZMTP 3, as in libzmq 4";
 const UNKNOWN: &str =
@@ -106,6 +109,8 @@ pub struct Link<T> {
     /// How many bytes were read in all. And that count and the time after each read that has brought waiting input.
     position: u64,
     arrivals: VecDeque<(u64, Instant)>,
+    /// Until when a slow network would be busy with the recent input.
+    busy_until: Instant,
     /// How many whole messages the last search has found behind the first.
     behind: usize,
 
@@ -151,6 +156,7 @@ impl<T: State> Link<T> {
             time_to_live: None,
             position: 0,
             arrivals: VecDeque::new(),
+            busy_until: Instant::now(),
             behind: 0,
             begun: Instant::now(),
             input: Vec::new(),
@@ -190,8 +196,9 @@ impl<T: State> Link<T> {
         self.stage == Stage::Ended
     }
 
-    pub fn has_unread(&self) -> bool {
-        self.is_readable
+    /// Returns whether the peer may have messages queued: the bridge holds it back, or it is so fast that the network may.
+    pub fn may_have_backlog(&self) -> bool {
+        self.is_readable || Instant::now() < self.busy_until
     }
 
     /// Returns whether all that the peer has sent so far is taken.
@@ -308,7 +315,10 @@ impl<T: State> Link<T> {
                     self.arrivals.clear();
                 }
                 self.position += bytes as u64;
-                self.arrivals.push_back((self.position, Instant::now()));
+                let now = Instant::now();
+                self.arrivals.push_back((self.position, now));
+                self.busy_until =
+                    (self.busy_until.max(now) + BYTE_TIME * bytes as u32).min(now + LAST_RECORDS);
             }
             Err(Errno::AGAIN) => self.is_readable = false,
             Err(Errno::INTR) => {}

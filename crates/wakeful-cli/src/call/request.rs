@@ -177,6 +177,7 @@ fn send(
         if !open.has_room() {
             return None;
         }
+        let look_up_time = std::mem::take(&mut caller.look_up_time);
         let parts = match records.peek() {
             Ok(Next::Record(parts)) => parts,
             Ok(Next::Later) => return None,
@@ -184,7 +185,7 @@ fn send(
             Err(error) => return Some(Err(error)),
         };
         let now = Instant::now();
-        let timeout = open.flags.dial.timeout().saturating_sub(std::mem::take(&mut caller.look_up_time));
+        let timeout = open.flags.dial.timeout().saturating_sub(look_up_time);
         let left = deadline.get_or_insert(now + timeout).saturating_duration_since(now);
         match caller.route.request(&mut outbox, &parts, left.max(Duration::from_millis(1))) {
             Ok(request) => {
