@@ -13,7 +13,6 @@ use smallvec::SmallVec;
 use socket2::Socket;
 use wakeful::internal::handshake::{self, Awaited, Failure, Handshake};
 
-use super::LAST_RECORDS;
 use super::zmtp::{self, Command, Decoded, Decoder, Fault, GREETING_BYTES, Mechanism, SocketType};
 
 const READ_BYTES: usize = 64 << 10;
@@ -24,6 +23,8 @@ const OUTPUT_BYTES_MAX: usize = 256 << 10;
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(20);
 /// What a byte takes on a slow network, of 100 kB/s.
 const BYTE_TIME: Duration = Duration::from_micros(10);
+/// A round trip or a retransmission must not look like the end of a backlog.
+const BUSY_TIME_MAX: Duration = Duration::from_secs(2);
 const MISMATCH: &str = "a plain peer has another type than --from or --to names, or wants CURVE or PLAIN";
 const OLD: &str = "a plain peer speaks ZMTP 2 or another protocol; the bridge needs ZMTP 3, as in libzmq 4";
 const UNKNOWN: &str =
@@ -198,7 +199,8 @@ impl<T: State> Link<T> {
 
     /// Returns whether the peer may have messages queued: the bridge holds it back, or it is so fast that the network may.
     pub fn may_have_backlog(&self) -> bool {
-        self.is_readable || Instant::now() < self.busy_until
+        let is_held_back = self.is_readable && self.input.len() - self.taken >= READ_AHEAD_BYTES_MAX / 2;
+        is_held_back || Instant::now() < self.busy_until
     }
 
     /// Returns whether all that the peer has sent so far is taken.
@@ -318,7 +320,7 @@ impl<T: State> Link<T> {
                 let now = Instant::now();
                 self.arrivals.push_back((self.position, now));
                 self.busy_until =
-                    (self.busy_until.max(now) + BYTE_TIME * bytes as u32).min(now + LAST_RECORDS);
+                    (self.busy_until.max(now) + BYTE_TIME * bytes as u32).min(now + BUSY_TIME_MAX);
             }
             Err(Errno::AGAIN) => self.is_readable = false,
             Err(Errno::INTR) => {}
