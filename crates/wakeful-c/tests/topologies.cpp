@@ -515,8 +515,9 @@ TEST(a_target_names_one_server) {
 }
 
 TEST(a_session_has_a_round_trip_after_its_first_pong) {
-    Sessions p;
-    p.until([&] { return p.near.round_trip(p.dialled) > 0s; });
+    Pair p(registration(WAKEFUL_SESSION_LISTENER, "players"), registration(WAKEFUL_SESSION_DIALLER, "players"));
+    const uint64_t dialled = p.next(p.near, WAKEFUL_EVENT_SESSION_OPENED).peer;
+    p.until([&] { return p.near.round_trip(dialled) > 0s; });
     uint64_t time = 0;
-    FAILS(wakeful_session_round_trip(p.far.get(), p.dialled, &time), GONE, "session");
+    FAILS(wakeful_session_round_trip(p.far.get(), dialled, &time), GONE, "session");
 }
