@@ -114,6 +114,8 @@ impl<'a> Walk<'a> {
     ) -> (u32, u64, bool) {
         let all = self.pack.get(self.at..).unwrap_or_default();
         let (mut rest, mut allowed, least) = (all, most.0, (all.len() as u64).saturating_sub(most.1));
+        // No record is so short, and the compiler can then drop its own check.
+        let least = least.max(pack::packed_bytes(0, 1) as u64);
         while allowed > 0 && rest.len() as u64 > least {
             let Some((Packed { head, lengths, parts, .. }, next)) = pack::cut_single(rest, head_length)
             else {

@@ -54,10 +54,10 @@ fn join(sending: &mut Sending, connection: &mut Connection, record: &Record<'_>,
         return false;
     }
     let Some(open) = connection.queue.join(packed) else { return false };
-    pack::put_record(open, record, parts);
-    egress::flush_soon(sending, connection);
     connection.sent.count(bytes);
     connection.ledger.accept(record);
+    pack::put_record(open, record, parts);
+    egress::flush_soon(sending, connection);
     true
 }
 

@@ -66,7 +66,8 @@ fn pass(
 /// Lists a connection for the next flush of all open queues.
 #[inline(always)]
 pub(crate) fn flush_soon(sending: &mut Sending, connection: &mut Connection) {
-    if !std::mem::replace(&mut connection.listed.open, true) {
+    if !connection.listed.open {
+        connection.listed.open = true;
         sending.open.push(connection.id.index());
     }
 }
