@@ -307,7 +307,7 @@ impl EngineBuilder {
     /// Sets whether TCP retransmits at least every 2 s, so that a short outage of the network costs no connection. Default true.
     /// It applies to the direct transport and to sessions, on Linux 6.15 or later.
     ///
-    /// A publisher then drops a vanished subscriber after about 30 s, and not after 15 minutes. A session that may be
+    /// A publisher then drops a subscriber that vanishes while it reads after about 30 s, and not after 15 minutes. A session that may be
     /// silent for longer than 15 s gets a higher cap. Turn it off on links whose round trip exceeds 2 s, where it causes needless
     /// retransmissions.
     pub fn cap_retransmission(mut self, is_capped: bool) -> Self {
