@@ -37,13 +37,13 @@ impl Assembly {
 
     fn make_room(&mut self, piece: usize, pool: &mut Pool) -> Option<()> {
         let (length, capacity) = (self.bytes.len(), self.bytes.capacity());
-        let (needed, whole) = (length + piece, length + self.missing);
+        let (needed, whole) = (length + piece, length.saturating_add(self.missing));
         if capacity >= whole || needed <= capacity / 2 {
             return Some(());
         }
         // The sizes are the whole, a quarter of it, and so on. So the last move is as short as it can be.
         let mut size = whole;
-        while size / 4 >= 2 * needed {
+        while size / 8 >= needed {
             size /= 4;
         }
         if length <= MOVED_AT_ONCE_MAX && self.larger.capacity() == 0 {
@@ -76,6 +76,15 @@ mod tests {
     use super::{Assembly, MOVED_AT_ONCE_MAX};
     use crate::collections::pool::Pool;
     use crate::model::with_seeds;
+
+    /// On 32 bits, a peer can announce that much.
+    #[test]
+    fn the_largest_announced_size_reserves_little() {
+        let mut pool = Pool::default();
+        let mut assembly = Assembly::begin(b"head", usize::MAX, false, &mut pool);
+        assert!(assembly.add(&[7; 1000], &mut pool) && !assembly.is_complete());
+        assert!((1004..8 * 1004).contains(&assembly.bytes.capacity()));
+    }
 
     #[test]
     fn a_record_stays_whole_and_each_piece_moves_and_reserves_only_a_multiple_of_what_has_come() {

@@ -105,7 +105,7 @@ impl SendQueue {
 
     fn limit_packs(&mut self, bytes_max: u32) {
         let most = if self.credit.is_some() { PACKED_BYTES_MAX } else { SMALL_BYTES_MAX };
-        let end = (bytes_max as usize + 1).saturating_sub(FIRST_AT);
+        let end = (bytes_max as usize).saturating_sub(FIRST_AT - 1);
         (self.pack_bytes_max, self.packed_end, self.small_end) =
             (bytes_max, end.min(most + 1), end.min(SMALL_BYTES_MAX + 1));
     }
