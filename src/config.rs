@@ -141,12 +141,11 @@ impl Config {
 
 /// How an engine moves the bytes of its ZeroMQ topologies. Both transports speak the same wire, so each end chooses for
 /// itself. [`EngineBuilder::transport`](crate::EngineBuilder::transport) sets it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Transport {
     /// The library libzmq, with two threads of its own. They go on connecting, writing and reading while the host does
-    /// not turn. Only this transport can use keys.
-    #[default]
+    /// not turn. Only this transport can use keys. Windows lacks it, and so does a build with `--cfg wakeful_no_libzmq`.
     Libzmq,
     /// The engine's own sockets, without a thread. It is faster, needs less memory, and can close an accepted
     /// connection. Bytes move only in turns and calls. Only this transport can use TLS.

@@ -3,6 +3,7 @@
 mod builder;
 mod calls;
 
+#[cfg(unix)]
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::time::{Duration, Instant};
 use std::{fmt, process};
@@ -79,6 +80,9 @@ impl Engine {
     fn start(config: Config, tuning: Tuning) -> Result<Self, StartError> {
         config.check()?;
         tuning.check()?;
+        if let Some(what) = crate::io::unavailable_setting(&tuning) {
+            return Err(StartError::Unavailable { what });
+        }
         if let (Transport::Libzmq, Some(setting)) = (tuning.transport, tuning.network.needing_direct()) {
             return Err(StartError::NeedsDirect { setting });
         }
@@ -629,6 +633,7 @@ impl fmt::Debug for Engine {
     }
 }
 
+#[cfg(unix)]
 impl AsFd for Engine {
     /// Returns the engine's file descriptor, for the host's own poller. It is readable when input has arrived,
     /// when work is left, or when a call between turns has made a turn due. For turns that are due by time,
@@ -637,14 +642,15 @@ impl AsFd for Engine {
     /// The descriptor may also be readable although no turn is due. It stays readable until the next turn or
     /// wait. It works level-triggered and edge-triggered, and stays the same for the life of the engine.
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.core.io.watched().as_fd()
+        self.core.io.watched_fd()
     }
 }
 
+#[cfg(unix)]
 impl AsRawFd for Engine {
     /// Returns the number of the descriptor that [`Engine::as_fd`] returns.
     fn as_raw_fd(&self) -> RawFd {
-        self.core.io.watched().as_raw_fd()
+        self.as_fd().as_raw_fd()
     }
 }
 

@@ -29,6 +29,13 @@ pub enum StartError {
         /// The name of the method of [`EngineBuilder`](crate::EngineBuilder).
         setting: &'static str,
     },
+    /// This build or this platform lacks what a setting asks for.
+    #[error("{what} is not available in this build")]
+    #[non_exhaustive]
+    Unavailable {
+        /// `"libzmq"`, or `"dscp"` on Windows.
+        what: &'static str,
+    },
 }
 
 /// The reason why a registration, or a change of a registration, was refused. Nothing was changed.

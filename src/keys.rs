@@ -70,8 +70,8 @@ pub enum KeyError {
         /// The position of the character, from 1.
         at: usize,
     },
-    /// The linked ZeroMQ has no CURVE.
-    #[error("the linked ZeroMQ has no CURVE")]
+    /// The linked ZeroMQ has no CURVE, or the build has no libzmq.
+    #[error("the linked ZeroMQ has no CURVE, or none is linked")]
     NoCurve,
     /// Five characters encode a value that does not fit in four bytes.
     #[error("characters {at} to {} of the key encode more than four bytes can hold", at + 4)]
@@ -93,6 +93,7 @@ impl PublicKey {
     }
 
     /// Returns the key as Z85 characters.
+    #[cfg_attr(any(windows, wakeful_no_libzmq), allow(dead_code))]
     pub(crate) fn to_z85(self) -> [u8; KEY_CHARS] {
         encode(&self.0)
     }

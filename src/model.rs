@@ -18,6 +18,11 @@ pub(crate) fn with_seeds(seeds: u64, scene: impl Fn(&mut Dice, u64)) {
     }
 }
 
+/// Returns how many cases a costly property gets: all in CI, and otherwise an eighth. `PROPTEST_CASES` overrides that.
+pub(crate) fn cases(all: u32) -> u32 {
+    if std::env::var_os("CI").is_some() { all } else { all / 8 }
+}
+
 impl Dice {
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         self.0.next() as usize % bound
@@ -66,8 +71,6 @@ pub(crate) struct Pipe {
     /// How many of the last bytes have not arrived yet.
     pub(crate) under_way: usize,
     pub(crate) is_closed: bool,
-    /// Whether the reader has asked for the end.
-    pub(crate) is_ended: bool,
 }
 
 impl Pipe {
@@ -119,10 +122,6 @@ impl Wire for Memory {
     fn peek(&mut self) -> Option<usize> {
         let input = self.input();
         (!input.is_closed || !input.bytes.is_empty()).then_some(input.arrived().min(1))
-    }
-
-    fn end_reading(&self) {
-        self.input().is_ended = true;
     }
 }
 

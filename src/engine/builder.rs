@@ -35,7 +35,7 @@ impl EngineBuilder {
     }
 
     /// Sets the transport of all servers, clients, mesh nodes, publishers and subscribers. Default
-    /// [`Transport::Libzmq`]. The calls, the events and the wire are the same on both.
+    /// [`Transport::Libzmq`], if the build has it. The calls, the events and the wire are the same on both.
     pub fn transport(mut self, transport: Transport) -> Self {
         self.tuning.transport = transport;
         self
@@ -348,8 +348,8 @@ impl EngineBuilder {
     ///
     /// # Errors
     ///
-    /// [`StartError::Config`] for a setting outside its bounds, [`StartError::NeedsDirect`] for one that libzmq lacks, and
-    /// [`StartError::Io`] where the system refuses a poller.
+    /// [`StartError::Config`] for a setting outside its bounds, [`StartError::NeedsDirect`] for one that libzmq lacks,
+    /// [`StartError::Unavailable`] for one that this build lacks, and [`StartError::Io`] where the system refuses a poller.
     pub fn build(self) -> Result<Engine, StartError> {
         Engine::start(self.config, self.tuning)
     }

@@ -42,21 +42,6 @@ pub enum IoError {
     Unnamed,
 }
 
-impl From<zmq::Error> for IoError {
-    fn from(error: zmq::Error) -> Self {
-        match error {
-            zmq::Error::EADDRINUSE => Self::AddressInUse,
-            zmq::Error::EADDRNOTAVAIL | zmq::Error::ENODEV => Self::AddressUnavailable,
-            zmq::Error::EACCES => Self::PermissionDenied,
-            zmq::Error::ENOENT => Self::NoSuchPath,
-            zmq::Error::EMFILE => Self::TooManySockets,
-            zmq::Error::ENOMEM | zmq::Error::ENOBUFS => Self::OutOfMemory,
-            zmq::Error::EPROTONOSUPPORT | zmq::Error::ENOTSUP => Self::Unsupported,
-            other => Self::System { errno: other.to_raw() },
-        }
-    }
-}
-
 impl From<io::Error> for IoError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
@@ -84,12 +69,4 @@ pub(crate) enum SendRefused {
     /// The socket is closed.
     #[error("the socket is closed")]
     NoSocket,
-}
-
-impl From<zmq::Error> for SendRefused {
-    fn from(error: zmq::Error) -> Self {
-        // EAGAIN means a full pipe. Any other error means that the routing id is unknown or the socket can no
-        // longer send.
-        if error == zmq::Error::EAGAIN { Self::WouldBlock } else { Self::NoRoute }
-    }
 }

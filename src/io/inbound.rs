@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use super::anchor::{Anchor, FRAME_BYTES_MIN};
-use super::calls::retry;
+use super::frame::Frame;
 use super::framed::Framed;
 use super::parts::{Frames, Parts};
 use crate::collections::pool::Pool;
@@ -28,7 +28,7 @@ pub(crate) struct Inbound {
     /// The record's frames: the routing id if a ROUTER received it, then the head, then the parts. After them
     /// come messages of earlier records. They are kept because receiving into a used message costs less than
     /// freeing it first.
-    messages: Vec<zmq::Message>,
+    messages: Vec<Frame>,
     /// How many of these messages belong to the record.
     len: usize,
     routed: bool,
@@ -408,8 +408,8 @@ impl Inbound {
         self.clear();
         self.begin(false);
         self.framed = None;
-        self.messages.push(zmq::Message::from(head));
-        self.messages.extend(parts.iter().map(|part| zmq::Message::from(*part)));
+        self.messages.push(Frame::from(head));
+        self.messages.extend(parts.iter().map(|part| Frame::from(*part)));
         self.len = self.messages.len();
     }
 
@@ -432,25 +432,30 @@ impl Inbound {
         self.messages[self.len..].iter().map(|message| message.len()).sum()
     }
 
-    /// Receives the next record of `socket`. `is_in_excess` tells whether the last receive ended inside a
+    /// Receives the next record of a socket of libzmq, frame by frame. `is_in_excess` tells whether the last receive ended inside a
     /// record with too many frames. On return, `is_in_excess` tells whether this receive ended inside such a
     /// record.
     #[inline]
-    pub(super) fn fill(&mut self, socket: &zmq::Socket, routed: bool, is_in_excess: &mut bool) -> Reading {
+    pub(super) fn fill(
+        &mut self,
+        receive: impl Fn(&mut Frame) -> bool + Copy,
+        routed: bool,
+        is_in_excess: &mut bool,
+    ) -> Reading {
         self.begin(routed);
         if *is_in_excess {
-            *is_in_excess = self.pass_over(socket);
+            *is_in_excess = self.pass_over(receive);
             return Reading::PassedOver;
         }
         // ZeroMQ delivers a record whole. So once the first frame is there, no other frame is missing.
         if routed {
-            if self.read(socket).is_none() {
+            if self.read(receive).is_none() {
                 return self.nothing();
             }
             self.len = 1;
         }
         let len_max = self.len + FRAMES_MAX;
-        while let Some(frame) = self.read(socket) {
+        while let Some(frame) = self.read(receive) {
             let more = frame.get_more();
             self.len += 1;
             if !more {
@@ -458,7 +463,7 @@ impl Inbound {
             }
             if self.len == len_max {
                 self.truncated = true;
-                *is_in_excess = self.pass_over(socket);
+                *is_in_excess = self.pass_over(receive);
                 return Reading::Record;
             }
         }
@@ -473,19 +478,18 @@ impl Inbound {
 
     /// Discards excess frames of a record. Returns whether more frames of that record follow.
     #[cold]
-    fn pass_over(&mut self, socket: &zmq::Socket) -> bool {
-        (0..PASSED_OVER_MAX).all(|_| self.read(socket).is_some_and(zmq::Message::get_more))
+    fn pass_over(&mut self, receive: impl Fn(&mut Frame) -> bool + Copy) -> bool {
+        (0..PASSED_OVER_MAX).all(|_| self.read(receive).is_some_and(Frame::get_more))
     }
 
     /// Receives the next frame, if there is one.
     #[inline]
-    fn read(&mut self, socket: &zmq::Socket) -> Option<&zmq::Message> {
+    fn read(&mut self, receive: impl Fn(&mut Frame) -> bool + Copy) -> Option<&Frame> {
         if self.len == self.messages.len() {
-            self.messages.push(zmq::Message::new());
+            self.messages.push(Frame::new());
         }
         let frame = &mut self.messages[self.len];
-        retry(|| socket.recv(frame, zmq::DONTWAIT)).ok()?;
-        Some(frame)
+        receive(frame).then_some(frame)
     }
 
     #[inline]

@@ -14,18 +14,29 @@
 //!   input or other work is left, the caller uses [`Io::wake`] to make the file descriptor readable.
 //!   [`Io::poll`] checks before it sleeps.
 
+#![cfg_attr(
+    any(windows, wakeful_no_libzmq),
+    allow(dead_code, reason = "some shared code serves only libzmq")
+)]
+
 mod acceptor;
 mod anchor;
-mod calls;
+mod available;
 pub(crate) mod direct;
 mod error;
+mod frame;
 mod framed;
 mod inbound;
+#[cfg_attr(windows, path = "ipc/absent.rs")]
 mod ipc;
+#[cfg_attr(any(windows, wakeful_no_libzmq), path = "libzmq/absent.rs")]
 mod libzmq;
 mod network;
 mod newcomers;
 mod parts;
+#[cfg_attr(unix, path = "platform/unix.rs")]
+#[cfg_attr(windows, path = "platform/windows.rs")]
+mod platform;
 mod poller;
 mod records;
 mod shared;
@@ -37,6 +48,7 @@ pub(crate) mod tcp;
 mod transport;
 
 pub(crate) use self::acceptor::{Owner, REST, TlsStep};
+pub(crate) use self::available::{is_unavailable_endpoint, unavailable_setting};
 pub use self::error::IoError;
 pub(crate) use self::error::SendRefused;
 pub(crate) use self::inbound::{Inbound, Reading, Received, Rest, Walk};

@@ -12,8 +12,10 @@ use super::system;
 use crate::config::Network;
 
 /// The most connections that may wait to be accepted, unless the system allows fewer. After a restart, all peers of
-/// a process reconnect at once, and they wait here for the host's next turn.
-const BACKLOG: i32 = 4096;
+/// a process reconnect at once, and they wait here for the host's next turn. Windows takes more than 200 only as a negative number.
+const BACKLOG: i32 = if cfg!(windows) { -4096 } else { 4096 };
+/// On Windows, `SO_REUSEADDR` would let a second server take the port, and TIME_WAIT blocks none.
+const REUSES_ADDRESS: bool = cfg!(unix);
 
 /// The bounds of a cap on TCP's retransmission time-out. With a cap of 1 s, links with a round trip of 3 s fail. The upper
 /// bound is the default of Linux.
@@ -23,19 +25,20 @@ const CAP_MAX: Duration = Duration::from_secs(120);
 pub(super) const RETRANSMISSION_TIME: Duration = Duration::from_secs(924);
 
 pub(super) fn listen(at: SocketAddr, network: &Network) -> io::Result<TcpListener> {
-    let listener = if at.is_ipv6() { for_both_versions(at) } else { TcpListener::bind(at) }?;
+    // mio listens with a short backlog, and Windows keeps the first one.
+    let listener = if at.is_ipv6() || cfg!(windows) { bind(at) } else { TcpListener::bind(at) }?;
     // Accepted sockets inherit the class.
     set_class(&SockRef::from(&listener), at, network)?;
     SockRef::from(&listener).listen(BACKLOG)?;
     Ok(listener)
 }
 
-/// Binds an address of IPv6. As in libzmq, its wildcard takes clients of IPv4, too, whatever the system's default is.
-fn for_both_versions(at: SocketAddr) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::IPV6, Type::STREAM, None)?;
+/// As in libzmq, the wildcard of IPv6 takes clients of IPv4, too, whatever the system's default is.
+fn bind(at: SocketAddr) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(at), Type::STREAM, None)?;
     // Some systems have no such sockets.
     let _ = socket.set_only_v6(false);
-    socket.set_reuse_address(true)?;
+    socket.set_reuse_address(REUSES_ADDRESS)?;
     socket.set_nonblocking(true)?;
     socket.bind(&at.into())?;
     Ok(TcpListener::from_std(socket.into()))
@@ -59,7 +62,7 @@ pub(super) fn connect(to: SocketAddr, network: &Network) -> io::Result<Option<Tc
     };
     // The system may have given this socket the port of a local server that is down. That server must be able to
     // bind it all the same, also while this socket is in TIME_WAIT.
-    Ok(stream.inspect(|stream| _ = SockRef::from(stream).set_reuse_address(true)))
+    Ok(stream.inspect(|stream| _ = SockRef::from(stream).set_reuse_address(REUSES_ADDRESS)))
 }
 
 /// Returns the address to bind. A link-local one gets the interface of the peer's.
@@ -78,7 +81,11 @@ fn set_class(socket: &SockRef<'_>, address: SocketAddr, network: &Network) -> io
     let Some(class) = network.dscp.map(|dscp| u32::from(dscp) << 2) else { return Ok(()) };
     // On Linux, a listener of IPv6 uses this for its clients of IPv4. Other systems refuse it there.
     let for_ipv4 = socket.set_tos_v4(class);
-    if address.is_ipv6() { socket.set_tclass_v6(class) } else { for_ipv4 }
+    match address {
+        #[cfg(unix)]
+        SocketAddr::V6(_) => socket.set_tclass_v6(class),
+        _ => for_ipv4,
+    }
 }
 
 /// Lets TCP probe an idle connection. The engine bases no decision on that, so a refusal does not matter.

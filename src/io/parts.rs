@@ -7,6 +7,7 @@ use std::slice;
 
 use smallvec::SmallVec;
 
+use super::frame::Frame;
 use crate::wire::{pack, zmtp};
 
 /// The payload parts of a received record. They are borrowed, not copied, and have no alignment.
@@ -22,7 +23,7 @@ pub struct Parts<'a> {
 #[derive(Clone, Copy)]
 pub(super) enum Frames<'a> {
     /// Each part is a separate frame.
-    Own(&'a [zmq::Message]),
+    Own(&'a [Frame]),
     /// The parts lie one after the other in a pack. Each length takes four bytes.
     Packed { lengths: &'a [u8], parts: &'a [u8] },
     /// The parts lie as they came over the wire, each behind its ZMTP header.
@@ -133,7 +134,7 @@ pub struct PartsIter<'a>(Cursor<'a>);
 
 #[derive(Debug, Clone)]
 enum Cursor<'a> {
-    Own(slice::Iter<'a, zmq::Message>),
+    Own(slice::Iter<'a, Frame>),
     Packed { lengths: &'a [u8], parts: &'a [u8] },
     Encoded { frames: &'a [u8], count: u8 },
 }

@@ -2,14 +2,12 @@
 //! token stands for.
 
 use std::io::ErrorKind;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mio::event::Event;
 use mio::{Registry, Token};
-use smallvec::SmallVec;
 
 use super::error::IoError;
 use crate::logs::{self, About, Level, anonymous};
@@ -204,38 +202,14 @@ impl Poller {
     pub(super) fn abandon(&mut self) {
         self.is_abandoned = true;
     }
-}
 
-impl AsRawFd for Poller {
-    fn as_raw_fd(&self) -> RawFd {
-        self.poll.as_raw_fd()
-    }
-}
-
-/// Returns whether the process can open `count` more file descriptors. Opens and closes that many to find out.
-pub(super) fn has_descriptors(registry: &Registry, count: usize) -> bool {
-    let mut opened: SmallVec<[OwnedFd; 32]> = SmallVec::new();
-    for _ in 0..count {
-        match registry.as_fd().try_clone_to_owned() {
-            Ok(descriptor) => opened.push(descriptor),
-            Err(_) => return false,
+    /// Call this in a forked child. It inherits no kqueue, so these descriptors' numbers may belong to other files by now, and
+    /// must be neither used nor closed.
+    pub(super) fn forget_kqueue(&mut self) {
+        if cfg!(target_vendor = "apple") {
+            self.signal.is_raised.store(true, Ordering::Release);
+            std::mem::forget(Arc::clone(&self.signal));
+            std::mem::forget(mio::Poll::new().map(|own| std::mem::replace(&mut self.poll, own)));
         }
     }
-    true
-}
-
-/// Makes the kernel's table of file descriptors take `count` more. In a process with threads, the call that makes it grow
-/// sleeps for some milliseconds.
-///
-/// The last 128 that the process may have stay free, because its other threads may open files meanwhile.
-pub(super) fn reserve_descriptors(registry: &Registry, count: usize) {
-    let end = descriptors_max().unwrap_or(RawFd::MAX) - 128;
-    let copy = |_| registry.as_fd().try_clone_to_owned().ok().filter(|copy| copy.as_raw_fd() < end);
-    drop((0..count).map_while(copy).collect::<Vec<_>>());
-}
-
-/// Returns the process's limit of open files, if Linux shows it. `getrlimit` would need `unsafe`.
-fn descriptors_max() -> Option<RawFd> {
-    let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
-    limits.split_once("Max open files")?.1.split_whitespace().next()?.parse().ok()
 }

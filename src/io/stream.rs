@@ -7,15 +7,16 @@
 use std::io::{self, ErrorKind, IoSlice, Read};
 use std::mem::MaybeUninit;
 use std::net::{Shutdown, SocketAddr};
-use std::os::unix::net::SocketAddr as UnixAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mio::event::Source;
-use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Registry, Token};
 use socket2::SockRef;
 
+use super::ipc::{self, UnixListener, UnixStream};
+use super::platform::{self, EXHAUSTED, Edges, NO_SIGNAL};
 use super::socket::{FULL_BYTES, KeepAlive};
 use super::{network, system};
 use crate::config::Network;
@@ -25,15 +26,7 @@ use crate::tls::{Layer, PeerCertificate, Side, Tls, TlsFailure, Wire};
 /// takes the memory only while bytes wait.
 const UNIX_BUFFER_BYTES: usize = 2 << 20;
 
-/// `MSG_NOSIGNAL`. Without it, a write to a closed connection kills a host that does not ignore `SIGPIPE`. On Apple's
-/// systems, mio sets an option of the socket instead.
-const NO_SIGNAL: i32 = if cfg!(any(target_os = "linux", target_os = "android")) { 0x4000 } else { 0 };
-
 const NO_MARK: u64 = u64::MAX;
-
-/// `ENOMEM`, `ENFILE`, `EMFILE` and `ENOBUFS`.
-const EXHAUSTED: [i32; 4] =
-    [12, 23, 24, if cfg!(any(target_os = "linux", target_os = "android")) { 105 } else { 55 }];
 
 #[derive(Debug)]
 pub(crate) enum ListeningSocket {
@@ -47,9 +40,19 @@ enum Family {
     Unix(UnixStream),
 }
 
+impl Family {
+    fn source(&mut self) -> &mut dyn Source {
+        match self {
+            Self::Tcp(stream) => stream,
+            Self::Unix(stream) => stream,
+        }
+    }
+}
+
 #[derive(Debug)]
 struct Socket {
     family: Family,
+    edges: Edges,
     /// How many bytes were read, and behind how many the socket seems empty.
     position: u64,
     mark: u64,
@@ -71,6 +74,7 @@ impl From<Family> for Stream {
     fn from(family: Family) -> Self {
         let socket = Socket {
             family,
+            edges: Edges::default(),
             position: 0,
             mark: NO_MARK,
             is_reset: false,
@@ -104,9 +108,8 @@ impl ListeningSocket {
         Ok((Self::Tcp(listener), bound))
     }
 
-    /// Listens at a path, or at an abstract name that begins with `@`.
     pub(super) fn at_path(path: &str) -> io::Result<Self> {
-        UnixListener::bind_addr(&unix_address(path)?).map(Self::Unix)
+        ipc::listen(path).map(Self::Unix)
     }
 
     pub(super) fn source(&mut self) -> &mut dyn Source {
@@ -139,15 +142,19 @@ impl Stream {
     }
 
     pub(super) fn to_path(path: &str) -> io::Result<Self> {
-        UnixStream::connect_addr(&unix_address(path)?).map(|stream| Family::Unix(stream).into())
+        ipc::connect(path).map(|stream| Family::Unix(stream).into())
     }
 
     /// Adds the socket to the poller, which reports input, and room for output if `wants_room`.
     pub(super) fn watch(&mut self, registry: &Registry, token: Token, wants_room: bool) -> io::Result<()> {
         if let Family::Tcp(stream) = &self.socket.family {
-            stream.set_nodelay(true)?;
+            // On macOS this fails if the connection was refused already, which the poller reports.
+            let _ = stream.set_nodelay(true);
         }
-        registry.register(self.source(), token, interest(wants_room))
+        #[cfg(target_vendor = "apple")]
+        let _ = self.socket.as_ref().set_nosigpipe(true);
+        registry.register(self.socket.family.source(), token, interest(wants_room))?;
+        self.socket.edges.registered(registry, token, interest(wants_room))
     }
 
     /// Changes whether the poller reports room for output.
@@ -157,14 +164,14 @@ impl Stream {
         token: Token,
         wants_room: bool,
     ) -> io::Result<()> {
-        registry.reregister(self.source(), token, interest(wants_room))
+        registry.reregister(self.socket.family.source(), token, interest(wants_room))?;
+        self.socket.edges.registered(registry, token, interest(wants_room))
     }
 
-    fn source(&mut self) -> &mut dyn Source {
-        match &mut self.socket.family {
-            Family::Tcp(stream) => stream,
-            Family::Unix(stream) => stream,
-        }
+    /// Notes a wake-up of the socket. The caller must pass on each one.
+    #[inline]
+    pub(crate) fn woken(&mut self, is_readable: bool, is_writable: bool) {
+        self.socket.edges.woken(is_readable, is_writable);
     }
 
     /// Turns on TCP keep-alive, or enlarges the buffer of a Unix socket.
@@ -204,7 +211,7 @@ impl Stream {
 
     /// A forked child can keep a closed socket alive, so it must leave the poller first.
     pub(super) fn close(mut self, registry: &Registry) {
-        let _ = registry.deregister(self.source());
+        let _ = registry.deregister(self.socket.family.source());
         self.cap_retransmission(None);
     }
 
@@ -216,7 +223,8 @@ impl Stream {
         if !matches!(stream.take_error(), Ok(None)) {
             return Some(false);
         }
-        stream.peer_addr().ok().map(|peer| stream.local_addr().is_ok_and(|own| own != peer))
+        let peer = stream.peer_addr().ok().filter(|_| !self.socket.edges.is_connecting());
+        peer.map(|peer| stream.local_addr().is_ok_and(|own| own != peer))
     }
 
     /// Returns how many bytes were read, which may be none. Returns `None` at the end of the input. A read that does
@@ -236,7 +244,9 @@ impl Stream {
         match &mut self.tls {
             #[cfg(test)]
             None if self.socket.memory.is_some() => self.socket.write_slices(&[IoSlice::new(bytes)]),
-            None => self.socket.transfer(|socket| socket.as_ref().send_with_flags(bytes, NO_SIGNAL)),
+            None => self.socket.transfer(Interest::WRITABLE, bytes.len(), |socket| {
+                socket.as_ref().send_with_flags(bytes, NO_SIGNAL)
+            }),
             Some(tls) => tls.write(&mut self.socket, &[IoSlice::new(bytes)]),
         }
     }
@@ -251,8 +261,8 @@ impl Stream {
 
     /// Does the same as [`Stream::read`] on a TCP socket without TLS, but leaves the bytes there.
     pub(crate) fn peek(&mut self, into: &mut [u8]) -> Option<usize> {
-        self.socket.transfer(|socket| match &socket.family {
-            Family::Tcp(stream) => stream.peek(into),
+        self.socket.transfer(Interest::READABLE, 1, |socket| match &socket.family {
+            Family::Tcp(stream) => platform::peek(stream, into),
             Family::Unix(_) => Ok(0),
         })
     }
@@ -422,18 +432,27 @@ impl Socket {
         }
     }
 
-    /// Reads or writes.
+    /// Reads or writes. If fewer than `wanted` bytes move, the socket is used up in that direction.
     #[inline]
-    fn transfer(&mut self, mut call: impl FnMut(&mut Self) -> io::Result<usize>) -> Option<usize> {
-        loop {
+    fn transfer(
+        &mut self,
+        direction: Interest,
+        wanted: usize,
+        mut call: impl FnMut(&mut Self) -> io::Result<usize>,
+    ) -> Option<usize> {
+        let moved = loop {
             match call(self) {
-                Ok(bytes) => return (bytes > 0).then_some(bytes),
+                Ok(bytes) => break (bytes > 0).then_some(bytes)?,
                 Err(error) => match self.note_error(error) {
                     ErrorKind::Interrupted => {}
-                    kind => return (kind == ErrorKind::WouldBlock).then_some(0),
+                    kind => break (kind == ErrorKind::WouldBlock).then_some(0)?,
                 },
             }
+        };
+        if moved < wanted {
+            self.edges.arm(self.family.source(), direction);
         }
+        Some(moved)
     }
 
     /// The system tells of a reset only once, so this notes it.
@@ -454,8 +473,8 @@ impl Wire for Socket {
         }
         let most = (self.mark - self.position).min(into.len() as u64) as usize;
         let into @ [_, ..] = &mut into[..most] else { return Some(0) };
-        let bytes = self.transfer(|socket| match &mut socket.family {
-            Family::Tcp(stream) => stream.read(into),
+        let bytes = self.transfer(Interest::READABLE, most, |socket| match &mut socket.family {
+            Family::Tcp(stream) => platform::read(stream, into),
             Family::Unix(stream) => stream.read(into),
         })?;
         self.position += bytes as u64;
@@ -467,7 +486,10 @@ impl Wire for Socket {
         if let Some(memory) = &mut self.memory {
             return memory.write_slices(slices);
         }
-        let written = self.transfer(|socket| socket.as_ref().send_vectored_with_flags(slices, NO_SIGNAL));
+        let all = slices.iter().map(|slice| slice.len()).sum();
+        let written = self.transfer(Interest::WRITABLE, all, |socket| {
+            socket.as_ref().send_vectored_with_flags(slices, NO_SIGNAL)
+        });
         self.has_written |= written > Some(0);
         written
     }
@@ -477,11 +499,7 @@ impl Wire for Socket {
         if let Some(memory) = &mut self.memory {
             return memory.peek();
         }
-        self.transfer(|socket| socket.as_ref().peek(&mut [MaybeUninit::uninit()]))
-    }
-
-    fn end_reading(&self) {
-        let _ = self.as_ref().shutdown(Shutdown::Read);
+        self.transfer(Interest::READABLE, 1, |socket| socket.as_ref().peek(&mut [MaybeUninit::uninit()]))
     }
 }
 
@@ -489,7 +507,7 @@ impl Wire for Socket {
 fn unaccepted(error: &io::Error) -> Unaccepted {
     match error.kind() {
         ErrorKind::WouldBlock => Unaccepted::Empty,
-        ErrorKind::ConnectionAborted => Unaccepted::Gone,
+        ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset => Unaccepted::Gone,
         _ if error.raw_os_error().is_some_and(|it| EXHAUSTED.contains(&it)) => Unaccepted::Exhausted,
         _ => Unaccepted::Failing,
     }
@@ -497,16 +515,6 @@ fn unaccepted(error: &io::Error) -> Unaccepted {
 
 fn interest(wants_room: bool) -> Interest {
     if wants_room { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE }
-}
-
-fn unix_address(path: &str) -> io::Result<UnixAddr> {
-    match path.strip_prefix('@') {
-        None => UnixAddr::from_pathname(path),
-        #[cfg(target_os = "linux")]
-        Some(name) => <UnixAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name),
-        #[cfg(not(target_os = "linux"))]
-        Some(_) => Err(ErrorKind::Unsupported.into()),
-    }
 }
 
 #[cfg(test)]

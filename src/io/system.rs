@@ -3,41 +3,81 @@
 
 #![allow(unsafe_code)]
 
-use std::os::fd::AsRawFd;
-use std::time::Duration;
+#[cfg(unix)]
+pub(super) use self::unix::*;
+#[cfg(windows)]
+pub(super) use self::windows::*;
 
-/// Returns how many bytes have arrived at a socket and are not read yet. TCP counts only up to its urgent byte.
-pub(super) fn unread_bytes(socket: &impl AsRawFd) -> Option<usize> {
-    let mut bytes: libc::c_int = 0;
-    // SAFETY: `FIONREAD` writes one `int` through its argument, and does nothing else.
-    let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::FIONREAD, &mut bytes) };
-    usize::try_from(bytes).ok().filter(|_| result == 0)
+#[cfg(unix)]
+mod unix {
+    use std::os::fd::AsRawFd;
+    use std::time::Duration;
+
+    /// Returns how many bytes have arrived at a socket and are not read yet. TCP counts only up to its urgent byte.
+    pub(in crate::io) fn unread_bytes(socket: &impl AsRawFd) -> Option<usize> {
+        let mut bytes: libc::c_int = 0;
+        // SAFETY: `FIONREAD` writes one `int` through its argument, and does nothing else.
+        let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::FIONREAD, &mut bytes) };
+        usize::try_from(bytes).ok().filter(|_| result == 0)
+    }
+
+    /// Sets the longest time between two retransmissions of TCP, from 1 s to 120 s. It needs Linux 6.15.
+    pub(in crate::io) fn set_retransmission_time_max(socket: &impl AsRawFd, time: Duration) -> Option<()> {
+        const TCP_RTO_MAX_MS: libc::c_int = 44;
+        let millis = libc::c_int::try_from(time.as_millis()).ok().filter(|_| cfg!(target_os = "linux"))?;
+        let (value, size) = ((&raw const millis).cast(), size_of_val(&millis) as libc::socklen_t);
+        // SAFETY: The call reads `size` bytes at `value`, and keeps no pointer.
+        let result =
+            unsafe { libc::setsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_RTO_MAX_MS, value, size) };
+        (result == 0).then_some(())
+    }
+
+    /// Returns whether TCP has timed out on a packet or on a probe of a closed window, and has had no answer since. It needs Linux.
+    pub(in crate::io) fn is_unanswered(socket: &impl AsRawFd) -> Option<bool> {
+        const TCP_INFO: libc::c_int = 11;
+        let mut info = cfg!(target_os = "linux").then_some([0_u8; 4])?;
+        let (value, mut size) = (info.as_mut_ptr().cast(), info.len() as libc::socklen_t);
+        // SAFETY: The call writes at most `size` bytes at `value`, and keeps no pointer.
+        let result = unsafe {
+            libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_INFO, value, &raw mut size)
+        };
+        let [_state, _congestion, retransmissions, unanswered_probes] = info;
+        (result == 0).then_some(retransmissions > 0 || unanswered_probes > 1)
+    }
+
+    /// Returns whether a `connect` goes on in the background. The standard library has no stable name for that.
+    pub(in crate::io) fn is_in_progress(error: &std::io::Error) -> bool {
+        error.raw_os_error() == Some(libc::EINPROGRESS)
+    }
 }
 
-/// Sets the longest time between two retransmissions of TCP, from 1 s to 120 s. It needs Linux 6.15.
-pub(super) fn set_retransmission_time_max(socket: &impl AsRawFd, time: Duration) -> Option<()> {
-    const TCP_RTO_MAX_MS: libc::c_int = 44;
-    let millis = libc::c_int::try_from(time.as_millis()).ok().filter(|_| cfg!(target_os = "linux"))?;
-    let (value, size) = ((&raw const millis).cast(), size_of_val(&millis) as libc::socklen_t);
-    // SAFETY: The call reads `size` bytes at `value`, and keeps no pointer.
-    let result =
-        unsafe { libc::setsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_RTO_MAX_MS, value, size) };
-    (result == 0).then_some(())
-}
+#[cfg(windows)]
+mod windows {
+    use std::os::windows::io::AsRawSocket;
+    use std::time::Duration;
 
-/// Returns whether TCP has timed out on a packet or on a probe of a closed window, and has had no answer since. It needs Linux.
-pub(super) fn is_unanswered(socket: &impl AsRawFd) -> Option<bool> {
-    const TCP_INFO: libc::c_int = 11;
-    let mut info = cfg!(target_os = "linux").then_some([0_u8; 4])?;
-    let (value, mut size) = (info.as_mut_ptr().cast(), info.len() as libc::socklen_t);
-    // SAFETY: The call writes at most `size` bytes at `value`, and keeps no pointer.
-    let result =
-        unsafe { libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_INFO, value, &raw mut size) };
-    let [_state, _congestion, retransmissions, unanswered_probes] = info;
-    (result == 0).then_some(retransmissions > 0 || unanswered_probes > 1)
-}
+    #[link(name = "ws2_32")]
+    unsafe extern "system" {
+        fn ioctlsocket(socket: usize, command: i32, argument: *mut u32) -> i32;
+    }
 
-/// Returns whether a `connect` goes on in the background. The standard library has no stable name for that.
-pub(super) fn is_in_progress(error: &std::io::Error) -> bool {
-    error.raw_os_error() == Some(libc::EINPROGRESS)
+    pub(in crate::io) fn unread_bytes(socket: &impl AsRawSocket) -> Option<usize> {
+        const FIONREAD: i32 = 0x4004_667F;
+        let mut bytes = 0;
+        // SAFETY: `FIONREAD` writes one `u_long` through its argument, and does nothing else.
+        let result = unsafe { ioctlsocket(socket.as_raw_socket() as usize, FIONREAD, &raw mut bytes) };
+        (result == 0).then_some(bytes as usize)
+    }
+
+    pub(in crate::io) fn set_retransmission_time_max(_: &impl AsRawSocket, _: Duration) -> Option<()> {
+        None
+    }
+
+    pub(in crate::io) fn is_unanswered(_: &impl AsRawSocket) -> Option<bool> {
+        None
+    }
+
+    pub(in crate::io) fn is_in_progress(error: &std::io::Error) -> bool {
+        error.kind() == std::io::ErrorKind::WouldBlock
+    }
 }

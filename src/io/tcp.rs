@@ -22,6 +22,7 @@ const FIRST_TOKEN: usize = 1 << (usize::BITS - 2);
 pub(crate) struct Wakeup {
     pub(crate) number: u32,
     pub(crate) is_readable: bool,
+    pub(crate) is_writable: bool,
     pub(crate) has_ended: bool,
 }
 
@@ -29,7 +30,12 @@ impl Wakeup {
     pub(super) fn of(event: &mio::event::Event) -> Option<Self> {
         let number = event.token().0.checked_sub(FIRST_TOKEN).filter(|token| *token < FIRST_TOKEN)? as u32;
         let has_ended = event.is_read_closed() || event.is_error();
-        Some(Self { number, is_readable: event.is_readable() || has_ended, has_ended })
+        Some(Self {
+            number,
+            is_readable: event.is_readable() || has_ended,
+            is_writable: event.is_writable(),
+            has_ended,
+        })
     }
 }
 

@@ -1,7 +1,6 @@
 //! The calls on sockets, whichever transport runs.
 
 use std::fmt;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +16,7 @@ use crate::tls::{PeerCertificate, Side, Tls};
 
 use super::error::{IoError, SendRefused};
 use super::inbound::{Inbound, Reading};
-use super::poller;
+use super::platform;
 use super::records::Records;
 use super::shared::Shared;
 use super::socket::{
@@ -42,7 +41,7 @@ pub(crate) struct Io {
     tcp_wakeups: Worklist<tcp::Wakeup>,
 }
 
-#[expect(clippy::large_enum_variant, reason = "an engine has one, and uses it for every record")]
+#[allow(clippy::large_enum_variant, reason = "an engine has one, and uses it for every record")]
 #[repr(u8)]
 pub(super) enum Sockets {
     Libzmq(Libzmq),
@@ -147,7 +146,7 @@ impl Io {
 
     /// Makes room for so many connections, in the tables here and in the kernel's.
     pub(crate) fn reserve(&mut self, count: usize) {
-        poller::reserve_descriptors(self.shared.registry(), count);
+        platform::reserve_descriptors(self.shared.registry(), count);
         self.shared.acceptors.newcomers.reserve(2 * count);
         if let Some(sockets) = self.own_mut() {
             sockets.reserve(count);
@@ -209,10 +208,11 @@ impl Io {
         }
     }
 
-    /// Notes that the host gets the file descriptor, and makes up for a wake-up that was only noted.
-    pub(crate) fn watched(&self) -> &Self {
+    /// Returns the file descriptor for the host, and makes up for a wake-up that was only noted.
+    #[cfg(unix)]
+    pub(crate) fn watched_fd(&self) -> std::os::fd::BorrowedFd<'_> {
         self.shared.poller.watch();
-        self
+        std::os::fd::AsFd::as_fd(self.shared.registry())
     }
 
     /// Receives one record. Leaves `into` empty if there is none. Once nothing is left to read, the socket no
@@ -313,7 +313,7 @@ impl Io {
 
     /// Returns whether the process can open `count` more file descriptors.
     pub(crate) fn has_descriptors(&self, count: usize) -> bool {
-        poller::has_descriptors(self.shared.registry(), count)
+        platform::has_descriptors(self.shared.registry(), count)
     }
 
     /// Closes a socket. Its unread records are dropped, and nothing can be sent on it any more. It still has
@@ -365,12 +365,17 @@ impl Io {
         if let Sockets::Libzmq(sockets) = &mut self.sockets {
             sockets.leave(&self.shared.agenda);
         }
-        self.abandon();
+        self.give_up_sockets();
     }
 
     /// Gives up every socket without a call that another process could notice. Use this after a fork. Afterwards there is no socket, and [`Io::poll`] finds nothing and never
     /// waits.
     pub(crate) fn abandon(&mut self) {
+        self.give_up_sockets();
+        self.shared.poller.forget_kqueue();
+    }
+
+    fn give_up_sockets(&mut self) {
         either!(&mut self.sockets, sockets => sockets.abandon(&self.shared.agenda));
         self.shared.poller.abandon();
         self.shared.acceptors = acceptor::Acceptors::new(&self.shared.agenda);
@@ -579,17 +584,5 @@ impl AsMut<Pool> for Io {
 impl fmt::Debug for Io {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Io").field("sockets", &self.sockets()).finish_non_exhaustive()
-    }
-}
-
-impl AsFd for Io {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.shared.registry().as_fd()
-    }
-}
-
-impl AsRawFd for Io {
-    fn as_raw_fd(&self) -> RawFd {
-        self.shared.poller.as_raw_fd()
     }
 }

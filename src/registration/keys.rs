@@ -65,9 +65,17 @@ pub(super) fn check_binds(
     }
 }
 
-/// Refuses the endpoints that only sessions can have.
-pub(super) fn check_schemes<'e>(mut endpoints: impl Iterator<Item = &'e str>) -> Result<(), RegisterError> {
-    if endpoints.any(Scheme::is_for_sessions) { Err(RegisterError::SchemeOfSessions) } else { Ok(()) }
+/// Refuses the endpoints that only sessions can have, and those that this platform lacks.
+pub(super) fn check_schemes<'e>(endpoints: impl Iterator<Item = &'e str>) -> Result<(), RegisterError> {
+    for endpoint in endpoints {
+        if Scheme::is_for_sessions(endpoint) {
+            return Err(RegisterError::SchemeOfSessions);
+        }
+        if let Some(Ok(endpoint)) = io::is_unavailable_endpoint(endpoint).then(|| endpoint.parse()) {
+            return Err(RegisterError::Io { endpoint, error: io::IoError::Unsupported });
+        }
+    }
+    Ok(())
 }
 
 /// Refuses the topology's own secret key where a public key is expected.

@@ -230,7 +230,6 @@ impl Layer {
     fn end_input(&mut self, wire: &mut impl Wire, failure: Option<TlsFailure>) {
         self.phase = Phase::Ended(failure);
         self.flush(wire);
-        wire.end_reading();
     }
 
     /// Returns how many bytes count as written, which may be none. Returns `None` if the connection has ended. The

@@ -48,8 +48,6 @@ pub(crate) trait Wire {
     fn write_slices(&mut self, slices: &[IoSlice<'_>]) -> Option<usize>;
     /// Returns what a read of one byte would, and takes nothing.
     fn peek(&mut self) -> Option<usize>;
-    /// Makes the poller report the end of the input.
-    fn end_reading(&self);
 }
 
 /// What an operator should know of an end's own files. The texts name an algorithm.

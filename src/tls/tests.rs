@@ -120,7 +120,7 @@ fn a_read_of_tiny_records_stops_early_and_says_so() {
 }
 
 #[test]
-fn the_text_before_an_end_or_a_changed_record_is_read_and_the_poller_hears_of_the_end() {
+fn the_text_before_an_end_or_a_changed_record_is_read_and_the_end_counts_as_input() {
     for failure in [None, Some(TlsFailure::Protocol)] {
         let [mut from, mut to] = pair();
         from.write(b"last");
@@ -130,7 +130,7 @@ fn the_text_before_an_end_or_a_changed_record_is_read_and_the_poller_hears_of_th
         } else {
             from.0.end_writing(&mut from.1);
         }
-        assert_eq!((to.read(99), to.1.input().is_ended), (Some(b"last".to_vec()), true));
+        assert_eq!((to.read(99), to.0.holds_input()), (Some(b"last".to_vec()), true));
         assert_eq!((to.read(99), to.0.failure()), (None, failure));
     }
 }

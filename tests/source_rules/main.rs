@@ -23,7 +23,7 @@ const ORDER: [(&str, &str); 11] = [
     ),
     (
         "src/io",
-        "error anchor calls socket poller parts framed inbound records ipc system network stream acceptor+newcomers shared tcp libzmq direct transport steps",
+        "error frame anchor socket platform poller parts framed inbound records ipc system network stream acceptor+newcomers shared tcp libzmq available direct transport steps",
     ),
     (
         "src/state",
@@ -244,7 +244,7 @@ fn every_module_opens_with_a_documentation_paragraph() {
 fn the_library_depends_on_eight_crates_unless_a_feature_is_asked_for() {
     let tokio = "[dependencies]\nmio = \"1\"\n# Why.\ntokio = \"1\"\n\n[dev-dependencies]\nproptest = \"1\"";
     assert_eq!(strangers(tokio).len(), 1);
-    assert_eq!(strangers("[target.'cfg(unix)'.dependencies]\nlibc = \"1\"").len(), 1);
+    assert_eq!(strangers("[target.'cfg(unix)'.dependencies]\nnix = \"1\"").len(), 1);
     assert_eq!(strangers("[features]\ndefault = [\"fast\"]").len(), 1);
     assert_eq!(strangers(include_str!("../../Cargo.toml")), [""; 0]);
 }
@@ -414,16 +414,17 @@ fn opening(file: &File) -> Vec<String> {
 
 /// Returns the lines of the manifest that add a dependency beyond the eight crates that is not optional, or a default feature.
 fn strangers(manifest: &str) -> Vec<String> {
+    let is_for_library = |section: &str| section == "[dependencies]" || section.ends_with(".dependencies]");
     let mut section = "";
     let mut strangers = Vec::new();
     for (index, line) in manifest.lines().enumerate() {
         let allowed = if line.starts_with('[') {
             section = line;
-            !line.contains("dependencies") || line == "[dependencies]" || line == "[dev-dependencies]"
+            !line.contains("dependencies") || is_for_library(line) || line == "[dev-dependencies]"
         } else {
             let name = line.split(['=', '.', ' ']).next().unwrap_or_default();
             let is_known = name.is_empty() || name == "#" || DEPENDENCIES.contains(&name);
-            (section != "[dependencies]" || is_known || line.contains("optional = true"))
+            (!is_for_library(section) || is_known || line.contains("optional = true"))
                 && (section, name) != ("[features]", "default")
         };
         if !allowed {

@@ -18,7 +18,8 @@
 // A time without an end.
 #define WAKEFUL_FOREVER 18446744073709551615ull
 
-// The library libzmq, with its own threads. Only it can use keys.
+// The library libzmq, with its own threads. Only it can use keys. In a build without libzmq, this default means the
+// direct transport.
 #define WAKEFUL_TRANSPORT_LIBZMQ 0
 
 // The engine's own sockets, without a thread. Only they can use TLS.

@@ -15,7 +15,8 @@ use crate::logs;
 use crate::status::{Result, guard, invalid, wakeful_status};
 use crate::tls::{read_tls, wakeful_tls};
 
-/// The library libzmq, with its own threads. Only it can use keys.
+/// The library libzmq, with its own threads. Only it can use keys. In a build without libzmq, this default means the
+/// direct transport.
 pub const WAKEFUL_TRANSPORT_LIBZMQ: u32 = 0;
 /// The engine's own sockets, without a thread. Only they can use TLS.
 pub const WAKEFUL_TRANSPORT_DIRECT: u32 = 1;
@@ -118,7 +119,7 @@ impl wakeful_config {
         copy!(Duration::from_nanos: share_time_max, receiving_time_max, retry_wait_max);
         let mut builder = Engine::builder(config).spin_time_max(Duration::from_nanos(self.spin_time_max));
         builder = builder.deferred_flush(self.deferred_flush != 0).transport(match self.transport {
-            WAKEFUL_TRANSPORT_LIBZMQ => Transport::Libzmq,
+            WAKEFUL_TRANSPORT_LIBZMQ => Transport::default(),
             WAKEFUL_TRANSPORT_DIRECT => Transport::Direct,
             _ => return Err(invalid("config", "no transport has this number")),
         });

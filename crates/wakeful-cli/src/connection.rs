@@ -17,7 +17,7 @@ pub struct ConnectionFlags {
     pub credentials: Credentials,
     #[command(flatten)]
     pub tls: TlsFlags,
-    /// How bytes move. The wire is the same, so each end chooses for itself [default: libzmq; direct if another flag needs it]
+    /// How bytes move. The wire is the same, so each end chooses for itself [default: libzmq; direct if another flag needs it, or the build has no libzmq]
     #[arg(long, value_enum)]
     transport: Option<Choice>,
     /// Dial from this address of the machine. Needs the direct transport.
@@ -53,7 +53,8 @@ impl ConnectionFlags {
         let tls = self.tls.settings()?;
         let needs_direct = tls.is_some() || self.source_address.is_some() || self.dscp.is_some();
         let transport = match (self.transport, needs_direct) {
-            (Some(Choice::Libzmq), _) | (None, false) => Transport::Libzmq,
+            (None, false) => Transport::default(),
+            (Some(Choice::Libzmq), _) => Transport::Libzmq,
             (Some(Choice::Direct), _) | (None, true) => Transport::Direct,
         };
         let builder = Engine::builder(Config::default())

@@ -148,7 +148,11 @@ pub fn main(name: &'static str) -> ExitCode {
     }
     match error.downcast_ref() {
         None if error.is::<tls::BadFiles>() => ExitCode::from(2),
-        None if matches!(error.downcast_ref(), Some(wakeful::StartError::NeedsDirect { .. })) => {
+        None if matches!(
+            error.downcast_ref(),
+            Some(wakeful::StartError::NeedsDirect { .. } | wakeful::StartError::Unavailable { .. })
+        ) =>
+        {
             ExitCode::from(2)
         }
         None | Some(RegisterError::Io { .. }) => ExitCode::FAILURE,

@@ -73,7 +73,7 @@ pub(crate) fn state(error: impl Display) -> PyErr {
 
 pub(crate) fn start(error: w::StartError) -> PyErr {
     match error {
-        w::StartError::Config(_) | w::StartError::NeedsDirect { .. } => {
+        w::StartError::Config(_) | w::StartError::NeedsDirect { .. } | w::StartError::Unavailable { .. } => {
             ArgumentError::new_err(error.to_string())
         }
         w::StartError::Io(cause) => io(Os(error.to_string(), Os::from(cause).1)),

@@ -135,6 +135,9 @@ impl Direct {
     #[inline]
     pub(super) fn woken(&mut self, event: &Event) {
         let (index, Links { all, listed, .. }) = (event.token().0 as u32, &mut self.links);
+        if let Some(stream) = all.at_mut(index).and_then(link::Link::stream_mut) {
+            stream.woken(event.is_readable(), event.is_writable());
+        }
         let is_input =
             event.is_readable() && !(event.is_read_closed() || event.is_error() || event.is_writable());
         match all.at_mut(index).filter(|link| is_input && matches!(link.stage, Stage::Open(_))) {

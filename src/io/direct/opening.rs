@@ -12,7 +12,8 @@ use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::acceptor::Owner;
 use crate::io::error::IoError;
 use crate::io::ipc;
-use crate::io::poller::{DESCRIPTORS_SPARED, has_descriptors};
+use crate::io::platform::has_descriptors;
+use crate::io::poller::DESCRIPTORS_SPARED;
 use crate::io::socket::{
     Answered, Arrival, CONNECT_TIMEOUT, Credential, Dial, Handshake as Failure, KEEP_ALIVE, Listen,
     Mechanism, Options, SUBSCRIBER_KEEP_ALIVE, SocketEvent, SocketId,
@@ -119,9 +120,7 @@ impl Direct {
             address.set_port(bound.port());
             (listening, address.into())
         } else {
-            let path = path_of(endpoint.as_str());
-            ipc::remove_dead(path);
-            (stream::ListeningSocket::at_path(path)?, endpoint.clone())
+            (stream::ListeningSocket::at_path(path_of(endpoint.as_str()))?, endpoint.clone())
         };
         let owned_by = Owner::Sockets(self.listeners.next_key());
         let key = self.listeners.insert(Listener {

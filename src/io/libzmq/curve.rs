@@ -3,7 +3,7 @@
 
 use std::sync::OnceLock;
 
-use crate::keys::{KeyError, KeyPair, PublicKey, SecretKey};
+use crate::keys::{KeyPair, PublicKey, SecretKey};
 
 /// Returns whether the linked ZeroMQ was built with CURVE.
 pub(crate) fn has_curve() -> bool {
@@ -22,15 +22,4 @@ pub(crate) fn generate_keys() -> Option<KeyPair> {
     pair.secret_key.fill(0);
     std::hint::black_box(&pair.secret_key);
     Some(keys)
-}
-
-impl KeyPair {
-    /// Draws a new pair of keys.
-    ///
-    /// # Errors
-    ///
-    /// [`KeyError::NoCurve`] if the linked ZeroMQ has no CURVE.
-    pub fn generate() -> Result<Self, KeyError> {
-        generate_keys().ok_or(KeyError::NoCurve)
-    }
 }

@@ -5,6 +5,7 @@
 //! call on the socket may consume that edge. So this module lists each socket that woke, and each socket on which it
 //! made a call. [`Libzmq::settle`] checks the listed sockets for input before the host sleeps.
 
+mod calls;
 mod contexts;
 mod curve;
 mod leftovers;
@@ -20,14 +21,15 @@ use std::mem;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 
+use self::calls::{receive, retry, send_whole};
 use self::contexts::Contexts;
 use self::socket::{Input, Plan, Socket};
 use self::zap::ZapSocket;
-use super::calls::{retry, send_whole};
 use super::error::{IoError, SendRefused};
 use super::inbound::{Inbound, Reading};
 use super::ipc;
-use super::poller::{DESCRIPTORS_SPARED, has_descriptors};
+use super::platform::has_descriptors;
+use super::poller::DESCRIPTORS_SPARED;
 use super::socket::{
     Answered, Credential, Dial, FULL_STATUS, Handshake, Limits, Linger, Listen, Options, REFUSED_STATUS,
     SocketEvent, SocketId,
@@ -213,7 +215,7 @@ impl Libzmq {
             return Reading::Nothing;
         };
         let mut is_in_excess = *input == Input::UnreadExcess;
-        let reading = into.fill(raw, *routed, &mut is_in_excess);
+        let reading = into.fill(|frame| receive(raw, frame), *routed, &mut is_in_excess);
         *input = match reading {
             Reading::Nothing => Input::Quiet,
             _ if is_in_excess => Input::UnreadExcess,

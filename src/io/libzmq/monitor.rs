@@ -3,7 +3,7 @@
 
 use zmq::SocketEvent as Monitored;
 
-use crate::io::calls::retry;
+use super::calls::retry;
 use crate::io::socket::{Handshake, SocketEvent};
 
 /// The handshakes of a listener that have no result yet.

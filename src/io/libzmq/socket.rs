@@ -6,11 +6,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use super::calls::{catch_panic, retry};
 use super::monitor::{self, Handshakes};
 use super::zap::ZapSocket;
 use crate::collections::slots::Key;
 use crate::endpoint::{BindEndpoint, Endpoint};
-use crate::io::calls::{catch_panic, retry};
 use crate::io::error::IoError;
 use crate::io::ipc::TemporaryPath;
 use crate::io::socket::{

@@ -6,7 +6,7 @@ mod ends;
 mod opening;
 mod records;
 
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsRawFd;
 use std::time::Duration;
 
 use super::*;

@@ -5,9 +5,9 @@
 //! Without the socket for these requests, libzmq admits every client. So a context opens this socket before
 //! its first socket listens under keys, and keeps it while any socket listens.
 
+use super::calls::{catch_panic, receive, send_whole};
 use crate::collections::slots::Key;
 use crate::io::anchor::Anchor;
-use crate::io::calls::{catch_panic, send_whole};
 use crate::io::error::IoError;
 use crate::io::inbound::{Inbound, Reading};
 use crate::io::socket::Credential;
@@ -60,8 +60,9 @@ impl ZapSocket {
     /// Reads the next request. Returns whether there was one.
     pub(super) fn read(&mut self) -> bool {
         let mut is_in_excess = false;
-        self.is_listed =
-            self.is_listed && self.question.fill(&self.socket, true, &mut is_in_excess) != Reading::Nothing;
+        self.is_listed = self.is_listed
+            && self.question.fill(|frame| receive(&self.socket, frame), true, &mut is_in_excess)
+                != Reading::Nothing;
         self.is_listed
     }
 

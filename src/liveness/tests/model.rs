@@ -306,7 +306,7 @@ fn plain(gap: Duration) -> Step {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(600))]
+    #![proptest_config(ProptestConfig::with_cases(crate::model::cases(600)))]
 
     /// Every probe, warning and verdict must be the one that the histories require, and none may be missing.
     /// A verdict needs 15 s watched and three probed points. The first look near the deadline never makes a

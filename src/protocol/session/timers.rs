@@ -16,8 +16,9 @@ use crate::state::sessions::{InputEnd, SessionLink, Stage};
 /// none is taken as proof.
 #[inline]
 pub(crate) fn take_wakeups(core: &mut Core) {
-    while let Some(Wakeup { number, is_readable, has_ended }) = core.io.next_tcp_wakeup() {
+    while let Some(Wakeup { number, is_readable, is_writable, has_ended }) = core.io.next_tcp_wakeup() {
         let Some((key, mut link)) = core.sessions.links.entry_at(number) else { continue };
+        link.stream.woken(is_readable, is_writable);
         if matches!(link.stage, Stage::Connecting) {
             dialling::check(core, key, false);
             let Some(connected) =

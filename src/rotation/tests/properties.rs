@@ -278,7 +278,7 @@ fn a_socket_paused_within_a_pack_is_read_further_while_its_hold_has_room() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: crate::model::cases(400), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn random_events_break_no_cap_order_or_hold_and_lose_no_record(

@@ -82,7 +82,7 @@ fn a_foreign_poller_wakes_only_for_input_and_for_the_waker() {
     let mut wakeups = mio::Events::with_capacity(4);
     foreign
         .registry()
-        .register(&mut SourceFd(&io.watched().as_raw_fd()), Token(0), Interest::READABLE)
+        .register(&mut SourceFd(&io.watched_fd().as_raw_fd()), Token(0), Interest::READABLE)
         .unwrap();
     let mut woke = |timeout| {
         foreign.poll(&mut wakeups, Some(timeout)).unwrap();
@@ -104,7 +104,6 @@ fn a_foreign_poller_wakes_only_for_input_and_for_the_waker() {
         io.look(Some(Duration::ZERO)).unwrap();
         assert!(io.next_readable().is_none());
     }
-    assert_eq!(io.as_fd().as_raw_fd(), io.as_raw_fd());
     io.shared.poller.wake();
     assert!(woke(TIMEOUT));
     io.look(Some(TIMEOUT)).unwrap();

@@ -112,5 +112,8 @@ fn an_errno_that_the_binding_cannot_name_is_an_error_and_no_panic() {
     // directly.
     let context = zmq::Context::new();
     let socket = context.socket(zmq::PUB).unwrap();
-    assert_eq!(crate::io::calls::catch_panic(|| socket.bind("ipc:///dev/null/below")), Err(IoError::Unnamed));
+    assert_eq!(
+        crate::io::libzmq::calls::catch_panic(|| socket.bind("ipc:///dev/null/below")),
+        Err(IoError::Unnamed)
+    );
 }

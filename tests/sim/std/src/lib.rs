@@ -264,6 +264,12 @@ pub mod os {
             }
         }
 
+        impl AsRawFd for BorrowedFd<'_> {
+            fn as_raw_fd(&self) -> RawFd {
+                0
+            }
+        }
+
         /// A file descriptor that closes when it is dropped.
         #[derive(Debug)]
         pub struct OwnedFd(());

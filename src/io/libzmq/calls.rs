@@ -2,8 +2,8 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::error::{IoError, SendRefused};
 use crate::io::anchor::Anchor;
+use crate::io::error::{IoError, SendRefused};
 
 /// Sends the frames of one record: all of them, or none if ZeroMQ refuses the first.
 pub(super) fn send_whole(
@@ -40,6 +40,12 @@ pub(super) fn send_whole(
     sent.map_err(|_| SendRefused::NoRoute)
 }
 
+/// Receives the next frame. Returns whether there was one.
+#[inline]
+pub(super) fn receive(socket: &zmq::Socket, into: &mut zmq::Message) -> bool {
+    retry(|| socket.recv(into, zmq::DONTWAIT)).is_ok()
+}
+
 /// Repeats a call while a signal interrupts it. Even a call that does not block can return `EINTR`.
 #[inline]
 pub(super) fn retry<T>(mut call: impl FnMut() -> zmq::Result<T>) -> zmq::Result<T> {
@@ -58,5 +64,28 @@ pub(super) fn catch_panic<T>(call: impl FnMut() -> zmq::Result<T>) -> Result<T, 
     match catch_unwind(AssertUnwindSafe(|| retry(call))) {
         Ok(result) => Ok(result?),
         Err(_) => Err(IoError::Unnamed),
+    }
+}
+
+impl From<zmq::Error> for IoError {
+    fn from(error: zmq::Error) -> Self {
+        match error {
+            zmq::Error::EADDRINUSE => Self::AddressInUse,
+            zmq::Error::EADDRNOTAVAIL | zmq::Error::ENODEV => Self::AddressUnavailable,
+            zmq::Error::EACCES => Self::PermissionDenied,
+            zmq::Error::ENOENT => Self::NoSuchPath,
+            zmq::Error::EMFILE => Self::TooManySockets,
+            zmq::Error::ENOMEM | zmq::Error::ENOBUFS => Self::OutOfMemory,
+            zmq::Error::EPROTONOSUPPORT | zmq::Error::ENOTSUP => Self::Unsupported,
+            other => Self::System { errno: other.to_raw() },
+        }
+    }
+}
+
+impl From<zmq::Error> for SendRefused {
+    fn from(error: zmq::Error) -> Self {
+        // EAGAIN means a full pipe. Any other error means that the routing id is unknown or the socket can no
+        // longer send.
+        if error == zmq::Error::EAGAIN { Self::WouldBlock } else { Self::NoRoute }
     }
 }

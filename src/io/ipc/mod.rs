@@ -1,9 +1,11 @@
-//! The files behind `ipc://` listeners. This module must not know a socket of ZeroMQ.
+//! The Unix sockets and files behind `ipc://`. This module must not know a socket of ZeroMQ.
 
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt};
-use std::os::unix::net::UnixDatagram;
+use std::os::unix::net::{SocketAddr as UnixAddr, UnixDatagram};
 use std::path::PathBuf;
 use std::{env, fs, io};
+
+pub(super) use mio::net::{UnixListener, UnixStream};
 
 use super::error::IoError;
 use crate::endpoint::BindEndpoint;
@@ -67,9 +69,24 @@ fn check_free(path: &str) -> Result<(), IoError> {
     }
 }
 
-/// Removes the file of a dead socket, which [`prepare`] has let pass. libzmq does that by itself.
-pub(super) fn remove_dead(path: &str) {
+/// Listens at a path, or at an abstract name that begins with `@`. Replaces the file of a dead socket, which [`prepare`] has let pass.
+pub(super) fn listen(path: &str) -> io::Result<UnixListener> {
     if !path.starts_with('@') {
         let _ = fs::remove_file(path);
+    }
+    UnixListener::bind_addr(&unix_address(path)?)
+}
+
+pub(super) fn connect(path: &str) -> io::Result<UnixStream> {
+    UnixStream::connect_addr(&unix_address(path)?)
+}
+
+fn unix_address(path: &str) -> io::Result<UnixAddr> {
+    match path.strip_prefix('@') {
+        None => UnixAddr::from_pathname(path),
+        #[cfg(target_os = "linux")]
+        Some(name) => <UnixAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name),
+        #[cfg(not(target_os = "linux"))]
+        Some(_) => Err(io::ErrorKind::Unsupported.into()),
     }
 }

@@ -1,0 +1,75 @@
+//! What Linux and macOS do otherwise than Windows. `windows.rs` has the same items.
+
+use std::io::{self, Read};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
+
+use mio::event::Source;
+use mio::net::TcpStream;
+use mio::{Interest, Registry, Token};
+use smallvec::SmallVec;
+
+const IS_LINUX: bool = cfg!(any(target_os = "linux", target_os = "android"));
+
+/// `MSG_NOSIGNAL`. Without it, a write to a closed connection kills a host that does not ignore `SIGPIPE`. Apple's systems have an
+/// option of the socket instead.
+pub(super) const NO_SIGNAL: i32 = if IS_LINUX { 0x4000 } else { 0 };
+
+/// `ENOMEM`, `ENFILE`, `EMFILE` and `ENOBUFS`.
+pub(super) const EXHAUSTED: &[i32] = &[12, 23, 24, if IS_LINUX { 105 } else { 55 }];
+
+/// epoll and kqueue are edge-triggered by themselves, so there is nothing to keep.
+#[derive(Debug, Default)]
+pub(super) struct Edges {}
+
+#[expect(clippy::unused_self, clippy::unnecessary_wraps, reason = "Windows needs these signatures")]
+impl Edges {
+    pub(super) fn registered(&mut self, _: &Registry, _: Token, _: Interest) -> io::Result<()> {
+        Ok(())
+    }
+
+    pub(super) fn woken(&mut self, _is_readable: bool, _is_writable: bool) {}
+
+    pub(super) fn is_connecting(&self) -> bool {
+        false
+    }
+
+    #[inline]
+    pub(super) fn arm(&mut self, _: &mut dyn Source, _: Interest) {}
+}
+
+#[inline]
+pub(super) fn read(stream: &mut TcpStream, into: &mut [u8]) -> io::Result<usize> {
+    stream.read(into)
+}
+
+pub(super) fn peek(stream: &TcpStream, into: &mut [u8]) -> io::Result<usize> {
+    stream.peek(into)
+}
+
+/// Returns whether the process can open `count` more file descriptors. Opens and closes that many to find out.
+pub(super) fn has_descriptors(registry: &Registry, count: usize) -> bool {
+    let mut opened: SmallVec<[OwnedFd; 32]> = SmallVec::new();
+    for _ in 0..count {
+        match registry.as_fd().try_clone_to_owned() {
+            Ok(descriptor) => opened.push(descriptor),
+            Err(_) => return false,
+        }
+    }
+    true
+}
+
+/// Makes the kernel's table of file descriptors take `count` more. In a process with threads, the call that makes it grow
+/// sleeps for some milliseconds.
+///
+/// The last 128 that the process may have stay free, because its other threads may open files meanwhile.
+pub(super) fn reserve_descriptors(registry: &Registry, count: usize) {
+    let end = descriptors_max().unwrap_or(RawFd::MAX) - 128;
+    let copy = |_| registry.as_fd().try_clone_to_owned().ok().filter(|copy| copy.as_raw_fd() < end);
+    drop((0..count).map_while(copy).collect::<Vec<_>>());
+}
+
+/// Returns the process's limit of open files, if Linux shows it. `getrlimit` would need `unsafe`.
+fn descriptors_max() -> Option<RawFd> {
+    let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
+    limits.split_once("Max open files")?.1.split_whitespace().next()?.parse().ok()
+}
