@@ -12,7 +12,7 @@
 //! | `--python PATH` | none | an interpreter that has the package; Python then plays beside tokio |
 //! | `--failures N` | 1 | the run ends after so many |
 //!
-//! Without `--seconds`, `cargo test` plays one brief scene of each topology. `player.rs` describes the lines between the
+//! Without `--seconds`, it plays one brief scene of each topology. `player.rs` describes the lines between the
 //! driver and its players.
 #![expect(clippy::disallowed_methods, reason = "a bench measures time")]
 

@@ -1,11 +1,11 @@
 //! The driver's end of a player. A player prints into a file, so it never waits for the driver, and the file outlives it.
 
 use std::fs::{self, File};
-use std::io::{Read, Write};
+use std::io::Read;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use wakeful_benchkit::system::monotonic;
 
 pub fn now() -> u64 {
@@ -62,7 +62,7 @@ pub struct Process {
     /// Its engine is gone, with the process or without it.
     pub has_ended: bool,
     pub frozen_until: Option<u64>,
-    child: Child,
+    child: wakeful_harness::Process,
     output: File,
     unfinished_line: Vec<u8>,
 }
@@ -71,15 +71,15 @@ impl Process {
     pub fn start(seat: usize, name: String, flags: Vec<String>, folder: &Path) -> Self {
         let path = folder.join(format!("{name}.log"));
         // The program's file may be replaced during a long run.
-        let child = Command::new("/proc/self/exe")
+        let mut command = Command::new("/proc/self/exe");
+        command
             .args(&flags)
             // With these, glibc returns what is freed, and resident memory shows what is kept.
             .envs([("MALLOC_MMAP_THRESHOLD_", "16384"), ("MALLOC_TRIM_THRESHOLD_", "131072")])
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
-            .stderr(File::create(&path).unwrap())
-            .spawn()
-            .unwrap();
+            .stderr(File::create(&path).unwrap());
+        let child = wakeful_harness::Process::spawn(&mut command);
         let (output, lines, unfinished_line) = (File::open(path).unwrap(), Vec::new(), Vec::new());
         let (is_killed, has_ended, frozen_until) = (false, false, None);
         Self {
@@ -113,13 +113,14 @@ impl Process {
 
     /// Sends commands that are separated by `; `, all at once. If the process has died, `read` finds that.
     pub fn tell(&mut self, commands: &str) {
-        let lines = commands.replace("; ", "\n") + "\n";
-        let _ = self.child.stdin.as_mut().map(|input| input.write_all(lines.as_bytes()));
+        if self.child.stdin.is_some() {
+            let _ = self.child.tell(&commands.replace("; ", "\n"));
+        }
     }
 
     fn signal(&mut self, signal: Signal, name: &str) {
         self.lines.push(Line { at: now(), words: vec!["did".into(), name.into()] });
-        kill_process(Pid::from_child(&self.child), signal).unwrap();
+        self.child.signal(signal);
     }
 
     /// A process that has printed nothing might not yet die with the driver, and is left alone.
@@ -175,11 +176,5 @@ impl Process {
 
     pub fn usage(&self) -> Usage {
         Usage::of(&self.child.id().to_string())
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.kill();
     }
 }

@@ -19,7 +19,7 @@
 //! * `--soak MINUTES`: runs a server for this time, while clients come and go, flood, freeze and die. It uses
 //!   the direct transport, unless `--transport libzmq` is given.
 //!
-//! Under `cargo test` two scenes run, for a moment each.
+//! Under `cargo test --bench verdicts` two scenes run, for a moment each.
 #![expect(
     clippy::disallowed_methods,
     clippy::cast_precision_loss,
@@ -27,7 +27,6 @@
 )]
 
 mod detector;
-mod link;
 mod observer;
 mod peers;
 mod phi;
@@ -45,8 +44,8 @@ use wakeful_benchkit::process::{Child, play_role};
 use wakeful_benchkit::table::{median, row, table};
 
 use detector::{DETECTORS, Detector};
-use link::{Link, Path};
 use suspend::Clock;
+use wakeful_harness::{Relay, Way};
 
 /// The number of peers beside the victim.
 const HEALTHY: usize = 7;
@@ -272,12 +271,7 @@ fn play(scene: &Scene, detector: Detector, spans: Spans) -> Outcome {
     let launched = Instant::now();
     let mut observer = Child::start_with(&["observer", detector.name(), &cost.to_string()], &variables);
     let endpoint = observer.line("listening");
-    let link = scene.event.needs_link().then(|| Link::to(&endpoint));
-    let disturb = |path| {
-        if let Some(link) = &link {
-            link.set(path);
-        }
-    };
+    let link = scene.event.needs_link().then(|| Relay::to(&endpoint));
     let (rate, bytes) = scene.load;
     let start = |names: &str, endpoint: &str, rate: u32| {
         Child::start(&["peers", detector.name(), endpoint, names, &rate.to_string(), &bytes.to_string()])
@@ -285,7 +279,7 @@ fn play(scene: &Scene, detector: Detector, spans: Spans) -> Outcome {
     let names: Vec<String> = (0..HEALTHY).map(|number| format!("peer-{number}")).collect();
     let mut healthy = start(&names.join(","), &endpoint, rate);
     let victim_rate = if scene.event.is_a_flood() { 0 } else { rate };
-    let mut victim = start(VICTIM, link.as_ref().map_or(&endpoint, |link| &link.endpoint), victim_rate);
+    let mut victim = start(VICTIM, &link.as_ref().map_or(endpoint, Relay::endpoint), victim_rate);
     thread::sleep(spans.before);
 
     let began = Instant::now();
@@ -295,21 +289,18 @@ fn play(scene: &Scene, detector: Detector, spans: Spans) -> Outcome {
         }
         Event::StallHost => observer.say(&format!("stall {}", spans.event.as_millis())),
         Event::Flood | Event::FloodByProxy => {}
-        Event::LossyLink => disturb(Path::Pauses),
-        Event::OneWayLink => disturb(Path::OneWay),
+        Event::LossyLink => pause_until(link.as_ref().unwrap(), began + spans.event),
+        Event::OneWayLink => link.as_ref().unwrap().block(Way::ToDialler),
         Event::HangVictim => victim.say("hang"),
         Event::StopVictim => victim.signal(Signal::STOP),
         Event::KillVictim => victim.signal(Signal::KILL),
     }
-    thread::sleep(spans.event);
+    thread::sleep(spans.event.saturating_sub(began.elapsed()));
     let event_end = Instant::now();
     if let Some(clock) = &clock {
         clock.skip(event_end - began);
     }
     signal(scene.event, [&observer, &healthy, &victim], Signal::CONT);
-    if scene.event == Event::LossyLink {
-        disturb(Path::Open);
-    }
     if !scene.event.is_a_flood() {
         thread::sleep(spans.after);
     }
@@ -353,5 +344,18 @@ fn play(scene: &Scene, detector: Detector, spans: Spans) -> Outcome {
         left: count(&gone),
         // A flooder's last records are still under way.
         lost: lost(&sent) + if scene.event.is_a_flood() { 0 } else { lost(&by_victim) },
+    }
+}
+
+/// Lets nothing pass for 2 to 8 s, as when TCP sends lost segments again, and then bytes for a second.
+fn pause_until(link: &Relay, end: Instant) {
+    let sleep = |seconds| {
+        thread::sleep(Duration::from_secs(seconds).min(end.saturating_duration_since(Instant::now())));
+    };
+    for seconds in [2, 8, 4, 6].into_iter().cycle().take_while(|_| Instant::now() < end) {
+        link.freeze();
+        sleep(seconds);
+        link.thaw();
+        sleep(1);
     }
 }

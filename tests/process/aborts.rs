@@ -48,8 +48,8 @@ fn start(bind: &str, guard: &str) -> (Process, Endpoint) {
 
 fn aborts(mut server: Process) {
     drop(server.stdin.take());
-    wait_until("the server ends", || server.child.try_wait().unwrap().is_some());
-    assert_eq!(server.child.wait().unwrap().signal(), Some(Signal::ABORT.as_raw()));
+    wait_until("the server ends", || server.try_wait().unwrap().is_some());
+    assert_eq!(server.wait().unwrap().signal(), Some(Signal::ABORT.as_raw()));
 }
 
 fn serves(mut server: Process, client: Client) {
@@ -57,7 +57,7 @@ fn serves(mut server: Process, client: Client) {
     let mut node = Node::new();
     node.engine.connect(client).unwrap();
     until_ready(&mut [&mut node], 1);
-    assert_eq!(server.child.try_wait().unwrap(), None);
+    assert_eq!(server.try_wait().unwrap(), None);
 }
 
 /// Returns the id that the first ROUTER of a process gives to its first peer: a zero byte and a number from `rand()`.
@@ -126,7 +126,7 @@ fn an_ipc_connection_without_a_free_file_descriptor_makes_libzmq_abort() {
 fn leave_a_heartbeat_behind(at: &Endpoint) {
     // Here, each process that another test is starting would hold a copy of the socket, and put off the reset.
     let mut sender = child::start(&["heartbeat", at.as_str()]);
-    assert!(sender.child.wait().unwrap().success());
+    assert!(sender.wait().unwrap().success());
     // After this handshake, libzmq's thread has seen the reset.
     shake_hands(&mut connect(at), "DEALER", b"").unwrap();
 }

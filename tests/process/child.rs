@@ -1,11 +1,11 @@
 //! Runs a scene in a child process, and reads its results.
 
 use std::env;
-use std::io::{BufRead, BufReader};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::Command;
 use std::sync::{Mutex, OnceLock};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+pub use wakeful_harness::Process;
 
 use crate::{descriptor_counts, exhaustion, fork, scarcity};
 
@@ -33,7 +33,7 @@ pub fn alone_as(command: &mut Command, scene: impl FnOnce()) {
     assert!(output.status.success() && said.contains(" 1 passed"), "{said}{error}");
 }
 
-/// Starts a scene. The first argument is its name.
+/// Starts a scene. The first argument is its name. Closing its input ends it.
 pub fn start(arguments: &[&str]) -> Process {
     start_with(arguments, &[])
 }
@@ -45,46 +45,8 @@ pub fn start_with(arguments: &[&str], variables: &[(&str, &str)]) -> Process {
 
 /// Starts a scene by a command whose last word is this program.
 pub fn start_as(command: &mut Command, arguments: &[&str]) -> Process {
-    let mut child = command
-        .args(["child::a_scene_runs_in_a_process_of_its_own", "--exact", "--nocapture"])
-        .env(SCENE, arguments.join(" "))
-        .env("RUST_BACKTRACE", "0")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let (stdin, stdout) = (child.stdin.take(), BufReader::new(child.stdout.take().unwrap()));
-    Process { child, stdin, stdout }
-}
-
-/// A scene that runs in a child process. Dropping this ends the process.
-pub struct Process {
-    pub child: Child,
-    /// Closing this ends the scene.
-    pub stdin: Option<ChildStdin>,
-    stdout: BufReader<ChildStdout>,
-}
-
-impl Process {
-    /// Returns the text after `word: ` in the next line that has it. Skips all other lines, such as those of
-    /// the test harness.
-    pub fn said(&mut self, word: &str) -> String {
-        let mut line = String::new();
-        while self.stdout.read_line(&mut line).unwrap() > 0 {
-            if let Some(at) = line.find(&format!("{word}: ")) {
-                return line[at + word.len() + 2..].trim().to_owned();
-            }
-            line.clear();
-        }
-        panic!("the scene ended without a line for {word}");
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+    command.args(["child::a_scene_runs_in_a_process_of_its_own", "--exact", "--nocapture"]);
+    Process::piped(command.env(SCENE, arguments.join(" ")).env("RUST_BACKTRACE", "0"))
 }
 
 /// Returns the path of the shim, which does what safe Rust cannot. Panics if no C compiler can build it.
@@ -109,7 +71,7 @@ pub fn shim() -> String {
 fn a_scene_runs_in_a_process_of_its_own() {
     let Ok(scene) = env::var(SCENE) else {
         let mut scene = start(&["id"]);
-        return assert_eq!(scene.said("id"), scene.child.id().to_string());
+        return assert_eq!(scene.said("id"), scene.id().to_string());
     };
     let words: Vec<&str> = scene.split(' ').collect();
     record_log(log::LevelFilter::Warn);

@@ -37,7 +37,7 @@ fn after_a_fork_the_childs_engine_is_inert_and_the_parents_engine_works_on() {
     }
     scene.stdin = None;
     assert_eq!(scene.said("protocol errors"), "0");
-    assert!(scene.child.wait().unwrap().success());
+    assert!(scene.wait().unwrap().success());
 }
 
 /// Runs a server that forks for each line of standard input, until that input closes.

@@ -1,34 +1,29 @@
 //! Tests the metrics example over plain HTTP, with correct collectors and with clients that hang.
 #![allow(clippy::float_cmp, reason = "counts are whole numbers")]
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
+use wakeful_harness::Process;
 use wakeful_testkit::openmetrics::Exposed;
 use wakeful_testkit::{WATCHDOG, Watchdog, example, ms, patiently};
 
-use crate::node::call::Call;
-
 /// The running metrics example. Dropping it kills the process.
 struct Example {
-    _process: Call,
+    _process: Process,
     at: SocketAddr,
 }
 
 impl Example {
     fn start(program: &Path) -> Self {
-        let mut child = Command::new(program)
-            .args(["--listen", "127.0.0.1:0", "--for", "600"])
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        let mut child =
+            Process::piped(Command::new(program).args(["--listen", "127.0.0.1:0", "--for", "600"]));
+        let line = child.line().unwrap();
         let at =
             line.trim().strip_prefix("metrics at http://").and_then(|rest| rest.strip_suffix("/metrics"));
-        Self { _process: Call(Some(child)), at: at.expect(&line).parse().unwrap() }
+        Self { _process: child, at: at.expect(&line).parse().unwrap() }
     }
 
     /// Sends `request` and returns the answer. The answer ends when the server closes the connection.

@@ -22,7 +22,7 @@ fn no_topology_aborts_the_process_under_a_limit_of_5_to_80_file_descriptors() {
                 .map(|limit| (limit, child::start(&["open", kind, &limit.to_string()])))
                 .collect();
             for (limit, mut scene) in scenes {
-                let status = scene.child.wait().unwrap();
+                let status = scene.wait().unwrap();
                 // Code 101 means that the scene itself panicked. After a signal there is no code.
                 assert_eq!(status.code(), Some(0), "{kind} with {limit} descriptors: {status}");
             }

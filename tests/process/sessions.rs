@@ -233,14 +233,14 @@ fn clients_cause_few_log_lines_and_put_no_text_into_them() {
 /// Starts a program, and returns its first line, too.
 fn start(command: &mut Command) -> (Call, String) {
     let mut program = Call::spawn(command.stdout(Stdio::piped()));
-    let line = BufReader::new(program.child().stdout.as_mut().unwrap()).lines().next().unwrap().unwrap();
+    let line = BufReader::new(program.stdout.as_mut().unwrap()).lines().next().unwrap().unwrap();
     (program, line)
 }
 
 #[test]
 #[ignore = "needs python3"]
 fn a_python_client_plays_against_the_game_gateway() {
-    let (mut gateway, line) = start(Command::new(example::build("game_gateway")).args(["--seconds", "60"]));
+    let (gateway, line) = start(Command::new(example::build("game_gateway")).args(["--seconds", "60"]));
     let port = line.strip_prefix("listening tcp://127.0.0.1:").unwrap();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/foreign/player.py");
     // These two flags leave Python only its standard library.

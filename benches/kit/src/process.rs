@@ -1,24 +1,24 @@
 //! Child processes: this program again, with a role. They take commands from standard input and end with it.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
+use std::ops::Deref;
 use std::path::PathBuf;
-use std::process::{self, ChildStdin, Command, Stdio};
-use std::sync::mpsc::{self, Receiver};
+use std::process::{self, Command};
+use std::sync::mpsc::Receiver;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use wakeful_harness::{Process, lines};
 
 /// The environment variable with the role of a child.
 const ROLE: &str = "BENCH_ROLE";
 /// Longer than any process takes to print a requested line.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Dropping it kills the process.
+/// A process with a role, and the lines that it has printed.
 pub struct Child {
-    process: process::Child,
-    stdin: Option<ChildStdin>,
+    process: Process,
     lines: Receiver<(Instant, String)>,
     seen: Vec<(Instant, String)>,
 }
@@ -41,13 +41,7 @@ pub fn end_with_parent() {
 
 /// Returns the commands from standard input. The channel closes when the parent is done.
 pub fn commands() -> Receiver<String> {
-    let (sender, commands) = mpsc::channel();
-    thread::spawn(move || {
-        for line in std::io::stdin().lines().map_while(Result::ok) {
-            let _ = sender.send(line);
-        }
-    });
-    commands
+    lines(std::io::stdin(), |line| line)
 }
 
 impl Child {
@@ -57,23 +51,12 @@ impl Child {
 
     /// Starts a process with further environment variables.
     pub fn start_with(role: &[&str], variables: &[(&str, PathBuf)]) -> Self {
-        let mut process = Command::new(std::env::current_exe().unwrap())
-            .env(ROLE, role.join("\n"))
-            // The options of the bench hold for all its processes.
-            .args(std::env::args().skip(1))
-            .envs(variables.iter().cloned())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let (sender, lines) = mpsc::channel();
-        let stdout = BufReader::new(process.stdout.take().unwrap());
-        thread::spawn(move || {
-            for line in stdout.lines().map_while(Result::ok) {
-                let _ = sender.send((Instant::now(), line));
-            }
-        });
-        Self { stdin: process.stdin.take(), process, lines, seen: Vec::new() }
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        // The options of the bench hold for all its processes.
+        command.env(ROLE, role.join("\n")).args(std::env::args().skip(1)).envs(variables.iter().cloned());
+        let mut process = Process::piped(&mut command);
+        let lines = lines(process.stdout.take().unwrap(), |line| (Instant::now(), line));
+        Self { process, lines, seen: Vec::new() }
     }
 
     /// Waits for a line that begins with this word, and returns the rest of it.
@@ -95,30 +78,18 @@ impl Child {
 
     /// Waits until the process has ended by itself.
     pub fn join(&mut self) {
+        // `wait` would close the input, which tells the child to end.
+        let _input = self.process.stdin.take();
         assert!(self.process.wait().unwrap().success());
     }
 
-    pub fn id(&self) -> u32 {
-        self.process.id()
-    }
-
-    pub fn signal(&self, signal: Signal) {
-        self.signaller()(signal);
-    }
-
-    /// Returns what sends signals to the process while it is borrowed otherwise.
-    pub fn signaller(&self) -> impl Fn(Signal) + use<> {
-        let id = Pid::from_child(&self.process);
-        move |signal| kill_process(id, signal).unwrap()
-    }
-
     pub fn say(&mut self, command: &str) {
-        writeln!(self.stdin.as_mut().unwrap(), "{command}").unwrap();
+        self.tell(command).unwrap();
     }
 
     /// Ends the process and returns its counts by name.
     pub fn totals(&mut self, word: &str) -> BTreeMap<String, u64> {
-        self.stdin = None;
+        self.process.stdin = None;
         let totals = self.line(word);
         let pairs = totals.split_whitespace().map(|pair| pair.split_once('=').unwrap());
         pairs.map(|(name, count)| (name.to_owned(), count.parse().unwrap())).collect()
@@ -132,10 +103,11 @@ impl Child {
     }
 }
 
-impl Drop for Child {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+impl Deref for Child {
+    type Target = Process;
+
+    fn deref(&self) -> &Process {
+        &self.process
     }
 }
 

@@ -15,14 +15,15 @@ mod program;
 
 use std::collections::HashSet;
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use wakeful_benchkit::options::option;
+use wakeful_harness::Process;
 
 use crate::judge::Outcome;
 pub use program::play as play_program;
@@ -30,24 +31,15 @@ pub use program::play as play_program;
 const SEATS: usize = 3;
 const TIME_MAX: Duration = Duration::from_secs(60);
 
-struct Program(Child);
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
-    }
-}
-
-fn start(python: Option<&str>, numbers: [u64; 3], log: &Path) -> (Program, String) {
+fn start(python: Option<&str>, numbers: [u64; 3], log: &Path) -> (Process, String) {
     let mut command = Command::new(python.unwrap_or("/proc/self/exe"));
     match python {
         Some(_) => command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/crates/wakeful-py/tests/torture.py")),
         None => command.arg("--program"),
     };
     command.arg(numbers.map(|number| number.to_string()).join(","));
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(log).unwrap());
-    let (mut program, mut endpoints) = (Program(command.spawn().unwrap()), String::new());
-    BufReader::new(program.0.stdout.take().unwrap()).read_line(&mut endpoints).unwrap();
+    let mut program = Process::piped(command.stderr(File::create(log).unwrap()));
+    let endpoints = program.line().unwrap_or_default();
     (program, endpoints.trim().into())
 }
 
@@ -62,16 +54,16 @@ pub fn play(seed: u64) -> Result<u64, String> {
     };
     let (mut programs, endpoints): (Vec<_>, Vec<_>) = (0..SEATS).map(&mut launch).unzip();
     for program in &mut programs {
-        let _ = writeln!(program.0.stdin.take().unwrap(), "{}", endpoints.join(" "));
+        let _ = writeln!(program.stdin.take().unwrap(), "{}", endpoints.join(" "));
     }
     thread::sleep(Duration::from_millis(dice.roll(1_500)));
-    let (victim, fate, begun) = (Pid::from_child(&programs[0].0), dice.roll(4), Instant::now());
+    let (victim, fate, begun) = (&programs[0], dice.roll(4), Instant::now());
     if fate < 2 {
-        kill_process(victim, if fate == 0 { Signal::KILL } else { Signal::STOP }).unwrap();
+        victim.signal(if fate == 0 { Signal::KILL } else { Signal::STOP });
         thread::sleep(Duration::from_millis(dice.roll(1_000)));
-        kill_process(victim, Signal::CONT).unwrap();
+        victim.signal(Signal::CONT);
     }
-    while begun.elapsed() < TIME_MAX && programs.iter_mut().any(|it| it.0.try_wait().unwrap().is_none()) {
+    while begun.elapsed() < TIME_MAX && programs.iter_mut().any(Process::is_running) {
         thread::sleep(Duration::from_millis(20));
     }
     let logs: Vec<_> = (0..SEATS).map(|seat| fs::read_to_string(log(seat)).unwrap()).collect();

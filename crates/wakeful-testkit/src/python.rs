@@ -1,38 +1,22 @@
 //! Runs the scripts in `tests/foreign`. These peers share no code with wakeful.
 
-use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::Command;
 use std::sync::mpsc::{self, Receiver};
 
+use wakeful_harness::{Process, lines};
+
 pub struct Script {
-    child: Child,
-    stdin: ChildStdin,
+    child: Process,
     /// The steps that the script has printed, one a line.
     steps: Receiver<String>,
-}
-
-impl Drop for Script {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 impl Script {
     pub fn start(script: &str, arguments: &[&str]) -> Self {
         let script = format!("{}/../../tests/foreign/{script}", env!("CARGO_MANIFEST_DIR"));
-        let mut child = python()
-            .env("PYTHONDONTWRITEBYTECODE", "1")
-            .arg(script)
-            .args(arguments)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let (tell, steps) = mpsc::channel();
-        std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| tell.send(line)));
-        Self { stdin: child.stdin.take().unwrap(), child, steps }
+        let mut child =
+            Process::piped(python().env("PYTHONDONTWRITEBYTECODE", "1").arg(script).args(arguments));
+        Self { steps: lines(child.stdout.take().unwrap(), |line| line), child }
     }
 
     /// Reads the script's next line, if there is one, and returns whether it names this step.
@@ -45,16 +29,12 @@ impl Script {
     }
 
     pub fn may_go_on(&mut self) {
-        self.stdin.write_all(b"\n").unwrap();
+        self.child.tell("").unwrap();
     }
 
     pub fn ended_well(&mut self) -> bool {
-        let mut status = None;
-        super::wait_until("the script's end", || {
-            status = self.child.try_wait().unwrap();
-            status.is_some()
-        });
-        status.is_some_and(|status| status.success())
+        super::wait_until("the script's end", || !self.child.is_running());
+        self.child.wait().unwrap().success()
     }
 }
 

@@ -11,9 +11,9 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, Connection, RootCertStore, ServerConfig, ServerConnection};
 use wakeful::{Endpoint, Tls};
+use wakeful_harness::Acceptor;
 
-use crate::proxy::Acceptor;
-use crate::{tcp, transport};
+use crate::{tcp, threads, transport};
 
 /// A raw peer listens at the first address, and its terminator at the same port of the second.
 const BEHIND: &str = "127.0.0.1";
@@ -157,6 +157,7 @@ pub fn front(raw: Endpoint) -> (Endpoint, Option<Front>) {
         return (raw, None);
     }
     let endpoint: Endpoint = raw.as_str().replace(BEHIND, IN_FRONT).parse().unwrap();
+    threads::own();
     let front = Acceptor::new(address(&endpoint), move |secured| {
         if let Ok(plain) = TcpStream::connect(address(&raw)) {
             let connection = ServerConnection::new(USUAL.1.listener()).unwrap();

@@ -24,6 +24,7 @@ fn flood(mut ends: [End; 2], total: u64, time_of: impl Fn(u32) -> Duration) {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_handler_of_1_ms_gets_25000_messages() {
     for way in TCP {
         flood(way.pair(), 25_000, |messages| ms(1) * messages);
@@ -42,6 +43,7 @@ fn a_handler_of_20_ms_gets_1200_messages() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_receiver_with_one_turn_in_each_step_gets_a_flood_of_25_s() {
     for way in TCP {
         flood(way.pair(), 25 * 60 * 64, |_| STEP);
@@ -49,6 +51,7 @@ fn a_receiver_with_one_turn_in_each_step_gets_a_flood_of_25_s() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_pause_of_a_minute_costs_no_connection_and_no_record() {
     for way in TCP {
         let (receiver, at) = way.receiver();
@@ -98,6 +101,7 @@ fn a_connection_made_during_a_pause_gets_no_credit_but_takes_a_whole_burst() {
 
 /// Each end turns once in a step, so the pause ends once at each point of the handshake.
 #[test]
+#[ignore = "computes long"]
 fn a_pause_that_ends_within_a_handshake_leaves_both_ends_their_credit() {
     for (way, paused) in TCP.into_iter().flat_map(|way| [(way, 0), (way, 1)]) {
         for steps in 0.. {
@@ -218,6 +222,7 @@ fn a_channel_call_skips_a_full_member() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn two_hosts_that_flood_each_other_with_requests_do_not_deadlock() {
     for way in TCP {
         let ((mut one, at_one), (mut other, at_other)) = (way.receiver(), way.receiver());

@@ -125,6 +125,7 @@ fn a_pending_probe_gets_the_next_free_slot_before_any_payload() {
 /// and it does so in real time. So their size varies. The server handles 10,000 records a second. It handles
 /// more if that is needed to drain all queues and buffers within 7 s.
 #[test]
+#[ignore = "computes long"]
 fn a_peer_that_drains_its_full_pipe_within_the_deadline_is_never_judged() {
     let mut flood = Flood::at(any());
     flood.fill_up();

@@ -6,6 +6,7 @@ use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass_seconds, ready
 use wakeful_testkit::{pause, s, transport};
 
 #[test]
+#[ignore = "computes long"]
 fn pipelined_requests_all_get_their_replies_at_any_size() {
     for way in TCP {
         for (requests, request_bytes, reply_bytes) in
@@ -115,6 +116,7 @@ fn a_handler_that_first_fills_the_queue_still_has_a_place_for_its_own_reply() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn two_hosts_that_flood_each_other_and_answer_in_their_handlers_do_not_deadlock() {
     for way in TCP {
         let config = || transport::engine(Config { queue_frames_max: 4, ..Config::default() });

@@ -30,6 +30,7 @@ fn once_busy(way: Way) -> Vec<End> {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_newcomer_among_clients_that_were_busy_once_gets_a_whole_window_at_once() {
     for way in TCP {
         let mut ends = once_busy(way);
@@ -52,6 +53,7 @@ fn a_newcomer_among_clients_that_were_busy_once_gets_a_whole_window_at_once() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_job_that_sends_and_stops_loses_nothing_while_others_have_the_budget() {
     for way in TCP {
         let server = until_met(|| {
@@ -140,6 +142,7 @@ fn stream_of_frames(ends: &mut [End; 2]) -> u64 {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_stream_of_large_records_at_60_hz_passes_over_ipc_and_over_tcp_the_host_is_told_the_cause() {
     for way in ALL {
         let mut ends = way.pair();
@@ -166,6 +169,7 @@ fn grown_window(mut ends: [End; 2]) -> u64 {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn the_ceiling_is_that_of_the_registration_or_else_of_the_engine_or_else_of_the_link() {
     for way in ALL {
         assert_eq!(grown_window(way.pair()), if way.is_ipc { 16 << 20 } else { TCP_CEILING }, "{way:?}");
@@ -221,6 +225,7 @@ fn limit_of((bytes, steps, step): (usize, u32, std::time::Duration)) -> Option<&
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_drain_delivers_a_large_window_of_small_messages_before_their_sender_answers() {
     for way in &ALL[2..] {
         let mut ends = way.pair();

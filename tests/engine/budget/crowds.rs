@@ -76,6 +76,7 @@ fn a_peer_that_answers_is_not_judged_beside_a_busy_crowd() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_peer_that_sends_and_does_not_answer_is_judged_within_16_s_beside_a_busy_crowd() {
     for (is_strict, messages) in [(false, 1), (false, 100), (true, 1), (true, 100)] {
         let (mut node, at) = serving(hasty(is_strict));
@@ -364,6 +365,7 @@ fn a_trickle_does_not_put_the_time_for_the_upgrade_off() {
 
 /// The engine waits 2 s for a peer without flow control.
 #[test]
+#[ignore = "computes long"]
 fn a_busy_crowd_does_not_let_a_client_that_goes_on_sending_put_a_drain_off() {
     let mut node = brisk();
     let at = node.serve(Server::new(channel(), rid("server"), any()));

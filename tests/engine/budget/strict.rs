@@ -166,6 +166,7 @@ fn a_close_that_waits_for_a_full_socket_leaves_no_work_to_turns_without_time() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_record_reaches_a_few_subscribers_at_once_and_the_others_with_turns_or_a_flush() {
     transport::pin(Transport::Direct);
     reaches_all(

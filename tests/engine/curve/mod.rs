@@ -5,10 +5,7 @@ mod admission;
 mod failures;
 mod foreign;
 
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
-use std::thread;
+use std::net::TcpListener;
 
 use wakeful::{
     ChannelName, Client, Endpoint, Lanes, LostReason, NodeEndpoint, Publisher, RegisterError, Server,
@@ -16,39 +13,16 @@ use wakeful::{
 };
 use wakeful_testkit::keys::{connect_dealer, pair};
 use wakeful_testkit::mesh::{listening, mesh, node_descriptor, plain};
+use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::{Node, Stopwatch, any, arrive, channel, ms, rid, s, until, until_ready};
 
 const SECRET_WORDS: &[u8] = b"no wire shall show these words";
 
-/// Starts a TCP proxy in front of `to`. Returns its endpoint, and the bytes that it forwards in both
-/// directions.
-fn tap(to: &Endpoint) -> (Endpoint, Arc<Mutex<Vec<u8>>>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let at = format!("tcp://{}", listener.local_addr().unwrap()).parse().unwrap();
-    let (heard, to) = (Arc::new(Mutex::new(Vec::new())), to.as_str().replace("tcp://", ""));
-    let kept = heard.clone();
-    thread::spawn(move || {
-        while let Ok((near, _)) = listener.accept() {
-            let far = TcpStream::connect(&to).unwrap();
-            for (mut from, mut into) in [(near.try_clone().unwrap(), far.try_clone().unwrap()), (far, near)] {
-                let kept = kept.clone();
-                thread::spawn(move || {
-                    let mut buffer = [0; 4096];
-                    while let Ok(count @ 1..) = from.read(&mut buffer) {
-                        kept.lock().unwrap().extend(&buffer[..count]);
-                        if into.write_all(&buffer[..count]).is_err() {
-                            return;
-                        }
-                    }
-                });
-            }
-        }
-    });
-    (at, heard)
-}
-
-fn shows(heard: &Mutex<Vec<u8>>, words: &[u8]) -> bool {
-    heard.lock().unwrap().windows(words.len()).any(|window| window == words)
+/// Starts a proxy in front of `to` that records all bytes. Returns its endpoint, too.
+fn tap(to: &Endpoint) -> (Endpoint, Proxy) {
+    let proxy = Proxy::to(to);
+    proxy.record();
+    (proxy.endpoint.clone(), proxy)
 }
 
 #[test]
@@ -65,8 +39,10 @@ fn a_proxy_between_a_client_and_a_server_with_keys_sees_no_plain_text() {
     until(&mut [&mut server, &mut client], "the message", |nodes| {
         nodes[0].inbox.events.iter().any(|event| matches!(event, wakeful::OwnedEvent::Message { .. }))
     });
-    assert!(shows(&heard, b"CURVE"), "the proxy sees the handshake");
-    assert!(!shows(&heard, SECRET_WORDS) && !shows(&heard, b"orders") && !shows(&heard, b"client"));
+    assert!(heard.has_recorded(b"CURVE"), "the proxy sees the handshake");
+    assert!(
+        !heard.has_recorded(SECRET_WORDS) && !heard.has_recorded(b"orders") && !heard.has_recorded(b"client")
+    );
 }
 
 #[test]
@@ -141,7 +117,11 @@ fn proxies_on_both_lanes_of_a_mesh_pair_see_no_plain_text() {
         nodes[1].inbox.events.iter().any(|event| matches!(event, wakeful::OwnedEvent::Replied { .. }))
     });
     for heard in [application.1, completion.1] {
-        assert!(shows(&heard, b"CURVE") && !shows(&heard, SECRET_WORDS) && !shows(&heard, b"lobby"));
+        assert!(
+            heard.has_recorded(b"CURVE")
+                && !heard.has_recorded(SECRET_WORDS)
+                && !heard.has_recorded(b"lobby")
+        );
     }
 }
 
@@ -162,7 +142,7 @@ fn a_proxy_between_a_publisher_and_a_subscriber_with_keys_sees_no_plain_text() {
         nodes[0].engine.publish(&ticks, b"topic", &[SECRET_WORDS]).unwrap();
         nodes[1].inbox.events.iter().any(|event| matches!(event, wakeful::OwnedEvent::Published { .. }))
     });
-    assert!(shows(&heard, b"CURVE") && !shows(&heard, SECRET_WORDS));
+    assert!(heard.has_recorded(b"CURVE") && !heard.has_recorded(SECRET_WORDS));
 }
 
 /// libzmq closes a connection under keys only after the engine has read the end of its authentication.

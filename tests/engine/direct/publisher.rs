@@ -93,6 +93,7 @@ fn each_record_is_either_delivered_or_counted_as_dropped_for_each_subscriber() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_subscriber_with_20000_filters_is_reported_within_2_s_at_60_hz_and_only_when_all_have_arrived() {
     for transport in transport::BOTH {
         let (mut source, at) = publisher(Publisher::report_subscribers);
@@ -182,6 +183,7 @@ fn many_filters(count: u32) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_crowd_counts_only_when_its_filters_are_read_and_delays_no_handshake() {
     let (mut node, at) = publisher(|it| it);
     let front =

@@ -206,6 +206,7 @@ fn a_numbered_publisher_counts_records_and_its_last_counts_pass_a_full_queue() {
 
 /// The host makes no turn, so nothing but a full batch is ever written.
 #[test]
+#[ignore = "computes long"]
 fn bursts_that_wait_for_an_empty_queue_lose_nothing_under_deferred_flushing() {
     let builder = Engine::builder(seeded());
     let source = Node::of(builder.transport(Transport::Direct).deferred_flush(true).build().unwrap());

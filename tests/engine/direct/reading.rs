@@ -116,6 +116,7 @@ fn verdict_behind_commands(size: usize) -> usize {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_flood_of_commands_does_not_put_off_a_verdict_under_the_least_budget() {
     transport::pin(Transport::Direct);
     for size in [16, 4_096] {

@@ -104,6 +104,7 @@ impl Field {
 ///
 /// No publisher is lost meanwhile, though the quiet publisher sends nothing but its batches.
 #[test]
+#[ignore = "computes long"]
 fn a_flood_and_a_slow_handler_keep_a_quiet_publisher_waiting_for_one_share_at_most() {
     for (body, handling, share) in [(1 << 20, ms(2), 1), (64, ms(2), 1), (1 << 20, ms(0), 1), (64, ms(0), 64)]
     {

@@ -1,9 +1,9 @@
 //! Publishers that are plain pyzmq sockets and know nothing of wakeful.
 
-use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin, Stdio};
+use std::io::Write;
 
 use wakeful::{LostReason, Silence, Subscriber};
+use wakeful_harness::Process;
 use wakeful_testkit::fanout::{PAYLOAD, Record, Stage, TOPIC, ticks};
 use wakeful_testkit::python::python;
 use wakeful_testkit::{Node, ms, s};
@@ -20,38 +20,26 @@ for line in sys.stdin:
     socket.send_multipart([bytes.fromhex(frame) for frame in line.rstrip('\\n').split(' ')])
 ";
 
-struct Snake {
-    child: Child,
-    stdin: ChildStdin,
-}
-
-impl Drop for Snake {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
+struct Snake(Process);
 
 impl Snake {
     fn publish(&mut self, record: &Record) {
+        let input = self.0.stdin.as_mut().unwrap();
         for (number, frame) in record.iter().enumerate() {
             let between = if number == 0 { "" } else { " " };
-            write!(self.stdin, "{between}").unwrap();
+            write!(input, "{between}").unwrap();
             for byte in frame {
-                write!(self.stdin, "{byte:02x}").unwrap();
+                write!(input, "{byte:02x}").unwrap();
             }
         }
-        writeln!(self.stdin).unwrap();
+        writeln!(input).unwrap();
     }
 }
 
 /// Starts a Python publisher and a subscriber that has received one record of it.
 fn heard() -> (Snake, Stage) {
-    let mut child =
-        python().args(["-c", SCRIPT]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let mut endpoint = String::new();
-    BufReader::new(child.stdout.take().unwrap()).read_line(&mut endpoint).unwrap();
-    let mut snake = Snake { stdin: child.stdin.take().unwrap(), child };
+    let mut snake = Snake(Process::piped(python().args(["-c", SCRIPT])));
+    let endpoint = snake.0.line().unwrap();
     let mut node = Node::new();
     let options = Subscriber::new(ticks()).publisher(endpoint.trim().parse().unwrap());
     node.engine.subscribe(options.filter(b"snake").filter(b"hello")).unwrap();

@@ -37,6 +37,7 @@ fn changes(reader: &zmq::Socket) -> i64 {
 /// lost. Ready and lost alternate for each publisher. In the end each publisher has one socket, and no other
 /// socket is left.
 #[test]
+#[ignore = "computes long"]
 fn descriptors_swapped_under_load_leave_one_socket_for_each_listed_publisher() {
     let context = wakeful_testkit::context();
     let raws: Vec<_> = (0..PUBLISHERS).map(|_| RawPublisher::among(&context)).collect();

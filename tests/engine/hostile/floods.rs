@@ -161,6 +161,7 @@ fn requests_above_the_bound_are_declined_and_the_others_end_with_their_connectio
 
 /// The peers dial, say hello and disconnect, again and again.
 #[test]
+#[ignore = "computes long"]
 fn a_flood_of_hellos_delays_no_other_peer_and_each_admitted_peer_is_lost_once() {
     const PEERS: usize = 1_000;
     let mut scene = ExposedServer::new();

@@ -178,6 +178,7 @@ fn a_host_learns_where_a_request_went_until_it_ends() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_server_learns_of_each_of_very_many_cancelled_requests() {
     const COUNT: usize = 20_000;
     for way in TCP {

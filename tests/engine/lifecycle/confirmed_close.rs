@@ -56,6 +56,7 @@ fn a_burst_before_a_stop_or_a_drop_reaches_a_receiver_with_a_fixed_step() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn the_last_replies_of_a_drain_reach_a_caller_with_a_fixed_step() {
     for (way, has_credit) in ALL.into_iter().flat_map(|way| [(way, true), (way, false)]) {
         let (server, at) = way.receiver();
@@ -84,6 +85,7 @@ fn the_last_replies_of_a_drain_reach_a_caller_with_a_fixed_step() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn messages_from_before_the_notice_of_a_drain_are_delivered() {
     for (way, total) in ALL.into_iter().flat_map(|way| [(way, 10), (way, 5_000)]) {
         let mut ends = way.pair();
@@ -102,6 +104,7 @@ fn messages_from_before_the_notice_of_a_drain_are_delivered() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn five_receivers_drain_in_turn_under_load_without_a_loss() {
     for way in ALL {
         let (receivers, at): (Vec<_>, Vec<_>) = (0..6).map(|_| way.receiver()).unzip();

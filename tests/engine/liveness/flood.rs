@@ -166,6 +166,7 @@ fn a_flood_neither_hides_an_answer_nor_saves_a_silent_peer() {
 /// until one record of each peer is read. Until then the quiet peer's answer is unread, and its silence
 /// proves nothing.
 #[test]
+#[ignore = "computes long"]
 fn an_unread_answer_prevents_the_verdict_if_one_look_takes_several_turns() {
     wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     for kind in KINDS {

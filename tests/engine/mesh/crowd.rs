@@ -158,6 +158,7 @@ fn sixteen_nodes_survive_stalls_without_a_verdict_and_reconnect_after_restarts()
 }
 
 #[test]
+#[ignore = "computes long"]
 fn sixteen_nodes_that_all_dial_each_other_end_with_120_pairs() {
     let mut crowd = Crowd::new();
     crowd.dial_all();

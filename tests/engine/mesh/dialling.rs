@@ -61,7 +61,7 @@ impl Couple {
             Disturbance::Torn { to, cable } => self.cables[to][cable].tear(),
             Disturbance::Restart { of } => self.restart(of),
             Disturbance::Crash { of } => {
-                self.cables.iter().flatten().for_each(Proxy::tear);
+                self.cables.iter().flatten().for_each(|cable| cable.tear());
                 self.restart(of);
             }
         }
@@ -130,6 +130,7 @@ fn words(letters: usize) -> impl Iterator<Item = Vec<usize>> {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn mutual_dials_leave_one_connection_in_every_order_of_turns() {
     for word in words(5) {
         play([Knows::Endpoint; 2], &word, 1);

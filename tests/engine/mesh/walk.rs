@@ -101,7 +101,7 @@ impl Walk {
     fn restart(&mut self, who: usize, how: usize) {
         self.runs[who] += 1;
         if how == 0 {
-            self.cables[who].iter().for_each(Proxy::tear);
+            self.cables[who].iter().for_each(|cable| cable.tear());
         }
         let next = run(who, self.runs[who], &self.cables[who]);
         let before = std::mem::replace(&mut self.nodes[who], next);

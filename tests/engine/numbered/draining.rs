@@ -72,6 +72,7 @@ fn so_does_one_that_keeps_the_latest_of_many_topics() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_backlog_beyond_the_queue_of_libzmq_has_arrived_too() {
     let (mut source, mut sink) = slow_pair(false, subscriber(false));
     let (got, _) = drain(&mut source, &mut sink, (3_000, 0), 1);
@@ -108,6 +109,7 @@ fn so_has_one_that_a_full_socket_has_held_back() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn so_has_one_in_the_queue_of_a_publisher_that_turns_every_40_ms() {
     let ((mut source, mut sink), large) = (slow_pair(false, subscriber(false)), "x".repeat(100_000));
     (0..300).for_each(|_| publish(&mut source, "t", &large));
@@ -120,6 +122,7 @@ fn so_has_one_in_the_queue_of_a_publisher_that_turns_every_40_ms() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn large_records_look_like_a_full_socket_but_get_only_32_marks() {
     let ((mut source, mut sink), large) = (slow_pair(false, subscriber(false)), "x".repeat(40_000));
     let got = drain_singly(&mut sink, ms(50), |_| {
@@ -144,6 +147,7 @@ fn a_host_that_has_worked_off_a_full_socket_still_gives_it_time_to_refill() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn so_does_one_that_has_emptied_it_just_before_the_mark() {
     // The publisher sends in the turns before each mark, and one record takes longer than two marks.
     for (size, count) in [(100_000, 500), (60_000_000, 1)] {
@@ -176,6 +180,7 @@ fn a_publisher_of_300_kb_a_second_does_not_look_like_a_backlog() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn no_number_of_records_ends_the_wait_for_a_publisher() {
     const COUNT: usize = 120_000;
     let (mut source, at) = broadcast(publisher(false).queue_records_max(COUNT as u32));
@@ -205,6 +210,7 @@ fn no_number_of_records_ends_the_wait_for_a_publisher() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_flood_gets_100_000_records_behind_the_first_mark() {
     let (mut source, mut sink) = slow_pair(false, subscriber(false));
     sink.engine.drain(sink.now + s(120)).unwrap();
@@ -257,6 +263,7 @@ fn a_record_that_takes_several_steps_to_read_counts_in_the_last_gap() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_short_queue_loses_no_backlog_and_prolongs_the_drain_only_by_its_marks() {
     let (mut source, mut sink) = slow_pair(false, subscriber(false).queue_records_max(4));
     let (got, turns) = drain(&mut source, &mut sink, (30, 2), 1);

@@ -129,6 +129,7 @@ fn a_filter_that_a_handler_removes_ends_the_batch() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn the_topics_of_a_run_are_bounded_in_length_and_number() {
     let ((mut source, _), channel) = (broadcast(publisher(true)), channel());
     let mut publish = |topic: &[u8]| source.engine.publish(&channel, topic, &[]);

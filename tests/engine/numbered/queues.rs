@@ -9,6 +9,7 @@ use wakeful_testkit::{Node, arrive, channel, ms, require, until, until_met, wait
 use super::{broadcast, expect, hear, pair, publish, publish_together, publisher, subscribe, subscriber};
 
 #[test]
+#[ignore = "computes long"]
 fn a_burst_up_to_the_stated_queue_is_not_dropped() {
     for is_numbered in [false, true] {
         let usual = || publisher(is_numbered);

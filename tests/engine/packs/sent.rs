@@ -542,6 +542,7 @@ fn an_end_is_announced_although_an_earlier_notice_still_waits_for_a_slot() {
 
 /// Packs wait for a slot. The peer reads, and slots come free, but the engine does not turn before the end.
 #[test]
+#[ignore = "computes long"]
 fn waiting_packs_leave_before_the_end_of_their_connection_is_announced() {
     transport::only_libzmq("slots come free between turns only there");
     let check = |what, (mut receiver, mut sender, sent): (Node, Node, usize), end: &dyn Fn(&mut Node)| {

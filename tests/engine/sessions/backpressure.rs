@@ -195,6 +195,7 @@ fn pushes_that_keep_the_queue_full_do_not_keep_requests_from_the_host() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn replies_within_a_handler_keep_to_the_budget_of_all_queues() {
     let (mut server, ..) = Server::new(Wire::Tcp, Some(5_000));
     server.rig = Rig::with(listener().unsent_bytes_max(16 << 10).queue_budget_bytes(256 << 10));

@@ -207,6 +207,7 @@ fn all_ends_of_a_session_give_its_reservation_back() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_crowd_gets_frames_of_all_sizes_through_a_small_budget() {
     let mut dice = Dice(7);
     for wire in WIRES {

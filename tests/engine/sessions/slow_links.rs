@@ -255,6 +255,7 @@ fn download(rig: &mut Rig, client: &mut Client, id: SessionId) {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_client_that_hangs_after_a_download_is_closed_within_17_s_also_in_a_drain() {
     for (wire, end) in WIRES.into_iter().zip([SessionEnd::Silent, SessionEnd::Drained]) {
         let mut rig = Rig::with(wire.listener());

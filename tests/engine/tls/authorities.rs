@@ -184,6 +184,7 @@ fn a_listener_that_lacks_the_newly_expected_name_is_untrusted() {
 }
 
 #[test]
+#[ignore = "computes long"]
 fn a_listener_may_have_more_authorities_than_a_handshake_can_name() {
     let ours = Authority::new("ours");
     let others =

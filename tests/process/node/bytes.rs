@@ -78,9 +78,9 @@ fn each_line_is_one_request_whose_reply_comes_before_the_input_ends() {
     assert!(Call::start(&format!("{lines} --concurrency 200"), &many).succeeds() == many);
 
     let mut call = Call::spawn(&mut command(&lines));
-    let mut replies = BufReader::new(call.child().stdout.take().unwrap()).lines();
+    let mut replies = BufReader::new(call.stdout.take().unwrap()).lines();
     for word in ["one", "two"] {
-        writeln!(call.child().stdin.as_ref().unwrap(), "{word}").unwrap();
+        writeln!(call.stdin.as_ref().unwrap(), "{word}").unwrap();
         assert_eq!(replies.next().unwrap().unwrap(), word);
     }
     call.succeeds();
@@ -115,7 +115,7 @@ fn send_to_paused(millis: u64, lines: Vec<u8>) -> (Node, Call) {
     server.next("ready");
     server.command("pause");
     server.snapshot();
-    let mut input = call.child().stdin.take().unwrap();
+    let mut input = call.stdin.take().unwrap();
     std::thread::spawn(move || input.write_all(&lines));
     (server, call)
 }
@@ -140,7 +140,7 @@ fn send_waits_for_a_paused_receiver_and_loses_nothing() {
 fn send_fails_with_its_counts_if_messages_stay_unconfirmed() {
     const COUNTS: &str = "messages sent: 2, confirmed: 0\n";
     for (why, end) in [("has ended", (Some(1), None)), ("interrupted", (None, Some(2)))] {
-        let (mut server, mut call) = send_to_paused(60_000, numbers(2, 1));
+        let (mut server, call) = send_to_paused(60_000, numbers(2, 1));
         server.until(holds_records);
         match why {
             "interrupted" => call.signal(Signal::INT),
@@ -308,7 +308,7 @@ fn bench_counts_what_the_echo_node_has_answered() {
     // A slow machine also reports on the first request, on the end of the warm-up, or on a second without a reply.
     let is_early =
         |line: &str| line.starts_with("0 bytes") || line.contains("100 %") || line.contains(" 0 req");
-    let mut lines = BufReader::new(call.child().stderr.as_mut().unwrap()).lines().map(Result::unwrap);
+    let mut lines = BufReader::new(call.stderr.as_mut().unwrap()).lines().map(Result::unwrap);
     let progress = lines.find(|line| !is_early(line)).unwrap();
     assert!(progress.starts_with("128 bytes, 1 at once: ") && progress.ends_with("requests/s"), "{progress}");
     call.signal(Signal::INT);

@@ -1,17 +1,18 @@
 //! Runs a command that does one job, with bytes on its standard input.
 
 use std::io::Write;
-use std::process::{Child, Command, Output, Stdio};
+use std::ops::{Deref, DerefMut};
+use std::process::{Command, Output, Stdio};
 use std::thread;
 use std::time::Instant;
 
-use rustix::process::{Pid, Signal, kill_process};
+use wakeful_harness::Process;
 use wakeful_testkit::{Node, WATCHDOG, ms, wait_until};
 
 use super::process::binary;
 
 /// A running command. Dropping it kills the process.
-pub struct Call(pub Option<Child>);
+pub struct Call(Process);
 
 /// Spaces separate the flags. All three streams are pipes.
 pub fn command(flags: &str) -> Command {
@@ -26,36 +27,24 @@ pub fn command(flags: &str) -> Command {
 
 impl Call {
     pub fn spawn(command: &mut Command) -> Self {
-        Self(Some(command.spawn().unwrap()))
+        Self(Process::spawn(command))
     }
 
     pub fn start(flags: &str, input: &[u8]) -> Self {
         let mut call = Self::spawn(&mut command(flags));
-        let (mut pipe, input) = (call.child().stdin.take().unwrap(), input.to_vec());
+        let (mut pipe, input) = (call.stdin.take().unwrap(), input.to_vec());
         thread::spawn(move || pipe.write_all(&input));
         call
     }
 
-    pub fn child(&mut self) -> &mut Child {
-        self.0.as_mut().unwrap()
-    }
-
-    pub fn signal(&mut self, signal: Signal) {
-        kill_process(Pid::from_child(self.child()), signal).unwrap();
-    }
-
-    pub fn is_running(&mut self) -> bool {
-        self.child().try_wait().unwrap().is_none()
-    }
-
-    pub fn end(mut self) -> Output {
-        self.0.take().unwrap().wait_with_output().unwrap()
+    pub fn end(self) -> Output {
+        self.0.output()
     }
 
     /// Waits for the exit, and reads no output before it.
     #[track_caller]
     pub fn end_unread(mut self) -> Output {
-        wait_until("the exit", || !self.is_running());
+        wait_until("the exit", || !self.0.is_running());
         self.end()
     }
 
@@ -90,11 +79,17 @@ impl Call {
     }
 }
 
-impl Drop for Call {
-    fn drop(&mut self) {
-        if let Some(child) = &mut self.0 {
-            let _ = (child.kill(), child.wait());
-        }
+impl Deref for Call {
+    type Target = Process;
+
+    fn deref(&self) -> &Process {
+        &self.0
+    }
+}
+
+impl DerefMut for Call {
+    fn deref_mut(&mut self) -> &mut Process {
+        &mut self.0
     }
 }
 

@@ -195,7 +195,7 @@ fn a_subscriber_that_keeps_the_latest_skips_what_the_reader_of_its_pipe_has_no_t
     let flags = format!("subscriber --channel ticks --connect {at} --subscribe t --numbered --keep-latest");
     let mut call = Call::spawn(&mut command(&flags));
     // A larger buffer would take lines ahead of their time.
-    let lines = BufReader::with_capacity(1, call.child().stdout.take().unwrap()).lines();
+    let lines = BufReader::with_capacity(1, call.stdout.take().unwrap()).lines();
     let mut pace = Node::subscriber(&[&at], "--subscribe t --numbered");
     let mut slowly = lines.take(50).inspect(|_| (0..10).for_each(|_| drop(pace.next("published"))));
     assert!(slowly.any(|line| line.unwrap().contains(r#""event":"gap""#)));

@@ -54,7 +54,7 @@ fn a_closed_pipe_is_no_success_while_lines_are_unsent() {
     let (_server, at) = Node::server("--echo");
     let mut flags = command(&format!("request --channel orders --connect {at} --timeout 30000 --lines"));
     let mut call = Call::spawn(flags.stdout(closed()));
-    call.child().stdin.take().unwrap().write_all(b"a\nb\n").unwrap();
+    call.stdin.take().unwrap().write_all(b"a\nb\n").unwrap();
     let output = call.end();
     assert_eq!((output.status.code(), &output.stderr[..]), (Some(141), &b""[..]));
 }
@@ -66,7 +66,7 @@ fn a_node_that_cannot_print_confirms_no_further_message() {
         Call::spawn(&mut command(&format!("send --channel orders --connect {at} --timeout 30000 --lines")));
     (&mut output).lines().find(|line| line.as_ref().unwrap().contains("\"ready\"")).unwrap().unwrap();
     output.get_ref().shutdown(Shutdown::Both).unwrap();
-    call.child().stdin.take().unwrap().write_all(&numbers(20, 2)).unwrap();
+    call.stdin.take().unwrap().write_all(&numbers(20, 2)).unwrap();
     call.fails(1, "messages sent: 20");
 }
 
@@ -80,7 +80,7 @@ fn a_signal_stops_a_node_in_order_although_nobody_reads_its_lines() {
         if shares_errors {
             flags.stderr(own());
         }
-        let mut client = Call::spawn(flags.stdout(own()));
+        let client = Call::spawn(flags.stdout(own()));
         let has_room =
             || poll(&mut [PollFd::new(&pipe, PollFlags::OUT)], Some(&Timespec::default())) != Ok(0);
         wait_until("a full pipe", || !has_room());
@@ -95,7 +95,7 @@ fn a_signal_stops_a_node_in_order_although_nobody_reads_its_lines() {
 #[test]
 fn no_name_or_part_can_steer_the_terminal_that_shows_the_lines() {
     const NAME: &str = "a\u{9b}2J\u{202e}\u{7f}\u{2066}\u{e0041}é";
-    let (mut server, at, output) = raw_server();
+    let (server, at, output) = raw_server();
     let flags = format!("request --channel orders --connect {at} --timeout 30000 --rid {NAME} {NAME}");
     assert_eq!(Call::start(&flags, b"").succeeds(), format!("{NAME}\n").as_bytes());
     server.signal(Signal::TERM);
@@ -142,7 +142,7 @@ fn the_metrics_of_two_nodes_share_no_series_and_show_a_stop() {
 fn watch_ends_although_its_source_is_faster_than_it() {
     let picture = super::keys::File::new("");
     let mut call = Call::spawn(&mut command(&format!("watch - --for 1 --picture {}", picture.path())));
-    let mut input = call.child().stdin.take().unwrap();
+    let mut input = call.stdin.take().unwrap();
     let lines = format!("{{\"event\":\"x\",\"at_ms\":1,\"a\":[{}0]}}\n", "0,".repeat(50)).repeat(1_000);
     std::thread::spawn(move || while input.write_all(lines.as_bytes()).is_ok() {});
     assert!(call.end_unread().status.success());

@@ -1,18 +1,19 @@
 //! Runs the node example as a process. Tests start it with flags, send it commands and signals, and read its
 //! output lines.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::fs;
+use std::io::Write;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
-use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::time::Instant;
-use std::{fs, thread};
 
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use serde_json::Value;
+use wakeful_harness::{Process, lines};
 use wakeful_testkit::{WATCHDOG, example, transport, wait_until};
 
 /// Returns the path of the node example. The first call builds it.
@@ -40,8 +41,7 @@ pub fn sleeps(process: &Child) -> bool {
 
 /// A running node example. Dropping it kills the process.
 pub struct Node {
-    pub child: Child,
-    input: ChildStdin,
+    pub child: Process,
     lines: Receiver<Value>,
     errors: Receiver<String>,
     /// All lines read so far.
@@ -64,14 +64,12 @@ impl Node {
         if command.get_args().all(|flag| flag != "--transport") {
             command.args(["--transport", transport::name(transport::next())]);
         }
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut child = Process::piped(command.stderr(Stdio::piped()));
         let parse = |line: String| {
             serde_json::from_str(&line).unwrap_or_else(|error| panic!("not JSON: {line}: {error}"))
         };
-        let lines = read(child.stdout.take().unwrap(), parse);
-        let errors = read(child.stderr.take().unwrap(), |line| line);
-        Self { input: child.stdin.take().unwrap(), child, lines, errors, seen: Vec::new() }
+        let errors = lines(child.stderr.take().unwrap(), |line| line);
+        Self { lines: lines(child.stdout.take().unwrap(), parse), child, errors, seen: Vec::new() }
     }
 
     /// Starts a node that listens. Returns its endpoint, too.
@@ -171,17 +169,17 @@ impl Node {
 
     /// Writes a command to the node's standard input.
     pub fn command(&mut self, line: &str) {
-        writeln!(self.input, "{line}").unwrap();
+        self.child.tell(line).unwrap();
     }
 
     pub fn write(&mut self, bytes: &[u8]) {
-        self.input.write_all(bytes).unwrap();
+        self.child.stdin.as_ref().unwrap().write_all(bytes).unwrap();
     }
 
     /// Sends a signal. `STOP` and `KILL` have reached every thread when this returns.
     pub fn signal(&self, signal: Signal) {
         let pid = Pid::from_child(&self.child);
-        kill_process(pid, signal).unwrap();
+        self.child.signal(signal);
         let state = match signal {
             Signal::STOP => WaitIdOptions::STOPPED,
             Signal::KILL => WaitIdOptions::EXITED,
@@ -202,26 +200,6 @@ impl Node {
             }
         }
     }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// Reads lines on a new thread, so that the tests can wait for them with a timeout.
-fn read<T: Send + 'static>(from: impl Read + Send + 'static, take: fn(String) -> T) -> Receiver<T> {
-    let (sender, receiver) = mpsc::channel();
-    thread::spawn(move || {
-        for line in BufReader::new(from).lines().map_while(Result::ok) {
-            if sender.send(take(line)).is_err() {
-                return;
-            }
-        }
-    });
-    receiver
 }
 
 /// Returns when a line was printed, in milliseconds since its node began.

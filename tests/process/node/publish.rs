@@ -22,7 +22,7 @@ fn begin<const N: usize>(at: &str, is_numbered: bool, more: &str) -> (Call, [Eng
     let numbered = if is_numbered { "--numbered" } else { "" };
     let flags =
         format!("--bind {at} --topic t --lines --timeout 60000 --settle 1 --subscribers 2 {numbered} {more}");
-    let mut call = Call::spawn(&mut command(&format!("publish --channel ticks {flags}")));
+    let call = Call::spawn(&mut command(&format!("publish --channel ticks {flags}")));
     let subscriber = Subscriber::new("ticks".parse().unwrap()).publisher(at.parse().unwrap()).filter(b"t");
     let subscriber = if is_numbered { subscriber.numbered() } else { subscriber };
     let mut nodes = [(); N].map(|()| Engine::new());
@@ -30,7 +30,7 @@ fn begin<const N: usize>(at: &str, is_numbered: bool, more: &str) -> (Call, [Eng
         node.engine.subscribe(subscriber.clone()).unwrap();
     }
     wait_until("the first records", || {
-        writeln!(call.child().stdin.as_ref().unwrap(), "first").unwrap();
+        writeln!(call.stdin.as_ref().unwrap(), "first").unwrap();
         for node in &mut nodes {
             turn(node);
         }
@@ -43,7 +43,7 @@ fn begin<const N: usize>(at: &str, is_numbered: bool, more: &str) -> (Call, [Eng
 
 /// Writes lines to the command. Its input ends when they are written and the result is dropped.
 fn feed(call: &mut Call, count: usize) -> OwnedFd {
-    let mut input = call.child().stdin.take().unwrap();
+    let mut input = call.stdin.take().unwrap();
     let copy = input.as_fd().try_clone_to_owned().unwrap();
     std::thread::spawn(move || input.write_all(&numbers(count, 1_000)));
     copy
@@ -83,7 +83,7 @@ fn publish_loses_nothing_to_a_subscriber_that_stands_still() {
         // libzmq shows no queue, so there the other gets all.
         wait_until("the publisher stands still", || {
             while !turn(&mut other) {}
-            let is_held = ioctl_fionread(&input).unwrap() > 0 && sleeps(call.child()) && turn(&mut other);
+            let is_held = ioctl_fionread(&input).unwrap() > 0 && sleeps(&call) && turn(&mut other);
             is_held && transport == "direct" || got(&other).next_back() == Some(COUNT - 1)
         });
         drop(input);

@@ -1,11 +1,12 @@
 //! The command under TLS, and peers that share no code with it: OpenSSL's tools and Python's `ssl`.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
 use rustix::process::Signal;
 use serde_json::json;
 use tempfile::TempDir;
+use wakeful_harness::Process;
 use wakeful_testkit::python::python;
 use wakeful_testkit::tls::{Authority, expired, named};
 
@@ -202,13 +203,12 @@ fn s_client_verifies_a_session_listener_and_gets_its_response_and_an_orderly_end
             .args(flags.split(' '))
             .args([version, "-connect", &at["tls://".len()..]])
             .current_dir(&folder.0);
-        let client =
-            client.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let client = Process::piped(client.stderr(Stdio::piped()));
         // A request, and then bytes at which the listener closes.
         let input = b"\0\x0E\0\0\0\x05\xF2\x02\0\x01\0\0\0\0\0\0\0\x01\x01mhello\0\x01\xFF\xFF\xFF\xFF?";
         client.stdin.as_ref().unwrap().write_all(input).unwrap();
         assert_eq!(node.next("session_opened")["tls_names"][0], "trader");
-        let output = client.wait_with_output().unwrap();
+        let output = client.output();
         assert!(output.status.success() && output.stdout.windows(5).any(|it| it == b"hello"), "{output:?}");
     }
 }
@@ -229,8 +229,8 @@ fn python_dials_each_kind_of_listener_and_answers_a_session_dialler() {
         for (mode, (_, at)) in &listeners {
             assert!(peer([mode, port(at), version]).status().unwrap().success(), "{mode} {version}");
         }
-        let mut listener = peer(["listen", "0", version]).stdout(Stdio::piped()).spawn().unwrap();
-        let port = BufReader::new(listener.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+        let mut listener = Process::piped(&mut peer(["listen", "0", version]));
+        let port = listener.line().unwrap();
         assert_eq!(
             folder.request(&format!("--session --connect tls://localhost:{port}")),
             (0, "HELLO\n".into())

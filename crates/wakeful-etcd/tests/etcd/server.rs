@@ -3,11 +3,12 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
+use wakeful_harness::Process;
 
 pub struct Etcd {
     pub address: SocketAddr,
@@ -21,7 +22,7 @@ pub struct Etcd {
     pub client_flags: Vec<String>,
     program: String,
     data: tempfile::TempDir,
-    child: Option<Child>,
+    child: Option<Process>,
 }
 
 impl Etcd {
@@ -116,7 +117,7 @@ impl Etcd {
         };
         let mut etcd = Command::new(&self.program);
         etcd.args(flags.split(' ')).args(&self.flags).arg("--data-dir").arg(self.data.path().join("data"));
-        self.child = Some(etcd.stderr(Stdio::null()).spawn().expect("this test needs etcd"));
+        self.child = Some(Process::spawn(etcd.stderr(Stdio::null())));
     }
 
     fn wait(&self) {
@@ -129,10 +130,7 @@ impl Etcd {
     }
 
     pub fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            child.kill().unwrap();
-            child.wait().unwrap();
-        }
+        self.child = None;
     }
 
     pub fn lose_data(&mut self) {
@@ -155,7 +153,7 @@ impl Etcd {
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(self.child.as_ref().unwrap()), signal).unwrap();
+        self.child.as_ref().unwrap().signal(signal);
     }
 
     /// Runs `etcdctl`, and returns its output.
@@ -167,10 +165,9 @@ impl Etcd {
         let mut etcdctl = Command::new("etcdctl");
         etcdctl.args(["--command-timeout=30s", "--dial-timeout=30s", "--endpoints", &self.client_url()]);
         etcdctl.args(&self.client_flags).args(words);
-        let child = etcdctl.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-        let mut child = child.expect("this test needs etcdctl");
+        let mut child = Process::piped(etcdctl.stderr(Stdio::piped()));
         child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-        let output = child.wait_with_output().unwrap();
+        let output = child.output();
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap()
     }

@@ -1,0 +1,49 @@
+//! What a build or a platform lacks is a typed error.
+
+use wakeful::{EngineBuilder, IoError, RegisterError, Server, StartError, Transport};
+
+use crate::kit::{HAS_LIBZMQ, Node, any, channel, in_each_way};
+
+#[test]
+fn libzmq_is_the_default_where_it_exists_and_an_error_elsewhere() {
+    let default = EngineBuilder::new().build().unwrap().transport();
+    assert_eq!(default, if HAS_LIBZMQ { Transport::Libzmq } else { Transport::Direct });
+    let built = EngineBuilder::new().transport(Transport::Libzmq).build();
+    assert_eq!(matches!(built, Err(StartError::Unavailable { what: "libzmq", .. })), !HAS_LIBZMQ);
+}
+
+#[cfg(any(windows, wakeful_no_libzmq))]
+#[test]
+fn without_libzmq_there_are_no_keys() {
+    use wakeful::{KeyError, KeyPair, PublicKey, SecretKey};
+    assert_eq!(KeyPair::generate().err(), Some(KeyError::NoCurve));
+    let keys = KeyPair { public: PublicKey::from_bytes([1; 32]), secret: SecretKey::from_bytes([2; 32]) };
+    let server = Server::new(channel(), "server".parse().unwrap(), any()).keys(keys);
+    assert_eq!(EngineBuilder::new().build().unwrap().serve(server), Err(RegisterError::KeysNeedLibzmq));
+}
+
+#[test]
+fn a_taken_port_is_refused() {
+    in_each_way(|way| {
+        let mut first = Node::new(way);
+        let taken = first.serve(any()).as_str().parse().unwrap();
+        let second = Node::new(way).engine.serve(Server::new(channel(), "second".parse().unwrap(), taken));
+        assert!(matches!(second, Err(RegisterError::Io { error: IoError::AddressInUse, .. })), "{second:?}");
+    });
+}
+
+#[cfg(windows)]
+#[test]
+fn windows_has_neither_ipc_nor_dscp() {
+    let mut engine = EngineBuilder::new().build().unwrap();
+    let server = Server::new(channel(), "server".parse().unwrap(), "ipc://*".parse().unwrap());
+    let client =
+        wakeful::Client::new(channel(), "client".parse().unwrap()).server("ipc://orders".parse().unwrap());
+    for refused in [engine.serve(server).map(drop), engine.connect(client)] {
+        assert!(matches!(refused, Err(RegisterError::Io { error: IoError::Unsupported, .. })), "{refused:?}");
+    }
+    assert!(matches!(
+        EngineBuilder::new().dscp(46).build(),
+        Err(StartError::Unavailable { what: "dscp", .. })
+    ));
+}
