@@ -48,3 +48,31 @@ jobs:
       - run: cargo doc --locked --no-deps --lib -p wakeful -p wakeful-cli -p wakeful-dns -p wakeful-etcd -p wakeful-tokio
         env:
           RUSTDOCFLAGS: -D warnings
+
+  smoke:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [windows-2025, macos-15, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install stable --profile minimal
+      - run: cargo +stable test --locked -p wakeful-smoke
+
+  simulator:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install stable --profile minimal
+      - working-directory: tests/sim
+        run: |
+          cargo +stable run --locked --example sim -- --seeds 200
+          cargo +stable run --locked --example sim -- --seeds 200 --direct
+          cargo +stable run --locked --example sim -- --seeds 200 --sessions
