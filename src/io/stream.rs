@@ -4,6 +4,11 @@
 //! The sockets are edge-triggered. After a wake-up, the caller reads until the socket is empty, and writes until it
 //! is full. A [`Stream`] under TLS behaves in the same way, once [`Stream::step_handshake`] has completed its handshake.
 
+#![cfg_attr(
+    windows,
+    expect(clippy::match_same_arms, reason = "there a Unix socket has the type of a TCP socket")
+)]
+
 use std::io::{self, ErrorKind, IoSlice, Read};
 use std::mem::MaybeUninit;
 use std::net::{Shutdown, SocketAddr};

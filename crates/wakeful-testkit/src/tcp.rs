@@ -7,8 +7,7 @@ use std::cell::RefCell;
 use std::collections::HashSet;
 use std::iter::successors;
 use std::net::SocketAddrV4;
-
-use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
+use std::os::fd::OwnedFd;
 
 thread_local! {
     static PORTS: RefCell<HashSet<u16>> = RefCell::default();
@@ -26,6 +25,17 @@ pub(crate) fn is_sending() -> bool {
     PORTS.with_borrow(|ports| !ports.is_empty() && any_is_sending(ports) == Some(true))
 }
 
+#[cfg(target_os = "linux")]
+fn diagnostics() -> Option<OwnedFd> {
+    use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
+    socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, Some(netlink::SOCK_DIAG)).ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn diagnostics() -> Option<OwnedFd> {
+    None
+}
+
 /// The layouts are those of `sock_diag(7)`.
 fn any_is_sending(ports: &HashSet<u16>) -> Option<bool> {
     const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -36,8 +46,7 @@ fn any_is_sending(ports: &HashSet<u16>) -> Option<bool> {
 
     let head = [&72_u32.to_ne_bytes()[..], &SOCK_DIAG_BY_FAMILY.to_ne_bytes(), &DUMP.to_ne_bytes(), &[0; 8]];
     let request = [&head.concat()[..], &IPV4_TCP_WITH_INFO, &STATES_THAT_SEND.to_ne_bytes(), &[0; 48]];
-    let (family, protocol) = (AddressFamily::NETLINK, Some(netlink::SOCK_DIAG));
-    let socket = socket_with(family, SocketType::RAW, SocketFlags::CLOEXEC, protocol).ok()?;
+    let socket = diagnostics()?;
     rustix::io::write(&socket, &request.concat()).ok()?;
     let mut buffer = vec![0; 32 << 10];
     loop {

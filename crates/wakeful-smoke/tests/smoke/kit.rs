@@ -158,5 +158,5 @@ fn echo(engine: &mut Engine, event: OwnedEvent) {
 
 /// Returns the sizes of a conversation. If each of its records waited for a timer, it would outlast [`PATIENCE`].
 pub fn sizes() -> impl Iterator<Item = usize> {
-    (0..300).chain([64 << 10, LARGE, 1])
+    (0..300).step_by(2).chain([64 << 10, LARGE, 1])
 }

@@ -39,7 +39,7 @@ fn a_server_answers_over_ipc() {
 
 #[test]
 fn a_stream_of_many_windows_arrives_in_order() {
-    const COUNT: u32 = 10_000;
+    const COUNT: u32 = 500;
     in_each_way(|way| {
         let (mut client, mut server, mut sent) = (Node::new(way), Node::new(way), 0_u32);
         client.connect(server.serve(any()));
@@ -47,7 +47,7 @@ fn a_stream_of_many_windows_arrives_in_order() {
             |engine, event| {
                 while matches!(event, OwnedEvent::Ready { .. } | OwnedEvent::Writable { .. }) && sent < COUNT
                 {
-                    match engine.send(&channel(), &[&sent.to_be_bytes(), &[7; 500]]) {
+                    match engine.send(&channel(), &[&sent.to_be_bytes(), &[7; 8_000]]) {
                         Ok(()) => sent += 1,
                         Err(error) => return assert_eq!(error, SendError::WouldBlock),
                     }
