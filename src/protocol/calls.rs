@@ -481,11 +481,19 @@ fn reply_lane(table: &Table, index: ConnectionIx) -> ConnectionIx {
     table.get(index).and_then(|connection| connection.partner).unwrap_or(index)
 }
 
+/// Refuses parts that no buffer could hold together. On 32 bits, parts that share their bytes could overflow a sum of their sizes.
+#[inline]
+pub(super) fn check_addressable(parts: &[&[u8]]) -> Result<(), SendError> {
+    let Ok(bytes_max) = u32::try_from(isize::MAX) else { return Ok(()) };
+    let bytes = parts.iter().map(|part| part.len()).fold(0, usize::saturating_add);
+    if bytes > bytes_max as usize { Err(SendError::TooLarge { bytes, bytes_max }) } else { Ok(()) }
+}
+
 #[inline]
 fn check_parts(parts: &[&[u8]], least: usize) -> Result<(), SendError> {
     match parts.len() {
         count if count < least => Err(SendError::NoParts),
-        0..=PARTS_MAX => Ok(()),
+        0..=PARTS_MAX => check_addressable(parts),
         parts => Err(SendError::TooManyParts { parts }),
     }
 }

@@ -49,7 +49,7 @@ impl Answer<'_> {
     #[inline]
     fn bytes(self) -> usize {
         match self {
-            Self::Parts(parts) => parts.iter().map(|part| part.len()).sum(),
+            Self::Parts(parts) => parts.iter().map(|part| part.len()).fold(0, usize::saturating_add),
             Self::Decline(_) => 0,
             Self::Packet(packet) => packet.bytes(),
             Self::Fail(code, text) => code.len() + text.len(),

@@ -79,7 +79,7 @@ impl<'py> Parts<'py> {
 
     #[inline]
     pub(crate) fn is_large(&self) -> bool {
-        self.0.iter().map(|part| part.as_bytes().len()).sum::<usize>() > SMALL_BYTES_MAX
+        self.0.iter().map(|part| part.as_bytes().len()).fold(0, usize::saturating_add) > SMALL_BYTES_MAX
     }
 
     #[inline]

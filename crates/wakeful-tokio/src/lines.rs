@@ -102,7 +102,7 @@ impl Lines {
             Target::Peer(connection) => (None, None, None, Some(connection)),
             _ => return self.ticket(Wait::State),
         };
-        let is_small = parts.iter().map(|part| part.len()).sum::<usize>() <= SMALL_BYTES_MAX;
+        let is_small = parts.iter().map(|part| part.len()).fold(0, usize::saturating_add) <= SMALL_BYTES_MAX;
         let line = self.hasher.hash_one((
             std::mem::discriminant(&to),
             mesh,

@@ -8,6 +8,7 @@ use crate::error::{NoRoute, SendError};
 use crate::io::{Io, SendRefused, SocketId};
 use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
+use crate::protocol::calls::check_addressable;
 use crate::state::Core;
 use crate::state::events::HostEvent;
 use crate::state::ids::{SocketIx, TopologyIx};
@@ -45,6 +46,7 @@ pub(crate) fn publish(
     if parts.len() > PUBLISHED_PARTS_MAX {
         return Err(SendError::TooManyParts { parts: parts.len() });
     }
+    check_addressable(parts)?;
     if core.host.state == HostState::Stopped {
         return Err(SendError::ShuttingDown);
     }

@@ -1,8 +1,10 @@
 //! What a build or a platform lacks is a typed error.
 
-use wakeful::{EngineBuilder, IoError, RegisterError, Server, StartError, Transport};
+use wakeful::{
+    EngineBuilder, IoError, OwnedEvent, Publisher, RegisterError, SendError, Server, StartError, Transport,
+};
 
-use crate::kit::{HAS_LIBZMQ, Node, any, channel, in_each_way};
+use crate::kit::{HAS_LIBZMQ, Node, Way, any, channel, in_each_way, next};
 
 #[test]
 fn libzmq_is_the_default_where_it_exists_and_an_error_elsewhere() {
@@ -20,6 +22,18 @@ fn without_libzmq_there_are_no_keys() {
     let keys = KeyPair { public: PublicKey::from_bytes([1; 32]), secret: SecretKey::from_bytes([2; 32]) };
     let server = Server::new(channel(), "server".parse().unwrap(), any()).keys(keys);
     assert_eq!(EngineBuilder::new().build().unwrap().serve(server), Err(RegisterError::KeysNeedLibzmq));
+}
+
+#[test]
+fn parts_of_4_gib_together_are_too_large_on_32_bits_too() {
+    let (mut client, mut server, part) = (Node::new(Way::Direct), Node::new(Way::Direct), vec![0; 64 << 20]);
+    client.connect(server.serve(any()));
+    client.engine.bind_publisher(Publisher::new(channel(), any())).unwrap();
+    server.echoes(|| next!(client, OwnedEvent::Ready { .. } => ()));
+    let parts = [&part[..]; 64];
+    for refused in [client.engine.send(&channel(), &parts), client.engine.publish(&channel(), b"t", &parts)] {
+        assert!(matches!(refused, Err(SendError::TooLarge { .. })), "{refused:?}");
+    }
 }
 
 #[test]
