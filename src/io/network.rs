@@ -48,11 +48,14 @@ fn bind(at: SocketAddr) -> io::Result<TcpListener> {
 pub(super) fn connect(to: SocketAddr, network: &Network) -> io::Result<Option<TcpStream>> {
     // A system may keep IPv4 away from sockets of IPv6.
     let to = Some(to.ip().to_canonical()).filter(IpAddr::is_ipv4).map_or(to, |ip| (ip, to.port()).into());
-    let stream = if network.source_address.is_none() && network.dscp.is_none() {
+    let stream = if network.source_address.is_none() && network.dscp.is_none() && cfg!(unix) {
         TcpStream::connect(to).ok()
     } else {
         let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
         socket.set_nonblocking(true)?;
+        // Windows refuses this option while a socket connects.
+        #[cfg(windows)]
+        socket.set_tcp_nodelay(true)?;
         set_class(&SockRef::from(&socket), to, network)?;
         if let Some(source) = network.source_address {
             socket.bind(&source_for(to, source)?.into())?;

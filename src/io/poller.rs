@@ -14,8 +14,9 @@ use crate::logs::{self, About, Level, anonymous};
 
 /// File descriptors that must stay free for the host when a socket is opened.
 pub(super) const DESCRIPTORS_SPARED: usize = 2;
-/// The most wake-ups that one call of the system returns, and the same under a strict budget.
-const EVENTS_PER_POLL: [usize; 2] = [256, 64];
+/// The most wake-ups that one call of the system returns, and the same under a strict budget. On Windows, each socket
+/// that the last turn has armed or closed can take a place without a wake-up.
+const EVENTS_PER_POLL: [usize; 2] = if cfg!(windows) { [1024; 2] } else { [256, 64] };
 const WAKER: Token = Token(usize::MAX);
 
 /// Ends an engine's [`wait`](crate::Engine::wait) from any thread. [`Engine::waker`](crate::Engine::waker) makes one.
@@ -102,6 +103,19 @@ impl Poller {
         timeout: Option<Duration>,
         mut woken: impl FnMut(&Event),
     ) -> Result<(), IoError> {
+        if cfg!(windows) {
+            // Deadlines rely on a poll to show all input. But for a socket that was armed again, mio's first poll may only cancel
+            // its earlier request. Such cancellations also hide whether a batch was full.
+            self.wait_once(timeout, &mut woken)?;
+            self.wait_once(Some(Duration::ZERO), &mut woken)?;
+            self.has_more = (&self.wakeups).into_iter().next().is_some();
+            return Ok(());
+        }
+        self.wait_once(timeout, woken)
+    }
+
+    #[inline(always)]
+    fn wait_once(&mut self, timeout: Option<Duration>, mut woken: impl FnMut(&Event)) -> Result<(), IoError> {
         let had_more = std::mem::take(&mut self.has_more);
         if self.is_abandoned {
             return Ok(());

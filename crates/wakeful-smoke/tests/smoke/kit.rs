@@ -101,6 +101,10 @@ impl Node {
         let left = self.deadline.saturating_duration_since(Instant::now());
         assert!(!left.is_zero(), "the scene has stalled: {}", self.engine.snapshot());
         self.engine.wait(Some(left)).unwrap();
+        self.turn();
+    }
+
+    pub fn turn(&mut self) {
         self.engine.turn(&mut self.inbox).polled().unwrap();
     }
 

@@ -1,13 +1,13 @@
-//! `wait` sleeps while nothing can be done, and no longer.
+//! `wait` sleeps while nothing can be done, and no longer, and a poll misses nothing.
 
 use std::io::Write;
 use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful::SessionListener;
+use wakeful::{OwnedEvent, SessionListener};
 
-use crate::kit::{Node, PATIENCE, TLS, Way, channel};
+use crate::kit::{Node, PATIENCE, TLS, Way, any, channel, next};
 
 #[test]
 fn a_waker_ends_each_wait() {
@@ -36,4 +36,27 @@ fn a_stalled_handshake_lets_the_host_sleep() {
         turns += 1;
     }
     assert!(turns < 100, "{turns} turns");
+}
+
+#[test]
+fn a_reply_that_came_in_time_counts_although_the_host_turns_late() {
+    const TIMEOUT: Duration = Duration::from_secs(3);
+    let (mut client, mut server) = (Node::new(Way::Direct), Node::new(Way::Direct));
+    client.connect(server.serve(any()));
+    server.echoes(|| {
+        next!(client, OwnedEvent::Ready { .. } => ());
+        client.engine.request(&channel(), &[b"first"], PATIENCE).unwrap();
+        // A second poll comes between the wake-up and its read.
+        for _ in 0..2 {
+            thread::sleep(Duration::from_millis(300));
+            client.engine.wait(Some(Duration::ZERO)).unwrap();
+        }
+        thread::sleep(Duration::from_millis(10));
+        next!(client, OwnedEvent::Replied { .. } => ());
+        client.engine.request(&channel(), &[b"second"], TIMEOUT).unwrap();
+        thread::sleep(TIMEOUT + Duration::from_millis(100));
+        client.turn();
+        let end = next!(client, end @ (OwnedEvent::Replied { .. } | OwnedEvent::Unanswered { .. }) => end);
+        assert!(matches!(end, OwnedEvent::Replied { .. }), "{end:?}");
+    });
 }
