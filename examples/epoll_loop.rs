@@ -14,7 +14,7 @@ mod backend;
 
 #[cfg(not(target_os = "linux"))]
 fn main() {
-    println!("epoll exists only on Linux; docs/loop.md has a loop with mio");
+    println!("epoll exists only on Linux; docs/loop.md has other loops");
 }
 
 #[cfg(target_os = "linux")]

@@ -275,7 +275,7 @@ pub enum RegisterError {
     NotApplicable,
     /// Keys were given, but the direct transport does not encrypt. The engine never sends unencrypted instead.
     #[error(
-        "the direct transport cannot use keys: choose libzmq (`Transport::Libzmq`, `--transport libzmq`), or use a secret or TLS"
+        "the direct transport cannot use keys: choose libzmq (`Transport::Libzmq`, `--transport libzmq`) if the build has it, or use a secret or TLS"
     )]
     KeysNeedLibzmq,
     /// TLS was asked for, but libzmq has none. The engine never sends unencrypted instead.

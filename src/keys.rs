@@ -71,7 +71,7 @@ pub enum KeyError {
         at: usize,
     },
     /// The linked ZeroMQ has no CURVE, or the build has no libzmq.
-    #[error("the linked ZeroMQ has no CURVE, or none is linked")]
+    #[error("the linked ZeroMQ has no CURVE, or this build has no ZeroMQ")]
     NoCurve,
     /// Five characters encode a value that does not fit in four bytes.
     #[error("characters {at} to {} of the key encode more than four bytes can hold", at + 4)]

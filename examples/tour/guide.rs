@@ -23,7 +23,9 @@ use crate::{CLIENTS, CONSUMER, PUBLISHERS, SERVER, SUBSCRIBER};
 /// Leads through the tour. Returns true if every check passed.
 pub fn lead() -> Result<bool, Box<dyn Error>> {
     let mut guide = Guide::new()?;
-    println!("On the direct transport: {}. All others use libzmq.", crate::ON_DIRECT.join(", "));
+    if wakeful::Transport::default() == wakeful::Transport::Libzmq {
+        println!("On the direct transport: {}. All others use libzmq.", crate::ON_DIRECT.join(", "));
+    }
     guide.open()?;
     guide.freeze_two();
     guide.sleep_and_wake();

@@ -23,7 +23,7 @@ const JOB_CHANNEL: &str = "jobs";
 /// Makes an engine on the transport that the guide has chosen for this process.
 fn engine() -> Result<Engine, Box<dyn Error>> {
     let transport =
-        if std::env::var_os(crate::DIRECT).is_some() { Transport::Direct } else { Transport::Libzmq };
+        if std::env::var_os(crate::DIRECT).is_some() { Transport::Direct } else { Transport::default() };
     Ok(EngineBuilder::new().transport(transport).build()?)
 }
 

@@ -420,7 +420,7 @@ fn strangers(manifest: &str) -> Vec<String> {
     for (index, line) in manifest.lines().enumerate() {
         let allowed = if line.starts_with('[') {
             section = line;
-            !line.contains("dependencies") || is_for_library(line) || line == "[dev-dependencies]"
+            !line.contains("dependencies") || is_for_library(line) || line.ends_with("dev-dependencies]")
         } else {
             let name = line.split(['=', '.', ' ']).next().unwrap_or_default();
             let is_known = name.is_empty() || name == "#" || DEPENDENCIES.contains(&name);

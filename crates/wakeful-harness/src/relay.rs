@@ -35,6 +35,7 @@ struct State {
     /// For each [`Way`], the connections up to this number are cut: their bytes are dropped, and the receiving
     /// end does not see the other's close.
     cut: [usize; 2],
+    blocked: Option<Way>,
     /// The relay reads nothing from the connections up to this number.
     frozen: usize,
     /// How many cut connections the dialler has closed.
@@ -90,9 +91,9 @@ impl Relay {
         state.cut[way as usize] = state.accepted;
     }
 
-    /// Does the same for later connections, too.
+    /// Drops every byte in one direction, of later connections too. A close still passes.
     pub fn block(&self, way: Way) {
-        self.state().cut[way as usize] = usize::MAX;
+        self.state().blocked = Some(way);
     }
 
     /// Reads nothing from either end from now on.
@@ -247,6 +248,7 @@ fn pump(
         if let Some(recording) = &mut state.recording {
             recording.extend(&buffer[..bytes]);
         }
+        let is_blocked = state.blocked == Some(way);
         drop(state);
         if bytes == 0 {
             if !is_cut {
@@ -254,7 +256,7 @@ fn pump(
             }
             return;
         }
-        if !is_cut && !deliver(&buffer[..bytes]) {
+        if !is_cut && !is_blocked && !deliver(&buffer[..bytes]) {
             let _ = from.shutdown(Shutdown::Both);
             return;
         }
