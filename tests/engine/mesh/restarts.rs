@@ -208,7 +208,9 @@ fn each_of_twenty_restarts_gives_one_connection_and_one_ready_event() {
         cables[0].leads_to(&Endpoint::try_from(&bound.application).unwrap());
         cables[1].leads_to(&Endpoint::try_from(&bound.completion).unwrap());
         if run % 3 == 0 {
-            cables.iter().for_each(|cable| cable.tear());
+            for cable in &cables {
+                cable.tear();
+            }
         }
         b.dials(&[(&at_a, (run % 2 == 0).then_some("a"))]);
         drop(last.take());

@@ -28,10 +28,11 @@ fn without_libzmq_there_are_no_keys() {
 fn parts_of_4_gib_together_are_too_large_on_32_bits_too() {
     let (mut client, mut server, part) = (Node::new(Way::Direct), Node::new(Way::Direct), vec![0; 64 << 20]);
     client.connect(server.serve(any()));
-    client.engine.bind_publisher(Publisher::new(channel(), any())).unwrap();
+    let ticks = wakeful::ChannelName::new("ticks").unwrap();
+    client.engine.bind_publisher(Publisher::new(ticks.clone(), any())).unwrap();
     server.echoes(|| next!(client, OwnedEvent::Ready { .. } => ()));
     let parts = [&part[..]; 64];
-    for refused in [client.engine.send(&channel(), &parts), client.engine.publish(&channel(), b"t", &parts)] {
+    for refused in [client.engine.send(&channel(), &parts), client.engine.publish(&ticks, b"t", &parts)] {
         assert!(matches!(refused, Err(SendError::TooLarge { .. })), "{refused:?}");
     }
 }
