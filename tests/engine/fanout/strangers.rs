@@ -26,6 +26,8 @@ fn beside_a_trap() -> (Stage, Trap) {
 /// Checks that the neighbour's records arrive and that it was never lost.
 fn neighbour_is_well(stage: &mut Stage) {
     stage.publish(0, &[b"EUR", b"1.1"]);
+    // A beacon that was still under way may have ended that wait.
+    stage.until("the record", |stage| !stage.published().is_empty());
     assert_eq!(stage.published().pop(), Some((0, vec![b"EUR".to_vec(), b"1.1".to_vec()])));
     assert!(stage.is_ready(0) && stage.lost().iter().all(|(_, publisher, _)| *publisher != 0));
 }
