@@ -189,6 +189,8 @@ fn peer_channel(
     parts: &[&[u8]],
     is_request: bool,
 ) -> Result<Option<ChannelName>, SendError> {
+    // Every caller sums the sizes next.
+    check_addressable(parts)?;
     let Target::Peer(id) = to else { return Ok(None) };
     let Some(connection) = core.table.find_mut(id).filter(|each| each.takes_work()) else { return Ok(None) };
     let TopologyName::ClientServer(channel) = &core.topologies.get(connection.topology).name else {
