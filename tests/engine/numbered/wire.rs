@@ -70,6 +70,8 @@ fn a_plain_sub_sees_shared_frames_counts_the_usual_beacon_and_the_stop() {
         raw.poll();
         !raw.seen.is_empty()
     });
+    // libzmq may report the subscriber only after that frame, and the publisher then greets it.
+    wakeful_testkit::pass_all(&mut [&mut source], s(5), s(1));
     publish_together(&mut source, [("t", "a"), ("t", "b"), ("u", "c"), ("t", "d")]);
     let _ = source.pass(s(5));
     source.engine.stop(&mut source.inbox);
