@@ -265,7 +265,7 @@ fn pump(
 
 /// A listener with its own thread. It takes connections until it is dropped.
 pub struct Acceptor {
-    address: SocketAddr,
+    pub address: SocketAddr,
     is_over: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }

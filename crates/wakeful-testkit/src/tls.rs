@@ -15,14 +15,12 @@ use wakeful_harness::Acceptor;
 
 use crate::{tcp, threads, transport};
 
-/// A raw peer listens at the first address, and its terminator at the same port of the second.
-const BEHIND: &str = "127.0.0.1";
-const IN_FRONT: &str = "127.0.0.2";
+const LOOPBACK: &str = "127.0.0.1";
 
 /// The authority of a run under TLS, and the certificate that all its ends show.
 pub static USUAL: LazyLock<(Authority, Issued)> = LazyLock::new(|| {
     let authority = Authority::new("usual");
-    let issued = authority.issue(&[BEHIND, IN_FRONT, "::1", "localhost"]);
+    let issued = authority.issue(&[LOOPBACK, "127.0.0.2", "::1", "localhost"]);
     (authority, issued)
 });
 
@@ -92,7 +90,7 @@ impl Authority {
 
     /// Returns settings that trust this authority, and show a new certificate of it for a name and for loopback.
     pub fn member(&self, name: &str) -> Tls {
-        self.issue(&[name, BEHIND]).trusting(self)
+        self.issue(&[name, LOOPBACK]).trusting(self)
     }
 
     /// Returns the configuration of a bare rustls client, which shows `own` if it is asked.
@@ -146,24 +144,25 @@ fn provider() -> Arc<CryptoProvider> {
 pub type Front = Acceptor;
 
 /// Returns where a raw peer binds, so that engines reach it at `endpoint`.
-pub fn behind(endpoint: &str) -> String {
-    if transport::is_under_tls() { endpoint.replace(IN_FRONT, BEHIND) } else { endpoint.into() }
+pub fn behind(endpoint: &str) -> &str {
+    if transport::is_under_tls() { "tcp://127.0.0.1:*" } else { endpoint }
 }
 
-/// Returns where engines reach a raw peer that listens at `raw`. In a run under TLS, that is a terminator.
-pub fn front(raw: Endpoint) -> (Endpoint, Option<Front>) {
+/// Returns where engines reach a raw peer that listens at `raw`. In a run under TLS, that is a terminator at `wanted`.
+pub fn front(raw: Endpoint, wanted: &str) -> (Endpoint, Option<Front>) {
     tcp::claim(raw.as_str());
     if !transport::is_under_tls() {
         return (raw, None);
     }
-    let endpoint: Endpoint = raw.as_str().replace(BEHIND, IN_FRONT).parse().unwrap();
     threads::own();
-    let front = Acceptor::new(address(&endpoint), move |secured| {
+    let front = Acceptor::new(wanted.trim_start_matches("tcp://").replace('*', "0"), move |secured| {
         if let Ok(plain) = TcpStream::connect(address(&raw)) {
             let connection = ServerConnection::new(USUAL.1.listener()).unwrap();
             thread::spawn(move || join(connection.into(), secured, plain));
         }
     });
+    let endpoint: Endpoint = front.address.try_into().unwrap();
+    tcp::claim(endpoint.as_str());
     (endpoint, Some(front))
 }
 
@@ -174,7 +173,7 @@ pub fn through(engine: &Endpoint) -> Endpoint {
         return engine.clone();
     }
     crate::threads::own();
-    let (listener, to) = (TcpListener::bind((BEHIND, 0)).unwrap(), address(engine));
+    let (listener, to) = (TcpListener::bind((LOOPBACK, 0)).unwrap(), address(engine));
     let endpoint: Endpoint = listener.local_addr().unwrap().try_into().unwrap();
     tcp::claim(endpoint.as_str());
     thread::spawn(move || {

@@ -110,7 +110,8 @@ impl Trap {
     pub fn new() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
-        let (endpoint, front) = tls::front(listener.local_addr().unwrap().try_into().unwrap());
+        let (endpoint, front) =
+            tls::front(listener.local_addr().unwrap().try_into().unwrap(), "tcp://127.0.0.1:*");
         Self { listener, endpoint, _front: front }
     }
 

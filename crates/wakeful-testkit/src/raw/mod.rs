@@ -367,8 +367,8 @@ fn open(kind: zmq::SocketType) -> Sockets {
 
 /// Binds a socket, and returns where engines reach it. Tries again, because a port may take a moment to become free.
 pub(crate) fn bind(socket: &zmq::Socket, endpoint: &str) -> (Endpoint, Option<Front>) {
-    wait_until(endpoint, || socket.bind(&tls::behind(endpoint)).is_ok());
-    tls::front(socket.get_last_endpoint().unwrap().unwrap().parse().unwrap())
+    wait_until(endpoint, || socket.bind(tls::behind(endpoint)).is_ok());
+    tls::front(socket.get_last_endpoint().unwrap().unwrap().parse().unwrap(), endpoint)
 }
 
 pub fn receive(socket: &zmq::Socket) -> Option<Vec<Vec<u8>>> {
