@@ -82,13 +82,15 @@ impl<R> Rotation<R> {
     pub(crate) fn next_ahead(&mut self, pass: &Pass) -> Option<u32> {
         let now = self.now();
         let last = self.serving.take().filter(|serving| serving.is_ahead).map(|serving| serving.socket);
+        // If time is left, the last socket has stopped for a reason of its own.
         let is_done = |index: &u32| now < pass.end || self.sockets[*index].has_had_its_readings();
         if let Some(index) = last.filter(|index| self.unread.head() == Some(*index)).filter(is_done) {
             self.pass_over(index);
         }
         while let Some(index) = self.unread.head().filter(|_| now < pass.end) {
             let socket = &mut self.sockets[index];
-            if std::mem::replace(&mut socket.ahead, pass.number) == pass.number {
+            let was_taken = std::mem::replace(&mut socket.ahead, pass.number) == pass.number;
+            if was_taken {
                 return None;
             }
             let has_work = socket.must_not_read().is_none() || socket.marks.are_unset();

@@ -83,6 +83,7 @@ impl<R> Rotation<R> {
             self.charge_earlier_payers(now);
         }
         let (payer, reading) = (self.meter.payer(), self.meter.measure(now));
+        // Only a record for the host shows how fast the handler is.
         if payer.1 > 0 {
             self.meter.limit = if reading.stride == 1 { 1 } else { (self.meter.limit * 2).min(STRIDE_MAX) };
         }

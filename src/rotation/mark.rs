@@ -59,7 +59,9 @@ impl Marks {
 
     /// Returns whether a mark must be set before the next read.
     pub(super) fn are_unset(&self) -> bool {
-        self.newest >= self.set && self.set == self.reached
+        let is_asked_for = self.newest >= self.set;
+        let is_last_reached = self.set == self.reached;
+        is_asked_for && is_last_reached
     }
 
     /// Returns whether the socket will seem empty at a mark, whatever its peer sends.
@@ -101,6 +103,7 @@ impl Marks {
         self.round = self.round.max(self.reads.saturating_sub(RECORDS_MAX));
     }
 
+    /// Returns the last round that has brought nothing of a peer.
     fn gap(&self, reads: &Reads) -> u64 {
         if self.round > reads.last[1] { self.round } else { reads.gap }
     }
@@ -135,7 +138,10 @@ impl<R> Rotation<R> {
         let Some((peer, socket)) = self.accounts(key).filter(|_| !self.is_empty(key)) else { return mark };
         let (index, number) = (peer.socket, socket.marks.reads);
         self.change(index, |socket| {
-            (socket.marks.newest, socket.marks.need_pass, socket.readable) = (number, true, true);
+            socket.marks.newest = number;
+            socket.marks.need_pass = true;
+            // After a poll that was not complete, only a read can show that the socket is empty.
+            socket.readable = true;
         });
         self.read_first(index);
         Mark { number, ..mark }
@@ -153,9 +159,10 @@ impl<R> Rotation<R> {
     /// Returns whether a peer's input is read up to a mark. Some of it may be held.
     pub(crate) fn has_reached(&self, key: AccountKey, mark: Mark) -> bool {
         let Some((peer, SocketAccount { marks, .. })) = self.accounts(key) else { return true };
-        self.is_empty(key)
-            || mark.number < marks.reached.max(marks.gap(&peer.reads))
-            || !marks.count_bytes && self.read_since(key, mark).records >= mark.records_max
+        let was_found_empty = self.is_empty(key) || mark.number < marks.reached;
+        let has_missed_a_round = mark.number < marks.gap(&peer.reads);
+        let has_brought_enough = !marks.count_bytes && self.read_since(key, mark).records >= mark.records_max;
+        was_found_empty || has_missed_a_round || has_brought_enough
     }
 
     /// Returns whether a peer's input is read up to the mark in this place. If there is none, marks what has arrived by now.

@@ -141,6 +141,7 @@ impl Meter {
         // No record is worth more than four seconds, and so nothing overflows.
         let (elapsed, is_of_last) = (now.nanos_since(self.now).min(u32::MAX.into()), self.stride == 1);
         let handled = self.handled.min(self.stride).max(1);
+        // At this speed, a whole stride would leave the clock unread for too long.
         let is_slow = elapsed * u64::from(self.stride) > self.slow * u64::from(handled);
         Measured {
             each: elapsed / u64::from(if is_of_last { self.payer.1 } else { self.steps }).max(1),

@@ -309,6 +309,7 @@ impl<R> Rotation<R> {
     pub(crate) fn resume(&mut self, key: SocketKey) {
         let Some(Holding::Pause(limits)) = self.socket(key).map(|socket| socket.holding) else { return };
         self.set_holding(key, Holding::Backlog(limits));
+        // First come the sockets that this rotation has not served, and among them the one whose records have waited longest.
         let rank =
             |index: u32| (self.sockets[index].served == self.number, self.sockets[index].unpaused, index);
         let (socket, heads) =
@@ -443,6 +444,7 @@ impl<R> Rotation<R> {
         if is_unread && !socket.unread.is_in() {
             (socket.unread_since, socket.ahead_readings) = (self.polled_at, 0);
         }
+        // A socket that is alone in a ring needs no second look-up. Only the others take `toggle`.
         let ring = self.ready.ring(socket.is_awaited);
         let is_done = ring.settle_only(&mut socket.neighbours, index, is_ready);
         if !self.unread.settle_only(&mut socket.unread, index, is_unread) {

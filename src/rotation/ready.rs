@@ -39,6 +39,7 @@ impl Ready {
     #[inline]
     pub(super) fn begin(&mut self, socket: &SocketAccount) {
         self.ring(socket.is_awaited).start_behind(socket.neighbours);
+        // A ring is owed time only while it waits for the other.
         if self.contest.is_none() {
             self.lead = 0;
         }
@@ -47,7 +48,9 @@ impl Ready {
     /// Makes this socket the next one.
     pub(super) fn start_with(&mut self, index: u32, is_awaited: bool) {
         self.ring(is_awaited).start_with(index);
-        (self.lead, self.contest) = (i64::from(!is_awaited), None);
+        // The answers go first unless they lead.
+        self.lead = i64::from(!is_awaited);
+        self.contest = None;
     }
 
     #[cold]

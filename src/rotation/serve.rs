@@ -122,6 +122,7 @@ impl Serving {
     #[inline]
     fn begin_reading(&mut self, socket: &mut SocketAccount) {
         self.reading = true;
+        // The backlog of a pause is over once no hold is full.
         if socket.full == 0 && !socket.is_paused() {
             socket.holding = Holding::Shares;
         }
@@ -201,7 +202,7 @@ impl<R> Rotation<R> {
             socket.unpaused = self.number;
         }
         // On a shared socket, held records get half of the remaining time. It is rounded up, so at least one
-        // held record is served.
+        // held record is served. They get all of it if the socket was read ahead to its end.
         let is_shared = !socket.is_dedicated();
         let holds_end = if is_shared && (socket.credited == 0 || socket.readable) {
             now.plus_nanos(self.turn_end.nanos_since(now).div_ceil(2))
@@ -437,6 +438,7 @@ impl<R> Rotation<R> {
         let [was_full, is_full] = [earlier, peer.limited_load()].map(|load| socket.limits.reached(load));
         socket.rebook(earlier, peer.limited_load());
         let index = peer.socket;
+        // Reading goes on if a window or the time of a pass bounds it.
         let spent = if peer.has_credit || self.serving.as_ref().is_some_and(|serving| serving.is_ahead) {
             None
         } else if socket.is_dedicated() {
@@ -484,11 +486,8 @@ impl<R> Rotation<R> {
     /// Ends the socket's service, because the engine is discarding a record with too many frames, or has read only
     /// ZMTP commands. Reading ahead goes on if a mark bounds it.
     pub(crate) fn passed_over(&mut self) {
-        if self
-            .serving
-            .as_ref()
-            .is_some_and(|it| it.is_ahead && self.sockets[it.socket].marks.bound_reading())
-        {
+        let ends_at_mark = |it: &Serving| it.is_ahead && self.sockets[it.socket].marks.bound_reading();
+        if self.serving.as_ref().is_some_and(ends_at_mark) {
             self.metered = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
         } else {
             self.stop(Stop::PassedOver);
@@ -555,7 +554,8 @@ impl<R> Rotation<R> {
         if !serving.cut_short {
             self.sockets[serving.socket].held.start_after(&mut self.peers, index);
         }
-        if was_full || before == index {
+        let is_only_reader = before == index;
+        if was_full || is_only_reader {
             self.stop(Stop::HoldFull);
         } else {
             serving.last_reader.get_or_insert(before);
@@ -578,6 +578,7 @@ impl<R> Rotation<R> {
             serving.held_peer = None;
         }
         let head = socket.held.head()?;
+        // Peers that have had their share go to the tail. So if one is at the head, all have.
         if is_spent(&self.peers, head) {
             return None;
         }

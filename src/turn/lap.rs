@@ -73,8 +73,9 @@ pub(super) fn run(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> D
 #[cold]
 fn is_last_turn(core: &Core, until: ClockTime) -> bool {
     let now = core.watch.moment().now;
-    until <= now
-        && (!core.tuning.strict_budget || now.plus_nanos(core.schedule.calls.gap) >= until.plus(WAIT_MAX))
+    let next_turn = now.plus_nanos(core.schedule.calls.gap);
+    let may_wait = core.tuning.strict_budget && next_turn < until.plus(WAIT_MAX);
+    until <= now && !may_wait
 }
 
 /// Runs a lap, and completes the stop up to its last event: the host's process may be ended soon.
@@ -108,6 +109,7 @@ fn run_lap(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> Done {
         done: Done { at: budget.is_fresh.then_some(budget.begun), ..Done::default() },
     };
     let mut pending = tasks::pending(lap.core);
+    // The lap begins where the last one was cut short, and wraps around.
     for mut rest in [first, Tasks::ALL.without(first), TAIL[0], TAIL[1], TAIL[2]] {
         while let Some(number) = (pending & rest).next() {
             rest = rest & Tasks::from_number(number + 1);
@@ -186,6 +188,7 @@ impl Lap<'_> {
         self.repeat(row.task, end, |lap| {
             step(lap.core);
             let need = (row.need)(lap.core);
+            // A task with passes gets only one in a turn, even if it is still due.
             need.asking == Asking::InPass || need.at <= lap.now && !need.has_passes()
         })
     }
@@ -231,6 +234,7 @@ impl Lap<'_> {
             let times = (self.time(), end);
             ahead::read(self.core, times, self.is_beyond_budget);
             self.done.at = Some(self.core.rotation.now());
+            // A pass that ends early has taken each socket once, whatever is still unread.
             !self.core.rotation.has_unread() || self.core.rotation.now() < end
         }
     }
@@ -242,6 +246,7 @@ impl Lap<'_> {
             return false;
         }
         self.has_stepped = true;
+        // A strict budget owes one step in all. Any other owes one to each task, and all steps to those that write.
         if self.core.tuning.strict_budget {
             self.owed = Tasks::NONE;
         } else if !WRITES.contains(task) {
@@ -261,7 +266,8 @@ impl Lap<'_> {
     fn use_allowance(&mut self) {
         let is_late = host_state::deadline(self.core).is_some_and(|until| until <= self.now);
         let (urgent, begun) = (LIVENESS.with(Task::Stop, is_late), self.time());
-        (self.owed, self.is_beyond_budget) = (Tasks::NONE, true);
+        self.owed = Tasks::NONE;
+        self.is_beyond_budget = true;
         self.done.was_overdue = self.spend(urgent, begun, u64::MAX);
         if !self.core.tuning.strict_budget {
             // A host that turns without a break gains nothing by longer turns.

@@ -112,7 +112,9 @@ pub(crate) fn run(
         core.schedule.note_call(&moment);
     }
     core.schedule.expire(moment.now);
-    (core.schedule.polled_at, core.sending.is_deferred) = (budget.begun, false);
+    core.schedule.polled_at = budget.begun;
+    // Deferred records are now ordinary work of the task that writes.
+    core.sending.is_deferred = false;
     intake::take_poll(core);
     scan::open_prepared(core);
     let (done, next) = if tasks::is_idle(core) {
@@ -126,7 +128,9 @@ pub(crate) fn run(
     let took = done.at.unwrap_or_else(|| core.clock.now()).nanos_since(budget.begun);
     core.schedule.wanted_at = next.map(|(at, _)| at);
     core.schedule.calls.took += took;
-    (core.sending.polled_at, core.sending.is_blocked) = (budget.begun, false);
+    // This turn has looked for grants, so the host's next calls need not.
+    core.sending.polled_at = budget.begun;
+    core.sending.is_blocked = false;
     core.stats.turns.add(took);
     core.stats.counters.turns_overdue += u64::from(done.was_overdue);
     let work_left = next.is_some_and(|(at, _)| at <= moment.now);

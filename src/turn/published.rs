@@ -65,6 +65,7 @@ fn serve_held(
         if core.rotation.may_go_on(&loan, bytes) { Continue(()) } else { Break(bytes) }
     };
     let events = core.events.last();
+    // Reading ahead holds frames unopened. One of them may turn out to have nothing for the host.
     let left = if !batch.is_opened() && !subscribing::open_frame(core, index, &mut batch) {
         None
     } else if batch.is_opened() && core.events.last() != events {
@@ -177,6 +178,7 @@ fn handle(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mu
     scan::update(core, index);
     let Some(account) = core.table.get(index).map(|connection| connection.account) else { return };
     let received = records.inbound.content();
+    // A single record goes straight to the host, unless an event or a scan must come first.
     let only = match subscribing::take(core, index, &received) {
         None => return core.rotation.charge_read(account, received.bytes as u64),
         Some(Published::Record) => (!core.is_in_the_way()).then_some((received, 0)),

@@ -51,6 +51,7 @@ pub(super) fn run(
     host: &mut dyn AnyHost,
 ) -> RotationEnd {
     let (running, host) = (core.rotation.begin_until(now, end), &mut ToHost::new(core, host));
+    // A host may set the time of its turns, so a gap counts on either clock.
     if core.watch.moment().gap_nanos >= nanos(LONG_GAP) || begun >= core.sending.polled_at.plus(LONG_GAP) {
         core.receiving.catch_up.note_turn(&core.watch.moment(), now);
         let time = end.nanos_since(now).min(core.rotation.turn_nanos());
@@ -101,10 +102,8 @@ pub(super) fn own_calls(
     (now, end): (RealTime, RealTime),
     host: &mut dyn AnyHost,
 ) -> RotationEnd {
-    let (yields, host) = (
-        std::mem::take(&mut core.loopback.yields) && core.rotation.work_left(),
-        &mut ToHost::new(core, host),
-    );
+    let yields = std::mem::take(&mut core.loopback.yields) && core.rotation.work_left();
+    let host = &mut ToHost::new(core, host);
     let mut taken = Load::default();
 
     let paused_before = core.loopback.paused_nodes();
@@ -160,14 +159,14 @@ fn serve_holder(
     host: &mut ToHost<'_>,
 ) {
     make_way(core, index, host);
+    // That may have ended the peer's share, or its connection.
     if core.rotation.next_holder(service) != Some((account, index.number())) {
         return;
     }
     let connection = core.table.get(index).filter(|it| it.holds_requests);
-    if connection
-        .zip(core.rotation.first_held(account))
-        .is_some_and(|(it, piece)| it.must_hold(piece.walk().record()))
-    {
+    let first = connection.zip(core.rotation.first_held(account));
+    let lacks_room = first.is_some_and(|(it, piece)| it.must_hold(piece.walk().record()));
+    if lacks_room {
         core.rotation.await_room(account);
     } else if let Some(held) = core.rotation.next_held(service) {
         serve_held(core, held, records, host);

@@ -65,8 +65,10 @@ fn update(core: &mut Core, key: Key) {
 fn serve_frames(core: &mut Core, key: Key, scratch: &mut [u8], host: &mut ToHost<'_>) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     let session = link.session.clone();
-    let (session, mut has_rest, mut is_emptied, mut bytes_read) =
-        (session.as_deref(), !link.input.is_empty(), false, 0);
+    let session = session.as_deref();
+    let mut has_rest = !link.input.is_empty();
+    let mut is_emptied = false;
+    let mut bytes_read = 0;
     while core.rotation.may_read() {
         if has_rest {
             has_rest = handle_rest(core, key, session, host);
@@ -81,6 +83,7 @@ fn serve_frames(core: &mut Core, key: Key, scratch: &mut [u8], host: &mut ToHost
         }
         bytes_read += bytes as u64;
         let new = &scratch[place];
+        // New bytes that continue an earlier rest must join it first.
         let used = if has_rest { 0 } else { handle_frames(core, key, session, (new, is_emptied), host) };
         if is_emptied && used == new.len() && !has_rest {
             return emptied(core, key, false);
@@ -95,6 +98,7 @@ fn keep_rest(core: &mut Core, key: Key, new: &[u8], used: usize) -> bool {
     let Some(link) = core.sessions.links.get_mut(key) else { return count_lost(core, &new[used..]) };
     link.input.append(&new[used..], core.io.pool());
     input::reserve(core, key, 0);
+    // A read that has completed no frame is charged to nobody, but its time counts.
     if used == 0 {
         core.rotation.note_unknown_sender();
         step_done(core);
@@ -124,6 +128,7 @@ fn handle_rest(core: &mut Core, key: Key, session: Option<&Session>, host: &mut 
     };
     link.reading.scanned = link.reading.scanned.saturating_sub(used);
     link.reading.taken += used as u64;
+    // Shrinking copies the rest, so it pays only when most of the buffer is free.
     if used > rest.len() && link.limits.input_budget_bytes.is_some() {
         rest.shrink(Fit::Tight, core.io.pool());
     }
@@ -145,7 +150,8 @@ fn take_heartbeats(core: &mut Core, key: Key, rest: &mut Backlog) {
         let Ok(Some(frame)) = session::parse(&rest.bytes()[at..], link.limits.payload_bytes_max) else {
             return;
         };
-        if at == 0 || !frames::is_heartbeat(&frame) {
+        let is_held_request = at == 0;
+        if is_held_request || !frames::is_heartbeat(&frame) {
             link.reading.scanned += frame.bytes;
             continue;
         }
@@ -201,6 +207,7 @@ fn read(core: &mut Core, key: Key, mut into: &mut [u8], is_emptied: &mut bool) -
         let Some(again) = core.sessions.links.get_mut(key) else { return (0, 0..0) };
         link = again;
     }
+    // Held requests put off the close, so until then a broken WebSocket only brings no more.
     let has_ended = end.is_some_and(|end| end == End::Closed || link.is_holding());
     let Some(bytes) = (if has_ended { None } else { link.stream.read(into) }) else {
         link.reading.is_stopped = link.is_holding();
@@ -254,9 +261,10 @@ fn handle_frames(
                 core.rotation.charge_read(account, frame.bytes as u64);
                 used += frame.bytes;
                 handle(core, session, frame, host);
+                let is_first = used == frame.bytes;
                 if !is_last || used < input.len() {
                     step_done(core);
-                } else if used == frame.bytes {
+                } else if is_first {
                     flush_first(core, true);
                 }
             }

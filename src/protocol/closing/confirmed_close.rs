@@ -30,7 +30,9 @@ pub(crate) fn begin(core: &mut Core, index: ConnectionIx, reason: LostReason, un
     let Some(connection) = core.table.get(index) else { return };
     let (earlier, is_retired) = (connection.confirmed_close().copied(), reason == LostReason::Retired);
     let has_peer = connection.peer.is_some() && !matches!(connection.side, Side::Loopback);
-    if !has_peer || !(connection.is_live() || is_retired && connection.may_deliver()) {
+    // A retired connection that is half-closed may still bring the replies to its requests.
+    let is_worth_waiting = connection.is_live() || is_retired && connection.may_deliver();
+    if !has_peer || !is_worth_waiting {
         return finish(core, index, reason);
     }
     // A stop can overtake a retirement. It changes the reason, but never gives more time.
@@ -70,6 +72,7 @@ fn announce(core: &mut Core, index: ConnectionIx) {
         last_call::begin_wait(core, index, last_call::CLOSING);
     }
     set(core, index, Some(ConfirmedClose { is_announced: true, ..close }));
+    // With little time left, the payload cannot wait for grants.
     let is_hurried = close.until <= core.clock_now().plus(ORDERLY);
     for lane in core.table.pair(index) {
         if let Some(connection) = core.table.get_mut(lane).filter(|each| each.has_credit()) {
@@ -103,6 +106,7 @@ pub(crate) fn advance(core: &mut Core, now: ClockTime) {
     let Some(&ConfirmedClose { reason, until, .. }) = open.and_then(Connection::confirmed_close) else {
         return;
     };
+    // A stop ends its requests a few in each step. Once its time is over, the sweep ends the rest.
     if reason != LostReason::Retired && now < until && !end_requests(core, index, ITEMS_PER_STEP) {
         core.table.get_mut(index).into_iter().for_each(|connection| core.ends.touch(connection));
         return core.ends.touched.begin_pass();
@@ -145,12 +149,13 @@ fn is_settled(core: &Core, index: ConnectionIx, reason: LostReason) -> bool {
         // A last grant or a last reply may still be readable. The half-close ends by itself.
         return !is_retired && !connection.has_credit();
     }
+    let owes_notice = last_call::is_caller(&core.topologies, connection)
+        && connection.confirmed_close().is_some_and(|it| !it.is_announced);
     let has_work = core.requests.has_any(index.number())
         || core.replies.has_any(index.number())
         || connection.awaits_confirmation()
         || last_call::is_awaited(core, connection)
-        || last_call::is_caller(&core.topologies, connection)
-            && connection.confirmed_close().is_some_and(|it| !it.is_announced);
+        || owes_notice;
     let is_mesh = core.topologies.get(connection.topology).is_mesh();
     // Only messages are confirmed one by one. That a reply was read shows in the credit that has come back for it.
     let is_taken = |lane: &Connection| {

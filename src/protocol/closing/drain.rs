@@ -108,6 +108,7 @@ pub(super) fn show_state(core: &mut Core, index: TopologyIx) {
             egress::emit_writable(core, own);
         }
     }
+    // Only a change from a state in which peers may have called begins a wait for their last calls.
     if !state.is_leaving() {
         notices::await_last_calls(core, index, None);
     } else if before.takes_work() || before == HostState::Error {

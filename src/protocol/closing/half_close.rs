@@ -55,19 +55,15 @@ pub(crate) fn step(core: &mut Core) {
         core.ends.half_closed.push(index);
         let Some(connection) = core.table.get(index) else { continue };
         let Some(half_closed) = connection.half_closed() else { continue };
-        let (earliest, at) = if !core.rotation.is_held_back(connection.account) {
-            let last = last_mark_at(half_closed).map(RealTime::as_clock);
-            let again = moment.now.plus(HALF_CLOSED_PAUSE);
-            (
-                &mut core.ends.half_closed_at,
-                last.filter(|&last| last > moment.now).map_or(again, |last| last.min(again)),
-            )
-        } else if let Some(until) =
-            half_closed.held_back_until.filter(|_| !keeps_records(&core.rotation, connection))
-        {
+        let (earliest, at) = if core.rotation.is_held_back(connection.account) {
+            // Records that were promised wait for the end of the pause, so they need no timer.
+            let until = half_closed.held_back_until.filter(|_| !keeps_records(&core.rotation, connection));
+            let Some(until) = until else { continue };
             (&mut core.ends.held_back_at, moment.watches(until))
         } else {
-            continue;
+            let last = last_mark_at(half_closed).map(RealTime::as_clock).filter(|&last| last > moment.now);
+            let again = moment.now.plus(HALF_CLOSED_PAUSE);
+            (&mut core.ends.half_closed_at, last.map_or(again, |last| last.min(again)))
         };
         *earliest = Some(at.min(earliest.unwrap_or(at)));
     }
@@ -118,6 +114,7 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
         return watched < until;
     }
     half_closed.held_back_until = None;
+    // A lost transport brings a bounded amount, so only one that is still up needs a time limit.
     let may_wait = transport_is_lost || watched < until;
     if may_wait && has_latest {
         return true;
@@ -130,13 +127,16 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
         half_closed.quiet_since = None;
         return true;
     } else if may_wait && last_mark_at.is_some_and(|last| polled_at < last) {
+        // It is quiet, but not yet for long enough.
         if !transport_is_lost || !has_nothing_left(core, index) {
             return true;
         }
     } else if !core.rotation.has_read(account, &mut mark) && !core.rotation.is_full(account) {
+        // Its first or its last mark is still being read.
         connection.mark = mark;
         return true;
     } else if may_wait && last_mark_at.is_none() {
+        // Its first mark has brought nothing.
         half_closed.quiet_since = Some(now);
         return true;
     }

@@ -206,6 +206,7 @@ fn take_step(core: &mut Core, step: Step, now: ClockTime) {
         Step::ScanSessions => sessions::step(core),
         Step::Close => confirmed_close::advance(core, now),
         Step::Sweep => teardown::sweep(core),
+        // One more scan removes the accepted connections in steps, so that closing the listener finds none.
         Step::CloseListeners(at) if !core.ends.stopping[at].is_confirmed => {
             core.ends.stopping[at].is_confirmed = true;
             core.ends.stops_scanned = core.ends.scan.begin(core.table.end());
@@ -276,6 +277,7 @@ pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
     let Topology { name, end, .. } = core.topologies.get(topology);
     let now = core.watch.moment().now;
     core.logs.line(now, About::Topology, Level::Info, anonymous!("{}: {} unregistered", name, end.name()));
+    // Connections that end in later steps still need the subscriber's state, to report their gaps.
     if let (TopologyEnd::Subscriber(state), Some(_)) =
         (core.topologies.remove(topology), core.ends.stopping(topology))
     {
@@ -330,9 +332,6 @@ fn leaves_at(core: &Core) -> Option<ClockTime> {
     // This visits many connections, so it is left for the end.
     let has_input = || core.topologies.iter().any(|(index, _)| last_call::awaits_any(core, index));
     let quiet_at = quiet_since.plus(last_call::QUIET);
-    Some(if is_finished && (quiet_at > core.watch.moment().now || !has_input()) {
-        until.min(quiet_at)
-    } else {
-        until
-    })
+    let may_stop_early = is_finished && (quiet_at > core.watch.moment().now || !has_input());
+    Some(if may_stop_early { until.min(quiet_at) } else { until })
 }

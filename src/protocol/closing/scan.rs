@@ -22,12 +22,8 @@ const STEPS_PER_CALL: usize = 4;
 /// Goes on to the next connection that is not up to date.
 pub(crate) fn step(core: &mut Core) {
     for _ in 0..SCANNED_MAX {
-        if core
-            .ends
-            .scan
-            .next()
-            .is_none_or(|index| follow(core, ConnectionIx::of_number(index), ITEMS_PER_STEP))
-        {
+        let Some(index) = core.ends.scan.next() else { return };
+        if follow(core, ConnectionIx::of_number(index), ITEMS_PER_STEP) {
             return;
         }
     }
@@ -85,6 +81,7 @@ fn follow(core: &mut Core, index: ConnectionIx, requests_max: usize) -> bool {
         && !connection.awaits_sweep();
     let opens = core.host.handlers == Handlers::Prepared && connection.waits_for_host();
     let has_changed = notices::follow(core, index);
+    // That may have sent an update and lost the transport, so the connection is looked up again.
     if is_retired {
         let_finish(core, index);
     } else if opens
@@ -114,7 +111,8 @@ fn stop(core: &mut Core, index: ConnectionIx, stopping: Stopping, requests_max: 
     }
     let has_begun =
         connection.confirmed_close().is_some_and(|close| close.reason == reason && close.until <= until);
-    if has_begun || connection.is_fenced() || core.table.application_lane_of(index) != index {
+    let closes_with_partner = core.table.application_lane_of(index) != index;
+    if has_begun || connection.is_fenced() || closes_with_partner {
         return false;
     }
     confirmed_close::end_requests(core, index, requests_max);

@@ -97,7 +97,8 @@ fn close_transport(core: &mut Core, index: ConnectionIx, how: End) {
     let account = connection.account;
     let lane = connection.lane;
     let (linger, is_confirmed) = (core.linger_of(connection), connection.is_confirmed());
-    if let Side::Accepted { route: None } = connection.side {
+    let has_own_socket = matches!(connection.side, Side::Accepted { route: None });
+    if has_own_socket {
         // The completion lane is freed next, and closes in the same way.
         let (ready_at, partner) = (connection.ready_at, connection.partner);
         if let Some(completion) = partner.and_then(|partner| core.table.get_mut(partner)) {
@@ -141,8 +142,9 @@ pub(super) fn close_own_socket(core: &mut Core, index: ConnectionIx) {
     let (socket, account, is_confirmed) = (connection.socket, connection.account, connection.is_confirmed());
     let has_stopped = core.state_in(connection.topology) == HostState::Stopped;
     // Even after a verdict the socket gets some time: its last record is the reject that tells the peer why.
+    let is_refused = !has_stopped && connection.ready_at.is_none();
     let linger = match core.linger_of(connection) {
-        _ if !has_stopped && connection.ready_at.is_none() => Linger::Refusal,
+        _ if is_refused => Linger::Refusal,
         Linger::None => Linger::Orderly,
         linger => linger,
     };
