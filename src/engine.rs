@@ -325,6 +325,9 @@ impl Engine {
     /// over. Returns at once while work is left. After a stop, it also returns when the time of a closing socket is over.
     /// A stopped engine has no other timer, so leave the loop at [`Event::Stopped`](crate::Event).
     ///
+    /// A signal that arrives before the call, or while it [spins](EngineBuilder::spin_time_max), does not end it. So a signal
+    /// handler should use the waker.
+    ///
     /// # Errors
     ///
     /// The system refused to poll. The call has not waited, so a host that calls it again at once spins.

@@ -44,9 +44,9 @@
 //! A turn never waits for input. It works in this order, and if its budget runs out, the next turn continues there:
 //!
 //! 1. It reads the time of the turn from the clock, and polls the sockets once.
-//! 2. It handles new and ended connections, and authenticates clients that connect with a secret or keys.
+//! 2. It handles the connections that have opened or ended.
 //! 3. It sends records that waited for a slot in a full queue.
-//! 4. It receives records. Each connection gets at most its share.
+//! 4. It receives records. Each connection gets at most its share. Then its own sockets accept new connections.
 //! 5. It sends the probes and beacons that are due.
 //! 6. It gives the verdicts that are due.
 //! 7. It handles time-outs, and starts the connection attempts that are due.

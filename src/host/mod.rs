@@ -164,7 +164,7 @@ pub enum Event<'a> {
     /// connections are neither accepted nor dialled until file descriptors are free. Existing connections go
     /// on. This event does not come again before [`Event::DescriptorsFree`].
     ///
-    /// While a connection waits to be accepted, ZeroMQ's I/O thread keeps one CPU busy. So raise the
+    /// On libzmq, its I/O thread keeps one CPU busy while a connection waits to be accepted. Raise the
     /// limit, or close what the host can spare.
     DescriptorsExhausted,
     /// The process has free file descriptors again. Waiting connections are accepted at once.

@@ -394,7 +394,7 @@ impl Io {
     }
 }
 
-/// What only libzmq needs or has.
+/// What only one of the transports needs or has.
 impl Io {
     /// Brings a socket up to date, so that a read finds every connection with input and a send every free slot.
     /// Returns whether libzmq's thread has read records that the caller has not received yet.

@@ -202,7 +202,7 @@ pub(crate) struct Connection {
     pub(crate) handlers: PeerHandlers,
     /// How often the time limit of the handshake began again, because this host or the peer still prepared.
     pub(crate) extended: u32,
-    /// When the last record arrived. For diagnostics only: it extends no deadline (contract §2).
+    /// When the last record arrived. It shows a backlog after a half-close, and extends no deadline (contract §2).
     pub(crate) last_received: Option<ClockTime>,
     pub(crate) rejected: Option<ClockTime>,
     /// When the connection was last probed outside the grid. An ACK clears this.

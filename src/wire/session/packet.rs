@@ -17,7 +17,7 @@ pub enum Codec {
     Json = 1,
     /// MessagePack.
     MessagePack = 2,
-    /// Protocol Pool.
+    /// Protocol Buffers.
     Protobuf = 3,
 }
 
