@@ -9,7 +9,7 @@ Cells = dict[str, dict[str, str]]
 # A name, and a figure as its table has it.
 Bar = tuple[str, str]
 
-OURS, THEIRS, BUDGET = "#d55e00", "#7a93a8", "#444444"
+OURS, THEIRS = "#d55e00", "#7a93a8"
 # In pixels. No viewer reports the width of a text, so CHARACTER is a generous guess at that of one character.
 WIDTH, MARGIN, PANEL, LINE, CHARACTER = 900, 10, 296, 21, 7.0
 # A bar is cut if it is this many times as long as the next one.
@@ -44,7 +44,7 @@ def panel(left: float, top: float, titles: list[str], bars: list[Bar]) -> list[s
     full = 1.3 * second if first > OUTLIER * second > 0 else first
     for at, (name, cell) in enumerate(bars, 1):
         y, width = top + 16 * (len(titles) - 1) + LINE * at, room * min(number(cell) / (full or 1), 1)
-        colour = BUDGET if name == "the budget" else OURS if re.match("wakeful|direct|libzmq", name) else THEIRS
+        colour = OURS if name.startswith("wakeful") else THEIRS
         parts.append(text(x - 6, y, name, ' text-anchor="end"'))
         parts.append(f'<rect x="{x:.0f}" y="{y - 11:.0f}" width="{width:.1f}" height="14" fill="{colour}"/>')
         if number(cell) > full:
@@ -71,13 +71,11 @@ def rows(table: str, title: str) -> str:
     return picture(30 + math.ceil(len(panels) / 3) * height, parts)
 
 
-def headline(flood: dict[str, str], trip: dict[str, str], rate: dict[str, str]) -> str:
-    """Draws the README's picture from a row of the table `budget`, and from two of the table `headline`."""
-    turns = [("the budget", "200"), *(bar for bar in bars_of(flood) if re.match("(direct|libzmq),", bar[0]))]
+def headline(trip: dict[str, str], rate: dict[str, str], delay: dict[str, str]) -> str:
+    """Draws the README's picture from three rows."""
     panels = [
-        (["A turn while 50 clients flood", "µs of processor time, with strict_budget", "less is better"], turns),
         (["Round trip of 64 B", "µs, median, on loopback", "less is better"], bars_of(trip)),
-        (["Million messages of 64 B a second", "one call each, wakeful with deferred_flush", "more is better"],
-         bars_of(rate)),
+        (["Million messages of 64 B a second", "one call each", "more is better"], bars_of(rate)),
+        (["A quiet peer's delay beside a flood", "µs, p99, on one listener", "less is better"], bars_of(delay)),
     ]
     return picture(220, [part for at, it in enumerate(panels) for part in panel(MARGIN + at * PANEL, 26, *it)])
