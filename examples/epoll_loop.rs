@@ -35,7 +35,9 @@ mod gateway {
     use rustix::event::Timespec;
     use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
     use rustix::io::Errno;
-    use wakeful::{ChannelName, Client, Completion, EngineBuilder, Event, Host, Outbox, RequestId, Rid};
+    use wakeful::{
+        ChannelName, Client, Completion, EngineBuilder, Event, Host, Outbox, RequestId, Rid, Transport,
+    };
 
     use crate::backend::Backend;
 
@@ -71,7 +73,7 @@ mod gateway {
     pub fn run() -> Result<(), Box<dyn Error + Send + Sync>> {
         let backend = Backend::start()?;
         let echo = ChannelName::new("echo")?;
-        let mut engine = EngineBuilder::new().build()?;
+        let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
         engine.connect(Client::new(echo.clone(), Rid::new("gateway")?).server(backend.endpoint.clone()))?;
 
         let listener = TcpListener::bind("127.0.0.1:0")?;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::{
     ChannelName, Client, Endpoint, Engine, EngineBuilder, Event, Host, Inbox, IoError, Outbox, OwnedEvent,
-    Rid, SendError, Server,
+    Rid, SendError, Server, Transport,
 };
 
 const STEP: Duration = Duration::from_nanos(1_000_000_000 / 60);
@@ -25,7 +25,8 @@ const STEPS: u32 = 5 * 60;
 const PLAYERS: usize = 8;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let mut engine = EngineBuilder::new().strict_budget(true).build()?;
+    let mut engine =
+        EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).strict_budget(true).build()?;
     let bound = engine.serve(Server::new(
         ChannelName::new("world")?,
         Rid::new("game")?,
@@ -110,7 +111,11 @@ fn play(endpoint: &Endpoint, over: &AtomicBool) -> Result<(), Box<dyn Error>> {
     let world = ChannelName::new("world")?;
     let mut players = Vec::new();
     for number in 1..=PLAYERS {
-        let mut engine = EngineBuilder::new().strict_budget(true).build()?;
+        let mut engine = EngineBuilder::new()
+            .transport(Transport::Direct)
+            .deferred_flush(true)
+            .strict_budget(true)
+            .build()?;
         let rid = Rid::new(format!("player-{number}"))?;
         engine.connect(Client::new(world.clone(), rid).server(endpoint.clone()))?;
         players.push((engine, Inbox::default()));
@@ -129,6 +134,8 @@ fn play(endpoint: &Endpoint, over: &AtomicBool) -> Result<(), Box<dyn Error>> {
                 Err(SendError::RouteNotConnected(_) | SendError::WouldBlock) | Ok(_) => {}
                 Err(error) => return Err(error.into()),
             }
+            // The calls would otherwise wait for the turn after the sleep.
+            outbox.flush();
         }
         thread::sleep(Duration::from_millis(33));
     }

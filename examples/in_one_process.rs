@@ -6,13 +6,15 @@
 use std::error::Error;
 use std::time::Duration;
 
-use wakeful::{ChannelName, Client, Endpoint, EngineBuilder, Event, Inbox, Outbox, OwnedEvent, Rid, Server};
+use wakeful::{
+    ChannelName, Client, Endpoint, EngineBuilder, Event, Inbox, Outbox, OwnedEvent, Rid, Server, Transport,
+};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let orders = ChannelName::new("orders")?;
 
     // The server listens on a port that the system chooses. It prints its events and answers requests.
-    let mut server = EngineBuilder::new().build()?;
+    let mut server = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
     let listening =
         server.serve(Server::new(orders.clone(), Rid::new("gateway")?, "tcp://127.0.0.1:0".parse()?))?;
     let mut gateway = |event: Event<'_>, outbox: &mut Outbox<'_>| match event {
@@ -26,7 +28,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     };
 
     // The client collects its events and reads them between its turns.
-    let mut client = EngineBuilder::new().build()?;
+    let mut client = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
     client
         .connect(Client::new(orders.clone(), Rid::new("trader")?).server(Endpoint::try_from(&listening)?))?;
     let mut inbox = Inbox::default();

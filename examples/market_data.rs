@@ -132,7 +132,8 @@ impl Host for Trader {
 
 fn main() -> Outcome {
     let (feed, snapshots) = (ChannelName::new("feed")?, ChannelName::new("snapshots")?);
-    let (direct, any_port) = (EngineBuilder::new().transport(Transport::Direct), "tcp://127.0.0.1:0");
+    let direct = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true);
+    let any_port = "tcp://127.0.0.1:0";
 
     let mut engine = direct.clone().build()?;
     let feed_at = engine

@@ -24,6 +24,7 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 use wakeful::{
     ChannelName, Client, Completion, Engine, EngineBuilder, Event, Host, Outbox, RequestId, Rid, SendError,
+    Transport,
 };
 
 /// The longest wait for a reply, the wait for a ready server included.
@@ -140,7 +141,7 @@ fn drive(
 
 fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let backend = Backend::start()?;
-    let mut engine = EngineBuilder::new().build()?;
+    let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
     let client =
         Client::new(ChannelName::new("echo")?, Rid::new("threads")?).server(backend.endpoint.clone());
     engine.connect(client)?;

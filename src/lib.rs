@@ -11,9 +11,9 @@
 //!
 //! ```
 //! use std::time::Duration;
-//! use wakeful::{ChannelName, EngineBuilder, Event, Rid, Server, host_fn};
+//! use wakeful::{ChannelName, EngineBuilder, Event, Rid, Server, Transport, host_fn};
 //!
-//! let mut engine = EngineBuilder::new().build()?;
+//! let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
 //! let server = Server::new(ChannelName::new("orders")?, Rid::new("gateway-1")?, "tcp://127.0.0.1:0".parse()?);
 //! println!("listening at {}", engine.serve(server)?);
 //! let mut host = host_fn(|event, outbox| {
