@@ -32,11 +32,7 @@ pub fn rest(count: usize, kind: &str) -> [f64; 5] {
 
     let mut host =
         host_fn(|event, _| assert!(!matches!(event, Event::Lost { .. } | Event::Session(_)), "{event:?}"));
-    let (begin, ran) = (Instant::now(), processor_time());
-    while let Some(left) = full_or(CHECK_INTERVAL, Duration::from_millis(10)).checked_sub(begin.elapsed()) {
-        step(&mut engine, left, host);
-    }
-    let share = (processor_time() - ran).div_duration_f64(begin.elapsed());
+    let percent = percent_of_a_core(|left| _ = step(&mut engine, left, host));
     let memory = resident_kib("self").saturating_sub(empty) as f64 / count as f64;
 
     // The time of these turns stands still, so that nothing becomes due.
@@ -45,7 +41,16 @@ pub fn rest(count: usize, kind: &str) -> [f64; 5] {
     let (mut snapshot, mut metrics) = (Snapshot::default(), Metrics::default());
     let snapshot = seconds(10, || engine.snapshot_into(black_box(&mut snapshot)));
     let metrics = seconds(10, || engine.metrics_into(black_box(&mut metrics)));
-    [turn * 1e9, share * 100.0, memory, snapshot * 1e6, metrics * 1e6]
+    [turn * 1e9, percent, memory, snapshot * 1e6, metrics * 1e6]
+}
+
+/// Repeats a step, which gets the time that is left, for one interval of probes. Returns the processor time of the process.
+pub fn percent_of_a_core(mut step: impl FnMut(Duration)) -> f64 {
+    let (begin, ran) = (Instant::now(), processor_time());
+    while let Some(left) = full_or(CHECK_INTERVAL, Duration::from_millis(10)).checked_sub(begin.elapsed()) {
+        step(left);
+    }
+    100.0 * (processor_time() - ran).div_duration_f64(begin.elapsed())
 }
 
 /// Returns the time of one call, in the median round.

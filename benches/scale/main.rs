@@ -11,13 +11,14 @@
 mod blocked;
 mod crowd;
 mod idle;
+mod pings;
 mod wire;
 
 use wakeful_benchkit::engine::TRANSPORTS;
-use wakeful_benchkit::options::full_or;
+use wakeful_benchkit::options::{full_or, rounds};
 use wakeful_benchkit::process::{Child, end_with_parent, play_role, say_numbers};
 use wakeful_benchkit::system::allow_many_descriptors;
-use wakeful_benchkit::table::{figure, row, table, whole};
+use wakeful_benchkit::table::{alternate, figure, median, ratios, row, table, whole};
 
 fn main() {
     allow_many_descriptors();
@@ -29,6 +30,8 @@ fn main() {
             ["blocked", _, budget, transport] => {
                 say_numbers("row", &blocked::receive(count, budget.parse().unwrap(), transport));
             }
+            ["pings", _, "engine"] => say_numbers("row", &[pings::with_engine(count)]),
+            ["pings", _, "bare"] => say_numbers("row", &[pings::bare(count)]),
             ["senders", _, endpoint] => blocked::send(count, endpoint),
             ["clients", _, endpoint] => crowd::dial(count, endpoint),
             ["sessions", _, endpoint] => idle::dial_sessions(count, endpoint),
@@ -59,6 +62,14 @@ fn main() {
         for &(count, kind) in full_or(&full[..], &tiny.map(|kind| (5, kind))) {
             row(&format!("{} {kind}", whole(count)), measure::<5>(&["idle", &count.to_string(), kind]));
         }
+    });
+    table("pings", &["processor, % of a core", "wakeful", "bare loop", "wakeful ÷ bare loop"], || {
+        let count = full_or(10_000, 5);
+        let [ours, bare] = alternate(rounds(5), |column| {
+            Child::start(&["pings", &count.to_string(), ["engine", "bare"][column]]).numbers::<1>("row")[0]
+        });
+        let cells = [figure(median(&ours)), figure(median(&bare)), ratios(&ours, &bare)];
+        row(&format!("{} sessions over TCP", whole(count)), cells);
     });
     let head = [
         "blocked senders",
