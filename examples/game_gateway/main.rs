@@ -136,14 +136,13 @@ fn main() -> Result<()> {
         eprintln!("to play, open file://{PAGE}?gateway={bound}");
     }
 
-    let (mut tick, mut pushed, mut budget, mut next_step) = (0, 0, BUDGET, Instant::now());
+    let (mut tick, mut pushed, mut next_step) = (0, 0, Instant::now());
     while tick < u64::from(flags.seconds) * 60 && !is_interrupted.load(Ordering::Relaxed) {
-        engine.turn_for(budget, &mut gateway).polled()?;
+        engine.turn_for(BUDGET, &mut gateway).polled()?;
         tick += 1;
-        let push_begun = Instant::now();
         pushed += gateway.push_state(tick, &mut engine.outbox())?;
-        // If the pushes to a crowd outlast a step, joins and moves still get half of the time.
-        budget = BUDGET.max(push_begun.elapsed());
+        // Under a strict budget, the push has written to only a few players.
+        engine.turn_for(BUDGET, &mut gateway).polled()?;
         next_step = (next_step + STEP).max(Instant::now());
         thread::sleep(next_step.saturating_duration_since(Instant::now()));
     }
