@@ -253,6 +253,17 @@ impl Engine {
     /// [`EngineBuilder::strict_budget`] keeps the budget to within one small step. The report counts the records of
     /// all turns, and `work_left` says whether the budget was too small. A [`Waker`] does not cut the budget short.
     ///
+    /// Choose a budget that covers the host's events. They wait in one queue, so a time-out or a new peer's `Ready`
+    /// comes behind all earlier ones. While about 256 time-outs wait there, no further request times out, and one
+    /// `turn` causes no more than that. Dials wait for their own events in the same way, so many dead endpoints can
+    /// delay a live one. Accepts wait for the events of clients that have left again: if those take many seconds,
+    /// waiting clients give up and dial again. A WebSocket client gets its answer only after `Opened`, so it can
+    /// time out behind any long queue.
+    ///
+    /// On libzmq, all peers of a listener share one socket. If the records of a peer without flow control wait for
+    /// an event, the engine soon stops reading that socket. Events that take the handler over 15 s can then cost
+    /// the other peers their connections.
+    ///
     /// ```
     /// # let (mut engine, mut host) = (wakeful::EngineBuilder::new().build()?, wakeful::Inbox::default());
     /// let report = engine.turn_for(std::time::Duration::from_millis(2), &mut host);

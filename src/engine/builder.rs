@@ -198,6 +198,12 @@ impl EngineBuilder {
     /// A window starts at 64 KiB, and grows while the link and the handlers keep up. A connection carries at most one
     /// window in each round trip. A probe waits behind at most one window. The default for TCP is safe even if a
     /// fast link suddenly falls to 100 KB/s. Raise it for long, fast links that never become that slow.
+    ///
+    /// A window holds about a second of traffic, plus what the measured round trip needs. Growth takes about 20
+    /// round trips, and fails if they exceed 2 s. When a connection has used two thirds of the ceiling in every
+    /// round trip or fixed step for 2 s and 16 round trips, the receiver logs one warning and sets
+    /// `FlowStatus::limited_by`. If the host has its own poller, the engine cannot tell steps from waits, and warns
+    /// only when the round trip is the limit.
     pub fn window_bytes_max(mut self, bytes: u32) -> Self {
         self.tuning.window_bytes_max = Some(bytes);
         self
@@ -206,8 +212,16 @@ impl EngineBuilder {
     /// Sets by how much all receive windows together may exceed their 64 KiB. Default 256 MiB, at most 1 TiB.
     ///
     /// The engine holds at most this many bytes of unhandled records, plus 64 KiB for each connection of a peer with
-    /// flow control. Each connection can also have one large record whose pieces are arriving. Idle senders give
-    /// their credit back.
+    /// flow control. Each connection can also have one large record whose pieces are arriving.
+    ///
+    /// A sender that has used less than 32 KiB in 5 s returns all but 64 KiB of its credit, or after 50 ms if less
+    /// than a quarter of the budget is free. Peers on 0.1.1 cannot return credit, so together they get at most half
+    /// of the budget. To make room for newcomers, windows shrink to four times the free budget. A sixteenth is
+    /// reserved for the last records of peers that stop.
+    ///
+    /// Waiting records take little more memory than their size, with two exceptions. On libzmq, records of just
+    /// over 4 KiB that arrive singly can take three times as much. On the direct transport, a record above 256 KiB
+    /// stays in its read buffer to save a copy, and that can be four times as large.
     pub fn window_budget_bytes(mut self, bytes: u64) -> Self {
         self.tuning.window_budget_bytes = bytes;
         self
@@ -245,6 +259,16 @@ impl EngineBuilder {
     /// One write has about 64 KiB, with three exceptions. A probe or a beacon takes the rest of the record before it along. A
     /// closing connection whose time is over writes all that its socket takes, and then gives its peer 200 ms to read that. And a
     /// `publish` that would overflow the queue of a subscriber whose socket has room writes instead.
+    ///
+    /// With or without this setting, these steps can take long:
+    ///
+    /// * A write on loopback also runs the receiver's half of TCP, and a step of a TLS handshake can include a signature.
+    /// * Opening a socket of libzmq can start threads or wait for them. Before the first record of a new peer, the
+    ///   engine reads all of libzmq's waiting events for that listener.
+    /// * To report a `Gap` when its connection ends, a subscriber reads up to 4,096 frames that are left in the socket.
+    /// * A publisher that ends frees all its retained records at once, and a connection all that wait under `keep_latest`.
+    /// * `close_untrusted` checks every connection, although later turns close them.
+    /// * `push_many` queues a copy for each session, and a new list of peers is compared with the old one.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -310,6 +334,13 @@ impl EngineBuilder {
     /// A publisher then drops a subscriber that vanishes while it reads after about 30 s, and not after 15 minutes. A session that may be
     /// silent for longer than 15 s gets a higher cap. Turn it off on links whose round trip exceeds 2 s, where it causes needless
     /// retransmissions.
+    ///
+    /// A cap by itself makes TCP give up after about 30 s. A publisher spares a plain SUB socket, which would not
+    /// learn that it was dropped. On connections whose liveness the engine judges, TCP gives up only when the peer
+    /// has taken no byte for 15 minutes beyond its deadline.
+    ///
+    /// Drop the engine before the process ends, or the kernel discards the last output to a peer that does not read
+    /// for 4 s. Even after a drop, that can happen to a session which has read nothing for most of a minute.
     pub fn cap_retransmission(mut self, is_capped: bool) -> Self {
         self.tuning.network.caps_retransmission = is_capped;
         self
@@ -338,6 +369,8 @@ impl EngineBuilder {
     /// takes about as long as one signature.
     ///
     /// Unless the budget is strict, handshakes that have waited for 100 ms also get the allowance of `docs/loop.md`.
+    ///
+    /// In a burst, new connections wait in the kernel's backlog while established peers are still served.
     #[cfg(feature = "tls")]
     pub fn tls_time_max(mut self, time: Duration) -> Self {
         self.tuning.tls_time_max = time;

@@ -129,6 +129,13 @@ impl Publisher {
     ///
     /// Retained records leave as fast as their subscriber reads, between new records, and until the publisher closes. If a topic
     /// gets a new record first, the subscriber gets only that. On a numbered channel, records no longer share frames.
+    ///
+    /// Retained records come sorted by topic, and a drain ends their replay. After a reconnect, a classic channel
+    /// repeats them all. A numbered one delivers only those that the subscriber lacks, even if a `Gap` has counted
+    /// them. A restored filter brings its records again on both, unless a numbered subscriber is older than 0.1.4.
+    ///
+    /// Dial a numbered publisher that retains at one address only, because a second connection does not finish the
+    /// replay of one that fails.
     pub fn retain_latest(mut self, bytes_max: u64) -> Self {
         self.retained_bytes = Some(bytes_max);
         self
@@ -312,6 +319,16 @@ macro_rules! queues {
             /// are reported as gaps at once, up to 4,096 frames. Each removal of a filter excuses one jump in a
             /// topic's sequence numbers, until the second beacon after the filter is restored.
             ///
+            /// Every record is delivered or reported, even across a reconnect, except these:
+            ///
+            /// * Records from before the publisher had all filters, or published while their filter was removed.
+            /// * The first records of a topic, until a later one arrives. They are never reported if their filter
+            ///   was added after connecting. Nor are they if they were lost before the first beacon, and the topic
+            ///   is older than the connection or the publisher is older than 0.1.4.
+            /// * Records still in flight when the subscriber disconnects for good.
+            /// * The last records of a publisher that crashes or closes too soon. On libzmq, this includes one
+            ///   that stops while the subscriber's queue is full. Its `LostReason` is then not `Orderly`.
+            ///
             /// A publisher can use up to [`TOPICS_MAX`](crate::TOPICS_MAX) topics in one run, and each adds 8 bytes
             /// to every beacon. A subscriber keeps up to 80 bytes for each of the publisher's topics. For a topic
             /// that it has received, it also keeps the name and some 50 bytes more. It remembers this for up to 64
@@ -343,6 +360,11 @@ macro_rules! queues {
             /// [`published_records_max`](crate::EngineBuilder::published_records_max) than the default. With more topics, a
             /// publisher drops records as usual, and a subscriber delivers before it reads on, so it can fall
             /// behind.
+            ///
+            /// If a subscriber's socket has filled during a gap of 100 ms or more between turns,
+            /// `Report::work_left` stays true while a newer record is under way. The host's loop then spins for up
+            /// to a quarter of that gap, and 100 ms at most. A lost publisher is dialled again only after its
+            /// waiting records are delivered.
             pub fn keep_latest(mut self) -> Self {
                 self.queue.keeps_latest = true;
                 self

@@ -74,6 +74,9 @@ macro_rules! says_of_itself {
             }
 
             /// Sets the [`Secret`] that all ends share. It authenticates peers, but encrypts nothing.
+            ///
+            /// A listener with a secret counts every failed handshake in `secrets_refused`, except for failures of
+            /// TLS and, on the direct transport, health checks that close without sending a byte.
             pub fn secret(mut self, secret: Secret) -> Self {
                 self.node.credentials.secret = Some(secret);
                 self

@@ -39,6 +39,11 @@ macro_rules! makes_calls {
             /// its old owner has finished this host's calls by key, or is lost. [`Event::Writable`](crate::Event::Writable)
             /// follows. A message is finished when it is confirmed, and a request when it has ended. By default a moved key
             /// goes to its new owner at once.
+            ///
+            /// If the old owner has no flow control, its answer to the next probe counts as the confirmation. A
+            /// request also ends by `cancel` or a time-out, and the old owner may still handle it afterwards unless
+            /// it sets `skip_expired_requests`. A draining owner declines its waiting requests, so later calls with
+            /// their key may overtake those that the host repeats.
             pub fn keep_key_order(mut self) -> Self {
                 self.policy.keeps_key_order = true;
                 self
@@ -60,6 +65,9 @@ macro_rules! takes_calls {
             /// Refuses every peer that dials without flow control, as `CapabilityMismatch`. By default such peers are
             /// admitted. One of them can delay the other peers of this listener, and during a pause it can cost them their
             /// connections ([`Outbox::set_pressure`](crate::Outbox::set_pressure)).
+            ///
+            /// A mesh node without flow control can also be reported late. On the direct transport, if one of its
+            /// lanes ends while the other hangs within a record, `Lost` takes up to 15 s longer.
             pub fn require_flow_control(mut self) -> Self {
                 self.policy.requires_credit = true;
                 self

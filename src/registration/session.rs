@@ -115,7 +115,7 @@ impl SessionListener {
     /// `net.core.somaxconn` allows. Connections that are opening or closing have limits of their own:
     ///
     /// * Connections in their handshake may use the free session slots and 1,024 more. Beyond that, a new
-    ///   connection displaces the oldest, though not before the engine has read what the oldest has sent.
+    ///   connection waits in the kernel, or replaces one that has made no progress for 1 s.
     /// * Closing connections may also use the free slots and 1,024 more. Those of one address are limited to
     ///   [`sessions_per_address_max`](Self::sessions_per_address_max) plus 64. Any further one is closed without
     ///   waiting for its client.
@@ -180,6 +180,8 @@ impl SessionListener {
     /// Make the login the client's first packet: a busy host may close the session before it handles a later one. The time can
     /// begin anew while the first packet waits for the client's first share, or for memory. If a heartbeat has had that share,
     /// the host still gets a login that arrived in time, but may have less than one ping interval to mark it.
+    ///
+    /// A client can also outlast this limit while a busy host reads one socket buffer of its heartbeats.
     pub fn login_time_max(mut self, time: Duration) -> Self {
         self.limits.login_time_max = Some(time);
         self

@@ -93,6 +93,10 @@ calls!(
     /// A request that times out or is ended by a stop while it is still queued is not sent, with the
     /// exceptions of [`cancel`](Self::cancel). It would only delay the requests that are still wanted.
     ///
+    /// A reply behind many messages can come long after its time-out.
+    /// One that still waits for credit, or for room in this
+    /// host's socket, has not arrived, and its request times out.
+    ///
     /// # Errors
     ///
     /// The errors of [`send`](Self::send), and `TooManyRequests`. After an error no request exists, and no event
@@ -198,7 +202,7 @@ calls!(
     }
 
     /// Drops the [retained](crate::Publisher::retain_latest) record of exactly this topic, and returns whether there was one.
-    /// Subscribers are not told, and still get it if it is in their queue.
+    /// Subscribers are not told, and still get it if it is in their queue. The topic still counts towards `TopicLimit`.
     ///
     /// # Errors
     ///

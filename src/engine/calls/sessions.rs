@@ -138,7 +138,9 @@ calls!(
     /// [`Engine::stop`](crate::Engine::stop) waits only 200 ms. A drain that stops the engine waits at most until its deadline.
     ///
     /// Packets that arrive after the close are counted in [`Counters::unhandled`](crate::Counters::unhandled). The
-    /// engine reads up to 4 MiB to count them. While it stops, it reads all that comes.
+    /// engine reads up to 4 MiB to count them. While it stops, it reads all that comes. If the other end has more than
+    /// 4 MiB to send, it may stop reading at a request whose reply has no room. It then misses the notice, and ends the
+    /// session as `NotReading`.
     pub fn close_session(&mut self, session: SessionId, reason: CloseReason, text: &str) -> bool {
         let key = self.core.sessions.key(session);
         closing::close(self.lend().core, key, SessionEnd::Closed(reason), text.to_owned().into())
@@ -156,7 +158,8 @@ calls!(
     /// [`SessionEvent::Drained`](crate::SessionEvent::Drained) comes once: after the last session, or at the deadline.
     /// The listener drains until it is unregistered or stopped.
     ///
-    /// Unlike the deadline of `drain`, this deadline closes no session.
+    /// Unlike the deadline of `drain`, this deadline closes no session. If a client's input must wait, its closing
+    /// notice leaves one ping later.
     ///
     /// In both kinds of drain, a client may keep sending until the closing notice reaches it. Its session therefore
     /// stays open until the client closes, and `Closed` follows its last message. Pushes fail with `WouldBlock`
