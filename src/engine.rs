@@ -45,7 +45,7 @@ pub use builder::EngineBuilder;
 pub struct Engine {
     core: Core,
 
-    /// The process that made the engine, and a time before the last check that this is still it.
+    /// The process that made the engine, and the last time at which this was known to be it.
     process: (u32, RealTime),
     /// Whether the last poll failed.
     is_blind: bool,
@@ -60,7 +60,7 @@ const _: () = assert!(LAST_RECORDS.as_millis() + ORDERLY.as_millis() < DROP_TIME
 /// One wait uses up at most so much of that time. Otherwise a process that is held up would leave its sockets open.
 const DROP_STEP: Duration = Duration::from_millis(100);
 
-/// No fork is done within this time, so a check for one holds that long.
+/// A fork takes longer than this. So calls that follow each other sooner need not ask the system for the process.
 const FORK_TIME_MIN: Duration = Duration::from_micros(20);
 /// A turn does not poll again within this time, if it has work from the last poll.
 const POLL_INTERVAL: Duration = Duration::from_micros(20);
@@ -376,7 +376,10 @@ impl Engine {
             }
         };
         self.core.io.shared.poller.deliver_wakeup();
-        (self.polled, self.core.sending.steps.waited) = ((at, true), at.nanos_since(begun));
+        self.polled = (at, true);
+        self.core.sending.steps.waited = at.nanos_since(begun);
+        // This thread has not forked while it waited.
+        self.process.1 = at;
         polled
     }
 
@@ -565,10 +568,11 @@ impl Engine {
     /// Does the same for a call that has just read the clock.
     #[inline]
     fn check_process_at(&mut self, now: RealTime) {
+        let known_at = std::mem::replace(&mut self.process.1, now);
         // A clock that has not moved may be too coarse to show a fork.
-        if !now.is_within(FORK_TIME_MIN, self.process.1.plus_nanos(1)) {
+        if !now.is_within(FORK_TIME_MIN, known_at.plus_nanos(1)) {
             let id = process::id();
-            if std::mem::replace(&mut self.process, (id, now)).0 != id {
+            if std::mem::replace(&mut self.process.0, id) != id {
                 self.abandon();
             }
         }
