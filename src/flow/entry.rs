@@ -200,15 +200,8 @@ impl Entry {
 
     /// Returns the end and the number of the next records that this much credit pays for.
     fn fitting(&self, available: u64) -> (usize, u32) {
-        let (mut end, mut records) = (self.at, 0);
-        while records < self.records {
-            let next = self.record_at(end).end;
-            if frame_cost(next - self.at, records + 1) > available {
-                break;
-            }
-            (end, records) = (next, records + 1);
-        }
-        (end, records)
+        pack::span(&self.bytes, self.at, |end, records| frame_cost(end - self.at, records) <= available)
+            .expect("`push` wrote whole records here")
     }
 
     fn record_at(&self, at: usize) -> pack::Packed<'_> {

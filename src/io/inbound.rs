@@ -304,11 +304,17 @@ impl Inbound {
     pub(crate) fn append(&mut self, other: &mut Self, pool: &mut Pool) -> Rest {
         let (room, mut moved) = (self.copies.capacity() - self.copies.len(), other.left());
         if moved.bytes > room as u64 {
-            let mut walk = other.walk();
-            while walk.is_pack() && walk.end - moved.at <= room && walk.go_on() {}
-            let left = walk.rest();
-            (moved.records, moved.bytes) = (moved.records - left.records, moved.bytes - left.bytes);
-            other.rest = other.rest.and(Some(left));
+            let fitting = other
+                .rest
+                .and_then(|_| pack::span(other.pack(), moved.at, |end, _| end - moved.at <= room).ok());
+            let (end, records) = fitting.unwrap_or((moved.at, 0));
+            let bytes = (end - moved.at) as u64;
+            other.rest = other.rest.and(Some(Rest {
+                at: end,
+                records: moved.records - records,
+                bytes: moved.bytes - bytes,
+            }));
+            moved = Rest { records, bytes, ..moved };
         }
         if moved.records == 0 && room > COPIES_BYTES / 8 {
             let mut fitting = pool.take_exact(self.copies.len());

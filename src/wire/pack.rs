@@ -110,25 +110,40 @@ pub(crate) fn open(
 }
 
 fn count(frame: &[u8], records_max: u32) -> Result<u32, DecodeError> {
-    let (mut at, mut records) = (FIRST_AT, 0);
-    while at < frame.len() {
-        let end = checked(frame, at)?.end;
-        // Records of one part are often alike in all that the check looks at.
-        let length = end - at;
-        let alike = match frame[at..end].first_chunk::<{ PREFIX + PART_LENGTH + COMMAND_AT + 1 }>() {
-            Some(usual @ [_, _, 1, ..]) => {
-                let is_alike =
-                    |next: &&[u8]| next[..8] == usual[..8] && next[usual.len() - 1] == usual[usual.len() - 1];
-                frame[end..].chunks_exact(length).take_while(is_alike).count()
-            }
-            _ => 0,
-        };
-        if alike as u64 >= u64::from(records_max - records) {
-            return Err(Fault::Value { what: "records of a pack", value: u64::from(records_max) + 1 }.at(at));
-        }
-        (at, records) = (end + alike * length, records + 1 + alike as u32);
+    let (end, records) = span(frame, FIRST_AT, |_, records| records <= records_max)?;
+    if end < frame.len() {
+        return Err(Fault::Value { what: "records of a pack", value: u64::from(records_max) + 1 }.at(end));
     }
     Ok(records)
+}
+
+/// Checks the records from `at` on, for as long as `fits` accepts their end and their number. Returns the last that it has accepted.
+#[inline]
+pub(crate) fn span(
+    frame: &[u8],
+    mut at: usize,
+    fits: impl Fn(usize, u32) -> bool,
+) -> Result<(usize, u32), DecodeError> {
+    let mut records = 0;
+    while at < frame.len() {
+        let length = checked(frame, at)?.end - at;
+        // Records of one part are often alike in all that the check looks at.
+        let front = |at: usize| {
+            frame.get(at..)?.get(..length)?.first_chunk::<{ PREFIX + PART_LENGTH + COMMAND_AT + 1 }>()
+        };
+        let usual = front(at).filter(|it| it[PREFIX - 1] == 1);
+        loop {
+            if !fits(at + length, records + 1) {
+                return Ok((at, records));
+            }
+            at += length;
+            records += 1;
+            if usual.is_none() || front(at) != usual {
+                break;
+            }
+        }
+    }
+    Ok((at, records))
 }
 
 /// Returns the application record that begins at `at`.
