@@ -120,7 +120,9 @@ fn channel_of(socket: usize) -> ChannelName {
 
 impl Wakeful {
     fn engine(self, job: Job) -> Engine {
-        let builder = EngineBuilder::new().deferred_flush(job.is_deferred);
+        // The README quotes the round trip, and its program defers.
+        let builder =
+            EngineBuilder::new().deferred_flush(job.is_deferred || job.traffic == Traffic::Closed(1));
         match self {
             Self::Direct => builder.transport(Transport::Direct),
             Self::DirectWide => builder.transport(Transport::Direct).window_bytes_max(16 << 20),
@@ -186,9 +188,8 @@ pub fn serve(engine: &mut Engine, mut sink: Sink) {
         _ => {}
     });
     loop {
-        if !engine.turn(&mut host).work_left {
-            engine.wait(None).unwrap();
-        }
+        engine.wait(None).unwrap();
+        engine.turn(&mut host).polled().unwrap();
     }
 }
 
