@@ -88,6 +88,7 @@ impl Handle {
         (Self(shared), users)
     }
 
+    #[inline]
     pub(crate) fn lock(&self) -> Locked<'_> {
         self.0.state.lock()
     }
@@ -414,6 +415,7 @@ impl<'a> Attempt<'a> {
 }
 
 impl Drop for Attempt<'_> {
+    #[inline]
     fn drop(&mut self) {
         if let Some((ticket, _)) = self.place {
             self.handle

@@ -3,7 +3,7 @@
 
 use std::mem;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::thread::{self, ThreadId};
 
@@ -30,18 +30,15 @@ impl Lock {
     /// Takes the lock. Returns `None` within a user's closure, which has it already.
     #[inline]
     pub(crate) fn lock_unless_lent(&self) -> Option<Locked<'_>> {
-        let state = match self.state.try_lock() {
-            Ok(state) => state,
-            Err(TryLockError::Poisoned(error)) => error.into_inner(),
-            Err(TryLockError::WouldBlock) => {
-                if whole(&self.loan).as_ref().is_some_and(|(borrower, _)| *borrower == thread::current().id())
-                {
-                    return None;
-                }
-                whole(&self.state)
-            }
-        };
-        Some(Locked(Some(state)))
+        let state = self.state.try_lock().ok();
+        Some(Locked(Some(state.or_else(|| self.wait_unless_lent())?)))
+    }
+
+    #[cold]
+    fn wait_unless_lent(&self) -> Option<MutexGuard<'_, State>> {
+        let is_lent =
+            whole(&self.loan).as_ref().is_some_and(|(borrower, _)| *borrower == thread::current().id());
+        (!is_lent).then(|| whole(&self.state))
     }
 
     #[inline]

@@ -4,34 +4,37 @@
 //! would not turn for 13 s, and the peers would judge this host. So time uses up the task's budget, too.
 
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
 
 use tokio::task::coop::{self, RestoreOnPending};
 
 use crate::clock;
 
-const SLICE: Duration = Duration::from_millis(10);
+const SLICE_NANOS: i64 = 10_000_000;
 /// The whole budget of a task. An unconstrained task has no end of it.
 const STEPS_MAX: usize = 128;
 
 pub(crate) struct Pace {
-    slice_end: Instant,
+    slice_end: i64,
 }
 
 impl Pace {
     pub(crate) fn new() -> Self {
-        Self { slice_end: clock::now() + SLICE }
+        Self { slice_end: clock::coarse_nanos() + SLICE_NANOS }
     }
 
     /// Charges the task for one step. After the end of a slice, the task yields at its next step.
     #[inline]
     pub(crate) fn charge(&mut self, step: &RestoreOnPending, context: &mut Context<'_>) {
         step.made_progress();
-        let now = clock::now();
-        if now < self.slice_end {
-            return;
+        let now = clock::coarse_nanos();
+        if now >= self.slice_end {
+            self.end_slice(now, context);
         }
-        self.slice_end = now + SLICE;
+    }
+
+    #[cold]
+    fn end_slice(&mut self, now: i64, context: &mut Context<'_>) {
+        self.slice_end = now + SLICE_NANOS;
         for _ in (0..STEPS_MAX).take_while(|_| coop::has_budget_remaining()) {
             if let Poll::Ready(step) = coop::poll_proceed(context) {
                 step.made_progress();

@@ -12,50 +12,61 @@ use wakeful::Parts;
 /// record may have none.
 #[derive(Clone)]
 pub struct OwnedParts {
-    /// The topic, if there is one, and then the parts.
-    bytes: Vec<u8>,
-    /// Where the topic ends, and then where each part ends.
-    ends: SmallVec<[usize; 5]>,
+    /// The topic, the parts, and then where each part but the first begins.
+    bytes: Box<[u8]>,
+    topic_bytes: u32,
+    count: u32,
 }
 
+/// The size of such a position.
+const POSITION: usize = size_of::<usize>();
+
 impl OwnedParts {
-    pub(crate) fn copy<'a>(topic: &[u8], parts: impl Iterator<Item = &'a [u8]> + Clone) -> Self {
-        let mut bytes = Vec::with_capacity(topic.len() + parts.clone().map(<[u8]>::len).sum::<usize>());
-        let mut ends = SmallVec::new();
+    pub(crate) fn copy<'a>(topic: &[u8], parts: impl ExactSizeIterator<Item = &'a [u8]> + Clone) -> Self {
+        let (count, further) = (parts.len(), parts.len().saturating_sub(1));
+        let size = topic.len() + parts.clone().map(<[u8]>::len).sum::<usize>();
+        let mut bytes = Vec::with_capacity(size + further * POSITION);
         bytes.extend_from_slice(topic);
-        ends.push(bytes.len());
-        for part in parts {
-            bytes.extend_from_slice(part);
-            ends.push(bytes.len());
+        parts.clone().for_each(|part| bytes.extend_from_slice(part));
+        let mut position = topic.len();
+        for part in parts.take(further) {
+            position += part.len();
+            bytes.extend_from_slice(&position.to_ne_bytes());
         }
-        Self { bytes, ends }
+        Self { bytes: bytes.into(), topic_bytes: topic.len() as u32, count: count as u32 }
     }
 
     /// Does the same for a record as the engine shows it.
     #[inline]
     pub(crate) fn of(parts: Parts<'_>) -> Self {
         match parts.get(0).filter(|_| parts.len() == 1) {
-            Some(only) => {
-                Self { bytes: only.to_vec(), ends: SmallVec::from_buf_and_len([0, only.len(), 0, 0, 0], 2) }
-            }
+            Some(only) => Self { bytes: only.into(), topic_bytes: 0, count: 1 },
             None => Self::copy(&[], parts.iter()),
         }
     }
 
     pub(crate) fn topic(&self) -> &[u8] {
-        &self.bytes[..self.ends[0]]
+        &self.bytes[..self.start_of(0)]
     }
 
-    /// Returns the bytes that count towards the bound of a queue.
+    /// Returns the bytes of the topic and the parts, which count towards the bound of a queue.
     #[inline]
     pub(crate) fn size(&self) -> usize {
-        self.bytes.len()
+        self.bytes.len() - self.len().saturating_sub(1) * POSITION
+    }
+
+    /// Returns where a part begins, or behind the last one where that ends.
+    #[inline]
+    fn start_of(&self, index: usize) -> usize {
+        let Some(before) = index.checked_sub(1) else { return self.topic_bytes as usize };
+        let position = self.bytes[self.size() + before * POSITION..].first_chunk();
+        position.map_or(self.size(), |it| usize::from_ne_bytes(*it))
     }
 
     /// Returns the number of parts, 0 to 255.
     #[inline]
     pub fn len(&self) -> usize {
-        self.ends.len() - 1
+        self.count as usize
     }
 
     /// Returns whether there are no parts.
@@ -70,7 +81,7 @@ impl OwnedParts {
 
     /// Iterates over the parts in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &[u8]> + Clone {
-        self.ends.windows(2).map(|ends| &self.bytes[ends[0]..ends[1]])
+        (0..self.len()).map(|index| &self[index])
     }
 
     /// Returns the parts as a slice, ready to be sent again. Up to eight parts need no allocation.
@@ -79,9 +90,12 @@ impl OwnedParts {
     }
 
     /// Returns the bytes of all parts, one after the other, without allocating.
-    pub fn into_bytes(mut self) -> Vec<u8> {
-        self.bytes.drain(..self.ends[0]);
-        self.bytes
+    pub fn into_bytes(self) -> Vec<u8> {
+        let (start, end) = (self.start_of(0), self.size());
+        let mut bytes = self.bytes.into_vec();
+        bytes.truncate(end);
+        bytes.drain(..start);
+        bytes
     }
 }
 
@@ -91,7 +105,7 @@ impl Index<usize> for OwnedParts {
     #[inline]
     fn index(&self, index: usize) -> &[u8] {
         assert!(index < self.len(), "there is no part {index} among {}", self.len());
-        &self.bytes[self.ends[index]..self.ends[index + 1]]
+        &self.bytes[self.start_of(index)..self.start_of(index + 1)]
     }
 }
 
@@ -116,5 +130,24 @@ impl fmt::Debug for OwnedParts {
             ));
         }
         list.finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::OwnedParts;
+
+    #[test]
+    fn a_copy_has_its_topic_and_its_parts_whatever_their_number_and_sizes() {
+        for (topic, count) in
+            [&b""[..], b"topic"].into_iter().flat_map(|it| (0..=255).map(move |count| (it, count)))
+        {
+            let parts: Vec<Vec<u8>> = (0..count).map(|at| vec![at as u8; (at * 7 + count) % 19]).collect();
+            let copy = OwnedParts::copy(topic, parts.iter().map(Vec::as_slice));
+            assert_eq!((copy.topic(), copy.len(), copy.get(count)), (topic, count, None));
+            assert!(copy.iter().eq(&parts));
+            assert_eq!(copy.size(), topic.len() + parts.concat().len());
+            assert_eq!(copy.into_bytes(), parts.concat());
+        }
     }
 }

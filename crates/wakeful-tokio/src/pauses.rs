@@ -42,12 +42,8 @@ impl Pauses {
 }
 
 impl Dispatcher {
-    /// Pauses the registration of a peer if its call has filled the queue.
-    #[inline]
-    pub(crate) fn pause_if_full(&mut self, place: Place, peer: &Peer, outbox: &mut Outbox<'_>) {
-        if !self.level(place).is_full {
-            return;
-        }
+    /// Pauses the registration of a peer whose call has filled the queue, unless that would do harm.
+    pub(crate) fn pause(&mut self, place: Place, peer: &Peer, outbox: &mut Outbox<'_>) {
         let Some(end) = registration_of(peer).filter(|end| self.must_pause(end, place, outbox)) else {
             return;
         };

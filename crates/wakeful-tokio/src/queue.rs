@@ -54,10 +54,8 @@ impl Bounds {
 }
 
 /// What decides on a pause.
-#[allow(clippy::struct_excessive_bools, reason = "these are answers, and no states")]
 pub(crate) struct Level {
     pub(crate) is_half_empty: bool,
-    pub(crate) is_full: bool,
     pub(crate) has_reserve: bool,
     pub(crate) has_stream: bool,
 }
@@ -127,7 +125,6 @@ impl<T> Queue<T> {
     pub(crate) fn level(&self) -> Level {
         Level {
             is_half_empty: self.len() <= self.bounds.records / 2 && self.bytes <= self.bounds.bytes / 2,
-            is_full: self.is_full(),
             has_reserve: !self.has_reached(self.bounds.with_reserve()),
             has_stream: !self.streams.is_empty(),
         }

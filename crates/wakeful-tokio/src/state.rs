@@ -307,7 +307,9 @@ impl Host for Dispatcher {
                     &mut self.wakeups,
                 );
                 self.feeds.watch();
-                self.pause_if_full(Place::Requests(index), peer, outbox);
+                if queue.is_full() {
+                    self.pause(Place::Requests(index), peer, outbox);
+                }
             }
             Event::Message { peer, channel, parts } => {
                 self.news.records += 1;
@@ -323,7 +325,9 @@ impl Host for Dispatcher {
                     &mut self.wakeups,
                 );
                 self.feeds.watch();
-                self.pause_if_full(Place::Messages(index), peer, outbox);
+                if queue.is_full() {
+                    self.pause(Place::Messages(index), peer, outbox);
+                }
             }
             Event::Published { publisher, topic, parts } => {
                 self.news.records += 1;
