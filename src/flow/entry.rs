@@ -200,8 +200,9 @@ impl Entry {
 
     /// Returns the end and the number of the next records that this much credit pays for.
     fn fitting(&self, available: u64) -> (usize, u32) {
-        pack::span(&self.bytes, self.at, |end, records| frame_cost(end - self.at, records) <= available)
-            .expect("`push` wrote whole records here")
+        let room = usize::try_from(available.saturating_sub(FRAME_CHARGE)).unwrap_or(usize::MAX);
+        let (bytes, records) = pack::fitting(self.rest(), room, credit::RECORD_CHARGE as usize);
+        (self.at + bytes, records)
     }
 
     fn record_at(&self, at: usize) -> pack::Packed<'_> {

@@ -304,11 +304,9 @@ impl Inbound {
     pub(crate) fn append(&mut self, other: &mut Self, pool: &mut Pool) -> Rest {
         let (room, mut moved) = (self.copies.capacity() - self.copies.len(), other.left());
         if moved.bytes > room as u64 {
-            let fitting = other
-                .rest
-                .and_then(|_| pack::span(other.pack(), moved.at, |end, _| end - moved.at <= room).ok());
-            let (end, records) = fitting.unwrap_or((moved.at, 0));
-            let bytes = (end - moved.at) as u64;
+            let (bytes, records) =
+                other.rest.map_or((0, 0), |_| pack::fitting(&other.pack()[moved.at..], room, 0));
+            let (end, bytes) = (moved.at + bytes, bytes as u64);
             other.rest = other.rest.and(Some(Rest {
                 at: end,
                 records: moved.records - records,

@@ -110,40 +110,43 @@ pub(crate) fn open(
 }
 
 fn count(frame: &[u8], records_max: u32) -> Result<u32, DecodeError> {
-    let (end, records) = span(frame, FIRST_AT, |_, records| records <= records_max)?;
-    if end < frame.len() {
-        return Err(Fault::Value { what: "records of a pack", value: u64::from(records_max) + 1 }.at(end));
+    let (mut at, mut records) = (FIRST_AT, 0);
+    while at < frame.len() {
+        let length = checked(frame, at)?.end - at;
+        let alike = count_alike(&frame[at..], length);
+        if alike as u64 > u64::from(records_max - records) {
+            return Err(Fault::Value { what: "records of a pack", value: u64::from(records_max) + 1 }.at(at));
+        }
+        (at, records) = (at + alike * length, records + alike as u32);
     }
     Ok(records)
 }
 
-/// Checks the records from `at` on, for as long as `fits` accepts their end and their number. Returns the last that it has accepted.
-#[inline]
-pub(crate) fn span(
-    frame: &[u8],
-    mut at: usize,
-    fits: impl Fn(usize, u32) -> bool,
-) -> Result<(usize, u32), DecodeError> {
-    let mut records = 0;
-    while at < frame.len() {
-        let length = checked(frame, at)?.end - at;
-        // Records of one part are often alike in all that the check looks at.
-        let front = |at: usize| {
-            frame.get(at..)?.get(..length)?.first_chunk::<{ PREFIX + PART_LENGTH + COMMAND_AT + 1 }>()
-        };
-        let usual = front(at).filter(|it| it[PREFIX - 1] == 1);
-        loop {
-            if !fits(at + length, records + 1) {
-                return Ok((at, records));
-            }
-            at += length;
-            records += 1;
-            if usual.is_none() || front(at) != usual {
-                break;
-            }
+/// Returns the bytes and the number of the first `records` that fit into `room`, if each takes `extra` beyond its bytes.
+pub(crate) fn fitting(records: &[u8], mut room: usize, extra: usize) -> (usize, u32) {
+    let (mut at, mut count) = (0, 0);
+    while let Some(length) = cut(records, at).map(|it| it.end - at).filter(|length| length + extra <= room) {
+        let mut alike = count_alike(&records[at..][..room.min(records.len() - at)], length);
+        if alike * (length + extra) > room {
+            alike = room / (length + extra);
         }
+        room -= alike * (length + extra);
+        (at, count) = (at + alike * length, count + alike as u32);
     }
-    Ok((at, records))
+    (at, count)
+}
+
+/// Returns how many `records` in a row have the lengths and the command of the first, which takes `length` bytes. Those of
+/// one part often do, and need not be parsed.
+#[inline]
+fn count_alike(records: &[u8], length: usize) -> usize {
+    let Some(usual @ [_, _, 1, ..]) =
+        records[..length].first_chunk::<{ PREFIX + PART_LENGTH + COMMAND_AT + 1 }>()
+    else {
+        return 1;
+    };
+    let is_alike = |next: &&[u8]| next[..8] == usual[..8] && next[usual.len() - 1] == usual[usual.len() - 1];
+    1 + records[length..].chunks_exact(length).take_while(is_alike).count()
 }
 
 /// Returns the application record that begins at `at`.
