@@ -73,7 +73,7 @@ impl Record for OwnedEvent {
 ///
 /// Clones, and all streams of the same kind and address, share one queue: each record goes to one of them.
 ///
-/// A record costs one allocation, for the copy of its payload.
+/// A record costs at most one allocation, for the copy of its payload.
 ///
 /// The layer warns through `log` when a queue discards messages or published records. It also warns once about a
 /// stream that no registration fills, as with a misspelt channel, and about requests or messages that nobody takes

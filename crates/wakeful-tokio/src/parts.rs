@@ -6,14 +6,14 @@ use std::ops::{Deref, Index};
 use smallvec::SmallVec;
 use wakeful::Parts;
 
-/// The parts of a received record. All their bytes share one allocation.
+/// The parts of a received record. Up to 64 bytes lie in the value itself, and more share one allocation.
 ///
 /// `parts[n]` panics if there is no such part. A message or a request always has a first part. A reply or a published
 /// record may have none.
 #[derive(Clone)]
 pub struct OwnedParts {
     /// The topic, the parts, and then where each part but the first begins.
-    bytes: Box<[u8]>,
+    bytes: SmallVec<[u8; 64]>,
     topic_bytes: u32,
     count: u32,
 }
@@ -25,7 +25,7 @@ impl OwnedParts {
     pub(crate) fn copy<'a>(topic: &[u8], parts: impl ExactSizeIterator<Item = &'a [u8]> + Clone) -> Self {
         let (count, further) = (parts.len(), parts.len().saturating_sub(1));
         let size = topic.len() + parts.clone().map(<[u8]>::len).sum::<usize>();
-        let mut bytes = Vec::with_capacity(size + further * POSITION);
+        let mut bytes = SmallVec::with_capacity(size + further * POSITION);
         bytes.extend_from_slice(topic);
         parts.clone().for_each(|part| bytes.extend_from_slice(part));
         let mut position = topic.len();
@@ -33,14 +33,14 @@ impl OwnedParts {
             position += part.len();
             bytes.extend_from_slice(&position.to_ne_bytes());
         }
-        Self { bytes: bytes.into(), topic_bytes: topic.len() as u32, count: count as u32 }
+        Self { bytes, topic_bytes: topic.len() as u32, count: count as u32 }
     }
 
     /// Does the same for a record as the engine shows it.
     #[inline]
     pub(crate) fn of(parts: Parts<'_>) -> Self {
         match parts.get(0).filter(|_| parts.len() == 1) {
-            Some(only) => Self { bytes: only.into(), topic_bytes: 0, count: 1 },
+            Some(only) => Self { bytes: SmallVec::from_slice(only), topic_bytes: 0, count: 1 },
             None => Self::copy(&[], parts.iter()),
         }
     }
@@ -89,7 +89,7 @@ impl OwnedParts {
         self.iter().collect::<SmallVec<[&[u8]; 8]>>()
     }
 
-    /// Returns the bytes of all parts, one after the other, without allocating.
+    /// Returns the bytes of all parts, one after the other. That reuses their allocation, if they have one.
     pub fn into_bytes(self) -> Vec<u8> {
         let (start, end) = (self.start_of(0), self.size());
         let mut bytes = self.bytes.into_vec();
