@@ -40,7 +40,7 @@ use others::{start_accounts, start_bots};
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 const STEP: Duration = Duration::from_nanos(1_000_000_000 / 60);
-/// The engine's part of a step.
+/// The engine's time for the input of a step, and again for its output.
 const BUDGET: Duration = Duration::from_millis(4);
 const TIMEOUT: Duration = Duration::from_secs(10);
 const LOOPBACK: &str = "tcp://127.0.0.1:0";

@@ -1,4 +1,4 @@
-//! What the engine counts and logs for operators. The engine itself never reads it.
+//! What the engine counts and logs for operators.
 
 pub(crate) mod log_text;
 pub(crate) mod totals;
