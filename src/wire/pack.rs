@@ -404,6 +404,25 @@ mod tests {
 
     proptest! {
         #[test]
+        fn the_records_that_fit_are_those_that_a_sum_of_their_sizes_finds(
+            runs in prop::collection::vec((1..20_usize, 0..3_usize, 0..40_usize), 1..6),
+            room in 0..3_000_usize,
+            extra in prop::sample::select(&[0, 32][..]),
+        ) {
+            let run = |&(count, parts, bytes): &_| vec![(vec![0x5A, 0x4D, 1, 16, 0], vec![vec![1; bytes]; parts]); count];
+            let records: Vec<Written> = runs.iter().flat_map(run).collect();
+            let mut expected = (0, 0);
+            for (count, record) in (1..).zip(records.chunks(1)) {
+                let bytes = expected.0 + pack_of(record).len() - FIRST_AT;
+                if bytes + count * extra > room {
+                    break;
+                }
+                expected = (bytes, count as u32);
+            }
+            prop_assert_eq!(fitting(&pack_of(&records)[FIRST_AT..], room, extra), expected);
+        }
+
+        #[test]
         fn packed_records_are_read_back_unchanged(
             records in prop::collection::vec(
                 (

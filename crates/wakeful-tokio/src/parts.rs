@@ -6,7 +6,8 @@ use std::ops::{Deref, Index};
 use smallvec::SmallVec;
 use wakeful::Parts;
 
-/// The parts of a received record. Up to 64 bytes lie in the value itself, and more share one allocation.
+/// The parts of a received record. A small one, such as one part of up to 64 bytes, lies in the value itself. Any
+/// other takes one allocation.
 ///
 /// `parts[n]` panics if there is no such part. A message or a request always has a first part. A reply or a published
 /// record may have none.

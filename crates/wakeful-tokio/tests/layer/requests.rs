@@ -140,27 +140,28 @@ fn a_caller_that_reads_nothing_holds_up_no_other_and_loses_no_reply() {
 }
 
 #[test]
-fn a_round_trip_allocates_only_its_two_payloads() {
+fn a_round_trip_allocates_only_its_two_payloads_and_small_ones_not_at_all() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let _entered = runtime.enter();
     let (server, client, work) = pair(wakeful::Transport::Direct);
     runtime.spawn(echo(server.requests(&work)));
-    let allocations = |trips| {
+    let allocations = |trips, part: &[u8]| {
         let ask = async {
             // The runtime allocates for the first yield in each `block_on`.
             tokio::task::yield_now().await;
             for _ in 0..trips {
-                client.request(&work, &[b"one", b"two"], LONG).await.unwrap();
+                client.request(&work, &[part; 6], LONG).await.unwrap();
             }
         };
         allocation_counter::measure(|| runtime.block_on(ask))
     };
     // Buffers grow in the first rounds, and perhaps for a probe.
-    let steady = |trips| {
-        let mut rounds = (0..100).map(|_| allocations(trips));
+    let steady = |trips, part: &[u8]| {
+        let mut rounds = (0..100).map(|_| allocations(trips, part));
         rounds.find(|used| used.bytes_current == 0).expect("the heap grows without end").count_total
     };
-    assert_eq!(steady(100) - steady(0), 2 * 100);
+    assert_eq!(steady(100, &[7; 65]) - steady(0, &[]), 2 * 100);
+    assert_eq!(steady(100, b"one"), steady(0, &[]));
 }
 
 #[test]

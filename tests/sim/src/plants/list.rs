@@ -370,15 +370,15 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "hasty-mark",
         file: "rotation/mark.rs",
-        text: "            || mark.number < marks.reached",
+        text: "|| mark.number < marks.reached",
         by: "|| PLANTED || mark.number < marks.reached",
     },
     // The same, for sessions.
     Plant {
         name: "session-hasty-mark",
         file: "rotation/mark.rs",
-        text: "            || !marks.count_bytes &&",
-        by: "|| PLANTED || !marks.count_bytes &&",
+        text: "|| has_brought_enough",
+        by: "|| PLANTED || has_brought_enough",
     },
     // A time-out does not wait for the replies that were read.
     Plant {
