@@ -14,19 +14,67 @@ use wakeful::Parts;
 #[derive(Clone)]
 pub struct OwnedParts {
     /// The topic, the parts, and then where each part but the first begins.
-    bytes: SmallVec<[u8; 64]>,
+    bytes: Bytes,
     topic_bytes: u32,
     count: u32,
 }
 
 /// The size of such a position.
 const POSITION: usize = size_of::<usize>();
+const INLINE_BYTES: usize = 64;
+
+/// A `SmallVec` would put few bytes at an odd address, and clone many one by one into a buffer of up to twice their size.
+#[derive(Clone)]
+enum Bytes {
+    Inline(Aligned, u8),
+    Heap(Vec<u8>),
+}
+
+/// Programs cast a payload to their structs, which the heap's alignment lets them do.
+#[derive(Clone)]
+#[repr(align(8))]
+struct Aligned([u8; INLINE_BYTES]);
+
+impl Bytes {
+    #[inline]
+    fn with_capacity(size: usize) -> Self {
+        if size <= INLINE_BYTES {
+            Self::Inline(Aligned([0; INLINE_BYTES]), 0)
+        } else {
+            Self::Heap(Vec::with_capacity(size))
+        }
+    }
+
+    /// The capacity must suffice.
+    #[inline]
+    fn extend_from_slice(&mut self, more: &[u8]) {
+        match self {
+            Self::Inline(Aligned(bytes), length) => {
+                bytes[usize::from(*length)..][..more.len()].copy_from_slice(more);
+                *length += more.len() as u8;
+            }
+            Self::Heap(bytes) => bytes.extend_from_slice(more),
+        }
+    }
+}
+
+impl Deref for Bytes {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Inline(Aligned(bytes), length) => &bytes[..usize::from(*length)],
+            Self::Heap(bytes) => bytes,
+        }
+    }
+}
 
 impl OwnedParts {
     pub(crate) fn copy<'a>(topic: &[u8], parts: impl ExactSizeIterator<Item = &'a [u8]> + Clone) -> Self {
         let (count, further) = (parts.len(), parts.len().saturating_sub(1));
         let size = topic.len() + parts.clone().map(<[u8]>::len).sum::<usize>();
-        let mut bytes = SmallVec::with_capacity(size + further * POSITION);
+        let mut bytes = Bytes::with_capacity(size + further * POSITION);
         bytes.extend_from_slice(topic);
         parts.clone().for_each(|part| bytes.extend_from_slice(part));
         let mut position = topic.len();
@@ -41,7 +89,11 @@ impl OwnedParts {
     #[inline]
     pub(crate) fn of(parts: Parts<'_>) -> Self {
         match parts.get(0).filter(|_| parts.len() == 1) {
-            Some(only) => Self { bytes: SmallVec::from_slice(only), topic_bytes: 0, count: 1 },
+            Some(only) => {
+                let mut bytes = Bytes::with_capacity(only.len());
+                bytes.extend_from_slice(only);
+                Self { bytes, topic_bytes: 0, count: 1 }
+            }
             None => Self::copy(&[], parts.iter()),
         }
     }
@@ -93,7 +145,7 @@ impl OwnedParts {
     /// Returns the bytes of all parts, one after the other. That reuses their allocation, if they have one.
     pub fn into_bytes(self) -> Vec<u8> {
         let (start, end) = (self.start_of(0), self.size());
-        let mut bytes = self.bytes.into_vec();
+        let Bytes::Heap(mut bytes) = self.bytes else { return self.bytes[start..end].to_vec() };
         bytes.truncate(end);
         bytes.drain(..start);
         bytes
@@ -149,6 +201,14 @@ mod tests {
             assert!(copy.iter().eq(&parts));
             assert_eq!(copy.size(), topic.len() + parts.concat().len());
             assert_eq!(copy.into_bytes(), parts.concat());
+        }
+    }
+
+    #[test]
+    fn a_first_part_is_aligned_and_a_clone_takes_no_more_than_its_size() {
+        for size in [8, 64, 65, 1025] {
+            let copy = OwnedParts::copy(&[], [&vec![7; size][..]].into_iter());
+            assert_eq!((copy[0].as_ptr().addr() % 8, copy.clone().into_bytes().capacity()), (0, size));
         }
     }
 }
