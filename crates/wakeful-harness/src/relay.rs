@@ -2,7 +2,7 @@
 //! threads sleep only while they have nothing to pass on.
 
 use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, mpsc};
 use std::thread::{self, JoinHandle};
@@ -56,7 +56,8 @@ impl Relay {
     pub fn at(address: &str) -> Self {
         let shared = Arc::new(Shared::default());
         let accepting = shared.clone();
-        Self { shared, acceptor: Acceptor::new(address, move |dialler| pass_on(&accepting, dialler)) }
+        let listener = TcpListener::bind(address).unwrap();
+        Self { shared, acceptor: Acceptor::new(listener, move |dialler| pass_on(&accepting, dialler)) }
     }
 
     /// Makes a relay in front of a `tcp://` endpoint.
@@ -271,8 +272,8 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    pub fn new(at: impl ToSocketAddrs, take: impl Fn(TcpStream) + Send + 'static) -> Self {
-        let (listener, is_over) = (TcpListener::bind(at).unwrap(), Arc::new(AtomicBool::new(false)));
+    pub fn new(listener: TcpListener, take: impl Fn(TcpStream) + Send + 'static) -> Self {
+        let is_over = Arc::new(AtomicBool::new(false));
         let (address, ends) = (listener.local_addr().unwrap(), is_over.clone());
         let accept = move || listener.incoming().take_while(|_| !ends.load(SeqCst)).flatten().for_each(take);
         Self { address, is_over, thread: Some(thread::spawn(accept)) }

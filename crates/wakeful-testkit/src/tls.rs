@@ -13,7 +13,7 @@ use rustls::{ClientConfig, ClientConnection, Connection, RootCertStore, ServerCo
 use wakeful::{Endpoint, Tls};
 use wakeful_harness::Acceptor;
 
-use crate::{tcp, threads, transport};
+use crate::{tcp, threads, transport, wait_until};
 
 const LOOPBACK: &str = "127.0.0.1";
 
@@ -155,7 +155,13 @@ pub fn front(raw: Endpoint, wanted: &str) -> (Endpoint, Option<Front>) {
         return (raw, None);
     }
     threads::own();
-    let front = Acceptor::new(wanted.trim_start_matches("tcp://").replace('*', "0"), move |secured| {
+    // The port of an earlier peer may take a moment to become free.
+    let (at, mut listener) = (wanted.trim_start_matches("tcp://").replace('*', "0"), None);
+    wait_until(wanted, || {
+        listener = TcpListener::bind(&at).ok();
+        listener.is_some()
+    });
+    let front = Acceptor::new(listener.unwrap(), move |secured| {
         if let Ok(plain) = TcpStream::connect(address(&raw)) {
             let connection = ServerConnection::new(USUAL.1.listener()).unwrap();
             thread::spawn(move || join(connection.into(), secured, plain));
