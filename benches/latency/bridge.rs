@@ -1,6 +1,5 @@
 //! What does the hop through `wakeful bridge` cost, beside one through libzmq's own proxy?
 
-use std::io::{BufRead, BufReader};
 use std::process::{self, Command, Stdio};
 use std::{env, thread};
 
@@ -10,6 +9,7 @@ use wakeful_benchkit::engine::{CHANNEL, Wakeful};
 use wakeful_benchkit::job::{Job, Library, Sink, Source, Traffic, Trips};
 use wakeful_benchkit::process::say;
 use wakeful_benchkit::raw::Raw;
+use wakeful_harness::Process;
 
 const ANY: &str = "tcp://127.0.0.1:0";
 /// The environment variable that makes this program a hop.
@@ -48,7 +48,6 @@ impl Hop {
     }
 
     /// Starts the process in the middle, and returns its endpoint.
-    #[expect(clippy::zombie_processes, reason = "it ends after this process")]
     fn start(self, job: Job, server: &str) -> String {
         let way = if job.has_requests() { "" } else { "--one-way" };
         let (flags, event) = match self {
@@ -66,13 +65,13 @@ impl Hop {
             .args(flags.split_whitespace())
             .args(["--channel", CHANNEL]);
         let mut child =
-            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-        let (mut lines, mut endpoint) = (BufReader::new(child.stdout.take().unwrap()).lines(), None);
+            Process::spawn(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()));
+        let mut endpoint = None;
         loop {
-            let line: serde_json::Value = lines.next().unwrap().unwrap().parse().unwrap();
+            let line: serde_json::Value = child.line().unwrap().parse().unwrap();
             endpoint = endpoint.or(line["endpoint"].as_str().map(String::from));
             if line["event"] == event {
-                thread::spawn(|| lines.map_while(Result::ok).count());
+                thread::spawn(move || while child.line().is_some() {});
                 return endpoint.unwrap();
             }
         }
