@@ -30,7 +30,7 @@ pub enum StartError {
         setting: &'static str,
     },
     /// This build or this platform lacks what a setting asks for.
-    #[error("{what} is not available in this build")]
+    #[error("{what} is not available in this build or on this platform")]
     #[non_exhaustive]
     Unavailable {
         /// `"libzmq"`, or `"dscp"` on Windows.
