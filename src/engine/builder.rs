@@ -219,8 +219,8 @@ impl EngineBuilder {
     /// of the budget. To make room for newcomers, windows shrink to four times the free budget. A sixteenth is
     /// reserved for the last records of peers that stop.
     ///
-    /// Waiting records take little more memory than their size, with two exceptions. On libzmq, records of just
-    /// over 4 KiB that arrive singly can take three times as much. On the direct transport, a record above 256 KiB
+    /// Waiting records take little more memory than the credit that they used, with two exceptions. On libzmq, records of
+    /// just over 4 KiB that arrive singly can take three times as much. On the direct transport, a record above 256 KiB
     /// stays in its read buffer to save a copy, and that can be four times as large.
     pub fn window_budget_bytes(mut self, bytes: u64) -> Self {
         self.tuning.window_budget_bytes = bytes;

@@ -61,7 +61,7 @@ const KEYED_FRAME_BYTES_MAX: u32 = 512;
 ///
 /// To deliver the last records, [`drain`](crate::Engine::drain) with a deadline. If you call `stop` or `unregister`
 /// during the drain, the records still have until that deadline. Dropping the engine during a drain waits until the
-/// deadline too, but for 700 ms at most.
+/// deadline too, but for 700 ms at most. On libzmq, a thread then frees the sockets at the deadline.
 ///
 /// The direct transport counts what was lost. The counts are final once [`Engine::sockets`](crate::Engine::sockets)
 /// shows no open socket:
