@@ -32,7 +32,7 @@ enum Bytes {
 
 /// Programs cast a payload to their structs, which the heap's alignment lets them do.
 #[derive(Clone)]
-#[repr(align(8))]
+#[repr(align(16))]
 struct Aligned([u8; INLINE_BYTES]);
 
 impl Bytes {
@@ -208,7 +208,7 @@ mod tests {
     fn a_first_part_is_aligned_and_a_clone_takes_no_more_than_its_size() {
         for size in [8, 64, 65, 1025] {
             let copy = OwnedParts::copy(&[], [&vec![7; size][..]].into_iter());
-            assert_eq!((copy[0].as_ptr().addr() % 8, copy.clone().into_bytes().capacity()), (0, size));
+            assert_eq!((copy[0].as_ptr().addr() % 16, copy.clone().into_bytes().capacity()), (0, size));
         }
     }
 }

@@ -34,6 +34,19 @@ fn each_of_many_tasks_gets_its_own_replies() {
 }
 
 #[test]
+fn a_reply_of_one_part_is_aligned_like_an_allocation() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        tokio::spawn(echo(server.requests(&work)));
+        for size in [16, 64, 65] {
+            let sent: Vec<u8> = (0..size).collect();
+            let reply = client.request(&work, &[&sent], LONG).await.unwrap();
+            assert_eq!((&reply[0], reply[0].as_ptr().addr() % 16), (&sent[..], 0));
+        }
+    });
+}
+
+#[test]
 fn dropping_the_future_cancels_the_request() {
     everywhere(async |transport| {
         let (server, client, work) = pair(transport);
