@@ -133,23 +133,23 @@ pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
 #[track_caller]
 pub fn until(nodes: &mut [&mut Node], what: &str, mut done: impl FnMut(&mut [&mut Node]) -> bool) {
     let watchdog = Watchdog::new();
-    while !round(
-        nodes,
-        &watchdog,
-        what,
-        |nodes| nodes.iter_mut().map(|node| &mut **node).collect(),
-        &mut done,
-    ) {}
+    while !round(nodes, &watchdog, what, &reborrow, &mut done) {}
+}
+
+fn reborrow<'a>(nodes: &'a mut [&mut Node]) -> Vec<&'a mut Node> {
+    nodes.iter_mut().map(|node| &mut **node).collect()
 }
 
 /// Turns the nodes of a scene once, and returns whether it is `done`. If not, waits for more input.
+///
+/// With generic closures, this would be compiled for each of the tests' many hundred waits.
 #[track_caller]
 pub(crate) fn round<S: ?Sized>(
     scene: &mut S,
     watchdog: &Watchdog,
     what: &str,
-    nodes: impl Fn(&mut S) -> Vec<&mut Node>,
-    done: impl FnOnce(&mut S) -> bool,
+    nodes: &dyn Fn(&mut S) -> Vec<&mut Node>,
+    done: &mut dyn FnMut(&mut S) -> bool,
 ) -> bool {
     let (times, reports): (Vec<_>, Vec<_>) =
         nodes(scene).into_iter().map(|node| (node.now, node.turn())).unzip();

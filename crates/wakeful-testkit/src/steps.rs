@@ -119,7 +119,7 @@ pub trait Neighbours: Sized {
     #[track_caller]
     fn until(&mut self, what: &str, mut done: impl FnMut(&mut Self) -> bool) {
         let watchdog = Watchdog::new();
-        while !round(self, &watchdog, what, |scene| scene.nodes().into(), &mut done) {}
+        while !round(self, &watchdog, what, &|scene| scene.nodes().into(), &mut done) {}
     }
 
     fn settle(&mut self) {

@@ -274,17 +274,22 @@ impl End {
 pub fn run<E: AsMut<[End]> + ?Sized>(ends: &mut E, mut done: impl FnMut(&mut E) -> bool) {
     let watchdog = Watchdog::new();
     while !done(ends) {
-        let ends = ends.as_mut();
-        assert!(
-            watchdog.has_time(),
-            "not in {WATCHDOG:?}: {:#?}",
-            ends.iter().map(|end| end.engine.snapshot().to_string()).collect::<Vec<_>>()
-        );
-        if ends.iter_mut().all(|end| end.engine.next_due().is_none_or(|due| due.at > end.now)) {
-            pause(ends.iter_mut().map(|end| &mut end.engine));
-        }
-        ends.iter_mut().for_each(End::turn);
+        round(ends.as_mut(), &watchdog);
     }
+}
+
+/// Waits for work, and turns each end once. Within [`run`], this would be compiled for each of its callers.
+#[track_caller]
+fn round(ends: &mut [End], watchdog: &Watchdog) {
+    assert!(
+        watchdog.has_time(),
+        "not in {WATCHDOG:?}: {:#?}",
+        ends.iter().map(|end| end.engine.snapshot().to_string()).collect::<Vec<_>>()
+    );
+    if ends.iter_mut().all(|end| end.engine.next_due().is_none_or(|due| due.at > end.now)) {
+        pause(ends.iter_mut().map(|end| &mut end.engine));
+    }
+    ends.iter_mut().for_each(End::turn);
 }
 
 /// Waits until the first end is connected to all others.
