@@ -5,12 +5,13 @@
 //! ```
 //!
 //! The keys of rows and peers are the first words below. `--millis N` sets the measured time of a run. Aeron's
-//! column is empty without `--features aeron`.
+//! column is empty without `--features aeron`, and zenoh's with `--no-default-features`.
 
 #[cfg(feature = "aeron")]
 mod aeron;
 mod layer;
 mod omq;
+#[cfg(feature = "zenoh")]
 mod zenoh;
 
 use std::time::Duration;
@@ -30,7 +31,10 @@ const TOKIO: Column = Column("tokio", "wakeful-tokio, direct", &[&layer::Wakeful
 const ZMQ: Column = Column("zmq", "raw zmq", &[&Raw::Plain]);
 const BATCHED: Column = Column("batched", "raw zmq, batched", &[&Raw::Batched]);
 const OMQ: Column = Column("omq", "omq-tokio", &[&omq::Omq::OneThread, &omq::Omq::IoThread]);
+#[cfg(feature = "zenoh")]
 const ZENOH: Column = Column("zenoh", "zenoh", &[&zenoh::Zenoh]);
+#[cfg(not(feature = "zenoh"))]
+const ZENOH: Column = Column("zenoh", "zenoh", &[]);
 #[cfg(feature = "aeron")]
 const AERON: Column = Column("aeron", "Aeron", &[&aeron::Aeron::Default, &aeron::Aeron::Wide]);
 #[cfg(not(feature = "aeron"))]
