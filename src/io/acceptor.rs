@@ -11,6 +11,8 @@ use std::time::Duration;
 use mio::{Interest, Registry, Token};
 
 use super::newcomers::{Entry, Places};
+use super::platform::Census;
+use super::poller::Poller;
 use super::stream::{ListeningSocket, Stream, Unaccepted};
 use crate::clock::ClockTime;
 use crate::collections::slots::{Key, Slots};
@@ -45,6 +47,7 @@ pub(crate) enum TlsStep {
 struct Acceptor {
     /// `None` once the port is shut.
     socket: Option<ListeningSocket>,
+    _counted: Census,
     owner: Owner,
     is_secured: bool,
     is_queued: bool,
@@ -79,14 +82,15 @@ impl Acceptors {
 
     pub(super) fn add(
         &mut self,
-        registry: &Registry,
+        poller: &mut Poller,
         mut socket: ListeningSocket,
         owner: Owner,
     ) -> std::io::Result<Key> {
         let token = Token(FIRST_TOKEN | self.all.next_key().index() as usize);
-        registry.register(socket.source(), token, Interest::READABLE)?;
+        let counted = poller.add(socket.source(), token, Interest::READABLE)?;
         Ok(self.all.insert(Acceptor {
             socket: Some(socket),
+            _counted: counted,
             owner,
             is_secured: false,
             is_queued: false,

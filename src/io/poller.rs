@@ -1,22 +1,22 @@
 //! The poller of an engine, and the one file descriptor that a host can wait on. This module must not know what a
 //! token stands for.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mio::event::Event;
-use mio::{Registry, Token};
+use mio::event::{Event, Source};
+use mio::{Interest, Registry, Token};
 
 use super::error::IoError;
+use super::platform::Census;
 use crate::logs::{self, About, Level, anonymous};
 
 /// File descriptors that must stay free for the host when a socket is opened.
 pub(super) const DESCRIPTORS_SPARED: usize = 2;
-/// The most wake-ups that one call of the system returns, and the same under a strict budget. On Windows, each socket
-/// that the last turn has armed or closed can take a place without a wake-up.
-const EVENTS_PER_POLL: [usize; 2] = if cfg!(windows) { [1024; 2] } else { [256, 64] };
+/// The most wake-ups that one call of the system returns, and the same under a strict budget, unless the platform needs more.
+const EVENTS_PER_POLL: [usize; 2] = [256, 64];
 const WAKER: Token = Token(usize::MAX);
 
 /// Ends an engine's [`wait`](crate::Engine::wait) from any thread. [`Engine::waker`](crate::Engine::waker) makes one.
@@ -61,6 +61,7 @@ enum Wakeup {
 pub(crate) struct Poller {
     poll: mio::Poll,
     wakeups: mio::Events,
+    census: Census,
     /// The last poll has returned as many wake-ups as it can, so others may wait.
     has_more: bool,
     signal: Arc<Signal>,
@@ -82,6 +83,7 @@ impl Poller {
         Ok(Self {
             poll,
             wakeups: mio::Events::with_capacity(EVENTS_PER_POLL[usize::from(is_strict)]),
+            census: Census::default(),
             has_more: false,
             signal: Arc::new(Signal { waker, is_raised: AtomicBool::new(false) }),
             wakeup: Wakeup::Delivered,
@@ -96,6 +98,21 @@ impl Poller {
         self.poll.registry()
     }
 
+    /// Watches a socket, which must keep the result while it is open.
+    pub(super) fn add(
+        &mut self,
+        socket: &mut dyn Source,
+        token: Token,
+        interest: Interest,
+    ) -> io::Result<Census> {
+        self.registry().register(socket, token, interest)?;
+        let counted = self.census.clone();
+        if counted.places() > self.wakeups.capacity() {
+            self.wakeups = mio::Events::with_capacity(counted.places().next_power_of_two());
+        }
+        Ok(counted)
+    }
+
     /// Waits for up to `timeout`, and passes each wake-up of a socket to `woken`.
     #[inline(always)]
     pub(super) fn wait(
@@ -105,11 +122,9 @@ impl Poller {
     ) -> Result<(), IoError> {
         if cfg!(windows) {
             // Deadlines rely on a poll to show all input. But for a socket that was armed again, mio's first poll may only cancel
-            // its earlier request. Such cancellations also hide whether a batch was full.
+            // its earlier request.
             self.wait_once(timeout, &mut woken)?;
-            self.wait_once(Some(Duration::ZERO), &mut woken)?;
-            self.has_more = (&self.wakeups).into_iter().next().is_some();
-            return Ok(());
+            return self.wait_once(Some(Duration::ZERO), woken);
         }
         self.wait_once(timeout, woken)
     }

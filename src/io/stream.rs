@@ -21,7 +21,8 @@ use mio::{Interest, Registry, Token};
 use socket2::SockRef;
 
 use super::ipc::{self, UnixListener, UnixStream};
-use super::platform::{self, EXHAUSTED, Edges, NO_SIGNAL};
+use super::platform::{self, Census, EXHAUSTED, Edges, NO_SIGNAL};
+use super::poller::Poller;
 use super::socket::{FULL_BYTES, KeepAlive};
 use super::{network, system};
 use crate::config::Network;
@@ -58,6 +59,7 @@ impl Family {
 struct Socket {
     family: Family,
     edges: Edges,
+    counted: Option<Census>,
     /// How many bytes were read, and behind how many the socket seems empty.
     position: u64,
     mark: u64,
@@ -80,6 +82,7 @@ impl From<Family> for Stream {
         let socket = Socket {
             family,
             edges: Edges::default(),
+            counted: None,
             position: 0,
             mark: NO_MARK,
             is_reset: false,
@@ -151,15 +154,15 @@ impl Stream {
     }
 
     /// Adds the socket to the poller, which reports input, and room for output if `wants_room`.
-    pub(super) fn watch(&mut self, registry: &Registry, token: Token, wants_room: bool) -> io::Result<()> {
+    pub(super) fn watch(&mut self, poller: &mut Poller, token: Token, wants_room: bool) -> io::Result<()> {
         if let Family::Tcp(stream) = &self.socket.family {
             // On macOS this fails if the connection was refused already, which the poller reports.
             let _ = stream.set_nodelay(true);
         }
         #[cfg(target_vendor = "apple")]
         let _ = self.socket.as_ref().set_nosigpipe(true);
-        registry.register(self.socket.family.source(), token, interest(wants_room))?;
-        self.socket.edges.registered(registry, token, interest(wants_room))
+        self.socket.counted = Some(poller.add(self.socket.family.source(), token, interest(wants_room))?);
+        self.socket.edges.registered(poller.registry(), token, interest(wants_room))
     }
 
     /// Changes whether the poller reports room for output.

@@ -46,7 +46,7 @@ impl Tcp<'_> {
     /// Listens for the listener of sessions with this key. Returns the key among the acceptors, and the address.
     pub(crate) fn listen(&mut self, at: SocketAddr, group: Key) -> Result<(Key, SocketAddr), IoError> {
         let (listener, bound) = ListeningSocket::at_port(at, &self.0.network)?;
-        Ok((self.0.acceptors.add(self.0.poller.registry(), listener, Owner::Sessions(group))?, bound))
+        Ok((self.0.acceptors.add(&mut self.0.poller, listener, Owner::Sessions(group))?, bound))
     }
 
     pub(crate) fn accept(
@@ -60,12 +60,12 @@ impl Tcp<'_> {
     }
 
     /// Begins to connect. A wake-up follows when [`Stream::is_connected`] knows the result.
-    pub(crate) fn connect(&self, to: SocketAddr, number: u32) -> io::Result<Option<Stream>> {
+    pub(crate) fn connect(&mut self, to: SocketAddr, number: u32) -> io::Result<Option<Stream>> {
         Stream::to_port(to, &self.0.network)?.map(|stream| self.watch(stream, number)).transpose()
     }
 
-    fn watch(&self, mut stream: Stream, number: u32) -> io::Result<Stream> {
-        stream.watch(self.0.registry(), Token(FIRST_TOKEN | number as usize), true)?;
+    fn watch(&mut self, mut stream: Stream, number: u32) -> io::Result<Stream> {
+        stream.watch(&mut self.0.poller, Token(FIRST_TOKEN | number as usize), true)?;
         Ok(stream)
     }
 

@@ -256,7 +256,7 @@ impl Links {
         mut stream: Stream,
     ) -> std::io::Result<Key> {
         link.output.wants_room = link.listener.is_none();
-        stream.watch(shared.registry(), token(self.all.next_key().index()), link.output.wants_room)?;
+        stream.watch(&mut shared.poller, token(self.all.next_key().index()), link.output.wants_room)?;
         link.stream = Some(stream);
         Ok(self.all.insert(link))
     }

@@ -124,7 +124,7 @@ impl Direct {
         };
         let owned_by = Owner::Sockets(self.listeners.next_key());
         let key = self.listeners.insert(Listener {
-            port: Port::Open(shared.acceptors.add(shared.poller.registry(), listening, owned_by)?),
+            port: Port::Open(shared.acceptors.add(&mut shared.poller, listening, owned_by)?),
             path,
             owner,
             own,

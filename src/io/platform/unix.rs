@@ -17,6 +17,18 @@ pub(super) const NO_SIGNAL: i32 = if IS_LINUX { 0x4000 } else { 0 };
 /// `ENOMEM`, `ENFILE`, `EMFILE` and `ENOBUFS`.
 pub(super) const EXHAUSTED: &[i32] = &[12, 23, 24, if IS_LINUX { 105 } else { 55 }];
 
+/// epoll and kqueue show whether a poll was full, so it needs no room for each socket.
+#[derive(Debug, Default, Clone)]
+pub(super) struct Census {}
+
+#[expect(clippy::unused_self, reason = "Windows needs this signature")]
+impl Census {
+    #[inline]
+    pub(super) fn places(&self) -> usize {
+        0
+    }
+}
+
 /// epoll and kqueue are edge-triggered by themselves, so there is nothing to keep.
 #[derive(Debug, Default)]
 pub(super) struct Edges {}

@@ -1,6 +1,7 @@
 //! What Windows does otherwise than Linux and macOS. `unix.rs` has the same items.
 
 use std::io::{self, Read};
+use std::sync::Arc;
 
 use mio::event::Source;
 use mio::net::TcpStream;
@@ -12,6 +13,20 @@ pub(super) const NO_SIGNAL: i32 = 0;
 
 /// `WSA_NOT_ENOUGH_MEMORY`, `WSAEMFILE` and `WSAENOBUFS`.
 pub(super) const EXHAUSTED: &[i32] = &[8, 10024, 10055];
+
+/// Counts the sockets of a poller. The poller holds one of these, and each socket a copy.
+#[derive(Debug, Default, Clone)]
+pub(super) struct Census(Arc<()>);
+
+impl Census {
+    /// Returns how many wake-ups a poll must have room for.
+    ///
+    /// A request that mio has cancelled takes a place in a poll, but does not show. So nobody can tell whether a poll was full, and it
+    /// must hold everything: one request of each socket, one of each socket that was closed since the last poll, and the waker's.
+    pub(super) fn places(&self) -> usize {
+        2 * Arc::strong_count(&self.0)
+    }
+}
 
 /// Makes a socket edge-triggered.
 ///
