@@ -60,3 +60,31 @@ fn a_reply_that_came_in_time_counts_although_the_host_turns_late() {
         assert!(matches!(end, OwnedEvent::Replied { .. }), "{end:?}");
     });
 }
+
+/// On Windows, each closed socket takes a place in the next poll, and this crowd would fill two batches of the usual size.
+/// Elsewhere the limit of open files may be low.
+#[test]
+fn a_reply_that_came_in_time_counts_although_a_crowd_of_sockets_has_closed() {
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    let (mut client, mut server) = (Node::new(Way::Direct), Node::new(Way::Direct));
+    let listener = SessionListener::new(channel(), "ws://127.0.0.1:0".parse().unwrap());
+    let bound = client.engine.listen_sessions(listener.handshake_time_max(PATIENCE)).unwrap();
+    let mut crowd = Vec::new();
+    for _ in 0..if cfg!(windows) { 600 } else { 10 } {
+        crowd.push(TcpStream::connect(bound.socket_addr().unwrap()).unwrap());
+        client.turn();
+    }
+    client.connect(server.serve(any()));
+    server.echoes(|| next!(client, OwnedEvent::Ready { .. } => ()));
+    // Earlier input would put the server's socket ahead of the crowd.
+    client.turn();
+    // Without a strict budget, this one call closes them all.
+    client.engine.unregister_sessions(&channel()).unwrap();
+    client.engine.request(&channel(), &[b"question"], TIMEOUT).unwrap();
+    let token = next!(server, OwnedEvent::Request { token, .. } => token);
+    server.engine.reply(token, &[b"answer"]).unwrap();
+    thread::sleep(TIMEOUT);
+    client.turn();
+    let end = next!(client, end @ (OwnedEvent::Replied { .. } | OwnedEvent::Unanswered { .. }) => end);
+    assert!(matches!(end, OwnedEvent::Replied { .. }), "{end:?}");
+}
