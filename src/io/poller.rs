@@ -124,7 +124,13 @@ impl Poller {
             // Deadlines rely on a poll to show all input. But for a socket that was armed again, mio's first poll may only cancel
             // its earlier request.
             self.wait_once(timeout, &mut woken)?;
-            return self.wait_once(Some(Duration::ZERO), woken);
+            self.wait_once(Some(Duration::ZERO), woken)?;
+            // mio clears all places before each poll, and those of closed sockets are free now.
+            let enough = self.census.places().next_power_of_two().max(EVENTS_PER_POLL[0]);
+            if self.wakeups.capacity() > 2 * enough {
+                self.wakeups = mio::Events::with_capacity(enough);
+            }
+            return Ok(());
         }
         self.wait_once(timeout, woken)
     }
