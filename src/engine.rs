@@ -244,7 +244,7 @@ impl Engine {
     #[inline]
     pub fn turn<H: Host + ?Sized>(&mut self, mut host: &mut H) -> Report {
         let begun = self.core.clock.now();
-        self.run(begun.as_clock(), Budget::of_call(begun, None), &mut host)
+        self.run_once(begun.as_clock(), Budget::of_call(begun, None), &mut host)
     }
 
     /// Runs turns until no work is left or `budget` is spent. A host with a fixed step calls this once in each step:
@@ -286,7 +286,7 @@ impl Engine {
             was_overdue |= last.was_overdue;
             (budget.begun, budget.is_repeated) = (self.core.clock.now(), true);
             if !last.work_left || last.poll_error.is_some() || budget.begun >= end {
-                return Report { records, bytes, held, was_overdue, ..last };
+                return self.announce(Report { records, bytes, held, was_overdue, ..last });
             }
         }
     }
@@ -304,14 +304,28 @@ impl Engine {
     /// ms, or 200 ms if its transport is still up).
     pub fn turn_at<H: Host + ?Sized>(&mut self, now: Instant, mut host: &mut H) -> Report {
         let begun = self.core.clock.now();
-        self.run(self.core.clock.at(now), Budget::of_call(begun, None), &mut host)
+        self.run_once(self.core.clock.at(now), Budget::of_call(begun, None), &mut host)
+    }
+
+    fn run_once(&mut self, now: ClockTime, budget: Budget, host: &mut dyn AnyHost) -> Report {
+        let report = self.run(now, budget, host);
+        self.announce(report)
+    }
+
+    /// Makes the descriptor readable if the last turn of a call has left work.
+    #[inline]
+    fn announce(&mut self, report: Report) -> Report {
+        if report.work_left {
+            self.core.io.shared.poller.wake();
+        }
+        report
     }
 
     fn run(&mut self, now: ClockTime, mut budget: Budget, host: &mut dyn AnyHost) -> Report {
         let begun = budget.begun;
         self.check_process_at(begun);
         let mut poll_error = None;
-        budget.is_fresh = self.has_just_polled(now, begun);
+        budget.is_fresh = self.has_just_polled(now, &budget);
         if !budget.is_fresh {
             self.polled.0 = begun;
             poll_error = self.poll(Some(Duration::ZERO)).err();
@@ -321,15 +335,15 @@ impl Engine {
     }
 
     /// Returns whether a turn can do without its own poll: it follows a wait at once, or continues the last turn.
-    /// A poller of the host needs every poll, because only a poll lets the descriptor fall silent and rise again.
+    /// A poller of the host needs a poll in each call, because only a poll lets the descriptor fall silent and rise again.
     #[inline]
-    fn has_just_polled(&self, now: ClockTime, begun: RealTime) -> bool {
-        let (at, was_wait) = self.polled;
+    fn has_just_polled(&self, now: ClockTime, budget: &Budget) -> bool {
+        let ((at, was_wait), begun) = (self.polled, budget.begun);
         (was_wait || self.core.rotation.work_left())
             && now == begun.as_clock()
             && begun.is_within(POLL_INTERVAL, at)
             && !self.is_blind
-            && !self.core.io.shared.poller.is_watched()
+            && (budget.is_repeated || !self.core.io.shared.poller.is_watched())
     }
 
     /// Sleeps until a socket is ready, the next turn is due, a signal arrives, a [`Waker`] is used, or `timeout` is
@@ -483,7 +497,7 @@ impl Engine {
             if begun >= end || self.poll(Some(due.min(end.since(begun)))).is_err() {
                 break;
             }
-            let _ = self.run(now, Budget::of_call(begun, Some(end)), host);
+            let _ = self.run_once(now, Budget::of_call(begun, Some(end)), host);
         }
         sessions::stop(&mut self.core, now);
         host_state::finish_stops(&mut self.core, until);

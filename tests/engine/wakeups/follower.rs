@@ -88,6 +88,11 @@ impl<H: Host> Follower<H> {
         }
     }
 
+    /// Call this before a turn that is made on the engine itself.
+    pub fn forget_edge(&mut self) {
+        self.edge = false;
+    }
+
     /// Turns once, whether the contract demands it or not.
     pub fn turn(&mut self) -> Report {
         self.edge = false;

@@ -112,6 +112,25 @@ fn idle_pair_with(trigger: Trigger, has_credit: bool) -> Vec<Follower<Log>> {
 }
 
 #[test]
+fn after_repeated_turns_the_descriptor_shows_whether_work_is_left() {
+    for trigger in [Trigger::Edge, Trigger::Level] {
+        let mut nodes = idle_pair(trigger);
+        let mut outbox = nodes[1].engine.outbox();
+        (0..300).for_each(|_| outbox.send(&channel(), &[b"!"]).unwrap());
+        drop(outbox);
+        arrive();
+        let server = &mut nodes[0];
+        for budget in [Duration::ZERO, Duration::ZERO, s(10)] {
+            assert!(server.look());
+            server.forget_edge();
+            assert_eq!(server.engine.turn_for(budget, &mut server.host).work_left, budget.is_zero());
+        }
+        assert_eq!(server.host.events.len(), 300);
+        assert!(!server.look());
+    }
+}
+
+#[test]
 fn a_request_between_turns_that_makes_the_next_due_time_earlier_wakes_the_host() {
     for trigger in [Trigger::Edge, Trigger::Level] {
         let mut nodes = idle_pair(trigger);
