@@ -111,6 +111,15 @@ impl<T> Incoming<T> {
         poll_fn(|context| self.poll_recv(context)).await
     }
 
+    /// Waits for a record, and appends it and those behind it to `records`, at most `limit` and at least one. Returns their
+    /// number, which is 0 only at the end. If the future is dropped, no record is lost.
+    ///
+    /// This costs less than a [`recv`](Self::recv) for each. But all of them leave the queue now: messages are confirmed,
+    /// and requests are checked for the last time. The task yields only in a later call, so keep `limit` low if handling is slow.
+    pub async fn recv_many(&mut self, records: &mut Vec<T>, limit: usize) -> usize {
+        poll_fn(|context| self.poll_take(context, limit.max(1), |record| records.push(record))).await
+    }
+
     /// Sets when the queue is full: at this many records, or at this many bytes of payload. It always takes one record.
     ///
     /// | Queue | Default | When it is full |
@@ -148,25 +157,36 @@ impl<T> Incoming<T> {
     }
 
     fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<T>> {
+        let mut next = None;
+        self.poll_take(context, 1, |record| next = Some(record)).map(|_| next)
+    }
+
+    /// Passes up to `limit` records to `take`, and returns their number. That is 0 only at the end.
+    #[inline]
+    fn poll_take(&mut self, context: &mut Context<'_>, limit: usize, mut take: impl FnMut(T)) -> Poll<usize> {
         let budget = ready!(coop::poll_proceed(context));
-        let mut state = self.handle.lock();
-        let is_stopped = state.host.stopped.is_some();
-        loop {
-            let queue = self.queue(&mut state.host);
-            let Some(mut entry) = queue.pop() else {
-                if is_stopped || queue.is_ended {
-                    return Poll::Ready(None);
-                }
-                queue.streams[self.key] = Some(context.waker().clone());
-                return Poll::Pending;
-            };
-            let is_yielded = (self.finish)(&mut entry, &mut state.engine, &self.handle);
-            note_room(&mut state);
-            if is_yielded {
-                state.host.pace.charge(&budget, context);
-                return Poll::Ready(Some(entry.record));
+        let state = &mut *self.handle.lock();
+        let (State { engine, host }, mut count) = (&mut *state, 0);
+        let queue = self.queue(host);
+        let before = queue.len();
+        while count < limit {
+            let Some(mut entry) = queue.pop() else { break };
+            if (self.finish)(&mut entry, engine, &self.handle) {
+                take(entry.record);
+                count += 1;
             }
         }
+        if queue.len() < before {
+            note_room(state);
+        }
+        let is_stopped = state.host.stopped.is_some();
+        let queue = self.queue(&mut state.host);
+        if count == 0 && !is_stopped && !queue.is_ended {
+            queue.streams[self.key] = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        state.host.pace.charge(&budget, context);
+        Poll::Ready(count)
     }
 }
 

@@ -29,8 +29,11 @@ fn dial(handle: &Handle, socket: usize, endpoint: &str) -> ChannelName {
 
 async fn take(messages: Option<Incoming<Message>>, sink: &RefCell<Sink>) {
     let Some(mut messages) = messages else { return };
-    while let Some(message) = messages.recv().await {
-        sink.borrow_mut().take(&message.parts[0]);
+    let mut taken = Vec::new();
+    while messages.recv_many(&mut taken, 1_024).await > 0 {
+        for message in taken.drain(..) {
+            sink.borrow_mut().take(&message.parts[0]);
+        }
     }
 }
 
