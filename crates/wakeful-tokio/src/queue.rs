@@ -344,6 +344,10 @@ impl<T> Queues<T> {
         self.all.iter().map(|queue| queue.discarded).sum()
     }
 
+    pub(crate) fn are_taken(&self) -> bool {
+        self.all.iter().all(|queue| queue.records.is_empty() || queue.streams.is_empty())
+    }
+
     pub(crate) fn has_any_stream(&self) -> bool {
         self.all.iter().any(|queue| !queue.streams.is_empty())
     }

@@ -237,6 +237,12 @@ impl Dispatcher {
         messages.chain(published).filter(|(_, streams)| !needs_stream || *streams > 0).map(|it| it.0).sum()
     }
 
+    /// Returns whether the streams have taken every call. Published records must not come faster than their tasks run, because a
+    /// full queue discards them.
+    pub(crate) fn keeps_up(&self) -> bool {
+        self.requests.are_taken() && self.messages.are_taken() && !self.published.has_any_stream()
+    }
+
     fn complete(&mut self, request: RequestId, outcome: Completion<'_>, outbox: &mut Outbox<'_>) {
         self.news.has_ended_request = true;
         match self.calls.get_mut(&request) {

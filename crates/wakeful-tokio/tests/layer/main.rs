@@ -1,5 +1,6 @@
 //! Tests the layer with real engines on loopback. Each test runs on both transports and both kinds of runtime.
 
+mod bursts;
 mod clock;
 mod ends;
 mod hints;

@@ -1,0 +1,76 @@
+//! Many records at once.
+
+use wakeful::{Config, EngineBuilder, Publisher, Subscriber, Transport};
+
+use crate::support::*;
+
+/// A record with this part uses up the smallest share of a turn.
+static SHARE: [u8; 4096] = [7; 4096];
+
+#[test]
+fn recv_many_takes_up_to_its_limit_in_order_and_confirms_only_that() {
+    everywhere(async |transport| {
+        let (server, client, work) = pair(transport);
+        let (mut messages, mut taken) = (server.messages(&work).bounded(8, usize::MAX), Vec::new());
+        for number in 0..20 {
+            client.send(&work, &[&[number]]).await.unwrap();
+        }
+        until(|| messages.queued() == 8).await;
+        assert_eq!(messages.recv_many(&mut taken, 0).await, 1);
+        assert_eq!(messages.recv_many(&mut taken, 2).await, 2);
+        let pending = || client.with(|engine| engine.snapshot()).connections[0].delivery.pending;
+        until(|| pending() == 17).await;
+        assert_eq!(messages.recv_many(&mut taken, 100).await, 5);
+        until(|| messages.queued() == 8).await;
+        let rest = async { while messages.recv_many(&mut taken, 100).await > 0 {} };
+        let stops = async {
+            assert_eq!(client.drain(LONG).await.unconfirmed, 0);
+            server.drain(LONG).await
+        };
+        assert_eq!(tokio::join!(rest, stops).1.queued, 0);
+        assert!(taken.iter().map(|message| message.parts[0][0]).eq(0..20));
+    });
+}
+
+#[test]
+fn messages_keep_their_order_when_each_takes_a_whole_share() {
+    everywhere(async |transport| {
+        let config = Config { share_bytes_max: SHARE.len() as u64, ..Config::default() };
+        let server = wakeful_tokio::spawn(engine(transport, config)).unwrap();
+        let (client, work) = (start(transport), channel("work"));
+        connect(&client, &work, "client", serve(&server, &work));
+        let (mut messages, mut taken) = (server.messages(&work), Vec::new());
+        let send = async {
+            for number in 0..1000_u32 {
+                client.send(&work, &[&number.to_be_bytes(), &SHARE]).await.unwrap();
+            }
+        };
+        let take = async {
+            while taken.len() < 1000 {
+                messages.recv_many(&mut taken, 100).await;
+            }
+        };
+        tokio::join!(send, take);
+        assert!(taken.iter().zip(0_u32..).all(|(message, number)| message.parts[0] == number.to_be_bytes()));
+    });
+}
+
+#[tokio::test]
+async fn on_one_thread_a_stream_with_room_for_a_share_loses_no_published_record() {
+    let start = || {
+        let engine = EngineBuilder::new().transport(Transport::Direct).share_bytes_max(SHARE.len() as u64);
+        wakeful_tokio::spawn(engine.build().unwrap()).unwrap()
+    };
+    let (publisher, subscriber, ticks) = (start(), start(), channel("ticks"));
+    let bound = publisher.with(|engine| engine.bind_publisher(Publisher::new(ticks.clone(), any_port())));
+    let wanted = Subscriber::new(ticks.clone()).publisher((&bound.unwrap()).try_into().unwrap()).filter(b"");
+    subscriber.with(|engine| engine.subscribe(wanted)).unwrap();
+    let mut records = subscriber.published(&ticks).bounded(1, usize::MAX);
+    until(|| publisher.with(|engine| engine.reach(&ticks, b"t")).is_some_and(|it| it.subscribers > 0)).await;
+    publisher.with(|engine| {
+        (0..200).for_each(|number| engine.publish(&ticks, b"t", &[&[number], &SHARE]).unwrap());
+    });
+    for number in 0..200 {
+        assert_eq!(records.recv().await.unwrap().parts[0], [number]);
+    }
+}
