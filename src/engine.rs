@@ -312,12 +312,13 @@ impl Engine {
         self.announce(report)
     }
 
-    /// Makes the descriptor readable if the last turn of a call has left work.
+    /// Makes the descriptor readable at the end of a call, if work is left or its polls have found the use of a [`Waker`].
     #[inline]
     fn announce(&mut self, report: Report) -> Report {
         if report.work_left {
             self.core.io.shared.poller.wake();
         }
+        self.core.io.shared.poller.show_wakeup();
         report
     }
 

@@ -134,7 +134,6 @@ pub(crate) fn run(
     core.stats.turns.add(took);
     core.stats.counters.turns_overdue += u64::from(done.was_overdue);
     let work_left = next.is_some_and(|(at, _)| at <= moment.now);
-    core.io.shared.poller.show_wakeup();
     let received = core.rotation.take_report();
     Report {
         records: received.records,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use wakeful::{Config, Engine, Inbox};
-use wakeful_testkit::{Node, ms, s, transport, until_ready};
+use wakeful_testkit::{Node, arrive, ms, s, transport, until_ready};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -56,6 +56,20 @@ fn the_descriptor_shows_a_wake_up_before_and_after_the_turn_that_finds_it() {
             turn(&mut engine);
         }
     }
+}
+
+#[test]
+fn the_descriptor_shows_a_wake_up_that_the_first_of_repeated_turns_has_found() {
+    let (mut server, at) = Node::server("server");
+    let mut client = Node::client("client", &at);
+    until_ready(&mut [&mut server, &mut client], 1);
+    (0..200).for_each(|_| client.send("many"));
+    arrive();
+    is_readable(&mut server.engine, ms(0));
+    server.engine.waker().wake();
+    let report = server.engine.turn_for(s(10), &mut Inbox::default());
+    assert!(report.records > 64 && !report.work_left, "{report:?}");
+    assert!(is_readable(&mut server.engine, ms(0)));
 }
 
 #[test]
