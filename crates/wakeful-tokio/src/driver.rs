@@ -116,7 +116,8 @@ impl Driver {
         if self.is_lingering && !self.state.lock().has_undelivered() {
             return Poll::Ready(Ok(()));
         }
-        let mut is_due = false;
+        // The wake-up of a drop during the turns may be used up.
+        let mut is_due = self.users.strong_count() == 0 && !self.is_lingering;
         let due = report.next.map(|due| due.at).into_iter().chain(own_due).min();
         if let Some(due) = due.filter(|_| !report.work_left) {
             // A timer that is too early costs one idle turn. Moving it after each turn would cost more.
@@ -125,7 +126,7 @@ impl Driver {
                 let left = due.saturating_duration_since(clock::now());
                 timer.as_mut().reset(tokio::time::Instant::now() + left);
             }
-            is_due = timer.poll(context).is_ready();
+            is_due |= timer.poll(context).is_ready();
         }
         // Work that is left makes the descriptor readable.
         if descriptor.poll_read_ready(context).is_ready() || is_due {
@@ -144,7 +145,7 @@ impl Driver {
             let end = round_end.take().filter(|_| host.keeps_up());
             let mut report = engine.turn(&mut with_sessions(host, &mut sessions));
             host.finish_turn(&report, engine);
-            if report.stopped == StopReason::Shares && report.poll_error.is_none() {
+            if report.stopped == StopReason::Shares && report.poll_error.is_none() && !host.may_discard() {
                 if let Some(left) = end.and_then(|end| end.checked_duration_since(clock::now())) {
                     report = engine.turn_for(left, &mut with_sessions(host, &mut sessions));
                     host.finish_turn(&report, engine);

@@ -237,10 +237,14 @@ impl Dispatcher {
         messages.chain(published).filter(|(_, streams)| !needs_stream || *streams > 0).map(|it| it.0).sum()
     }
 
-    /// Returns whether the streams have taken every call. Published records must not come faster than their tasks run, because a
-    /// full queue discards them.
+    /// Returns whether the streams have taken every call.
     pub(crate) fn keeps_up(&self) -> bool {
-        self.requests.are_taken() && self.messages.are_taken() && !self.published.has_any_stream()
+        self.requests.are_taken() && self.messages.are_taken()
+    }
+
+    /// Returns whether further turns could fill a queue that discards, before its task has run.
+    pub(crate) fn may_discard(&self) -> bool {
+        self.published.has_any_stream() || !self.events.are_taken()
     }
 
     fn complete(&mut self, request: RequestId, outcome: Completion<'_>, outbox: &mut Outbox<'_>) {

@@ -27,10 +27,11 @@ fn dial(handle: &Handle, socket: usize, endpoint: &str) -> ChannelName {
     channel(socket)
 }
 
-async fn take(messages: Option<Incoming<Message>>, sink: &RefCell<Sink>) {
+async fn take(job: Job, messages: Option<Incoming<Message>>, sink: &RefCell<Sink>) {
     let Some(mut messages) = messages else { return };
-    let mut taken = Vec::new();
-    while messages.recv_many(&mut taken, 1_024).await > 0 {
+    let (mut taken, limit) =
+        (Vec::new(), if matches!(job.traffic, Traffic::Flood { .. }) { 64 } else { 1_024 });
+    while messages.recv_many(&mut taken, limit).await > 0 {
         for message in taken.drain(..) {
             sink.borrow_mut().take(&message.parts[0]);
         }
@@ -57,7 +58,7 @@ impl Library for WakefulTokio {
             } else {
                 let mut streams = channels.iter().map(|channel| handle.messages(channel));
                 let sink = RefCell::new(sink);
-                tokio::join!(take(streams.next(), &sink), take(streams.next(), &sink));
+                tokio::join!(take(job, streams.next(), &sink), take(job, streams.next(), &sink));
             }
         });
     }

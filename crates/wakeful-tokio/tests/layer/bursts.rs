@@ -1,6 +1,10 @@
 //! Many records at once.
 
-use wakeful::{Config, EngineBuilder, Publisher, Subscriber, Transport};
+use wakeful::OwnedEvent::Session;
+use wakeful::OwnedSessionEvent::{Message, Opened};
+use wakeful::{
+    Config, EngineBuilder, Packet, Publisher, SessionDialler, SessionListener, Subscriber, Transport,
+};
 
 use crate::support::*;
 
@@ -53,6 +57,27 @@ fn messages_keep_their_order_when_each_takes_a_whole_share() {
         tokio::join!(send, take);
         assert!(taken.iter().zip(0_u32..).all(|(message, number)| message.parts[0] == number.to_be_bytes()));
     });
+}
+
+#[tokio::test]
+async fn on_one_thread_a_stream_with_room_for_a_share_loses_no_event() {
+    let builder = || EngineBuilder::new().transport(Transport::Direct).share_bytes_max(SHARE.len() as u64);
+    let [gateway, player] = [(); 2].map(|()| wakeful_tokio::spawn(builder().build().unwrap()).unwrap());
+    let bound =
+        gateway.with(|engine| engine.listen_sessions(SessionListener::new(channel("game"), any_port())));
+    let dialler = SessionDialler::new(channel("game"), (&bound.unwrap()).try_into().unwrap());
+    player.with(|engine| engine.dial_session(dialler)).unwrap();
+    let opened = |event| if let Session(Opened { session, .. }) = event { Some(session.id()) } else { None };
+    let session = event(&player, opened).await;
+    event(&gateway, opened).await;
+    let mut events = gateway.events().bounded(1, usize::MAX);
+    for _ in 0..50 {
+        player.with(|engine| engine.push(session, Packet::new("move", &SHARE))).unwrap();
+    }
+    for _ in 0..50 {
+        assert!(matches!(events.recv().await, Some(Session(Message { .. }))));
+        assert_eq!(events.discarded(), 0);
+    }
 }
 
 #[tokio::test]
