@@ -244,7 +244,7 @@ impl Engine {
     #[inline]
     pub fn turn<H: Host + ?Sized>(&mut self, mut host: &mut H) -> Report {
         let begun = self.core.clock.now();
-        self.run_once(begun.as_clock(), Budget::of_call(begun, None), &mut host)
+        self.run(begun.as_clock(), Budget::of_call(begun, None), &mut host)
     }
 
     /// Runs turns until no work is left or `budget` is spent. A host with a fixed step calls this once in each step:
@@ -286,7 +286,8 @@ impl Engine {
             was_overdue |= last.was_overdue;
             (budget.begun, budget.is_repeated) = (self.core.clock.now(), true);
             if !last.work_left || last.poll_error.is_some() || budget.begun >= end {
-                return self.announce(Report { records, bytes, held, was_overdue, ..last });
+                self.core.io.shared.poller.end_call(last.work_left);
+                return Report { records, bytes, held, was_overdue, ..last };
             }
         }
     }
@@ -304,29 +305,14 @@ impl Engine {
     /// ms, or 200 ms if its transport is still up).
     pub fn turn_at<H: Host + ?Sized>(&mut self, now: Instant, mut host: &mut H) -> Report {
         let begun = self.core.clock.now();
-        self.run_once(self.core.clock.at(now), Budget::of_call(begun, None), &mut host)
-    }
-
-    fn run_once(&mut self, now: ClockTime, budget: Budget, host: &mut dyn AnyHost) -> Report {
-        let report = self.run(now, budget, host);
-        self.announce(report)
-    }
-
-    /// Makes the descriptor readable at the end of a call, if work is left or its polls have found the use of a [`Waker`].
-    #[inline]
-    fn announce(&mut self, report: Report) -> Report {
-        if report.work_left {
-            self.core.io.shared.poller.wake();
-        }
-        self.core.io.shared.poller.show_wakeup();
-        report
+        self.run(self.core.clock.at(now), Budget::of_call(begun, None), &mut host)
     }
 
     fn run(&mut self, now: ClockTime, mut budget: Budget, host: &mut dyn AnyHost) -> Report {
         let begun = budget.begun;
         self.check_process_at(begun);
         let mut poll_error = None;
-        budget.is_fresh = self.has_just_polled(now, &budget);
+        budget.is_fresh = self.has_just_polled(now, begun, budget.is_repeated);
         if !budget.is_fresh {
             self.polled.0 = begun;
             poll_error = self.poll(Some(Duration::ZERO)).err();
@@ -338,13 +324,13 @@ impl Engine {
     /// Returns whether a turn can do without its own poll: it follows a wait at once, or continues the last turn.
     /// A poller of the host needs a poll in each call, because only a poll lets the descriptor fall silent and rise again.
     #[inline]
-    fn has_just_polled(&self, now: ClockTime, budget: &Budget) -> bool {
-        let ((at, was_wait), begun) = (self.polled, budget.begun);
+    fn has_just_polled(&self, now: ClockTime, begun: RealTime, is_repeated: bool) -> bool {
+        let (at, was_wait) = self.polled;
         (was_wait || self.core.rotation.work_left())
             && now == begun.as_clock()
             && begun.is_within(POLL_INTERVAL, at)
             && !self.is_blind
-            && (budget.is_repeated || !self.core.io.shared.poller.is_watched())
+            && (!self.core.io.shared.poller.is_watched() || is_repeated)
     }
 
     /// Sleeps until a socket is ready, the next turn is due, a signal arrives, a [`Waker`] is used, or `timeout` is
@@ -498,7 +484,8 @@ impl Engine {
             if begun >= end || self.poll(Some(due.min(end.since(begun)))).is_err() {
                 break;
             }
-            let _ = self.run_once(now, Budget::of_call(begun, Some(end)), host);
+            let report = self.run(now, Budget::of_call(begun, Some(end)), host);
+            self.core.io.shared.poller.end_call(report.work_left);
         }
         sessions::stop(&mut self.core, now);
         host_state::finish_stops(&mut self.core, until);

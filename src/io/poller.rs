@@ -191,10 +191,13 @@ impl Poller {
         self.wakeup != Wakeup::Delivered
     }
 
-    /// Makes the file descriptor readable again, if the poll of a turn has found the use of a [`Waker`]. The host may
-    /// have looked for the other thread's work just before that use.
+    /// Makes the file descriptor readable after the last turn of a call, if work is left or a poll has found the use of a [`Waker`].
+    /// The host may have looked for the other thread's work just before that use.
     #[inline]
-    pub(crate) fn show_wakeup(&mut self) {
+    pub(crate) fn end_call(&mut self, has_work: bool) {
+        if has_work {
+            self.wake();
+        }
         if self.wakeup == Wakeup::Found {
             self.wakeup = Wakeup::Shown;
             self.wake();

@@ -134,6 +134,9 @@ pub(crate) fn run(
     core.stats.turns.add(took);
     core.stats.counters.turns_overdue += u64::from(done.was_overdue);
     let work_left = next.is_some_and(|(at, _)| at <= moment.now);
+    if work_left || core.io.shared.poller.is_woken() {
+        end_single_turn(core, budget, work_left);
+    }
     let received = core.rotation.take_report();
     Report {
         records: received.records,
@@ -149,6 +152,14 @@ pub(crate) fn run(
         poll_error,
         next: next.map(|(at, reason)| NextDue { at: core.clock.instant_again(at), reason }),
         unfinished: core.host.state.is_leaving().then(|| core.unfinished()),
+    }
+}
+
+/// A call with an end of its own may go on with another turn, so it ends itself.
+#[inline(never)]
+fn end_single_turn(core: &mut Core, budget: &Budget, work_left: bool) {
+    if budget.end.is_none() {
+        core.io.shared.poller.end_call(work_left);
     }
 }
 
