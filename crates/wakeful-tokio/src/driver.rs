@@ -20,8 +20,8 @@ use crate::state::{Dispatcher, State};
 
 /// How long an engine that nobody uses any more goes on delivering what its calls have accepted.
 const LINGER: Duration = Duration::from_secs(60);
-/// A turn takes 64 records of a peer, and the way through the runtime to the next costs as much as they do. So while the streams keep up,
-/// the driver goes on for what the other tasks have left of this time. Slow handlers leave nothing, so a quiet peer waits no longer.
+/// A turn takes 64 records of a peer, and the way through the runtime to the next takes three system calls. So while the streams keep up,
+/// the driver goes on for what the other tasks have left of this time. Slow handlers leave nothing, so they build up no longer queue.
 const ROUND: Duration = Duration::from_micros(100);
 
 type Sessions = Box<dyn FnMut(SessionEvent<'_>, &mut Outbox<'_>) + Send>;
