@@ -1,26 +1,27 @@
-//! The engine: registration, turns and shutdown.
+//! The engine: its start, its registrations and its stop.
 
 mod builder;
 mod calls;
+mod turning;
 
 #[cfg(unix)]
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fmt, process};
 
-use crate::clock::{Clock, ClockTime, RealTime, Watch, nanos};
+use crate::clock::{Clock, RealTime, Watch};
 use crate::config::{Config, Transport, Tuning};
 use crate::endpoint::{BindEndpoint, Lanes};
 use crate::error::{RegisterError, StartError};
 use crate::host::{Host, Outbox, host_fn};
-use crate::io::{Io, IoError, LAST_RECORDS, Limits, ORDERLY, Waker};
+use crate::io::{Io, LAST_RECORDS, Limits, ORDERLY};
 use crate::logs::{self, About, Level, anonymous};
 use crate::metrics::Metrics;
 use crate::name::ChannelName;
 use crate::protocol::closing::host_state;
 use crate::protocol::handshake::monitor;
 use crate::protocol::session::scan as sessions;
-use crate::protocol::{flushing, tasks};
+use crate::protocol::tasks;
 use crate::registration::client_server::{self, Client, Server};
 use crate::registration::fanout::{self, Publisher, Subscriber};
 use crate::registration::mesh::{self, MeshNode};
@@ -28,7 +29,7 @@ use crate::registration::session::{self, SessionDialler, SessionListener};
 use crate::registration::{self, Registration};
 use crate::snapshot::{IntentStatus, Reach, Snapshot, Sockets};
 use crate::state::Core;
-use crate::turn::{self, AnyHost, Budget, DueReason, NextDue, Report};
+use crate::turn::{self, AnyHost, Budget};
 
 pub use builder::EngineBuilder;
 
@@ -62,10 +63,6 @@ const DROP_STEP: Duration = Duration::from_millis(100);
 
 /// A fork takes longer than this. So calls that follow each other sooner need not ask the system for the process.
 const FORK_TIME_MIN: Duration = Duration::from_micros(20);
-/// A turn does not poll again within this time, if it has work from the last poll.
-const POLL_INTERVAL: Duration = Duration::from_micros(20);
-/// A spin lets other threads run after this time, because its peer may need the same processor.
-const YIELD_AFTER: Duration = Duration::from_micros(50);
 
 impl Engine {
     /// Makes an engine with nothing registered. [`EngineBuilder`] has these settings and all others.
@@ -231,219 +228,6 @@ impl Engine {
         self.core.registered(end).is_ok()
     }
 
-    /// Runs one turn: receives, answers, probes, judges, and notifies the host. A turn never waits for input.
-    /// Call it when the engine's file descriptor is readable and when [`Engine::next_due`] has come.
-    ///
-    /// Its budget is [`EngineBuilder::receiving_time_max`]. Work that does not fit stays due, and the next turn goes on with it.
-    /// `docs/loop.md` says how closely a turn keeps its budget. The wait after which work is [overdue](Report::was_overdue)
-    /// counts from the first turn that could have done it. A connection that has ended gets no further call, even while its
-    /// clean-up waits.
-    ///
-    /// A host that turns at a low fixed rate, although work is left, takes long for large jobs. If a publisher on libzmq turns
-    /// once a second, a subscriber with 600 filters finds it ready after 10 s, and one with 2,000 filters never does.
-    #[inline]
-    pub fn turn<H: Host + ?Sized>(&mut self, mut host: &mut H) -> Report {
-        let begun = self.core.clock.now();
-        self.run(begun.as_clock(), Budget::of_call(begun, None), &mut host)
-    }
-
-    /// Runs turns until no work is left or `budget` is spent. A host with a fixed step calls this once in each step:
-    /// a single turn takes at most 64 records from a peer. The call never waits for input, and runs at least one turn.
-    ///
-    /// [`EngineBuilder::strict_budget`] keeps the budget to within one small step. The report counts the records of
-    /// all turns, and `work_left` says whether the budget was too small. A [`Waker`] does not cut the budget short.
-    ///
-    /// Choose a budget that covers the host's events. They wait in one queue, so a time-out or a new peer's `Ready`
-    /// comes behind all earlier ones. While about 256 time-outs wait there, no further request times out, and one
-    /// `turn` causes no more than that. Dials wait for their own events in the same way, so many dead endpoints can
-    /// delay a live one. Accepts wait for the events of clients that have left again: if those take many seconds,
-    /// waiting clients give up and dial again. A WebSocket client gets its answer only after `Opened`, so it can
-    /// time out behind any long queue.
-    ///
-    /// On libzmq, all peers of a listener share one socket. If the records of a peer without flow control wait for
-    /// an event, the engine soon stops reading that socket. Events that take the handler over 15 s can then cost
-    /// the other peers their connections.
-    ///
-    /// ```
-    /// # let (mut engine, mut host) = (wakeful::EngineBuilder::new().build()?, wakeful::Inbox::default());
-    /// let report = engine.turn_for(std::time::Duration::from_millis(2), &mut host);
-    /// assert!(!report.work_left);
-    /// # Ok::<(), wakeful::StartError>(())
-    /// ```
-    pub fn turn_for<H: Host + ?Sized>(&mut self, budget: Duration, mut host: &mut H) -> Report {
-        self.repeat_turns(budget, &mut host)
-    }
-
-    fn repeat_turns(&mut self, time: Duration, host: &mut dyn AnyHost) -> Report {
-        let begun = self.core.clock.now();
-        let end = begun.plus(time);
-        let mut budget = Budget::of_call(begun, Some(end));
-        let (mut records, mut bytes, mut held, mut was_overdue) = (0_u32, 0, 0_u32, false);
-        loop {
-            let last = self.run(budget.begun.as_clock(), budget, host);
-            (records, bytes, held) =
-                (records.saturating_add(last.records), bytes + last.bytes, held.saturating_add(last.held));
-            was_overdue |= last.was_overdue;
-            (budget.begun, budget.is_repeated) = (self.core.clock.now(), true);
-            if !last.work_left || last.poll_error.is_some() || budget.begun >= end {
-                self.core.io.shared.poller.end_call(last.work_left);
-                return Report { records, bytes, held, was_overdue, ..last };
-            }
-        }
-    }
-
-    /// Runs one turn. The host gives the time of the turn. Use it if the host has read the clock already. It
-    /// is also useful in the host's own tests: a test can let 15 s pass within microseconds. A time before
-    /// the last turn counts as the time of the last turn.
-    ///
-    /// Probes, deadlines, verdicts, beacons, retries and the time-outs of requests follow the given time. The
-    /// time-out of a new request is counted from the clock's time or from the last turn's time, whichever is
-    /// later. So a test should begin at `Instant::now()` and only add to it.
-    ///
-    /// These always follow the real clock: the caps of receiving, the waits of [`Engine::wait`] and
-    /// [`Engine::stop`], and the time in which the last records of an ended connection may still arrive (25
-    /// ms, or 200 ms if its transport is still up).
-    pub fn turn_at<H: Host + ?Sized>(&mut self, now: Instant, mut host: &mut H) -> Report {
-        let begun = self.core.clock.now();
-        self.run(self.core.clock.at(now), Budget::of_call(begun, None), &mut host)
-    }
-
-    fn run(&mut self, now: ClockTime, mut budget: Budget, host: &mut dyn AnyHost) -> Report {
-        let begun = budget.begun;
-        self.check_process_at(begun);
-        let mut poll_error = None;
-        budget.is_fresh = self.has_just_polled(now, begun, budget.is_repeated);
-        if !budget.is_fresh {
-            self.polled.0 = begun;
-            poll_error = self.poll(Some(Duration::ZERO)).err();
-        }
-        self.polled.1 = false;
-        turn::run(&mut self.core, now, &budget, poll_error, host)
-    }
-
-    /// Returns whether a turn can do without its own poll: it follows a wait at once, or continues the last turn.
-    /// A poller of the host needs a poll in each call, because only a poll lets the descriptor fall silent and rise again.
-    #[inline]
-    fn has_just_polled(&self, now: ClockTime, begun: RealTime, is_repeated: bool) -> bool {
-        let (at, was_wait) = self.polled;
-        (was_wait || self.core.rotation.work_left())
-            && now == begun.as_clock()
-            && begun.is_within(POLL_INTERVAL, at)
-            && !self.is_blind
-            && (!self.core.io.shared.poller.is_watched() || is_repeated)
-    }
-
-    /// Sleeps until a socket is ready, the next turn is due, a signal arrives, a [`Waker`] is used, or `timeout` is
-    /// over. Returns at once while work is left. After a stop, it also returns when the time of a closing socket is over.
-    /// A stopped engine has no other timer, so leave the loop at [`Event::Stopped`](crate::Event).
-    ///
-    /// A signal that arrives before the call, or while it [spins](EngineBuilder::spin_time_max), does not end it. So a signal
-    /// handler should use the waker.
-    ///
-    /// # Errors
-    ///
-    /// The system refused to poll. The call has not waited, so a host that calls it again at once spins.
-    /// Turns go on without the poller. They do the work that is due, but find new input on a socket only
-    /// after the engine has sent on that socket.
-    pub fn wait(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
-        let mut begun = self.check_process();
-        if self.core.sending.is_deferred {
-            flushing::flush_open(&mut self.core);
-            begun = self.core.clock.now();
-        }
-        let due = match turn::next_due_between_turns(&mut self.core, begun) {
-            Some((_, DueReason::WorkLeft)) if !self.is_blind && !self.core.io.shared.poller.is_watched() => {
-                self.core.io.shared.poller.deliver_wakeup();
-                return Ok(());
-            }
-            Some((at, _)) if at <= self.core.watch.moment().now => Some(ClockTime::START),
-            Some((at, _)) => Some(at),
-            None => self.core.io.closes_at().map(RealTime::as_clock),
-        };
-        let mut limit = due.map_or(u64::MAX, |at| at.nanos_since(begun.as_clock()));
-        limit = if self.core.io.shared.poller.is_woken() {
-            0
-        } else {
-            timeout.map_or(limit, |it| limit.min(nanos(it)))
-        };
-        let mut spun = None;
-        if !self.core.tuning.spin_time_max.is_zero() && limit > 0 {
-            spun = self.spin(begun, &mut limit)?;
-        }
-        let (polled, at) = match spun {
-            Some(at) => (Ok(()), at),
-            None => {
-                (self.poll((limit < u64::MAX).then(|| Duration::from_nanos(limit))), self.core.clock.now())
-            }
-        };
-        self.core.io.shared.poller.deliver_wakeup();
-        self.polled = (at, true);
-        self.core.sending.steps.waited = at.nanos_since(begun);
-        // This thread has not forked while it waited.
-        self.process.1 = at;
-        polled
-    }
-
-    fn has_work(&mut self) -> bool {
-        tasks::next_due(&mut self.core).is_some_and(|(at, _)| at <= self.core.watch.moment().now)
-    }
-
-    /// Polls without sleeping, and takes that time off the `limit` of a wait. Returns when it polled last, if that ends the wait.
-    #[inline(never)]
-    fn spin(&mut self, begun: RealTime, limit: &mut u64) -> Result<Option<RealTime>, IoError> {
-        let end = begun.plus_nanos(nanos(self.core.tuning.spin_time_max).min(*limit));
-        let (mut now, mut polled_at) = (begun, None);
-        while now < end {
-            // A read finds its input one system call sooner. The turn should not have to poll again, so it gets half the interval.
-            let is_polled = polled_at.is_some_and(|at| now.is_within(POLL_INTERVAL / 2, at));
-            let has_work = if let Some(has_input) = is_polled.then(|| self.core.io.read_likely()).flatten() {
-                has_input
-            } else {
-                polled_at = Some(now);
-                self.poll(Some(Duration::ZERO))?;
-                self.has_work() || self.core.io.shared.poller.is_woken()
-            };
-            if has_work {
-                return Ok(polled_at);
-            }
-            if self.core.io.has_threads() || !now.is_within(YIELD_AFTER, begun) {
-                std::thread::yield_now();
-            }
-            now = self.core.clock.now();
-        }
-        if *limit < u64::MAX {
-            *limit = limit.saturating_sub(now.nanos_since(begun));
-        }
-        Ok(None)
-    }
-
-    /// Returns a handle with which any thread can end [`Engine::wait`], or the wait of the host's own poller.
-    ///
-    /// ```
-    /// # let (mut engine, mut host) = (wakeful::EngineBuilder::new().build()?, wakeful::Inbox::default());
-    /// let (waker, (results, finished)) = (engine.waker(), std::sync::mpsc::channel());
-    /// std::thread::spawn(move || {
-    ///     let _ = results.send(6 * 7);
-    ///     waker.wake();
-    /// });
-    /// while finished.try_recv() != Ok(42) {
-    ///     engine.wait(None)?;
-    ///     engine.turn(&mut host).polled()?;
-    /// }
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn waker(&self) -> Waker {
-        self.core.io.shared.poller.waker()
-    }
-
-    /// Returns when the next turn is due at the latest, and why. Returns `None` while only input can make a
-    /// turn due. Work that is left is due now.
-    pub fn next_due(&mut self) -> Option<NextDue> {
-        let now = self.check_process();
-        let (at, reason) = turn::next_due_between_turns(&mut self.core, now)?;
-        Some(NextDue { at: self.core.clock.instant(at), reason })
-    }
-
     /// Lends an outbox, to send and answer between turns. If its calls leave work for a turn, the engine's
     /// file descriptor becomes readable. The engine checks for such work when the outbox is dropped. So one
     /// outbox for a burst of calls costs less than one for each call.
@@ -588,27 +372,6 @@ impl Engine {
             anonymous!("a fork has copied this engine: the copy is stopped"),
         );
         host_state::abandon(&mut self.core);
-    }
-
-    /// Polls, and logs the first of several failures in a row.
-    #[inline(always)]
-    fn poll(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
-        let polled = self.core.io.wait(timeout);
-        let was_blind = std::mem::replace(&mut self.is_blind, polled.is_err());
-        polled.inspect_err(|error| {
-            if !was_blind {
-                self.log_blindness(*error);
-            }
-        })
-    }
-
-    #[cold]
-    fn log_blindness(&mut self, error: IoError) {
-        self.core.log(
-            About::Host,
-            Level::Error,
-            anonymous!("polling fails, so new input on a socket is found only after a send on it: {}", error),
-        );
     }
 }
 
