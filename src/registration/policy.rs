@@ -80,8 +80,8 @@ macro_rules! takes_calls {
                 self
             }
 
-            /// Declines each request that has waited longer than this for the host, as `CapacityExceeded`. Under overload the
-            /// others are then answered in time. Choose well below the callers' time-out. By default there is no limit.
+            /// Declines each request that has waited longer than this for the host, as `CapacityExceeded`. Time in the
+            /// caller's queue does not count. Choose well below the callers' time-out. By default there is no limit.
             pub fn request_wait_max(mut self, time: std::time::Duration) -> Self {
                 self.policy.request_wait_max = Some(time);
                 self

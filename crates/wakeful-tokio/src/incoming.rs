@@ -111,8 +111,8 @@ impl<T> Incoming<T> {
         poll_fn(|context| self.poll_recv(context)).await
     }
 
-    /// Waits for a record, and appends it and those behind it to `records`, at most `limit` and at least one. Returns their
-    /// number, which is 0 only at the end. If the future is dropped, no record is lost.
+    /// Waits for a record, and appends it and those behind it to `records`, up to `limit`; a limit of 0 counts as 1. Returns
+    /// their number, which is 0 only at the end. If the future is dropped, no record is lost.
     ///
     /// This costs less than a [`recv`](Self::recv) for each. But all of them leave the queue now: messages are confirmed,
     /// and requests are checked for the last time. The task yields only in a later call, so keep `limit` low if handling is slow.
