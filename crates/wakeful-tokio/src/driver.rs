@@ -192,3 +192,6 @@ fn with_sessions(host: &mut Dispatcher, sessions: &mut Option<Sessions>) -> impl
         (event, _) => host.on_event(event, outbox),
     })
 }
+
+#[cfg(test)]
+mod tests;

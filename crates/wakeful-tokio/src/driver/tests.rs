@@ -1,0 +1,93 @@
+//! The tests turn the driver themselves, and give its round so much time that no machine is too slow for it.
+
+use wakeful::{ChannelName, Client, ConnectionId, EngineBuilder, Inbox, Rid, Server, Target, Transport};
+
+use super::*;
+
+const LONG: Duration = Duration::from_secs(60);
+/// A record with this part uses up the smallest share of a turn.
+static SHARE: [u8; 4096] = [7; 4096];
+
+/// A client with a driver, and its server.
+struct Pair {
+    driver: Driver,
+    handle: Handle,
+    server: Engine,
+    client: ConnectionId,
+}
+
+fn work() -> ChannelName {
+    ChannelName::new("work").unwrap()
+}
+
+impl Pair {
+    fn new() -> Self {
+        let [mut server, mut engine] = [(); 2].map(|()| {
+            let builder =
+                EngineBuilder::new().transport(Transport::Direct).share_bytes_max(SHARE.len() as u64);
+            builder.receiving_time_max(Duration::from_millis(100)).build().unwrap()
+        });
+        let port = "tcp://127.0.0.1:0".parse().unwrap();
+        let bound = server.serve(Server::new(work(), Rid::new("server").unwrap(), port)).unwrap();
+        let wanted = Client::new(work(), Rid::new("client").unwrap()).server((&bound).try_into().unwrap());
+        engine.connect(wanted).unwrap();
+        let (mut ready, end) = ([None; 2], clock::now() + LONG);
+        while ready.contains(&None) {
+            assert!(clock::now() < end, "it hangs");
+            for (engine, ready) in [&mut server, &mut engine].into_iter().zip(&mut ready) {
+                let _ = engine.turn(&mut host_fn(|event, _| {
+                    if let Event::Ready { peer } = event {
+                        *ready = Some(peer.connection());
+                    }
+                }));
+            }
+        }
+        // The last answers of the handshake.
+        for _ in 0..3 {
+            let _ = (server.turn(&mut Inbox::default()), engine.turn(&mut Inbox::default()));
+        }
+        let waker = engine.waker();
+        let state = Arc::new(Lock::new(State::new(engine)));
+        let (handle, users) = Handle::new(Arc::clone(&state), waker);
+        let driver = Driver {
+            state,
+            users,
+            sessions: None,
+            armed: clock::now(),
+            round_end: None,
+            is_lingering: false,
+        };
+        Self { driver, handle, server, client: ready[0].unwrap() }
+    }
+
+    /// On loopback, the messages have arrived when this returns.
+    fn send(&mut self, count: usize) {
+        (0..count).for_each(|_| self.server.send(Target::Peer(self.client), &[&SHARE]).unwrap());
+    }
+
+    /// Lets a round that has begun last as long as it has work.
+    fn extend_round(&mut self) {
+        self.driver.round_end = self.driver.round_end.map(|end| end + LONG);
+    }
+
+    fn turn(&mut self) {
+        self.extend_round();
+        let _ = self.driver.turn();
+    }
+}
+
+async fn take<T>(stream: &mut crate::Incoming<T>) -> usize {
+    if stream.queued() == 0 { 0 } else { stream.recv_many(&mut Vec::new(), usize::MAX).await }
+}
+
+#[tokio::test]
+async fn turns_are_repeated_once_the_stream_has_taken_a_whole_share() {
+    let mut pair = Pair::new();
+    let mut messages = pair.handle.messages(&work());
+    pair.send(8);
+    pair.turn();
+    pair.turn();
+    assert_eq!(take(&mut messages).await, 2, "the stream has not kept up");
+    pair.turn();
+    assert_eq!(take(&mut messages).await, 6);
+}
