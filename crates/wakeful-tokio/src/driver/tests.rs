@@ -91,3 +91,33 @@ async fn turns_are_repeated_once_the_stream_has_taken_a_whole_share() {
     pair.turn();
     assert_eq!(take(&mut messages).await, 6);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_driver_ends_if_the_last_handle_is_dropped_while_it_waits_for_the_lock() {
+    let mut pair = Pair::new();
+    pair.send(4);
+    pair.turn();
+    pair.extend_round();
+    let Pair { mut driver, handle, server: _server, .. } = pair;
+    let descriptor = driver.state.lock().engine.as_fd().try_clone_to_owned().unwrap();
+    #[allow(deprecated, reason = "as in `start`")]
+    let descriptor = AsyncFd::with_interest(descriptor, Interest::READABLE).unwrap();
+    let (state, (locked, is_locked)) = (Arc::clone(&driver.state), std::sync::mpsc::channel());
+    std::thread::spawn(move || {
+        let _guard = state.lock();
+        locked.send(()).unwrap();
+        // If the driver takes longer to reach the lock, the test passes and shows nothing.
+        std::thread::sleep(Duration::from_millis(50));
+        drop(handle);
+    });
+    is_locked.recv().unwrap();
+    let task = tokio::spawn(async move {
+        driver.armed += LONG;
+        let mut timer = pin!(tokio::time::sleep(LONG));
+        poll_fn(|context| driver.poll(&descriptor, timer.as_mut(), context)).await
+    });
+    // The clock moves only while all tasks sleep. A timer of the engine would also end the driver, but later.
+    let begun = tokio::time::Instant::now();
+    task.await.unwrap().unwrap();
+    assert!(begun.elapsed() < Duration::from_millis(10), "{:?}", begun.elapsed());
+}
