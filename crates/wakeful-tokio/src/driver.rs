@@ -145,7 +145,7 @@ impl Driver {
             let end = round_end.take().filter(|_| host.keeps_up());
             let mut report = engine.turn(&mut with_sessions(host, &mut sessions));
             host.finish_turn(&report, engine);
-            if report.stopped == StopReason::Shares && report.poll_error.is_none() && !host.may_discard() {
+            if report.stopped == StopReason::Shares && report.poll_error.is_none() {
                 if let Some(left) = end.and_then(|end| end.checked_duration_since(clock::now())) {
                     report = engine.turn_for(left, &mut with_sessions(host, &mut sessions));
                     host.finish_turn(&report, engine);

@@ -344,8 +344,10 @@ impl<T> Queues<T> {
         self.all.iter().map(|queue| queue.discarded).sum()
     }
 
-    pub(crate) fn are_taken(&self) -> bool {
-        self.all.iter().all(|queue| queue.records.is_empty() || queue.streams.is_empty())
+    /// Returns whether each queue with a stream is empty, and has its default bounds. Those of the host may hold only one turn.
+    pub(crate) fn keep_up(&self) -> bool {
+        let mut read = self.all.iter().filter(|queue| !queue.streams.is_empty());
+        read.all(|queue| queue.records.is_empty() && !queue.is_bounded_by_host)
     }
 
     pub(crate) fn has_any_stream(&self) -> bool {

@@ -237,14 +237,12 @@ impl Dispatcher {
         messages.chain(published).filter(|(_, streams)| !needs_stream || *streams > 0).map(|it| it.0).sum()
     }
 
-    /// Returns whether the streams have taken every call.
+    /// Returns whether every stream has room for several turns before its task runs.
     pub(crate) fn keeps_up(&self) -> bool {
-        self.requests.are_taken() && self.messages.are_taken()
-    }
-
-    /// Returns whether further turns could fill a queue that discards, before its task has run.
-    pub(crate) fn may_discard(&self) -> bool {
-        self.published.has_any_stream() || !self.events.are_taken()
+        self.requests.keep_up()
+            && self.messages.keep_up()
+            && self.published.keep_up()
+            && self.events.keep_up()
     }
 
     fn complete(&mut self, request: RequestId, outcome: Completion<'_>, outbox: &mut Outbox<'_>) {

@@ -83,7 +83,7 @@ async fn take<T>(stream: &mut crate::Incoming<T>) -> usize {
 #[tokio::test]
 async fn turns_are_repeated_once_the_stream_has_taken_a_whole_share() {
     let mut pair = Pair::new();
-    let mut messages = pair.handle.messages(&work());
+    let (mut messages, _events) = (pair.handle.messages(&work()), pair.handle.events());
     pair.send(8);
     pair.turn();
     pair.turn();
@@ -120,4 +120,30 @@ async fn the_driver_ends_if_the_last_handle_is_dropped_while_it_waits_for_the_lo
     let begun = tokio::time::Instant::now();
     task.await.unwrap().unwrap();
     assert!(begun.elapsed() < Duration::from_millis(10), "{:?}", begun.elapsed());
+}
+
+#[tokio::test]
+async fn events_that_begin_within_a_round_are_not_discarded() {
+    let mut pair = Pair::new();
+    let mut messages = pair.handle.messages(&work());
+    let mut events = pair.handle.events().bounded(1, usize::MAX);
+    let mut tokens = Vec::new();
+    for _ in 0..4 {
+        pair.handle.with(|engine| engine.request(&work(), &[b"?"], LONG)).unwrap();
+        let _ = pair.server.turn(&mut host_fn(|event, _| {
+            if let Event::Request { token, .. } = event {
+                tokens.push(token.claim());
+            }
+        }));
+    }
+    pair.send(3);
+    for token in tokens {
+        pair.server.reply(token, &[&SHARE]).unwrap();
+    }
+    let mut taken = (0, 0);
+    for _ in 0..10 {
+        pair.turn();
+        taken = (taken.0 + take(&mut messages).await, taken.1 + take(&mut events).await);
+    }
+    assert_eq!((taken, events.discarded()), ((3, 4), 0));
 }
