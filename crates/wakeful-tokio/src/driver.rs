@@ -154,6 +154,7 @@ impl Driver {
             }
             (report, host.run_timers(engine))
         };
+        self.state.give_way();
         let report = if has_handler { self.state.lend(turn) } else { turn(&mut self.state.lock()) };
         self.sessions = sessions;
         report
