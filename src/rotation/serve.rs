@@ -177,7 +177,7 @@ impl<R> Rotation<R> {
         self.turn_end = now.plus_nanos(end.nanos_since(now).min(self.nanos.1).max(1));
     }
 
-    /// Does the same for the whole time of a turn.
+    /// Begins a rotation that has the whole time of a turn.
     pub(crate) fn begin(&mut self, now: RealTime) -> Running {
         self.begin_until(now, now.plus_nanos(u64::MAX))
     }
@@ -202,7 +202,8 @@ impl<R> Rotation<R> {
             socket.unpaused = self.number;
         }
         // On a shared socket, held records get half of the remaining time. It is rounded up, so at least one
-        // held record is served. They get all of it if the socket was read ahead to its end.
+        // held record is served. They get all of it if the socket was read ahead to its end, which
+        // takes a peer with credit.
         let is_shared = !socket.is_dedicated();
         let holds_end = if is_shared && (socket.credited == 0 || socket.readable) {
             now.plus_nanos(self.turn_end.nanos_since(now).div_ceil(2))

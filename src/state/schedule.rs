@@ -158,7 +158,7 @@ pub(crate) struct Schedule {
     pub(crate) first_tasks: Tasks,
     /// The engine expects the next turn by this time. Only a much later turn can be a stall.
     pub(crate) wanted_at: Option<ClockTime>,
-    /// A time before the poll of the present turn.
+    /// When the present turn began. Its poll came after that, or some microseconds before.
     pub(crate) polled_at: RealTime,
     pub(crate) calls: Calls,
 }

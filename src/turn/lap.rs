@@ -126,7 +126,8 @@ fn run_lap(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> Done {
     }
     lap.core.schedule.first_tasks = Tasks::ALL;
     if lap.done.is_cut {
-        // A lap can take many turns, and the host must not learn of a verdict only at its end.
+        // A lap can take many turns, and the host must not learn of a verdict only at its end. So events go first in
+        // every other turn.
         lap.core.schedule.first_tasks = Tasks::from_number(lap.cursor.unwrap_or_default() as usize)
             .with(Task::Events, !first.contains(Task::Events));
         lap.use_allowance();

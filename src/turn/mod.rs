@@ -93,7 +93,7 @@ pub struct NextDue {
     pub reason: DueReason,
 }
 
-/// Runs one turn at `now`. The caller has polled since the budget began.
+/// Runs one turn at `now`. The caller has polled since the budget began, or some microseconds before.
 #[inline]
 pub(crate) fn run(
     core: &mut Core,
@@ -155,7 +155,7 @@ pub(crate) fn run(
     }
 }
 
-/// A call with an end of its own may go on with another turn, so it ends itself.
+/// Ends the call if this is its only turn. A call with an end of its own may go on with another, so it ends itself.
 #[inline(never)]
 fn end_single_turn(core: &mut Core, budget: &Budget, work_left: bool) {
     if budget.end.is_none() {

@@ -41,7 +41,7 @@ pub(super) fn make_way(core: &mut Core, index: ConnectionIx, host: &mut ToHost<'
     }
 }
 
-/// Runs the turn's rotation from `now` until `end`, and returns why it ended. The turn's poll came after `begun`. These
+/// Runs the turn's rotation from `now` until `end`, and returns why it ended. The turn began at `begun`. These
 /// times are real, even if the host sets the time of the turn.
 #[inline]
 pub(super) fn run(

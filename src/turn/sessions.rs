@@ -185,7 +185,8 @@ fn note_rest(core: &mut Core, key: Key) -> bool {
     let Stage::Open(open) = &mut link.stage else { return true };
     let since = open.unfinished_since.unwrap_or(core.watch.moment().watched);
     open.unfinished_since = (!open.is_holding && !link.reading.is_stopped).then_some(since);
-    !open.is_holding || open.overdraft > 0
+    let has_got_room = open.is_holding && open.overdraft == 0;
+    !has_got_room
 }
 
 /// Reads once. Returns how many bytes came, and the place of the session's own among them. A short read has emptied
@@ -216,7 +217,8 @@ fn read(core: &mut Core, key: Key, mut into: &mut [u8], is_emptied: &mut bool) -
         }
         return (0, 0..0);
     };
-    *is_emptied = bytes < into.len() && link.reading.end == InputEnd::Unknown && !link.stream.holds_input();
+    let end_follows = link.reading.end != InputEnd::Unknown;
+    *is_emptied = bytes < into.len() && !end_follows && !link.stream.holds_input();
     let (place, websocket) =
         (link.decode(&mut into[..bytes], core.watch.moment().watched), link.websocket.as_deref());
     *is_emptied &= websocket.is_none_or(|websocket| websocket.end().is_none());

@@ -99,6 +99,7 @@ pub(crate) fn advance(core: &mut Core, now: ClockTime) {
     let touched = touched.pop();
     let id = touched.or_else(|| confirming.due(now)).or_else(|| last_calls.due(core.watch.moment().watched));
     let Some((id, connection)) = id.and_then(|id| Some((id, core.table.find_mut(id)?))) else { return };
+    // A connection that a timer has brought here may still be among the touched ones.
     connection.listed.touched &= touched.is_none();
     let index = core.table.application_lane_of(id.index());
     last_call::review(core, index);

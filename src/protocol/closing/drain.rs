@@ -108,7 +108,8 @@ pub(super) fn show_state(core: &mut Core, index: TopologyIx) {
             egress::emit_writable(core, own);
         }
     }
-    // Only a change from a state in which peers may have called begins a wait for their last calls.
+    // Only a change from a state in which peers may have called begins a wait for their last calls. A host that has
+    // failed may have served just before.
     if !state.is_leaving() {
         notices::await_last_calls(core, index, None);
     } else if before.takes_work() || before == HostState::Error {

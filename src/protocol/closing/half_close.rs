@@ -119,7 +119,7 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     if may_wait && has_latest {
         return true;
     }
-    // Any other lane that is within a record is not quiet.
+    // A lane is not quiet while it has held records, or has input that may be its last.
     let has_more =
         core.rotation.has_held(account) || may_be_last && socket.is_some_and(|id| core.io.has_input_left(id));
     let last_mark_at = last_mark_at(half_closed);

@@ -292,7 +292,8 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
         return Err(StateError::Stopped);
     }
     let (now, before) = (core.clock_now(), core.host.state);
-    if before == state && until.is_none() && core.host.leaving.is_none() {
+    let changes_deadline = until.is_some() || core.host.leaving.is_some();
+    if before == state && !changes_deadline {
         return Err(StateError::Already { state });
     }
     if until.is_some_and(|until| until <= now) {
@@ -332,6 +333,7 @@ fn leaves_at(core: &Core) -> Option<ClockTime> {
     // This visits many connections, so it is left for the end.
     let has_input = || core.topologies.iter().any(|(index, _)| last_call::awaits_any(core, index));
     let quiet_at = quiet_since.plus(last_call::QUIET);
+    // Before the quiet time is over, this only plans a turn, which then looks for input.
     let may_stop_early = is_finished && (quiet_at > core.watch.moment().now || !has_input());
     Some(if may_stop_early { until.min(quiet_at) } else { until })
 }

@@ -141,10 +141,10 @@ pub(super) fn close_own_socket(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index) else { return };
     let (socket, account, is_confirmed) = (connection.socket, connection.account, connection.is_confirmed());
     let has_stopped = core.state_in(connection.topology) == HostState::Stopped;
-    // Even after a verdict the socket gets some time: its last record is the reject that tells the peer why.
     let is_refused = !has_stopped && connection.ready_at.is_none();
     let linger = match core.linger_of(connection) {
         _ if is_refused => Linger::Refusal,
+        // Even after a verdict the socket gets some time: its last record is the reject that tells the peer why.
         Linger::None => Linger::Orderly,
         linger => linger,
     };
