@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::time::Sleep;
-use wakeful::{DeclineReason, Engine, Event, Host, Outbox, Report, SessionEvent, StopReason, host_fn};
+use wakeful::{DeclineReason, Engine, Event, Host, Outbox, Report, SessionEvent, host_fn};
 
 use crate::clock;
 use crate::handle::{Handle, Shared};
@@ -20,9 +20,6 @@ use crate::state::{Dispatcher, State};
 
 /// How long an engine that nobody uses any more goes on delivering what its calls have accepted.
 const LINGER: Duration = Duration::from_secs(60);
-/// A turn takes 64 records of a peer, and the way through the runtime to the next takes three system calls. So while the streams keep up,
-/// the driver goes on for what the other tasks have left of this time. Slow handlers leave nothing, so they build up no longer queue.
-const ROUND: Duration = Duration::from_micros(100);
 
 type Sessions = Box<dyn FnMut(SessionEvent<'_>, &mut Outbox<'_>) + Send>;
 
@@ -72,8 +69,7 @@ fn start(engine: Engine, sessions: Option<Sessions>) -> io::Result<Handle> {
     let waker = engine.waker();
     let state = Arc::new(Lock::new(State::new(engine)));
     let (handle, users) = Handle::new(Arc::clone(&state), waker);
-    let mut driver =
-        Driver { state, users, sessions, armed: clock::now(), round_end: None, is_lingering: false };
+    let mut driver = Driver { state, users, sessions, armed: clock::now(), is_lingering: false };
     runtime.spawn(async move {
         let mut timer = pin!(timer);
         if let Err(error) = poll_fn(|context| driver.poll(&descriptor, timer.as_mut(), context)).await {
@@ -91,13 +87,11 @@ struct Driver {
     sessions: Option<Sessions>,
     /// When the timer fires, by the real clock. That of tokio may be paused or advanced.
     armed: Instant,
-    /// [`ROUND`] after the last poll, if a peer had more than its share in it.
-    round_end: Option<Instant>,
     is_lingering: bool,
 }
 
 impl Driver {
-    /// Turns the engine, and lets the other tasks run. Is ready when nobody uses the engine any more.
+    /// Runs one turn, so that other tasks run between any two. Is ready when nobody uses the engine any more.
     fn poll(
         &mut self,
         descriptor: &AsyncFd<OwnedFd>,
@@ -116,8 +110,7 @@ impl Driver {
         if self.is_lingering && !self.state.lock().has_undelivered() {
             return Poll::Ready(Ok(()));
         }
-        // The wake-up of a drop during the turns may be used up.
-        let mut is_due = self.users.strong_count() == 0 && !self.is_lingering;
+        let mut is_due = false;
         let due = report.next.map(|due| due.at).into_iter().chain(own_due).min();
         if let Some(due) = due.filter(|_| !report.work_left) {
             // A timer that is too early costs one idle turn. Moving it after each turn would cost more.
@@ -126,7 +119,7 @@ impl Driver {
                 let left = due.saturating_duration_since(clock::now());
                 timer.as_mut().reset(tokio::time::Instant::now() + left);
             }
-            is_due |= timer.poll(context).is_ready();
+            is_due = timer.poll(context).is_ready();
         }
         // Work that is left makes the descriptor readable.
         if descriptor.poll_read_ready(context).is_ready() || is_due {
@@ -140,21 +133,11 @@ impl Driver {
         // A handler that panics is not put back, so the stop does not call it again.
         let mut sessions = self.sessions.take();
         let has_handler = sessions.is_some();
-        let round_end = &mut self.round_end;
         let mut turn = |State { engine, host }: &mut State| {
-            let end = round_end.take().filter(|_| host.keeps_up());
-            let mut report = engine.turn(&mut with_sessions(host, &mut sessions));
+            let report = engine.turn(&mut with_sessions(host, &mut sessions));
             host.finish_turn(&report, engine);
-            if report.stopped == StopReason::Shares && report.poll_error.is_none() {
-                if let Some(left) = end.and_then(|end| end.checked_duration_since(clock::now())) {
-                    report = engine.turn_for(left, &mut with_sessions(host, &mut sessions));
-                    host.finish_turn(&report, engine);
-                }
-                *round_end = Some(clock::now() + ROUND);
-            }
             (report, host.run_timers(engine))
         };
-        self.state.give_way();
         let report = if has_handler { self.state.lend(turn) } else { turn(&mut self.state.lock()) };
         self.sessions = sessions;
         report
@@ -193,6 +176,3 @@ fn with_sessions(host: &mut Dispatcher, sessions: &mut Option<Sessions>) -> impl
         (event, _) => host.on_event(event, outbox),
     })
 }
-
-#[cfg(test)]
-mod tests;

@@ -3,7 +3,7 @@
 
 use std::mem;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::thread::{self, ThreadId};
 
@@ -15,8 +15,6 @@ pub(crate) struct Lock {
     state: Mutex<State>,
     /// The thread that runs a user's closure under the lock, and what it has deferred.
     loan: Mutex<Option<(ThreadId, Vec<Job>)>>,
-    /// Each thread that waits for the state reads this meanwhile.
-    waiting: RwLock<()>,
 }
 
 /// A panic in a user's closure comes between two calls of the engine, so the state is whole.
@@ -26,7 +24,7 @@ fn whole<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Lock {
     pub(crate) fn new(state: State) -> Self {
-        Self { state: Mutex::new(state), loan: Mutex::new(None), waiting: RwLock::new(()) }
+        Self { state: Mutex::new(state), loan: Mutex::new(None) }
     }
 
     /// Takes the lock. Returns `None` within a user's closure, which has it already.
@@ -40,16 +38,7 @@ impl Lock {
     fn wait_unless_lent(&self) -> Option<MutexGuard<'_, State>> {
         let is_lent =
             whole(&self.loan).as_ref().is_some_and(|(borrower, _)| *borrower == thread::current().id());
-        (!is_lent).then(|| {
-            let _waiting = self.waiting.read();
-            whole(&self.state)
-        })
-    }
-
-    /// Returns when the threads that wait for the lock have got it. A mutex is not fair: a busy driver takes it again
-    /// before a sleeping thread has woken.
-    pub(crate) fn give_way(&self) {
-        drop(self.waiting.write());
+        (!is_lent).then(|| whole(&self.state))
     }
 
     #[inline]
@@ -124,26 +113,4 @@ fn free_and_wake(mut state: MutexGuard<'_, State>) {
     let wakeups = mem::take(&mut state.host.wakeups);
     drop(state);
     wakeups.into_iter().for_each(Waker::wake);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_waiting_thread_gets_the_lock_before_one_that_gives_way() {
-        let lock = Lock::new(State::new(wakeful::EngineBuilder::new().build().unwrap()));
-        for round in 1..=100 {
-            thread::scope(|scope| {
-                let held = lock.lock();
-                scope.spawn(|| lock.lock().host.unconfirmed += 1);
-                while lock.waiting.try_write().is_ok() {
-                    thread::yield_now();
-                }
-                drop(held);
-                lock.give_way();
-                assert_eq!(lock.lock().host.unconfirmed, round);
-            });
-        }
-    }
 }

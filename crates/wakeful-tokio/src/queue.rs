@@ -344,12 +344,6 @@ impl<T> Queues<T> {
         self.all.iter().map(|queue| queue.discarded).sum()
     }
 
-    /// Returns whether each queue with a stream is empty, and has its default bounds. Those of the host may hold only one turn.
-    pub(crate) fn keep_up(&self) -> bool {
-        let mut read = self.all.iter().filter(|queue| !queue.streams.is_empty());
-        read.all(|queue| queue.records.is_empty() && !queue.is_bounded_by_host)
-    }
-
     pub(crate) fn has_any_stream(&self) -> bool {
         self.all.iter().any(|queue| !queue.streams.is_empty())
     }

@@ -237,14 +237,6 @@ impl Dispatcher {
         messages.chain(published).filter(|(_, streams)| !needs_stream || *streams > 0).map(|it| it.0).sum()
     }
 
-    /// Returns whether every stream has room for several turns before its task runs.
-    pub(crate) fn keeps_up(&self) -> bool {
-        self.requests.keep_up()
-            && self.messages.keep_up()
-            && self.published.keep_up()
-            && self.events.keep_up()
-    }
-
     fn complete(&mut self, request: RequestId, outcome: Completion<'_>, outbox: &mut Outbox<'_>) {
         self.news.has_ended_request = true;
         match self.calls.get_mut(&request) {
