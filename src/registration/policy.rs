@@ -81,7 +81,7 @@ macro_rules! takes_calls {
             }
 
             /// Declines each request that has waited longer than this for the host, as `CapacityExceeded`. Time in the
-            /// caller's queue does not count. Choose well below the callers' time-out. By default there is no limit.
+            /// queue of another engine does not count. Choose well below the callers' time-out. By default there is no limit.
             pub fn request_wait_max(mut self, time: std::time::Duration) -> Self {
                 self.policy.request_wait_max = Some(time);
                 self
