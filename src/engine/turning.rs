@@ -10,7 +10,7 @@ use crate::host::Host;
 use crate::io::{IoError, Waker};
 use crate::logs::{About, Level, anonymous};
 use crate::protocol::{flushing, tasks};
-use crate::turn::{self, AnyHost, Budget, DueReason, NextDue, Place, Report};
+use crate::turn::{self, AnyHost, Budget, DueReason, NextDue, Report};
 
 /// A turn does not poll again within this time, if it has work from the last poll.
 const POLL_INTERVAL: Duration = Duration::from_micros(20);
@@ -71,46 +71,11 @@ impl Engine {
             (records, bytes, held) =
                 (records.saturating_add(last.records), bytes + last.bytes, held.saturating_add(last.held));
             was_overdue |= last.was_overdue;
-            (budget.begun, budget.place) = (self.core.clock.now(), Place::Later);
+            (budget.begun, budget.is_repeated) = (self.core.clock.now(), true);
             if !last.work_left || last.poll_error.is_some() || budget.begun >= end {
                 self.core.io.shared.poller.end_call(last.work_left);
                 return Report { records, bytes, held, was_overdue, ..last };
             }
-        }
-    }
-
-    /// Runs one turn for a host with its own poller that calls this again, without a wait, until [`Report::work_left`] is false.
-    /// Other work may come between the calls, as in an async task that yields.
-    ///
-    /// Until then the file descriptor and [`Engine::next_due`] may show neither work nor a [`Waker`]. In a flood, that saves
-    /// two system calls in most turns.
-    ///
-    /// ```
-    /// # let (mut engine, mut host) = (wakeful::EngineBuilder::new().build()?, wakeful::Inbox::default());
-    /// while engine.turn_eagerly(&mut host).work_left {
-    ///     // Let other tasks run.
-    /// }
-    /// # Ok::<(), wakeful::StartError>(())
-    /// ```
-    pub fn turn_eagerly<H: Host + ?Sized>(&mut self, mut host: &mut H) -> Report {
-        self.run_eagerly(&mut host)
-    }
-
-    fn run_eagerly(&mut self, host: &mut dyn AnyHost) -> Report {
-        let begun = self.core.clock.now();
-        let (now, budget) =
-            (begun.as_clock(), Budget { place: Place::Eager, ..Budget::of_call(begun, None) });
-        let shares_poll = self.has_just_polled(now, begun, budget.place);
-        let report = self.run(now, budget, host);
-        if report.work_left {
-            report
-        } else if shares_poll {
-            // The host's poller may have used up the edge of input that came since, so the last turn must poll.
-            let next = NextDue { at: self.core.clock.instant(now), reason: DueReason::WorkLeft };
-            Report { work_left: true, next: Some(next), ..report }
-        } else {
-            self.core.io.shared.poller.end_call(false);
-            report
         }
     }
 
@@ -134,7 +99,7 @@ impl Engine {
         let begun = budget.begun;
         self.check_process_at(begun);
         let mut poll_error = None;
-        budget.is_fresh = self.has_just_polled(now, begun, budget.place);
+        budget.is_fresh = self.has_just_polled(now, begun, budget.is_repeated);
         if !budget.is_fresh {
             self.polled.0 = begun;
             poll_error = self.poll(Some(Duration::ZERO)).err();
@@ -144,15 +109,15 @@ impl Engine {
     }
 
     /// Returns whether a turn can do without its own poll: it follows a wait at once, or continues the last turn.
-    /// A poller of the host needs a poll before each of its waits, because only a poll lets the descriptor fall silent and rise again.
+    /// A poller of the host needs a poll in each call, because only a poll lets the descriptor fall silent and rise again.
     #[inline]
-    fn has_just_polled(&self, now: ClockTime, begun: RealTime, place: Place) -> bool {
+    fn has_just_polled(&self, now: ClockTime, begun: RealTime, is_repeated: bool) -> bool {
         let (at, was_wait) = self.polled;
         (was_wait || self.core.rotation.work_left())
             && now == begun.as_clock()
             && begun.is_within(POLL_INTERVAL, at)
             && !self.is_blind
-            && (!self.core.io.shared.poller.is_watched() || matches!(place, Place::Later | Place::Eager))
+            && (!self.core.io.shared.poller.is_watched() || is_repeated)
     }
 
     /// Sleeps until a socket is ready, the next turn is due, a signal arrives, a [`Waker`] is used, or `timeout` is

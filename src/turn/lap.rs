@@ -23,23 +23,13 @@ pub(crate) struct Budget {
     pub(crate) end: Option<RealTime>,
     /// Whether the turn has made no call of the system since it began.
     pub(crate) is_fresh: bool,
-    pub(crate) place: Place,
-}
-
-/// Where a turn stands among those that a host runs without a wait. Only the last of them must leave the file descriptor right.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
-    Alone,
-    /// In a call that repeats turns.
-    First,
-    Later,
-    /// In a call that the host repeats.
-    Eager,
+    /// Whether it follows another turn of the same call.
+    pub(crate) is_repeated: bool,
 }
 
 impl Budget {
     pub(crate) const fn of_call(begun: RealTime, end: Option<RealTime>) -> Self {
-        Self { begun, end, is_fresh: false, place: if end.is_some() { Place::First } else { Place::Alone } }
+        Self { begun, end, is_fresh: false, is_repeated: false }
     }
 }
 

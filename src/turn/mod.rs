@@ -21,8 +21,8 @@ use crate::state::schedule::Due;
 pub use crate::state::schedule::DueReason;
 use crate::wire::HostState;
 pub(crate) use events::{AnyHost, deliver_to_the_last};
+pub(crate) use lap::Budget;
 use lap::Done;
-pub(crate) use lap::{Budget, Place};
 
 /// After a gap of this length, the engine reads before it handles: a cancellation may lie behind its request, or a newer
 /// record behind a published one.
@@ -42,8 +42,7 @@ pub struct Report {
     pub held: u32,
     /// Why the turn stopped receiving.
     pub stopped: StopReason,
-    /// Whether work is left. If true, the next turn is due now, and the engine's file descriptor is readable,
-    /// except after [`Engine::turn_eagerly`](crate::Engine::turn_eagerly).
+    /// Whether work is left. If true, the next turn is due now, and the engine's file descriptor is readable.
     pub work_left: bool,
     /// Whether the turn went beyond its budget for a probe, a ping, a verdict, a peer's input or the stop at a drain's
     /// deadline. It does so the more the longer such work has waited, so that no step of it waits for over 500 ms.
@@ -109,7 +108,7 @@ pub(crate) fn run(
     if moment.gap_nanos > nanos(WATCH_STEP) {
         note_long_gap(core);
     }
-    if budget.place != Place::Later {
+    if !budget.is_repeated {
         core.schedule.note_call(&moment);
     }
     core.schedule.expire(moment.now);
@@ -156,10 +155,10 @@ pub(crate) fn run(
     }
 }
 
-/// Ends the call if no turn can follow this one. Any other call ends itself.
+/// Ends the call if this is its only turn. A call with an end of its own may go on with another, so it ends itself.
 #[inline(never)]
 fn end_single_turn(core: &mut Core, budget: &Budget, work_left: bool) {
-    if budget.place == Place::Alone {
+    if budget.end.is_none() {
         core.io.shared.poller.end_call(work_left);
     }
 }

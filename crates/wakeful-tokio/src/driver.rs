@@ -2,7 +2,6 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::ops::ControlFlow;
 use std::os::fd::{AsFd, OwnedFd};
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Weak};
@@ -73,14 +72,8 @@ fn start(engine: Engine, sessions: Option<Sessions>) -> io::Result<Handle> {
     let mut driver = Driver { state, users, sessions, armed: clock::now(), is_lingering: false };
     runtime.spawn(async move {
         let mut timer = pin!(timer);
-        loop {
-            match poll_fn(|context| driver.poll(&descriptor, timer.as_mut(), context)).await {
-                Ok(ControlFlow::Continue(())) => tokio::task::yield_now().await,
-                Ok(ControlFlow::Break(())) => break,
-                Err(error) => {
-                    break log::error!("the engine stops, because it cannot wait for input: {error}");
-                }
-            }
+        if let Err(error) = poll_fn(|context| driver.poll(&descriptor, timer.as_mut(), context)).await {
+            log::error!("the engine stops, because it cannot wait for input: {error}");
         }
         // A stop waits for the peers, whose tasks may need this thread.
         tokio::task::spawn_blocking(move || drop(driver));
@@ -98,31 +91,28 @@ struct Driver {
 }
 
 impl Driver {
-    /// Runs one turn, so that other tasks run between any two. Is ready to continue if work is left, and to break when nobody
-    /// uses the engine any more.
+    /// Runs one turn, so that other tasks run between any two. Is ready when nobody uses the engine any more.
     fn poll(
         &mut self,
         descriptor: &AsyncFd<OwnedFd>,
         mut timer: Pin<&mut Sleep>,
         context: &mut Context<'_>,
-    ) -> Poll<io::Result<ControlFlow<()>>> {
+    ) -> Poll<io::Result<()>> {
         // Input that arrives during the turn must set the flag again, so clear it first.
         if let Poll::Ready(mut readable) = descriptor.poll_read_ready(context)? {
             readable.clear_ready();
         }
         if self.users.strong_count() == 0 && !self.is_lingering && !self.begin_linger() {
-            return Poll::Ready(Ok(ControlFlow::Break(())));
+            return Poll::Ready(Ok(()));
         }
         let (report, own_due) = self.turn();
         report.polled().map_err(io::Error::other)?;
         if self.is_lingering && !self.state.lock().has_undelivered() {
-            return Poll::Ready(Ok(ControlFlow::Break(())));
-        }
-        if report.work_left {
-            return Poll::Ready(Ok(ControlFlow::Continue(())));
+            return Poll::Ready(Ok(()));
         }
         let mut is_due = false;
-        if let Some(due) = report.next.map(|due| due.at).into_iter().chain(own_due).min() {
+        let due = report.next.map(|due| due.at).into_iter().chain(own_due).min();
+        if let Some(due) = due.filter(|_| !report.work_left) {
             // A timer that is too early costs one idle turn. Moving it after each turn would cost more.
             if timer.is_elapsed() || due < self.armed {
                 self.armed = due;
@@ -131,6 +121,7 @@ impl Driver {
             }
             is_due = timer.poll(context).is_ready();
         }
+        // Work that is left makes the descriptor readable.
         if descriptor.poll_read_ready(context).is_ready() || is_due {
             context.waker().wake_by_ref();
         }
@@ -143,7 +134,7 @@ impl Driver {
         let mut sessions = self.sessions.take();
         let has_handler = sessions.is_some();
         let mut turn = |State { engine, host }: &mut State| {
-            let report = engine.turn_eagerly(&mut with_sessions(host, &mut sessions));
+            let report = engine.turn(&mut with_sessions(host, &mut sessions));
             host.finish_turn(&report, engine);
             (report, host.run_timers(engine))
         };

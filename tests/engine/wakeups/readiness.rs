@@ -131,39 +131,6 @@ fn after_repeated_turns_the_descriptor_shows_whether_work_is_left() {
 }
 
 #[test]
-fn eager_turns_take_input_whose_edge_the_host_has_used_up_between_them() {
-    for trigger in [Trigger::Edge, Trigger::Level] {
-        let mut nodes = idle_pair(trigger);
-        for round in 1..=50 {
-            let mut outbox = nodes[1].engine.outbox();
-            (0..70).for_each(|_| outbox.send(&channel(), &[b"!"]).unwrap());
-            drop(outbox);
-            arrive();
-            let [server, client] = &mut nodes[..] else { unreachable!() };
-            let mut turns = 0;
-            while server.engine.turn_eagerly(&mut server.host).work_left {
-                turns += 1;
-                if turns == 1 {
-                    client.engine.send(&channel(), &[b"late"]).unwrap();
-                }
-                server.look();
-                server.forget_edge();
-                assert!(turns < 1_000, "the turns do not end");
-            }
-            // libzmq's thread may bring the late message after the last turn, which is a new edge.
-            arrive();
-            while server.look() {
-                server.forget_edge();
-                while server.engine.turn_eagerly(&mut server.host).work_left {}
-            }
-            assert!(turns > 0);
-            assert_eq!(server.host.events.len(), 71 * round);
-            let _ = client.turn();
-        }
-    }
-}
-
-#[test]
 fn a_request_between_turns_that_makes_the_next_due_time_earlier_wakes_the_host() {
     for trigger in [Trigger::Edge, Trigger::Level] {
         let mut nodes = idle_pair(trigger);

@@ -73,20 +73,6 @@ fn the_descriptor_shows_a_wake_up_that_the_first_of_repeated_turns_has_found() {
 }
 
 #[test]
-fn the_descriptor_shows_a_wake_up_that_the_first_of_eager_turns_has_found() {
-    let (mut server, at) = Node::server("server");
-    let mut client = Node::client("client", &at);
-    until_ready(&mut [&mut server, &mut client], 1);
-    (0..200).for_each(|_| client.send("many"));
-    arrive();
-    is_readable(&mut server.engine, ms(0));
-    server.engine.waker().wake();
-    let turns = (1..1_000).find(|_| !server.engine.turn_eagerly(&mut Inbox::default()).work_left);
-    assert!(turns > Some(1), "{turns:?}");
-    assert!(is_readable(&mut server.engine, ms(0)));
-}
-
-#[test]
 fn the_descriptor_shows_a_wake_up_that_the_turns_of_a_stop_have_found() {
     let (mut server, at) = Node::server("server");
     let mut client = Node::client("client", &at);
