@@ -15,7 +15,7 @@ mod network;
 mod node;
 mod payload;
 mod plain_server;
-mod plants;
+mod planted;
 mod promises;
 mod run;
 mod sessions;
@@ -49,7 +49,7 @@ struct Flags {
     #[arg(long)]
     threads: Option<usize>,
     /// Play the seeds with a copy of the engine that has this fault, and succeed if a run finds it.
-    #[arg(long, value_parser = plants::names())]
+    #[arg(long, value_parser = planted::names())]
     plant: Option<String>,
     /// Send damaged records in every run.
     #[arg(long)]
@@ -75,7 +75,7 @@ fn main() -> ExitCode {
     logger::install();
     let transport = if flags.direct { Transport::Direct } else { Transport::Libzmq };
     if let Some(name) = &flags.plant {
-        return plants::play(name, transport, flags.seed, flags.seeds).unwrap_or_else(|error| {
+        return planted::play(name, transport, flags.seed, flags.seeds).unwrap_or_else(|error| {
             eprintln!("{name}: {error}");
             ExitCode::from(2)
         });
