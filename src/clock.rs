@@ -11,8 +11,10 @@
 //! A turn adds at most one [`WATCH_STEP`] of watched time. The rest of a longer gap is unwatched time, and
 //! never counts against a peer. So the engine needs no suspend detection and no second clock.
 
+use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 use std::num::NonZeroU64;
+use std::panic::RefUnwindSafe;
 use std::time::{Duration, Instant};
 
 /// The most watched time that one turn can add: 1 s. A longer gap between two turns adds no more than this.
@@ -139,12 +141,31 @@ pub(crate) const fn nanos(span: Duration) -> u64 {
     if span.as_secs() >= u64::MAX / 1_000_000_000 { u64::MAX } else { span.as_nanos() as u64 }
 }
 
+/// Takes the place of the monotonic clock in this project's tests, so that budgets and waits do not depend on the load of
+/// the machine.
+pub trait TestClock: Debug + Sync + RefUnwindSafe {
+    /// Reads the clock.
+    fn now(&self) -> Instant;
+
+    /// Announces that the engine is about to sleep in its poller, for at most `time_max`.
+    fn before_sleep(&self, time_max: Duration);
+}
+
+/// How a clock gets its readings.
+#[derive(Debug, Clone, Copy)]
+enum Source {
+    /// The monotonic clock, as the difference between a [`stamp`] and this stamp of the origin.
+    Stamps(u64),
+    /// The monotonic clock, on a platform whose stamps do not count nanoseconds.
+    Instants,
+    Test(&'static dyn TestClock),
+}
+
 /// The monotonic clock, counted from the creation of the engine.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
     origin: Instant,
-    /// The [`stamp`] of the origin, if stamps count nanoseconds here.
-    origin_stamp: Option<u64>,
+    source: Source,
     /// The last result of [`Clock::instant_again`].
     converted: (ClockTime, Instant),
 }
@@ -156,26 +177,43 @@ impl Clock {
         Self::at_origin(Instant::now())
     }
 
+    /// Returns a clock that starts now, and takes all its readings from a test.
+    pub(crate) fn of_test(clock: &'static dyn TestClock) -> Self {
+        Self { source: Source::Test(clock), ..Self::at_origin(clock.now()) }
+    }
+
     fn at_origin(origin: Instant) -> Self {
         let counts_nanos =
             |span: u64| stamp(origin + Duration::from_nanos(span)).wrapping_sub(stamp(origin)) == span;
-        let origin_stamp =
-            [1, 999_999_999, 86_400_000_000_007].into_iter().all(counts_nanos).then(|| stamp(origin));
-        Self { origin, origin_stamp, converted: (ClockTime::START, origin) }
+        let has_stamps = [1, 999_999_999, 86_400_000_000_007].into_iter().all(counts_nanos);
+        let source = if has_stamps { Source::Stamps(stamp(origin)) } else { Source::Instants };
+        Self { origin, source, converted: (ClockTime::START, origin) }
     }
 
     /// Reads the clock.
     #[expect(clippy::disallowed_methods, reason = "only this module reads the clock")]
     #[inline]
     pub(crate) fn now(&self) -> RealTime {
-        RealTime(self.of_reading(Instant::now()))
+        match self.source {
+            Source::Stamps(origin) => RealTime(time_by_stamp(origin, Instant::now())),
+            Source::Instants | Source::Test(_) => self.now_without_stamps(),
+        }
     }
 
+    #[expect(clippy::disallowed_methods, reason = "only this module reads the clock")]
+    #[inline(never)]
+    fn now_without_stamps(&self) -> RealTime {
+        RealTime(self.at(if let Source::Test(clock) = self.source { clock.now() } else { Instant::now() }))
+    }
+
+    /// Call this before each poll. The clock of a test must know when the engine sleeps, because it hardly advances otherwise.
     #[inline]
-    fn of_reading(&self, reading: Instant) -> ClockTime {
-        match self.origin_stamp {
-            Some(origin) => ClockTime::START.plus_nanos(stamp(reading).saturating_sub(origin)),
-            None => self.at(reading),
+    pub(crate) fn before_poll(&self, timeout: Option<Duration>) {
+        match self.source {
+            Source::Test(clock) if timeout != Some(Duration::ZERO) => {
+                clock.before_sleep(timeout.unwrap_or(Duration::MAX));
+            }
+            _ => {}
         }
     }
 
@@ -197,6 +235,12 @@ impl Clock {
     pub(crate) fn at(&self, instant: Instant) -> ClockTime {
         ClockTime::START.plus(instant.saturating_duration_since(self.origin))
     }
+}
+
+/// Returns the time of `reading` on a clock whose origin has the stamp `origin`.
+#[inline]
+fn time_by_stamp(origin: u64, reading: Instant) -> ClockTime {
+    ClockTime::START.plus_nanos(stamp(reading).saturating_sub(origin))
 }
 
 /// Returns the sum of the seconds and nanoseconds in an instant, in nanoseconds.
@@ -408,8 +452,9 @@ mod tests {
         let clock = Clock::start();
         for nanos in [0, 1, 999_999_999, 1_000_000_000, 123_456_789_012, 1 << 60] {
             let reading = clock.origin + Duration::from_nanos(nanos);
-            for each in [clock, Clock { origin_stamp: None, ..clock }] {
-                assert_eq!(each.of_reading(reading), ClockTime::START.plus_nanos(nanos));
+            assert_eq!(clock.at(reading), ClockTime::START.plus_nanos(nanos));
+            if let Source::Stamps(origin) = clock.source {
+                assert_eq!(time_by_stamp(origin, reading), ClockTime::START.plus_nanos(nanos));
             }
         }
     }

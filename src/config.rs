@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+use crate::clock::TestClock;
 use crate::rotation::{self, Caps, HoldLimits};
 use crate::tls::Tls;
 use crate::wire::credit::WINDOW_MIN;
@@ -187,6 +188,7 @@ pub(crate) struct Tuning {
     pub(crate) spin_time_max: Duration,
     pub(crate) tls_time_max: Duration,
     pub(crate) tls: Option<Tls>,
+    pub(crate) test_clock: Option<&'static dyn TestClock>,
 }
 
 impl Default for Tuning {
@@ -203,6 +205,7 @@ impl Default for Tuning {
             spin_time_max: Duration::ZERO,
             tls_time_max: Duration::from_millis(2),
             tls: None,
+            test_clock: None,
         }
     }
 }

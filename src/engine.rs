@@ -31,7 +31,7 @@ use crate::snapshot::{IntentStatus, Reach, Snapshot, Sockets};
 use crate::state::Core;
 use crate::turn::{self, AnyHost, Budget};
 
-pub use builder::EngineBuilder;
+pub use builder::{EngineBuilder, with_test_clock};
 
 /// A ZeroMQ engine that runs on the thread that calls it. It takes no locks, and its only other threads are
 /// libzmq's, if that is its [`Transport`]. The [crate](crate) documentation shows the loop around it.
@@ -84,7 +84,7 @@ impl Engine {
             return Err(StartError::NeedsDirect { setting });
         }
         let limits = Limits { hwm: config.queue_frames_max };
-        let clock = Clock::start();
+        let clock = tuning.test_clock.map_or_else(Clock::start, Clock::of_test);
         let watch = Watch::start(clock.now().as_clock());
         let mut io = match tuning.transport {
             Transport::Libzmq => Io::new(limits, tuning.strict_budget)?,
@@ -398,7 +398,7 @@ impl Drop for Engine {
         let mut left = DROP_TIME_MAX - now.since(begun).min(time);
         while core.io.sockets() > 0 {
             let step = left.min(DROP_STEP);
-            if left.is_zero() || core.io.wind_down(step).is_err() {
+            if left.is_zero() || core.io.wind_down(step, &core.clock).is_err() {
                 core.io.leave();
             }
             let before = std::mem::replace(&mut now, core.clock.now());

@@ -240,6 +240,8 @@ pub use wire::{DeclineReason, HostState, ObjectRole, RejectReason, UnknownReason
 /// What the other crates of this project share with the library. It is no part of the API, so they need its exact version.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::clock::TestClock;
+    pub use crate::engine::with_test_clock;
     pub use crate::io::direct::handshake;
     #[cfg(feature = "tls")]
     pub use crate::tls::x509;

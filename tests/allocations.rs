@@ -5,6 +5,9 @@
 //! allocates for its own messages.
 #![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
 
+#[path = "engine/heap.rs"]
+mod heap;
+
 use std::cell::RefCell;
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -16,7 +19,8 @@ use wakeful::{
 };
 use wakeful_testkit::mesh::named;
 use wakeful_testkit::{
-    CHANNEL, Node, any, channel, ms, raw, require, rid, s, transport, until, until_met, wait_until, zmtp,
+    CHANNEL, Node, any, channel, clock, ms, raw, require, rid, s, transport, until, until_met, wait_until,
+    zmtp,
 };
 
 const PARTS: [&[u8]; 6] = [b"one", b"two", b"three", b"four", b"five", b"six"];
@@ -69,7 +73,7 @@ impl Nodes {
             let client = Client::new(channel(), rid(&format!("client-{number}"))).server(endpoint.clone());
             engine.connect(client).unwrap();
         }
-        let mut nodes = Self { channel: channel(), all, now: Instant::now() };
+        let mut nodes = Self { channel: channel(), all, now: clock::now() };
         nodes.until(|nodes| nodes.iter().map(|(_, host)| host.ready).sum::<usize>() == 2 * clients);
         nodes
     }
@@ -119,7 +123,7 @@ impl Nodes {
 /// a pool grows beyond its earlier size, for longer on a busy machine.
 fn allocations(nodes: &mut Nodes, work: impl Fn(&mut Nodes)) -> u64 {
     until_met(|| {
-        let used = allocation_counter::measure(|| (0..3).for_each(|_| work(nodes)));
+        let used = heap::measure(|| (0..3).for_each(|_| work(nodes)));
         require(used.bytes_current == 0, "no buffer grows").map(|()| used.count_total)
     })
 }
@@ -222,7 +226,7 @@ fn reading_into_a_reused_snapshot_or_reused_metrics_allocates_nothing() {
     server.engine.snapshot_into(&mut first);
     client.engine.snapshot_into(&mut second);
     let mut metrics = [server.engine.metrics(), client.engine.metrics()];
-    let counted = allocation_counter::measure(|| {
+    let counted = heap::measure(|| {
         for _ in 0..100 {
             server.engine.snapshot_into(&mut first);
             client.engine.snapshot_into(&mut second);
@@ -264,7 +268,7 @@ fn a_peer_of_the_direct_transport_that_has_fallen_idle_takes_less_than_4_kib() {
     server.engine.set_pressure(Pressure::Running);
     let [_first, (_second, each)] = [2..PEERS, PEERS..2 * PEERS].map(|crowd| {
         let mut streams = Vec::with_capacity(PEERS);
-        let counted = allocation_counter::measure(|| {
+        let counted = heap::measure(|| {
             // A crowd at once would leave any amount of spare buffers, up to what an idle engine may keep.
             for number in crowd {
                 streams.push(dial(number));
@@ -298,7 +302,7 @@ fn heap_and_windows(senders: usize, sizes: &[usize]) -> (u64, u64) {
             drop(outbox);
             let _ = engine.turn_at(nodes.now, host);
         }
-        heap += allocation_counter::measure(|| _ = server.turn_at(nodes.now, host)).bytes_current;
+        heap += heap::measure(|| _ = server.turn_at(nodes.now, host)).bytes_current;
     };
     let sum = |nodes: &Nodes, of: fn(&wakeful::FlowStatus) -> u64| -> u64 {
         nodes.all[0].0.snapshot().connections.iter().map(|connection| of(&connection.flow)).sum()

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Engine;
+use crate::clock::TestClock;
 use crate::config::{Config, Transport, Tuning};
 use crate::error::StartError;
 
@@ -386,6 +387,12 @@ impl EngineBuilder {
     pub fn build(self) -> Result<Engine, StartError> {
         Engine::start(self.config, self.tuning)
     }
+}
+
+/// Lets the engine read `clock` instead of the monotonic clock.
+pub fn with_test_clock(mut builder: EngineBuilder, clock: &'static dyn TestClock) -> EngineBuilder {
+    builder.tuning.test_clock = Some(clock);
+    builder
 }
 
 #[cfg(test)]

@@ -5,12 +5,28 @@
 //! The last tests are about a stop, and about the cost of a new list of peers.
 
 use std::net::TcpListener;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use wakeful_testkit::CHANNEL;
 use wakeful_testkit::crowding::{Crowded, Heard, starvation, three_floods, unfairness};
+use wakeful_testkit::{CHANNEL, clock};
 
+use super::with_test_clock;
+use crate::clock::TestClock;
 use crate::{ChannelName, Client, Config, Endpoint, Engine, Event, Inbox, Outbox, Rid, Subscriber};
+
+/// The clock of the test kit. The kit itself knows only the trait of another build of this crate.
+#[derive(Debug)]
+struct KitClock;
+
+impl TestClock for KitClock {
+    fn now(&self) -> Instant {
+        clock::now()
+    }
+
+    fn before_sleep(&self, time_max: Duration) {
+        clock::spend(time_max);
+    }
+}
 
 impl Crowded for Engine {
     fn listen_to(&mut self, publishers: &[&str]) {
@@ -48,7 +64,7 @@ fn config() -> Config {
 }
 
 fn capped() -> Engine {
-    Engine::new(config()).unwrap()
+    with_test_clock(Engine::builder(config()), &KitClock).build().unwrap()
 }
 
 fn uncapped() -> Engine {

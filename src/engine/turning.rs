@@ -88,7 +88,7 @@ impl Engine {
     /// later. So a test should begin at `Instant::now()` and only add to it.
     ///
     /// These always follow the real clock: the caps of receiving, the waits of [`Engine::wait`] and
-    /// [`Engine::stop`], and the time in which the last records of an ended connection may still arrive (25
+    /// [`Engine::stop`], and the least time in which the last records of an ended connection may still arrive (25
     /// ms, or 200 ms if its transport is still up).
     pub fn turn_at<H: Host + ?Sized>(&mut self, now: Instant, mut host: &mut H) -> Report {
         let begun = self.core.clock.now();
@@ -234,6 +234,7 @@ impl Engine {
     /// Polls, and logs the first of several failures in a row.
     #[inline(always)]
     pub(super) fn poll(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
+        self.core.clock.before_poll(timeout);
         let polled = self.core.io.wait(timeout);
         let was_blind = std::mem::replace(&mut self.is_blind, polled.is_err());
         polled.inspect_err(|error| {

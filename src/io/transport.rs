@@ -346,7 +346,7 @@ impl Io {
     }
 
     /// Lets the closed sockets of an engine that is being dropped go on, and waits up to `time_max` for their ends.
-    pub(crate) fn wind_down(&mut self, time_max: Duration) -> Result<(), IoError> {
+    pub(crate) fn wind_down(&mut self, time_max: Duration, clock: &Clock) -> Result<(), IoError> {
         let time = match &mut self.sockets {
             Sockets::Libzmq(sockets) => {
                 while sockets.has_unheard() {
@@ -357,6 +357,7 @@ impl Io {
             }
             Sockets::Direct(sockets) => sockets.wind_down(&mut self.shared).min(time_max),
         };
+        clock.before_poll(Some(time));
         self.poll(Some(time))
     }
 

@@ -13,6 +13,7 @@ mod curve;
 mod direct;
 mod earlier_names;
 mod fanout;
+mod heap;
 mod hostile;
 mod invalid_calls;
 mod lifecycle;

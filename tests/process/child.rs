@@ -74,6 +74,7 @@ fn a_scene_runs_in_a_process_of_its_own() {
         return assert_eq!(scene.said("id"), scene.id().to_string());
     };
     let words: Vec<&str> = scene.split(' ').collect();
+    wakeful_testkit::in_real_time("a scene talks with another process");
     record_log(log::LevelFilter::Warn);
     match words[..] {
         ["open", what, limit] => scarcity::open(what, limit.parse().unwrap()),

@@ -46,7 +46,6 @@ fn healthy_clients_stay_ready_while_zeromqs_threads_get_a_hundredth_of_a_process
 /// Runs a server until standard input closes. When all clients are ready, starves ZeroMQ's threads for a
 /// while, and prints the results.
 pub fn serve() {
-    wakeful_testkit::in_real_time("the host follows the real clock");
     let input = thread::spawn(|| io::read_to_string(io::stdin()));
     let others = threads();
     let (mut server, endpoint) = Node::server("server");
@@ -85,7 +84,6 @@ pub fn serve() {
 
 /// Runs the clients until standard input closes. Then each client sends a request and waits for the reply.
 pub fn answer(endpoint: &str) {
-    wakeful_testkit::in_real_time("the host follows the real clock");
     let input = thread::spawn(|| io::read_to_string(io::stdin()));
     let endpoint: Endpoint = endpoint.parse().unwrap();
     let mut clients: Vec<Node> =

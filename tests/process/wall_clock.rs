@@ -26,6 +26,7 @@ fn setting_the_wall_clock_back_does_not_delay_a_drop() {
 /// Drops an engine while it sends to a peer that reads nothing, and sets the clock back meanwhile.
 fn play() {
     transport::only_libzmq("only its timers follow the wall clock");
+    wakeful_testkit::in_real_time("the drop races with the timers of libzmq");
     let mut engine = transport::engine(Config::default());
     let any = "tcp://127.0.0.1:0".parse().unwrap();
     let bound = engine.serve(Server::new(channel(), rid("server"), any)).unwrap();

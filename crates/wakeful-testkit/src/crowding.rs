@@ -2,11 +2,11 @@
 //! before the host turns. `src/engine/tests.rs` runs the scenes with the engine's caps. It also runs them without the
 //! caps, and shows that then only the flooder is served.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::fanout::{PAYLOAD, TOPIC};
 use crate::raw::{self, Raw};
-use crate::{arrive, wait_until};
+use crate::{arrive, spend, wait_until};
 
 /// How long the host works on each record.
 const WORK: Duration = Duration::from_micros(50);
@@ -21,7 +21,7 @@ pub trait Crowded {
     fn listen_to(&mut self, publishers: &[&str]);
     /// Becomes a client of this server of the usual channel.
     fn dial(&mut self, server: &str);
-    /// Turns once, in real time.
+    /// Turns once, at the time of its clock.
     fn step(&mut self, host: impl FnMut(Heard));
 }
 
@@ -44,7 +44,7 @@ pub fn three_floods(mut engine: impl Crowded) -> Vec<Vec<u8>> {
         engine.step(|event| {
             if let Heard::Flooder(number) = event {
                 served.push(number);
-                work();
+                spend(WORK);
             }
         });
         served
@@ -99,7 +99,6 @@ pub fn starvation(mut engine: impl Crowded) -> Option<String> {
                 lost += usize::from(matches!(event, Heard::Lost));
                 let Heard::Flooder(_) = event else { return };
                 if handled == 0 {
-                    // The probe goes first: on a busy machine, a share can end after one record.
                     quiet.send(&raw::probe(id), &[]);
                     quiet.answer();
                     arrive();
@@ -137,11 +136,4 @@ fn flood(flooders: &[Raw]) {
         (0..FLOOD).for_each(|_| flooder.send(b"flood", &[&[number; 64]]));
     }
     arrive();
-}
-
-fn work() {
-    let begin = Instant::now();
-    while begin.elapsed() < WORK {
-        std::hint::spin_loop();
-    }
 }

@@ -9,10 +9,15 @@ use std::time::{Duration, Instant};
 use rustix::time::{ClockId, clock_gettime};
 use wakeful::{Config, DueReason, Engine, Transport};
 
-use crate::{Node, ms, s, tcp, threads};
+use crate::{Node, clock, ms, s, tcp, threads};
 
 /// How long a wait may last before it counts as a hang.
 pub const WATCHDOG: Duration = s(60);
+
+/// What the [clock] counts for a [`pause`] in which nothing happens. So a loop needs 200 rounds for a wait of 200 ms.
+const IDLE_ROUND: Duration = ms(1);
+/// What it counts for [`arrive`]. Within 20 µs, an engine would rely on its last poll.
+const ARRIVAL: Duration = Duration::from_micros(100);
 
 /// Fails a test whose wait hangs. A thread that a busy machine starves does not hang, so a long wait goes by a
 /// [`Stopwatch`].
@@ -41,9 +46,15 @@ impl Watchdog {
     }
 }
 
-/// The longer a wait has lasted, the more seldom it looks.
+/// The longer a wait has lasted, the more seldom it looks. Only the longest naps can count for the [clock], because finding
+/// out whether the other threads sleep would slow down the many short waits.
 fn nap(begin: Instant) {
-    std::thread::sleep((begin.elapsed() / 8).clamp(Duration::from_micros(10), ms(1)));
+    const LONGEST: Duration = ms(1);
+    let time = (begin.elapsed() / 8).clamp(Duration::from_micros(10), LONGEST);
+    if time == LONGEST && clock::counts_sleeps() && threads::rest().is_some() {
+        clock::count_idle(time);
+    }
+    std::thread::sleep(time);
 }
 
 /// Measures real time, less the time that this thread waited for a processor. So the load of the machine does not count.
@@ -113,8 +124,11 @@ pub fn pause<'e>(engines: impl IntoIterator<Item = &'e mut Engine>) {
     let (mut engines, begin) = (Vec::from_iter(engines), Instant::now());
     while engines.iter_mut().all(|engine| due(engine) != Some(DueReason::WorkLeft)) {
         nap(begin);
+        if threads::rest().is_some() && !is_sending() {
+            return clock::count_idle(IDLE_ROUND);
+        }
         // A thread that floods never sleeps.
-        if threads::rest().is_some() && !is_sending() || begin.elapsed() > ms(20) {
+        if begin.elapsed() > ms(20) {
             return;
         }
     }
@@ -184,6 +198,7 @@ pub fn arrive() {
         await_tcp();
         std::mem::replace(&mut last, rest()) == last
     });
+    clock::count_idle(ARRIVAL);
 }
 
 /// Waits until TCP has sent what it can. A look lists all sockets, and an ACK can be 40 ms late, so the naps grow quickly.
@@ -217,7 +232,7 @@ pub fn settle_by(mut round: impl FnMut() -> bool) {
     }
 }
 
-/// Returns whether the engine has input or work, or waits in real time for the last records of a connection.
+/// Returns whether the engine has input or work, or waits for the last records of a connection.
 pub fn is_busy(engine: &mut Engine) -> bool {
     match due(engine) {
         Some(DueReason::HalfClosed) => engine.wait(Some(ms(1))).is_ok(),
@@ -273,7 +288,7 @@ pub(crate) fn stand_in() -> Option<Engine> {
 /// Drops an engine, and returns when its last records are out. It then waits 200 ms for peers that the test does not
 /// turn, but on another thread. A panic before that wait fails this test. A later one fails the next test that comes here.
 pub fn drop_without_the_wait(engine: &mut Engine) {
-    static DROPS: Mutex<Vec<JoinHandle<()>>> = Mutex::new(Vec::new());
+    static DROPS: Mutex<Vec<(String, JoinHandle<()>)>> = Mutex::new(Vec::new());
     if std::thread::panicking() {
         return;
     }
@@ -282,15 +297,14 @@ pub fn drop_without_the_wait(engine: &mut Engine) {
     let Some(stand_in) = has_peers.then(stand_in).flatten() else { return };
     let engine = std::mem::replace(engine, stand_in);
     let test = std::thread::current().name().unwrap_or_default().to_owned();
-    let dropping = std::thread::Builder::new().name(test).spawn(move || drop(engine)).unwrap();
+    let dropping = std::thread::spawn(move || drop(engine));
     wait_until("the engine stops", || dropping.is_finished() || threads::rest().is_some());
     let mut drops = DROPS.lock().unwrap();
     let (finished, waiting): (Vec<_>, _) =
-        drops.drain(..).chain([dropping]).partition(JoinHandle::is_finished);
+        drops.drain(..).chain([(test, dropping)]).partition(|(_, thread)| thread.is_finished());
     *drops = waiting;
     drop(drops);
-    for each in finished {
-        let thread = each.thread().clone();
-        assert!(each.join().is_ok(), "the drop of an engine has panicked in {:?}", thread.name());
+    for (test, thread) in finished {
+        assert!(thread.join().is_ok(), "the drop of an engine has panicked in {test}");
     }
 }

@@ -4,6 +4,7 @@
 #![allow(clippy::missing_panics_doc, clippy::missing_errors_doc, reason = "a helper fails its test")]
 #![allow(clippy::new_without_default, clippy::return_self_not_must_use, reason = "only tests call these")]
 
+pub mod clock;
 pub mod crowding;
 mod drive;
 pub mod example;
@@ -25,7 +26,6 @@ pub mod tls;
 pub mod transport;
 pub mod zmtp;
 
-use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use wakeful::{
@@ -33,6 +33,7 @@ use wakeful::{
     OwnedEvent, Pressure, ReplyToken, Report, Rid, Server,
 };
 
+pub use clock::{in_real_time, spend};
 pub use drive::*;
 pub use preconditions::*;
 pub use tcp::claim;
@@ -109,23 +110,9 @@ impl Host for Log {
     }
 }
 
-thread_local! {
-    static IS_IN_REAL_TIME: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Lets real time act on all further nodes of this test, because the test is about it: they keep the default time caps,
-/// and their virtual time begins at the present.
-pub fn in_real_time(_why: &str) {
-    IS_IN_REAL_TIME.set(true);
-}
-
-/// The default settings, with a fixed seed and the longest time caps. So a busy machine hardly ever cuts a turn short.
+/// The default settings, with a fixed seed.
 pub fn seeded() -> Config {
-    let usual = Config { seed: Some(7), ..Config::default() };
-    if IS_IN_REAL_TIME.get() {
-        return usual;
-    }
-    Config { share_time_max: ms(10), receiving_time_max: ms(100), ..usual }
+    Config { seed: Some(7), ..Config::default() }
 }
 
 impl Node {
@@ -142,14 +129,19 @@ impl Node {
         Self::of(transport::builder(seeded()).flow_control(false).build().unwrap())
     }
 
-    /// A call between turns counts from the real clock if that is ahead of the last turn. So a first turn puts virtual
-    /// time an hour ahead.
+    /// A call between turns counts from the engine's [clock] if that is ahead of the last turn. So a first turn puts virtual
+    /// time an hour ahead, unless the test runs [in real time](in_real_time).
     pub fn of(engine: Engine) -> Self {
-        let mut node = Self { engine, inbox: Log::default(), now: Instant::now() };
-        if !IS_IN_REAL_TIME.get() {
+        let mut node = Self::at_present(engine);
+        if !clock::is_real() {
             let _ = node.pass(s(3_600));
         }
         node
+    }
+
+    /// Makes a node that has not turned yet, for a test that calls `turn` or counts the gaps between turns.
+    pub fn at_present(engine: Engine) -> Self {
+        Self { engine, inbox: Log::default(), now: clock::now() }
     }
 
     /// Returns the engine, for a test that needs the whole wait of its drop.

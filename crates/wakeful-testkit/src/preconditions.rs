@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use wakeful::Report;
-
-use crate::{Node, Watchdog, ms, seeded, threads};
+use crate::threads::{self, TestName};
+use crate::{Watchdog, ms};
 
 /// The precondition that a scene has seen to fail.
 #[derive(Debug)]
@@ -35,14 +34,6 @@ pub fn until_met<T>(mut scene: impl FnMut() -> Result<T, Unmet>) -> T {
     }
 }
 
-impl Node {
-    /// Turns the engine once, and requires that the turn was too short for a time cap to end a share.
-    pub fn whole_turn(&mut self) -> Result<Report, Unmet> {
-        let (begin, report) = (Instant::now(), self.turn());
-        require(begin.elapsed() < seeded().share_time_max, "no time cap ends a share").map(|()| report)
-    }
-}
-
 /// Plays a scene that depends on a time in milliseconds. It fails at its first wrong result, unless it was
 /// [starved](starvation) for half of that time. Then it gets the next of the times.
 #[track_caller]
@@ -61,13 +52,13 @@ pub fn patiently(times: impl IntoIterator<Item = u64>, mut scene: impl FnMut(u64
 /// Runs `work`, and also returns how long the threads of this test and of this thread's child processes waited for a
 /// processor meanwhile, in sum. A thread that hangs asleep adds nothing.
 pub fn starvation<T>(work: impl FnOnce() -> T) -> (T, Duration) {
-    let mut waits = Waits { own: this_thread(), nice: threads::mark(), threads: HashMap::new() };
+    let mut waits = Waits { own: this_thread(), test: TestName::of_this_thread(), threads: HashMap::new() };
     waits.look();
     waits.threads.values_mut().for_each(|wait| wait.before = wait.total);
     let (is_working, end) = mpsc::channel::<()>();
     // A thread takes its figures with it when it ends, so they are read all along.
     let watcher = std::thread::spawn(move || {
-        if waits.nice.is_some() {
+        if waits.test.is_some() {
             threads::own();
         }
         while end.recv_timeout(ms(10)) == Err(RecvTimeoutError::Timeout) {
@@ -88,7 +79,7 @@ fn this_thread() -> PathBuf {
 struct Waits {
     /// The folder in `/proc` of the thread that works.
     own: PathBuf,
-    nice: Option<i32>,
+    test: Option<TestName>,
     threads: HashMap<PathBuf, Wait>,
 }
 
@@ -109,7 +100,8 @@ impl Waits {
         };
         let watcher = this_thread();
         let is_watched = |thread: &PathBuf| {
-            *thread == self.own || *thread != watcher && threads::serves(thread, self.nice)
+            let is_of_test = || self.test.as_ref().and_then(|test| test.covers(thread)) == Some(true);
+            *thread == self.own || *thread != watcher && is_of_test()
         };
         let children = fs::read_to_string(self.own.join("children")).unwrap_or_default();
         let all = threads_of(&std::process::id().to_string()).filter(is_watched);

@@ -12,9 +12,7 @@ use wakeful::{
 };
 
 use crate::mesh::{mesh, plain, weight};
-use crate::{
-    Unmet, WATCHDOG, Watchdog, any, any_path, channel, ms, pause, require, rid, s, starvation, transport,
-};
+use crate::{WATCHDOG, Watchdog, any, any_path, channel, clock, ms, pause, rid, s, transport};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Way {
@@ -43,7 +41,7 @@ pub struct Tally {
     /// How many messages had come before the last of those.
     pub messages_before: u64,
     pub has_stopped: bool,
-    /// The real time that each message takes.
+    /// The time that each message takes.
     pub cost: Duration,
     /// If set, each request is answered in its handler with this many bytes.
     pub reply_bytes: Option<usize>,
@@ -59,7 +57,7 @@ impl Host for Tally {
                 if let Some(deferred) = &mut self.deferred {
                     deferred.extend(outbox.defer_confirmation(peer.connection()));
                 }
-                let (begin, part) = (Instant::now(), parts.get(0).unwrap());
+                let part = parts.get(0).unwrap();
                 let number = u64::from_be_bytes(*part.first_chunk().unwrap());
                 assert!(
                     self.last.insert(peer.connection(), number) < Some(number),
@@ -67,7 +65,7 @@ impl Host for Tally {
                 );
                 assert!(part == numbered(number, part.len()), "{number} is damaged");
                 (self.messages, self.bytes) = (self.messages + 1, self.bytes + part.len());
-                while begin.elapsed() < self.cost {}
+                clock::spend(self.cost);
             }
             Event::Request { token, .. } => match self.reply_bytes {
                 Some(bytes) => outbox.reply(token, &[&vec![0; bytes]]).unwrap(),
@@ -116,7 +114,7 @@ impl Drop for End {
 
 impl Way {
     pub fn end(self, engine: Engine) -> End {
-        End { engine, host: Tally::default(), now: Instant::now(), sent: 0, way: self }
+        End { engine, host: Tally::default(), now: clock::now(), sent: 0, way: self }
     }
 
     pub fn receiver(self) -> (End, Endpoint) {
@@ -326,24 +324,20 @@ pub fn assert_no_loss(ends: &[End]) {
     }
 }
 
-/// Runs a stop or a drop whose peers take all its records, so it must end before its limit of 200 ms. A stop that
-/// reaches the limit fails the test, unless the machine has taken more from it than its `slack`.
+/// Runs a stop or a drop whose peers take all its records, so it must end before its limit of 200 ms.
 #[track_caller]
-pub fn with_time_to_stop(slack: Duration, stop: impl FnOnce()) -> Result<(), Unmet> {
-    let (took, starved) = starvation(|| {
-        let begin = Instant::now();
-        stop();
-        begin.elapsed()
-    });
-    assert!(took < ms(200) || starved > slack, "the stop took {took:?}, and was starved for {starved:?}");
-    require(took < ms(200), "a stop has the processor")
+pub fn with_time_to_stop(stop: impl FnOnce()) {
+    let begin = clock::now();
+    stop();
+    let took = clock::now() - begin;
+    assert!(took < ms(200), "the stop took {took:?}");
 }
 
 /// Stops and drops a sender, while another thread turns the receiver until it has lost that sender.
 #[track_caller]
-pub fn stop_beside(mut receiver: End, mut sender: End) -> Result<End, Unmet> {
+pub fn stop_beside(mut receiver: End, mut sender: End) -> End {
     let turns = std::thread::spawn(move || {
-        // Unlike `run`, this needs no processor while the stop hangs, so a hang does not look like starvation.
+        // `run` would make this thread a driver of its own, and the sender's clock would not wait for it.
         let watchdog = Watchdog::new();
         while receiver.host.lost.is_empty() {
             watchdog.check("the receiver loses its sender");
@@ -353,8 +347,7 @@ pub fn stop_beside(mut receiver: End, mut sender: End) -> Result<End, Unmet> {
         }
         receiver
     });
-    let stopped = with_time_to_stop(ms(120), || sender.engine.stop(&mut sender.host));
+    with_time_to_stop(|| sender.engine.stop(&mut sender.host));
     drop(sender);
-    let receiver = turns.join().unwrap();
-    stopped.map(|()| receiver)
+    turns.join().unwrap()
 }

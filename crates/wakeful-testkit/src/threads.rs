@@ -3,20 +3,26 @@
 //! On loopback, a write wakes its reader before it returns. So while all these threads sleep, only what [TCP holds
 //! back](crate::tcp) is on its way. Linux shows their sleep in `/proc`, however busy the machine is.
 //!
-//! Several tests run in one process, and each must wait only for its own threads. A thread inherits the nice value of
-//! its creator. So each test takes a nice value that no other running test has, and knows its threads by it.
+//! Several tests run in one process, and each must wait only for its own threads. A thread inherits the name that the kernel
+//! has for its creator. So each test takes a unique name, and knows its threads by it.
 
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::Read;
-use std::sync::{Condvar, Mutex};
+use std::path::Path;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU32, Ordering};
 
-use rustix::process::{Pid, getpid, getpriority_process, setpriority_process};
+use rustix::process::{Pid, getpriority_process};
 
-const NICE_MAX: i32 = 19;
+/// The beginning of each test's name for its threads.
+const TEST_PREFIX: &str = "test#";
+/// A system's libzmq may rename its threads, unlike the one that Cargo builds. Then every test waits for all of them.
+const LIBZMQ_PREFIX: &str = "ZMQbg/";
 
-/// The threads that drive engines, with their nice values. No test waits for them.
-static DRIVERS: Mutex<Vec<(Pid, i32)>> = Mutex::new(Vec::new());
-static FREED: Condvar = Condvar::new();
+/// The threads that drive engines. No test waits for them.
+static DRIVERS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
 thread_local! {
     static DRIVER: Option<Driver> = Driver::new();
@@ -24,40 +30,73 @@ thread_local! {
 
 struct Driver {
     thread: Pid,
-    nice: i32,
+    test: TestName,
+    /// Whether each thread of the last listing belongs to this test. Reading all names again would triple the cost of a scan.
+    members: RefCell<HashMap<Pid, bool>>,
+}
+
+/// The name that all threads of one test have.
+pub(crate) struct TestName(String);
+
+impl TestName {
+    /// Returns the name of this thread, if it has taken or inherited that of a test.
+    pub(crate) fn of_this_thread() -> Option<Self> {
+        name_of(Path::new("/proc/thread-self")).filter(|name| name.starts_with(TEST_PREFIX)).map(Self)
+    }
+
+    fn take() -> Self {
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        let name = format!("{TEST_PREFIX}{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        fs::write("/proc/thread-self/comm", &name).unwrap();
+        Self(name)
+    }
+
+    /// Returns whether the thread with this folder in `/proc` works for the test. Returns `None` if the thread has ended.
+    pub(crate) fn covers(&self, thread: &Path) -> Option<bool> {
+        name_of(thread).map(|name| name == self.0 || name.starts_with(LIBZMQ_PREFIX))
+    }
+}
+
+fn name_of(thread: &Path) -> Option<String> {
+    let mut name = [0; 16];
+    let bytes = File::open(thread.join("comm")).ok()?.read(&mut name).ok()?;
+    Some(String::from_utf8_lossy(&name[..bytes]).trim_end().to_owned())
 }
 
 impl Driver {
     fn new() -> Option<Self> {
         let thread = thread_at(&fs::read_link("/proc/thread-self").ok()?)?;
-        let [mut nice, unmarked] = [thread, getpid()].map(|each| getpriority_process(Some(each)).unwrap());
-        let mut drivers = DRIVERS.lock().unwrap();
-        if nice == unmarked {
-            // Tests that share a value wait for each other's threads, too, and those of many tests never all sleep. So a
-            // test waits for a value of its own, if the run has any.
-            let free = |drivers: &[(Pid, i32)]| {
-                (unmarked + 1..=NICE_MAX).find(|nice| drivers.iter().all(|(_, taken)| taken != nice))
-            };
-            let must_wait = |drivers: &mut Vec<_>| unmarked < NICE_MAX && free(drivers).is_none();
-            drivers = FREED.wait_timeout_while(drivers, crate::WATCHDOG, must_wait).unwrap().0;
-            nice = free(&drivers).unwrap_or(NICE_MAX);
-            setpriority_process(Some(thread), nice).unwrap();
+        let test = TestName::of_this_thread().unwrap_or_else(TestName::take);
+        DRIVERS.lock().unwrap().push(thread);
+        Some(Self { thread, test, members: RefCell::default() })
+    }
+
+    /// Lists the threads of this test that drive no engine.
+    fn carriers(&self) -> Option<Vec<Pid>> {
+        let mut members = self.members.borrow_mut();
+        let mut listed = HashMap::with_capacity(members.len());
+        for entry in fs::read_dir("/proc/self/task").unwrap() {
+            let path = entry.ok()?.path();
+            let thread = thread_at(&path)?;
+            listed.insert(thread, members.get(&thread).copied().or_else(|| self.test.covers(&path))?);
         }
-        drivers.push((thread, nice));
-        Some(Self { thread, nice })
+        *members = listed;
+        // A thread that ends during a listing can hide another, so such a listing shows nothing.
+        if !members.keys().all(|thread| getpriority_process(Some(*thread)).is_ok()) {
+            return None;
+        }
+        let drivers = DRIVERS.lock().unwrap();
+        let is_carrier = |thread: &Pid| members[thread] && !drivers.contains(thread);
+        let mut carriers: Vec<Pid> = members.keys().copied().filter(is_carrier).collect();
+        carriers.sort_by_key(|thread| thread.as_raw_nonzero());
+        Some(carriers)
     }
 
     fn scan(&self) -> Option<Rest> {
         let (mut rest, mut buffer) = (Vec::new(), [0; 8192]);
-        for entry in fs::read_dir("/proc/self/task").unwrap() {
-            let path = entry.ok()?.path();
-            let thread = thread_at(&path)?;
-            // A thread that ends during a listing can hide another, so such a listing shows nothing.
-            let nice = getpriority_process(Some(thread)).ok()?;
-            if nice != self.nice || DRIVERS.lock().unwrap().contains(&(thread, nice)) {
-                continue;
-            }
-            let bytes = File::open(path.join("status")).ok()?.read(&mut buffer).ok()?;
+        for thread in self.carriers()? {
+            let path = format!("/proc/self/task/{}/status", thread.as_raw_nonzero());
+            let bytes = File::open(path).ok()?.read(&mut buffer).ok()?;
             let status = std::str::from_utf8(&buffer[..bytes]).ok()?;
             status.lines().find_map(|line| line.strip_prefix("State:\t"))?.strip_prefix('S')?;
             rest.push((thread, switches(status)));
@@ -68,18 +107,27 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        DRIVERS.lock().unwrap().retain(|(thread, _)| *thread != self.thread);
-        FREED.notify_one();
+        DRIVERS.lock().unwrap().retain(|thread| *thread != self.thread);
     }
 }
 
-fn thread_at(path: &std::path::Path) -> Option<Pid> {
+fn thread_at(path: &Path) -> Option<Pid> {
     Pid::from_raw(path.file_name()?.to_str()?.parse().ok()?)
 }
 
 /// Sleeping threads, and how often each has gone to sleep. If two are equal, no thread ran between them.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Rest(Vec<(Pid, String)>);
+
+impl Rest {
+    /// Returns how long these threads have waited for a processor so far, in sum.
+    pub(crate) fn waited(&self) -> std::time::Duration {
+        let times_of = |thread: Pid| {
+            fs::read_to_string(format!("/proc/self/task/{}/schedstat", thread.as_raw_nonzero()))
+        };
+        self.0.iter().map(|(thread, _)| wait_in(&times_of(*thread).unwrap_or_default())).sum()
+    }
+}
 
 /// Makes this test the owner of all threads that it starts from now on.
 pub(crate) fn own() {
@@ -89,17 +137,6 @@ pub(crate) fn own() {
 /// Returns the other threads of this test, if each of them sleeps.
 pub(crate) fn rest() -> Option<Rest> {
     DRIVER.with(|driver| driver.as_ref().expect("this test needs the /proc of Linux").scan())
-}
-
-/// Returns the nice value by which this thread's test knows its threads, if it has taken one.
-pub(crate) fn mark() -> Option<i32> {
-    let [own, unmarked] = [None, Some(getpid())].map(|each| getpriority_process(each).unwrap());
-    (own != unmarked || unmarked == NICE_MAX).then_some(own)
-}
-
-/// Returns whether the thread with this folder in `/proc` belongs to the test with this mark.
-pub(crate) fn serves(thread: &std::path::Path, mark: Option<i32>) -> bool {
-    mark.is_some() && thread_at(thread).and_then(|thread| getpriority_process(Some(thread)).ok()) == mark
 }
 
 /// Returns how long this thread has waited for a processor.

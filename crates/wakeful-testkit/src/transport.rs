@@ -75,9 +75,16 @@ pub fn name(transport: Transport) -> &'static str {
     if transport == Transport::Direct { "direct" } else { "libzmq" }
 }
 
+/// Returns a builder for the next engine of this test.
 pub fn builder(config: Config) -> EngineBuilder {
-    let builder = Engine::builder(config).transport(next()).strict_budget(is_strict());
+    let builder = builder_on(next(), config).strict_budget(is_strict());
     if is_under_tls() { builder.tls(USUAL.1.trusting(&USUAL.0)) } else { builder }
+}
+
+/// Returns a builder for a test that chooses all settings itself, whatever the variables of the run say.
+pub fn builder_on(transport: Transport, config: Config) -> EngineBuilder {
+    crate::threads::own();
+    crate::clock::attach(Engine::builder(config)).transport(transport)
 }
 
 pub fn engine(config: Config) -> Engine {

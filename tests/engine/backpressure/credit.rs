@@ -1,12 +1,12 @@
 //! A slow receiver slows its sender, and loses neither the peer nor its records.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use wakeful::{Client, Config, LostReason, Pressure, SendError, Silence, Target};
 use wakeful_testkit::mesh::mesh;
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::{End, STEP, TCP, assert_no_loss, pass, pass_seconds, ready, run};
-use wakeful_testkit::{arrive, channel, ms, rid, s, transport};
+use wakeful_testkit::{arrive, channel, clock, ms, rid, s, transport};
 
 /// Sends `total` messages. `time_of` says how long a turn of the receiver took that handled some of them.
 fn flood(mut ends: [End; 2], total: u64, time_of: impl Fn(u32) -> Duration) {
@@ -110,7 +110,7 @@ fn a_pause_that_ends_within_a_handshake_leaves_both_ends_their_credit() {
             ends[paused].engine.set_pressure(Pressure::Paused);
             for step in 0..steps {
                 let End { engine, host, now, .. } = &mut ends[step % 2];
-                let _ = engine.turn_at(Instant::now().max(*now), host);
+                let _ = engine.turn_at(clock::now().max(*now), host);
                 arrive();
             }
             let was_ready = ends.iter().all(|end| end.host.ready == 1);
@@ -285,8 +285,11 @@ fn a_turn_with_a_budget_repeats_rotations_until_nothing_is_left_or_the_budget_is
     let End { engine, host, .. } = &mut ends[0];
     engine.set_pressure(Pressure::Running);
     host.cost = ms(1);
-    let (begin, first) = (Instant::now(), engine.turn_for(ms(5), host));
-    assert!(first.work_left && (1..=21).contains(&first.records) && begin.elapsed() >= ms(5), "{first:?}");
+    let (begin, first) = (clock::now(), engine.turn_for(ms(5), host));
+    assert!(
+        first.work_left && (1..=21).contains(&first.records) && clock::now() - begin >= ms(5),
+        "{first:?}"
+    );
     host.cost = Duration::ZERO;
     let second = engine.turn_for(Duration::MAX, host);
     assert_eq!((second.work_left, first.records + second.records, host.messages), (false, 900, 900));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use wakeful::{Client, Config, Pressure, RequestId, SendError};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass, ready, run, stop_beside};
-use wakeful_testkit::{Dice, Node, channel, ms, rid, s, settle, transport, until_met, until_ready};
+use wakeful_testkit::{Dice, Node, channel, ms, rid, s, settle, transport, until_ready};
 
 /// Returns a receiver that grants no credit before its pause ends, and its sender. Their virtual time is ahead, so
 /// the real clock decides no time-out.
@@ -149,12 +149,10 @@ fn small_messages_of_a_server_get_in_behind_its_upload() {
 #[test]
 fn requests_that_a_stop_has_ended_do_not_cost_the_message_behind_them() {
     for way in TCP {
-        let End { host, .. } = &until_met(|| {
-            let [server, mut client] = way.pair();
-            (0..100).for_each(|_| _ = client.request(1 << 20, s(60)).unwrap());
-            client.send(8).unwrap();
-            stop_beside(server, client)
-        });
+        let [server, mut client] = way.pair();
+        (0..100).for_each(|_| _ = client.request(1 << 20, s(60)).unwrap());
+        client.send(8).unwrap();
+        let End { host, .. } = &stop_beside(server, client);
         assert_eq!((host.tokens.len(), host.messages), (1, 1));
     }
 }

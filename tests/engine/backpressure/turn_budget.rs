@@ -11,7 +11,6 @@ use wakeful_testkit::*;
 /// Turns a server that two flooders have filled. Returns how many records each turn took from each flooder.
 /// The host works for `work` on each record.
 fn turns(work: Duration) -> Vec<[usize; 2]> {
-    in_real_time("a slow handler must reach the time caps");
     let (mut server, endpoint) = Node::server("server");
     let flooders = ["0", "1"].map(|name| Raw::join(name, &endpoint, &mut server));
     for _ in 0..20 {
@@ -25,10 +24,7 @@ fn turns(work: Duration) -> Vec<[usize; 2]> {
         let _ = server.engine.turn_at(server.now, &mut |event: Event<'_>, _: &mut Outbox<'_>| {
             if let Event::Message { parts, .. } = event {
                 taken[usize::from(parts.get(0) == Some(b"1"))] += 1;
-                let begin = Instant::now();
-                while begin.elapsed() < work {
-                    std::hint::spin_loop();
-                }
+                spend(work);
             }
         });
         total += taken[0] + taken[1];

@@ -4,7 +4,7 @@ use wakeful::{Config, Pressure, RegisterError, Secret, Server};
 use wakeful_testkit::stream::{
     ALL, End, STEP, TCP, Way, assert_no_loss, pass, pass_seconds, ready, run, stop_beside,
 };
-use wakeful_testkit::{any, arrive, channel, ms, rid, s, transport, until_met};
+use wakeful_testkit::{any, arrive, channel, ms, rid, s, transport};
 
 /// With this budget, 25 clients are what 400 are with the default.
 const BUDGET: u64 = 16 << 20;
@@ -56,13 +56,11 @@ fn a_newcomer_among_clients_that_were_busy_once_gets_a_whole_window_at_once() {
 #[ignore = "computes long"]
 fn a_job_that_sends_and_stops_loses_nothing_while_others_have_the_budget() {
     for way in TCP {
-        let server = until_met(|| {
-            let mut ends = once_busy(way);
-            let mut job = ends.pop().unwrap();
-            job.fill(1_000, 1_000);
-            assert_eq!(job.sent, 1_000);
-            stop_beside(ends.remove(0), job)
-        });
+        let mut ends = once_busy(way);
+        let mut job = ends.pop().unwrap();
+        job.fill(1_000, 1_000);
+        assert_eq!(job.sent, 1_000);
+        let server = stop_beside(ends.remove(0), job);
         assert_eq!(server.host.messages, 125 * CLIENTS as u64 + 1_000);
     }
 }

@@ -16,8 +16,8 @@ use wakeful_testkit::raw::{ACK, ADMIT, Raw, channel_send, probe, reply};
 use wakeful_testkit::steps::lost;
 use wakeful_testkit::tls::{Authority, address};
 use wakeful_testkit::{
-    Node, any, arrive, channel, ms, mute, pass_all, rid, s, seeded, settle, transport, until, until_ready,
-    wait_until, zmtp,
+    Node, any, arrive, channel, ms, mute, pass_all, rid, s, seeded, settle, spend, transport, until,
+    until_ready, wait_until, zmtp,
 };
 
 use super::{hasty, serving};
@@ -52,7 +52,7 @@ impl Busy {
             }
             let mut has_come = false;
             let mut slow = host_fn(|event, _| match event {
-                Event::Session(SessionEvent::Message { .. }) => std::thread::sleep(ms(1) / 5),
+                Event::Session(SessionEvent::Message { .. }) => spend(ms(1) / 5),
                 _ => has_come |= wanted(&event),
             });
             self.rig.node.now += self.gap;
@@ -137,7 +137,7 @@ fn the_last_messages_of_clients_that_have_exited_all_reach_a_host_that_turns_rar
         let mut slow = host_fn(|event, _| match event {
             Event::Message { .. } => {
                 messages += 1;
-                std::thread::sleep(ms(5));
+                spend(ms(5));
             }
             Event::Lost { .. } => gone += 1,
             _ => {}
@@ -331,7 +331,7 @@ fn an_ack_that_follows_a_share_of_held_records_prevents_the_verdict() {
     arrive();
     let turn = |node: &mut Node, later, count| {
         let mut slow = host_fn(|event, _| match event {
-            Event::Message { .. } => std::thread::sleep(ms(3)),
+            Event::Message { .. } => spend(ms(3)),
             Event::Lost { reason, .. } => panic!("{reason:?}"),
             _ => {}
         });
@@ -460,7 +460,7 @@ fn a_drain_in_slow_rounds_reads_the_calls_of_all_clients() {
         busy.brings(1, |event| {
             if matches!(event, Event::Message { .. }) {
                 handled.set(handled.get() + 1);
-                std::thread::sleep(ms(2));
+                spend(ms(2));
             }
             matches!(event, Event::Drained { .. })
         })

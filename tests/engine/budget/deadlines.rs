@@ -8,7 +8,7 @@ use wakeful::{
     SessionId, SessionOutcome, Target, Unanswered, host_fn,
 };
 use wakeful_testkit::steps::next_token;
-use wakeful_testkit::{Node, arrive, channel, ms, s, settle, until, wait_until};
+use wakeful_testkit::{Node, arrive, channel, ms, s, settle, spend, until, wait_until};
 
 use crate::sessions::kit::{HI, Rig, endpoint, message, response};
 
@@ -19,7 +19,7 @@ fn slow_turn(node: &mut Node) -> (usize, Vec<bool>) {
     let mut host = host_fn(|event, _| match event {
         Event::Message { .. } | Event::Session(SessionEvent::Message { .. }) => {
             messages += 1;
-            std::thread::sleep(ms(3));
+            spend(ms(3));
         }
         Event::Completed { outcome: Completion::Reply(_), .. }
         | Event::Session(SessionEvent::Completed { outcome: SessionOutcome::Response(_), .. }) => {
@@ -172,7 +172,7 @@ fn a_time_out_behind_an_earlier_one_waits_for_no_later_reply() {
             if let Event::Completed { request, outcome } = event {
                 assert_eq!(matches!(outcome, Completion::Reply(_)), request != silent);
                 (replies, has_timed_out) = (replies + 1, has_timed_out || request == silent);
-                std::thread::sleep(ms(3));
+                spend(ms(3));
             }
         });
         client.now += ms(5);
@@ -201,7 +201,7 @@ fn the_time_outs_of_a_connection_keep_their_order_under_the_least_budget() {
             if let Event::Completed { request, outcome: Completion::Unanswered(_) } = event {
                 timed_out.push(request);
             }
-            std::thread::sleep(least);
+            spend(least);
         });
         client.now += ms(10);
         let _ = client.engine.turn_at(client.now, &mut host);
@@ -246,7 +246,7 @@ fn a_reply_that_arrives_just_after_the_deadline_puts_no_time_out_off() {
             messages += usize::from(matches!(event, Event::Message { .. }));
             ended +=
                 usize::from(matches!(event, Event::Completed { outcome: Completion::Unanswered(_), .. }));
-            std::thread::sleep(ms(3));
+            spend(ms(3));
         });
         client.now += ms(16);
         let _ = client.engine.turn_at(client.now, &mut slow);

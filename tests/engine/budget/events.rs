@@ -10,7 +10,9 @@ use wakeful::{
 };
 use wakeful_testkit::mesh::{listening, mesh, named};
 use wakeful_testkit::raw::{ACK, Raw, probe, reply};
-use wakeful_testkit::{Node, Watchdog, arrive, channel, ms, rid, s, seeded, settle, transport, wait_until};
+use wakeful_testkit::{
+    Node, Watchdog, arrive, channel, ms, rid, s, seeded, settle, spend, transport, wait_until,
+};
 
 use super::{builder, crowded, hasty};
 use crate::sessions::kit::{HI, Rig, endpoint, listener, message, unless_blocked};
@@ -23,7 +25,7 @@ pub(super) fn slow_turn(node: &mut Node, mut handler: impl FnMut(Event<'_>, &mut
     let mut slow = host_fn(|event, outbox| {
         calls += 1;
         handler(event, outbox);
-        std::thread::sleep(Duration::from_micros(150));
+        spend(Duration::from_micros(150));
     });
     let _ = node.engine.turn_at(node.now, &mut slow);
     calls

@@ -1,4 +1,4 @@
-//! The budget of a turn. No test here measures time: a budget of zero shows what a turn does in any case.
+//! The budget of a turn. No test here measures real time: a budget of zero shows what a turn does in any case.
 
 mod backlog;
 mod crowds;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use wakeful::{Config, Endpoint, EngineBuilder, Server, Transport};
 use wakeful_testkit::raw::Raw;
-use wakeful_testkit::{Node, any, channel, rid, seeded, settle, transport, zmtp};
+use wakeful_testkit::{Node, any, channel, clock, rid, seeded, settle, transport, zmtp};
 
 /// More peers than a call or a turn without time writes to.
 const CROWD: usize = 40;
@@ -23,8 +23,9 @@ fn builder(is_strict: bool) -> EngineBuilder {
     transport::builder(seeded()).strict_budget(is_strict)
 }
 
-/// Returns a builder with the least budget of `turn`.
+/// Returns a builder with the least budget of `turn`, which has room for four steps.
 fn hasty(is_strict: bool) -> EngineBuilder {
+    clock::set_tick(Duration::from_micros(25));
     transport::builder(Config { receiving_time_max: Duration::from_micros(100), ..seeded() })
         .strict_budget(is_strict)
 }

@@ -1,4 +1,4 @@
-//! Peers come before the budget. No processor writes to a hundred sockets in 100 µs.
+//! Peers come before the budget.
 
 use std::io::Read;
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use wakeful::{
 use wakeful_testkit::fanout::{RawSubscriber, ticks};
 use wakeful_testkit::raw::{ACK, ADMIT, Raw, channel_request, probe};
 use wakeful_testkit::steps::{lost, next_token};
-use wakeful_testkit::{CHANNEL, Node, any, arrive, channel, ms, s, settle, transport, wait_until};
+use wakeful_testkit::{CHANNEL, Node, any, arrive, channel, ms, s, settle, spend, transport, wait_until};
 
 use super::{builder, crowded, hasty};
 use crate::sessions::kit::{HI, PING, Rig, endpoint, listener, message, unless_blocked};
@@ -198,7 +198,7 @@ fn is_lost_beside_a_busy_crowd(is_strict: bool, silent: impl FnOnce(&Endpoint, &
         }
         let mut is_lost = false;
         let mut slow = host_fn(|event, _| match event {
-            Event::Session(SessionEvent::Message { .. }) => std::thread::sleep(ms(1) / 5),
+            Event::Session(SessionEvent::Message { .. }) => spend(ms(1) / 5),
             Event::Lost { .. } => is_lost = true,
             _ => {}
         });

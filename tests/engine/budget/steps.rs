@@ -4,7 +4,7 @@ use std::net::TcpStream;
 
 use wakeful::{Event, LostReason, Outbox, OwnedEvent, Transport, host_fn};
 use wakeful_testkit::steps::{lost, texts};
-use wakeful_testkit::{Node, Watchdog, arrive, ms, s, settle, transport, until};
+use wakeful_testkit::{Node, Watchdog, arrive, ms, s, settle, spend, transport, until};
 
 use super::events::slow_turn;
 use super::{CROWD, besieged, builder, crowded, hasty};
@@ -89,7 +89,7 @@ fn a_handler_that_turns_slow_overruns_the_budget_for_one_peer_only() {
     arrive();
     let mut calls = Vec::new();
     while calls.iter().sum::<u32>() < 48 {
-        let mut slow = host_fn(|_, _| std::thread::sleep(ms(2)));
+        let mut slow = host_fn(|_, _| spend(ms(2)));
         calls.push(node.engine.turn_for(ms(1), &mut slow).records);
         assert!(calls.len() < 1_000, "{calls:?}");
     }
@@ -108,7 +108,7 @@ fn a_flood_that_uses_up_each_budget_starves_no_probe_and_no_end() {
         clients[0].message("flood");
         arrive();
         let _ = node.engine.turn_at(node.now, &mut |event: Event<'_>, _: &mut Outbox<'_>| match event {
-            Event::Message { .. } => std::thread::sleep(ms(1)),
+            Event::Message { .. } => spend(ms(1)),
 
             Event::Lost { reason, .. } => is_lost = reason == LostReason::Closed,
             _ => {}

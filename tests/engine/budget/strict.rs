@@ -2,7 +2,6 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::time::Instant;
 
 use wakeful::{
     Client, DueReason, Endpoint, OwnedEvent, Packet, Pressure, Publisher, Registration, Report, SendError,
@@ -13,7 +12,8 @@ use wakeful_testkit::mesh::named;
 use wakeful_testkit::raw::{REPLY, Raw, UPDATE, channel_request};
 use wakeful_testkit::steps::{lost, meet, next_token, texts};
 use wakeful_testkit::{
-    CHANNEL, Node, Watchdog, any, arrive, channel, fill_by, ms, rid, s, settle, transport, until, wait_until,
+    CHANNEL, Node, Watchdog, any, arrive, channel, clock, fill_by, ms, rid, s, settle, transport, until,
+    wait_until,
 };
 
 use super::{CROWD, builder, crowded, hasty, serving};
@@ -271,7 +271,7 @@ fn records_outlast_the_deadline(turn: fn(&mut Node) -> Report) {
     let (mut node, mut subscribers) = in_a_large_record();
     node.engine.drain(node.now + ms(1)).unwrap();
     node.now += ms(1);
-    let begun = Instant::now();
+    let begun = clock::now();
     let _ = node.turn();
     wait_until("the stop", || {
         let report = turn(&mut node);
@@ -281,7 +281,7 @@ fn records_outlast_the_deadline(turn: fn(&mut Node) -> Report) {
         has_stopped
     });
     // A filter that met a closed socket would reset it, so the subscribers get time to read.
-    assert!(begun.elapsed() >= ms(200));
+    assert!(clock::now() - begun >= ms(200));
     assert_eq!((records(&mut subscribers), node.engine.snapshot().counters.published_dropped), (4, 0));
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use wakeful::{DeclineReason, Event, OwnedEvent, Pressure, host_fn};
 use wakeful_testkit::mesh::count;
 use wakeful_testkit::stream::STEP;
-use wakeful_testkit::{Node, ms, s, seeded, settle, transport, until};
+use wakeful_testkit::{Node, ms, s, seeded, settle, spend, transport, until};
 
 use super::{KINDS, Kind, Policy, await_tokens, peer, tokens};
 
@@ -146,14 +146,14 @@ fn a_slow_handler_at_twice_its_capacity_still_answers_in_time() {
             kind.ask(&mut caller, STEP * 40);
             kind.ask(&mut caller, STEP * 40);
             let before = handled;
-            // One request uses up the real time of a turn, and one step of the virtual time.
+            // One request uses up the budget of a turn, and one step of the virtual time.
             until(&mut [&mut caller], "an answer", |nodes| {
                 let mut host = host_fn(|event, outbox| {
                     if let Event::Request { token, .. } = event {
                         assert!(
                             token.status().waited <= STEP * 5 && token.status().time_left >= Some(STEP * 35)
                         );
-                        std::thread::sleep(wakeful::Config::default().receiving_time_max);
+                        spend(wakeful::Config::default().receiving_time_max);
                         outbox.reply(token, &[]).unwrap();
                         handled += 1;
                     }

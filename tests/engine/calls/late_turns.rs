@@ -5,7 +5,7 @@ use wakeful_testkit::mesh::{listening, mesh, mesh_pair, named, weight};
 use wakeful_testkit::raw::{self};
 use wakeful_testkit::steps::replied;
 use wakeful_testkit::{
-    Node, arrive, channel, ms, pair, pair_with, rid, s, seeded, settle, transport, wait_until,
+    Node, arrive, channel, ms, pair, pair_with, rid, s, seeded, settle, spend, transport, wait_until,
 };
 
 const REQUESTS: usize = 100;
@@ -80,7 +80,7 @@ fn so_does_a_host_whose_handler_outlasts_each_turn() {
         let mut slow = host_fn(|event, _| {
             if let Event::Completed { .. } = event {
                 events.push(OwnedEvent::from(event));
-                std::thread::sleep(ms(3));
+                spend(ms(3));
             }
         });
         let _ = client.engine.turn_at(client.now, &mut slow);

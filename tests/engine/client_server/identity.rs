@@ -241,7 +241,7 @@ impl Crowded {
         let mut engine = transport::engine(Config { seed: Some(number as u64), ..Config::default() });
         let name = Rid::new(format!("client-{number}").as_str()).unwrap();
         engine.connect(Client::new(channel(), name).server(server.clone())).unwrap();
-        Self { engine, now: Instant::now(), seen: Seen::default() }
+        Self { engine, now: clock::now(), seen: Seen::default() }
     }
 
     fn turn(&mut self) {

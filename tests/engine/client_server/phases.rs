@@ -9,7 +9,7 @@ use wakeful::{
 };
 use wakeful_testkit::raw::{self, Raw, Seen};
 use wakeful_testkit::{
-    CHANNEL, Node, arrive, channel, ms, rid, s, seeded, settle, transport, until, until_lost,
+    CHANNEL, Node, arrive, channel, ms, rid, s, seeded, settle, spend, transport, until, until_lost,
 };
 
 /// The draining state in an admission. Such a node takes no new work.
@@ -133,7 +133,6 @@ fn a_paused_host_is_not_woken_for_a_half_closed_connection_with_held_records() {
 /// turn's time for receiving, and no other record follows.
 #[test]
 fn a_peer_is_lost_even_if_its_last_held_message_used_up_a_turn() {
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let (mut raw, mut node) = Raw::ready_client("raw");
     node.engine.set_pressure(Pressure::Paused);
     raw.send(&raw::channel_send(CHANNEL), &[&vec![0; 20_000]]);
@@ -146,7 +145,7 @@ fn a_peer_is_lost_even_if_its_last_held_message_used_up_a_turn() {
     let mut host = |event: Event<'_>, _: &mut Outbox<'_>| {
         if let Event::Message { .. } = event {
             heard += 1;
-            std::thread::sleep(ms(5));
+            spend(ms(5));
         }
     };
     let _ = node.engine.turn_at(node.now, &mut host);

@@ -7,7 +7,7 @@ use wakeful::{Client, Config, Endpoint, Event, LostReason, OwnedEvent, Pressure,
 use wakeful_testkit::raw::{ADMIT, Admission, HELLO, Raw, head, probe};
 use wakeful_testkit::steps::{became_ready, loss_of, lost};
 use wakeful_testkit::zmtp::{connect, greeting, ready, record};
-use wakeful_testkit::{Node, arrive, channel, ms, pass_all, rid, s, seeded, settle, transport, until};
+use wakeful_testkit::{Node, arrive, channel, ms, pass_all, rid, s, seeded, settle, spend, transport, until};
 
 /// Returns how many peers are ready, and how many attempts or connections have ended.
 fn after_the_last_second(node: &mut Node) -> (usize, usize) {
@@ -161,7 +161,7 @@ fn flooded() -> (Node, Vec<Raw>) {
 fn slow_turn(node: &mut Node) -> bool {
     let mut has_timed_out = false;
     let mut slow = host_fn(|event, _| match event {
-        Event::Message { .. } => std::thread::sleep(ms(3)),
+        Event::Message { .. } => spend(ms(3)),
         Event::Lost { reason, .. } => has_timed_out |= reason == LostReason::NeverReady,
         _ => {}
     });

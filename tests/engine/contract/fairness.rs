@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
-use std::time::{Duration, Instant};
 
 use wakeful::{
     Completion, Config, Event, LostReason, Outbox, OwnedEvent, Pressure, Silence, StopReason, Subscriber,
@@ -11,7 +10,7 @@ use wakeful_testkit::fanout::{PAYLOAD, TOPIC};
 use wakeful_testkit::raw::{self, Raw, channel_send, reply};
 use wakeful_testkit::scene::{Scene, name};
 use wakeful_testkit::zmtp::{Trap, record};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, s, until};
+use wakeful_testkit::{CHANNEL, Node, channel, ms, s, spend, until};
 
 /// Creates two clients of one server. The time and byte caps are so high that only the cap of 64 records ends
 /// a share.
@@ -98,7 +97,6 @@ fn a_flood_does_not_disturb_the_probes_of_other_peers() {
 fn each_rotation_starts_after_the_connection_where_the_last_one_stopped() {
     const PEERS: usize = 3;
     const EACH: usize = 64;
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let mut scene = Scene::at_client(PEERS);
     for _ in 0..PEERS * EACH {
         scene.node.engine.outbox().request(&channel(), &[b"who?"], s(60)).unwrap();
@@ -149,7 +147,6 @@ fn each_rotation_starts_after_the_connection_where_the_last_one_stopped() {
 fn each_rotation_starts_after_the_publisher_where_the_last_one_stopped() {
     const PUBLISHERS: usize = 3;
     const EACH: usize = 200;
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let traps = [(); PUBLISHERS].map(|()| Trap::new());
     let options = Subscriber::new(channel()).filter(b"t");
     let options = traps.iter().fold(options, |options, trap| options.publisher(trap.endpoint.clone()));
@@ -195,13 +192,4 @@ fn each_rotation_starts_after_the_publisher_where_the_last_one_stopped() {
         rounds.all(|next| next == round),
         "each round must visit all publishers in the same order: {visits:?}"
     );
-}
-
-/// Spends real time, as a slow handler does.
-#[expect(clippy::disallowed_methods, reason = "the shares of a turn are real time")]
-fn spend(span: Duration) {
-    let begin = Instant::now();
-    while begin.elapsed() < span {
-        std::hint::spin_loop();
-    }
 }

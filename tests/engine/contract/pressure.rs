@@ -13,7 +13,7 @@ use wakeful_testkit::raw::{
     pack, probe, reply,
 };
 use wakeful_testkit::scene::{MeshScene, Probed, Scene};
-use wakeful_testkit::{CHANNEL, Node, arrive, channel, ms, rid, s, seeded, settle, transport, until};
+use wakeful_testkit::{CHANNEL, Node, arrive, channel, ms, rid, s, seeded, settle, spend, transport, until};
 
 const BOTH: [Pressure; 2] = [Pressure::Running, Pressure::Paused];
 
@@ -223,7 +223,6 @@ fn a_lost_peer_can_connect_again_during_a_pause() {
 /// message. (Failure isolation 1; contract §9)
 #[test]
 fn after_a_pause_one_peers_held_messages_delay_no_ack_to_another() {
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let (flooder, mut node) = Raw::ready_client("flooder");
     let mut quiet = Raw::join("quiet", &flooder.endpoint, &mut node);
     hold(&flooder, &mut node, 500);
@@ -233,7 +232,7 @@ fn after_a_pause_one_peers_held_messages_delay_no_ack_to_another() {
     arrive();
     let mut slow = |event: Event<'_>, _: &mut Outbox<'_>| {
         if let Event::Message { .. } = event {
-            std::thread::sleep(ms(2));
+            spend(ms(2));
         }
     };
     for _ in 0..50 {

@@ -1,13 +1,13 @@
 //! The bounds on handshakes: in bytes, in watched time and in number.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use wakeful::{Client, Config, Engine, Event, Secret, Server, Transport, host_fn};
+use wakeful::{Client, Config, Event, Secret, Server, Transport, host_fn};
 use wakeful_testkit::mesh::listening;
 use wakeful_testkit::raw::{ADMIT, HELLO, channel_send, head, says};
 use wakeful_testkit::zmtp::{greeting, large, ready, record};
 use wakeful_testkit::{
-    CHANNEL, Node, any, arrive, channel, in_real_time, ms, pass_all, rid, s, seeded, settle, tls, transport,
+    CHANNEL, Node, any, arrive, channel, clock, ms, pass_all, rid, s, seeded, settle, spend, tls, transport,
     until, until_ready,
 };
 
@@ -147,7 +147,7 @@ fn a_hello_that_no_poll_has_reported_yet_prevents_the_time_out() {
     const CROWD: usize = 600;
     let short = Duration::from_micros(100);
     let config = Config { share_time_max: short, receiving_time_max: short, ..seeded() };
-    let builder = Engine::builder(config).transport(Transport::Direct).strict_budget(true);
+    let builder = transport::builder_on(Transport::Direct, config).strict_budget(true);
     let mut node = Node::of(builder.build().unwrap());
     let at = node.serve(Server::new(channel(), rid("server"), any()));
     let mut wires: Vec<Wire> = (0..CROWD).map(|_| Wire::connect(&at)).collect();
@@ -187,7 +187,7 @@ fn the_rest_of_a_large_hello_that_has_arrived_is_read_before_its_time_is_over() 
 fn evictions_after(begun: &[u8], rest: &[u8]) -> u64 {
     let short = Duration::from_micros(100);
     let config = Config { share_time_max: short, receiving_time_max: short, ..seeded() };
-    let builder = Engine::builder(config).transport(Transport::Direct).strict_budget(true);
+    let builder = transport::builder_on(Transport::Direct, config).strict_budget(true);
     let mut node = Node::of(builder.build().unwrap());
     let at = node.serve(Server::new(channel(), rid("server"), any()));
     let mut wire = Wire::met(&mut node, &at, "DEALER");
@@ -224,25 +224,26 @@ fn a_dialler_whose_large_hello_has_arrived_does_not_give_way() {
 #[test]
 #[ignore = "needs 2,300 file descriptors"]
 fn the_time_of_a_slow_handler_does_not_count_against_the_diallers_that_are_accepted_after_it() {
-    in_real_time("the handler is slow");
     let (mut node, at) = server();
     let mut busy = Wire::ready(&mut node, &at, "busy");
     busy.write(&mut node, &record(&[&channel_send(CHANNEL), b"slow"]).repeat(4));
     arrive();
     let mut slow = host_fn(|event, _| {
         if matches!(event, Event::Message { .. }) {
-            std::thread::sleep(s(1));
+            spend(s(1));
         }
     });
+    // From here on, the host follows the engine's clock.
+    spend(node.now - clock::now());
     for _ in 0..3 {
         let _ = node.engine.turn(&mut slow);
     }
     let _crowd: Vec<Wire> = (0..1_100).map(|_| Wire::connect(&at)).collect();
     let _ = node.engine.turn(&mut slow);
-    let (greeted, accepted) = (Instant::now(), silent(&node));
-    while node.engine.turn(&mut node.inbox).work_left && greeted.elapsed() < ms(500) {}
+    let (greeted, accepted) = (clock::now(), silent(&node));
+    while node.engine.turn(&mut node.inbox).work_left && clock::now() - greeted < ms(500) {}
     let evictions = node.engine.snapshot().counters.evictions;
-    assert_eq!(evictions, 0, "{accepted} were accepted {:?} ago", greeted.elapsed());
+    assert_eq!(evictions, 0, "{accepted} were accepted {:?} ago", clock::now() - greeted);
 }
 
 /// The crowd turns between any two turns of the server, which are a second apart. The server's budget cuts its turns short, so
@@ -256,8 +257,7 @@ fn no_dialler_of_a_crowd_gives_way_while_the_next_step_is_the_listeners() {
         let secret = Secret::new("right").ok().filter(|_| guard == "secret");
         let usual = Config { receiving_time_max: Config::default().receiving_time_max, ..seeded() };
         let [mut server, mut crowd] = [usual, seeded()].map(|config| {
-            let builder =
-                Engine::builder(config).transport(Transport::Direct).connections_max(2 * CROWD as u32);
+            let builder = transport::builder_on(Transport::Direct, config).connections_max(2 * CROWD as u32);
             Node::of(
                 if guard == "tls" { builder.tls(authority.member("127.0.0.1")) } else { builder }
                     .build()

@@ -19,7 +19,7 @@ const PAIRS: [[Transport; 2]; 3] =
 const PING: &[u8] = b"\x04\x0a\x04PING\0\0abc";
 
 fn engine(transport: Transport) -> Engine {
-    Engine::builder(Config::default()).transport(transport).build().unwrap()
+    transport::builder_on(transport, Config::default()).build().unwrap()
 }
 
 /// The sizes lie around the short header, the copied frame, a pack, a read buffer and a window.

@@ -1,8 +1,9 @@
 //! What an engine on the direct transport keeps after a burst.
 
-use allocation_counter::measure;
 use wakeful::{Pressure, Transport};
 use wakeful_testkit::{Node, s, settle, transport, until, until_ready};
+
+use crate::heap::measure;
 
 #[test]
 fn an_idle_engine_frees_the_copies_of_records_that_it_has_held() {

@@ -4,7 +4,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Instant;
 
-use wakeful::{Endpoint, Engine, LostReason, OwnedEvent, Publisher, Registration, Subscriber, Transport};
+use wakeful::{Endpoint, LostReason, OwnedEvent, Publisher, Registration, Subscriber, Transport};
 use wakeful_testkit::fanout::{published, ticks};
 use wakeful_testkit::{Node, WATCHDOG, any_path, ms, s, seeded, settle, transport, until, wait_until};
 
@@ -143,7 +143,7 @@ fn the_queue_of_a_subscriber_that_leaves_is_counted() {
 /// Its filters are removed in steps.
 #[test]
 fn a_subscriber_that_has_left_counts_no_further_drop() {
-    let builder = Engine::builder(seeded()).transport(Transport::Direct).strict_budget(true);
+    let builder = transport::builder_on(Transport::Direct, seeded()).strict_budget(true);
     let subscriber = (0..200).fold(Subscriber::new(ticks()), |it, number| it.filter(&[b'a', number]));
     let [mut source, sink] =
         joined(Node::of(builder.build().unwrap()), Publisher::new(ticks(), any_path()), subscriber);
@@ -208,8 +208,8 @@ fn a_numbered_publisher_counts_records_and_its_last_counts_pass_a_full_queue() {
 #[test]
 #[ignore = "computes long"]
 fn bursts_that_wait_for_an_empty_queue_lose_nothing_under_deferred_flushing() {
-    let builder = Engine::builder(seeded());
-    let source = Node::of(builder.transport(Transport::Direct).deferred_flush(true).build().unwrap());
+    let builder = transport::builder_on(Transport::Direct, seeded());
+    let source = Node::of(builder.deferred_flush(true).build().unwrap());
     let [mut source, _sink] = classic(source);
     while source.engine.reach(&ticks(), b"t").unwrap().queued == 0 {
         let mut outbox = source.engine.outbox();

@@ -9,8 +9,7 @@ use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::channel_send;
 use wakeful_testkit::zmtp::{Trap, greeting, ready, record};
 use wakeful_testkit::{
-    CHANNEL, Dice, Node, arrive, ms, require, rid, seeded, settle, starvation, transport, until, until_met,
-    wait_until,
+    CHANNEL, Dice, Node, arrive, ms, rid, seeded, settle, spend, transport, until, wait_until,
 };
 
 use super::{Wire, node_with, server};
@@ -85,7 +84,7 @@ fn a_connection_that_has_ended_is_read_to_its_end() {
         let mut kinds = Vec::new();
         wait_until("its end", || {
             // The engine waits so long for further records of libzmq.
-            std::thread::sleep(ms(30));
+            spend(ms(30));
             let _ = node.pass(ms(30));
             kinds.extend(node.events().iter().filter_map(|event| match event {
                 OwnedEvent::Published { .. } | OwnedEvent::Message { .. } => Some("record"),
@@ -98,8 +97,7 @@ fn a_connection_that_has_ended_is_read_to_its_end() {
     }
 }
 
-/// Returns the turn in which a publisher that sends only commands of this size is lost. Without a processor, each of the two looks
-/// takes six turns.
+/// Returns the turn in which a publisher that sends only commands of this size is lost.
 fn verdict_behind_commands(size: usize) -> usize {
     let config = Config { receiving_time_max: Duration::from_micros(100), ..seeded() };
     let engine = transport::builder(config).strict_budget(true).build().unwrap();
@@ -120,10 +118,7 @@ fn verdict_behind_commands(size: usize) -> usize {
 fn a_flood_of_commands_does_not_put_off_a_verdict_under_the_least_budget() {
     transport::pin(Transport::Direct);
     for size in [16, 4_096] {
-        let verdict = until_met(|| {
-            let (verdict, starved) = starvation(|| verdict_behind_commands(size));
-            require(verdict <= 160 || starved < ms(50), "the allowance has a processor").map(|()| verdict)
-        });
+        let verdict = verdict_behind_commands(size);
         assert!((150..=160).contains(&verdict), "{verdict} behind commands of {size} bytes");
     }
 }
@@ -143,10 +138,10 @@ fn the_last_records_of_a_mesh_node_without_flow_control_reach_a_host_that_turns_
     sender.engine.drain(sender.now + ms(20_000)).unwrap();
     let mut events = Vec::new();
     wait_until("the end", || {
-        // A lane that stays up is read for 200 ms of real time.
+        // A lane that stays up is read for 200 ms by the engine's clock.
         for _ in 0..10 {
             let _ = sender.pass(ms(10));
-            std::thread::sleep(ms(10));
+            spend(ms(10));
         }
         let _ = host.pass(ms(100));
         events.extend(host.events());

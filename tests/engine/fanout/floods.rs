@@ -3,12 +3,12 @@
 use std::io::Write;
 use std::net::TcpStream;
 use std::thread::{JoinHandle, spawn};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use wakeful::{Config, Endpoint, Event, Host, Outbox, OwnedEvent, Subscriber};
 use wakeful_testkit::fanout::{PAYLOAD, TOPIC, ticks};
 use wakeful_testkit::zmtp::{Trap, record};
-use wakeful_testkit::{Node, Watchdog, ms, s};
+use wakeful_testkit::{Node, Watchdog, ms, s, spend};
 
 /// The records in one batch of the quiet publisher. They are more than one share.
 const BATCH: usize = 70;
@@ -28,10 +28,7 @@ impl Host for Slow {
     fn on_event(&mut self, event: Event<'_>, _: &mut Outbox<'_>) {
         match event {
             Event::Published { publisher, .. } => {
-                let begin = Instant::now();
-                while begin.elapsed() < self.handling {
-                    std::hint::spin_loop();
-                }
+                spend(self.handling);
                 self.quiets.push(*publisher.endpoint() == self.quiet);
             }
             Event::PublisherReady { .. } => self.ready += 1,

@@ -7,7 +7,7 @@ use wakeful_testkit::fanout::{
     PAYLOAD, RawPublisher, RawSubscriber, Record, Stage, TOPIC, published, publisher_node, ticks,
 };
 use wakeful_testkit::steps::reasons;
-use wakeful_testkit::{Node, Sleeps, any, arrive, ms, s, seeded, settle, transport, until};
+use wakeful_testkit::{Node, Sleeps, any, arrive, ms, s, seeded, settle, spend, transport, until};
 
 /// A raw publisher fills the queue of a subscriber that is not turned for 60 s. No publisher is lost, and
 /// records of both publishers arrive when the host turns again. Reported in zeromq/libzmq#4767.
@@ -208,7 +208,7 @@ fn a_first_record_that_waits_for_its_share_prevents_the_time_out() {
     let mut slow = host_fn(|event, _| match event.into() {
         OwnedEvent::Published { publisher, .. } => {
             heard.push(publisher.endpoint().clone());
-            std::thread::sleep(ms(3));
+            spend(ms(3));
         }
         // The first ones fall silent and are dialled again, which can time out within this test.
         OwnedEvent::Failed { endpoint, failure, .. } if !heard.contains(&endpoint) => failures.push(failure),

@@ -6,10 +6,10 @@ use wakeful::{Config, Delivery, LostReason, OwnedEvent, Pressure, Registration, 
 use wakeful_testkit::mesh::{count, mesh};
 use wakeful_testkit::raw::{Raw, channel_send};
 use wakeful_testkit::stream::{ALL, End, STEP, TCP, Way, pass, pass_seconds, ready, run, with_time_to_stop};
-use wakeful_testkit::{CHANNEL, Unmet, channel, ms, mute, s, seeded, transport, until_met};
+use wakeful_testkit::{CHANNEL, channel, clock, ms, mute, s, seeded, transport};
 
 /// `stop` and drop block, so the receiver turns on a thread of its own.
-fn beside_a_fixed_step(mut receiver: End, step: Duration, end: impl FnOnce()) -> Result<End, Unmet> {
+fn beside_a_fixed_step(mut receiver: End, step: Duration, end: impl FnOnce()) -> End {
     let steps = std::thread::spawn(move || {
         for _ in 0..1_800 {
             std::thread::sleep(step);
@@ -21,28 +21,26 @@ fn beside_a_fixed_step(mut receiver: End, step: Duration, end: impl FnOnce()) ->
         }
         receiver
     });
-    let ended = with_time_to_stop(ms(40), end);
-    let receiver = steps.join().unwrap();
-    ended.map(|()| receiver)
+    with_time_to_stop(end);
+    steps.join().unwrap()
 }
 
 /// Returns the receiver of a sender that has sent, and was then dropped or stopped.
 fn after_an_end(way: Way, is_dropped: bool, send: impl Fn(&mut End)) -> End {
-    until_met(|| {
-        // With the longest time caps, the number of steps does not depend on the speed of the machine.
-        let (receiver, at) = way.end(transport::engine(seeded())).listening();
-        let [receiver, mut sender] = ready([receiver, way.sender(&[at])]);
-        send(&mut sender);
-        // At 60 Hz, the small buffer of libzmq's Unix socket would take the whole 200 ms if no thread empties it.
-        let transports = [&sender, &receiver].map(|end| end.engine.transport());
-        let is_narrow = way.is_ipc && transports == [Transport::Libzmq, Transport::Direct];
-        let step = if is_narrow { STEP / 4 } else { STEP };
-        if is_dropped {
-            let engine = std::mem::replace(&mut sender.engine, transport::engine(seeded()));
-            return beside_a_fixed_step(receiver, step, || drop(engine));
-        }
-        beside_a_fixed_step(receiver, step, || sender.engine.stop(&mut sender.host))
-    })
+    // On its own thread the receiver follows the real clock. With the longest time caps, a busy machine adds no step.
+    let config = Config { share_time_max: ms(10), receiving_time_max: ms(100), ..seeded() };
+    let (receiver, at) = way.end(transport::engine(config)).listening();
+    let [receiver, mut sender] = ready([receiver, way.sender(&[at])]);
+    send(&mut sender);
+    // At 60 Hz, the small buffer of libzmq's Unix socket would take the whole 200 ms if no thread empties it.
+    let transports = [&sender, &receiver].map(|end| end.engine.transport());
+    let is_narrow = way.is_ipc && transports == [Transport::Libzmq, Transport::Direct];
+    let step = if is_narrow { STEP / 4 } else { STEP };
+    if is_dropped {
+        let engine = std::mem::replace(&mut sender.engine, transport::engine(seeded()));
+        return beside_a_fixed_step(receiver, step, || drop(engine));
+    }
+    beside_a_fixed_step(receiver, step, || sender.engine.stop(&mut sender.host))
 }
 
 #[test]
@@ -179,7 +177,7 @@ fn records_that_wait_for_credit_outlast_an_unregistration_and_a_relocation() {
         sender.fill(100, 100_000);
         if relocates {
             sender.engine.relocate(sender.now + s(100)).unwrap();
-            sender.now = Instant::now() + ms(200);
+            sender.now = clock::now() + ms(200);
         } else {
             sender
                 .engine

@@ -10,7 +10,8 @@ use wakeful_testkit::mesh::{count, mesh, plain, weight};
 use wakeful_testkit::raw::Raw;
 use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass, run};
 use wakeful_testkit::{
-    Node, WATCHDOG, any, arrive, channel, ms, pair_with, pass_all, rid, s, seeded, transport, until_ready,
+    Node, WATCHDOG, any, arrive, channel, ms, pair_with, pass_all, rid, s, seeded, spend, transport,
+    until_ready,
 };
 
 fn drains(end: &End) -> Vec<(Registration, bool)> {
@@ -280,7 +281,7 @@ fn a_drain_takes_the_messages_that_a_full_socket_has_kept_at_a_client_without_cr
         let mut slow = host_fn(|event, _| match event {
             Event::Message { .. } => {
                 got += 1;
-                std::thread::sleep(ms(3));
+                spend(ms(3));
             }
             Event::Drained { is_complete, .. } => drained = Some((got, is_complete)),
             _ => {}

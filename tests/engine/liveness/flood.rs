@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use wakeful::{CHECK_INTERVAL, Config, Endpoint, Event, Outbox, PEER_DEADLINE, SECOND_LOOK, StopReason};
 use wakeful_testkit::peer::{KINDS, Kind, Peer, listening};
 use wakeful_testkit::raw::{RawNode, host};
-use wakeful_testkit::{Node, arrive, ms, s, seeded, settle};
+use wakeful_testkit::{Node, arrive, ms, s, seeded, settle, spend};
 
 /// The records that each flooder sends.
 #[derive(Debug, Clone, Copy)]
@@ -55,27 +55,19 @@ impl Flooded {
         Self { node, at, kind, flood, payload, flooders, quiet, lost: Vec::new(), began }
     }
 
-    /// Turns once, `later` in virtual time, or in real time if it is `None`. Then the flooders answer their
-    /// probes.
-    fn turn(&mut self, later: Option<Duration>) {
+    /// Turns once, `later` in virtual time. Then the flooders answer their probes.
+    fn turn(&mut self, later: Duration) {
         let Self { node, flooders, lost, flood, .. } = self;
         let mut host = |event: Event<'_>, _: &mut Outbox<'_>| match event {
             Event::Message { peer, .. } => {
                 let number: usize = peer.rid().to_string().parse().unwrap();
                 flooders[number].handled += 1;
-                let begin = Instant::now();
-                while begin.elapsed() < flood.work {
-                    std::hint::spin_loop();
-                }
+                spend(flood.work);
             }
             Event::Lost { peer, reason } => lost.push((peer.rid().to_string(), reason.to_string())),
             _ => {}
         };
-        let Some(span) = later else {
-            let _ = node.engine.turn(&mut host);
-            return self.flooders.iter_mut().for_each(|flooder| _ = flooder.peer.answer());
-        };
-        node.now += span;
+        node.now += later;
         // Virtual time must not run ahead of ZeroMQ's threads.
         arrive();
         let _ = node.engine.turn_at(node.now, &mut host);
@@ -98,7 +90,7 @@ impl Flooded {
             if floods {
                 self.fill();
             }
-            self.turn(Some(step));
+            self.turn(step);
         }
     }
 
@@ -132,7 +124,6 @@ fn floods(bytes_max: usize) -> Vec<Flood> {
 #[test]
 #[ignore = "takes long in real time"]
 fn a_flood_neither_hides_an_answer_nor_saves_a_silent_peer() {
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let bytes_max = 64 << 10;
     let config = || Config { share_bytes_max: bytes_max as u64, ..seeded() };
     for kind in KINDS {
@@ -168,7 +159,6 @@ fn a_flood_neither_hides_an_answer_nor_saves_a_silent_peer() {
 #[test]
 #[ignore = "computes long"]
 fn an_unread_answer_prevents_the_verdict_if_one_look_takes_several_turns() {
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     for kind in KINDS {
         let config = seeded();
         let work = config.receiving_time_max + ms(1);
@@ -189,7 +179,6 @@ fn an_unread_answer_prevents_the_verdict_if_one_look_takes_several_turns() {
 /// no turn has reached yet. That socket must not count as empty.
 #[test]
 fn an_answer_on_a_lane_that_no_turn_has_reached_prevents_the_verdict() {
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let mut raws: Vec<_> = (0..5).map(|number| RawNode::listening(&format!("raw-{number}"))).collect();
     let options = raws.iter().fold(host("node"), |options, raw| options.peer(raw.at()));
     let (mut node, _) = Node::join(options);
@@ -210,10 +199,7 @@ fn an_answer_on_a_lane_that_no_turn_has_reached_prevents_the_verdict() {
     let (work, mut lost) = (Config::default().receiving_time_max + ms(1), Vec::new());
     let mut slow = |event: Event<'_>, _: &mut Outbox<'_>| match event {
         Event::Message { .. } => {
-            let begin = Instant::now();
-            while begin.elapsed() < work {
-                std::hint::spin_loop();
-            }
+            spend(work);
         }
         Event::Lost { peer, .. } => lost.push(peer.rid().to_string()),
         _ => {}
@@ -240,7 +226,6 @@ fn an_answer_on_a_lane_that_no_turn_has_reached_prevents_the_verdict() {
 #[test]
 #[ignore = "takes long in real time"]
 fn a_flood_does_not_delay_the_verdict_on_a_silent_peer() {
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     for kind in KINDS {
         for (flooders, micros, backlog) in
             [(10, 30, 70), (20, 5, 70), (4, 600, 16), (1, 300, 40), (1, 2_500, 20)]
@@ -262,7 +247,6 @@ fn a_flood_does_not_delay_the_verdict_on_a_silent_peer() {
 /// Each turn takes 2 ms or more. The host gets the loss within 500 turns, and the peer can connect again while no time passes.
 #[test]
 fn a_flood_delays_neither_the_loss_nor_the_return_of_a_killed_peer() {
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     for kind in KINDS {
         for (flooders, micros, backlog) in [(10, 30, 200), (4, 600, 40), (1, 2_500, 20)] {
             let flood = Flood { flooders, bytes: 64, backlog, work: Duration::from_micros(micros) };
@@ -270,21 +254,20 @@ fn a_flood_delays_neither_the_loss_nor_the_return_of_a_killed_peer() {
             scene.quiet.answer_next();
             for _ in 0..20 {
                 scene.fill();
-                scene.turn(None);
+                scene.turn(ms(2));
             }
             scene.quiet.kill();
             arrive();
             let mut turns = 0;
             while scene.lost.is_empty() {
                 scene.fill();
-                scene.turn(None);
+                scene.turn(ms(2));
                 turns += 1;
                 assert!(turns <= 500, "{kind:?} {flood:?}: the host does not get the loss");
             }
             assert_eq!(scene.lost[0].0, "quiet");
             // The flood goes on. Its backlog takes longer than the handshake.
             scene.fill();
-            scene.node.now = Instant::now();
             let _back = Peer::join(scene.kind, "quiet", &scene.at, &mut scene.node);
         }
     }

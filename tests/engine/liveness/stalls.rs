@@ -143,8 +143,7 @@ fn two_hundred_peers_survive_a_ten_minute_jump_with_at_most_one_probe_each() {
 fn a_host_that_turns_only_every_four_seconds_loses_no_healthy_peer() {
     const EACH_TIME: usize = 10_000;
     const ROUNDS: usize = 8;
-    in_real_time("the first gap between turns counts");
-    let mut server = Node::with(Config { queue_frames_max: 10_000, ..seeded() });
+    let mut server = Node::at_present(transport::engine(Config { queue_frames_max: 10_000, ..seeded() }));
     let bound =
         server.engine.serve(Server::new(channel(), rid("server"), "tcp://127.0.0.1:0".parse().unwrap()));
     let endpoint = Endpoint::try_from(&bound.unwrap()).unwrap();

@@ -11,7 +11,7 @@ use wakeful::{
     NodeEndpoint, Outbox, OwnedEvent, Report, RouteState, SendError,
 };
 use wakeful_testkit::mesh::{application, mesh, node_descriptor};
-use wakeful_testkit::{Watchdog, ms, pause, rid, s, seeded, transport};
+use wakeful_testkit::{Watchdog, clock, ms, pause, rid, s, seeded, transport};
 
 /// An engine with one node. Its host sends to each peer from the moment that the peer is ready.
 pub struct Talker {
@@ -86,7 +86,7 @@ impl Talker {
     pub fn join(node: MeshNode) -> (Self, Option<Lanes<BindEndpoint>>) {
         let mut engine = transport::engine(seeded());
         let bound = engine.join(node).unwrap();
-        (Self { engine, host: TalkingHost::default(), now: Instant::now() }, bound)
+        (Self { engine, host: TalkingHost::default(), now: clock::now() }, bound)
     }
 
     /// Returns a node that listens, and the endpoint of its application lanes.

@@ -1,10 +1,10 @@
 //! Tests of messages and requests between mesh nodes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use wakeful::{Config, Event, NoRoute, Outbox, OwnedEvent, Pressure, SendError, StopReason};
 use wakeful_testkit::mesh::{count, listening, mesh, mesh_pair, named, plain, weight};
-use wakeful_testkit::{Node, Unmet, arrive, ms, pass_all, require, rid, s, until, until_met, until_ready};
+use wakeful_testkit::{Node, arrive, ms, pass_all, rid, s, spend, until, until_ready};
 
 #[test]
 fn a_message_event_names_the_channel_only_if_the_message_was_sent_to_one() {
@@ -159,42 +159,30 @@ fn a_host_that_pauses_in_each_turn_gets_the_messages_of_other_nodes_too() {
 /// The time of a node's records to itself does not count against the shares of its peers.
 #[test]
 fn slow_records_of_a_node_to_itself_leave_its_peers_their_shares() {
-    assert_eq!(until_met(shares_ended_by_time_beside_slow_records), 0);
-}
-
-fn shares_ended_by_time_beside_slow_records() -> Result<u64, Unmet> {
     let (mut b, at) = Node::listens(listening("b"));
     let config = Config { share_time_max: ms(10), receiving_time_max: ms(100), ..Config::default() };
     let (mut a, _) = Node::join_with(config, plain("a").peer(at));
     until_ready(&mut [&mut a, &mut b], 1);
-    let by_time = |a: &Node| a.engine.snapshot().connections[0].capped.by_time;
-    require(by_time(&a) == 0, "no time cap ends a share of the handshake")?;
     (0..20).for_each(|_| b.outbox().send((&mesh(), &rid("a")), &[&[0; 5_000]]).unwrap());
     // A record of 5,000 bytes is never packed, so the records arrive one by one.
     for _ in 0..5 {
         a.outbox().send((&mesh(), &rid("a")), &[b"slow"]).unwrap();
         arrive();
-        let (begin, mut slept) = (Instant::now(), Duration::ZERO);
         let _ = a.engine.turn_at(a.now, &mut |event: Event<'_>, _: &mut Outbox<'_>| {
             if let Event::Message { parts, .. } = event {
                 if parts.iter().map(<[u8]>::len).sum::<usize>() == 4 {
-                    let asleep = Instant::now();
-                    std::thread::sleep(ms(12));
-                    slept += asleep.elapsed();
+                    spend(ms(12));
                 }
             }
         });
-        require(begin.elapsed() - slept < ms(10), "only the slow record takes the time of a share")?;
     }
-    Ok(by_time(&a))
+    assert_eq!(a.engine.snapshot().connections[0].capped.by_time, 0);
 }
 
 /// If the turn's time for receiving is shorter than the time of one share, it also limits the records that a
 /// node sends to itself.
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the handler takes real time")]
 fn slow_records_of_a_node_to_itself_end_with_the_turns_time() {
-    wakeful_testkit::in_real_time("the host follows the real clock");
     let config = Config {
         receiving_time_max: Duration::from_micros(100),
         share_time_max: ms(10),
@@ -207,8 +195,7 @@ fn slow_records_of_a_node_to_itself_end_with_the_turns_time() {
     }
     let mut handled = 0;
     let _ = a.engine.turn(&mut |_: Event<'_>, _: &mut Outbox<'_>| {
-        let began = Instant::now();
-        while began.elapsed() < Duration::from_micros(60) {}
+        spend(Duration::from_micros(60));
         handled += 1;
     });
     assert!((1..=2).contains(&handled), "{handled} records of 60 µs in 100 µs");

@@ -1,10 +1,10 @@
 //! A subscriber that drains handles what has arrived, while its publisher goes on.
 
 use std::mem::ManuallyDrop;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use wakeful::{Config, Event, HostState, OwnedEvent, Subscriber, host_fn};
-use wakeful_testkit::{Node, arrive, channel, ms, s, settle, transport, wait_until};
+use wakeful_testkit::{Node, arrive, channel, clock, ms, s, settle, spend, transport, wait_until};
 
 use super::{broadcast, expect, publish, publish_together, publisher, subscribe, subscriber};
 
@@ -41,7 +41,7 @@ fn drain(
         let mut slow = host_fn(|event, _| match event {
             Event::Published { parts, .. } => {
                 got.push(std::str::from_utf8(parts.get(0).unwrap()).unwrap().parse().unwrap());
-                std::thread::sleep(if got.len() < 200 { ms(3) } else { ms(0) });
+                spend(if got.len() < 200 { ms(3) } else { ms(0) });
             }
             Event::Stopped { .. } => has_stopped = true,
             _ => {}
@@ -90,8 +90,7 @@ fn drain_singly(sink: &mut Node, gap: Duration, mut before_turn: impl FnMut(u32)
         let mut slow = host_fn(|event, _| {
             got += usize::from(matches!(event, Event::Published { .. }));
             has_stopped |= matches!(event, Event::Stopped { .. });
-            // The budget of a turn is real time.
-            std::thread::sleep(ms(3));
+            spend(ms(3));
         });
         let _ = sink.engine.turn_at(sink.now, &mut slow);
         if has_stopped {
@@ -249,7 +248,7 @@ fn a_record_that_takes_several_steps_to_read_counts_in_the_last_gap() {
         let mut leave = host_fn(|event, outbox| {
             if let Event::Published { .. } = event {
                 has_left = outbox.set_publisher_endpoints(&channel(), &[]).is_ok();
-                std::thread::sleep(ms(3));
+                spend(ms(3));
             }
         });
         let _ = sink.engine.turn_at(sink.now, &mut leave);
@@ -300,13 +299,13 @@ fn a_publisher_that_is_dialled_in_the_200_ms_counts_too() {
 #[test]
 fn the_200_ms_count_from_the_call_and_not_from_the_last_turn() {
     let ((mut source, at), mut sink) = (broadcast(publisher(false)), Node::with(Config::default()));
-    (sink.engine, sink.now) = (transport::engine(Config::default()), Instant::now());
+    (sink.engine, sink.now) = (transport::engine(Config::default()), clock::now());
     sink.engine.subscribe(subscriber(false).publisher(at)).unwrap();
     expect(&mut source, &mut sink, &["ready"]);
-    sink.now = Instant::now().max(sink.now);
+    sink.now = clock::now().max(sink.now);
     let _ = sink.turn();
     sink.now += ms(400);
-    std::thread::sleep(sink.now.saturating_duration_since(Instant::now()).min(s(5)));
+    spend(sink.now.saturating_duration_since(clock::now()));
     let (got, _) = drain(&mut source, &mut sink, (20, 2), 1);
     assert!(got.len() >= 40, "{got:?}");
 }

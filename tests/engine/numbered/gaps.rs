@@ -2,7 +2,7 @@
 
 use wakeful::{Event, OwnedEvent, SendError, TOPIC_BYTES_MAX, TOPICS_MAX, host_fn};
 use wakeful_testkit::proxy::Proxy;
-use wakeful_testkit::{arrive, channel, ms, s, until, wait_until};
+use wakeful_testkit::{arrive, channel, ms, s, spend, until, wait_until};
 
 use super::wire::{STATUS, counts, raw_pair, records};
 use super::{
@@ -141,13 +141,13 @@ fn the_topics_of_a_run_are_bounded_in_length_and_number() {
     assert_eq!(publish(&[0; TOPIC_BYTES_MAX]), Ok(()));
 }
 
-/// Turns a subscriber whose handler takes 2 ms of real time, so that one turn takes only a part of a batch. Adds to the
+/// Turns a subscriber whose handler takes 2 ms, so that one turn takes only a part of a batch. Adds to the
 /// numbers of delivered and of missed records, and returns whether the publisher was lost.
 fn work_slowly(sink: &mut wakeful_testkit::Node, (delivered, missed): &mut (u64, u64)) -> bool {
     let mut is_lost = false;
     let mut host = host_fn(|event, _| match event {
         Event::Published { .. } => {
-            std::thread::sleep(ms(2));
+            spend(ms(2));
             *delivered += 1;
         }
         Event::Gap { missed: more, .. } => *missed += more,
@@ -160,7 +160,6 @@ fn work_slowly(sink: &mut wakeful_testkit::Node, (delivered, missed): &mut (u64,
 
 #[test]
 fn a_batch_that_takes_longer_than_the_deadline_brings_no_verdict() {
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let (mut source, mut sink) = pair(publisher(true), subscriber(true));
     publish_together(&mut source, (0..200).map(|_| ("t", [0; 8])));
     let mut counts = (0, 0);
@@ -176,7 +175,6 @@ fn a_batch_that_takes_longer_than_the_deadline_brings_no_verdict() {
 
 #[test]
 fn the_rest_of_a_batch_is_reported_when_its_publisher_leaves_the_list() {
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let (mut source, at) = broadcast(publisher(true));
     let mut sink = subscribe(subscriber(true), &at);
     expect(&mut source, &mut sink, &["ready"]);
@@ -195,7 +193,6 @@ fn the_rest_of_a_batch_is_reported_when_its_publisher_leaves_the_list() {
 
 /// Returns a publisher and its subscriber, whose socket has three frames with 30 records each.
 fn with_unread_frames() -> (wakeful_testkit::Node, wakeful_testkit::Node) {
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let (mut source, sink) = pair(publisher(true), subscriber(true));
     for topic in ["t0", "t1", "t0"] {
         publish_together(&mut source, (0..30).map(|_| (topic, [0; 8])));

@@ -4,7 +4,7 @@ use wakeful::{Event, LostReason, Publisher, Registration, host_fn};
 use wakeful_testkit::mesh::named;
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::STEP;
-use wakeful_testkit::{Node, any, channel, ms, settle, until, wait_until};
+use wakeful_testkit::{Node, any, channel, ms, settle, spend, until, wait_until};
 
 use super::{
     broadcast, expect, hear, pair, publish, publish_together, publisher, story, subscribe, subscriber,
@@ -79,7 +79,6 @@ fn a_stop_is_orderly_and_a_restart_is_no_gap() {
 
 #[test]
 fn a_slow_handler_at_60_hz_gets_every_record_before_the_stop() {
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let (mut source, mut sink) = pair(publisher(true), subscriber(true).queue_records_max(2));
     publish_together(&mut source, (0..300).map(|number| (["t0", "t1"][number / 10 % 2], number.to_string())));
     source.engine.stop(&mut source.inbox);
@@ -89,7 +88,7 @@ fn a_slow_handler_at_60_hz_gets_every_record_before_the_stop() {
             Event::Published { parts, .. } => {
                 assert_eq!(parts.get(0), Some(next.to_string().as_bytes()));
                 next += 1;
-                std::thread::sleep(ms(1));
+                spend(ms(1));
             }
             Event::PublisherLost { reason, .. } => end = Some(reason),
             Event::PublisherDisconnected { .. } => assert!(next < 300),

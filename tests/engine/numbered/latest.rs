@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use wakeful::{OwnedEvent, Registration, Transport};
-use wakeful_testkit::{Dice, Node, arrive, channel, ms, settle, transport, until, zmtp};
+use wakeful_testkit::{Dice, Node, arrive, channel, clock, ms, settle, transport, until, zmtp};
 
 use super::wire::{raw_pair_of, records};
 use super::{hear, pair, publish, publish_together, publisher, story, subscriber};
@@ -211,14 +211,13 @@ fn after_an_absence_a_viewer_gives_the_frame_that_is_under_way_a_little_time() {
         let next = zmtp::record(&[b"t", &records(0, first + 1, &[&"x".repeat(50_000)])]);
         raw.0.write_all(&next[..40_000]).unwrap();
         arrive();
-        #[expect(clippy::disallowed_methods, reason = "a catch-up takes real time")]
-        let began = std::time::Instant::now();
+        let began = clock::now();
         let mut report = sink.pass(ms(gap));
         while sink.inbox.events.is_empty() {
             assert!(report.work_left);
             report = sink.turn();
         }
-        assert!(!waits || began.elapsed() >= ms(100));
+        assert!(!waits || clock::now() - began >= ms(100));
         assert_eq!(story(&mut sink), ["t=old"]);
         raw.0.write_all(&next[40_000..]).unwrap();
         hear(&mut sink, &[&format!("t={}", "x".repeat(50_000))]);

@@ -157,7 +157,7 @@ fn a_numbered_record_allocates_nothing_at_either_end() {
             });
         };
         let count = until_met(|| {
-            let used = allocation_counter::measure(&mut round);
+            let used = crate::heap::measure(&mut round);
             require(used.bytes_current == 0, "no buffer grows").map(|()| used.count_total)
         });
         assert_eq!(count, 0);
@@ -191,7 +191,7 @@ fn a_subscriber_that_takes_the_place_of_another_is_reported() {
 fn a_publisher_frees_the_buffer_of_a_large_record() {
     let ((mut source, _), large) = (broadcast(publisher(true)), "x".repeat(8 << 20));
     let _ = source.turn();
-    let counted = allocation_counter::measure(|| {
+    let counted = crate::heap::measure(|| {
         publish(&mut source, "t", &large);
         for _ in 0..6 {
             let _ = source.pass(ms(1_000));

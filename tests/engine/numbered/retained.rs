@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use wakeful::{Endpoint, EngineBuilder, OwnedEvent, Publisher, RegisterError, SendError, Transport};
-use wakeful_testkit::{Dice, Node, channel, context, settle, until};
+use wakeful_testkit::{Dice, Node, channel, context, settle, transport, until};
 
 use super::{expect, publish, publish_together, publisher, story, subscribe, subscriber};
 
 /// The subscribers keep the transport of the run.
 fn retaining(publisher: Publisher, bytes_max: u64) -> (Node, Endpoint) {
-    let mut node = Node::of(EngineBuilder::new().transport(Transport::Direct).build().unwrap());
+    let mut node =
+        Node::of(transport::builder_on(Transport::Direct, wakeful::Config::default()).build().unwrap());
     let at =
         Endpoint::try_from(&node.engine.bind_publisher(publisher.retain_latest(bytes_max)).unwrap()).unwrap();
     wakeful_testkit::claim(at.as_str());

@@ -293,10 +293,9 @@ fn refused_connections_and_failed_attempts_are_counted_by_reason() {
 
 #[test]
 fn metrics_show_turns_stalls_and_a_pause() {
-    wakeful_testkit::in_real_time("the first gap between turns counts");
     // While a handshake runs, the engine wants a turn within 1 s.
     let (_mute, at) = mute();
-    let mut node = Node::client("client", &at);
+    let mut node = Node::at_present(transport::engine(wakeful_testkit::seeded())).dialling("client", &at);
     for _ in 0..10 {
         let _ = node.turn();
     }

@@ -7,7 +7,7 @@ use wakeful_testkit::raw::{
     node_request, node_send, reply,
 };
 use wakeful_testkit::{
-    self, CHANNEL, Node, Watchdog, arrive, channel, ms, rid, s, seeded, settle, token_in, until, until_met,
+    self, CHANNEL, Node, Watchdog, arrive, channel, ms, rid, s, seeded, settle, spend, token_in, until,
 };
 
 use super::{Record, TAKEN, heard, numbered, numbers, pack};
@@ -92,134 +92,117 @@ fn a_node_accepts_packs_on_both_lanes_as_dialler_and_as_listener() {
 /// The record cap of contract §4 counts each record in a pack.
 #[test]
 fn a_share_can_end_within_a_pack_and_the_next_share_begins_with_the_rest() {
-    until_met(|| {
-        let (mut node, at) = Node::server("server");
-        let raw = Raw::join("raw", &at, &mut node);
-        node.events();
-        raw.send(&numbered(0, 20), &[]);
-        raw.send(&numbered(20, 64), &[]);
-        raw.send(&numbered(84, 64), &[]);
-        raw.send(&channel_send(CHANNEL), &[b"148"]);
-        raw.send(&numbered(149, 2), &[]);
-        // All packs must arrive before the first turn.
-        arrive();
-        let mut shares = Vec::new();
-        let mut all = Vec::new();
-        while all.len() < 151 {
-            let report = node.whole_turn()?;
-            let came = heard(&node.events());
-            if !came.is_empty() {
-                shares.push((came.len(), report.work_left));
-            }
-            all.extend(came);
+    let (mut node, at) = Node::server("server");
+    let raw = Raw::join("raw", &at, &mut node);
+    node.events();
+    raw.send(&numbered(0, 20), &[]);
+    raw.send(&numbered(20, 64), &[]);
+    raw.send(&numbered(84, 64), &[]);
+    raw.send(&channel_send(CHANNEL), &[b"148"]);
+    raw.send(&numbered(149, 2), &[]);
+    // All packs must arrive before the first turn.
+    arrive();
+    let mut shares = Vec::new();
+    let mut all = Vec::new();
+    while all.len() < 151 {
+        let report = node.turn();
+        let came = heard(&node.events());
+        if !came.is_empty() {
+            shares.push((came.len(), report.work_left));
         }
-        assert_eq!(all, numbers(0..151));
-        assert_eq!(shares, [(64, true), (64, true), (23, false)]);
-        let peer = &node.engine.snapshot().connections[0];
-        assert!(peer.received.records >= 151 && peer.capped.by_records == 2, "{peer:?}");
-        drop(raw);
-        Ok(())
-    });
+        all.extend(came);
+    }
+    assert_eq!(all, numbers(0..151));
+    assert_eq!(shares, [(64, true), (64, true), (23, false)]);
+    let peer = &node.engine.snapshot().connections[0];
+    assert!(peer.received.records >= 151 && peer.capped.by_records == 2, "{peer:?}");
+    drop(raw);
 }
 
 /// A dialled socket has only one connection. Its hold contains nothing but the rest of a pack.
 #[test]
 fn a_dialled_peers_share_can_end_within_a_pack_too() {
-    until_met(|| {
-        let mut raw = RawNode::listening("raw");
-        let (mut node, _) = Node::join(wakeful_testkit::mesh::plain("node").peer(raw.at()));
-        raw.admit(&mut node);
-        node.events();
-        let texts: Vec<String> = numbers(0..100);
-        let parts: Vec<[&[u8]; 1]> = texts.iter().map(|text| [text.as_bytes()]).collect();
-        let records: Vec<Record<'_>> = parts.iter().map(|parts| (node_send(), &parts[..])).collect();
-        for records in records.chunks(50) {
-            raw.send(APPLICATION, &pack(records), &[]);
+    let mut raw = RawNode::listening("raw");
+    let (mut node, _) = Node::join(wakeful_testkit::mesh::plain("node").peer(raw.at()));
+    raw.admit(&mut node);
+    node.events();
+    let texts: Vec<String> = numbers(0..100);
+    let parts: Vec<[&[u8]; 1]> = texts.iter().map(|text| [text.as_bytes()]).collect();
+    let records: Vec<Record<'_>> = parts.iter().map(|parts| (node_send(), &parts[..])).collect();
+    for records in records.chunks(50) {
+        raw.send(APPLICATION, &pack(records), &[]);
+    }
+    raw.send(APPLICATION, &node_send(), &[b"100"]);
+    arrive();
+    let mut shares = Vec::new();
+    let mut all = Vec::new();
+    while all.len() < 101 {
+        let report = node.turn();
+        let came = heard(&node.events());
+        if !came.is_empty() {
+            shares.push(came.len());
+            assert!(
+                came.len() <= 64 && (all.len() + came.len() == 101 || report.stopped == StopReason::Shares)
+            );
         }
-        raw.send(APPLICATION, &node_send(), &[b"100"]);
-        arrive();
-        let mut shares = Vec::new();
-        let mut all = Vec::new();
-        while all.len() < 101 {
-            let report = node.whole_turn()?;
-            let came = heard(&node.events());
-            if !came.is_empty() {
-                shares.push(came.len());
-                assert!(
-                    came.len() <= 64
-                        && (all.len() + came.len() == 101 || report.stopped == StopReason::Shares)
-                );
-            }
-            all.extend(came);
-        }
-        assert_eq!((all, shares[0]), (numbers(0..101), 64));
-        raw.sync(&mut node);
-        Ok(())
-    });
+        all.extend(came);
+    }
+    assert_eq!((all, shares[0]), (numbers(0..101), 64));
+    raw.sync(&mut node);
 }
 
 /// Behind a shared socket, the rest of a pack waits in its peer's hold. A quiet peer is served in the same
 /// turn.
 #[test]
 fn a_quiet_peer_is_served_in_each_turn_beside_a_flood_of_packs() {
-    until_met(|| {
-        let (mut node, at) = Node::server("server");
-        let loud = Raw::join("loud", &at, &mut node);
-        let quiet = Raw::join("quiet", &at, &mut node);
-        node.events();
-        for first in 0..32 {
-            loud.send(&numbered(first * 64, 64), &[]);
+    let (mut node, at) = Node::server("server");
+    let loud = Raw::join("loud", &at, &mut node);
+    let quiet = Raw::join("quiet", &at, &mut node);
+    node.events();
+    for first in 0..32 {
+        loud.send(&numbered(first * 64, 64), &[]);
+    }
+    for number in 0..10 {
+        quiet.send(&channel_send(CHANNEL), &[format!("quiet {number}").as_bytes()]);
+    }
+    arrive();
+    let (mut of_loud, mut of_quiet, mut turns) = (Vec::new(), 0, 0);
+    while of_loud.len() < 2_048 {
+        let _ = node.turn();
+        let came = heard(&node.events());
+        let quiet = came.iter().filter(|text| text.starts_with("quiet")).count();
+        assert!(came.len() - quiet <= 64);
+        if of_quiet < 10 && !came.is_empty() {
+            assert!(quiet > 0, "turn {turns} delivered {} records, but none of the quiet peer", came.len());
         }
-        for number in 0..10 {
-            quiet.send(&channel_send(CHANNEL), &[format!("quiet {number}").as_bytes()]);
-        }
-        arrive();
-        let (mut of_loud, mut of_quiet, mut turns) = (Vec::new(), 0, 0);
-        while of_loud.len() < 2_048 {
-            let _ = if of_quiet < 10 { node.whole_turn()? } else { node.turn() };
-            let came = heard(&node.events());
-            let quiet = came.iter().filter(|text| text.starts_with("quiet")).count();
-            assert!(came.len() - quiet <= 64);
-            if of_quiet < 10 && !came.is_empty() {
-                assert!(
-                    quiet > 0,
-                    "turn {turns} delivered {} records, but none of the quiet peer",
-                    came.len()
-                );
-            }
-            of_quiet += quiet;
-            of_loud.extend(came.into_iter().filter(|text| !text.starts_with("quiet")));
-            turns += usize::from(!of_loud.is_empty());
-            assert!(turns < 200);
-        }
-        assert_eq!((of_loud, of_quiet), (numbers(0..2_048), 10));
-        Ok(())
-    });
+        of_quiet += quiet;
+        of_loud.extend(came.into_iter().filter(|text| !text.starts_with("quiet")));
+        turns += usize::from(!of_loud.is_empty());
+        assert!(turns < 200);
+    }
+    assert_eq!((of_loud, of_quiet), (numbers(0..2_048), 10));
 }
 
 /// One pack uses up its peer's share of the turn. The turn still reads everything that another peer behind
 /// the same socket has sent.
 #[test]
 fn a_peer_that_has_had_its_share_leaves_the_rest_of_the_turn_to_others() {
-    until_met(|| {
-        let (mut node, at) = Node::server("server");
-        let loud = Raw::join("loud", &at, &mut node);
-        let quiet = Raw::join("quiet", &at, &mut node);
-        node.events();
-        loud.send(&numbered(0, 64), &[]);
-        loud.send(&numbered(64, 10), &[]);
-        for number in 0..10 {
-            quiet.send(&channel_send(CHANNEL), &[format!("quiet {number}").as_bytes()]);
-        }
-        arrive();
-        let report = node.whole_turn()?;
-        let came = heard(&node.events());
-        let of_quiet = came.iter().filter(|text| text.starts_with("quiet")).count();
-        // The direct transport need not read past the loud peer to reach the quiet one.
-        let held = if node.is_direct() { 0 } else { 10 };
-        assert_eq!((came.len() - of_quiet, of_quiet, report.held), (64, 10, held));
-        Ok(())
-    });
+    let (mut node, at) = Node::server("server");
+    let loud = Raw::join("loud", &at, &mut node);
+    let quiet = Raw::join("quiet", &at, &mut node);
+    node.events();
+    loud.send(&numbered(0, 64), &[]);
+    loud.send(&numbered(64, 10), &[]);
+    for number in 0..10 {
+        quiet.send(&channel_send(CHANNEL), &[format!("quiet {number}").as_bytes()]);
+    }
+    arrive();
+    let report = node.turn();
+    let came = heard(&node.events());
+    let of_quiet = came.iter().filter(|text| text.starts_with("quiet")).count();
+    // The direct transport need not read past the loud peer to reach the quiet one.
+    let held = if node.is_direct() { 0 } else { 10 };
+    assert_eq!((came.len() - of_quiet, of_quiet, report.held), (64, 10, held));
 }
 
 // ---- Malformed packs ----
@@ -443,8 +426,9 @@ struct SlowToAdmit {
 impl Host for SlowToAdmit {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         if let Event::Admitted { peer } = &event {
-            let begin = std::time::Instant::now();
-            while peer.rid() == &self.slow && begin.elapsed() < ms(3) {}
+            if peer.rid() == &self.slow {
+                spend(ms(3));
+            }
         }
         self.inbox.on_event(event, outbox);
     }
@@ -454,7 +438,6 @@ impl Host for SlowToAdmit {
 /// the engine handles the probe. So the pack is held, too.
 #[test]
 fn a_pack_read_while_the_opening_probe_is_held_is_handled_after_that_probe() {
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let config = Config { receiving_time_max: ms(100), ..seeded() };
     let (mut node, at) = Node::server_with(config, "server");
     let neighbour = Raw::join("neighbour", &at, &mut node);

@@ -1,8 +1,6 @@
 //! Packs as an engine sends them. Records that a host sends together leave together and in order. No record
 //! waits for later ones. A peer that does not announce packs gets none.
 
-use std::time::Instant;
-
 use wakeful::{
     Config, Endpoint, Event, Host, LostReason, Outbox, OwnedEvent, Registration, SendError, Target,
     Unanswered,
@@ -12,8 +10,8 @@ use wakeful_testkit::raw::{
     self, ACK, APPLICATION, COMPLETION, PROBE, REPLY, Raw, RawNode, Seen, UPDATE, node_request,
 };
 use wakeful_testkit::{
-    CHANNEL, Node, WATCHDOG, Watchdog, any_path, arrive, channel, fill_by, ms, processor_time, rid, s,
-    seeded, settle, transport, until, until_lost, until_met, until_ready,
+    CHANNEL, Node, Watchdog, any_path, arrive, channel, clock, fill_by, ms, processor_time, rid, s, seeded,
+    settle, spend, transport, until, until_lost, until_ready,
 };
 
 use super::{heard, numbers, pack};
@@ -186,69 +184,58 @@ fn a_large_record_leaves_unpacked_and_in_order() {
 
 #[test]
 fn replies_of_one_share_leave_together() {
-    until_met(|| {
-        let (mut node, at) = Node::server("server");
-        node.inbox.echo = true;
-        let mut raw = join("raw", &at, &mut node);
-        let heads: Vec<Vec<u8>> =
-            (0..PACKED_MAX as u64).map(|number| raw::channel_request(number + 1, CHANNEL)).collect();
-        let records: Vec<super::Record<'_>> = heads.iter().map(|head| (head.clone(), ASK)).collect();
-        raw.send(&pack(&records), &[]);
-        arrive();
-        let _ = node.whole_turn()?;
-        let replies = raw.wait(&mut node, PACK);
-        let numbers: Vec<usize> =
-            unpack(&replies.frames[0]).iter().map(|(head, _)| be(&head[5..13])).collect();
-        assert_eq!(numbers, (1..=PACKED_MAX).collect::<Vec<_>>());
-        Ok(())
-    });
+    let (mut node, at) = Node::server("server");
+    node.inbox.echo = true;
+    let mut raw = join("raw", &at, &mut node);
+    let heads: Vec<Vec<u8>> =
+        (0..PACKED_MAX as u64).map(|number| raw::channel_request(number + 1, CHANNEL)).collect();
+    let records: Vec<super::Record<'_>> = heads.iter().map(|head| (head.clone(), ASK)).collect();
+    raw.send(&pack(&records), &[]);
+    arrive();
+    let _ = node.turn();
+    let replies = raw.wait(&mut node, PACK);
+    let numbers: Vec<usize> = unpack(&replies.frames[0]).iter().map(|(head, _)| be(&head[5..13])).collect();
+    assert_eq!(numbers, (1..=PACKED_MAX).collect::<Vec<_>>());
 }
 
 /// The engine itself declines the requests to a draining host. If each refusal had its own frame, the
 /// refusals would fill the queue.
 #[test]
 fn refusals_of_one_share_leave_together() {
-    until_met(|| {
-        let (mut node, at) = Node::server("server");
-        let mut raw = join("raw", &at, &mut node);
-        node.engine.drain(None).unwrap();
-        let heads = [1, 2].map(|number| raw::channel_request(number, CHANNEL));
-        raw.send(&pack(&heads.map(|head| (head, ASK))), &[]);
-        arrive();
-        let _ = node.whole_turn()?;
-        let is_reply = |seen: &Seen| [REPLY, PACK].contains(&seen.command());
-        let refusals = raw.wait_for(&mut node, "the refusals", is_reply);
-        assert_eq!(refusals.command(), PACK);
-        let outcomes: Vec<u8> = unpack(&refusals.frames[0]).iter().map(|(head, _)| head[13]).collect();
-        assert_eq!(outcomes, [9, 9], "1 + ShuttingDown");
-        Ok(())
-    });
+    let (mut node, at) = Node::server("server");
+    let mut raw = join("raw", &at, &mut node);
+    node.engine.drain(None).unwrap();
+    let heads = [1, 2].map(|number| raw::channel_request(number, CHANNEL));
+    raw.send(&pack(&heads.map(|head| (head, ASK))), &[]);
+    arrive();
+    let _ = node.turn();
+    let is_reply = |seen: &Seen| [REPLY, PACK].contains(&seen.command());
+    let refusals = raw.wait_for(&mut node, "the refusals", is_reply);
+    assert_eq!(refusals.command(), PACK);
+    let outcomes: Vec<u8> = unpack(&refusals.frames[0]).iter().map(|(head, _)| head[13]).collect();
+    assert_eq!(outcomes, [9, 9], "1 + ShuttingDown");
 }
 
 #[test]
 fn replies_of_a_node_leave_together_on_its_completion_lane() {
-    until_met(|| {
-        let (mut node, bound) = Node::join(listening("node"));
-        let at = application(&bound.unwrap());
-        node.inbox.echo = true;
-        let mut raw = RawNode::dialling("raw", &at);
-        raw.admission.extensions = takes(16 << 10);
-        raw.open(&mut node);
-        node.events();
-        raw.send(APPLICATION, &pack(&[(node_request(5), &[b"a"]), (node_request(6), &[b"b"])]), &[]);
-        arrive();
-        let _ = node.whole_turn()?;
-        let replies = raw.wait(&mut node, COMPLETION, PACK);
-        let texts: Vec<Vec<Vec<u8>>> =
-            unpack(&replies.frames[0]).into_iter().map(|(_, parts)| parts).collect();
-        assert_eq!(texts, [[b"a"], [b"b"]]);
-        for text in [b"x", b"y"] {
-            node.engine.send((&mesh(), &rid("raw")), &[text]).unwrap();
-        }
-        let first = raw.wait(&mut node, APPLICATION, PACK);
-        assert_eq!(unpack(&first.frames[0]).len(), 1, "two separate calls make two frames");
-        Ok(())
-    });
+    let (mut node, bound) = Node::join(listening("node"));
+    let at = application(&bound.unwrap());
+    node.inbox.echo = true;
+    let mut raw = RawNode::dialling("raw", &at);
+    raw.admission.extensions = takes(16 << 10);
+    raw.open(&mut node);
+    node.events();
+    raw.send(APPLICATION, &pack(&[(node_request(5), &[b"a"]), (node_request(6), &[b"b"])]), &[]);
+    arrive();
+    let _ = node.turn();
+    let replies = raw.wait(&mut node, COMPLETION, PACK);
+    let texts: Vec<Vec<Vec<u8>>> = unpack(&replies.frames[0]).into_iter().map(|(_, parts)| parts).collect();
+    assert_eq!(texts, [[b"a"], [b"b"]]);
+    for text in [b"x", b"y"] {
+        node.engine.send((&mesh(), &rid("raw")), &[text]).unwrap();
+    }
+    let first = raw.wait(&mut node, APPLICATION, PACK);
+    assert_eq!(unpack(&first.frames[0]).len(), 1, "two separate calls make two frames");
 }
 
 /// A host whose handlers are slow. While they run, it watches for the first reply to reach its caller.
@@ -263,22 +250,19 @@ impl Host for Slow {
         let Event::Request { token, .. } = event else { return };
         self.handled += 1;
         outbox.reply(token, &[b"!"]).unwrap();
-        let begin = Instant::now();
-        // The last handler waits until the first caller has its reply.
-        let patience = if self.handled == self.raws.len() { WATCHDOG } else { ms(1) };
-        while begin.elapsed() < patience && self.first_reply.is_none() {
+        spend(ms(1));
+        if self.handled == self.raws.len() {
+            // The turn is not over yet, so only an earlier flush can have sent a reply.
+            arrive();
             self.raws.iter_mut().for_each(Raw::poll);
-            let has_reply = |raw: &Raw| {
-                raw.seen.iter().find(|seen| [PACK, REPLY].contains(&seen.command())).map(Seen::command)
-            };
-            self.first_reply = self.raws.iter().find_map(has_reply);
+            let mut seen = self.raws.iter().flat_map(|raw| &raw.seen).map(Seen::command);
+            self.first_reply = seen.find(|command| [PACK, REPLY].contains(command));
         }
     }
 }
 
 #[test]
 fn a_reply_waits_for_other_replies_no_longer_than_one_share_may_take() {
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let receiving_time_max = ms(100);
     let (mut node, at) = Node::server_with(Config { receiving_time_max, ..seeded() }, "server");
     let raws: Vec<Raw> = (0..20).map(|number| join(&format!("raw {number}"), &at, &mut node)).collect();
@@ -485,10 +469,10 @@ fn a_stop_that_waits_for_packs_sleeps_even_with_unread_input() {
         b.outbox().send((&mesh(), &rid("a")), &[b"unread"]).unwrap();
         // The engine finds the record, but no turn reads it.
         a.engine.wait(Some(s(10))).unwrap();
-        let (began, ran) = (Instant::now(), processor_time(|| a.engine.stop(&mut a.inbox)));
+        let (began, ran) = (clock::now(), processor_time(|| a.engine.stop(&mut a.inbox)));
         assert!(ran < ms(100), "{ran:?} of processor time");
         // On a busy machine the system can still make room for the pack. Then the stop has nothing to wait for.
-        if began.elapsed() >= ms(200) {
+        if clock::now() - began >= ms(200) {
             return;
         }
     }

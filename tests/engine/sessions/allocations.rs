@@ -2,12 +2,12 @@
 
 use std::cell::Cell;
 
-use allocation_counter::measure;
 use wakeful::{Event, Packet, SessionDialler, SessionEnd, SessionEvent, host_fn};
 use wakeful_testkit::{channel, ms, require, s, until_met, wait_until};
 
 use super::client::*;
 use super::kit::*;
+use crate::heap::measure;
 
 #[test]
 fn no_frame_allocates_in_steady_state_at_either_end() {
@@ -56,7 +56,7 @@ fn exchange_frames(wire: Wire) {
     };
     let mut rounds = || measure(|| (0..50).for_each(|_| round()));
     assert!(rounds().count_total > 0);
-    // A buffer can still grow late, if a busy machine cuts a share short.
+    // A buffer can still grow late, if a busy machine lets more packets arrive at once.
     let count = until_met(|| {
         let used = rounds();
         require(used.bytes_current == 0, "no buffer grows").map(|()| used.count_total)

@@ -7,7 +7,7 @@ use wakeful::{
     CloseReason, Config, Event, HostState, OwnedEvent, OwnedSessionEvent, RegisterError, SendError,
     SessionEnd, SessionEvent, host_fn,
 };
-use wakeful_testkit::{Node, arrive, channel, fill_by, ms, s, seeded, transport, wait_until};
+use wakeful_testkit::{Node, arrive, channel, fill_by, ms, s, seeded, spend, transport, wait_until};
 
 use super::client::*;
 use super::kit::*;
@@ -395,7 +395,7 @@ fn busy_sessions_lose_nothing_that_they_have_sent_before_the_notice() {
                 has_stopped |= matches!(event, Event::Stopped { .. });
                 if let Event::Session(SessionEvent::Message { .. }) = event {
                     got += 1;
-                    std::thread::sleep(ms(3));
+                    spend(ms(3));
                 }
             });
             let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);

@@ -5,7 +5,7 @@ use std::io::Write;
 use wakeful::{Config, Event, OwnedEvent, Pressure, SessionEvent, host_fn};
 use wakeful_testkit::mesh::{count, mesh, mesh_pair, named};
 use wakeful_testkit::steps::served;
-use wakeful_testkit::{Node, ms, s, seeded, wait_until};
+use wakeful_testkit::{Node, ms, s, seeded, spend, wait_until};
 
 use super::kit::*;
 
@@ -49,8 +49,8 @@ fn a_share_ends_at_the_byte_cap() {
 
 #[test]
 fn a_share_ends_at_the_time_cap() {
-    let config = Config { share_time_max: ms(1), ..seeded() };
-    assert_eq!(largest_share(config, b"x", 20, || std::thread::sleep(ms(2))), 1);
+    let config = Config { share_time_max: ms(1), receiving_time_max: ms(100), ..seeded() };
+    assert_eq!(largest_share(config, b"x", 20, || spend(ms(2))), 1);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use wakeful::{Completion, Config, Event, OwnedEvent, ReplyToken, RequestId, SessionEvent, Target, host_fn};
 use wakeful_testkit::mesh::{mesh, mesh_pair_with, named};
 use wakeful_testkit::peer::{KINDS, Kind};
-use wakeful_testkit::{Node, arrive, channel, ms, pair_with, s, seeded, settle, wait_until};
+use wakeful_testkit::{Node, arrive, channel, ms, pair_with, s, seeded, settle, spend, wait_until};
 
 use super::client::*;
 use super::kit::*;
@@ -47,13 +47,13 @@ impl Gateway {
             Event::Session(SessionEvent::Request { packet, token, .. }) => {
                 self.open.insert(outbox.request(to, &[packet.payload()], s(2)).unwrap(), token.claim());
                 self.forwarded += 1;
-                std::thread::sleep(ms(1));
+                spend(ms(1));
             }
             Event::Completed { request, outcome } => {
                 assert!(matches!(outcome, Completion::Reply(_)), "{outcome:?}");
                 outbox.session_reply(self.open.remove(&request).unwrap(), HI).unwrap();
                 self.answered += 1;
-                std::thread::sleep(self.answer_time);
+                spend(self.answer_time);
             }
             _ => {}
         });

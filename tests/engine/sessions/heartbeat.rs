@@ -5,7 +5,7 @@ use std::process::Command;
 
 use wakeful::{Config, DueReason, OwnedEvent, SessionEnd, host_fn};
 use wakeful_testkit::mesh::mesh_pair;
-use wakeful_testkit::{Node, ms, s};
+use wakeful_testkit::{Node, ms, s, spend};
 
 use super::kit::*;
 
@@ -78,7 +78,7 @@ fn unread_input_is_never_silence() {
     // Each turn has time for one session, so each session waits 12 s for its share.
     let mut slow = host_fn(|event, _| {
         assert!(!matches!(event.into(), OwnedEvent::Session(Told::Closed { .. })));
-        std::thread::sleep(ms(2));
+        spend(ms(2));
     });
     for _ in 0..30 {
         rig.node.now += s(1);

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use wakeful::{Config, Event, SessionEnd, SessionEvent, SessionId, host_fn};
-use wakeful_testkit::{Dice, Node, arrive, channel, ms, s, settle};
+use wakeful_testkit::{Dice, Node, arrive, channel, ms, s, settle, spend};
 
 use super::client::*;
 use super::kit::*;
@@ -106,7 +106,7 @@ fn a_drain_leaves_no_work_for_a_session_that_waits_for_memory() {
     for other in &crowd {
         (&*other).write_all(&message(b"move").repeat(3)).unwrap();
     }
-    let mut slow = host_fn(|_, _| std::thread::sleep(ms(3)));
+    let mut slow = host_fn(|_, _| spend(ms(3)));
     arrive();
     let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);
     (&waiting).write_all(&large[20_000..20_100]).unwrap();
@@ -143,7 +143,7 @@ fn a_read_that_stops_for_memory_does_not_make_a_packet_late() {
                 Event::Session(SessionEvent::Closed { session, end, .. }) if session.id() == id => {
                     first = first.or(Some(Err(end)));
                 }
-                Event::Session(SessionEvent::Message { .. }) => std::thread::sleep(ms(3)),
+                Event::Session(SessionEvent::Message { .. }) => spend(ms(3)),
                 _ => {}
             });
             let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);
@@ -289,7 +289,7 @@ fn a_drain_waits_for_backlogs_that_take_turns_at_the_budget() {
     let mut slow = host_fn(|event, _| match event {
         Event::Session(SessionEvent::Message { .. }) => {
             messages += 1;
-            std::thread::sleep(ms(3));
+            spend(ms(3));
         }
         Event::Session(SessionEvent::Closed { .. }) => closed += 1,
         _ => {}

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use wakeful::{Config, Event, SessionEnd, SessionEvent, SessionId, host_fn};
-use wakeful_testkit::{Node, WATCHDOG, arrive, channel, ms, s, settle};
+use wakeful_testkit::{Node, WATCHDOG, arrive, channel, ms, s, settle, spend};
 
 use super::client::*;
 use super::kit::*;
@@ -273,7 +273,7 @@ fn a_login_that_waits_for_its_first_share_is_not_late() {
         let mut slow = host_fn(|event, outbox| match event {
             Event::Session(SessionEvent::Message { session, .. }) => {
                 logins += usize::from(outbox.mark_logged_in(session.id()));
-                std::thread::sleep(ms(2));
+                spend(ms(2));
             }
             Event::Session(SessionEvent::Closed { end, .. }) => assert_eq!(end, SessionEnd::Silent),
             _ => {}
@@ -298,7 +298,7 @@ fn the_host_has_time_to_check_a_login_that_has_waited_for_its_first_share() {
         let mut slow = host_fn(|event, _| {
             if let Event::Session(SessionEvent::Message { session, .. }) = event {
                 checks.push((turn + 3, session.id()));
-                std::thread::sleep(ms(3));
+                spend(ms(3));
             }
         });
         let _ = rig.node.engine.turn_at(rig.node.now, &mut slow);
@@ -324,7 +324,7 @@ fn a_login_behind_a_ping_that_waits_for_its_share_is_not_late() {
     let mut slow = host_fn(|event, outbox| match event {
         Event::Session(SessionEvent::Message { session, .. }) => {
             logins += usize::from(outbox.mark_logged_in(session.id()));
-            std::thread::sleep(ms(3));
+            spend(ms(3));
         }
         Event::Session(SessionEvent::Closed { end: SessionEnd::NotLoggedIn, .. }) => late += 1,
         _ => {}
@@ -348,7 +348,7 @@ fn a_backlog_of_packets_does_not_put_the_time_for_the_login_off() {
     // Each turn has time for one packet.
     let mut late = 0;
     let mut slow = host_fn(|event, _| match event {
-        Event::Session(SessionEvent::Message { .. }) => std::thread::sleep(ms(3)),
+        Event::Session(SessionEvent::Message { .. }) => spend(ms(3)),
         Event::Session(SessionEvent::Closed { end: SessionEnd::NotLoggedIn, .. }) => late += 1,
         _ => {}
     });
@@ -376,7 +376,7 @@ fn held_requests_do_not_put_the_time_for_the_login_off() {
     // Each turn has time for one packet.
     let mut ends = Vec::new();
     let mut slow = host_fn(|event, _| match event {
-        Event::Session(SessionEvent::Message { .. }) => std::thread::sleep(ms(3)),
+        Event::Session(SessionEvent::Message { .. }) => spend(ms(3)),
         Event::Session(SessionEvent::Closed { session, end, .. }) => ends.push((session.id(), end)),
         _ => {}
     });

@@ -2,7 +2,6 @@
 
 use std::io::Write;
 
-use allocation_counter::measure;
 use wakeful::{
     CloseReason, Event, Failure, Packet, RegisterError, Server, SessionDialler, SessionEnd, SessionEvent,
     SessionOutcome, host_fn,
@@ -11,6 +10,7 @@ use wakeful_testkit::{Dice, Node, channel, ms, rid, s, seeded, transport, wait_u
 
 use super::client::*;
 use super::kit::*;
+use crate::heap::measure;
 
 const WS: Wire = Wire::WebSocket;
 

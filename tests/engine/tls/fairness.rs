@@ -12,7 +12,7 @@ use wakeful_testkit::raw::{Admission, HELLO, head};
 use wakeful_testkit::steps::texts;
 use wakeful_testkit::tls::{Authority, address};
 use wakeful_testkit::zmtp::{greeting, is_closed, ready, record};
-use wakeful_testkit::{Node, arrive, mute, pass_all, s, seeded, settle, until, until_ready};
+use wakeful_testkit::{Node, arrive, clock, mute, pass_all, s, seeded, settle, until, until_ready};
 
 use super::{builder, client, metric, outcome, serving, under};
 
@@ -24,8 +24,9 @@ pub(super) fn first_flight(config: Arc<ClientConfig>, at: &Endpoint) -> (ClientC
     (connection, stream)
 }
 
-/// Does the same for one of a crowd, which goes no further.
+/// Does the same for one of a crowd, which goes no further. From now on, each step takes as long as a signature.
 pub(super) fn hello(authority: &Authority, at: &Endpoint) -> TcpStream {
+    clock::set_tick(Duration::from_micros(30));
     let (_, stream) = first_flight(authority.dialler(&authority.issue(&["crowd"])), at);
     stream.set_nonblocking(true).unwrap();
     stream
@@ -38,7 +39,6 @@ pub(super) fn answered(crowd: &[TcpStream]) -> usize {
 #[test]
 fn a_crowd_shakes_hands_over_many_turns_and_a_ready_peer_is_served_meanwhile() {
     let ours = Authority::new("ours");
-    // No processor signs and exchanges keys five times in 100 µs.
     let engine = builder(seeded()).tls(ours.member("server")).tls_time_max(Duration::from_micros(100));
     let (mut server, at) = serving(Node::of(engine.build().unwrap()));
     let mut ready = client("ready", &ours.member("ready"), &at);

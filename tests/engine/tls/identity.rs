@@ -10,7 +10,7 @@ use wakeful::{
 use wakeful_testkit::fanout::ticks;
 use wakeful_testkit::mesh::{application, listening};
 use wakeful_testkit::tls::{Authority, Issued, address, expired, named, self_signed};
-use wakeful_testkit::{Node, any, channel, generation, rid, seeded, settle, until, until_ready};
+use wakeful_testkit::{Node, any, channel, generation, rid, seeded, settle, transport, until, until_ready};
 
 use super::{client, metric, names, outcome, peer, plain, serving, under};
 
@@ -68,7 +68,7 @@ fn tls_and_plain_text_do_not_meet_and_both_ends_say_why() {
     assert_fails(under(&tls), plain(), TlsWanted, NoTls);
     assert_fails(plain(), under(&tls), NoTls, TlsWanted);
 
-    let libzmq = || Node::of(Engine::new(seeded()).unwrap());
+    let libzmq = || Node::of(transport::builder_on(wakeful::Transport::Libzmq, seeded()).build().unwrap());
     let (mut listener, at) = serving(libzmq());
     // libzmq may close before it has sent a byte.
     let failure = outcome(&mut listener, &mut client("client", &tls, &at));

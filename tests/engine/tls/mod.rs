@@ -9,14 +9,14 @@ mod sessions;
 mod traffic;
 
 use wakeful::{
-    Client, Config, Endpoint, Engine, EngineBuilder, Failure, OwnedEvent, Peer, PeerCertificate, Server, Tls,
+    Client, Config, Endpoint, EngineBuilder, Failure, OwnedEvent, Peer, PeerCertificate, Server, Tls,
     Transport,
 };
 use wakeful_testkit::openmetrics::Exposed;
-use wakeful_testkit::{Node, any, channel, rid, seeded, until};
+use wakeful_testkit::{Node, any, channel, rid, seeded, transport, until};
 
 fn builder(config: Config) -> EngineBuilder {
-    Engine::builder(config).transport(Transport::Direct)
+    transport::builder_on(Transport::Direct, config)
 }
 
 fn plain() -> Node {

@@ -12,7 +12,7 @@ use wakeful::{
     SessionDialler, SessionEnd, SessionListener, Tls, TlsFailure,
 };
 use wakeful_testkit::tls::{Authority, address, expired, named};
-use wakeful_testkit::{Node, arrive, channel, ms, mute, pass_all, s, seeded, settle, until};
+use wakeful_testkit::{Node, arrive, channel, ms, mute, pass_all, s, seeded, settle, transport, until};
 
 use super::authorities::{authority, descend};
 use super::fairness::{answered, first_flight, hello};
@@ -29,13 +29,13 @@ fn listener(scheme: &str) -> SessionListener {
 
 /// Sessions have TLS on the default transport, too.
 fn listening(listener: SessionListener) -> (Node, Endpoint) {
-    let mut node = Node::of(Engine::new(seeded()).unwrap());
+    let mut node = Node::of(transport::builder_on(wakeful::Transport::Libzmq, seeded()).build().unwrap());
     let bound = node.engine.listen_sessions(listener).unwrap();
     (node, Endpoint::try_from(&bound).unwrap())
 }
 
 fn dialling(at: &Endpoint, tls: Option<Tls>) -> Node {
-    let mut node = Node::of(Engine::new(seeded()).unwrap());
+    let mut node = Node::of(transport::builder_on(wakeful::Transport::Libzmq, seeded()).build().unwrap());
     let dialler = tls.into_iter().fold(SessionDialler::new(channel(), at.clone()), SessionDialler::tls);
     node.engine.dial_session(dialler).unwrap();
     node
@@ -381,7 +381,7 @@ fn an_upgrade_may_follow_a_handshake_that_a_late_turn_has_delayed() {
 fn a_handshake_between_two_engines_takes_one_round_trip() {
     let own = Authority::new("own");
     let (mut server, at) = listening(listener("tls").tls(own.member("127.0.0.1")));
-    let mut client = Node::of(Engine::new(seeded()).unwrap());
+    let mut client = Node::of(transport::builder_on(wakeful::Transport::Libzmq, seeded()).build().unwrap());
     client.engine.dial_session(SessionDialler::new(channel(), at).tls(own.member("client"))).unwrap();
     for _ in 0..2 {
         assert!(server.events().is_empty());
@@ -396,7 +396,7 @@ fn a_handshake_between_two_engines_takes_one_round_trip() {
 fn the_listener_may_answer_a_handshake_that_a_late_turn_of_the_dialler_has_delayed() {
     let own = Authority::new("own");
     let (mut server, at) = listening(listener("tls").tls(own.member("127.0.0.1")));
-    let mut client = Node::of(Engine::new(seeded()).unwrap());
+    let mut client = Node::of(transport::builder_on(wakeful::Transport::Libzmq, seeded()).build().unwrap());
     let dialler = SessionDialler::new(channel(), at).handshake_time_max(ms(500));
     client.engine.dial_session(dialler.tls(own.member("client"))).unwrap();
     settle(&mut [&mut client]);

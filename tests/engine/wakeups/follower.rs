@@ -49,7 +49,7 @@ impl<H: Host> Follower<H> {
         let poll = Poll::new().unwrap();
         let fd = engine.as_raw_fd();
         poll.registry().register(&mut SourceFd(&fd), Token(0), Interest::READABLE).unwrap();
-        let (now, events) = (Instant::now(), Events::with_capacity(4));
+        let (now, events) = (clock::now(), Events::with_capacity(4));
         // A host must turn once at the start.
         Self { engine, host, now, trigger, poll, events, edge: true, last: None }
     }

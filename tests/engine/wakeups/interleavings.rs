@@ -5,7 +5,7 @@
 //! descriptor of its engine. Virtual time stands still, so no time-out and no timer can help a record.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use wakeful::{
     ChannelName, Completion, Config, Event, Host, Outbox, ReplyError, ReplyToken, RequestId, SendError,
@@ -198,8 +198,7 @@ impl Host for Busy {
         let is_reply = matches!(event, Event::Completed { .. });
         self.books.on_event(event, outbox);
         if is_reply {
-            let begin = Instant::now();
-            while begin.elapsed() < Duration::from_micros(300) {}
+            spend(Duration::from_micros(300));
             for _ in 0..2 {
                 outbox.send(&channel(), &[b"thanks"]).unwrap();
                 self.thanks += 1;

@@ -3,7 +3,7 @@
 //! A loop that reads one socket until it is empty starves other sockets. A loop
 //! that stops early may get no second event.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use wakeful::{Config, DueReason, Event, Outbox, OwnedEvent, Report, SendError};
 use wakeful_testkit::transport;
@@ -143,8 +143,8 @@ fn a_request_between_turns_that_makes_the_next_due_time_earlier_wakes_the_host()
         );
         let report = client.turn();
         let due = report.next.unwrap().at;
-        // The time-out of a call between turns counts from real time.
-        assert!(due <= Instant::now() + ms(30), "the report must have the earlier time");
+        // The time-out of a call between turns counts from the engine's clock.
+        assert!(due <= clock::now() + ms(30), "the report must have the earlier time");
         client.now = due;
         assert_eq!(client.follow(Duration::ZERO), Some(Cause::Due));
         let ended = OwnedEvent::Unanswered { request, why: wakeful::Unanswered::TimedOut };
@@ -289,8 +289,7 @@ fn the_file_descriptor_is_silent_after_an_idle_turn() {
 /// is rarely due.
 #[test]
 fn a_host_that_turns_when_due_has_no_stall_however_rarely_it_is_due() {
-    in_real_time("the first gap between turns counts");
-    let mut node = Node::new();
+    let mut node = Node::at_present(transport::engine(seeded()));
     let any = || "tcp://127.0.0.1:0".parse().unwrap();
     node.engine.serve(wakeful::Server::new(channel(), rid("server"), any())).unwrap();
     node.engine.bind_publisher(wakeful::Publisher::new("ticks".parse().unwrap(), any())).unwrap();
@@ -314,15 +313,14 @@ fn a_host_that_turns_when_due_has_no_stall_however_rarely_it_is_due() {
 /// lateness is measured only from the time at which it calls `next_due`.
 #[test]
 fn a_host_that_was_idle_and_then_connects_has_no_stall() {
-    in_real_time("the host follows the real clock");
-    let mut node = Node::new();
+    let mut node = Node::at_present(transport::engine(seeded()));
     let _ = node.turn();
-    std::thread::sleep(ms(1_300));
+    spend(ms(1_300));
     node.engine
         .connect(wakeful::Client::new(channel(), rid("client")).server("tcp://127.0.0.1:1".parse().unwrap()))
         .unwrap();
     // The turn begins at the time at which the host asks, so it cannot be late.
-    node.now = Instant::now();
+    node.now = clock::now();
     assert!(node.engine.next_due().is_some());
     let _ = node.turn();
     assert_eq!(node.engine.snapshot().stalls, 0);
