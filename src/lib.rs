@@ -254,6 +254,8 @@ mod manual {
     struct Readme;
     #[doc = include_str!("../docs/calls.md")]
     struct Calls;
+    #[doc = include_str!("../docs/discovery.md")]
+    struct Discovery;
     #[doc = include_str!("../docs/fanout.md")]
     struct Fanout;
     #[doc = include_str!("../docs/flow.md")]
@@ -262,6 +264,8 @@ mod manual {
     struct Guide;
     #[doc = include_str!("../docs/lifecycle.md")]
     struct Lifecycle;
+    #[doc = include_str!("../docs/liveness.md")]
+    struct Liveness;
     #[doc = include_str!("../docs/loop.md")]
     struct Loop;
     #[doc = include_str!("../docs/security.md")]

@@ -86,7 +86,7 @@ fn prose(page: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Resolves each `..` without the file system, which would follow symbolic links out of a package.
-fn normalised(path: &Path) -> PathBuf {
+pub fn normalised(path: &Path) -> PathBuf {
     let mut result = PathBuf::new();
     for component in path.components() {
         match component {
@@ -98,7 +98,7 @@ fn normalised(path: &Path) -> PathBuf {
 }
 
 /// Returns all files but those that tools have made.
-fn files_below(folder: &Path) -> BTreeSet<PathBuf> {
+pub fn files_below(folder: &Path) -> BTreeSet<PathBuf> {
     let mut files = BTreeSet::new();
     for entry in fs::read_dir(folder).expect("the folder can be listed") {
         let path = entry.expect("the folder can be listed").path();
@@ -124,6 +124,6 @@ fn packaged(manifest: &Path) -> BTreeSet<PathBuf> {
     String::from_utf8_lossy(&output.stdout).lines().map(|file| manifest.with_file_name(file)).collect()
 }
 
-fn read(file: &Path) -> String {
+pub fn read(file: &Path) -> String {
     fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
 }

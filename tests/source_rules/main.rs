@@ -5,6 +5,7 @@
 //! is a function that returns the violations in one file. Its test first runs the rule on small samples: some
 //! must be caught and some must pass. Then the test runs the rule on all of `src`.
 
+mod code_blocks;
 mod links;
 mod source;
 
@@ -41,7 +42,7 @@ const ORDER: [(&str, &str); 11] = [
         "replacement dialling authentication monitor client_server mesh newcomers routes",
     ),
     ("src/protocol/closing", "confirmed_close half_close teardown scan drain host_state"),
-    ("src/protocol/receiving", "records intake ahead"),
+    ("src/protocol/receiving", "acks records intake ahead"),
     (
         "src/protocol/session",
         "input output closing calls draining frames opening dialling handshake securing accepting scan timers",

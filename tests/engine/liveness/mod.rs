@@ -8,3 +8,4 @@ mod evidence;
 mod flood;
 mod pace;
 mod stalls;
+mod watchdog;
