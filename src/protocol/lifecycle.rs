@@ -15,7 +15,7 @@ use crate::logs::About;
 use crate::name::{Rid, TopologyName};
 use crate::protocol::plain::{self, Symptom};
 use crate::state::Core;
-use crate::state::connection::ending::{ConfirmedClose, End, Ending, HalfClosed, Remains, Sweep};
+use crate::state::connection::ending::{ConfirmedClose, End, Ending, HalfClosed, LastProbe, Remains, Sweep};
 use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::events::HostEvent;
@@ -413,6 +413,7 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
             until,
             held_back_until: None,
             quiet_since: None,
+            last_probe: LastProbe::Unsent,
             is_over: false,
             is_reported: false,
         };

@@ -193,6 +193,14 @@ impl Peer {
         either!(self, raw => raw.update(state));
     }
 
+    /// Says that this peer stops. A mesh node also answers the engine's last probe.
+    pub fn stop(&mut self, node: &mut Node) {
+        match self {
+            Self::ClientServer(raw) => raw.update(raw::STOPPED),
+            Self::Mesh(raw) => raw.stop(node),
+        }
+    }
+
     /// Returns the ids of the probes received since the last call.
     pub fn probes(&mut self) -> Vec<u64> {
         self.taken(raw::PROBE).iter().map(Seen::number).collect()

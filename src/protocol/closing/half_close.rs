@@ -4,6 +4,10 @@
 //! The hard part is to know the last record. A socket of the direct transport shows it by the end of its input. libzmq reports
 //! a disconnect on another path than the records, often ahead of them, and never says that none is left. There the engine
 //! must wait until a mark has brought nothing.
+//!
+//! A mesh node says `stopped` on its completion lane, so that notice can overtake any number of records on the application
+//! lane. A node with credit waits for their confirmation first, and tells its host if that does not come. A node without
+//! credit cannot, and a quiet lane proves nothing. So the engine sends that node a last probe, whose ACK follows all records.
 
 use std::time::Duration;
 
@@ -16,7 +20,7 @@ use crate::protocol::{deadlines, lifecycle};
 use crate::rotation::Rotation;
 use crate::state::Core;
 use crate::state::connection::Connection;
-use crate::state::connection::ending::{End, HalfClosed};
+use crate::state::connection::ending::{End, HalfClosed, LastProbe};
 use crate::state::events::{HostEvent, Unanswered};
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::LostReason;
@@ -76,6 +80,9 @@ pub(crate) fn step(core: &mut Core) {
 /// [`HALF_CLOSED_PAUSE`]. If the transport is still up, [`LAST_READ_TIME_MIN`] must have passed since the
 /// half-close. Then the engine reads up to a last mark, and ends the connection if it is still quiet. The engine
 /// must poll between the wait and this mark, because a slow host can use up the whole wait without a poll.
+///
+/// The application lane of a mesh node that has stopped without credit also waits for the ACK of [the last probe](probe_last),
+/// or for the end of its transport. If neither comes in [`LAST_READ_TIMEOUT`], the close was not graceful.
 ///
 /// A connection ends at once if its own socket was read to its end. In two further cases it ends earlier. After [`LAST_READ_TIMEOUT`], a connection whose transport
 /// is still up ends even if records still arrive, because they could arrive for ever. A quiet accepted
@@ -140,7 +147,43 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
         half_closed.quiet_since = Some(now);
         return true;
     }
-    !finish(core, index, reason)
+    match core.table.get(index).and_then(unanswered_last_probe) {
+        Some(LastProbe::Unsent) if may_wait => probe_last(core, index),
+        Some(LastProbe::Sent) if may_wait => {}
+        Some(LastProbe::Sent) => {
+            lifecycle::half_close(core, index, LostReason::Transport);
+            return !finish(core, index, LostReason::Transport);
+        }
+        _ => return !finish(core, index, reason),
+    }
+    true
+}
+
+/// Returns the state of the last probe, if only its ACK can show that a lane has brought all records.
+fn unanswered_last_probe(connection: &Connection) -> Option<LastProbe> {
+    let half_closed = connection.half_closed()?;
+    let has_stopped_on_other_lane = half_closed.reason == LostReason::Orderly
+        && connection.lane == Lane::Application
+        && connection.partner.is_some();
+    let is_needed =
+        has_stopped_on_other_lane && !connection.has_credit() && !half_closed.remains.transport_is_lost;
+    (is_needed && half_closed.last_probe != LastProbe::Answered).then_some(half_closed.last_probe)
+}
+
+/// Sends the last probe. If the socket is full, the next review tries again.
+///
+/// This is done only once the lane is quiet. The peer may have closed its socket already, and its kernel would answer the probe
+/// with a reset, and discard the records that it still holds.
+fn probe_last(core: &mut Core, index: ConnectionIx) {
+    match egress::send_now(core, index, &Record::LivenessProbe(LastProbe::ID)) {
+        Ok(()) => {
+            if let Some(half_closed) = core.table.get_mut(index).and_then(Connection::half_closed_mut) {
+                half_closed.last_probe = LastProbe::Sent;
+            }
+        }
+        Err(SendRefused::NoRoute) => lifecycle::transport_lost(core, index),
+        Err(_) => {}
+    }
 }
 
 /// Returns why a half-closed connection has ended, if its own socket shows that every record has been delivered.

@@ -2,7 +2,7 @@
 //! records that ClientServer and RouteMesh exchange. This file has the rules that ClientServer and RouteMesh
 //! share. `client_server.rs` and `mesh.rs` have the others.
 
-use crate::clock::nanos;
+use super::acks;
 use crate::flow::{Assembly, Control, CreditKind};
 use crate::io::Received;
 use crate::logs::About;
@@ -256,7 +256,7 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
             lifecycle::send_control(core, index, Control::Ack);
             lifecycle::grant_on_completion(core, index);
         }
-        Record::LivenessAck(id) => answered(core, index, id.get()),
+        Record::LivenessAck(id) => acks::answered(core, index, id.get()),
         Record::Grant(ref grant) => {
             return credit::apply(core, index, grant).then_some(ForHost::Nothing).ok_or(Violation);
         }
@@ -475,31 +475,6 @@ fn greeting<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Ta
         _ => return Err(Violation),
     }
     Ok(ForHost::Nothing)
-}
-
-/// Handles an ACK. Only the first ACK with the awaited id counts. After this ACK, the engine also refuses a
-/// held hello that claims the same RID.
-fn answered(core: &mut Core, index: ConnectionIx, id: u64) {
-    let moment = core.watch.moment();
-    let Some(connection) = core.table.get_mut(index) else { return };
-    let topology = connection.topology;
-    let Some(key) = connection.check else { return };
-    if core.liveness.answer(key, id, &moment) {
-        let trip = connection.round_trips.answered(id, moment.now);
-        let held = connection.waiting_hello.take();
-        connection.probed_again = None;
-        connection.queue.controls.remove(Control::Probe);
-        connection.ledger.probe_answered();
-        (connection.calls.has_missed, connection.calls.timed_out) = (false, 0);
-        if let Some(trip) = trip {
-            core.topologies.get_mut(topology).totals.round_trips.add(nanos(trip));
-            credit::note_round_trip(core, index, trip);
-        }
-        replacement::refuse_held(core, held);
-    } else {
-        // Each repeated probe gets an ACK. If each of those took a whole small budget, the awaited one would never be reached.
-        core.rotation.note_trivial();
-    }
 }
 
 /// Handles a change of the peer's state, weights or extensions. The admission must name the lane that brought

@@ -7,6 +7,7 @@ use crate::clock::{ClockTime, RealTime, WatchTime};
 use crate::io::Linger;
 use crate::state::ids::IntentIx;
 use crate::state::peer::{Failure, LostReason};
+use crate::wire::ProbeId;
 
 /// The stages of an end, in their order. Any can be left out. Both lanes of a pair are in the same stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,10 +58,24 @@ pub(crate) struct HalfClosed {
     /// When the engine first read up to a mark after the connection's last record. Any
     /// new record of the connection clears this.
     pub(crate) quiet_since: Option<RealTime>,
+    pub(crate) last_probe: LastProbe,
     /// Whether this lane is done and the other lane of its pair is not.
     pub(crate) is_over: bool,
     /// Whether the host was told of the end, ahead of the last records.
     pub(crate) is_reported: bool,
+}
+
+/// The probe that finds the last record on the application lane of a mesh node that has stopped. `closing::half_close` says why.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LastProbe {
+    Unsent,
+    Sent,
+    Answered,
+}
+
+impl LastProbe {
+    /// The largest id. A late ACK of an earlier probe must not pass for the answer.
+    pub(crate) const ID: ProbeId = ProbeId::new(i64::MAX as u64).expect("this id is in range");
 }
 
 /// The data of a connection that waits for the sweep.

@@ -193,7 +193,7 @@ fn a_half_open_connection_is_closed_when_it_is_lost() {
 fn an_orderly_close_takes_effect_at_once() {
     for mut scene in Scene::everywhere(1) {
         scene.follow(s(1));
-        scene.raws[0].update(raw::STOPPED);
+        scene.raws[0].stop(&mut scene.node);
         scene.until_lost(1);
         assert_eq!(scene.lost(), [(s(1), name(0), LostReason::Orderly)]);
         assert!(!scene.is_ready(0));
@@ -219,7 +219,7 @@ fn the_snapshot_shows_why_a_connection_ended() {
     type Ending = (fn(&mut Scene<Peer>), LostReason);
     let endings: [Ending; 3] = [
         (|scene| scene.follow(s(15)), LostReason::Silence(Silence::NoAnswer)),
-        (|scene| scene.raws[0].update(raw::STOPPED), LostReason::Orderly),
+        (|scene| scene.raws[0].stop(&mut scene.node), LostReason::Orderly),
         (|scene| scene.raws[0].kill(), LostReason::Transport),
     ];
     for (end, reason) in endings {

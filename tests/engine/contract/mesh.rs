@@ -57,7 +57,7 @@ fn an_orderly_close_before_a_pair_is_ready_takes_effect_at_once() {
             raw.open_completion();
             raw.wait(&mut node, COMPLETION, ADMIT);
             assert!(matches!(&node.events()[..], [OwnedEvent::Admitted { .. }]));
-            raw.update(raw::STOPPED);
+            raw.stop(&mut node);
         } else {
             let stopped = Admission { state: raw::STOPPED, revision: 2, ..raw.admission.clone() };
             raw.send(APPLICATION, &head(UPDATE, &stopped.bytes()), &[]);
@@ -96,7 +96,7 @@ fn records_sent_before_a_nodes_orderly_close_are_delivered_first() {
         let raw = &mut scene.raws[0];
         (0..200).for_each(|_| raw.send(APPLICATION, &node_send(), &[b"last words"]));
         raw.send(COMPLETION, &reply(asked.number(), 0), &[b"!"]);
-        raw.update(raw::STOPPED);
+        raw.stop(&mut scene.node);
         scene.until_lost(1);
         let events: Vec<&OwnedEvent> = scene.events.iter().map(|(_, event)| event).collect();
         let messages = events.iter().filter(|event| matches!(event, OwnedEvent::Message { .. })).count();
@@ -245,7 +245,7 @@ type Failing = (fn(&mut MeshScene), LostReason);
 
 const FAILINGS: [Failing; 8] = [
     (|scene| scene.follow(s(15)), LostReason::Silence(Silence::NoAnswer)),
-    (|scene| scene.raws[0].update(raw::STOPPED), LostReason::Orderly),
+    (|scene| scene.raws[0].stop(&mut scene.node), LostReason::Orderly),
     (|scene| scene.raws[0].kill(), LostReason::Transport),
     (|scene| scene.raws[0].lane(COMPLETION).kill(), LostReason::Transport),
     (|scene| scene.raws[0].send(APPLICATION, &head(7, &[]), &[]), LostReason::Protocol),

@@ -2,15 +2,16 @@
 //! the other.
 
 use std::cell::Cell;
+use std::ops::Range;
 
 use wakeful::{Endpoint, Event, Lanes, LostReason, NodeEndpoint, Outbox, OwnedEvent};
 use wakeful_testkit::mesh::{count, listening, mesh};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::{
-    ADMIT, APPLICATION, COMPLETION, RawNode, STOPPED, UPDATE, head, node_send, probe,
+    ADMIT, APPLICATION, COMPLETION, LAST_PROBE, RawNode, STOPPED, UPDATE, ack, head, node_send, probe,
 };
 use wakeful_testkit::steps::{is_lost, losses};
-use wakeful_testkit::{Node, arrive, ms, rid, settle, until, until_ready, wait_until};
+use wakeful_testkit::{Node, arrive, ms, rid, settle, spend, until, until_lost, until_ready, wait_until};
 
 use super::cables::{Talker, come_to_rest};
 use super::replacement::{dialled, second, served};
@@ -78,38 +79,87 @@ fn until_told(nodes: &mut [&mut Talker; 2], case: &str) {
     panic!("{case}: no lost event at one of the nodes\n{}\n{}", nodes[0].story(), nodes[1].story());
 }
 
+/// Returns the numbers in the messages that a node got before its last event, and the reason of that loss.
+fn numbers_and_end(node: &mut Node) -> (Vec<u32>, LostReason) {
+    let events = node.events();
+    let Some((&OwnedEvent::Lost { reason, .. }, before)) = events.split_last() else {
+        panic!("{:?}", events.last());
+    };
+    let number = |event: &OwnedEvent| match event {
+        OwnedEvent::Message { parts, .. } => u32::from_be_bytes(parts[0][..].try_into().unwrap()),
+        event => panic!("{event:?}"),
+    };
+    (before.iter().map(number).collect(), reason)
+}
+
+fn send_numbers(peer: &RawNode, numbers: Range<u32>) {
+    for number in numbers {
+        peer.send(APPLICATION, &node_send(), &[&number.to_be_bytes()]);
+    }
+}
+
 #[test]
 fn records_before_an_orderly_close_on_the_other_lane_are_delivered() {
     for first_is in [served, dialled] {
         let (mut node, _, mut first) = first_is();
-        for number in 0..1_000_u32 {
-            first.send(APPLICATION, &node_send(), &[&number.to_be_bytes()]);
-        }
-        first.update(STOPPED);
-        until(&mut [&mut node], "the end", |nodes| {
-            count(&nodes[0].inbox.events, |event| matches!(event, OwnedEvent::Lost { .. })) == 1
-        });
+        send_numbers(&first, 0..1_000);
+        first.stop(&mut node);
+        until_lost(&mut [&mut node]);
         first.kill();
-        let events = node.events();
-        let Some((OwnedEvent::Lost { reason: LostReason::Orderly, .. }, before)) = events.split_last() else {
-            panic!("{:?}", events.last());
-        };
-        let numbers: Vec<u32> = before
-            .iter()
-            .map(|event| match event {
-                OwnedEvent::Message { parts, .. } => u32::from_be_bytes(parts[0][..].try_into().unwrap()),
-                event => panic!("{event:?}"),
-            })
-            .collect();
-        assert!(numbers.iter().copied().eq(0..1_000), "{} of 1,000", numbers.len());
+        assert_eq!(numbers_and_end(&mut node), ((0..1_000).collect(), LostReason::Orderly));
         until(&mut [&mut node], "nothing is left", |nodes| nodes[0].engine.snapshot().fenced_open == 0);
+    }
+}
+
+/// Lets a second pass on both clocks of a node.
+fn pass_a_second(node: &mut Node) {
+    for _ in 0..10 {
+        spend(ms(100));
+        let _ = node.pass(ms(100));
+        arrive();
+    }
+}
+
+/// A lost packet or a starved thread can delay one lane by seconds. The late ACK of an earlier probe proves nothing.
+#[test]
+fn records_that_arrive_long_after_an_orderly_close_on_the_other_lane_are_delivered() {
+    let ends: [fn(&mut RawNode, &mut Node); 2] =
+        [RawNode::answer_last_probe, |peer, _| peer.lane(APPLICATION).close()];
+    for (first_is, end) in [served, dialled].into_iter().flat_map(|first_is| ends.map(|end| (first_is, end)))
+    {
+        let (mut node, _, mut first) = first_is();
+        first.update(STOPPED);
+        until(&mut [&mut node], "the orderly close", |nodes| nodes[0].ready_peers() == 0);
+        for second in 0..10 {
+            pass_a_second(&mut node);
+            send_numbers(&first, 10 * second..10 * (second + 1));
+            first.send(APPLICATION, &ack(1), &[]);
+        }
+        end(&mut first, &mut node);
+        until_lost(&mut [&mut node]);
+        assert_eq!(numbers_and_end(&mut node), ((0..100).collect(), LostReason::Orderly));
+    }
+}
+
+/// Its last records may be missing, so the host must not hear of a graceful close.
+#[test]
+fn a_node_that_stops_and_then_neither_closes_nor_answers_is_lost_as_a_transport_failure() {
+    for first_is in [served, dialled] {
+        let (mut node, _, mut first) = first_is();
+        first.update(STOPPED);
+        until(&mut [&mut node], "the orderly close", |nodes| nodes[0].ready_peers() == 0);
+        (0..14).for_each(|_| pass_a_second(&mut node));
+        assert_eq!(node.events(), []);
+        pass_a_second(&mut node);
+        until_lost(&mut [&mut node]);
+        assert_eq!(losses(&mut node), [LostReason::Transport]);
+        assert_eq!(first.probes(), [LAST_PROBE]);
     }
 }
 
 /// The host needs half a second for the last records of a peer, and still gets all of them.
 #[test]
 fn a_slow_host_gets_every_record_that_came_before_a_transport_loss() {
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     for first_is in [served, dialled] {
         for (records, takes) in [(100, ms(5)), (3, ms(250))] {
             let (mut node, _, mut first) = first_is();
@@ -122,7 +172,7 @@ fn a_slow_host_gets_every_record_that_came_before_a_transport_loss() {
             let mut host = |event: Event<'_>, _: &mut Outbox<'_>| match event {
                 Event::Message { .. } => {
                     heard.set(heard.get() + 1);
-                    std::thread::sleep(takes);
+                    spend(takes);
                 }
                 Event::Lost { reason, .. } => lost.set(Some(reason)),
                 _ => {}
@@ -143,7 +193,6 @@ fn a_slow_host_gets_every_record_that_came_before_a_transport_loss() {
 /// records. The engine has not polled in that time.
 #[test]
 fn a_slow_record_of_another_peer_does_not_shorten_the_wait_for_last_records() {
-    wakeful_testkit::in_real_time("a slow handler must reach the time caps");
     let (mut node, at, mut leaving) = dialled();
     let other = RawNode::enter("other", &at, &mut node);
     node.events();
@@ -156,8 +205,9 @@ fn a_slow_record_of_another_peer_does_not_shorten_the_wait_for_last_records() {
             heard.push(peer.rid().to_string());
             if peer.rid() == &rid("other") {
                 leaving.send(APPLICATION, &node_send(), &[b"last"]);
+                leaving.lane(APPLICATION).close();
                 arrive();
-                std::thread::sleep(ms(250));
+                spend(ms(250));
             }
         }
         Event::Lost { reason, .. } => lost.set(Some(reason)),

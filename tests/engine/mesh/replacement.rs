@@ -535,6 +535,7 @@ fn a_held_hello_replaces_a_half_closed_connection_although_the_node_dials_the_pe
         third.send(APPLICATION, &head(ADMIT, &third.body(APPLICATION)), &[]);
         (0..20).for_each(|_| talk(&mut node));
         assert!(third.lane(COMPLETION).take(|_| true).is_none(), "{name}: the node's own dial waits");
+        first.answer_last_probe(&mut node);
         finish_handshake(&mut newer, &mut node);
         assert_eq!(node.peers(), ["peer"]);
         let mut told = kinds(&node.events());

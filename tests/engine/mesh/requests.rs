@@ -241,7 +241,7 @@ fn a_half_closed_node_is_not_a_target_for_calls() {
 fn a_stopped_peer_gets_at_most_one_reject_on_each_lane() {
     let (mut raw, mut node) = RawNode::ready_dialler("raw");
     node.events();
-    raw.update(raw::STOPPED);
+    raw.stop(&mut node);
     until(&mut [&mut node], "not ready", |nodes| !nodes[0].inbox.events.is_empty());
     raw.poll();
     let told = [0, 1].map(|leg| raw.lane(leg).taken(raw::REJECT).len());

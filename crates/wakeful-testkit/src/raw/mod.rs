@@ -310,6 +310,12 @@ impl Raw {
         self.socket.as_ref().unwrap().set_linger(-1).unwrap();
     }
 
+    /// Closes the socket, and does not wait. All that it has sent still leaves.
+    pub fn close(&mut self) {
+        let linger = WATCHDOG.as_millis().try_into().unwrap();
+        self.socket.take().unwrap().set_linger(linger).unwrap();
+    }
+
     /// Closes the socket without an orderly close.
     pub fn kill(&mut self) {
         (self.socket, self.front) = (None, None);

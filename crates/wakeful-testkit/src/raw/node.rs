@@ -3,13 +3,16 @@
 use wakeful::{Endpoint, MeshNode};
 
 use super::{
-    ACK, ADMIT, ANY_PORT, Admission, HELLO, REPLY, Raw, Seen, UPDATE, channel_request, head, probe, reply,
+    ACK, ADMIT, ANY_PORT, Admission, HELLO, REPLY, Raw, STOPPED, Seen, UPDATE, ack, channel_request, head,
+    probe, reply,
 };
 use crate::mesh::{MESH, listening, named, plain, weight};
 use crate::{Node, transport, until};
 
 pub const APPLICATION: usize = 0;
 pub const COMPLETION: usize = 1;
+/// The id of the probe that an engine sends to a node that has stopped.
+pub const LAST_PROBE: u64 = (1 << 63) - 1;
 
 /// Builds the admission of a node of the usual mesh.
 pub fn says(rid: &str) -> Admission {
@@ -124,6 +127,18 @@ impl RawNode {
         self.admission.state = state;
         self.admission.revision += 1;
         self.send(COMPLETION, &head(UPDATE, &self.body(COMPLETION)), &[]);
+    }
+
+    /// Says that this node stops, and answers the engine's last probe. Both lanes stay open.
+    pub fn stop(&mut self, node: &mut Node) {
+        self.update(STOPPED);
+        self.answer_last_probe(node);
+    }
+
+    /// Turns the engine until it asks for the end of this node's records, and answers.
+    pub fn answer_last_probe(&mut self, node: &mut Node) {
+        self.wait_for(node, APPLICATION, "the last probe", |seen| seen.frames == [probe(LAST_PROBE)]);
+        self.send(APPLICATION, &ack(LAST_PROBE), &[]);
     }
 
     pub fn poll(&mut self) {
