@@ -9,8 +9,10 @@ use std::process::Output;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use wakeful::{Config, DeclineReason, Engine, Event, Outbox, Server, host_fn};
-use wakeful_testkit::{any, ms, transport};
+use wakeful::{
+    CloseReason, Config, DeclineReason, Engine, Event, Outbox, Server, SessionEvent, SessionListener, host_fn,
+};
+use wakeful_testkit::{any, channel, in_real_time, ms, rid, transport};
 
 use super::call::{Call, command, numbers, patiently, refuses, times_out};
 use super::keys::File;
@@ -208,6 +210,45 @@ fn request_and_ping_reach_a_listener_of_sessions() {
     // The kernel accepts the connection, and nobody answers.
     let mute = TcpListener::bind("127.0.0.1:0").unwrap();
     times_out(&format!("ping --session --connect tcp://{}", mute.local_addr().unwrap()), "may hang");
+}
+
+/// The end of so many requests takes several turns, and the event with the reason comes behind them.
+#[test]
+fn request_says_why_a_connection_with_many_requests_has_ended() {
+    const REQUESTS: usize = 8_000;
+    in_real_time("the peer is another process");
+    let request = format!("request --lines --concurrency {REQUESTS}");
+    for is_session in [true, false] {
+        let mut engine = transport::engine(Config::default());
+        let to = if is_session {
+            let at = engine.listen_sessions(SessionListener::new(channel(), any())).unwrap();
+            format!("--session --connect {at} --timeout 30000")
+        } else {
+            to(engine.serve(Server::new(channel(), rid("s"), any())).unwrap().as_str())
+        };
+        let mut call = Call::start(&format!("{request} {to}"), &numbers(REQUESTS, 1));
+        let mut tokens = Vec::new();
+        let mut host = host_fn(|event, outbox| match event {
+            Event::Session(SessionEvent::Request { session, token, .. }) => {
+                tokens.push(token.claim());
+                if tokens.len() == REQUESTS {
+                    assert!(outbox.close_session(session.id(), CloseReason::ProtocolError, "too many"));
+                }
+            }
+            Event::Request { peer, token, .. } => {
+                tokens.push(token.claim());
+                if tokens.len() == REQUESTS {
+                    assert!(outbox.close(peer.connection()));
+                }
+            }
+            _ => {}
+        });
+        while call.is_running() {
+            engine.wait(Some(ms(10))).unwrap();
+            engine.turn(&mut host).polled().unwrap();
+        }
+        call.fails(1, if is_session { "(too many)" } else { "the connection was lost" });
+    }
 }
 
 #[test]

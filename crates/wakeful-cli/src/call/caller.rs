@@ -9,7 +9,7 @@ use wakeful::{
     ChannelName, Client, Codec, Completion, DeclineReason, Endpoint, Engine, Event, Failure, LastFailure,
     MeshName, MeshNode, NoRoute, NodeDescriptor, ObjectRole, Outbox, Packet, RejectReason, RequestId, Rid,
     RouteState, SecurityId, SendError, SessionDialler, SessionEvent, SessionId, SessionOutcome, Subscriber,
-    Target, TlsFailure, host_fn,
+    Target, TlsFailure, Unanswered, host_fn,
 };
 use wakeful_dns::Follower;
 
@@ -79,6 +79,8 @@ pub struct Caller<'a> {
     names: Option<Follower>,
     /// Why each endpoint, or the registry, is of no use so far.
     pub troubles: BTreeMap<String, String>,
+    /// Whether a request has ended with its connection, and the event with the reason is still to come.
+    awaits_reason: bool,
     /// The first wait takes this off its time-out.
     pub look_up_time: Duration,
 }
@@ -142,6 +144,7 @@ impl<'a> Caller<'a> {
             names,
             registry: registry.unwrap_or_default(),
             troubles,
+            awaits_reason: false,
             look_up_time,
         })
     }
@@ -154,7 +157,7 @@ impl<'a> Caller<'a> {
     }
 
     pub fn turn(&mut self, mut handler: impl FnMut(&Event<'_>)) -> Outcome {
-        let Self { engine, route, registry, names, troubles, .. } = self;
+        let Self { engine, route, registry, names, troubles, awaits_reason, .. } = self;
         if let Some(names) = names {
             names.apply(engine);
         }
@@ -166,7 +169,14 @@ impl<'a> Caller<'a> {
                 }
                 Event::Session(SessionEvent::Closed { session, .. }) => {
                     route.sessions.retain(|own| *own != session.id());
+                    *awaits_reason = false;
                 }
+                Event::Lost { .. } => *awaits_reason = false,
+                Event::Completed { outcome: Completion::Unanswered(Unanswered::RouteLost), .. }
+                | Event::Session(SessionEvent::Completed {
+                    outcome: SessionOutcome::Unanswered(Unanswered::RouteLost),
+                    ..
+                }) => *awaits_reason = true,
                 _ => {}
             }
             troubles.extend(trouble(&event).map(|(at, words)| (at.to_owned(), words)));
@@ -250,10 +260,15 @@ pub enum NoReply {
 }
 
 impl NoReply {
-    pub fn explain(&self, caller: &Caller<'_>) -> String {
+    /// Returns the words of the failure. The requests of a connection end before the event that says why, which may take
+    /// further turns. Their other events are dropped, so the command must end afterwards.
+    pub fn explain(&self, caller: &mut Caller<'_>) -> String {
         match self {
             Self::Refused(words) => words.clone(),
-            Self::Unanswered(why) => caller.explain(&format!("the request got no reply: {why}")),
+            Self::Unanswered(why) => {
+                while caller.awaits_reason && caller.step(None, |_| {}).is_ok() {}
+                caller.explain(&format!("the request got no reply: {why}"))
+            }
         }
     }
 }

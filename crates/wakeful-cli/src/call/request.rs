@@ -148,7 +148,7 @@ pub fn run(flags: &Flags) -> Outcome {
                 } else {
                     String::new()
                 };
-                records.at_line(records.taken() - later, &(why.explain(&caller) + &more))
+                records.at_line(records.taken() - later, &(why.explain(&mut caller) + &more))
             })?;
             // The peer would give up a caller that stands still for a slow reader.
             let printed = output::print_while(&reply, || {
