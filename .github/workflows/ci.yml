@@ -1,16 +1,20 @@
-# The tests and the lints that need only Rust and a C++ compiler. `.ci/run` has all checks.
+# Runs each step of `.ci/run` as a job of its own: the first tier for each change, and both tiers every night.
 name: CI
 
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  # A run by hand has both tiers.
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 env:
@@ -19,35 +23,69 @@ env:
   CARGO_TERM_COLOR: always
 
 jobs:
-  test:
+  plan:
     runs-on: ubuntu-24.04
-    timeout-minutes: 30
+    timeout-minutes: 5
+    outputs:
+      steps: ${{ steps.list.outputs.steps }}
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: rustup toolchain install stable --profile minimal
-      - run: cargo +stable test --locked
-      - name: The same on the direct transport
-        run: cargo +stable test --locked --test engine --test process --test allocations
+      - id: list
+        shell: bash
         env:
-          TRANSPORT: direct
-      - run: cargo +stable test --locked -p wakeful-tokio
+          TIERS: ${{ contains(fromJSON('["schedule", "workflow_dispatch"]'), github.event_name) && 'all' || '' }}
+        run: |
+          steps=$(.ci/run list ${TIERS:+"$TIERS"} | jq --raw-input --null-input --compact-output '[inputs]')
+          echo "steps=$steps" >>"$GITHUB_OUTPUT"
 
-  lint:
+  step:
+    name: ${{ matrix.step }}
+    needs: plan
+    strategy:
+      fail-fast: false
+      matrix:
+        step: ${{ fromJSON(needs.plan.outputs.steps) }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 30
+    timeout-minutes: 60
+    container:
+      # The steps install Debian's packages. Each release of clippy brings new lints, so a change of this version is a commit
+      # of its own.
+      image: rust:1.95-bookworm
+      # The tests make network namespaces. The init process reaps the children of those that they kill.
+      options: --privileged --init
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      # Each release of clippy brings new lints, so a change of this version is a commit of its own.
-      - run: rustup toolchain install 1.95 --profile minimal --component rustfmt,clippy && rustup default 1.95
-      - run: cargo fmt --all --check
-      - run: cargo clippy --locked --workspace --all-targets -- -D warnings
-      - run: cargo doc --locked --no-deps --lib -p wakeful -p wakeful-cli -p wakeful-dns -p wakeful-etcd -p wakeful-tokio
+          # The checks of compatibility build the released commits.
+          fetch-depth: 0
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 22
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      # The checkout belongs to another user than the container's root. Cargo and pip also clone from it.
+      - run: git config --global --add safe.directory '*'
+      - run: .ci/run "$STEP"
         env:
-          RUSTDOCFLAGS: -D warnings
+          STEP: ${{ matrix.step }}
+
+  # A new advisory can fail this job without any change here, so it is no step of `.ci/run`.
+  deny:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: micromamba create --yes --prefix "$RUNNER_TEMP/deny" --channel conda-forge cargo-deny
+      - run: '"$RUNNER_TEMP/deny/bin/cargo-deny" --locked --workspace check --config .ci/deny.toml advisories licenses'
 
   smoke:
     strategy:
@@ -62,17 +100,3 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install stable --profile minimal
       - run: cargo +stable test --locked -p wakeful-smoke
-
-  simulator:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - run: rustup toolchain install stable --profile minimal
-      - working-directory: tests/sim
-        run: |
-          cargo +stable run --locked --example sim -- --seeds 200
-          cargo +stable run --locked --example sim -- --seeds 200 --direct
-          cargo +stable run --locked --example sim -- --seeds 200 --sessions
