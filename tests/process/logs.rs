@@ -14,7 +14,7 @@ use wakeful::{
 use wakeful_testkit::raw::{self, Raw};
 use wakeful_testkit::tls::{Authority, named};
 use wakeful_testkit::{
-    Node, any, channel, context, mesh, ms, pair, pass_all, rid, s, settle, until, wait_until,
+    Node, any, arrive, channel, context, mesh, ms, pair, pass_all, rid, s, settle, until, wait_until,
 };
 
 /// A log line of this thread's engines: level, target, text.
@@ -315,6 +315,8 @@ fn a_plain_socket_of_any_type_gets_one_line_that_names_the_manual() {
         let connect = |at: BindEndpoint| {
             socket.connect(at.as_str()).unwrap();
             let _ = socket.send("hello", zmq::DONTWAIT);
+            // If libzmq gets the listener's socket type before it has sent a byte, it closes as silently as a health check.
+            arrive();
         };
         let engine = &mut node.engine;
         match role {
