@@ -164,6 +164,7 @@ fn a_forked_child_leaves_the_sessions_of_its_parent_alone() {
         || {
             // A panic in the forked thread would end the child with 0.
             const INERT: i32 = 42;
+            wakeful_testkit::in_real_time("an engine looks for a fork only if enough time has passed");
             let mut rig = Rig::new();
             let (client, id) = rig.open();
             let token = rig.asked(&client, 1);

@@ -22,8 +22,9 @@ use wakeful::internal::{TestClock, with_test_clock};
 use crate::threads::{self, Rest};
 use crate::{Stopwatch, ms};
 
-/// How long a sleeping engine first waits for the test's other threads. A thread that floods never sleeps.
-const REST_TIME_MAX: Duration = ms(20);
+/// How long a sleeping engine first waits for the test's other threads. After that its sleep counts anyway, or a thread that
+/// floods would keep a stop waiting for ever.
+const REST_TIME_MAX: Duration = ms(50);
 
 #[derive(Debug)]
 struct Clock {
@@ -94,18 +95,15 @@ impl TestClock for Clock {
             return;
         }
         let begin = Instant::now();
-        while begin.elapsed() < REST_TIME_MAX {
-            if let Some(others) = threads::rest() {
-                let waited_before = others.waited();
-                return SLEEP.set(Some(Sleep {
-                    others,
-                    waited_before,
-                    stopwatch: Stopwatch::start(),
-                    time_max,
-                }));
+        let others = loop {
+            match threads::rest() {
+                Some(others) => break others,
+                None if begin.elapsed() > REST_TIME_MAX => break Rest::default(),
+                None => thread::sleep(Duration::from_micros(50)),
             }
-            thread::sleep(Duration::from_micros(50));
-        }
+        };
+        let waited_before = others.waited();
+        SLEEP.set(Some(Sleep { others, waited_before, stopwatch: Stopwatch::start(), time_max }));
     }
 }
 

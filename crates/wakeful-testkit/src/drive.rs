@@ -67,7 +67,7 @@ impl Stopwatch {
     }
 
     pub fn elapsed(&self) -> Duration {
-        self.0.elapsed().saturating_sub(threads::waited() - self.1)
+        self.0.elapsed().saturating_sub(threads::waited().saturating_sub(self.1))
     }
 }
 

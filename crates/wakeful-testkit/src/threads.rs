@@ -75,8 +75,11 @@ impl Driver {
     fn carriers(&self) -> Option<Vec<Pid>> {
         let mut members = self.members.borrow_mut();
         let mut listed = HashMap::with_capacity(members.len());
-        for entry in fs::read_dir("/proc/self/task").unwrap() {
-            let path = entry.ok()?.path();
+        // Some tests leave only one file descriptor free, or none.
+        let entries: Vec<_> =
+            fs::read_dir("/proc/self/task").ok()?.map(|entry| entry.map(|it| it.path())).collect();
+        for entry in entries {
+            let path = entry.ok()?;
             let thread = thread_at(&path)?;
             listed.insert(thread, members.get(&thread).copied().or_else(|| self.test.covers(&path))?);
         }
@@ -116,7 +119,7 @@ fn thread_at(path: &Path) -> Option<Pid> {
 }
 
 /// Sleeping threads, and how often each has gone to sleep. If two are equal, no thread ran between them.
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Default, PartialEq)]
 pub(crate) struct Rest(Vec<(Pid, String)>);
 
 impl Rest {

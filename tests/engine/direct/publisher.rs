@@ -194,6 +194,8 @@ fn a_crowd_counts_only_when_its_filters_are_read_and_delays_no_handshake() {
     }
     let said = [many_filters(4_000), filter(true, TOPIC)].concat();
     assert!(wires.iter_mut().all(|wire| wire.offer(&said) == Some(said.len())));
+    // Each step takes many filters.
+    wakeful_testkit::clock::set_tick(ms(1) / 10);
     let _client = Wire::ready(&mut node, &front, "client");
     assert!(subscribers(&node).iter().all(|it| it.filters < 4_000), "the client has waited for the filters");
     until(&mut [&mut node], "all subscribers", |nodes| {
