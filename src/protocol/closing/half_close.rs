@@ -7,7 +7,8 @@
 //!
 //! A mesh node says `stopped` on its completion lane, so that notice can overtake any number of records on the application
 //! lane. A node with credit waits for their confirmation first, and tells its host if that does not come. A node without
-//! credit cannot, and a quiet lane proves nothing. So the engine sends that node a last probe, whose ACK follows all records.
+//! credit cannot, and a quiet lane proves nothing. So the engine reads on until that node closes the lane. If the node in turn
+//! waits for our close, the engine sends it a last probe, whose ACK follows all records.
 
 use std::time::Duration;
 
@@ -30,6 +31,10 @@ use crate::wire::{HostState, Lane, Record, RejectReason};
 /// The shortest time for which a half-closed lane is read while its transport is still up. This equals the
 /// time that an orderly close gives to the last records.
 const LAST_READ_TIME_MIN: Duration = Duration::from_millis(200);
+
+/// A node that has kept both lanes open for so long after its notice is waiting for our close. One that merely stops closes
+/// them after 200 ms, and a probe must not cross that close.
+const LAST_PROBE_DELAY: Duration = Duration::from_millis(400);
 
 /// A review can send a reject.
 const REVIEWS_PER_STEP: usize = 4;
@@ -81,8 +86,8 @@ pub(crate) fn step(core: &mut Core) {
 /// half-close. Then the engine reads up to a last mark, and ends the connection if it is still quiet. The engine
 /// must poll between the wait and this mark, because a slow host can use up the whole wait without a poll.
 ///
-/// The application lane of a mesh node that has stopped without credit also waits for the ACK of [the last probe](probe_last),
-/// or for the end of its transport. If neither comes in [`LAST_READ_TIMEOUT`], the close was not graceful.
+/// The application lane of a mesh node that has stopped without credit also waits for the end of its transport, or for the ACK
+/// of [the last probe](probe_last). If neither comes in [`LAST_READ_TIMEOUT`], the close was not graceful.
 ///
 /// A connection ends at once if its own socket was read to its end. In two further cases it ends earlier. After [`LAST_READ_TIMEOUT`], a connection whose transport
 /// is still up ends even if records still arrive, because they could arrive for ever. A quiet accepted
@@ -147,42 +152,44 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
         half_closed.quiet_since = Some(now);
         return true;
     }
-    match core.table.get(index).and_then(unanswered_last_probe) {
-        Some(LastProbe::Unsent) if may_wait => probe_last(core, index),
-        Some(LastProbe::Sent) if may_wait => {}
-        Some(LastProbe::Sent) => {
-            lifecycle::half_close(core, index, LostReason::Transport);
-            return !finish(core, index, LostReason::Transport);
-        }
-        _ => return !finish(core, index, reason),
+    if !core.table.get(index).is_some_and(may_have_overtaken_records) {
+        return !finish(core, index, reason);
     }
-    true
+    if may_wait {
+        probe_last(core, index, now);
+        return true;
+    }
+    lifecycle::half_close(core, index, LostReason::Transport);
+    !finish(core, index, LostReason::Transport)
 }
 
-/// Returns the state of the last probe, if only its ACK can show that a lane has brought all records.
-fn unanswered_last_probe(connection: &Connection) -> Option<LastProbe> {
-    let half_closed = connection.half_closed()?;
+/// Returns whether a mesh node's notice of its stop may have overtaken records that this lane has not brought yet.
+fn may_have_overtaken_records(connection: &Connection) -> bool {
+    let Some(half_closed) = connection.half_closed() else { return false };
     let has_stopped_on_other_lane = half_closed.reason == LostReason::Orderly
         && connection.lane == Lane::Application
         && connection.partner.is_some();
-    let is_needed =
-        has_stopped_on_other_lane && !connection.has_credit() && !half_closed.remains.transport_is_lost;
-    (is_needed && half_closed.last_probe != LastProbe::Answered).then_some(half_closed.last_probe)
+    let has_seen_the_end =
+        half_closed.remains.transport_is_lost || half_closed.last_probe == LastProbe::Answered;
+    has_stopped_on_other_lane && !connection.has_credit() && !has_seen_the_end
 }
 
-/// Sends the last probe. If the socket is full, the next review tries again.
+/// Sends the last probe once, to a node that is waiting for our close. If the socket is full, the next review tries again.
 ///
-/// This is done only once the lane is quiet. The peer may have closed its socket already, and its kernel would answer the probe
-/// with a reset, and discard the records that it still holds.
-fn probe_last(core: &mut Core, index: ConnectionIx) {
-    match egress::send_now(core, index, &Record::LivenessProbe(LastProbe::ID)) {
-        Ok(()) => {
-            if let Some(half_closed) = core.table.get_mut(index).and_then(Connection::half_closed_mut) {
-                half_closed.last_probe = LastProbe::Sent;
-            }
-        }
-        Err(SendRefused::NoRoute) => lifecycle::transport_lost(core, index),
-        Err(_) => {}
+/// A node that has closed must get no probe: its kernel would answer with a reset, and discard the records that it still holds.
+/// The application lane shows that close only behind those records, but the completion lane shows it at once.
+fn probe_last(core: &mut Core, index: ConnectionIx, now: RealTime) {
+    let mut lanes = core.table.pair(index).filter_map(|lane| core.table.get(lane));
+    let has_closed = lanes.any(|lane| lane.remains().transport_is_lost);
+    let Some(half_closed) = core.table.get(index).and_then(Connection::half_closed) else { return };
+    let is_due =
+        half_closed.last_probe == LastProbe::Unsent && now >= half_closed.since.plus(LAST_PROBE_DELAY);
+    if has_closed || !is_due || egress::send_now(core, index, &Record::LivenessProbe(LastProbe::ID)).is_err()
+    {
+        return;
+    }
+    if let Some(half_closed) = core.table.get_mut(index).and_then(Connection::half_closed_mut) {
+        half_closed.last_probe = LastProbe::Sent;
     }
 }
 

@@ -111,13 +111,15 @@ fn records_before_an_orderly_close_on_the_other_lane_are_delivered() {
     }
 }
 
-/// Lets a second pass on both clocks of a node.
+/// Lets that time pass on both clocks of a node.
+fn pass_100_ms(node: &mut Node) {
+    spend(ms(100));
+    let _ = node.pass(ms(100));
+    arrive();
+}
+
 fn pass_a_second(node: &mut Node) {
-    for _ in 0..10 {
-        spend(ms(100));
-        let _ = node.pass(ms(100));
-        arrive();
-    }
+    (0..10).for_each(|_| pass_100_ms(node));
 }
 
 /// A lost packet or a starved thread can delay one lane by seconds. The late ACK of an earlier probe proves nothing.
@@ -138,6 +140,26 @@ fn records_that_arrive_long_after_an_orderly_close_on_the_other_lane_are_deliver
         end(&mut first, &mut node);
         until_lost(&mut [&mut node]);
         assert_eq!(numbers_and_end(&mut node), ((0..100).collect(), LostReason::Orderly));
+    }
+}
+
+/// Input at a closed socket resets the connection, and the peer's kernel then discards the records that it still holds. Here
+/// the application lane stays open, as it seems to while those records are delayed.
+#[test]
+fn a_node_that_stops_and_closes_200_ms_later_gets_no_probe() {
+    for first_is in [served, dialled] {
+        let (mut node, _, mut first) = first_is();
+        first.update(STOPPED);
+        until(&mut [&mut node], "the orderly close", |nodes| nodes[0].ready_peers() == 0);
+        (0..3).for_each(|_| pass_100_ms(&mut node));
+        first.lane(COMPLETION).close();
+        arrive();
+        (0..3).for_each(|_| pass_a_second(&mut node));
+        assert_eq!(first.probes(), [0; 0]);
+        send_numbers(&first, 0..20);
+        first.lane(APPLICATION).close();
+        until_lost(&mut [&mut node]);
+        assert_eq!(numbers_and_end(&mut node), ((0..20).collect(), LostReason::Orderly));
     }
 }
 
@@ -196,8 +218,8 @@ fn a_slow_record_of_another_peer_does_not_shorten_the_wait_for_last_records() {
     let (mut node, at, mut leaving) = dialled();
     let other = RawNode::enter("other", &at, &mut node);
     node.events();
-    leaving.update(STOPPED);
-    until(&mut [&mut node], "the orderly close", |nodes| nodes[0].ready_peers() == 1);
+    leaving.lane(COMPLETION).kill();
+    until(&mut [&mut node], "the loss of one lane", |nodes| nodes[0].ready_peers() == 1);
     other.send(APPLICATION, &node_send(), &[b"slow"]);
     let (mut heard, lost) = (Vec::new(), Cell::new(None));
     let mut host = |event: Event<'_>, _: &mut Outbox<'_>| match event {
@@ -205,7 +227,6 @@ fn a_slow_record_of_another_peer_does_not_shorten_the_wait_for_last_records() {
             heard.push(peer.rid().to_string());
             if peer.rid() == &rid("other") {
                 leaving.send(APPLICATION, &node_send(), &[b"last"]);
-                leaving.lane(APPLICATION).close();
                 arrive();
                 spend(ms(250));
             }
@@ -217,7 +238,7 @@ fn a_slow_record_of_another_peer_does_not_shorten_the_wait_for_last_records() {
         let _ = node.engine.turn_at(node.now, &mut host);
         lost.get().is_some()
     });
-    assert_eq!((heard, lost.get()), (vec!["other".into(), "peer".into()], Some(LostReason::Orderly)));
+    assert_eq!((heard, lost.get()), (vec!["other".into(), "peer".into()], Some(LostReason::Transport)));
 }
 
 #[test]

@@ -249,14 +249,14 @@ fn a_stopped_peer_gets_at_most_one_reject_on_each_lane() {
 }
 
 /// The engine delivers what a peer sent before the peer stopped. But a peer that keeps sending must not delay
-/// the end of its connection for ever.
+/// the end of its connection for ever. Records are cut off then, so that end is not graceful.
 #[test]
 fn a_peer_that_keeps_sending_after_its_stop_is_lost_after_15_s_of_watched_time() {
     for (mut raw, mut node) in [RawNode::ready_dialler("raw"), RawNode::ready_listener("raw")] {
         node.events();
         let lost = |node: &Node| {
             let is =
-                |event: &OwnedEvent| matches!(event, OwnedEvent::Lost { reason: LostReason::Orderly, .. });
+                |event: &OwnedEvent| matches!(event, OwnedEvent::Lost { reason: LostReason::Transport, .. });
             node.inbox.events.iter().any(is)
         };
         let talk = |raw: &RawNode| {
