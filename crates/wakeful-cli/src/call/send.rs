@@ -120,11 +120,17 @@ fn deliver(
             accounts.0.entry(status.peer.connection()).and_modify(|account| account.follow(status));
         }
         let pending = accounts.pending();
-        if accounts.handled() + pending < records.taken() && !matches!(result, Some(Err(_))) {
-            result = Some(Err(caller.explain("a receiver has ended or stopped serving").into()));
+        let has_lost_messages = accounts.handled() + pending < records.taken();
+        if has_lost_messages {
+            result.get_or_insert(Ok(()));
         }
-        if let Some(result) = result.take_if(|_| pending == 0) {
-            return result;
+        // Other receivers may end while their messages are pending, so the words of the failure wait for them.
+        match result.take_if(|_| pending == 0) {
+            Some(Ok(())) if has_lost_messages => {
+                return Err(caller.explain("a receiver has ended or stopped serving").into());
+            }
+            Some(result) => return result,
+            None => {}
         }
 
         // The bytes show the progress of one large message.
