@@ -104,6 +104,8 @@ pub(crate) fn step(core: &mut Core) {
 fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     let (polled_at, watched) = (core.schedule.polled_at, core.watch.moment().watched);
     if let Some(reason) = read_to_the_end(core, index) {
+        // The event of this end may still wait for its step.
+        lifecycle::transport_lost(core, index);
         return !finish(core, index, reason);
     }
     report_backlog(core, index);
@@ -152,25 +154,25 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
         half_closed.quiet_since = Some(now);
         return true;
     }
-    if !core.table.get(index).is_some_and(may_have_overtaken_records) {
-        return !finish(core, index, reason);
-    }
-    if may_wait {
+    if may_wait && !transport_is_lost && core.table.get(index).is_some_and(may_lack_records) {
         probe_last(core, index, now);
         return true;
     }
-    lifecycle::half_close(core, index, LostReason::Transport);
-    !finish(core, index, LostReason::Transport)
+    !finish(core, index, reason)
 }
 
-/// Returns whether a mesh node's notice of its stop may have overtaken records that this lane has not brought yet.
-fn may_have_overtaken_records(connection: &Connection) -> bool {
+/// Returns whether a mesh node's notice of its stop may have overtaken records that this lane has not brought.
+fn may_lack_records(connection: &Connection) -> bool {
     let Some(half_closed) = connection.half_closed() else { return false };
     let has_stopped_on_other_lane = half_closed.reason == LostReason::Orderly
         && connection.lane == Lane::Application
         && connection.partner.is_some();
-    let has_seen_the_end =
-        half_closed.remains.transport_is_lost || half_closed.last_probe == LastProbe::Answered;
+    let has_seen_the_end = match half_closed.last_probe {
+        LastProbe::Unsent => half_closed.remains.transport_is_lost,
+        // If the transport has ended now, that may be a reset that the probe has caused.
+        LastProbe::Sent => false,
+        LastProbe::Answered => true,
+    };
     has_stopped_on_other_lane && !connection.has_credit() && !has_seen_the_end
 }
 
@@ -242,7 +244,12 @@ fn keeps_records(rotation: &Rotation<Inbound>, connection: &Connection) -> bool 
 
 /// Notes that this connection is over. If its partner on the other lane of the pair is half-closed and not over
 /// yet, this connection waits for the partner. Otherwise both end now. Returns false if it needs another step.
-fn finish(core: &mut Core, index: ConnectionIx, reason: LostReason) -> bool {
+fn finish(core: &mut Core, index: ConnectionIx, mut reason: LostReason) -> bool {
+    // A graceful close would tell the host that it has got all records.
+    if core.table.get(index).is_some_and(may_lack_records) {
+        reason = LostReason::Transport;
+        lifecycle::half_close(core, index, reason);
+    }
     let Some(connection) = core.table.get_mut(index) else { return true };
     let (partner, has_brought_replies) = (connection.partner, connection.lane == Lane::Completion);
     if let Some(half_closed) = connection.half_closed_mut() {

@@ -122,24 +122,29 @@ fn pass_a_second(node: &mut Node) {
     (0..10).for_each(|_| pass_100_ms(node));
 }
 
-/// A lost packet or a starved thread can delay one lane by seconds. The late ACK of an earlier probe proves nothing.
+/// A lost packet or a starved thread can delay one lane by seconds. The late ACK of an earlier probe proves nothing, and
+/// neither does a close that leaves the last probe unanswered: it may be a reset.
 #[test]
 fn records_that_arrive_long_after_an_orderly_close_on_the_other_lane_are_delivered() {
-    let ends: [fn(&mut RawNode, &mut Node); 2] =
-        [RawNode::answer_last_probe, |peer, _| peer.lane(APPLICATION).close()];
-    for (first_is, end) in [served, dialled].into_iter().flat_map(|first_is| ends.map(|end| (first_is, end)))
-    {
-        let (mut node, _, mut first) = first_is();
-        first.update(STOPPED);
-        until(&mut [&mut node], "the orderly close", |nodes| nodes[0].ready_peers() == 0);
-        for second in 0..10 {
-            pass_a_second(&mut node);
-            send_numbers(&first, 10 * second..10 * (second + 1));
-            first.send(APPLICATION, &ack(1), &[]);
+    type End = (fn(&mut RawNode, &mut Node), LostReason);
+    const ENDS: [End; 2] = [
+        (RawNode::answer_last_probe, LostReason::Orderly),
+        (|peer, _| peer.lane(APPLICATION).close(), LostReason::Transport),
+    ];
+    for first_is in [served, dialled] {
+        for (end, reason) in ENDS {
+            let (mut node, _, mut first) = first_is();
+            first.update(STOPPED);
+            until(&mut [&mut node], "the orderly close", |nodes| nodes[0].ready_peers() == 0);
+            for second in 0..10 {
+                pass_a_second(&mut node);
+                send_numbers(&first, 10 * second..10 * (second + 1));
+                first.send(APPLICATION, &ack(1), &[]);
+            }
+            end(&mut first, &mut node);
+            until_lost(&mut [&mut node]);
+            assert_eq!(numbers_and_end(&mut node), ((0..100).collect(), reason));
         }
-        end(&mut first, &mut node);
-        until_lost(&mut [&mut node]);
-        assert_eq!(numbers_and_end(&mut node), ((0..100).collect(), LostReason::Orderly));
     }
 }
 
@@ -220,6 +225,11 @@ fn a_slow_record_of_another_peer_does_not_shorten_the_wait_for_last_records() {
     node.events();
     leaving.lane(COMPLETION).kill();
     until(&mut [&mut node], "the loss of one lane", |nodes| nodes[0].ready_peers() == 1);
+    // The other lane is quiet, but not yet for 200 ms.
+    for _ in 0..5 {
+        spend(ms(10));
+        let _ = node.turn();
+    }
     other.send(APPLICATION, &node_send(), &[b"slow"]);
     let (mut heard, lost) = (Vec::new(), Cell::new(None));
     let mut host = |event: Event<'_>, _: &mut Outbox<'_>| match event {
