@@ -7,7 +7,8 @@
 //! * Each reading takes a [tick](set_tick), which stands for the engine's own work.
 //! * A slow handler calls [`spend`].
 //! * A sleep of the test, in an engine or in a wait of the kit, counts if all other threads of the test were asleep, too.
-//!   Time in which one of them then waits for a processor does not count.
+//!   Time in which one of them then waits for a processor does not count. An engine waits up to 50 ms for those threads
+//!   to fall asleep, and then its sleep counts anyway.
 //!
 //! Each thread that makes engines has its own clock. If an engine moves to another thread, real time passes for it there.
 
