@@ -56,7 +56,7 @@
 //!   judge it, if it leaves their probe unanswered for 10 s.
 //! * **Calls.** Within [`Host::on_event`] a host may use everything that an [`Outbox`] offers, but not the
 //!   engine itself.
-//! * **Panics.** A panic in `on_event` unwinds through the turn. Drop the engine after that. The engine itself
+//! * **Panics.** A panic in [`Host::on_event`] reaches the caller of the turn, and the engine stays usable. The engine itself
 //!   catches panics of the `zmq` crate and of your logger. So it needs `panic = "unwind"`, and a panic hook
 //!   that does not end the process.
 //!

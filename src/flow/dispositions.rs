@@ -163,6 +163,13 @@ impl Dispositions {
         self.known()
     }
 
+    /// Returns the counts for a grant that leaves while the last message is still in its handler, which may yet fail.
+    pub(crate) fn tell_before_last(&self) -> (u64, u64) {
+        let (handled, discarded) = self.known();
+        let includes_last = !self.has_deferred() && self.fixed < self.count;
+        (handled - u64::from(includes_last), discarded)
+    }
+
     /// Returns whether the host has got any message.
     pub(crate) fn has_any(&self) -> bool {
         self.count > self.refused

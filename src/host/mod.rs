@@ -18,6 +18,7 @@ use crate::requests::deadlines::StatusNanos;
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
 use crate::state::events::{Unanswered, Unfinished};
+use crate::state::host::HandlerCall;
 use crate::state::peer::{Failure, LostReason, Peer, PublisherInfo};
 use crate::wire::{DeclineReason, HostState};
 
@@ -44,6 +45,10 @@ pub use session_events::{OwnedSessionEvent, SessionEvent, SessionOutcome};
 /// ```
 pub trait Host {
     /// Handles one event. The parts of the event are borrowed for this call only.
+    ///
+    /// If this panics, the turn calls it no more, and passes the panic on when it ends. You may catch the panic there and keep
+    /// turning: only this event is lost. A message is then not confirmed as handled, and a request is declined as
+    /// `InternalFailure`. But a token that the handler has claimed, or a confirmation that it has deferred, is still yours to use.
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>);
 }
 
@@ -305,9 +310,9 @@ impl Slot {
 
     /// Returns the token if the host has neither used nor claimed it, with the reason to decline the request.
     #[inline]
-    pub(crate) fn left(self) -> Option<(ReplyToken, DeclineReason)> {
-        let was_refused = self.was_refused.get();
-        let reason = if was_refused { DeclineReason::InternalFailure } else { DeclineReason::NotConfigured };
+    pub(crate) fn left(self, call: &HandlerCall) -> Option<(ReplyToken, DeclineReason)> {
+        let has_failed = self.was_refused.get() || call.has_panicked();
+        let reason = if has_failed { DeclineReason::InternalFailure } else { DeclineReason::NotConfigured };
         self.token.into_inner().map(|token| (token, reason))
     }
 }

@@ -50,7 +50,7 @@ pub(crate) fn flush(core: &mut Core, index: ConnectionIx) {
 }
 
 /// Sends a control record, now or as soon as a slot and the connection's phase allow.
-pub(super) fn send_control(core: &mut Core, index: ConnectionIx, kind: Control) {
+pub(crate) fn send_control(core: &mut Core, index: ConnectionIx, kind: Control) {
     if let Some(connection) = core.table.get_mut(index) {
         connection.queue.controls.insert(kind);
         flush(core, index);

@@ -177,6 +177,15 @@ impl<R> Rotation<R> {
         self.turn_end = now.plus_nanos(end.nanos_since(now).min(self.nanos.1).max(1));
     }
 
+    /// Ends the time of the running rotation now. Records that were read go into their holds, as at any end of that time.
+    pub(crate) fn interrupt(&mut self) {
+        self.turn_end = RealTime::START;
+        self.stop(Stop::TurnTime);
+        if let Some(serving) = &mut self.serving {
+            serving.holds_end = RealTime::START;
+        }
+    }
+
     /// Begins a rotation that has the whole time of a turn.
     pub(crate) fn begin(&mut self, now: RealTime) -> Running {
         self.begin_until(now, now.plus_nanos(u64::MAX))

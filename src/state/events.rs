@@ -260,7 +260,7 @@ pub struct Counters {
     pub refused: u64,
     /// Requests that the host neither answered nor claimed. The engine declined each as
     /// [`DeclineReason::NotConfigured`](crate::DeclineReason), or as `InternalFailure` if an answer was tried
-    /// and failed. If the queue to the caller was full, the caller got no answer.
+    /// and failed, or the handler panicked. If the queue to the caller was full, the caller got no answer.
     pub unclaimed: u64,
     /// Requests and messages that arrived while this host took no new work: it was preparing, relocating,
     /// draining or in error. The requests were declined and the messages dropped.

@@ -1,6 +1,12 @@
-//! What the host has said of itself: its state, whether its handlers are prepared, and its pressure.
+//! What the host has said of itself: its state, whether its handlers are prepared, and its pressure. Also the call of its
+//! handler that is under way.
+
+use std::any::Any;
+use std::sync::Mutex;
 
 use super::events::{Pressure, Unfinished};
+use super::ids::ConnectionIx;
+use super::peer::Confirmation;
 use crate::clock::ClockTime;
 use crate::error::RegisterError;
 use crate::wire::HostState;
@@ -53,4 +59,23 @@ pub(crate) enum Handlers {
     /// waited for that call.
     JustPrepared,
     Prepared,
+}
+
+/// The present call of the host's handler, and what a panic in it leaves behind. `turn/panics.rs` has the rules.
+#[derive(Debug, Default)]
+pub(crate) struct HandlerCall {
+    /// The connection whose one-way message is in the handler. No grant confirms that message yet.
+    pub(crate) message_from: Option<ConnectionIx>,
+    /// The payload of a panic in this turn. The mutex is never locked: it keeps the engine's auto traits, such as `UnwindSafe`.
+    pub(crate) panic: Option<Mutex<Box<dyn Any + Send>>>,
+    /// The message whose handler has panicked, until the next turn.
+    pub(crate) failed_message: Option<Confirmation>,
+}
+
+impl HandlerCall {
+    /// Returns whether the handler has panicked in this turn, and must not be called again.
+    #[inline]
+    pub(crate) fn has_panicked(&self) -> bool {
+        self.panic.is_some()
+    }
 }

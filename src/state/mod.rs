@@ -48,7 +48,7 @@ use dial::intents::{Intent, IntentPhase, Outage};
 use ends::{Ends, Stopping};
 use events::{Events, HostEvent, LOSSES_KEPT, Pressure, Unanswered, Unfinished};
 use file_descriptors::FileDescriptors;
-use host::{HostStatus, Leaving};
+use host::{HandlerCall, HostStatus, Leaving};
 use ids::{ConnectionIx, IntentIx, SocketIx, TopologyIx};
 use peer::{ConnectionId, LostReason, Peer};
 use sessions::Sessions;
@@ -67,6 +67,7 @@ pub(crate) struct Core {
     pub(crate) config: Config,
     pub(crate) tuning: Tuning,
     pub(crate) host: Tracked<HostStatus>,
+    pub(crate) handler: HandlerCall,
 
     pub(crate) clock: Clock,
     pub(crate) watch: Watch,
@@ -123,6 +124,7 @@ impl Core {
         let agenda = io.shared.agenda.clone();
         Self {
             host: agenda.track(&[Task::Descriptors, Task::Scan, Task::Stop], HostStatus::SERVING),
+            handler: HandlerCall::default(),
             clock,
             watch,
             timers: agenda.list(&[Task::Handshakes, Task::Reminders, Task::Certificates, Task::Dials]),
@@ -227,6 +229,13 @@ impl Core {
     /// Returns how many records of a connection, on both lanes of a pair, have not reached the host.
     pub(crate) fn unhandled(&self, index: ConnectionIx) -> u64 {
         self.table.pair(index).filter_map(|lane| self.table.get(lane)).map(|it| it.ledger.unhandled()).sum()
+    }
+
+    /// Notes that records of a topology's peer are lost, so that a drain under way is incomplete.
+    pub(crate) fn note_loss(&mut self, topology: TopologyIx) {
+        if let Some(drain) = &mut self.topologies.get_mut(topology).drain {
+            drain.has_lost = true;
+        }
     }
 
     /// Returns the peer of a pending request.

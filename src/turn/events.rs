@@ -8,6 +8,7 @@ use crate::state::Core;
 use crate::state::events::{BACKLOG_MAX, HostEvent, SessionNews};
 
 use super::pack::Run;
+use super::panics;
 
 /// A host of any type. Only these two functions are compiled for each.
 pub(crate) trait AnyHost {
@@ -18,7 +19,7 @@ pub(crate) trait AnyHost {
 
 impl<H: Host + ?Sized> AnyHost for &mut H {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
-        H::on_event(self, event, outbox);
+        panics::catch(outbox, |outbox| H::on_event(self, event, outbox));
     }
 
     fn on_messages(&mut self, run: Run<'_, '_>) -> (u32, u64, bool) {
@@ -82,7 +83,13 @@ fn has_time(core: &mut Core) -> bool {
 /// Passes every event to the host, including those that its own calls cause. Use this when the engine stops,
 /// because no other turn follows.
 pub(crate) fn deliver_to_the_last(core: &mut Core, host: &mut dyn AnyHost) {
-    while !core.events.is_empty() {
+    deliver_all(core, host);
+    panics::resume(core);
+}
+
+/// Passes events until none is left, or the handler panics.
+pub(super) fn deliver_all(core: &mut Core, host: &mut dyn AnyHost) {
+    while !core.events.is_empty() && !core.handler.has_panicked() {
         deliver_next(core, host);
     }
     flushing::flush_open(core);

@@ -89,7 +89,7 @@ fn run_last(core: &mut Core, budget: &Budget, until: ClockTime, host: &mut dyn A
     host_state::stop(core, until);
     host_state::finish_stops(core, core.watch.moment().now);
     intake::take_input(core);
-    events::deliver_to_the_last(core, host);
+    events::deliver_all(core, host);
     Done { was_overdue: true, at: None, ..done }
 }
 
@@ -148,6 +148,7 @@ impl Lap<'_> {
         }
         let is_first = !self.has_stepped;
         let is_done = match row.task {
+            Task::Events | Task::OwnCalls | Task::Receiving if self.core.handler.has_panicked() => false,
             Task::Events => self.deliver_events(),
             Task::OwnCalls | Task::Receiving => self.receive(row.task),
             Task::Tls => {
@@ -211,7 +212,7 @@ impl Lap<'_> {
         let last = self.core.events.last();
         self.repeat(Task::Events, self.end, |lap| {
             events::deliver_next(lap.core, lap.host);
-            !lap.core.events.is_delivered(last)
+            !lap.core.events.is_delivered(last) && !lap.core.handler.has_panicked()
         })
     }
 

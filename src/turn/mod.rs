@@ -3,6 +3,7 @@
 mod events;
 mod lap;
 mod pack;
+mod panics;
 mod published;
 mod receive;
 mod sessions;
@@ -117,6 +118,9 @@ pub(crate) fn run(
     core.sending.is_deferred = false;
     intake::take_poll(core);
     scan::open_prepared(core);
+    if core.handler.failed_message.is_some() {
+        panics::discard_failed_message(core);
+    }
     let (done, next) = if tasks::is_idle(core) {
         (Done::default(), tasks::first_due(core))
     } else {
@@ -138,6 +142,9 @@ pub(crate) fn run(
         end_single_turn(core, budget, work_left);
     }
     let received = core.rotation.take_report();
+    if core.handler.has_panicked() {
+        panics::resume(core);
+    }
     Report {
         records: received.records,
         bytes: received.bytes,

@@ -2,6 +2,7 @@
 //! handler can be inlined.
 
 use super::events::ToHost;
+use super::panics;
 use crate::host::{Event, Host, Outbox};
 use crate::io::Walk;
 use crate::name::TopologyName;
@@ -45,7 +46,9 @@ impl Run<'_, '_> {
                 return false;
             }
             records::count_usual(outbox.core, index, std::mem::take(&mut is_first));
-            host.on_event(Event::Message { peer, channel, parts }, &mut outbox);
+            panics::catch(&mut outbox, |outbox| {
+                host.on_event(Event::Message { peer, channel, parts }, outbox);
+            });
             true
         })
     }
@@ -76,8 +79,10 @@ pub(super) fn serve_like_messages(
     core.schedule.agenda.replace(core.schedule.agenda.tasks().without(CHANGES));
     let has_more = loop {
         let most = core.rotation.run_max(account);
+        core.handler.message_from = Some(index);
         let run = Run { core, walk, index, peer: &peer, channel, head, part_bytes_max, most };
         let (records, bytes, has_more) = host.host.on_messages(run);
+        core.handler.message_from = None;
         if records > 0 {
             records::refund_usual(core, index, u64::from(records) * cost(0, 1) + bytes);
             core.rotation.charge_run(account, Load { records, bytes });

@@ -111,6 +111,7 @@ pub(super) fn own_calls(
     let end = end.min(now.plus(caps.time.min(caps.turn_time)));
     while taken.records < COUNT_CAP.into()
         && taken.bytes < caps.bytes
+        && !core.handler.has_panicked()
         && (taken.records == 0 || clock.now() < end)
     {
         let Some((index, record)) = core.loopback.next(!yields) else { break };
@@ -253,7 +254,11 @@ fn deliver(
     let Some(peer) = core.peer_of(index) else { return };
     let channel = channel_name(&peer, channel);
     match token {
-        None => host.pass(core, Event::Message { peer: &peer, channel, parts: received.parts }),
+        None => {
+            core.handler.message_from = Some(index);
+            host.pass(core, Event::Message { peer: &peer, channel, parts: received.parts });
+            core.handler.message_from = None;
+        }
         Some((token, status)) => {
             core.replies.set_in_handler(Some(&token));
             let slot = Slot::new(status, token);
@@ -261,7 +266,7 @@ fn deliver(
                 Event::Request { peer: &peer, channel, parts: received.parts, token: Unclaimed::new(&slot) };
             host.pass(core, event);
             core.replies.set_in_handler(None);
-            if let Some((token, reason)) = slot.left() {
+            if let Some((token, reason)) = slot.left(&core.handler) {
                 calls::decline_unclaimed(core, &token, reason);
             }
         }

@@ -312,7 +312,7 @@ fn handle(core: &mut Core, session: &Session, frame: Frame<'_>, host: &mut ToHos
     host.pass(core, Event::Session(event));
     let Some(slot) = slot else { return };
     core.sessions.replies.set_in_handler(None);
-    if let Some((token, reason)) = slot.left() {
+    if let Some((token, reason)) = slot.left(&core.handler) {
         calls::decline_unclaimed(core, &token, reason);
     }
 }

@@ -73,7 +73,7 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
         // Without flow control, nothing tells how many records a verdict has left unread.
         let is_unread = matches!(reason, LostReason::Silence(silence) if silence != Silence::NoAnswer);
         if account.unhandled > 0 || is_unread && !has_credit {
-            core.topologies.get_mut(topology).note_loss();
+            core.note_loss(topology);
         }
         let peer = PeerFacts { account: Some(account), ..PeerFacts::clone(&peer.0) }.into_peer();
         core.emit_end(index, HostEvent::Lost { peer, reason });

@@ -388,7 +388,8 @@ fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: R
     }
     core.stats.counters.work_refused += 1;
     if record.is_message() {
-        core.topologies.get_mut(connection.topology).note_loss();
+        let topology = connection.topology;
+        core.note_loss(topology);
     }
     if let Some((correlation, ..)) = record.request() {
         let reason =

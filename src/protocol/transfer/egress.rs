@@ -168,6 +168,7 @@ fn flush_with_controls(
     let Some(connection) = core.table.get(index) else { return Ok(left) };
     let deferred = deferred(core, connection);
     let is_paused = is_paused(core, connection);
+    let is_in_handler = core.handler.message_from == Some(index);
     let Core { table, io, sending, receiving, topologies, watch, ends, .. } = core;
     let Some(connection) = table.get_mut(index) else { return Ok(left) };
     let Connection { queue, side, bound_as, control, window, ledger, topology, lane, pair, .. } = connection;
@@ -182,6 +183,7 @@ fn flush_with_controls(
         budget: &mut receiving.budget,
         moment: watch.moment(),
         is_paused,
+        is_in_handler,
     };
     let (to, was_socket_full, first_waiting) =
         (side.address(bound_as.as_ref()), queue.is_socket_full(), queue.first_serial());
@@ -330,6 +332,8 @@ pub(crate) fn is_paused(core: &Core, connection: &Connection) -> bool {
 /// Sends the payload and the last confirmation of a connection that is about to end, as far as slots and the
 /// closing allowance go. Drops the rest.
 pub(crate) fn flush_before_end(core: &mut Core, index: ConnectionIx) {
+    // A handler that closes the connection of its message has acted on that message, and no later grant could say so.
+    core.handler.message_from.take_if(|from| *from == index);
     if let Some(socket) = core.table.get(index).and_then(|connection| core.table.socket(connection.socket)) {
         core.io.allow_last(socket.id);
     }
@@ -398,6 +402,8 @@ struct ControlWriter<'a> {
     budget: &'a mut Budget,
     moment: Moment,
     is_paused: bool,
+    /// Whether the last message of this connection is still in its handler.
+    is_in_handler: bool,
 }
 
 impl ControlWriter<'_> {
@@ -416,8 +422,10 @@ impl ControlWriter<'_> {
             Control::Probe => Record::LivenessProbe(self.control.probe?).emit(out),
             Control::Grant => {
                 let (limit, consumed) = self.window.grant(&self.moment, self.is_paused, self.budget);
-                let (handled, discarded) = self.ledger.dispositions.tell();
-                self.ledger.owes_confirmation = false;
+                let dispositions = &mut self.ledger.dispositions;
+                let (handled, discarded) =
+                    if self.is_in_handler { dispositions.tell_before_last() } else { dispositions.tell() };
+                self.ledger.owes_confirmation &= self.is_in_handler;
                 Record::Grant(Grant { limit, consumed, handled, discarded }).emit(out);
             }
             Control::LastCall => {

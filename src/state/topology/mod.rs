@@ -162,13 +162,6 @@ impl Topology {
         self.tls.as_ref().map(|secured| &secured.settings)
     }
 
-    /// Notes that records of a peer will not reach the host.
-    pub(crate) fn note_loss(&mut self) {
-        if let Some(drain) = &mut self.drain {
-            drain.has_lost = true;
-        }
-    }
-
     /// Returns the host's name for this end; `None` once it is unregistered.
     pub(crate) fn registration(&self) -> Option<Registration> {
         Some(match (&self.end, &self.name) {

@@ -7,6 +7,7 @@ mod confirmed_close;
 mod deferred;
 mod front;
 mod leaving;
+mod panics;
 mod preparing;
 mod races;
 mod registry;
