@@ -258,6 +258,7 @@ impl Engine {
         // This call blocks, so it has no budget to keep.
         (core.tuning.strict_budget, core.io.shared.step_bytes) = (false, usize::MAX);
         let (end, until) = (core.clock.now().plus(time), core.clock_now().plus(time));
+        core.note_cut();
         host_state::stop(core, until);
         // The time of these turns stands still, so nothing else falls due. After a panic no turn may run.
         let now = core.watch.moment().now;

@@ -47,6 +47,8 @@ pub(crate) enum Task {
     SessionScan,
     LeavingSessions,
     SessionDrains,
+    /// Cancels the filters of a draining subscriber, and finds the end of each publisher's stream.
+    SubscriberDrains,
     Closes,
     Sweep,
     Drains,

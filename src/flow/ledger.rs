@@ -92,8 +92,7 @@ pub(crate) struct Ledger {
     pub(crate) promised: u64,
     /// Messages that were discarded because this host had stopped.
     pub(crate) too_late: u64,
-    /// Application records of the peer that were handled or discarded here. Of a publisher, the frames and
-    /// newest records that had to wait.
+    /// Application records of the peer that were handled or discarded here.
     pub(crate) taken: u64,
     /// What has become of the one-way messages among them.
     pub(crate) dispositions: Dispositions,

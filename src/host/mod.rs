@@ -180,7 +180,7 @@ pub enum Event<'a> {
     },
     /// This host has stopped. There are two causes. The host called [`Engine::stop`](crate::Engine::stop). Or
     /// the host was relocating or draining with a deadline, and has finished its work or reached that
-    /// deadline. This event comes once, as the last of all.
+    /// deadline. This event comes once, as the last of all. [`Outbox::is_drain_complete`] says whether work was cut off.
     Stopped {
         /// The work that was left undone. The callers of unanswered requests see their connection end.
         unfinished: Unfinished,

@@ -9,6 +9,7 @@ use crate::collections::slots::Key;
 use crate::keys::{KeyPair, PublicKey};
 use crate::secret::Secret;
 use crate::tls::{PeerCertificate, TlsFailure};
+use crate::wire::numbered::Source;
 
 /// The time that an orderly close gives the last records to leave.
 pub(crate) const ORDERLY: Duration = Duration::from_millis(200);
@@ -106,6 +107,8 @@ pub(crate) enum Listen {
         latest_frames: Option<u32>,
         /// How many bytes of the newest messages the direct transport retains for later filters.
         retained_bytes: Option<u64>,
+        /// If the channel is numbered: what the direct transport names in its markers.
+        source: Option<Source>,
     },
 }
 

@@ -269,9 +269,8 @@ impl Io {
         }
     }
 
-    /// Sets or removes a filter of a SUB socket. The socket receives only records whose topic begins with the
-    /// prefix of a filter. The change may wait for a flush. Returns false if the socket is closed or ZeroMQ
-    /// refuses the filter.
+    /// Sets or removes a filter at the publisher of a subscriber's socket. Records that are on their way still arrive. The change
+    /// may wait for a flush. Returns false if the socket is closed or ZeroMQ refuses the filter.
     pub(crate) fn filter(&mut self, socket: SocketId, prefix: &[u8], wanted: bool) -> bool {
         match &mut self.sockets {
             Sockets::Libzmq(sockets) => sockets.filter(socket, prefix, wanted),
@@ -512,10 +511,10 @@ impl Io {
     }
 
     /// Lets a socket that is about to close take as many more records as [`Limits`] say, whatever the kernel takes. A
-    /// publisher then drops nothing more for a full queue.
+    /// publisher then drops nothing more for a full queue, and queues the rest of its replays.
     pub(crate) fn allow_last(&mut self, socket: SocketId) {
-        if let Some(sockets) = self.own_mut() {
-            sockets.allow_last(socket);
+        if let Sockets::Direct(sockets) = &mut self.sockets {
+            sockets.allow_last(&mut self.shared, socket);
         }
     }
 

@@ -6,7 +6,6 @@ use super::{last_call, lifecycle};
 use crate::flow::Control;
 use crate::state::Core;
 use crate::state::ids::{ConnectionIx, TopologyIx};
-use crate::state::topology::TopologyEnd;
 use crate::wire::Lane;
 
 /// Notes a change that each connection must follow. If it `is_update`, the peers learn it.
@@ -42,12 +41,11 @@ pub(super) fn follow(core: &mut Core, index: ConnectionIx) -> bool {
     let is_caller = connection.lane == Lane::Application
         && connection.may_bring_work()
         && (topology.is_mesh() || connection.is_accepted() || connection.has_credit());
-    let is_publisher = matches!(topology.end, TopologyEnd::Subscriber(_));
     let is_told = connection.is_opening() || connection.has_opened() && !connection.has_ended();
     if is_told && notices.update > known {
         lifecycle::send_control(core, index, Control::Update);
     }
-    if let Some((_, revision)) = begins.filter(|_| is_caller || is_publisher) {
+    if let Some((_, revision)) = begins.filter(|_| is_caller) {
         last_call::begin_wait(core, index, revision);
     }
     // A host that waits for room must learn that it may make no more calls.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::closing::{confirmed_close, drain, half_close, host_state, scan, teardown};
-use super::fanout::publishing;
+use super::fanout::{self, publishing};
 use super::handshake::authentication;
 use super::receiving::intake;
 use super::session::draining;
@@ -43,6 +43,7 @@ pub(crate) const TURNOVER: Tasks = Tasks::of(&[
     Task::Tls,
     Task::HalfClosed,
     Task::SessionLimits,
+    Task::SubscriberDrains,
     Task::Closes,
     Task::Sweep,
     Task::Stop,
@@ -109,6 +110,7 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::SessionScan, |core| Need::work(core.sessions.scan.is_under_way()), session::scan::step),
     row(Task::LeavingSessions, |core| Need::work(!core.sessions.draining.is_empty()), draining::end_listed),
     row(Task::SessionDrains, draining::need, draining::report),
+    row(Task::SubscriberDrains, fanout::draining::need, fanout::draining::step),
     row(Task::Closes, confirmed_close::need, confirmed_close::step),
     row(Task::Sweep, |core| Need::work(!core.ends.closing.is_empty()), teardown::sweep),
     row(Task::Drains, drain::need, drain::report),

@@ -127,10 +127,11 @@ impl Publisher {
     /// 200 bytes; records of varying size can take twice that in memory. Beyond the bound, `publish` fails with [`RetainLimit`](crate::SendError::RetainLimit) until
     /// [`forget_retained`](crate::Outbox::forget_retained) makes room.
     ///
-    /// Retained records leave as fast as their subscriber reads, between new records, and until the publisher closes. If a topic
+    /// Retained records leave as fast as their subscriber reads, between new records. If a topic
     /// gets a new record first, the subscriber gets only that. On a numbered channel, records no longer share frames.
     ///
-    /// Retained records come sorted by topic, and a drain ends their replay. After a reconnect, a classic channel
+    /// Retained records come sorted by topic. When the publisher [closes](Self#closing), the rest of a replay is sent or counted
+    /// like any queued record. That takes one step over the topics of each subscriber whose replay is not over. After a reconnect, a classic channel
     /// repeats them all. A numbered one delivers only those that the subscriber lacks, even if a `Gap` has counted
     /// them. A restored filter brings its records again on both, unless a numbered subscriber is older than 0.1.4.
     ///
@@ -325,7 +326,8 @@ macro_rules! queues {
             /// * The first records of a topic, until a later one arrives. They are never reported if their filter
             ///   was added after connecting. Nor are they if they were lost before the first beacon, and the topic
             ///   is older than the connection or the publisher is older than 0.1.4.
-            /// * Records still in flight when the subscriber disconnects for good.
+            /// * Records still in flight when the subscriber disconnects for good, and those published after its drain has
+            ///   cancelled the filters.
             /// * The last records of a publisher that crashes or closes too soon. On libzmq, this includes one
             ///   that stops while the subscriber's queue is full. Its `LostReason` is then not `Orderly`.
             ///
@@ -436,8 +438,16 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
     let is_keyed = checked.keys.is_some() || checked.secret.is_some();
     let frame_bytes_max = if is_keyed { KEYED_FRAME_BYTES_MAX } else { FILTER_FRAME_BYTES_MAX };
     let (filters_queued, latest_frames) = (filters_queued_max, queue.latest_frames(core, frames)?);
-    let kind =
-        Listen::Pub { frames, filters_queued, filters_max, subscribers_max, latest_frames, retained_bytes };
+    let source = queue.is_numbered.then(|| Source { channel: channel_id(&channel), run: random() });
+    let kind = Listen::Pub {
+        frames,
+        filters_queued,
+        filters_max,
+        subscribers_max,
+        latest_frames,
+        retained_bytes,
+        source,
+    };
     let (socket, bound) =
         checked.listen(core, (kind, &bind), frame_bytes_max, (Attached::Publisher, Traffic::Published))?;
     let index = core.next_topology();
@@ -445,9 +455,7 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
     let state = Box::new(Publishing {
         refresh_every: (frames / 8).clamp(1, RECORDS_PER_REFRESH),
         reports: reports.then(std::collections::VecDeque::new),
-        numbers: queue.is_numbered.then(|| {
-            Numbers::new(Source { channel: channel_id(&channel), run: random() }, retained_bytes.is_none())
-        }),
+        numbers: source.map(|source| Numbers::new(source, retained_bytes.is_none())),
         ..Publishing::default()
     });
     let end = TopologyEnd::Publisher { socket, bound: bound.clone(), check, state };
@@ -486,6 +494,7 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
         runs: Vec::new(),
         removals: 0,
         removed: VecDeque::new(),
+        drain: None,
     });
     let registry = is_described.then(Registry::default);
     let index = core.next_topology();
@@ -550,7 +559,7 @@ pub(crate) fn set_filter(
     let sockets: Vec<_> = core
         .table
         .iter()
-        .filter(|(_, connection)| connection.topology == index)
+        .filter(|(_, connection)| connection.topology == index && !connection.subscription.is_cancelled())
         .filter_map(|(_, connection)| core.table.socket(connection.socket))
         .map(|entry| entry.id)
         .collect();

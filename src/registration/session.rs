@@ -428,6 +428,7 @@ fn add(
         is_removed: false,
         totals,
         is_draining: false,
+        is_drain_cut: false,
     });
     core.sessions.wake_group(key, core.watch.moment().now);
 }

@@ -32,7 +32,7 @@ impl<R> Rotation<R> {
         let Some(peer) = self.peers.get_mut(key.0) else { return };
         let (socket, before) = (&mut self.sockets[peer.socket], peer.limited_load());
         socket.credited = socket.credited + u32::from(has_credit) - u32::from(peer.has_credit);
-        (peer.has_credit, socket.is_opening) = (has_credit, false);
+        (peer.has_credit, socket.is_read_ahead) = (has_credit, false);
         socket.rebook(before, peer.limited_load());
         let index = peer.socket;
         self.settle(index);
@@ -40,12 +40,19 @@ impl<R> Rotation<R> {
 
     /// Lets a dedicated socket be read ahead until [`set_credit`](Self::set_credit). A handshake needs no handler.
     pub(crate) fn expect_greeting(&mut self, socket: SocketKey) {
-        self.sockets[socket.index()].is_opening = true;
+        self.sockets[socket.index()].is_read_ahead = true;
     }
 
     /// Lets the socket of a publisher hold so much while it is read ahead.
     pub(crate) fn expect_publisher(&mut self, socket: SocketKey, limits: HoldLimits) {
         self.sockets[socket.index()].limits = limits;
+    }
+
+    /// Sets whether the socket of a publisher is read ahead whenever it has input.
+    pub(crate) fn set_read_ahead(&mut self, peer: AccountKey, is_read_ahead: bool) {
+        if let Some(socket) = self.peer(peer).map(|peer| peer.socket) {
+            self.change(socket, |socket| socket.is_read_ahead = is_read_ahead);
+        }
     }
 
     /// Notes that the connection of this peer has ended behind its unread input.

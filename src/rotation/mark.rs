@@ -132,7 +132,7 @@ impl<R> Rotation<R> {
     }
 
     /// Marks what has arrived of a peer. That costs nothing if its socket is empty.
-    fn mark(&mut self, key: AccountKey) -> Mark {
+    pub(crate) fn mark(&mut self, key: AccountKey) -> Mark {
         let mark =
             Mark { number: 0, read: self.read_since(key, Mark::default()), records_max: RECORDS_MAX as u32 };
         let Some((peer, socket)) = self.accounts(key).filter(|_| !self.is_empty(key)) else { return mark };

@@ -66,8 +66,8 @@ pub(super) struct SocketAccount {
     pub(super) ahead: u64,
     /// How often the clock was read since then, while it was read ahead.
     pub(super) ahead_readings: u32,
-    /// Whether its one peer has not said yet whether it has credit.
-    pub(super) is_opening: bool,
+    /// Whether it is read ahead although its one peer has no credit: in a handshake, or early in a subscriber's drain.
+    pub(super) is_read_ahead: bool,
     /// Whether its unread input is the last.
     pub(super) is_ending: bool,
     /// The last rotation that served it.
@@ -108,7 +108,7 @@ impl SocketAccount {
             unread_since: ClockTime::START,
             ahead: 0,
             ahead_readings: 0,
-            is_opening: false,
+            is_read_ahead: false,
             is_ending: false,
             served: 0,
             unpaused: 0,
@@ -148,7 +148,7 @@ impl SocketAccount {
     #[inline]
     pub(super) fn wants_reading_ahead(&self) -> bool {
         self.readable
-            && (self.credited > 0 || self.is_opening || self.marks.need_pass)
+            && (self.credited > 0 || self.is_read_ahead || self.marks.need_pass)
             && !self.is_pause_full()
     }
 

@@ -21,6 +21,8 @@ pub(crate) struct Ends {
     pub(crate) last_calls: Tracked<DueTimes<WatchTime>>,
     /// Lanes of both kinds on which something has happened since the last review.
     pub(crate) touched: Tracked<Worklist<ConnectionId>>,
+    /// Publishers whose streams a drain has not finished, with the time of the next review.
+    pub(crate) streams: Tracked<DueTimes<WatchTime>>,
     /// Ended connections whose last records are still being read.
     pub(crate) half_closed: Tracked<Worklist<ConnectionIx>>,
     /// When the first of them needs a review, and the first that a pause holds back.
@@ -61,6 +63,7 @@ impl Ends {
             confirming: agenda.list(&[Task::Closes]),
             last_calls: agenda.list(&[Task::Closes]),
             touched: agenda.list(&[Task::Closes]),
+            streams: agenda.list(&[Task::SubscriberDrains]),
             half_closed: agenda.list(&[Task::HalfClosed]),
             scan: agenda.list(&[Task::Scan]),
             closing: agenda.list(&[Task::Sweep]),
@@ -79,6 +82,7 @@ impl Ends {
     pub(crate) fn forget_all(&mut self) {
         (*self.confirming, *self.last_calls, *self.touched, *self.half_closed, *self.scan) =
             Default::default();
+        *self.streams = DueTimes::default();
     }
 
     /// Call this after each change that can end a wait: a record, a flush, the end of a request or of the transport.
@@ -99,6 +103,9 @@ impl Ends {
     /// Ends all waits for a connection that is about to wait for the sweep.
     pub(crate) fn forget(&mut self, connection: &mut Connection) {
         self.end_last_call(connection);
+        if let Some(drain) = &connection.subscription.drain {
+            self.streams.remove(connection, drain.review_at);
+        }
         if let Some(close) = connection.confirmed_close() {
             self.confirming.remove(connection, close.until);
         }

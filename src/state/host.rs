@@ -22,6 +22,8 @@ pub(crate) struct HostStatus {
     pub(crate) undone: Option<Unfinished>,
     /// The deadline of the drain that has ended in the stop. The last events may still wait for the host.
     pub(crate) left_by: Option<ClockTime>,
+    /// Whether the last drain or relocation may have lost accepted work.
+    pub(crate) is_drain_cut: bool,
 }
 
 impl HostStatus {
@@ -32,6 +34,7 @@ impl HostStatus {
         pressure: Pressure::Running,
         undone: None,
         left_by: None,
+        is_drain_cut: false,
     };
 
     /// Refuses a change of registrations after the stop.

@@ -236,6 +236,14 @@ impl Core {
         if let Some(drain) = &mut self.topologies.get_mut(topology).drain {
             drain.has_lost = true;
         }
+        self.note_cut();
+    }
+
+    /// Notes that accepted work may be lost. If the host drains or relocates, that drain is then incomplete.
+    pub(crate) fn note_cut(&mut self) {
+        if self.host.state.is_leaving() || self.host.leaving.is_some() {
+            self.host.is_drain_cut = true;
+        }
     }
 
     /// Returns the peer of a pending request.

@@ -80,14 +80,6 @@ fn serve_held(
     } else {
         core.io.give_back(records, batch);
         core.rotation.finish(loan);
-        note_taken(core, index);
-    }
-}
-
-/// Counts what had to wait, for a drain.
-fn note_taken(core: &mut Core, index: ConnectionIx) {
-    if let Some(connection) = core.table.get_mut(index) {
-        connection.ledger.taken += 1;
     }
 }
 
@@ -170,7 +162,6 @@ fn deliver_latest(core: &mut Core, index: ConnectionIx, records: &mut Records, h
         return drop(core.rotation.hold_piece(offered, record, load));
     }
     deliver_batch(core, index, &record, host, |_, _| Break(()));
-    note_taken(core, index);
     core.io.give_back(records, record);
 }
 

@@ -1,5 +1,7 @@
 //! The records of a numbered fanout channel (WIRE.md). Each has two frames: the topic, and an envelope.
 
+use std::num::NonZeroU16;
+
 use super::beacon::RESERVED_TOPIC;
 use super::pack;
 use crate::name::ChannelName;
@@ -62,6 +64,56 @@ pub(crate) enum Content<'a> {
         counts: &'a [u8],
     },
     Stopped,
+    Marker(Marker),
+}
+
+/// The number that a subscriber gives to a change of its filters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ChangeId(NonZeroU16);
+
+impl ChangeId {
+    pub(crate) const FIRST: Self = Self(NonZeroU16::MIN);
+
+    pub(crate) fn next(self) -> Self {
+        self.0.checked_add(1).map_or(Self::FIRST, Self)
+    }
+
+    /// Returns the filter that a subscriber sets before this change, and cancels after it. The beacon's filter covers it, so
+    /// it has no effect on a publisher without markers.
+    pub(crate) fn filter(self) -> [u8; 8] {
+        let mut filter = [0; 8];
+        let (topic, number) = filter.split_at_mut(STATUS_TOPIC.len());
+        topic.copy_from_slice(&STATUS_TOPIC);
+        number.copy_from_slice(&self.0.get().to_be_bytes());
+        filter
+    }
+
+    pub(crate) fn of_filter(filter: &[u8]) -> Option<Self> {
+        let number = filter.strip_prefix(&STATUS_TOPIC)?.try_into().ok()?;
+        NonZeroU16::new(u16::from_be_bytes(number)).map(Self)
+    }
+}
+
+/// A publisher's acknowledgement of a change of filters. It follows all that the subscriber was owed at that moment.
+///
+/// Its form is an empty list of counts, which subscribers without markers ignore. A new kind of envelope would disconnect
+/// them if a ZeroMQ proxy passed on another subscriber's marker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Marker {
+    pub(crate) change: ChangeId,
+    /// Whether records are missing before it that no gap may report.
+    pub(crate) has_loss: bool,
+}
+
+impl Marker {
+    fn to_index(self) -> u32 {
+        2 * u32::from(self.change.0.get()) + u32::from(self.has_loss)
+    }
+
+    fn of_index(index: u32) -> Option<Self> {
+        let change = ChangeId(NonZeroU16::new((index / 2).try_into().ok()?)?);
+        Some(Self { change, has_loss: index % 2 == 1 })
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,7 +151,10 @@ pub(crate) fn parse<'a>(
                 Content::Records { topic: index, first, count }
             }
             (COUNTS, true) if rest.len() % 8 == 0 && envelope.len() <= BATCH_BYTES_MAX => {
-                Content::Counts { topic: index, counts: rest }
+                match Marker::of_index(index) {
+                    Some(marker) if rest.is_empty() => Content::Marker(marker),
+                    _ => Content::Counts { topic: index, counts: rest },
+                }
             }
             (STOPPED, true) if rest.is_empty() => Content::Stopped,
             _ => return None,
@@ -120,6 +175,10 @@ impl Source {
     pub(crate) fn emit_counts(self, topic: u32, counts: &[u64], out: &mut Vec<u8>) {
         self.begin(COUNTS, topic, out);
         out.extend(counts.iter().flat_map(|count| count.to_be_bytes()));
+    }
+
+    pub(crate) fn emit_marker(self, marker: Marker, out: &mut Vec<u8>) {
+        self.begin(COUNTS, marker.to_index(), out);
     }
 
     pub(crate) fn emit_stopped(self, out: &mut Vec<u8>) {

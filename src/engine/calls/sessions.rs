@@ -168,10 +168,9 @@ calls!(
     /// * the wait that [`close_session`](Self::close_session) describes;
     /// * the time that the data which the client still sends takes at `bytes_per_second_min`, counting at most 16
     ///   MiB. At the default rate, each MiB adds 32 s;
-    /// * the time that the host needs to handle that data. What waits behind a full socket counts too: the engine checks once
-    ///   a second, until two checks together have found less than 32 KiB, or a quarter of a smaller receive buffer.
+    /// * the time that the host needs to handle that data, and up to 2 s more.
     ///
-    /// Packets that have arrived but are unread by then count in
+    /// The drain is then incomplete. Packets that have arrived but are unread count in
     /// [`Counters::unhandled`](crate::Counters::unhandled). Packets still in flight are not counted.
     ///
     /// # Errors

@@ -47,7 +47,7 @@ calls!(
     }
 
     /// Enters the state `Serving`. Call this when the handlers are prepared, or to end the state
-    /// `Relocating`, `Draining` or `Error`.
+    /// `Relocating`, `Draining` or `Error`. Subscribers set the filters again that a drain has cancelled.
     ///
     /// The connections that waited for the handlers become ready now, or in the next turn if no turn is
     /// running.
@@ -67,44 +67,18 @@ calls!(
 
     /// Enters the state `Draining`: the host finishes its accepted work and takes no new work.
     ///
-    /// The engine notifies the peers at once, and they make no new calls to this host. New requests that
-    /// still arrive are declined as `ShuttingDown`. Messages that were sent before their sender learned of
-    /// the drain are delivered, and later ones are dropped. [`Counters::work_refused`](crate::Counters)
-    /// counts what was refused. New peers are refused, and so are the host's own new calls. The host can
-    /// still answer requests that it has accepted, and requests that it has sent still get their replies.
-    /// [`Report::unfinished`](crate::Report) says how many requests of both kinds are left.
+    /// A drain first stops each source, and then takes everything that was already accepted. Peers stop calling this host,
+    /// and their earlier messages are still delivered. Requests that have not reached the host are declined as `ShuttingDown`.
+    /// The host can answer, get its replies and publish, but makes no new calls and takes no new peers.
     ///
-    /// With a deadline, the engine stops by itself, in the same way as [`Engine::stop`](crate::Engine::stop).
-    /// It stops when nothing is left, no new work has arrived for 200 ms, and the peers have taken all
-    /// records. It stops at the deadline in any case. The host then gets all remaining events whatever the
-    /// budget, and last [`Event::Stopped`](crate::Event).
-    /// That event also waits until the subscribers of each publisher have taken its last records. The direct transport
-    /// counts what the deadline cuts off, in [`Counters::published_dropped`](crate::Counters::published_dropped).
+    /// With a deadline, subscribers then cancel their filters and read their backlog. The engine stops when nothing is left
+    /// and the peers have taken its last records, which takes 200 ms or more, and at the deadline in any case. Turn until
+    /// [`Event::Stopped`](crate::Event), and then ask [`is_drain_complete`](Self::is_drain_complete).
     ///
-    /// Without a deadline, the host stays in this state until [`resume`](Self::resume). To set, change or remove
-    /// the deadline later, call this method again.
+    /// Without a deadline, the host drains until [`resume`](Self::resume). Call this again to set, change or remove the deadline.
     ///
-    /// While the host is paused, it gets no replies to the requests that it sent as a client. So end the
-    /// pause before you drain the host. [`Peer::unhandled`](crate::Peer::unhandled) counts what the deadline has cut off. A host that must
-    /// forward its accepted work first [drains its front](Self::drain_registration).
-    ///
-    /// A peer with flow control tells this host how many records it had sent before it learned of the drain.
-    /// So that a peer that does not tell cannot prolong the drain, the engine accepts at most its window and
-    /// 100,000 more records. It waits 15 s for such a peer, or 2 s if the peer has no flow control. If a pause holds
-    /// records of the peer or withholds its credit when that time ends, the time begins again after the pause. That can
-    /// repeat while the peer sends, so a host that pauses often should set a deadline. When the time is over, the host
-    /// still gets what has arrived. A subscriber gets at least the records that have arrived 200 ms after this call.
-    /// libzmq does not count what has arrived, so there a flood extends it by 131,072 records or batches at a time.
-    ///
-    /// A full socket may hold back earlier records, of a peer or of a publisher. So the engine reads on in steps, while each
-    /// brings 32 KiB. On the direct transport a quarter of the receive buffer is enough, and on libzmq half of the connection's
-    /// queue. A step lasts 50 ms, and at least one turn. There are at most 32, and none after 100,000 records. A sender of about
-    /// 500 KB/s or more therefore prolongs the drain by 2 s or 32 turns, and by the time that the host needs for those records. What it
-    /// still has then is lost, and no gap reports it. A round trip above 50 ms can end the steps early. So handle a long backlog
-    /// before you drain, and set a deadline that you can afford to reach.
-    ///
-    /// Without flow control, a drain can end while a large record crosses a slow link. The direct transport waits for it
-    /// only within the times above. libzmq shows no part of a record, and TLS none of its first 16 KiB, so there 200 ms may be all.
+    /// End any pause first. A host that must forward its accepted work first [drains its front](Self::drain_registration).
+    /// `docs/lifecycle.md` says how each source ends, and lists every way to lose a message.
     ///
     /// # Errors
     ///
@@ -112,6 +86,29 @@ calls!(
     pub fn drain(&mut self, deadline: impl Into<Option<Instant>>) -> Result<(), StateError> {
         let until = deadline.into().map(|deadline| self.core.clock.at(deadline));
         host_state::enter(self.lend().core, HostState::Draining, until)
+    }
+
+    /// Returns whether the engine has stopped at the end of a [drain](Self::drain) or relocation that nothing has cut short.
+    /// Ask at [`Event::Stopped`](crate::Event::Stopped) or later; until the stop it is false.
+    ///
+    /// It stays false if accepted work may be lost: the deadline or [`stop`](crate::Engine::stop) came first, or the engine
+    /// gave up a peer before its last record. `docs/lifecycle.md` lists the cases, and the losses that no engine can know of.
+    ///
+    /// ```
+    /// use std::time::{Duration, Instant};
+    /// use wakeful::{Event, host_fn};
+    /// # let mut engine = wakeful::EngineBuilder::new().build()?;
+    /// engine.drain(Instant::now() + Duration::from_secs(60))?;
+    /// let mut is_stopped = false;
+    /// while !is_stopped {
+    ///     engine.wait(None)?;
+    ///     engine.turn(&mut host_fn(|event, _| is_stopped |= matches!(event, Event::Stopped { .. }))).polled()?;
+    /// }
+    /// assert!(engine.is_drain_complete());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn is_drain_complete(&self) -> bool {
+        self.core.host.left_by.is_some() && !self.core.host.is_drain_cut
     }
 
     /// Enters the state `Relocating`. Works like [`drain`](Self::drain), for a host that first moves its stateful
@@ -146,7 +143,7 @@ calls!(
     /// is resumed, unregistered or stopped. A second call sets another deadline, and gets an event of its own.
     ///
     /// As in any drain, requests that have not reached the host yet are declined. A peer without flow control
-    /// cannot say which message is its last, so the engine waits 2 s for it, and then handles what has arrived. No message
+    /// cannot say which message is its last, so the engine waits 2 s for it, and then until it is quiet. No message
     /// follows an event whose `is_complete` is true.
     ///
     /// # Errors

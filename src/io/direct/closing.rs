@@ -97,11 +97,13 @@ impl Direct {
         }
     }
 
-    pub(in crate::io) fn allow_last(&mut self, socket: SocketId) {
+    pub(in crate::io) fn allow_last(&mut self, shared: &mut Shared, socket: SocketId) {
         if let Some(link) = self.links.all.get_mut(socket.0) {
             link.allow_last(self.limits.hwm);
-        } else if let Some(publisher) = self.publisher_mut(socket) {
-            publisher.allow_last();
+        } else if let Some(publisher) =
+            self.listeners.get_mut(key_of_listener(socket)).and_then(|it| it.publisher.as_mut())
+        {
+            publisher.allow_last(shared, &mut self.links);
         }
     }
 

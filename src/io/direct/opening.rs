@@ -102,10 +102,19 @@ impl Direct {
     ) -> Result<(SocketId, BindEndpoint), IoError> {
         let (socket_type, identity, publisher) = match kind {
             Listen::Router { identity } => (SocketType::Router, Some(identity), None),
-            Listen::Pub { frames, filters_max, subscribers_max, latest_frames, retained_bytes, .. } => {
+            Listen::Pub {
+                frames,
+                filters_max,
+                subscribers_max,
+                latest_frames,
+                retained_bytes,
+                source,
+                ..
+            } => {
                 let publisher = Publisher::new(frames, filters_max, subscribers_max);
                 let publisher = latest_frames.into_iter().fold(publisher, Publisher::keep_latest);
                 let publisher = retained_bytes.into_iter().fold(publisher, Publisher::retain_latest);
+                let publisher = source.into_iter().fold(publisher, Publisher::numbered);
                 (SocketType::Pub, None, Some(publisher))
             }
         };

@@ -4,6 +4,7 @@
 //! Messages gather in one batch, and a flush writes each subscriber's part of it. Only what a socket refuses is
 //! queued. What a queue refuses is dropped, and so is the queue of a link that ends. Each dropped record is counted.
 
+mod markers;
 mod retained;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -15,6 +16,7 @@ use crate::collections::pool::Pool;
 use crate::io::shared::{Quota, Shared};
 use slab::Slab;
 
+use self::markers::Markers;
 use self::retained::{Replay, Retained};
 use super::filters::{Filters, Prefix};
 use super::latest::Latest;
@@ -24,6 +26,7 @@ use crate::clock::WatchTime;
 use crate::io::error::SendRefused;
 use crate::io::socket::SubscriberCounts;
 use crate::wire::RESERVED_TOPIC;
+use crate::wire::numbered::{ChangeId, Source};
 use crate::wire::zmtp::{self, Command, Fault};
 
 /// What a write to a link returns if its socket is broken.
@@ -57,6 +60,7 @@ struct Subscriber {
     /// How many messages of the queue have no records.
     controls: usize,
     replay: Replay,
+    markers: Markers,
     latest: Option<Box<Latest>>,
     dropped: u64,
     /// Until it counts: when it will if no further filter comes, and at the latest.
@@ -85,8 +89,8 @@ struct Batch {
     bytes: Vec<u8>,
     messages: Vec<Batched>,
     has_stored: bool,
-    /// Whether a beacon, or another message without records, is among them.
-    has_control: bool,
+    /// Whether a beacon is among them.
+    has_beacon: bool,
     /// The subscribers that have messages in it, the longest wait first. A number may be out of date.
     readers: VecDeque<u32>,
 }
@@ -104,9 +108,11 @@ pub(super) struct Publisher {
     batch: Batch,
     store: Store,
     retained: Option<Retained>,
+    /// The channel and the run that its markers name. Only a numbered publisher has markers.
+    source: Option<Source>,
     /// The serial of the last filter.
     serial: u64,
-    /// The subscribers whose replay can take a step, the longest wait first. A number may be out of date.
+    /// The subscribers whose replay can take a step or whose marker is due, the longest wait first. A number may be out of date.
     replays: VecDeque<u32>,
     /// The bounds of a queue: for all messages, and for those without records, which nothing replaces.
     frames_max: usize,
@@ -135,6 +141,7 @@ impl Publisher {
             batch: Batch::default(),
             store: Store::default(),
             retained: None,
+            source: None,
             serial: 0,
             replays: VecDeque::new(),
             frames_max: frames_max as usize,
@@ -160,13 +167,19 @@ impl Publisher {
         Self { retained: Some(Retained::new(bytes_max)), ..self }
     }
 
+    pub(super) fn numbered(self, source: Source) -> Self {
+        Self { source: Some(source), ..self }
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.subscribers.len() - self.gone.len() >= self.subscribers_max
     }
 
-    /// Lets the last messages of a publisher pass the bound of the queues.
-    pub(super) fn allow_last(&mut self) {
-        (self.frames_max, self.controls_max) = (usize::MAX, usize::MAX);
+    /// Lets the last messages of a publisher pass the bound of the queues. The rest of each replay goes before them.
+    pub(super) fn allow_last(&mut self, shared: &mut Shared, links: &mut Links) {
+        self.frames_max = usize::MAX;
+        self.controls_max = usize::MAX;
+        self.finish_replays(shared, links);
     }
 
     /// Adds the subscriber behind a link, and returns its number.
@@ -182,6 +195,7 @@ impl Publisher {
             at: 0,
             controls: 0,
             replay: Replay::default(),
+            markers: Markers::default(),
             latest: self.keeps_latest.then(Box::default),
             dropped: 0,
             counts_at: Some((latest, latest)),
@@ -219,6 +233,15 @@ impl Publisher {
         let (Command::Subscribe(prefix) | Command::Cancel(prefix)) = command else { return Ok(()) };
         let is_wanted = matches!(command, Command::Subscribe(_));
         let subscriber = &mut self.subscribers[number as usize];
+        if let Some(change) = self.source.and_then(|_| ChangeId::of_filter(prefix)) {
+            if is_wanted {
+                subscriber.markers.begin_change();
+            } else {
+                subscriber.markers.end_change(change, self.serial);
+            }
+            subscriber.is_growing = false;
+            return Ok(());
+        }
         subscriber.is_growing = is_wanted && !subscriber.filters.contains_key(prefix);
         if let Some((quiet, latest)) = &mut subscriber.counts_at {
             let is_last = is_wanted && (prefix.is_empty() || prefix == RESERVED_TOPIC);
@@ -240,7 +263,11 @@ impl Publisher {
             // Subscribers that come and go must not add filters faster than they are removed.
             self.remove_gone(2);
         } else if let Some(serial) = (!is_wanted).then(|| subscriber.filters.remove(prefix)).flatten() {
-            subscriber.replay.filters.remove(&serial);
+            if let (Some((_, next_topic)), Some(retained)) =
+                (subscriber.replay.filters.remove(&serial), &self.retained)
+            {
+                subscriber.markers.has_cut_replay |= retained.has_topics(prefix, &next_topic);
+            }
             self.filters.remove(prefix, number);
         }
         Ok(())
@@ -349,7 +376,7 @@ impl Publisher {
                 self.batch.bytes = pool.take_for(parts.iter().map(|part| part.len()).sum());
             }
             self.batch.messages.push(Batched { at: self.batch.bytes.len(), records, stored: None });
-            self.batch.has_control |= records == 0;
+            self.batch.has_beacon |= records == 0 && topic == RESERVED_TOPIC;
             zmtp::put_message(&mut self.batch.bytes, topic, parts);
         }
         // Half of a queue is sure to be free for a burst. So the batch must fit into the other half.
@@ -368,7 +395,7 @@ impl Publisher {
                 }
             }
             self.batch.messages.clear();
-            self.batch.has_control = false;
+            self.batch.has_beacon = false;
             shared.pool.give_back(mem::take(&mut self.batch.bytes));
         }
     }
@@ -408,12 +435,15 @@ impl Publisher {
         };
         let Some(link) = subscriber.link else { return };
         // With the cap TCP gives up sooner. A plain SUB, which watches no beacons, would never learn of that.
-        if self.batch.has_control && subscriber.filters.contains_key(&RESERVED_TOPIC[..]) {
+        if self.batch.has_beacon && subscriber.filters.contains_key(&RESERVED_TOPIC[..]) {
             links.all[link].cap_retransmission(shared);
         }
         // A socket that has refused bytes is tried again when it has room, or before a drop.
         if subscriber.waiting() > self.frames_max && (may_write || !links.all[link].is_full()) {
             self.make_room(shared, links, number);
+        }
+        if self.batch.has_beacon {
+            self.subscribers[number as usize].markers.has_dropped = false;
         }
         if let Some(latest) = &mut self.subscribers[number as usize].latest {
             let bytes = self.batch.bytes.len().clamp(LATEST_UNSENT_BYTES, 1 << 30).next_power_of_two() as u32;
@@ -453,7 +483,7 @@ impl Publisher {
                 written -= bytes.len();
                 continue;
             }
-            let Subscriber { latest, queue, at, controls, .. } = subscriber;
+            let Subscriber { latest, queue, at, controls, markers, .. } = subscriber;
             let place = latest.as_ref().and_then(|it| it.find(bytes, queue, &self.store, *at));
             let mut dropped = records;
             if place.is_some()
@@ -476,6 +506,8 @@ impl Publisher {
                     *controls += usize::from(records == 0);
                     queue.push_back(stored);
                 }
+            } else {
+                markers.has_dropped = true;
             }
             subscriber.dropped += u64::from(dropped);
             self.dropped += u64::from(dropped);
@@ -493,9 +525,17 @@ impl Publisher {
         self.dropped += records;
     }
 
+    /// Begins to write a queue that has just got messages, unless its socket is waiting for room.
+    fn write_queue(&mut self, shared: &mut Shared, links: &mut Links, number: u32, link: u32) {
+        if !links.all[link].wants_room() {
+            let is_drained = self.drain(shared, links, number);
+            links.want_room(shared, link, !is_drained);
+        }
+    }
+
     /// Writes what is queued for a subscriber. Returns whether nothing is left.
     pub(super) fn drain(&mut self, shared: &mut Shared, links: &mut Links, number: u32) -> bool {
-        let Subscriber { link: Some(link), queue, at, controls, replay, .. } =
+        let Subscriber { link: Some(link), queue, at, controls, replay, markers, .. } =
             &mut self.subscribers[number as usize]
         else {
             return true;
@@ -528,6 +568,7 @@ impl Publisher {
             *at -= bytes;
             *controls -= usize::from(self.store.records(first) == 0);
             replay.ahead = replay.ahead.saturating_sub(1);
+            markers.ahead = markers.ahead.saturating_sub(1);
             queue.pop_front();
             self.store.release(first, &mut shared.pool);
         }

@@ -309,6 +309,12 @@ impl Direct {
     pub(super) fn serve_subscriber(&mut self, shared: &mut Shared, index: u32) {
         let listener = self.links.all[index].listener;
         let result = self.take_filters(shared, index);
+        let publisher = listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
+        if let Some((publisher, number)) = publisher.zip(self.links.all[index].subscriber) {
+            // A later step would let records or counts get between the change and its marker.
+            publisher.send_marker(shared, &mut self.links, number);
+            publisher.list_replay(number);
+        }
         if let Some(listener) = listener {
             self.schedule(listener);
         }

@@ -252,7 +252,8 @@ impl Libzmq {
 
     pub(super) fn filter(&mut self, socket: SocketId, prefix: &[u8], wanted: bool) -> bool {
         let Some(raw) = self.socket(socket).and_then(|socket| socket.raw.as_ref()) else { return false };
-        let set = retry(|| if wanted { raw.set_subscribe(prefix) } else { raw.set_unsubscribe(prefix) });
+        let message = [&[u8::from(wanted)], prefix].concat();
+        let set = retry(|| raw.send(zmq::Message::from(&message[..]), zmq::DONTWAIT));
         self.list(socket.0.index());
         set.is_ok()
     }

@@ -51,10 +51,11 @@ impl<'k> Plan<'k> {
         let socket_type = match kind {
             Dial::Dealer => zmq::DEALER,
             Dial::Router => zmq::ROUTER,
-            Dial::Sub(_) => zmq::SUB,
+            // A SUB would discard the records in its queue when a drain cancels their filter.
+            Dial::Sub(_) => zmq::XSUB,
         };
         let ipv6 = endpoint.is_ipv6();
-        // A SUB sends only its filters. Above a high-water mark, libzmq would drop filters silently.
+        // A subscriber sends only its filters. Above a high-water mark, libzmq would drop filters silently.
         let hwms = if let Dial::Sub(frames) = kind { Some((0, frames)) } else { None };
         Self { socket_type, dialled: true, hwms, subscribers_max: None, identity: None, ipv6, options }
     }
@@ -240,7 +241,7 @@ impl Socket {
     pub(super) fn linger(&self, wanted: Linger) -> Duration {
         match self.kind {
             // It has only filters to send, and waits the whole time if its publisher has gone.
-            zmq::SUB => Duration::ZERO,
+            zmq::XSUB => Duration::ZERO,
             zmq::PUB if wanted != Linger::None => {
                 wanted.time()
                     + Duration::from_millis(SPREAD_MS.start + random() % (SPREAD_MS.end - SPREAD_MS.start))

@@ -24,6 +24,7 @@ const PUBLISHER: Listen = Listen::Pub {
     subscribers_max: None,
     latest_frames: None,
     retained_bytes: None,
+    source: None,
 };
 
 impl Io {

@@ -9,7 +9,7 @@ use crate::state::Core;
 use crate::state::events::HostEvent;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::schedule::{DueReason, Need};
-use crate::state::topology::{Drain, TopologyEnd};
+use crate::state::topology::Drain;
 use crate::wire::HostState;
 
 /// Begins the drain of a registration, or gives it another deadline.
@@ -88,9 +88,6 @@ pub(super) fn show_state(core: &mut Core, index: TopologyIx) {
     } else {
         core.host.state
     };
-    if let TopologyEnd::Subscriber(_) = topology.end {
-        return notices::await_last_calls(core, index, core.host.state.is_leaving().then_some(0));
-    }
     let Some(body) = &mut topology.body else { return };
     let before = body.state();
     if !body.set_state(state) {

@@ -13,7 +13,7 @@ use crate::state::schedule::{DueReason, Need};
 
 use crate::io::ORDERLY;
 use crate::logs::{About, Level, anonymous};
-use crate::protocol::fanout::publishing;
+use crate::protocol::fanout::{draining, publishing};
 use crate::protocol::flushing;
 use crate::protocol::session::accepting;
 use crate::protocol::transfer::confirmation;
@@ -128,6 +128,8 @@ fn note_stopped(core: &mut Core, index: TopologyIx, reason: LostReason, until: C
 enum Step {
     /// A host that leaves has finished its work, or its deadline has passed.
     Stop(ClockTime),
+    /// A host that leaves has finished its calls, so it needs no further published records.
+    DrainSubscribers,
     Scan,
     ScanSessions,
     Close,
@@ -157,6 +159,7 @@ fn next_step(core: &Core, now: ClockTime) -> Option<Step> {
     let is_stopping = host.undone.is_some() || !ends.stopping.is_empty();
     Some(match host.leaving {
         Some(Leaving { until, .. }) if leaves_at(core).is_some_and(|at| at <= now) => Step::Stop(until),
+        _ if may_drain_subscribers(core) => Step::DrainSubscribers,
         _ if is_stopping && !ends.scan.has_reached(ends.stops_scanned) => Step::Scan,
         _ if is_stopping && core.sessions.scan.is_under_way() => Step::ScanSessions,
         _ if is_stopping && confirmed_close::has_work(core, now) => Step::Close,
@@ -199,6 +202,7 @@ pub(crate) fn deadline(core: &Core) -> Option<ClockTime> {
 fn take_step(core: &mut Core, step: Step, now: ClockTime) {
     match step {
         Step::Stop(until) => stop(core, until),
+        Step::DrainSubscribers => draining::begin(core),
         Step::Scan => {
             scan::step(core);
             core.ends.touched.begin_pass();
@@ -239,6 +243,9 @@ fn finish(core: &mut Core) {
     core.io.shared.free_spares();
     core.ends.forget_all();
     core.file_descriptors.stop();
+    if core.host.leaving.is_some_and(|leaving| leaving.until <= core.watch.moment().now) {
+        core.note_cut();
+    }
     core.host.left_by = core.host.leaving.take().map(|leaving| leaving.until);
     if let Some(unfinished) = core.host.undone.take() {
         core.emit(HostEvent::Stopped(unfinished));
@@ -300,8 +307,14 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
         return Err(StateError::DeadlinePassed);
     }
     core.host.state = state;
+    if !before.is_leaving() {
+        core.host.is_drain_cut = false;
+    }
     for index in core.topologies.iter().map(|(index, _)| index).collect::<Vec<_>>() {
         drain::show_state(core, index);
+        if until.is_none() {
+            draining::take_back(core, index);
+        }
     }
     if before != state {
         accepting::wake_listeners(core);
@@ -318,20 +331,41 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
         (_, handlers) => handlers,
     };
     scan::after_call(core);
+    if may_drain_subscribers(core) {
+        draining::begin(core);
+        scan::after_call(core);
+    }
     Ok(())
+}
+
+/// Returns whether a drain can go on to its subscribers. They come last, because an answer may depend on published records.
+fn may_drain_subscribers(core: &Core) -> bool {
+    core.host.leaving.is_some()
+        && core.host.state != HostState::Stopped
+        && draining::undrained(core).next().is_some()
+        && has_finished_calls(core)
+        && !core.topologies.iter().any(|(index, _)| last_call::awaits_any(core, index))
+}
+
+/// Returns whether the host has finished the calls that it has got or made, and its accepted sessions have closed.
+fn has_finished_calls(core: &Core) -> bool {
+    core.unfinished() == Unfinished::default()
+        && !core.sessions.has_accepted()
+        && !core.loopback.has_work()
+        && !core.topologies.iter().any(|(index, _)| confirmation::is_deferred_in(core, index))
 }
 
 /// Returns when a leaving host stops, as things stand now.
 fn leaves_at(core: &Core) -> Option<ClockTime> {
     let Leaving { until, quiet_since } =
         core.host.leaving.filter(|_| core.host.state != HostState::Stopped)?;
-    let is_finished = core.unfinished() == Unfinished::default()
-        && core.events.is_empty()
-        && !core.sessions.has_accepted()
-        && !core.loopback.has_work()
-        && !core.topologies.iter().any(|(index, _)| confirmation::is_deferred_in(core, index));
+    let is_finished = core.events.is_empty() && has_finished_calls(core);
     // This visits many connections, so it is left for the end.
-    let has_input = || core.topologies.iter().any(|(index, _)| last_call::awaits_any(core, index));
+    let has_input = || {
+        core.topologies
+            .iter()
+            .any(|(index, _)| last_call::awaits_any(core, index) || draining::awaits_any(core, index))
+    };
     let quiet_at = quiet_since.plus(last_call::QUIET);
     // Before the quiet time is over, this only plans a turn, which then looks for input.
     let may_stop_early = is_finished && (quiet_at > core.watch.moment().now || !has_input());

@@ -4,6 +4,7 @@
 use super::{confirmed_close, teardown};
 use crate::collections::worklist::SCANNED_MAX;
 use crate::liveness::PEER_DEADLINE;
+use crate::protocol::fanout::draining;
 use crate::protocol::handshake::mesh;
 use crate::protocol::transfer::pressure;
 use crate::protocol::{lifecycle, notices};
@@ -80,7 +81,7 @@ fn follow(core: &mut Core, index: ConnectionIx, requests_max: usize) -> bool {
         && connection.confirmed_close().is_none()
         && !connection.awaits_sweep();
     let opens = core.host.handlers == Handlers::Prepared && connection.waits_for_host();
-    let has_changed = notices::follow(core, index);
+    let has_changed = notices::follow(core, index) | draining::follow(core, index);
     // That may have sent an update and lost the transport, so the connection is looked up again.
     if is_retired {
         let_finish(core, index);

@@ -75,6 +75,9 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
         if account.unhandled > 0 || is_unread && !has_credit {
             core.note_loss(topology);
         }
+        if matches!(reason, LostReason::Silence(_)) || has_credit && delivery.pending > 0 {
+            core.note_cut();
+        }
         let peer = PeerFacts { account: Some(account), ..PeerFacts::clone(&peer.0) }.into_peer();
         core.emit_end(index, HostEvent::Lost { peer, reason });
     }

@@ -1,4 +1,5 @@
 //! Both ends of a fanout channel.
 
+pub(crate) mod draining;
 pub(crate) mod publishing;
 pub(crate) mod subscribing;

@@ -180,11 +180,14 @@ pub(crate) fn stop(core: &mut Core, index: TopologyIx, until: ClockTime) {
     let Some(id) = core.table.socket(socket).map(|entry| entry.id) else { return };
     state.subscribers = 0;
     core.ends.publishers.push((id, Some(until)));
-    let (mut sender, Some(numbers)) = Sender::of(&mut core.io, &core.table, socket, state) else { return };
-    sender.send_batch(numbers);
+    let (mut sender, mut numbers) = Sender::of(&mut core.io, &core.table, socket, state);
+    if let Some(numbers) = &mut numbers {
+        sender.send_batch(numbers);
+    }
     sender.io.flush_new(sender.io.shared.quota());
-    // The counts show a slow subscriber what it has missed, so its full queue must not drop them.
+    // A full queue must drop neither the rest of a replay, nor the counts that show a slow subscriber what it has missed.
     sender.io.allow_last(id);
+    let Some(numbers) = numbers else { return };
     sender.refresh_next();
     sender.send_counts(numbers);
     numbers.source.emit_stopped(&mut numbers.batch);

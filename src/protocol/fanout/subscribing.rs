@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::draining;
 use crate::io::{Inbound, Reading, Received, Records, SocketId};
 use crate::protocol::lifecycle;
 use crate::state::Core;
@@ -18,7 +19,7 @@ use crate::state::topology::Topology;
 use crate::state::topology::TopologyEnd;
 use crate::state::topology::subscribing::Gap;
 use crate::wire::RejectReason;
-use crate::wire::numbered::{self, BATCH_BYTES_MAX, Content, EnvelopeError};
+use crate::wire::numbered::{self, BATCH_BYTES_MAX, ChangeId, Content, EnvelopeError};
 use crate::wire::{FanoutRecord, HostState, RESERVED_TOPIC, classify};
 
 /// The most frames that are read from an ended connection. Its publisher may go on sending.
@@ -45,10 +46,17 @@ pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
     connection.latest = state.latest_frames.map(|frames| Box::new(Latest::new(frames)));
     let socket = connection.socket;
     let Some(socket) = core.table.socket(socket) else { return };
+    if state.channel.is_some() {
+        // This empty change asks for a marker, which comes before all records. While no other filter is set, it cannot exceed
+        // the `filters_max` of a publisher that takes it for a filter.
+        core.io.filter(socket.id, &ChangeId::FIRST.filter(), true);
+        core.io.filter(socket.id, &ChangeId::FIRST.filter(), false);
+    }
     for filter in state.filters.iter() {
         core.io.filter(socket.id, filter, true);
     }
     core.io.filter(socket.id, &RESERVED_TOPIC, true);
+    draining::follow(core, index);
 }
 
 /// What a frame has for the host.
@@ -70,6 +78,9 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
         let records = count_late(core, index, orphaned_run(&core.table, index), received);
         report_dropped(core, index, received.head, records);
         return None;
+    }
+    if let Some(drain) = &mut connection.subscription.drain {
+        draining::note_frame(drain, received.head, moment.watched);
     }
     let bytes_max = core.topologies.get(connection.topology).bytes_max as usize;
     let Received { head, parts, .. } = *received;
@@ -107,6 +118,9 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
             lifecycle::end_as(core, index, LostReason::Protocol, failure);
         }
         (_, Phase::Ready, Some(key)) => core.liveness.heard(key, &moment),
+        // The first marker comes before the publisher has the filters, so it makes nothing ready.
+        (Ok(Some(Content::Marker(_))), Phase::AwaitingRecord, _) => lifecycle::transport_lost(core, index),
+        (Ok(Some(Content::Marker(_))), ..) => {}
         (_, Phase::Dialling | Phase::HelloSent | Phase::AwaitingRecord, _) => {
             lifecycle::publisher_ready(core, index);
         }
@@ -129,6 +143,10 @@ pub(crate) fn open_frame(core: &mut Core, index: ConnectionIx, frame: &mut Inbou
 
 /// Compares an envelope with the numbers that are expected, and reports each gap.
 fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_>) -> Option<Published> {
+    if let Content::Marker(marker) = content {
+        draining::take_marker(core, index, marker);
+        return None;
+    }
     if content == Content::Stopped {
         if core.table.get(index).is_some_and(|it| it.has_latest() && it.may_deliver()) {
             lifecycle::half_close(core, index, LostReason::Orderly);
@@ -158,7 +176,7 @@ fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_
             gap.map(report);
             return is_new.then_some(Published::Batch { records: count, last });
         }
-        Content::Counts { topic, counts } => {
+        Content::Counts { topic, counts } if !connection.subscription.is_past_cancel() => {
             let counts =
                 counts.chunks_exact(8).filter_map(|bytes| bytes.try_into().ok().map(u64::from_be_bytes));
             state.runs[at].note_starts(topic as usize, counts.clone());
@@ -167,7 +185,7 @@ fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_
                 .filter_map(|(topic, count)| state.runs[at].count(topic, count, &state.filters))
                 .for_each(report);
         }
-        Content::Stopped => {}
+        Content::Counts { .. } | Content::Stopped | Content::Marker(_) => {}
     }
     None
 }
@@ -306,6 +324,9 @@ fn count_late(
     &Received { head, parts, .. }: &Received<'_>,
 ) -> u32 {
     core.stats.counters.unadmitted += u64::from(run.is_none());
+    if let Some(drain) = core.table.get_mut(index).and_then(|it| it.subscription.drain.as_mut()) {
+        drain.frames += 1;
+    }
     let envelope = numbered::parse(head, parts.get(0).unwrap_or_default(), 0).ok();
     let content = envelope.filter(|(source, _)| Some(source.run) == run).map(|(_, content)| content);
     match content.and_then(|content| follow(core, index, head, content)) {
@@ -320,6 +341,7 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     let Some(&Connection { account, socket, run, source: Some(_), .. }) = core.table.get(index) else {
         return;
     };
+    draining::note_end(core, index, how);
     let mut reads =
         run.and(core.table.socket(socket)).map(|it| it.id).into_iter().cycle().take(UNREAD_FRAMES_MAX);
     let (mut dropped, mut frame, mut orphan) = (BTreeMap::<Vec<u8>, u32>::new(), Inbound::default(), None);

@@ -6,7 +6,7 @@ use crate::endpoint::Endpoint;
 use crate::io::{Dial, IoError, Options, SocketId};
 use crate::logs::{About, Level, anonymous};
 use crate::protocol::fanout::subscribing;
-use crate::protocol::{last_call, lifecycle};
+use crate::protocol::lifecycle;
 use crate::rng::random;
 use crate::state::Core;
 use crate::state::connection::ending::End;
@@ -252,7 +252,6 @@ fn dial(core: &mut Core, intent: IntentIx) {
     };
     if let TopologyEnd::Subscriber(_) = core.topologies.get(topology).end {
         subscribing::open(core, connection);
-        last_call::join(core, connection);
     }
     let entry = core.table.intent_mut(intent);
     entry.dialled = Some((endpoint, entry.expected.clone()));

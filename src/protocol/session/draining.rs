@@ -74,10 +74,10 @@ pub(crate) fn report(core: &mut Core) {
         |core: &Core| ends(&core.sessions, &core.watch).position(|at| at.is_some_and(|at| at <= now));
     while let Some(at) = first_due(core) {
         let (key, _) = core.sessions.drains.remove(at);
-        if let Some(Group { channel, open, .. }) = core.sessions.groups.get(key) {
+        if let Some(Group { channel, open, is_drain_cut, .. }) = core.sessions.groups.get(key) {
             core.emit(HostEvent::Session(SessionNews::Drained {
                 channel: channel.clone(),
-                is_complete: *open == 0,
+                is_complete: *open == 0 && !is_drain_cut,
             }));
         }
     }

@@ -73,10 +73,6 @@ impl Latest {
         self.waiting.is_empty()
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.waiting.len()
-    }
-
     /// Takes part in a new catch-up if the socket `is_full`, and leaves one that is over. No record waits through two catch-ups.
     pub(crate) fn follow(&mut self, catch_up: CatchUp, now: RealTime, is_full: impl FnOnce() -> bool) {
         if std::mem::replace(&mut self.catch_up, catch_up) != catch_up {

@@ -7,6 +7,7 @@ pub(crate) mod loopback;
 pub(crate) mod phase;
 pub(crate) mod routes;
 pub(crate) mod sending;
+pub(crate) mod subscription;
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -17,6 +18,7 @@ use smallvec::SmallVec;
 use self::phase::Phase;
 use self::routes::Route;
 use self::sending::Listed;
+use self::subscription::Subscription;
 use super::ids::{ConnectionIx, IntentIx, SocketIx, TopologyIx};
 use super::peer::{ConnectionId, Peer, PublisherInfo};
 use super::stats::traffic::{RoundTrips, Sent};
@@ -27,7 +29,7 @@ use crate::io::Received;
 use crate::keys::PublicKey;
 use crate::liveness::CheckKey;
 use crate::requests::deadlines::Deadlines;
-use crate::rotation::{AccountKey, Load, Mark};
+use crate::rotation::{AccountKey, Mark};
 use crate::wire::calls::CANCELS_MAX;
 use crate::wire::credit::PIECE_HEAD;
 use crate::wire::{HostState, KeptAdmission, Lane, Pair, ProbeId, Record, pack};
@@ -104,18 +106,22 @@ pub(crate) struct LastCallWait {
     pub(crate) until: WatchTime,
     /// When the wait is reviewed, if nothing happens before.
     pub(crate) review_at: WatchTime,
-    /// What had arrived at `until`. Once that is read, the number of its last record.
-    pub(crate) mark: Option<Mark>,
-    pub(crate) arrived: Option<u64>,
-    /// How many of its marks were read, and all that was read of the peer at the last of them.
-    pub(crate) marks: u8,
-    pub(crate) read: Load,
-    /// How many records lay between the first and the last.
-    pub(crate) further: u64,
-    /// How much of the window was consumed when `until` was set.
-    pub(crate) consumed: u64,
+    pub(crate) stage: LastCallStage,
+    /// How far the peer's records had come when `until` was set.
+    pub(crate) progress: u64,
     /// Whether the host's pause kept the peer's calls back at the last review.
     pub(crate) is_held_back: bool,
+}
+
+/// The stages of a [`LastCallWait`] whose peer has not brought its last call. Progress of the peer leads back to the first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum LastCallStage {
+    #[default]
+    Waiting,
+    /// The time is over, and the engine reads what had arrived by then.
+    Reading(Mark),
+    /// The host is getting the records up to this number.
+    Delivering { last: u64 },
 }
 
 /// What the peer has reported about its handlers on this connection.
@@ -185,6 +191,7 @@ pub(crate) struct Connection {
     pub(crate) serial: u64,
     /// Whether its publisher has sent a beacon. A plain PUB socket sends none.
     pub(crate) has_beacon: bool,
+    pub(crate) subscription: Subscription,
     /// The records of a publisher whose subscriber keeps the latest, from the first on.
     pub(crate) latest: Option<Box<latest::Latest>>,
     /// The address that an accepted connection comes from.
@@ -258,6 +265,7 @@ impl Connection {
             run: None,
             serial: 0,
             has_beacon: false,
+            subscription: Subscription::default(),
             latest: None,
             notice: 0,
             sent: Sent::default(),

@@ -97,6 +97,8 @@ pub(crate) struct Group {
     pub(crate) totals: SessionTotals,
     /// Whether the host drains this listener alone.
     pub(crate) is_draining: bool,
+    /// Whether that drain has given up a session whose client had not closed.
+    pub(crate) is_drain_cut: bool,
 }
 
 impl Group {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::filters::Filters;
 use crate::clock::WatchTime;
+use crate::collections::worklist::ScanEnd;
 use crate::state::peer::ConnectionId;
 use crate::wire::numbered::COUNTS_MAX;
 
@@ -37,6 +38,8 @@ pub(crate) struct Subscribing {
     pub(crate) removals: u64,
     /// The last of them, the oldest first.
     pub(crate) removed: VecDeque<(WatchTime, Box<[u8]>)>,
+    /// Set while the subscriber drains: where the scan has begun that on all connections.
+    pub(crate) drain: Option<ScanEnd>,
 }
 
 /// One run of a publisher.

@@ -430,20 +430,24 @@ fn in_slow_rounds(round: Duration, clients: usize) -> (Busy, Vec<Raw>) {
     (busy, clients)
 }
 
-/// Each look finds a message that has come since the socket was last empty.
 #[test]
-fn slow_rounds_do_not_let_a_client_that_goes_on_sending_put_a_drain_off() {
+fn a_drain_in_slow_rounds_lasts_until_its_client_stops_sending() {
     let (mut busy, mut clients) = in_slow_rounds(s(1), 1);
+    let handled = Cell::new(0);
     busy.rig.node.engine.drain_registration(&Registration::Server(channel()), None).unwrap();
-    assert!((0..200).any(|_| {
-        clients[0].message("late");
+    assert!((0..2_000).any(|round| {
+        if round < 20 {
+            clients[0].message("late");
+        }
         clients[0].answer();
         arrive();
         busy.brings(1, |event| {
             assert!(!matches!(event, Event::Lost { .. }));
-            matches!(event, Event::Drained { .. })
+            handled.set(handled.get() + u32::from(matches!(event, Event::Message { .. })));
+            matches!(event, Event::Drained { is_complete: true, .. })
         })
     }));
+    assert_eq!(handled.get(), 20);
 }
 
 /// On libzmq the clients share a socket, and each is read only in every few rounds.

@@ -2,11 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use wakeful::{Config, Delivery, LostReason, OwnedEvent, Pressure, Registration, SendError, Transport};
+use wakeful::{
+    Config, Delivery, Event, LostReason, OwnedEvent, Pressure, Registration, SendError, Transport, host_fn,
+};
 use wakeful_testkit::mesh::{count, mesh};
 use wakeful_testkit::raw::{Raw, channel_send};
 use wakeful_testkit::stream::{ALL, End, STEP, TCP, Way, pass, pass_seconds, ready, run, with_time_to_stop};
-use wakeful_testkit::{CHANNEL, channel, clock, ms, mute, s, seeded, transport};
+use wakeful_testkit::{
+    CHANNEL, Node, arrive, channel, clock, ms, mute, pair_with, pass_all, s, seeded, spend, transport,
+    wait_until,
+};
 
 /// `stop` and drop block, so the receiver turns on a thread of its own.
 fn beside_a_fixed_step(mut receiver: End, step: Duration, end: impl FnOnce()) -> End {
@@ -120,19 +125,57 @@ fn five_receivers_drain_in_turn_under_load_without_a_loss() {
     }
 }
 
+/// Its backlog can come at any rate, so no rate shows that it ignores the notice.
 #[test]
-fn a_peer_that_ignores_the_notice_does_not_prolong_the_drain() {
-    let (mut raw, mut node) = Raw::ready_client("deaf");
+fn a_peer_without_flow_control_is_read_until_it_is_quiet() {
+    let (mut raw, mut node) = Raw::ready_client("slow");
     node.engine.drain(node.now + s(100)).unwrap();
-    let mut sent = 0;
-    while !matches!(node.inbox.events.last(), Some(OwnedEvent::Stopped { .. })) {
+    for _ in 0..50 {
         raw.send(&channel_send(CHANNEL), &[b"more"]);
         raw.sync(&mut node);
         let _ = node.pass(ms(100));
-        sent += 1;
-        assert!(sent <= 23);
     }
-    assert_eq!(count(&node.events(), |event| matches!(event, OwnedEvent::Message { .. })), 20);
+    pass_all(&mut [&mut node], ms(200), ms(100));
+    assert!(node.engine.is_drain_complete());
+    assert_eq!(count(&node.events(), |event| matches!(event, OwnedEvent::Message { .. })), 50);
+}
+
+#[test]
+#[ignore = "computes long"]
+fn a_peer_that_ignores_the_notice_gets_100_000_records_and_the_drain_is_incomplete() {
+    let (mut raw, mut node) = Raw::ready_client("deaf");
+    node.engine.drain(node.now + s(100)).unwrap();
+    for _ in 0..1_100 {
+        (0..100).for_each(|_| raw.send(&channel_send(CHANNEL), &[b"more"]));
+        raw.sync(&mut node);
+    }
+    pass_all(&mut [&mut node], ms(200), ms(100));
+    let events = node.events();
+    assert!(matches!(events.last(), Some(OwnedEvent::Stopped { .. })) && !node.engine.is_drain_complete());
+    let handled = count(&events, |event| matches!(event, OwnedEvent::Message { .. })) as u64;
+    assert!((100_000..103_000).contains(&handled), "{handled}");
+    assert_eq!(handled + node.engine.snapshot().counters.work_refused, 110_000);
+}
+
+#[test]
+#[ignore = "computes long"]
+fn a_slow_server_gets_the_whole_queue_of_a_client_without_flow_control() {
+    let (mut server, mut client) = pair_with(Node::without_credit());
+    let payload = vec![0; 200_000];
+    let sent = (0..1_000).take_while(|_| client.engine.send(&channel(), &[&payload]).is_ok()).count();
+    server.engine.drain(server.now + s(40)).unwrap();
+    let mut handled = 0;
+    wait_until("the stop", || {
+        let _ = client.turn();
+        arrive();
+        server.now += ms(10);
+        let mut slow = host_fn(|event, _| {
+            handled += usize::from(matches!(event, Event::Message { .. }));
+            spend(ms(10));
+        });
+        server.engine.turn_at(server.now, &mut slow).next.is_none()
+    });
+    assert_eq!((handled, server.engine.is_drain_complete()), (sent, true));
 }
 
 #[test]

@@ -91,6 +91,7 @@ fn a_draining_server_gets_no_new_requests_and_answers_all_accepted_ones() {
     });
     assert_eq!(stopped(&a.events()), Some(Unfinished::default()));
     assert_eq!(a.engine.snapshot().host, HostState::Stopped);
+    assert!(a.engine.is_drain_complete());
     until(&mut [&mut b, &mut client], "server a is lost", |nodes| {
         nodes[1].inbox.events.iter().any(|event| matches!(event, OwnedEvent::Lost { .. }))
     });
@@ -118,6 +119,7 @@ fn requests_unanswered_at_the_drain_deadline_end_once_on_both_sides() {
     assert_eq!(server.now, deadline);
     assert_eq!(reasons.last(), Some(&DueReason::Leaving));
     assert_eq!(stopped(&server.events()), Some(Unfinished { replies: 3, requests: 0 }));
+    assert!(!server.engine.is_drain_complete());
     until(&mut [&mut client], "the connection ends", |nodes| nodes[0].ready_peers() == 0);
     let mut ended: Vec<_> = client
         .events()
@@ -252,6 +254,22 @@ fn a_draining_host_can_get_a_deadline_another_one_or_none() {
     assert_eq!(stopped(&server.events()), None);
     let _ = server.pass(s(1));
     assert_eq!(stopped(&server.events()), Some(Unfinished { replies: 1, requests: 0 }));
+}
+
+#[test]
+fn a_drain_that_a_stop_or_a_frozen_caller_cuts_short_is_incomplete() {
+    for is_stopped_early in [false, true] {
+        let (mut server, _frozen) = pair();
+        server.engine.drain(server.now + s(60)).unwrap();
+        if is_stopped_early {
+            server.engine.stop(&mut server.inbox);
+        }
+        pass_all(&mut [&mut server], s(20), s(1));
+        assert_eq!(
+            (stopped(&server.events()), server.engine.is_drain_complete()),
+            (Some(Unfinished::default()), false)
+        );
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A subscriber that drains handles what has arrived, while its publisher goes on.
+//! A subscriber that drains cancels its filters and handles all that was queued for it, while its publisher goes on.
 
 use std::mem::ManuallyDrop;
 use std::time::Duration;
@@ -121,34 +121,18 @@ fn so_has_one_in_the_queue_of_a_publisher_that_turns_every_40_ms() {
 }
 
 #[test]
-#[ignore = "computes long"]
-fn large_records_look_like_a_full_socket_but_get_only_32_marks() {
+fn a_feed_that_is_faster_than_the_handler_ends_at_the_cancel() {
     let ((mut source, mut sink), large) = (slow_pair(false, subscriber(false)), "x".repeat(40_000));
     let got = drain_singly(&mut sink, ms(50), |_| {
         (0..2).for_each(|_| publish(&mut source, "t", &large));
         settle(&mut [&mut source]);
     });
-    // A mark takes two to five turns.
-    assert!((2 * 32 * 2..2 * 32 * 5).contains(&got), "{got}");
-}
-
-#[test]
-fn a_host_that_has_worked_off_a_full_socket_still_gives_it_time_to_refill() {
-    let ((mut source, mut sink), large) = (slow_pair(false, subscriber(false)), "x".repeat(40_000));
-    (0..44).for_each(|_| publish(&mut source, "t", &large));
-    let got = drain_singly(&mut sink, ms(5), |turn| {
-        if turn == 47 {
-            publish(&mut source, "t", "held back");
-        }
-        settle(&mut [&mut source]);
-    });
-    assert_eq!(got, 45);
+    assert!((8..20).contains(&got) && sink.engine.is_drain_complete(), "{got}");
 }
 
 #[test]
 #[ignore = "computes long"]
-fn so_does_one_that_has_emptied_it_just_before_the_mark() {
-    // The publisher sends in the turns before each mark, and one record takes longer than two marks.
+fn an_empty_socket_between_records_or_within_one_does_not_end_the_stream() {
     for (size, count) in [(100_000, 500), (60_000_000, 1)] {
         let (mut source, at) = broadcast(publisher(false));
         let mut sink = subscribe(subscriber(false).message_bytes_max(64 << 20), &at);
@@ -168,7 +152,7 @@ fn so_does_one_that_has_emptied_it_just_before_the_mark() {
 }
 
 #[test]
-fn a_publisher_of_300_kb_a_second_does_not_look_like_a_backlog() {
+fn a_steady_feed_behind_a_backlog_ends_at_the_cancel() {
     let ((mut source, mut sink), text) = (slow_pair(false, subscriber(false)), "x".repeat(4_500));
     (0..40).for_each(|_| publish(&mut source, "t", &text));
     let got = drain_singly(&mut sink, ms(15), |_| {
@@ -209,30 +193,6 @@ fn no_number_of_records_ends_the_wait_for_a_publisher() {
 }
 
 #[test]
-#[ignore = "computes long"]
-fn a_flood_gets_100_000_records_behind_the_first_mark() {
-    let (mut source, mut sink) = slow_pair(false, subscriber(false));
-    sink.engine.drain(sink.now + s(120)).unwrap();
-    sink.now += ms(200);
-    let (mut got, mut has_stopped) = (0, false);
-    for _ in 0..400 {
-        // The 32 marks would last for more than 300,000 records.
-        publish_together(&mut source, (0..1_000).map(|_| ("t", "12345678")));
-        settle(&mut [&mut source]);
-        sink.now += ms(5);
-        let mut count = host_fn(|event, _| {
-            got += usize::from(matches!(event, Event::Published { .. }));
-            has_stopped |= matches!(event, Event::Stopped { .. });
-        });
-        while sink.engine.turn_at(sink.now, &mut count).work_left {}
-        if has_stopped {
-            break;
-        }
-    }
-    assert!(has_stopped && (100_000..120_000).contains(&got), "{got}");
-}
-
-#[test]
 fn a_record_that_takes_several_steps_to_read_counts_in_the_last_gap() {
     let (mut source, at) = broadcast(publisher(true));
     let mut sink = Node::of(transport::builder(Config::default()).strict_budget(true).build().unwrap());
@@ -262,12 +222,10 @@ fn a_record_that_takes_several_steps_to_read_counts_in_the_last_gap() {
 }
 
 #[test]
-#[ignore = "computes long"]
-fn a_short_queue_loses_no_backlog_and_prolongs_the_drain_only_by_its_marks() {
+fn a_short_queue_loses_no_backlog_and_does_not_prolong_the_drain() {
     let (mut source, mut sink) = slow_pair(false, subscriber(false).queue_records_max(4));
     let (got, turns) = drain(&mut source, &mut sink, (30, 2), 1);
-    // Each of 32 marks takes up to five turns, which bring two records each.
-    assert!(got.len() >= 58 && turns < 100 + 32 * 5 * 2, "{} records in {turns} turns", got.len());
+    assert!(got.len() >= 58 && turns < 110, "{} records in {turns} turns", got.len());
 }
 
 #[test]

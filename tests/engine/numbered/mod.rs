@@ -7,6 +7,7 @@ mod latest;
 mod queues;
 mod retained;
 mod sequences;
+mod stream_ends;
 mod wire;
 
 use wakeful::{Endpoint, OwnedEvent, Publisher, Subscriber};

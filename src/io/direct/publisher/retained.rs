@@ -49,6 +49,12 @@ impl Retained {
         Self { topics: BTreeMap::new(), bytes_free: bytes_max }
     }
 
+    /// Returns whether a topic with this prefix is retained, from the topic `first` on.
+    pub(super) fn has_topics(&self, prefix: &[u8], first: &[u8]) -> bool {
+        let mut topics = self.topics.range::<[u8], _>((Included(first), Unbounded));
+        topics.next().is_some_and(|(topic, _)| topic.starts_with(prefix))
+    }
+
     /// Makes a message of one record the newest of its topic. Returns false, and changes nothing, if it has no room.
     #[inline(never)]
     pub(super) fn put(
@@ -88,10 +94,13 @@ impl Publisher {
         true
     }
 
-    /// Lists a subscriber whose replay can take a step. Returns whether it has.
+    /// Lists a subscriber whose replay can take a step, or whose marker is due. Returns whether it has.
     pub(in crate::io::direct) fn list_replay(&mut self, number: u32) -> bool {
-        let replay = &mut self.subscribers[number as usize].replay;
-        let is_due = !replay.filters.is_empty() && replay.ahead == 0 && !replay.is_listed;
+        let subscriber = &mut self.subscribers[number as usize];
+        let has_marker = subscriber.due_marker().is_some();
+        let replay = &mut subscriber.replay;
+        let has_step = !replay.filters.is_empty() && replay.ahead == 0;
+        let is_due = (has_step || has_marker) && !replay.is_listed;
         if is_due {
             replay.is_listed = true;
             self.replays.push_back(number);
@@ -113,14 +122,30 @@ impl Publisher {
                 let is_over = self.subscribers[number as usize].replay.filters.is_empty();
                 stream.limit_unsent(if is_over { 0 } else { BATCH_BYTES as u32 });
             }
-            if !links.all[link].wants_room() {
-                let is_drained = self.drain(shared, links, number);
-                links.want_room(shared, link, !is_drained);
-            }
+            self.write_queue(shared, links, number, link);
+            self.send_marker(shared, links, number);
             self.subscribers[number as usize].replay.is_listed = false;
             self.list_replay(number);
         }
         !self.replays.is_empty()
+    }
+
+    /// Queues the rest of all replays, once the queues have no bound. Like any queued message, each retained one then leaves
+    /// before the close, or is counted as dropped. A queue holds only the numbers of its messages, so nothing is copied.
+    pub(super) fn finish_replays(&mut self, shared: &mut Shared, links: &mut Links) {
+        let replaying = self.subscribers.iter().filter(|(_, it)| !it.replay.filters.is_empty());
+        let numbers: Vec<usize> = replaying.map(|(number, _)| number).collect();
+        for number in numbers {
+            let Some(link) = self.subscribers[number].link else { continue };
+            self.serve(shared, links, number as u32, false);
+            while !self.subscribers[number].replay.filters.is_empty() {
+                self.queue_retained(number as u32);
+            }
+            if let Some(stream) = links.all[link].stream() {
+                stream.limit_unsent(0);
+            }
+            links.list_writer(link);
+        }
     }
 
     /// Queues the next messages of a subscriber's oldest replay. They leave half of the queue to new ones.

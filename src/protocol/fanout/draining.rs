@@ -1,0 +1,242 @@
+//! The drain of a subscriber: it stops each publisher's stream, and then reads that stream to its end.
+//!
+//! Each connection passes the stages of [`DrainStage`]:
+//!
+//! 1. For 200 ms the engine reads the backlog into memory. The publisher may have closed already, with its last records still in
+//!    its kernel. That kernel would answer a cancel with a reset, and discard them.
+//! 2. The engine cancels the host's filters on the wire. They stay in force here, or the backlog would be discarded. The beacon's
+//!    filter stays at both ends, or the publisher would be declared dead.
+//! 3. A numbered publisher on the direct transport acknowledges the cancel with a marker, behind all that it had queued. That end
+//!    is exact at any pace and round trip. Any other stream has ended after 200 ms without a record.
+//!
+//! Only the drain's deadline or the end of the connection cuts this short, and the drain is then incomplete.
+
+use std::time::Duration;
+
+use crate::clock::WatchTime;
+use crate::io::{Inbound, SocketId};
+use crate::protocol::last_call::QUIET;
+use crate::state::Core;
+use crate::state::connection::ending::End;
+use crate::state::connection::subscription::{DrainStage, StreamDrain};
+use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::state::peer::LostReason;
+use crate::state::schedule::{DueReason, Need};
+use crate::state::topology::TopologyEnd;
+use crate::wire::RESERVED_TOPIC;
+use crate::wire::numbered::{ChangeId, Marker, STATUS_TOPIC};
+
+/// How long the filters stay in force. Hosts rely on getting the records of this time, and more would prolong every drain.
+const READ_AHEAD_TIME: Duration = Duration::from_millis(200);
+/// How often a stream is reviewed from then on. The stop comes at most so much after the stream's end.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Returns the subscribers whose drain has not begun.
+pub(crate) fn undrained(core: &Core) -> impl Iterator<Item = TopologyIx> {
+    core.topologies.iter().filter_map(|(index, topology)| {
+        matches!(&topology.end, TopologyEnd::Subscriber(state) if state.drain.is_none()).then_some(index)
+    })
+}
+
+/// Begins the drain of all subscribers. The scan brings it to their connections.
+pub(crate) fn begin(core: &mut Core) {
+    for index in undrained(core).collect::<Vec<_>>() {
+        if let Some(state) = core.topologies.subscribing(index) {
+            state.drain = Some(core.ends.scan.begin(core.table.end()));
+        }
+    }
+}
+
+/// Takes back the drain of a topology, if it is a subscriber.
+pub(crate) fn take_back(core: &mut Core, index: TopologyIx) {
+    if core.topologies.subscribing(index).and_then(|state| state.drain.take()).is_some() {
+        core.ends.scan.begin(core.table.end());
+    }
+}
+
+/// Returns whether a topology is a subscriber that may still get records from before its drain.
+pub(crate) fn awaits_any(core: &Core, index: TopologyIx) -> bool {
+    let TopologyEnd::Subscriber(state) = &core.topologies.get(index).end else { return false };
+    let has_begun = state.drain.is_some_and(|scanned| core.ends.scan.has_reached(scanned));
+    let mut streams = core.ends.streams.of(index).filter_map(|id| core.table.find(id));
+    // A publisher that has sent nothing yet may not exist at all.
+    !has_begun || streams.any(|it| it.source.is_some() || !core.rotation.is_empty(it.account))
+}
+
+/// Begins or takes back the drain of a connection, as its subscriber demands. Returns whether that has changed anything.
+pub(crate) fn follow(core: &mut Core, index: ConnectionIx) -> bool {
+    let Some(connection) = core.table.get(index).filter(|it| !it.awaits_sweep()) else { return false };
+    let Some(state) = core.topologies.subscribing(connection.topology) else { return false };
+    match (state.drain.is_some(), connection.subscription.drain.is_some()) {
+        (true, false) => begin_stream(core, index),
+        (false, true) => resume_stream(core, index),
+        _ => return false,
+    }
+    true
+}
+
+fn begin_stream(core: &mut Core, index: ConnectionIx) {
+    let now = core.watched_now();
+    let until = now.plus(READ_AHEAD_TIME);
+    let Some(connection) = core.table.get_mut(index) else { return };
+    connection.subscription.drain = Some(Box::new(StreamDrain {
+        stage: DrainStage::ReadingAhead { until },
+        review_at: until,
+        mark: None,
+        quiet_since: now,
+        frames: 0,
+        frames_before_cancel: u64::MAX,
+    }));
+    core.ends.streams.insert(connection, until);
+    // A subscriber that keeps the latest reads all its input before it delivers anyway.
+    core.rotation.set_read_ahead(connection.account, connection.latest.is_none());
+}
+
+fn resume_stream(core: &mut Core, index: ConnectionIx) {
+    let socket = socket_of(core, index);
+    let Some(connection) = core.table.get_mut(index) else { return };
+    let was_cancelled = connection.subscription.is_cancelled();
+    let Some(drain) = connection.subscription.drain.take() else { return };
+    core.ends.streams.remove(connection, drain.review_at);
+    core.rotation.set_read_ahead(connection.account, false);
+    if let (true, Some(socket), Some(state)) =
+        (was_cancelled, socket, core.topologies.subscribing(connection.topology))
+    {
+        for filter in state.filters.iter() {
+            core.io.filter(socket, filter, true);
+        }
+    }
+}
+
+/// Returns when the next stream needs a review.
+pub(crate) fn need(core: &Core) -> Need {
+    let at = core.ends.streams.earliest().map(|at| core.watch.moment().watches(at));
+    Need::timer(DueReason::Watch, at).watching(at.is_some())
+}
+
+/// Reviews one stream whose time has come.
+pub(crate) fn step(core: &mut Core) {
+    let now = core.watch.moment().watched;
+    let Some(id) = core.ends.streams.due(now) else { return };
+    let index = id.index();
+    while let Some(stage) = advance(core, index, now) {
+        if let Some(drain) = core.table.get_mut(index).and_then(|it| it.subscription.drain.as_mut()) {
+            drain.stage = stage;
+            drain.mark = None;
+        }
+    }
+    review_at(core, index, now.plus(REVIEW_INTERVAL));
+}
+
+/// Sets the next review of a stream, unless it is done.
+fn review_at(core: &mut Core, index: ConnectionIx, at: WatchTime) {
+    let Some(connection) = core.table.get_mut(index).filter(|it| !it.awaits_sweep()) else { return };
+    let Some(drain) = &mut connection.subscription.drain else { return };
+    let is_done = drain.stage == DrainStage::Done;
+    let before = std::mem::replace(&mut drain.review_at, at);
+    core.ends.streams.remove(connection, before);
+    if !is_done {
+        core.ends.streams.insert(connection, at);
+    }
+}
+
+/// Ends the present stage of a stream if that is possible, and returns the next one.
+fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<DrainStage> {
+    let socket = socket_of(core, index)?;
+    // Only a ready publisher has shown whether it has markers. One that has disconnected is read until its connection ends.
+    let connection = core.table.get_mut(index).filter(|it| it.is_live())?;
+    let account = connection.account;
+    let has_backlog = core.rotation.has_held(account) || connection.has_latest();
+    let drain = connection.subscription.drain.as_mut()?;
+    match drain.stage {
+        DrainStage::ReadingAhead { until }
+            if now >= until && core.rotation.has_read(account, &mut drain.mark) =>
+        {
+            cancel(core, index, socket)
+        }
+        DrainStage::AwaitingQuiet => {
+            // A large record that is still arriving shows only as input that is left.
+            let is_quiet = now >= drain.quiet_since.plus(QUIET)
+                && !has_backlog
+                && core.rotation.has_read(account, &mut drain.mark)
+                && !core.io.has_input_left(socket);
+            is_quiet.then_some(DrainStage::Done)
+        }
+        DrainStage::Delivering if !has_backlog => Some(DrainStage::Done),
+        _ => None,
+    }
+}
+
+/// Cancels the host's filters at one publisher. Returns the stage that waits for the end of its stream.
+fn cancel(core: &mut Core, index: ConnectionIx, socket: SocketId) -> Option<DrainStage> {
+    let connection = core.table.get_mut(index)?;
+    let subscription = &mut connection.subscription;
+    core.rotation.set_read_ahead(connection.account, false);
+    subscription.last_change = subscription.last_change.map(ChangeId::next);
+    if let Some(change) = subscription.last_change {
+        core.io.filter(socket, &change.filter(), true);
+    }
+    for filter in core.topologies.subscribing(connection.topology)?.filters.iter() {
+        core.io.filter(socket, filter, false);
+    }
+    if let Some(change) = subscription.last_change {
+        core.io.filter(socket, &change.filter(), false);
+        return Some(DrainStage::AwaitingMarker);
+    }
+    // Without a marker, only the frames that were read by now are sure to be older than the cancel.
+    let is_first_counted = core.rotation.first_held(connection.account).is_some_and(Inbound::is_opened);
+    let uncounted = core.rotation.held_pieces(connection.account) - usize::from(is_first_counted);
+    let drain = subscription.drain.as_mut()?;
+    drain.frames_before_cancel = drain.frames + uncounted as u64;
+    Some(DrainStage::AwaitingQuiet)
+}
+
+/// Notes a frame of a stream that is being drained.
+#[cold]
+pub(super) fn note_frame(drain: &mut StreamDrain, topic: &[u8], now: WatchTime) {
+    drain.frames += 1;
+    if topic != RESERVED_TOPIC && topic != STATUS_TOPIC {
+        drain.quiet_since = now;
+        if drain.stage == DrainStage::AwaitingQuiet {
+            drain.mark = None;
+        }
+    }
+}
+
+/// Handles a marker. The first one of a connection only shows that its publisher has markers.
+#[cold]
+pub(super) fn take_marker(core: &mut Core, index: ConnectionIx, marker: Marker) {
+    let Some(subscription) = core.table.get_mut(index).map(|it| &mut it.subscription) else { return };
+    let is_awaited = marker.change == *subscription.last_change.get_or_insert(ChangeId::FIRST);
+    let Some(drain) =
+        subscription.drain.as_mut().filter(|it| is_awaited && it.stage == DrainStage::AwaitingMarker)
+    else {
+        return;
+    };
+    drain.stage = DrainStage::Delivering;
+    drain.frames_before_cancel = drain.frames;
+    review_at(core, index, core.watch.moment().watched);
+    if marker.has_loss {
+        core.note_cut();
+    }
+}
+
+/// Notes the end of a ready publisher's connection. The drain is incomplete if that has cut the stream short.
+pub(super) fn note_end(core: &mut Core, index: ConnectionIx, end: End) {
+    let Some(connection) = core.table.get(index) else { return };
+    let subscription = &connection.subscription;
+    let is_whole = match end {
+        _ if subscription.drain.as_ref().is_some_and(|it| it.stage == DrainStage::Done) => true,
+        End::Lost(LostReason::Orderly) => true,
+        // A classic publisher has no other way to close. But after the cancel, this may be a reset that the cancel has caused.
+        End::Lost(LostReason::Transport) => connection.run.is_none() && !subscription.is_cancelled(),
+        _ => false,
+    };
+    if !is_whole {
+        core.note_cut();
+    }
+}
+
+fn socket_of(core: &Core, index: ConnectionIx) -> Option<SocketId> {
+    core.table.socket(core.table.get(index)?.socket).map(|entry| entry.id)
+}

@@ -1,0 +1,57 @@
+//! A subscriber's filters at one publisher: whether they are in force, and how far a drain has come.
+//! `protocol/fanout/draining.rs` has the rules.
+
+use crate::clock::WatchTime;
+use crate::rotation::Mark;
+use crate::wire::numbered::ChangeId;
+
+#[derive(Debug, Default)]
+pub(crate) struct Subscription {
+    /// The last change of filters for which a marker was asked. `None` until the publisher has shown that it sends markers.
+    pub(crate) last_change: Option<ChangeId>,
+    pub(crate) drain: Option<Box<StreamDrain>>,
+}
+
+/// The drain of one publisher's stream.
+#[derive(Debug)]
+pub(crate) struct StreamDrain {
+    pub(crate) stage: DrainStage,
+    /// Its place among the due reviews.
+    pub(crate) review_at: WatchTime,
+    /// The input that the present stage must read before it can end.
+    pub(crate) mark: Option<Mark>,
+    /// When the last record came, or the drain began.
+    pub(crate) quiet_since: WatchTime,
+    /// How many frames have come since the drain began.
+    pub(crate) frames: u64,
+    /// The counts in frames up to this number are older than the cancel.
+    pub(crate) frames_before_cancel: u64,
+}
+
+/// The stages of a [`StreamDrain`], in their order. It passes only one of the two that await the end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DrainStage {
+    /// The filters are still in force, and the backlog is being read into memory.
+    ReadingAhead {
+        until: WatchTime,
+    },
+    /// The filters are cancelled, and the publisher will mark the end of the stream.
+    AwaitingMarker,
+    /// The filters are cancelled at a publisher without markers.
+    AwaitingQuiet,
+    /// The stream has ended, but its last records may still wait for the host.
+    Delivering,
+    Done,
+}
+
+impl Subscription {
+    /// Returns whether a drain has cancelled the filters.
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.drain.as_ref().is_some_and(|drain| !matches!(drain.stage, DrainStage::ReadingAhead { .. }))
+    }
+
+    /// Returns whether the counts in the last frame may include records from after the cancel, which are no gap.
+    pub(crate) fn is_past_cancel(&self) -> bool {
+        self.drain.as_ref().is_some_and(|drain| drain.frames > drain.frames_before_cancel)
+    }
+}

@@ -1,0 +1,251 @@
+//! A drain finds the end of each stream of published records, or says that it is incomplete.
+
+use std::time::Duration;
+
+use wakeful::{Endpoint, Event, OwnedEvent, Publisher, Subscriber, Transport, host_fn};
+use wakeful_testkit::mesh::{count, mesh, mesh_pair, named};
+use wakeful_testkit::steps::next_token;
+use wakeful_testkit::{
+    Node, arrive, channel, claim, context, ms, pass_all, s, seeded, settle, spend, transport, until,
+};
+
+use super::wire::STATUS;
+use super::{broadcast, expect, publish, publisher, step_until, subscribe, subscriber};
+
+/// Starts a publisher on the direct transport, which has markers if it is numbered. Subscribers keep the transport of the run.
+fn direct(publisher: Publisher) -> (Node, Endpoint) {
+    let mut node = Node::of(transport::builder_on(Transport::Direct, seeded()).build().unwrap());
+    let at = Endpoint::try_from(&node.engine.bind_publisher(publisher).unwrap()).unwrap();
+    claim(at.as_str());
+    (node, at)
+}
+
+fn connect((mut source, at): (Node, Endpoint), subscriber: Subscriber) -> (Node, Node) {
+    let mut sink = subscribe(subscriber, &at);
+    expect(&mut source, &mut sink, &["ready"]);
+    (source, sink)
+}
+
+fn publish_many(source: &mut Node, records: u64, bytes: usize) {
+    let text = "x".repeat(bytes);
+    (0..records).for_each(|_| publish(source, "t", &text));
+}
+
+/// What a subscriber has seen of its drain.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Drained {
+    handled: u64,
+    missed: u64,
+    is_complete: bool,
+}
+
+impl Drained {
+    fn whole(handled: u64) -> Self {
+        Self { handled, missed: 0, is_complete: true }
+    }
+}
+
+/// Drains for up to 40 s, in turns that are `step` apart. `beside` runs before each turn, with its number.
+fn drain(sink: &mut Node, step: Duration, handler_time: Duration, mut beside: impl FnMut(u32)) -> Drained {
+    sink.engine.drain(sink.now + s(40)).unwrap();
+    let mut drained = Drained::default();
+    for turn in 0..5_000 {
+        beside(turn);
+        arrive();
+        sink.now += step;
+        let mut has_stopped = false;
+        let mut host = host_fn(|event, outbox| match event {
+            Event::Published { .. } => {
+                drained.handled += 1;
+                spend(handler_time);
+            }
+            Event::Gap { missed, .. } => drained.missed += missed,
+            Event::Stopped { .. } => {
+                has_stopped = true;
+                drained.is_complete = outbox.is_drain_complete();
+            }
+            _ => {}
+        });
+        let _ = sink.engine.turn_at(sink.now, &mut host);
+        if has_stopped {
+            return drained;
+        }
+    }
+    panic!("the drain goes on: {drained:?}");
+}
+
+#[test]
+#[ignore = "computes long"]
+fn a_slow_subscriber_with_a_short_queue_handles_all_that_its_publisher_has_queued() {
+    for is_numbered in [false, true] {
+        let (mut source, mut sink) =
+            connect(broadcast(publisher(is_numbered)), subscriber(is_numbered).queue_records_max(10));
+        publish_many(&mut source, 1_000, 200_000);
+        assert_eq!(drain(&mut sink, ms(10), ms(10), |_| _ = source.pass(ms(10))), Drained::whole(1_000));
+    }
+}
+
+#[test]
+fn the_marker_ends_the_stream_of_a_publisher_that_turns_rarely() {
+    for (steps_per_turn, records) in [(2, 900), (20, 200)] {
+        let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true));
+        publish_many(&mut source, records, 50_000);
+        let drained = drain(&mut sink, ms(50), ms(0), |turn| {
+            if (turn + 1) % steps_per_turn == 0 {
+                let _ = source.pass(ms(50) * steps_per_turn);
+            }
+        });
+        assert_eq!(drained, Drained::whole(records));
+    }
+}
+
+#[test]
+fn beside_a_live_feed_a_drain_ends_within_a_second_and_without_a_gap() {
+    for is_numbered in [false, true] {
+        for start in [broadcast, direct] {
+            let (mut source, mut sink) = connect(start(publisher(is_numbered)), subscriber(is_numbered));
+            let began = sink.now;
+            let drained = drain(&mut sink, ms(20), ms(0), |_| {
+                publish_many(&mut source, 5, 10_000);
+                source.engine.send_beacon(&channel()).unwrap();
+                settle(&mut [&mut source]);
+            });
+            assert!(drained.handled >= 50 && drained.missed == 0 && drained.is_complete, "{drained:?}");
+            assert!(sink.now - began < s(1));
+        }
+    }
+}
+
+/// The cancel would make the kernel of that publisher discard what it still holds.
+#[test]
+fn the_last_records_of_a_publisher_that_has_gone_are_read_before_the_cancel() {
+    let (mut source, mut sink) = connect(direct(publisher(false)), subscriber(false).queue_records_max(10));
+    publish_many(&mut source, 60, 10_000);
+    drop(source.into_engine());
+    assert_eq!(drain(&mut sink, ms(10), ms(10), |_| {}), Drained::whole(60));
+}
+
+#[test]
+fn a_full_queue_keeps_the_marker_which_tells_of_the_drops_before_it() {
+    let (mut source, mut sink) =
+        connect(direct(publisher(true).queue_records_max(2)), subscriber(true).queue_records_max(2));
+    publish_many(&mut source, 100, 500_000);
+    let began = sink.now;
+    let drained = drain(&mut sink, ms(50), ms(0), |turn| {
+        if turn > 10 {
+            settle(&mut [&mut source]);
+        }
+    });
+    assert_eq!(drained.handled + source.engine.snapshot().counters.published_dropped, 100);
+    assert!(!drained.is_complete && sink.now - began < s(5), "{drained:?}");
+}
+
+#[test]
+fn a_publisher_that_never_sends_its_marker_gets_a_verdict_and_the_drain_is_incomplete() {
+    let (_frozen, mut sink) = connect(direct(publisher(true)), subscriber(true));
+    assert_eq!(drain(&mut sink, ms(500), ms(0), |_| {}), Drained::default());
+    assert_eq!(sink.engine.snapshot().counters.lost_silence, 1);
+}
+
+#[test]
+fn a_subscriber_that_resumes_has_its_filters_again_and_learns_what_it_has_missed() {
+    let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true));
+    publish(&mut source, "t", "before");
+    expect(&mut source, &mut sink, &["t=before"]);
+    sink.engine.drain(sink.now + s(40)).unwrap();
+    pass_all(&mut [&mut sink], ms(300), ms(100));
+    sink.engine.add_filter(&channel(), b"u").unwrap();
+    settle(&mut [&mut source]);
+    assert_eq!(source.engine.snapshot().subscribers[0].filters, 0);
+    publish(&mut source, "t", "meanwhile");
+    sink.engine.resume().unwrap();
+    settle(&mut [&mut sink, &mut source]);
+    publish(&mut source, "t", "after");
+    publish(&mut source, "u", "new");
+    expect(&mut source, &mut sink, &["t missed 1", "t=after", "u=new"]);
+    assert_eq!(drain(&mut sink, ms(50), ms(0), |_| settle(&mut [&mut source])), Drained::whole(0));
+}
+
+#[test]
+fn the_filters_stay_without_a_deadline_and_while_a_request_is_open() {
+    let (mut source, at) = direct(publisher(true));
+    let (mut client, mut sink) = mesh_pair();
+    sink.engine.subscribe(subscriber(true).publisher(at)).unwrap();
+    expect(&mut source, &mut sink, &["ready"]);
+    client.engine.request((&mesh(), &named("work")), &[b"?"], s(60)).unwrap();
+    let token = next_token(&mut [&mut sink, &mut client]);
+    for deadline in [None, Some(sink.now + s(40))] {
+        sink.engine.drain(deadline).unwrap();
+        pass_all(&mut [&mut sink, &mut source, &mut client], s(1), ms(250));
+        publish(&mut source, "t", "still");
+        expect(&mut source, &mut sink, &["t=still"]);
+    }
+    sink.engine.reply(token, &[b"!"]).unwrap();
+    pass_all(&mut [&mut sink, &mut source, &mut client], s(1), ms(100));
+    assert!(sink.engine.is_drain_complete());
+}
+
+const RETAINED: u64 = 5_000;
+
+/// Returns a publisher and its subscriber, early in a replay that is larger than their sockets.
+fn replaying(is_numbered: bool) -> (Node, Node) {
+    let (mut source, at) = direct(publisher(is_numbered).retain_latest(1 << 30));
+    let text = "x".repeat(3_000);
+    (0..RETAINED).for_each(|topic| publish(&mut source, &format!("t{topic}"), &text));
+    let mut sink = subscribe(subscriber(is_numbered).queue_records_max(10), &at);
+    step_until(&mut source, &mut sink, "ready", |sink| !sink.inbox.events.is_empty());
+    (source, sink)
+}
+
+#[test]
+fn a_publisher_that_drains_finishes_its_replay_or_counts_the_rest() {
+    for is_numbered in [false, true] {
+        for is_read_in_time in [false, true] {
+            let (mut source, mut sink) = replaying(is_numbered);
+            source.engine.drain(source.now + s(30)).unwrap();
+            pass_all(&mut [&mut source], s(if is_read_in_time { 1 } else { 31 }), s(1));
+            until(&mut [&mut sink, &mut source], "the end", |nodes| {
+                matches!(nodes[0].inbox.events.last(), Some(OwnedEvent::PublisherLost { .. }))
+                    && !nodes[1].inbox.events.is_empty()
+            });
+            let handled = count(&sink.events(), |it| matches!(it, OwnedEvent::Published { .. })) as u64;
+            assert_eq!(handled + source.engine.snapshot().counters.published_dropped, RETAINED);
+            assert_eq!(
+                (handled == RETAINED, source.engine.is_drain_complete()),
+                (is_read_in_time, is_read_in_time)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_replay_that_the_cancel_cuts_makes_the_drain_incomplete() {
+    let (mut source, mut sink) = replaying(true);
+    let began = sink.now;
+    let drained = drain(&mut sink, ms(50), ms(0), |turn| {
+        if turn > 20 {
+            settle(&mut [&mut source]);
+        }
+    });
+    assert!(drained.handled < RETAINED && !drained.is_complete && sink.now - began < s(10), "{drained:?}");
+}
+
+/// WIRE.md, "Markers".
+#[test]
+fn a_marker_names_its_change_and_follows_the_replay_for_it() {
+    let (mut source, at) = direct(publisher(true).retain_latest(1 << 20).filters_max(1));
+    (0..300).for_each(|topic| publish(&mut source, &format!("t{topic}"), ""));
+    let raw = context().socket(zmq::XSUB).unwrap();
+    raw.connect(at.as_str()).unwrap();
+    for message in [&b"\x01\x01ZLF1N\x01\x02"[..], b"\x01t", b"\x00\x01ZLF1N\x01\x02"] {
+        raw.send(message, 0).unwrap();
+    }
+    let mut seen = Vec::new();
+    until(&mut [&mut source], "the marker", |_| {
+        seen.extend(std::iter::from_fn(|| raw.recv_multipart(zmq::DONTWAIT).ok()));
+        seen.iter().any(|frames| frames[0] == STATUS)
+    });
+    assert_eq!(seen.len(), 301);
+    let envelope = &seen[300][1];
+    assert_eq!((&envelope[..3], &envelope[15..]), (&b"ZN\x02"[..], &[0, 0, 2, 4][..]));
+}
