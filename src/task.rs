@@ -40,6 +40,8 @@ pub(crate) enum Task {
     Confirmations,
     Credit,
     Buffers,
+    /// Caps TCP's retransmission time-out on the connections that get no answer.
+    RetransmissionCaps,
     Pings,
     SessionLimits,
     LateResponses,

@@ -330,7 +330,7 @@ impl EngineBuilder {
     }
 
     /// Sets whether TCP retransmits at least every 2 s, so that a short outage of the network costs no connection. Default true.
-    /// It applies to the direct transport and to sessions, on Linux 6.15 or later.
+    /// It applies to the direct transport, and to sessions that may be silent for over 5 s, on Linux 6.15 or later.
     ///
     /// A publisher then drops a subscriber that vanishes while it reads after about 30 s, and not after 15 minutes. A session that may be
     /// silent for longer than 15 s gets a higher cap. Turn it off on links whose round trip exceeds 2 s, where it causes needless
@@ -340,8 +340,8 @@ impl EngineBuilder {
     /// learn that it was dropped. On connections whose liveness the engine judges, TCP gives up only when the peer
     /// has taken no byte for 15 minutes beyond its deadline.
     ///
-    /// Drop the engine before the process ends, or the kernel discards the last output to a peer that does not read
-    /// for 4 s. Even after a drop, that can happen to a session which has read nothing for most of a minute.
+    /// A connection has the cap only while TCP gets no answer, which the engine checks about once a second in its turns. So a peer
+    /// that merely reads slowly still gets the last output of a process that has ended.
     pub fn cap_retransmission(mut self, is_capped: bool) -> Self {
         self.tuning.network.caps_retransmission = is_capped;
         self

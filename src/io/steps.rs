@@ -55,6 +55,21 @@ impl Io {
         self.own()?.stream(link)
     }
 
+    /// Returns a bound on the indexes of links.
+    pub(crate) fn links_end(&self) -> u32 {
+        self.own().map_or(0, Direct::links_end)
+    }
+
+    /// Notes that the engine has a deadline for the peer of a socket, which TCP must [outlast](Stream::review_cap).
+    pub(crate) fn note_judged(&mut self, socket: SocketId) {
+        on_direct!(self, sockets => sockets.note_judged(socket));
+    }
+
+    /// [Reviews](Stream::review_cap) the retransmission cap of the link with this index. Returns whether that took a system call.
+    pub(crate) fn review_cap(&mut self, index: u32) -> bool {
+        self.own_mut().is_some_and(|sockets| sockets.review_cap(index))
+    }
+
     /// Takes a step with what has arrived of a newcomer, whose time may be over.
     pub(crate) fn step_newcomer(&mut self, link: Key, is_late: bool) {
         on_direct!(self, sockets => sockets.step_newcomer(&mut self.shared, link, is_late));

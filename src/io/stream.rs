@@ -24,6 +24,7 @@ use super::ipc::{self, UnixListener, UnixStream};
 use super::platform::{self, Census, EXHAUSTED, Edges, NO_SIGNAL};
 use super::poller::Poller;
 use super::socket::{FULL_BYTES, KeepAlive};
+use super::system::Written;
 use super::{network, system};
 use crate::config::Network;
 use crate::tls::{Layer, PeerCertificate, Side, Tls, TlsFailure, Wire};
@@ -64,6 +65,8 @@ struct Socket {
     position: u64,
     mark: u64,
     is_reset: bool,
+    /// What TCP last said of the output, or `Pending` after a write.
+    written: Written,
     is_capped: bool,
     has_written: bool,
     /// Takes the place of the socket in reads and writes.
@@ -86,6 +89,7 @@ impl From<Family> for Stream {
             position: 0,
             mark: NO_MARK,
             is_reset: false,
+            written: Written::Acknowledged,
             is_capped: false,
             has_written: false,
             #[cfg(test)]
@@ -190,37 +194,39 @@ impl Stream {
         }
     }
 
-    /// Returns whether TCP is known to miss an answer of the peer's machine.
-    pub(super) fn is_unanswered(&self) -> bool {
-        matches!(&self.socket.family, Family::Tcp(stream) if system::is_unanswered(stream) == Some(true))
+    /// Returns whether TCP may be waiting for an answer of the peer's machine. That takes no system call.
+    pub(crate) fn may_await_answer(&self) -> bool {
+        self.socket.written != Written::Acknowledged && matches!(self.socket.family, Family::Tcp(_))
     }
 
-    /// [Caps](network::cap_retransmission) TCP's retransmission time-out for a peer that may be silent for the time `patience`,
-    /// or lifts the cap. Under a cap, Linux soon drops the output of a closed socket whose peer reads slowly.
-    pub(crate) fn cap_retransmission(&mut self, patience: Option<Duration>) {
-        if let (Family::Tcp(stream), true) =
-            (&self.socket.family, self.socket.is_capped != patience.is_some())
-        {
-            let is_set = network::cap_retransmission(stream, patience.unwrap_or(Duration::MAX));
-            self.socket.is_capped = is_set && patience.is_some();
-            if patience.is_none() {
-                self.limit_unacknowledged(None);
-            }
+    /// [Caps](network::cap_retransmission) the retransmission time-out if TCP gets no answer, and otherwise lifts the cap. The
+    /// peer may be silent for the time `patience`.
+    ///
+    /// A cap also makes TCP give up sooner, and Linux can count that time from an earlier outage. So if the engine has a
+    /// `deadline` of its own for this peer, TCP is told to outlast it.
+    pub(crate) fn review_cap(&mut self, patience: Duration, deadline: Option<Duration>) {
+        let Family::Tcp(stream) = &self.socket.family else { return };
+        self.socket.written = system::written(stream).unwrap_or(Written::Acknowledged);
+        if self.socket.written != Written::Unanswered {
+            self.lift_cap();
+        } else if !self.socket.is_capped && network::cap_retransmission(stream, patience) {
+            self.socket.is_capped = true;
+            self.limit_unacknowledged(deadline.map(|time| time + network::RETRANSMISSION_TIME));
         }
     }
 
-    /// Keeps a cap from ending a connection that the engine itself gives up after the time `patience`. Linux can count the
-    /// time of its retries from an earlier outage. Keep-alive then waits as long, too.
-    pub(crate) fn outlast(&self, patience: Duration) {
-        if self.socket.is_capped {
-            self.limit_unacknowledged(Some(patience + network::RETRANSMISSION_TIME));
+    fn lift_cap(&mut self) {
+        if let (Family::Tcp(stream), true) = (&self.socket.family, self.socket.is_capped) {
+            network::cap_retransmission(stream, Duration::MAX);
+            self.limit_unacknowledged(None);
+            self.socket.is_capped = false;
         }
     }
 
     /// A forked child can keep a closed socket alive, so it must leave the poller first.
     pub(super) fn close(mut self, registry: &Registry) {
         let _ = registry.deregister(self.socket.family.source());
-        self.cap_retransmission(None);
+        self.lift_cap();
     }
 
     /// Returns whether an attempt to connect has succeeded, or `None` while it goes on. A dial of a free local
@@ -249,6 +255,7 @@ impl Stream {
     /// part was written, the next write must go on behind it.
     #[inline]
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Option<usize> {
+        self.socket.written = Written::Pending;
         match &mut self.tls {
             #[cfg(test)]
             None if self.socket.memory.is_some() => self.socket.write_slices(&[IoSlice::new(bytes)]),
@@ -261,6 +268,7 @@ impl Stream {
 
     /// Does the same as [`Stream::write`] for several slices, in one call of the system.
     pub(super) fn write_slices(&mut self, slices: &[IoSlice<'_>]) -> Option<usize> {
+        self.socket.written = Written::Pending;
         match &mut self.tls {
             None => self.socket.write_slices(slices),
             Some(tls) => tls.write(&mut self.socket, slices),
@@ -324,7 +332,7 @@ impl Stream {
     /// close resets the connection. Only Linux has other times.
     pub(crate) fn limit_leftovers(&mut self, time: Duration) {
         // Otherwise the close would lift this limit with the cap.
-        self.cap_retransmission(None);
+        self.lift_cap();
         if time.is_zero() {
             let _ = self.socket.as_ref().set_linger(Some(time));
         } else {

@@ -8,10 +8,23 @@ pub(super) use self::unix::*;
 #[cfg(windows)]
 pub(super) use self::windows::*;
 
+/// What has become of the bytes that were written to a TCP socket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(windows, allow(dead_code, reason = "only Linux tells"))]
+pub(super) enum Written {
+    Acknowledged,
+    /// Some are in flight, or wait for a peer that does not read.
+    Pending,
+    /// TCP has timed out on a packet or on a probe of a closed window, and has had no answer since.
+    Unanswered,
+}
+
 #[cfg(unix)]
 mod unix {
     use std::os::fd::AsRawFd;
     use std::time::Duration;
+
+    use super::Written;
 
     /// Returns how many bytes have arrived at a socket and are not read yet. TCP counts only up to its urgent byte.
     pub(in crate::io) fn unread_bytes(socket: &impl AsRawFd) -> Option<usize> {
@@ -32,17 +45,28 @@ mod unix {
         (result == 0).then_some(())
     }
 
-    /// Returns whether TCP has timed out on a packet or on a probe of a closed window, and has had no answer since. It needs Linux.
-    pub(in crate::io) fn is_unanswered(socket: &impl AsRawFd) -> Option<bool> {
+    /// Returns what has become of the written bytes. It needs Linux.
+    pub(in crate::io) fn written(socket: &impl AsRawFd) -> Option<Written> {
         const TCP_INFO: libc::c_int = 11;
-        let mut info = cfg!(target_os = "linux").then_some([0_u8; 4])?;
+        // The offsets of four fields in `struct tcp_info`. The first two have one byte, and the others four.
+        const RETRANSMITS: usize = 2;
+        const PROBES: usize = 3;
+        const UNACKED: usize = 24;
+        const NOTSENT_BYTES: usize = 144;
+        let mut info = cfg!(target_os = "linux").then_some([0_u8; NOTSENT_BYTES + 4])?;
         let (value, mut size) = (info.as_mut_ptr().cast(), info.len() as libc::socklen_t);
         // SAFETY: The call writes at most `size` bytes at `value`, and keeps no pointer.
         let result = unsafe {
             libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_INFO, value, &raw mut size)
         };
-        let [_state, _congestion, retransmissions, unanswered_probes] = info;
-        (result == 0).then_some(retransmissions > 0 || unanswered_probes > 1)
+        let is_zero = |at: usize| info[at..at + 4] == [0; 4];
+        (result == 0).then_some(if info[RETRANSMITS] > 0 || info[PROBES] > 1 {
+            Written::Unanswered
+        } else if is_zero(UNACKED) && is_zero(NOTSENT_BYTES) {
+            Written::Acknowledged
+        } else {
+            Written::Pending
+        })
     }
 
     /// Returns whether a `connect` goes on in the background. The standard library has no stable name for that.
@@ -55,6 +79,8 @@ mod unix {
 mod windows {
     use std::os::windows::io::AsRawSocket;
     use std::time::Duration;
+
+    use super::Written;
 
     #[link(name = "ws2_32")]
     unsafe extern "system" {
@@ -73,7 +99,7 @@ mod windows {
         None
     }
 
-    pub(in crate::io) fn is_unanswered(_: &impl AsRawSocket) -> Option<bool> {
+    pub(in crate::io) fn written(_: &impl AsRawSocket) -> Option<Written> {
         None
     }
 

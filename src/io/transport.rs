@@ -476,11 +476,6 @@ impl Io {
         sockets.secure(&mut self.shared, socket, tls, side);
     }
 
-    /// Lets TCP [outlast](super::Stream::outlast) the engine's own deadline for the peer of a socket.
-    pub(crate) fn outlast(&self, socket: SocketId, patience: Duration) {
-        self.own().and_then(|sockets| sockets.stream(socket.0)).inspect(|stream| stream.outlast(patience));
-    }
-
     /// Returns what the peer of a socket has shown under TLS.
     pub(crate) fn certificate(&self, socket: SocketId) -> Option<Arc<PeerCertificate>> {
         self.own()?.certificate(socket)

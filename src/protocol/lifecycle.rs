@@ -314,7 +314,7 @@ fn make_ready(core: &mut Core, index: ConnectionIx) {
     watch_completion(core, index, key);
     // Where `liveness` judges, TCP must not.
     for lane in core.table.pair(index).filter_map(|it| core.table.get(it)).filter(|it| it.check.is_some()) {
-        core.table.socket(lane.socket).inspect(|socket| core.io.outlast(socket.id, PEER_DEADLINE));
+        core.table.socket(lane.socket).inspect(|socket| core.io.note_judged(socket.id));
     }
     send_probe(core, index, id);
 }

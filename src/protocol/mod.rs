@@ -15,6 +15,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod notices;
 mod plain;
 pub(crate) mod receiving;
+pub(crate) mod retransmission;
 pub(crate) mod session;
 pub(crate) mod tasks;
 mod time_outs;

@@ -10,7 +10,7 @@ use super::receiving::intake;
 use super::session::draining;
 use super::time_outs::Asked;
 use super::transfer::{confirmation, reclaim, writable};
-use super::{accepting, certificates, deadlines, flushing, session, timers};
+use super::{accepting, certificates, deadlines, flushing, retransmission, session, timers};
 use crate::clock::ClockTime;
 use crate::io::{Io, TlsStep};
 use crate::state::Core;
@@ -99,6 +99,7 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::Confirmations, confirmation::need, confirmation::send_due),
     row(Task::Credit, reclaim::need_of_credit, reclaim::ask_idle_senders),
     row(Task::Buffers, reclaim::need_of_buffers, reclaim::free_buffers),
+    row(Task::RetransmissionCaps, retransmission::need, retransmission::step),
     row(Task::Pings, session::timers::need_of_pings, session::timers::beat),
     row(Task::SessionLimits, session::timers::need_of_limits, session::timers::check_limit),
     row(

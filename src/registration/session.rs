@@ -12,8 +12,8 @@ use crate::endpoint::{BindEndpoint, Endpoint, Scheme};
 use crate::error::RegisterError;
 use crate::logs::{About, Level, anonymous};
 use crate::name::ChannelName;
-use crate::protocol::certificates;
 use crate::protocol::session::{accepting, scan};
+use crate::protocol::{certificates, retransmission};
 use crate::state::Core;
 use crate::state::dial::backoff::Backoff;
 use crate::state::host::HostStatus;
@@ -414,6 +414,7 @@ fn add(
     if let Some(tls) = &tls {
         certificates::review_new(core, &channel, tls);
     }
+    core.cap_scan.has_sessions |= retransmission::helps_sessions(limits);
     let key = core.sessions.groups.insert(Group {
         channel,
         scheme,

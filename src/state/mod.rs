@@ -56,7 +56,7 @@ use stats::Stats;
 use stats::log_text::{self, Carried};
 use stats::traffic::Sent;
 use table::{SocketEntry, Table, Traffic};
-use timers::Timers;
+use timers::{CapScan, Timers};
 use topology::{Topologies, Topology};
 
 const RESERVED_REQUESTS_MAX: u32 = 1 << 20;
@@ -72,6 +72,7 @@ pub(crate) struct Core {
     pub(crate) clock: Clock,
     pub(crate) watch: Watch,
     pub(crate) timers: Tracked<Timers>,
+    pub(crate) cap_scan: Tracked<CapScan>,
     pub(crate) schedule: Schedule,
     pub(crate) liveness: Tracked<Liveness>,
 
@@ -128,6 +129,7 @@ impl Core {
             clock,
             watch,
             timers: agenda.list(&[Task::Handshakes, Task::Reminders, Task::Certificates, Task::Dials]),
+            cap_scan: agenda.list(&[Task::RetransmissionCaps]),
             schedule: Schedule::new(agenda.clone()),
             liveness: agenda.list(&[Task::Probes, Task::Verdicts]),
             io,

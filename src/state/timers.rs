@@ -14,6 +14,17 @@ use crate::collections::deadline_queue::DeadlineQueue;
 /// How long an attempt to connect may take until the connection is ready, in watched time.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The periodic scan that sets and lifts the cap on TCP's retransmission time-out.
+#[derive(Debug, Default)]
+pub(crate) struct CapScan {
+    /// When the next scan is due, or the present one was.
+    pub(crate) at: ClockTime,
+    /// The index of the next link.
+    pub(crate) next: u32,
+    /// Whether the host has ever registered sessions that the cap helps.
+    pub(crate) has_sessions: bool,
+}
+
 /// All timers of one engine.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {

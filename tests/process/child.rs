@@ -87,6 +87,7 @@ fn a_scene_runs_in_a_process_of_its_own() {
         ["fork", "handler"] => fork::play_in_handler(),
         #[cfg(all(target_os = "linux", target_env = "gnu"))]
         ["allocator", kind] => crate::memory::play(kind == "mesh"),
+        ["push", address, silence] => crate::sessions::push_and_exit(address, silence.parse().unwrap()),
         ["price"] => descriptor_counts::say(),
         ["serve", limit] => exhaustion::serve(limit.parse().unwrap()),
         #[cfg(target_os = "linux")]

@@ -6,14 +6,15 @@ mod kit;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::time::Duration;
 
 use log::Level;
 use rustix::process::{Signal, WaitOptions};
-use wakeful::{CloseReason, Config, Failure, OwnedEvent, SessionDialler, SessionListener};
-use wakeful_testkit::{Node, channel, example, ms, s, seeded};
+use wakeful::{CloseReason, Config, Failure, OwnedEvent, Packet, SessionDialler, SessionListener};
+use wakeful_testkit::{Node, channel, example, ms, pass_all, s, seeded, until, wait_until};
 
 use crate::child::{self, alone, alone_with};
 use crate::node::call::Call;
@@ -249,4 +250,41 @@ fn a_python_client_plays_against_the_game_gateway() {
     assert_eq!(line, "played");
     gateway.signal(Signal::TERM);
     assert!(player.end_unread().status.success() && gateway.end_unread().status.success());
+}
+
+const LAST_PUSHES: usize = 100;
+const LAST_PAYLOAD: [u8; 4_000] = [7; 4_000];
+
+/// Pushes more than the reader's socket holds, and ends the process without dropping the engine.
+pub fn push_and_exit(address: &str, silent_seconds: u64) {
+    let mut node = Node::new();
+    let dialler = SessionDialler::new(channel(), endpoint(address.parse().unwrap()));
+    node.engine.dial_session(dialler.heartbeat(s(1), s(silent_seconds))).unwrap();
+    until(&mut [&mut node], "the session", |nodes| !nodes[0].inbox.events.is_empty());
+    let session = node.engine.snapshot().sessions[0].session.id();
+    for _ in 0..LAST_PUSHES {
+        node.engine.push(session, Packet::new("last", &LAST_PAYLOAD)).unwrap();
+    }
+    // The engine reviews the cap in this time.
+    pass_all(&mut [&mut node], s(2), s(1));
+    std::process::exit(0);
+}
+
+/// Under a cap on the retransmission time-out, Linux discards that output after 4 s.
+#[test]
+#[ignore = "waits 9 s for the kernel"]
+fn a_reader_that_stalls_gets_the_last_pushes_of_a_process_that_has_exited() {
+    let readers = ["5", "10"].map(|silent_seconds| {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut pusher = child::start(&["push", &listener.local_addr().unwrap().to_string(), silent_seconds]);
+        wait_until("the exit", || !pusher.is_running());
+        listener.accept().unwrap().0
+    });
+    std::thread::sleep(s(9));
+    for mut reader in readers {
+        let mut bytes = Vec::new();
+        let end = reader.read_to_end(&mut bytes);
+        let payloads = bytes.split(|byte| *byte != 7).filter(|run| *run == LAST_PAYLOAD).count();
+        assert_eq!(payloads, LAST_PUSHES, "{end:?}");
+    }
 }

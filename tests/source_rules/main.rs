@@ -32,7 +32,7 @@ const ORDER: [(&str, &str); 11] = [
     ),
     (
         "src/protocol",
-        "certificates plain transfer lifecycle last_call notices calls deadlines session accepting time_outs fanout flushing handshake \
+        "certificates retransmission plain transfer lifecycle last_call notices calls deadlines session accepting time_outs fanout flushing handshake \
          closing receiving timers tasks",
     ),
     ("src/protocol/transfer", "egress credit confirmation pressure reclaim writable"),

@@ -16,7 +16,6 @@ use crate::collections::slots::{Key, Slots};
 use crate::collections::worklist::Worklist;
 use crate::io::error::SendRefused;
 use crate::io::stream::Stream;
-use crate::liveness::PEER_DEADLINE;
 use crate::task::{Agenda, Task, Tracked};
 use crate::tls::PeerCertificate;
 use crate::wire::zmtp;
@@ -110,6 +109,8 @@ pub(super) struct Link {
     pub(super) is_busy: bool,
     /// Whether the caller has heard that the unread input is the last.
     pub(super) is_end_told: bool,
+    /// Whether the engine probes its peer, so that TCP need not give that peer up.
+    pub(super) is_judged: bool,
 }
 
 impl Link {
@@ -132,6 +133,7 @@ impl Link {
             listing: Listing::Quiet,
             is_busy: false,
             is_end_told: false,
+            is_judged: false,
         }
     }
 
@@ -141,16 +143,6 @@ impl Link {
 
     pub(super) fn stream_mut(&mut self) -> Option<&mut Stream> {
         self.stream.as_mut()
-    }
-
-    /// Lets TCP retransmit often enough that a short outage causes no verdict. A subscriber may stop reading for any time,
-    /// so it has the cap only while its machine does not answer.
-    pub(super) fn cap_retransmission(&mut self, shared: &Shared) {
-        if let Some(stream) = &mut self.stream {
-            let is_capped =
-                shared.network.caps_retransmission && (self.subscriber.is_none() || stream.is_unanswered());
-            stream.cap_retransmission(is_capped.then_some(PEER_DEADLINE));
-        }
     }
 
     /// Returns what its handshake waits for, while it has one.

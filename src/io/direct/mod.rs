@@ -40,6 +40,7 @@ use super::stream::Stream;
 use crate::clock::{Clock, Moment, RealTime, nanos};
 use crate::collections::deadline_queue::DeadlineQueue;
 use crate::collections::slots::{Key, Slots};
+use crate::liveness::PEER_DEADLINE;
 use crate::task::{Agenda, Task, Tracked};
 
 /// The size of the buffer for a link that brings no records.
@@ -248,6 +249,36 @@ impl Direct {
 
     pub(super) fn stream(&self, link: Key) -> Option<&Stream> {
         self.links.all.get(link)?.stream()
+    }
+
+    pub(super) fn links_end(&self) -> u32 {
+        self.links.all.end()
+    }
+
+    pub(super) fn note_judged(&mut self, socket: SocketId) {
+        if let Some(link) = self.links.all.get_mut(socket.0) {
+            link.is_judged = true;
+        }
+    }
+
+    pub(super) fn review_cap(&mut self, index: u32) -> bool {
+        // A dial has a time limit of its own in TCP, which the cap would replace.
+        let Some(link) = self.links.all.at_mut(index).filter(|it| it.awaited().is_none()) else {
+            return false;
+        };
+        if !link.stream().is_some_and(Stream::may_await_answer) {
+            return false;
+        }
+        // Under the cap TCP gives a subscriber up sooner. One that watches no beacons would never learn of that.
+        let publisher = link.listener.and_then(|key| self.listeners.get(key)?.publisher.as_ref());
+        if publisher.zip(link.subscriber).is_some_and(|(it, number)| !it.wants_beacons(number)) {
+            return false;
+        }
+        let deadline = link.is_judged.then_some(PEER_DEADLINE);
+        if let Some(stream) = link.stream_mut() {
+            stream.review_cap(PEER_DEADLINE, deadline);
+        }
+        true
     }
 
     pub(super) fn has_requests(&self) -> bool {

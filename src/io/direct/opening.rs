@@ -243,7 +243,6 @@ impl Direct {
         let Some(listener) = link.listener else {
             // That limit would also end a live peer that does not read.
             link.stream().inspect(|stream| stream.limit_unacknowledged(None));
-            link.cap_retransmission(shared);
             link.stage = Stage::Open(met);
             self.heard.push_back((SocketId(key), SocketEvent::Connected));
             if !link.input.is_empty() || link.may_have_input() {
@@ -252,7 +251,6 @@ impl Direct {
             return;
         };
         let Some(publisher) = self.listeners.get_mut(listener).and_then(|it| it.publisher.as_mut()) else {
-            link.cap_retransmission(shared);
             link.stage = Stage::Silent(met);
             return;
         };

@@ -333,6 +333,11 @@ impl Publisher {
         wanting.fold((0, 0), |(count, queued), subscriber| (count + 1, queued.max(subscriber.queue.len())))
     }
 
+    /// Returns whether a subscriber has asked for beacons, which a plain SUB socket does not.
+    pub(super) fn wants_beacons(&self, number: u32) -> bool {
+        self.subscribers[number as usize].filters.contains_key(&RESERVED_TOPIC[..])
+    }
+
     pub(super) fn has_queue(&self, number: u32) -> bool {
         !self.subscribers[number as usize].queue.is_empty()
     }
@@ -434,10 +439,6 @@ impl Publisher {
             return;
         };
         let Some(link) = subscriber.link else { return };
-        // With the cap TCP gives up sooner. A plain SUB, which watches no beacons, would never learn of that.
-        if self.batch.has_beacon && subscriber.filters.contains_key(&RESERVED_TOPIC[..]) {
-            links.all[link].cap_retransmission(shared);
-        }
         // A socket that has refused bytes is tried again when it has room, or before a drop.
         if subscriber.waiting() > self.frames_max && (may_write || !links.all[link].is_full()) {
             self.make_room(shared, links, number);

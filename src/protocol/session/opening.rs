@@ -121,9 +121,6 @@ pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
         round_trip: SharedTime::default(),
     });
     (link.session, link.progress.heard_at) = (Some(session.clone()), moment.watched);
-    let silence = link.limits.longest_silence();
-    link.stream.cap_retransmission(core.tuning.network.caps_retransmission.then_some(silence));
-    link.stream.outlast(silence.max(link.limits.write_time()));
     if let Some(bytes) = link.limits.unsent_bytes_max {
         link.stream.limit_unsent(bytes);
         link.writing.unsent = Unsent::Limited;
