@@ -16,7 +16,7 @@ use crate::requests::outgoing::RequestId;
 
 use crate::protocol::plain::{self, Symptom};
 use crate::state::Core;
-use crate::state::connection::ending::Ending;
+use crate::state::connection::ending::{Ending, LastProbe};
 use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::ids::ConnectionIx;
@@ -156,6 +156,10 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         // After a stop, a reject could overtake the update that says so on the other lane of a pair.
         if ending == Ending::Fenced && !has_stopped && !matches!(parsed, Ok(Record::Reject(_))) {
             lifecycle::reject(core, index, RejectReason::NotAdmitted);
+        }
+        // A mesh node may wait for our close, but libzmq's listener stays open until all other peers are done.
+        if has_stopped && matches!(parsed, Ok(Record::LivenessProbe(LastProbe::ID))) {
+            let _ = egress::send_now(core, index, &Record::LivenessAck(LastProbe::ID));
         }
         return ForHost::Nothing;
     }

@@ -283,7 +283,7 @@ impl Connection {
 
     /// Returns whether the connection has ended, and its peer had said that it stops or leaves.
     pub(crate) fn has_left_in_order(&self) -> bool {
-        matches!(self.outcome(), Some(End::Lost(reason)) if reason == LostReason::Orderly || self.peer_state.is_leaving())
+        matches!(self.outcome(), Some(End::Lost(reason)) if reason == LostReason::Orderly || self.peer_state.is_shutting_down())
     }
 
     /// Returns how the connection would end now: as `lost` if it was admitted, as `failed` if it is a dial without

@@ -4,14 +4,14 @@
 use std::cell::Cell;
 use std::ops::Range;
 
-use wakeful::{Endpoint, Event, Lanes, LostReason, NodeEndpoint, Outbox, OwnedEvent};
-use wakeful_testkit::mesh::{count, listening, mesh};
+use wakeful::{Endpoint, Event, Lanes, LostReason, NodeEndpoint, Outbox, OwnedEvent, Pressure};
+use wakeful_testkit::mesh::{count, listening, mesh, plain};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::{
     ADMIT, APPLICATION, COMPLETION, LAST_PROBE, RawNode, STOPPED, UPDATE, ack, head, node_send, probe,
 };
 use wakeful_testkit::steps::{is_lost, losses};
-use wakeful_testkit::{Node, arrive, ms, rid, settle, spend, until, until_lost, until_ready, wait_until};
+use wakeful_testkit::{Node, arrive, ms, rid, s, settle, spend, until, until_lost, until_ready, wait_until};
 
 use super::cables::{Talker, come_to_rest};
 use super::replacement::{dialled, second, served};
@@ -166,6 +166,26 @@ fn a_node_that_stops_and_closes_200_ms_later_gets_no_probe() {
         until_lost(&mut [&mut node]);
         assert_eq!(numbers_and_end(&mut node), ((0..20).collect(), LostReason::Orderly));
     }
+}
+
+/// On libzmq, the listener cannot close the lanes of one peer while another has not confirmed its messages.
+#[test]
+fn a_node_that_waits_for_a_slow_peer_answers_the_last_probe_of_another() {
+    let (mut leaving, at) = Node::listens(listening("leaving"));
+    let (mut slow, _) = Node::join(plain("slow").peer(at.clone()));
+    let mut other = Node::without_credit();
+    other.engine.join(plain("other").peer(at)).unwrap();
+    until(&mut [&mut leaving, &mut slow, &mut other], "both peers", |nodes| nodes[0].ready_peers() == 2);
+    slow.engine.set_pressure(Pressure::Paused);
+    leaving.engine.send((&mesh(), &rid("slow")), &[b"unconfirmed"]).unwrap();
+    leaving.engine.drain(leaving.now + s(60)).unwrap();
+    settle(&mut [&mut leaving, &mut slow, &mut other]);
+    for _ in 0..20 {
+        let _ = leaving.pass(ms(100));
+        arrive();
+        pass_100_ms(&mut other);
+    }
+    assert_eq!(losses(&mut other), [LostReason::Orderly]);
 }
 
 /// Its last records may be missing, so the host must not hear of a graceful close.
