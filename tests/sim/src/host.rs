@@ -114,11 +114,8 @@ pub struct Seen {
     pub largest: usize,
     /// The watched time so far, in nanoseconds.
     pub watched: u64,
-    pub turns: u64,
     /// A subscriber that drains must get what arrives until this time, on the host's clock.
     pub drain_takes_until: Option<u64>,
-    /// The watched time and the number of the last turn in which a drain may have had to wait for a publisher.
-    pub drain_needed_at: (u64, u64),
     /// The watched time since which each turn has left work. No event has waited longer.
     pub behind_since: Option<u64>,
     /// The engine's time in the last turn: the latest time that the host's clock has shown.

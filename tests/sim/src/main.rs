@@ -4,6 +4,7 @@
 //! README.md lists the commands and their exit codes.
 
 mod budget;
+mod drains;
 mod foreign;
 mod fuzz;
 mod guest;

@@ -125,6 +125,9 @@ pub fn begin(seed: u64) {
 /// Plays the run of one seed.
 pub fn run(seed: u64, is_traced: bool, Mode { transport, is_fuzzing }: Mode) -> Outcome {
     begin(seed);
+    if seed % 10 == 9 && !is_fuzzing {
+        return crate::drains::run(transport);
+    }
     let theme = Theme::draw(is_fuzzing);
     let mut nodes = draw_nodes(theme);
     let (habits, tcp_buffer) = draw_network(theme, &nodes);

@@ -5,7 +5,7 @@ mod drain;
 mod gateway;
 mod host;
 mod ledger;
-mod scene;
+pub mod scene;
 mod storm;
 
 use std::panic::{self, AssertUnwindSafe};

@@ -397,15 +397,36 @@ pub const PLANTS: &[Plant] = &[
     // A subscriber stops without the records that had arrived.
     Plant {
         name: "hasty-subscriber",
-        file: "protocol/last_call.rs",
-        text: "|| is_over && is_handled &&",
-        by: "|| is_over && (is_handled || PLANTED && connection.source.is_some()) &&",
+        file: "protocol/fanout/draining.rs",
+        text: "is_quiet.then_some",
+        by: "(is_quiet || PLANTED).then_some",
     },
-    // A drain takes one mark after another.
+    // A subscriber takes a quiet time for the end of the stream, although a marker would come.
     Plant {
-        name: "direct-late-subscriber",
+        name: "direct-ignored-marker",
+        file: "protocol/fanout/draining.rs",
+        text: "return Some(DrainStage::AwaitingMarker);",
+        by: "if !PLANTED { return Some(DrainStage::AwaitingMarker); }",
+    },
+    // A drain does not cancel the filters, so a live feed prolongs it.
+    Plant {
+        name: "late-subscriber",
+        file: "protocol/fanout/draining.rs",
+        text: "core.io.filter(socket, filter, false);",
+        by: "if !PLANTED { core.io.filter(socket, filter, false); }",
+    },
+    // A publisher that closes forgets the rest of a replay.
+    Plant {
+        name: "direct-cut-replay",
+        file: "io/direct/publisher.rs",
+        text: "self.finish_replays(shared, links);",
+        by: "if !PLANTED { self.finish_replays(shared, links); }",
+    },
+    // A drain gives up a peer without credit whose calls still come.
+    Plant {
+        name: "hasty-last-call",
         file: "protocol/last_call.rs",
-        text: "if was_full &&",
-        by: "if PLANTED && connection.source.is_some() && { last_call.marks = 1; true } || was_full &&",
+        text: "} else if has_gone_on && !has_credit {",
+        by: "} else if !PLANTED && has_gone_on && !has_credit {",
     },
 ];

@@ -26,6 +26,8 @@ pub(super) struct Drain {
     is_host_draining: bool,
     listener: Option<SessionListener>,
     stage: Stage,
+    /// Whether a fault has delayed a session that has closed. The drain may then have given up its client.
+    pub(super) may_be_cut: bool,
 }
 
 impl Drain {
@@ -58,6 +60,7 @@ impl Drain {
                 let deadline = one_in(2).then(|| now() + below(3 * SECOND));
                 engine.drain_sessions(&channel(), deadline.map(Instant::at)).unwrap();
                 self.stage = Stage::Draining(deadline);
+                self.may_be_cut = false;
             }
             // `Drained` may be waiting.
             (Stage::Draining(_), false) if has_work_left => {}
@@ -78,9 +81,13 @@ impl Drain {
     /// Checks the event that ends the drain of the listener.
     pub(super) fn reported(&mut self, is_complete: bool, open: usize) {
         let Stage::Draining(deadline) = self.stage else { panic!("only a drain is reported, and once") };
-        assert_eq!(is_complete, open == 0, "a drain is complete when its sessions are closed");
+        assert!(open == 0 || !is_complete, "a drain is complete, but sessions are open");
+        assert!(
+            is_complete || open > 0 || self.may_be_cut,
+            "a drain is incomplete, but all its clients have closed"
+        );
         let is_late = deadline.is_some_and(|at| at <= std::simulated::now());
-        assert!(is_complete || is_late, "a drain has ended before its deadline");
+        assert!(open == 0 || is_late, "a drain has ended before its deadline");
         self.stage = Stage::Reported;
     }
 }

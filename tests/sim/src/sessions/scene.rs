@@ -1,7 +1,7 @@
 //! Plays a few engines without faults, until each host has done its part.
 
 #[path = "../../../../benches/torture/gateway/roles.rs"]
-pub(super) mod roles;
+pub mod roles;
 
 use std::mem::ManuallyDrop;
 use std::ops::Range;
@@ -17,47 +17,52 @@ use crate::run::STEPS_MAX;
 use crate::run::draws::{MICRO, between, one_in};
 use roles::Role;
 
-pub(super) struct Node {
-    pub(super) engine: Engine,
-    pub(super) promises: Promises,
+pub struct Node {
+    pub engine: Engine,
+    pub promises: Promises,
     /// The shortest time between two turns, and the times at which the host keeps to it.
-    pub(super) pace: (u64, Range<u64>),
+    pub pace: (u64, Range<u64>),
     /// Whether the host stops turning once it is done.
-    pub(super) hangs: bool,
+    pub hangs: bool,
     wakes_at: u64,
     busy_until: u64,
 }
 
-pub(super) struct Scene {
+pub struct Scene {
     transport: Transport,
+    /// Whether the next nodes offer flow control.
+    pub has_flow_control: bool,
     /// An engine that has panicked must not run again, not even to be dropped.
     nodes: ManuallyDrop<Vec<Node>>,
 }
 
-pub(super) fn bind(node: usize, port: u16) -> BindEndpoint {
+pub fn bind(node: usize, port: u16) -> BindEndpoint {
     format!("tcp://10.0.0.{node}:{port}").parse().unwrap()
 }
 
 impl Scene {
-    pub(super) fn draw() -> Self {
-        let transport = if one_in(2) { Transport::Direct } else { Transport::Libzmq };
-        Self { transport, nodes: ManuallyDrop::default() }
+    pub fn draw() -> Self {
+        Self::on(if one_in(2) { Transport::Direct } else { Transport::Libzmq })
+    }
+
+    pub fn on(transport: Transport) -> Self {
+        Self { transport, has_flow_control: true, nodes: ManuallyDrop::default() }
     }
 
     /// Starts the next node.
-    pub(super) fn start(&mut self, budget: Budget) -> &mut Node {
+    pub fn start(&mut self, budget: Budget) -> &mut Node {
         enter(self.nodes.len(), 0);
         let config = Config { seed: Some(simulated::draw()), ..Config::default() };
         let time = config.receiving_time_max;
         let builder = Engine::builder(config).transport(self.transport).strict_budget(budget.is_strict);
-        let engine = builder.build().unwrap();
+        let engine = builder.flow_control(self.has_flow_control).build().unwrap();
         let promises = Promises::new(&engine, budget, time);
         self.nodes.push(Node { engine, promises, pace: (0, 0..0), hangs: false, wakes_at: 0, busy_until: 0 });
         self.nodes.last_mut().unwrap()
     }
 
     /// Plays one role on each node. All must be done by `ends_at`.
-    pub(super) fn play(mut self, roles: &mut [&mut dyn Role], ends_at: u64) {
+    pub fn play(mut self, roles: &mut [&mut dyn Role], ends_at: u64) {
         let (mut now, reaction) = (0, between(MICRO, 50 * MICRO));
         for _ in 0..STEPS_MAX {
             network::advance(now);

@@ -184,9 +184,11 @@ impl Context {
     /// Creates a socket. Fails with `EINVAL` if its type is not simulated, and with `EMFILE` if the process
     /// has no file descriptor left.
     pub fn socket(&self, kind: SocketType) -> Result<Socket> {
-        if matches!(kind, XPUB | XSUB | PUSH | PULL) {
+        if matches!(kind, XPUB | PUSH | PULL) {
             return Err(Error::EINVAL);
         }
+        // The simulated SUB leaves all filtering to its publisher, and sends its filters as messages. So does an XSUB.
+        let kind = if kind == XSUB { SUB } else { kind };
         world::with(|world| Ok(Socket { number: world.open(kind)? }))
     }
 }
