@@ -1197,6 +1197,10 @@ wakeful_status wakeful_drain(struct wakeful_engine *engine, uint64_t time);
 // Works like `wakeful_drain`, but the host may still call mesh nodes by RID.
 wakeful_status wakeful_relocate(struct wakeful_engine *engine, uint64_t time);
 
+// Gives whether the engine has stopped at the end of a drain or relocation that nothing has cut short. Ask at
+// `WAKEFUL_EVENT_STOPPED` or later. If it is false then, accepted work may be lost.
+wakeful_status wakeful_is_drain_complete(struct wakeful_engine *engine, bool *is_complete);
+
 // Sets the pressure: a paused host gets no messages or requests. Published records and sessions go on.
 wakeful_status wakeful_set_paused(struct wakeful_engine *engine, bool is_paused);
 

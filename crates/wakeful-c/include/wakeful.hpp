@@ -534,6 +534,11 @@ public:
     }
     void set_state(wakeful_state state) { check(wakeful_set_state(get(), state)); }
     void drain(Time time) { check(wakeful_drain(get(), nanos(time))); }
+    bool is_drain_complete() {
+        bool is_complete = false;
+        check(wakeful_is_drain_complete(get(), &is_complete));
+        return is_complete;
+    }
     void drain_sessions(const char* name, Time time) { check(wakeful_drain_sessions(get(), name, nanos(time))); }
     std::string metrics() { return ask(wakeful_metrics); }
     std::string snapshot() { return ask(wakeful_snapshot); }

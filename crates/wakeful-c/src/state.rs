@@ -72,6 +72,19 @@ pub extern "C" fn wakeful_relocate(engine: Option<&wakeful_engine>, time: u64) -
     with_outbox(engine, |outbox| Ok(outbox.relocate(deadline(time))?))
 }
 
+/// Gives whether the engine has stopped at the end of a drain or relocation that nothing has cut short. Ask at
+/// `WAKEFUL_EVENT_STOPPED` or later. If it is false then, accepted work may be lost.
+#[unsafe(no_mangle)]
+pub extern "C" fn wakeful_is_drain_complete(
+    engine: Option<&wakeful_engine>,
+    is_complete: Option<&mut MaybeUninit<bool>>,
+) -> wakeful_status {
+    with_outbox(engine, |outbox| {
+        need(is_complete, "is_complete")?.write(outbox.is_drain_complete());
+        Ok(())
+    })
+}
+
 /// Sets the pressure: a paused host gets no messages or requests. Published records and sessions go on.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_set_paused(engine: Option<&wakeful_engine>, is_paused: bool) -> wakeful_status {

@@ -85,8 +85,10 @@ TEST(a_draining_server_answers_before_it_stops) {
     p.far.drain(60s);
     assert(p.far.turn(p.far).unfinished_replies == 1);
     assert(p.next(p.near, WAKEFUL_EVENT_STATE_CHANGED).reason == "draining");
+    assert(!p.far.is_drain_complete());
     OK(p.far.token.reply("last"));
     assert(p.next(p.far, WAKEFUL_EVENT_STOPPED).value == 0);
+    assert(p.far.is_drain_complete());
     assert(p.next(p.near, WAKEFUL_EVENT_REPLIED).payload == "last");
     const std::string metrics = p.far.metrics();
     assert(metrics.find("# TYPE ") != std::string::npos && metrics.substr(metrics.size() - 6) == "# EOF\n");

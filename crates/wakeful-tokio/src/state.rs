@@ -75,8 +75,6 @@ pub(crate) struct Dispatcher {
     pub(crate) is_driven: bool,
     /// Whether a drain with a deadline has begun.
     pub(crate) is_draining: bool,
-    /// The deadline of the drain. It stays after the stop only if it has caused that.
-    pub(crate) drain_deadline: Option<Instant>,
     /// The messages of this host that were not confirmed when their connections ended.
     pub(crate) unconfirmed: u64,
     /// Whether a queue without a stream may hold unconfirmed messages. It spares most turns a look at every queue.
@@ -102,7 +100,6 @@ impl State {
             stopped: None,
             is_driven: true,
             is_draining: false,
-            drain_deadline: None,
             unconfirmed: 0,
             may_have_unread: false,
             news: News::default(),
@@ -112,14 +109,11 @@ impl State {
 
     /// Begins a drain, and declines the requests that no task has taken.
     pub(crate) fn drain(&mut self, mut time: Duration) {
-        if self.host.stopped.is_none() {
-            self.host.drain_deadline = Some(clock::now() + time);
-        }
         // The engine refuses a deadline that has passed. Its other error means that it has stopped already.
         while self.engine.drain(clock::now() + time) == Err(StateError::DeadlinePassed) {
             time = 2 * time + Duration::from_millis(1);
         }
-        self.host.is_draining = true;
+        self.host.is_draining |= self.host.stopped.is_none();
         self.host.wake_lines();
         self.host.check_requests(&mut self.engine, true);
         self.host.resume_after_change(&mut self.engine);
@@ -259,7 +253,6 @@ impl Dispatcher {
     /// Lets every stream end. The engine has counted the requests that are still queued, and none can be answered.
     fn stop(&mut self, unfinished: Unfinished) {
         self.stopped = Some(unfinished);
-        self.drain_deadline.take_if(|at| *at > clock::now());
         if self.unconfirmed > 0 {
             log::warn!("the engine has stopped, and messages were never confirmed: {}", self.unconfirmed);
         }
