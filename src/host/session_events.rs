@@ -91,7 +91,7 @@ pub enum SessionEvent<'a> {
     Drained {
         /// The name of the listener.
         channel: &'a ChannelName,
-        /// Whether all its sessions are closed.
+        /// Whether all its sessions are closed, and the engine has given up no client before that client's own close.
         is_complete: bool,
     },
 }
