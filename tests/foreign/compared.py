@@ -61,7 +61,10 @@ class Play(ExitStack):
         return socket
 
     def open_bridge(self, kind, how):
-        sender = {"REP": "req", "ROUTER": "dealer", "PULL": "push"}[kind] + " --timeout 1m" * (kind != "PULL")
+        sender = {"REP": "req", "ROUTER": "dealer", "PULL": "push"}[kind]
+        if kind != "PULL":
+            # A bridge that connects hangs up only after this time, and a scene waits for that.
+            sender += " --timeout 20s" if how == "connect" else " --timeout 1m"
         if self.is_bridged and not self.bridge:
             flags = f"--from {sender} --plain-{how} {OLD} --connect {NEW} --rid service"
             self.bridge = self.node(f"bridge {flags}")

@@ -302,6 +302,35 @@ fn a_subscriber_gets_only_its_topics_and_what_a_slow_one_misses_is_counted() {
 }
 
 #[test]
+fn a_bridge_hints_once_that_it_shortens_or_strips_a_topic() {
+    let [publisher, subscriber] = [zmq::PUB, zmq::SUB].map(plain);
+    let [source, at, sink] = [vacant(), vacant(), vacant()];
+    let start = |flags: String| Node::start(&format!("bridge --channel ticks --numbered {flags}"));
+    let front = start(format!("--from pub --plain-connect {source} --bind {at}"));
+    let back = start(format!("--to sub --plain-bind {sink} --connect {at}"));
+    publisher.bind(&source).unwrap();
+    subscriber.set_subscribe(b"").unwrap();
+    subscriber.connect(&sink).unwrap();
+    wait_until("the subscription", || {
+        publisher.send("short", 0).unwrap();
+        subscriber.poll(zmq::POLLIN, 20) == Ok(1)
+    });
+    let mut bridges = [front, back];
+    let frame = format!("EUR {:300}", 1);
+    for expected in [1, 0] {
+        bridges.iter_mut().for_each(Node::skip_complaints);
+        publisher.send(&frame, 0).unwrap();
+        while subscriber.recv_bytes(0).unwrap() != frame.as_bytes() {}
+        for bridge in &mut bridges {
+            bridge.command("marker");
+            let said =
+                std::iter::repeat_with(|| bridge.complaint()).take_while(|line| !line.starts_with("marker"));
+            assert_eq!(said.filter(|line| line.contains("longer filters")).count(), expected);
+        }
+    }
+}
+
+#[test]
 fn flags_that_do_not_fit_the_plain_type_are_refused_and_no_file_is_replaced() {
     let (any, there, file) = ("tcp://127.0.0.1:0", vacant(), tempfile::NamedTempFile::new().unwrap());
     for (flags, code, why) in [

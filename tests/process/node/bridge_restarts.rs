@@ -1,16 +1,20 @@
 //! The bridge while its servers are away, and at its limits.
 
-use std::io::Write;
+use std::io::{ErrorKind, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::process::Command;
+use std::thread;
 use std::time::Instant;
 
+use rustix::process::Signal;
 use wakeful::{DeclineReason, OwnedEvent};
+use wakeful_harness::Relay;
 use wakeful_testkit::python::python;
-use wakeful_testkit::{self as kit, s, wait_until, zmtp};
+use wakeful_testkit::{self as kit, ms, s, wait_until, zmtp};
 
 use super::bridge::{ask, counts, from, plain};
 use super::call::side_by_side;
-use super::process::{Node, binary, vacant};
+use super::process::{Node, binary, text, vacant};
 
 #[test]
 #[ignore = "needs pyzmq"]
@@ -166,4 +170,183 @@ fn restart_under_a_backlog(place: &str) {
     bridge.next("lost");
     let _second = Node::start(&format!("server --channel orders --bind {at} --quiet"));
     wait_until("all messages", || counts(&mut bridge)["forwarded"] == sent);
+}
+
+const RESTARTS: usize = 15;
+
+/// A bridge that dials a plain socket, and its only server.
+struct Worker {
+    bridge: Node,
+    server: Node,
+    server_flags: String,
+}
+
+impl Worker {
+    fn start(place: &str, flags: &str) -> Self {
+        let at = vacant();
+        let server_flags = format!("server --channel orders --bind {at} --echo --drain 1m");
+        let server = Node::start(&server_flags);
+        let mut bridge =
+            Node::start(&format!("bridge --plain-connect {place} --channel orders --connect {at} {flags}"));
+        bridge.next("ready");
+        Self { bridge, server, server_flags }
+    }
+
+    /// Drains the server. Returns the numbers in the messages that it has handled.
+    fn stop_server(&mut self) -> Vec<usize> {
+        self.server.signal(Signal::TERM);
+        assert!(self.server.end().success());
+        self.bridge.next("lost");
+        let messages = self.server.all("message");
+        messages.iter().map(|line| text(&line["parts"][0]).trim().parse().unwrap()).collect()
+    }
+
+    fn start_server(&mut self) {
+        self.server = Node::start(&self.server_flags);
+        self.bridge.next("ready");
+    }
+}
+
+/// Restarts the server on another thread, each time after it has printed `event`, and repeats `work` meanwhile. Returns the
+/// numbers in the messages that the stopped servers have handled.
+fn restart_beside(worker: &mut Worker, event: &str, mut work: impl FnMut()) -> Vec<usize> {
+    thread::scope(|scope| {
+        let restarts = scope.spawn(|| {
+            let mut handled = Vec::new();
+            for _ in 0..RESTARTS {
+                worker.server.next(event);
+                handled.extend(worker.stop_server());
+                worker.start_server();
+            }
+            handled
+        });
+        while !restarts.is_finished() {
+            work();
+        }
+        restarts.join().unwrap()
+    })
+}
+
+#[test]
+fn a_push_socket_that_binds_loses_nothing_through_restarts() {
+    push_through_restarts(str::to_owned);
+}
+
+#[test]
+fn a_push_socket_that_binds_loses_nothing_through_restarts_on_a_slow_link() {
+    let relay = Relay::at("127.0.0.1:0");
+    relay.delay(40_000, ms(50));
+    push_through_restarts(|place| {
+        relay.leads_to(place.trim_start_matches("tcp://").parse().unwrap());
+        relay.endpoint()
+    });
+}
+
+/// Sends up to 1,000 messages of 50 bytes a second. `route` returns the endpoint at which the bridge reaches the sender.
+fn push_through_restarts(route: impl FnOnce(&str) -> String) {
+    let place = vacant();
+    let sender = plain(zmq::PUSH);
+    sender.bind(&place).unwrap();
+    let mut worker = Worker::start(&route(&place), "--from push");
+    let mut sent = 0;
+    let mut handled = restart_beside(&mut worker, "message", || {
+        sender.send(&format!("{sent:50}"), 0).unwrap();
+        sent += 1;
+        thread::sleep(ms(1));
+    });
+    let last = sent.to_string();
+    sender.send(&last, 0).unwrap();
+    worker.server.next_if("message", |line| line["parts"][0] == last);
+    handled.extend(worker.stop_server());
+    assert_eq!(handled.len(), sent + 1);
+    assert!(handled.into_iter().eq(0..=sent));
+    let counts = counts(&mut worker.bridge);
+    assert_eq!([&counts["dropped"], &counts["unconfirmed"]], [0, 0]);
+}
+
+#[test]
+fn callers_behind_a_broker_get_all_their_replies_through_restarts() {
+    let [front, back] = [zmq::ROUTER, zmq::DEALER].map(plain);
+    let [entrance, place] = [vacant(), vacant()];
+    front.bind(&entrance).unwrap();
+    back.bind(&place).unwrap();
+    let callers = [zmq::REQ; 8].map(plain);
+    for caller in &callers {
+        caller.connect(&entrance).unwrap();
+    }
+    let pass = |from: &zmq::Socket, to: &zmq::Socket| {
+        to.send_multipart(from.recv_multipart(0).expect("no request stays unanswered"), 0).unwrap();
+    };
+    let mut worker = Worker::start(&place, "--from req --timeout 1m");
+    restart_beside(&mut worker, "request", || {
+        for caller in &callers {
+            caller.send("buy", 0).unwrap();
+            pass(&front, &back);
+        }
+        for _ in &callers {
+            pass(&back, &front);
+        }
+        for caller in &callers {
+            assert_eq!(caller.recv_string(0).unwrap().unwrap(), "buy");
+        }
+    });
+    assert_eq!(counts(&mut worker.bridge)["failed"], 0);
+}
+
+/// Accepts the bridge's connection, as a plain socket of this type.
+fn accept(listener: &TcpListener, kind: &str) -> TcpStream {
+    listener.set_nonblocking(true).unwrap();
+    let mut accepted = None;
+    wait_until("the bridge's connection", || {
+        accepted = listener.accept().ok();
+        accepted.is_some()
+    });
+    let (mut stream, _) = accepted.unwrap();
+    zmtp::shake_hands(&mut stream, kind, b"").unwrap();
+    stream
+}
+
+fn endpoint(listener: &TcpListener) -> String {
+    format!("tcp://{}", listener.local_addr().unwrap())
+}
+
+#[test]
+fn a_bridge_hangs_up_after_its_time_out_without_a_server_and_dials_again_for_the_next() {
+    let cases = [("--from push", "PUSH", s(5)), ("--from req --timeout 6s", "DEALER", s(6))];
+    side_by_side(cases, |(flags, kind, timeout)| {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut worker = Worker::start(&endpoint(&listener), flags);
+        let mut sender = accept(&listener, kind);
+        let began = Instant::now();
+        worker.stop_server();
+        assert_eq!(sender.read(&mut [0]).unwrap(), 0);
+        assert!(began.elapsed() >= timeout);
+        worker.start_server();
+        drop(sender);
+        accept(&listener, kind);
+        let lines = worker.bridge.all("plain_hung_up");
+        assert_eq!(lines.len(), 1);
+        assert_eq!(lines[0]["endpoint"], endpoint(&listener));
+    });
+}
+
+#[test]
+fn a_bridge_keeps_a_link_on_which_a_message_or_a_part_of_one_waits() {
+    let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let flags = format!("--from push --timeout 100ms --plain-connect {}", endpoint(&listeners[1]));
+    let mut worker = Worker::start(&endpoint(&listeners[0]), &flags);
+    let [mut busy, mut idle] = listeners.each_ref().map(|listener| accept(listener, "PUSH"));
+    let records = [zmtp::record(&[b"1"]), zmtp::record(&[b"2"])].concat();
+    let (beginning, last_byte) = records.split_at(records.len() - 1);
+    busy.write_all(beginning).unwrap();
+    worker.server.next("message");
+    worker.stop_server();
+    // The end of the idle link shows that the time-out has passed.
+    assert_eq!(idle.read(&mut [0]).unwrap(), 0);
+    busy.write_all(last_byte).unwrap();
+    wait_until("the message", || counts(&mut worker.bridge)["waiting"] == 1);
+    worker.start_server();
+    assert_eq!(worker.server.next("message")["parts"][0], "2");
+    busy.set_nonblocking(true).unwrap();
+    assert_eq!(busy.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
 }

@@ -63,7 +63,8 @@ pub struct Flags {
     /// The lifecycle generation of a server or mesh node [default: random].
     #[arg(long, value_name = "N", value_parser = generation)]
     generation: Option<Generation>,
-    /// The longest wait for a reply, in milliseconds [default: that of a wakeful caller, or else 5000].
+    /// The longest wait for a reply, in milliseconds. With --from and --plain-connect, also the time without a server after
+    /// which the bridge hangs up [default: that of a wakeful caller, or else 5000].
     #[arg(long, value_name = "MS", value_parser = time::millis)]
     pub timeout: Option<Duration>,
     /// The one part that a plain caller gets if its request fails. The reason replaces {reason} [default: "wakeful-error: {reason}"].
@@ -137,6 +138,7 @@ impl Flags {
         let (is_mesh, binds, connects) = (self.mesh.is_some(), self.bind.is_some(), !self.connect.is_empty());
         let listens = self.to.is_some() != self.is_fanout();
         let makes_requests = matches!(self.to, Some(Receiver::Rep | Receiver::Router));
+        let may_hang_up = self.from.is_some() && !self.is_fanout() && !self.plain_connect.is_empty();
         let mut plain = self
             .plain_connect
             .iter()
@@ -179,8 +181,8 @@ impl Flags {
                 "only requests have a --concurrency",
             ),
             (
-                self.timeout.is_some() && !makes_requests && !self.takes_requests(),
-                "only requests have a --timeout",
+                self.timeout.is_some() && !makes_requests && !self.takes_requests() && !may_hang_up,
+                "only requests have a --timeout, and messages with --from and --plain-connect",
             ),
             (
                 (self.error_reply.is_some() || self.no_error_reply) && !self.takes_requests(),

@@ -58,8 +58,9 @@ pub struct Forwarder {
     spares: Vec<Vec<u8>>,
     scratch: Vec<u8>,
     pub is_draining: bool,
-    /// Whether records have a way on, now or when there is room.
-    pub has_route: bool,
+    /// Whether the bridge has had no server for `--timeout`.
+    pub is_outage: bool,
+    has_shortened: bool,
     has_hinted: bool,
     pub counts: Counts,
 }
@@ -81,15 +82,15 @@ impl Forwarder {
             counts: Counts::default(),
             is_numbered: flags.numbered,
             spares: Vec::new(),
-            has_route: false,
+            is_outage: false,
+            has_shortened: false,
         }
     }
 
-    /// Returns whether a link ends once its requests are answered. A sender that binds must give its work to others while the
-    /// bridge has no server. But it would drop its backlog of messages, and passes over a full connection anyway.
+    /// Returns whether the bridge means to end a link, and so refuses its requests. In an outage, a sender that binds should give
+    /// its work to other workers. A sender that connects would only connect again.
     pub fn is_leaving(&self, link: &Link<Caller>) -> bool {
-        let has_backlog = || self.takes_messages() && link.may_have_backlog();
-        self.is_draining || !self.has_route && link.dial.is_some() && !has_backlog()
+        self.is_draining || self.is_outage && link.dial.is_some()
     }
 
     pub fn serve(&mut self, link: &mut Link<Caller>, outbox: &mut Outbox<'_>, now: Instant) {
@@ -103,6 +104,9 @@ impl Forwarder {
                     self.drop_record(&"it has over 256 parts or 1 GiB");
                     true
                 }
+                // The engine can take messages a turn before it reports the new server. That would empty the link, and the bridge
+                // would hang up at the very end of the outage.
+                None if self.is_outage => false,
                 None => self.send(&link.message().0, outbox),
                 Some(_) if link.state.open_requests >= open_max || !link.has_room() => {
                     return;
@@ -132,7 +136,12 @@ impl Forwarder {
     fn send(&mut self, parts: &[&[u8]], outbox: &mut Outbox<'_>) -> bool {
         let sent = match self.sender {
             Sender::Pub => match topics::shortened(parts[0]).filter(|_| self.is_numbered) {
-                Some(topic) => outbox.publish(&self.channel, topic, parts),
+                Some(topic) => {
+                    if !std::mem::replace(&mut self.has_shortened, true) {
+                        say!("hint: {}", topics::SHORTENED);
+                    }
+                    outbox.publish(&self.channel, topic, parts)
+                }
                 None => outbox.publish(&self.channel, parts[0], &parts[1..]),
             },
             _ => outbox.send(self.target(), parts),

@@ -11,8 +11,8 @@ use super::forwarder::{Caller, Forwarder};
 use super::link::{Link, Own};
 use super::socket::{AnyPlain, Plain};
 use super::zmtp::SocketType;
-use super::{Counts, Direction, Drain, Flags, LAST_RECORDS, wait};
-use crate::lines::Lines;
+use super::{Counts, Direction, Drain, Flags, LAST_RECORDS, TIMEOUT, wait};
+use crate::lines::{Line, Lines};
 use crate::node::pace::Pace;
 
 /// How often the bridge asks what its servers have discarded.
@@ -23,6 +23,12 @@ pub struct FromPlain {
     forwarder: Forwarder,
     /// The ready servers or nodes.
     peers: Vec<ConnectionId>,
+    /// Since when none of them takes calls.
+    unserved_since: Option<Instant>,
+    /// How long that may last before the bridge hangs up.
+    restart_time_max: Duration,
+    /// The endpoint of each dial.
+    endpoints: Vec<String>,
     /// The link that goes first, because the engine may have room for only one.
     cursor: usize,
     counting: Pace,
@@ -44,18 +50,39 @@ impl FromPlain {
             socket: Plain::open(flags, own, 1)?,
             forwarder: Forwarder::new(flags, sender),
             peers: Vec::new(),
+            unserved_since: None,
+            restart_time_max: flags.timeout.unwrap_or(TIMEOUT),
+            endpoints: flags.plain_connect.clone(),
             cursor: 0,
             counting: Pace::new(Instant::now(), COUNT_INTERVAL),
             discarded: 0,
         })
     }
 
-    /// Serves all links once. In a drain each ends as soon as it loses nothing by that, or `at_once`.
-    fn round(&mut self, outbox: &mut Outbox<'_>, at_once: bool, now: Instant) {
-        let Forwarder { sender, channel, has_route, .. } = &mut self.forwarder;
-        *has_route =
-            *sender == Sender::Pub || self.peers.iter().any(|peer| outbox.takes_calls(*peer, channel));
-        self.socket.may_dial = *has_route;
+    /// Tells an outage from a restart. ZeroMQ has no closing handshake, so a hang-up loses what the sender has on its way. The bridge
+    /// therefore stays connected through a restart.
+    fn follow_servers(&mut self, outbox: &Outbox<'_>, now: Instant) {
+        let has_route = self.forwarder.sender == Sender::Pub
+            || self.peers.iter().any(|peer| outbox.takes_calls(*peer, &self.forwarder.channel));
+        self.socket.may_dial = has_route;
+        self.unserved_since = if has_route { None } else { self.unserved_since.or(Some(now)) };
+        self.forwarder.is_outage =
+            self.unserved_since.is_some_and(|since| now - since >= self.restart_time_max);
+    }
+
+    /// Hangs up on each sender that binds, unless anything of it waits: more may be queued behind that, which libzmq would drop.
+    fn hang_up(&mut self, lines: &mut Lines) {
+        for link in &mut self.socket.links {
+            let Some(dial) = link.dial else { continue };
+            if link.can_answer() && link.is_idle() && link.state.open_requests == 0 {
+                link.end_writing();
+                lines.print(Line::PlainHungUp { endpoint: &self.endpoints[dial] });
+            }
+        }
+    }
+
+    /// Begins a round, and serves all links once. In a drain each ends as soon as it loses nothing by that, or `at_once`.
+    fn serve_links(&mut self, outbox: &mut Outbox<'_>, at_once: bool, now: Instant) {
         self.socket.begin(now);
         let (count, first) = (self.socket.links.len(), self.cursor);
         for at in (first..first + count).map(|at| at % count) {
@@ -75,10 +102,12 @@ impl FromPlain {
                     self.forwarder.counts.cut_off += u64::from(loses_queue && !is_quiet && link.is_open());
                     link.end_writing();
                 }
-            } else if self.forwarder.is_leaving(link) && link.state.open_requests == 0 {
-                link.end_writing();
             }
         }
+    }
+
+    /// Writes to all links, and counts what those that have ended leave behind.
+    fn finish_round(&mut self, now: Instant) {
         let dropped = self.socket.dropped;
         self.socket.finish(now, |caller| self.forwarder.counts.failed += caller.declined.len() as u64);
         if self.forwarder.is_draining && self.forwarder.sender != Sender::Pub {
@@ -114,7 +143,7 @@ impl Direction for FromPlain {
         None
     }
 
-    fn pump(&mut self, outbox: &mut Outbox<'_>, _: &mut Lines, drain: Option<Drain>) -> bool {
+    fn pump(&mut self, outbox: &mut Outbox<'_>, lines: &mut Lines, drain: Option<Drain>) -> bool {
         let now = Instant::now();
         if self.counting.is_due(now) {
             self.discarded = outbox.delivery().discarded;
@@ -123,9 +152,14 @@ impl Direction for FromPlain {
             self.forwarder.is_draining = true;
             self.socket.stop_opening();
         }
+        self.follow_servers(outbox, now);
         // Messages need the second half of the time to pass. Unread requests need only their refusals.
         let is_late = drain.is_some_and(|drain| drain.left() <= drain.time / 2);
-        self.round(outbox, is_late && self.forwarder.timeout.is_none(), now);
+        self.serve_links(outbox, is_late && self.forwarder.timeout.is_none(), now);
+        if self.forwarder.is_outage && !self.forwarder.is_draining {
+            self.hang_up(lines);
+        }
+        self.finish_round(now);
         let is_ending = drain.is_some_and(Drain::is_ending);
         if is_ending {
             self.give_up(outbox);
@@ -137,7 +171,8 @@ impl Direction for FromPlain {
         let begun = Instant::now();
         self.forwarder.is_draining = true;
         if self.forwarder.timeout.is_some() {
-            return self.round(outbox, true, begun);
+            self.serve_links(outbox, true, begun);
+            return self.finish_round(begun);
         }
         let dropped = self.socket.dropped;
         // The senders close in answer, so the count is whole.

@@ -21,10 +21,6 @@ const MESSAGE_BYTES_MAX: u32 = 1 << 30;
 /// While this much output waits, the peer is slow.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(20);
-/// What a byte takes on a slow network, of 100 kB/s.
-const BYTE_TIME: Duration = Duration::from_micros(10);
-/// A round trip or a retransmission must not look like the end of a backlog.
-const BUSY_TIME_MAX: Duration = Duration::from_secs(2);
 const MISMATCH: &str = "a plain peer has another type than --from or --to names, or wants CURVE or PLAIN";
 const OLD: &str = "a plain peer speaks ZMTP 2 or another protocol; the bridge needs ZMTP 3, as in libzmq 4";
 const UNKNOWN: &str =
@@ -110,8 +106,6 @@ pub struct Link<T> {
     /// How many bytes were read in all. And that count and the time after each read that has brought waiting input.
     position: u64,
     arrivals: VecDeque<(u64, Instant)>,
-    /// Until when a slow network would be busy with the recent input.
-    busy_until: Instant,
     /// How many whole messages the last search has found behind the first.
     behind: usize,
 
@@ -157,7 +151,6 @@ impl<T: State> Link<T> {
             time_to_live: None,
             position: 0,
             arrivals: VecDeque::new(),
-            busy_until: Instant::now(),
             behind: 0,
             begun: Instant::now(),
             input: Vec::new(),
@@ -195,12 +188,6 @@ impl<T: State> Link<T> {
 
     pub fn has_ended(&self) -> bool {
         self.stage == Stage::Ended
-    }
-
-    /// Returns whether the peer may have messages queued: the bridge holds it back, or it is so fast that the network may.
-    pub fn may_have_backlog(&self) -> bool {
-        let is_held_back = self.is_readable && self.input.len() - self.taken >= READ_AHEAD_BYTES_MAX / 2;
-        is_held_back || Instant::now() < self.busy_until
     }
 
     /// Returns whether all that the peer has sent so far is taken.
@@ -317,10 +304,7 @@ impl<T: State> Link<T> {
                     self.arrivals.clear();
                 }
                 self.position += bytes as u64;
-                let now = Instant::now();
-                self.arrivals.push_back((self.position, now));
-                self.busy_until =
-                    (self.busy_until.max(now) + BYTE_TIME * bytes as u32).min(now + BUSY_TIME_MAX);
+                self.arrivals.push_back((self.position, Instant::now()));
             }
             Err(Errno::AGAIN) => self.is_readable = false,
             Err(Errno::INTR) => {}

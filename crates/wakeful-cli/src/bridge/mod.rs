@@ -28,7 +28,7 @@ use socket::AnyPlain;
 use to_service::ToService;
 use to_subscribers::ToSubscribers;
 
-/// The time-out of a request whose caller names none.
+/// The time-out of a request whose caller names none, and of the wait for a server.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The open requests of one plain peer, by default.
 const CONCURRENCY: u16 = 32;

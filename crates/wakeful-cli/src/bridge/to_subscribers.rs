@@ -61,6 +61,9 @@ impl Direction for ToSubscribers {
     fn on_event<'a>(&mut self, event: Event<'a>, outbox: &mut Outbox<'_>) -> Option<Event<'a>> {
         let Event::Published { topic, parts, .. } = event else { return Some(event) };
         let is_shortened = outbox.sequence().and(parts.get(0)).and_then(topics::shortened) == Some(topic);
+        if is_shortened {
+            self.socket.hint(topics::STRIPPED);
+        }
         let parts: Parts<'_> = (!is_shortened).then_some(topic).into_iter().chain(parts.iter()).collect();
         let mut is_forwarded = false;
         for link in self.socket.links.iter_mut().filter(|link| link.state.want(parts[0])) {

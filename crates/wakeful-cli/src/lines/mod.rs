@@ -46,6 +46,7 @@ pub enum Line<'a> {
     Registry { notice: &'a str, text: String },
     PlainListening { endpoint: String },
     PlainService { connected: bool },
+    PlainHungUp { endpoint: &'a str },
     Bridged(Counts),
     Reloaded,
     Untrusted { closed: usize },
