@@ -100,6 +100,41 @@ def test_only_the_messages_that_a_program_has_taken_are_confirmed(make: Make, en
     assert (client.unconfirmed, client.close()) == (3, 3)
 
 
+FAILING_LOOPS = [
+    "with w.Engine(thread=True) as engine:\n    start(engine)\n    for event in engine: handle(event)",
+    "engine = w.Engine(thread=True)\nstart(engine)\nwhile engine.wait(): [handle(event) for event in engine.turn()]",
+    """
+async def main():
+    engine = w.AsyncEngine(thread=True)
+    start(engine)
+    async for event in engine: handle(event)
+asyncio.run(main())
+""",
+]
+
+
+@pytest.mark.parametrize("loop", FAILING_LOOPS, ids=["iteration", "turn", "asyncio"])
+def test_no_message_behind_the_one_whose_handler_raises_is_confirmed(make: Make, loop: str) -> None:
+    source = f"""
+import asyncio
+def start(engine):
+    print(engine.serve("orders", "{ANY}"))
+    input()
+def handle(event):
+    assert not (isinstance(event, w.Message) and event.data == b"50")
+{loop}
+"""
+    client = make(thread=True)
+    with program(source) as process:
+        client.connect("orders", line(process))
+        for number in range(1, 101):
+            client.send("orders", b"%d" % number, timeout=PATIENCE)
+        client.flush()
+        assert process.stdin
+        print(file=process.stdin, flush=True)
+        assert until(client, w.Lost).unconfirmed == 50
+
+
 def test_two_programs_that_close_do_not_wait_for_each_other(make: Make) -> None:
     source = f"""
         engine = w.Engine(thread=True, inbox_records_max=1)
