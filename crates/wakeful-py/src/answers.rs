@@ -5,10 +5,12 @@ use std::sync::{Arc, Mutex};
 
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
+use pyo3::{PyTraverseError, PyVisit};
 use smallvec::SmallVec;
 use wakeful::{self as w, DeclineReason, SendError};
 
 use crate::arguments::{Parts, SMALL_BYTES_MAX, choose};
+use crate::engine::BaseEngine;
 use crate::errors;
 use crate::events::{Content, Copied, Origin, record};
 use crate::shared::{Shared, lock};
@@ -162,16 +164,22 @@ impl Unsent {
 pub(crate) struct Duty {
     shared: Arc<Shared>,
     token: Mutex<Option<w::ReplyToken>>,
+    /// An engine closes with its last reference, so a request holds one until it is answered. It is locked only under the GIL.
+    engine: Mutex<Option<Py<BaseEngine>>>,
 }
 
 impl Duty {
-    pub(crate) fn new(shared: &Arc<Shared>, token: w::ReplyToken) -> Self {
-        Self { shared: Arc::clone(shared), token: Mutex::new(Some(token)) }
+    pub(crate) fn new(engine: &Bound<'_, BaseEngine>, token: w::ReplyToken) -> Self {
+        Self {
+            shared: Arc::clone(&engine.get().0),
+            token: Mutex::new(Some(token)),
+            engine: Mutex::new(Some(engine.clone().unbind())),
+        }
     }
 
     /// Returns whether the caller's connection still stands. After an error, the request can still be answered.
     fn answer(&self, answer: Answer<'_>) -> PyResult<bool> {
-        self.shared.with(|state| {
+        let is_connected = self.shared.with(|state| {
             let mut slot = lock(&self.token);
             let token = slot.take().ok_or_else(|| errors::state("the request is already answered"))?;
             let (may_wait, bytes_max) =
@@ -188,7 +196,9 @@ impl Duty {
                     Err(errors::send(error))
                 }
             }
-        })?
+        })??;
+        self.release_engine();
+        Ok(is_connected)
     }
 
     fn status(&self) -> PyResult<Option<w::RequestStatus>> {
@@ -199,6 +209,18 @@ impl Duty {
         if let Some(token) = lock(&self.token).take() {
             self.shared.abandon(token);
         }
+        self.release_engine();
+    }
+
+    fn release_engine(&self) {
+        // The last reference runs the engine's finalizer, which must find the lock free.
+        let engine = lock(&self.engine).take();
+        drop(engine);
+    }
+
+    /// Lets the garbage collector free an engine that holds its own requests.
+    fn traverse(&self, visit: &PyVisit<'_>) -> Result<(), PyTraverseError> {
+        visit.call(&*lock(&self.engine))
     }
 }
 
@@ -246,6 +268,10 @@ record!(Request with origin {
         self.duty.answer(Answer::Decline(choose("reason", reason, &REASONS)?))
     }
 
+    fn __traverse__(&self, visit: PyVisit<'_>) -> Result<(), PyTraverseError> {
+        self.duty.traverse(&visit)
+    }
+
     fn __enter__(this: Py<Self>) -> Py<Self> {
         this
     }
@@ -286,6 +312,10 @@ impl SessionRequest {
     #[pyo3(signature = (code, message = ""))]
     fn fail(&self, code: &str, message: &str) -> PyResult<bool> {
         self.duty.answer(Answer::Fail(code, message))
+    }
+
+    fn __traverse__(&self, visit: PyVisit<'_>) -> Result<(), PyTraverseError> {
+        self.duty.traverse(&visit)
     }
 
     fn __enter__(this: Py<Self>) -> Py<Self> {

@@ -263,7 +263,7 @@ impl Events {
         let (py, Self { engine, end }) = (this.py(), this.get());
         let shared = &engine.get().0;
         while !shared.is_closed() {
-            if let Some(event) = engine::take(py, shared, *end)? {
+            if let Some(event) = engine::take(engine.bind(py).as_super(), *end)? {
                 return Ok(Some(event));
             }
             if *end < u64::MAX || shared.with(|state| state.inbox.is_stopped && state.inbox.len() == 0)? {

@@ -12,41 +12,61 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// It looks at the backlog, at signals and at the other engines of the process so often.
 const SLICE: Duration = Duration::from_millis(10);
 
-pub(crate) struct Linger {
-    timeout: Option<Duration>,
-    end: Instant,
+/// How far the close has come. The engine keeps this, so that one wait can continue another.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Progress {
     backlog: Backlog,
     /// The accepted sessions that may not have read all yet.
     sessions: usize,
+    /// When either last changed.
+    moved_at: Option<Instant>,
     /// The received messages that the close has given up.
     untaken: u64,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Step {
+    Waiting,
+    TimedOut,
+    /// Nothing is left that a longer wait could deliver.
+    Done,
+}
+
+/// One wait for the backlog.
+pub(crate) struct Linger {
+    timeout: Option<Duration>,
+    begun: Instant,
+}
+
 impl Linger {
     pub(crate) fn new(timeout: Option<Duration>) -> Self {
-        Self {
-            timeout,
-            end: now() + timeout.unwrap_or(TIMEOUT),
-            backlog: Backlog::default(),
-            sessions: 0,
-            untaken: 0,
-        }
+        Self { timeout, begun: now() }
     }
 
-    /// Runs the engine for a moment. Returns whether the wait goes on.
-    pub(crate) fn step(&mut self, state: &mut State) -> bool {
+    /// Runs the engine for a moment.
+    pub(crate) fn step(&self, state: &mut State) -> Step {
         // A pause would keep a peer waiting that closes, too, and for which this engine waits.
-        self.untaken += state.inbox.give_up(&mut state.engine, &mut state.unsent);
+        state.closing.untaken += state.inbox.give_up(&mut state.engine, &mut state.unsent);
         state.regulate();
         state.settle();
-        let (backlog, may_wait) = (state.backlog(), self.timeout != Some(Duration::ZERO));
+        let backlog = state.backlog();
+        let may_wait = self.timeout != Some(Duration::ZERO);
         let sessions = if may_wait { drain_sessions(&mut state.engine) } else { 0 };
-        if (backlog, sessions) != (self.backlog, self.sessions) && self.timeout.is_none() {
-            self.end = now() + TIMEOUT;
+        let progress = &mut state.closing;
+        if backlog != progress.backlog || sessions != progress.sessions {
+            progress.backlog = backlog;
+            progress.sessions = sessions;
+            progress.moved_at = Some(now());
         }
-        (self.backlog, self.sessions) = (backlog, sessions);
-        if (backlog, sessions) == Default::default() || now() >= self.end {
-            return false;
+        if backlog == Backlog::default() && sessions == 0 {
+            return Step::Done;
+        }
+        let deadline = match self.timeout {
+            Some(timeout) => self.begun + timeout,
+            None => progress.moved_at.unwrap_or(self.begun) + TIMEOUT,
+        };
+        if now() >= deadline {
+            return Step::TimedOut;
         }
         for end in &state.inbox.pausable {
             // Callers should stop. This fails only for a client, and after a stop.
@@ -55,42 +75,43 @@ impl Linger {
         let end = now() + SLICE;
         while let Some(left) = end.checked_duration_since(now()) {
             if state.step(Some(left)).is_err() {
-                return false;
+                return Step::Done;
             }
         }
-        true
+        Step::Waiting
     }
+}
 
-    /// Stops and drops the engine. Returns the number of unconfirmed messages, and the last lines of the log.
-    pub(crate) fn finish(&self, mut state: State) -> (u64, Vec<Line>) {
-        state.stop();
-        let untaken = self.untaken + state.inbox.give_up(&mut state.engine, &mut state.unsent);
-        let (unconfirmed, counters) = (state.inbox.unconfirmed, state.engine.snapshot().counters);
-        let (unhandled, dropped) =
-            (counters.unhandled, counters.published_dropped.saturating_sub(counters.published_replaced));
-        let mut lines = std::mem::take(&mut state.lines);
-        drop(state);
-        logs::collect(&mut lines);
-        let mut warn = |text: String| lines.push(logs::warning(format!("the engine has closed, and {text}")));
-        if unconfirmed > 0 {
-            warn(format!("sent messages were never confirmed: {unconfirmed}"));
-        } else if self.backlog.queued > 0 {
-            warn("records still waited to be sent".into());
-        }
-        if self.sessions > 0 {
-            warn(format!("sessions may have missed their last packets: {}", self.sessions));
-        }
-        if dropped > 0 {
-            warn(format!("published records were dropped for slow subscribers: {dropped}"));
-        }
-        if untaken > 0 {
-            warn(format!("received messages were never taken: {untaken}"));
-        }
-        if unhandled > 0 {
-            warn(format!("received records were cut off before they reached the inbox: {unhandled}"));
-        }
-        (unconfirmed, lines)
+/// Stops and drops the engine. Returns the number of unconfirmed messages, and the last lines of the log.
+pub(crate) fn finish(mut state: State) -> (u64, Vec<Line>) {
+    state.stop();
+    let progress = state.closing;
+    let untaken = progress.untaken + state.inbox.give_up(&mut state.engine, &mut state.unsent);
+    let (unconfirmed, counters) = (state.inbox.unconfirmed, state.engine.snapshot().counters);
+    let (unhandled, dropped) =
+        (counters.unhandled, counters.published_dropped.saturating_sub(counters.published_replaced));
+    let mut lines = std::mem::take(&mut state.lines);
+    drop(state);
+    logs::collect(&mut lines);
+    let mut warn = |text: String| lines.push(logs::warning(format!("the engine has closed, and {text}")));
+    if unconfirmed > 0 {
+        warn(format!("sent messages were never confirmed: {unconfirmed}"));
+    } else if progress.backlog.queued > 0 {
+        warn("records still waited to be sent".into());
     }
+    if progress.sessions > 0 {
+        warn(format!("sessions may have missed their last packets: {}", progress.sessions));
+    }
+    if dropped > 0 {
+        warn(format!("published records were dropped for slow subscribers: {dropped}"));
+    }
+    if untaken > 0 {
+        warn(format!("received messages were never taken: {untaken}"));
+    }
+    if unhandled > 0 {
+        warn(format!("received records were cut off before they reached the inbox: {unhandled}"));
+    }
+    (unconfirmed, lines)
 }
 
 /// Drains the listeners that have sent packets, and returns how many of their sessions are open. Packets have no

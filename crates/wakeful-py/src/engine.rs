@@ -13,6 +13,7 @@ use wakeful::{self as w, Registration};
 
 use crate::arguments::{self, Options, Parts, choose, parse, read, time_out};
 use crate::calls::{self, Call, Wait};
+use crate::closing::Step;
 use crate::inbox::{Addressee, Receiver};
 use crate::register::{self, adopt, named, not_for};
 use crate::shared::Shared;
@@ -54,11 +55,9 @@ impl Drop for BaseEngine {
 
 /// Takes the oldest event out of the inbox, if its number is below `end`.
 #[inline]
-pub(crate) fn take<'py>(
-    py: Python<'py>,
-    shared: &Arc<Shared>,
-    end: u64,
-) -> PyResult<Option<Bound<'py, PyAny>>> {
+pub(crate) fn take<'py>(engine: &Bound<'py, BaseEngine>, end: u64) -> PyResult<Option<Bound<'py, PyAny>>> {
+    let py = engine.py();
+    let shared = &engine.get().0;
     let pop = |state: &mut State| {
         let item = state.inbox.take(&mut state.engine, &state.unsent, end);
         state.regulate();
@@ -72,7 +71,7 @@ pub(crate) fn take<'py>(
     })?;
     // A handler of `logging` can raise, so it runs while the event is still safe in the inbox.
     let item = popped.map_or_else(|| shared.log(py).and_then(|()| shared.with(pop)), Ok)?;
-    item.map(|item| item.into_python(py, shared)).transpose()
+    item.map(|item| item.into_python(engine)).transpose()
 }
 
 fn deadline(timeout: Option<f64>) -> PyResult<Option<Instant>> {
@@ -505,6 +504,12 @@ impl BaseEngine {
         time_out(timeout).map(|_| self.0.begin_close())
     }
 
+    /// Waits as a close does, but does not stop the engine. Returns whether the wait has timed out.
+    #[pyo3(name = "_linger")]
+    fn linger(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<bool> {
+        Ok(self.0.linger(py, time_out(timeout)?)? == Step::TimedOut)
+    }
+
     #[pyo3(name = "_close")]
     fn close_now(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<u64> {
         self.0.close(py, time_out(timeout)?)
@@ -569,8 +574,8 @@ impl BaseEngine {
     }
 
     #[pyo3(name = "_take")]
-    fn take_event<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyAny>>> {
-        take(py, &self.0, u64::MAX)
+    fn take_event<'py>(this: &Bound<'py, Self>) -> PyResult<Option<Bound<'py, PyAny>>> {
+        take(this, u64::MAX)
     }
 
     #[getter(_is_stopped)]

@@ -13,7 +13,7 @@ use pyo3::exceptions::PySystemExit;
 use pyo3::prelude::*;
 use wakeful as w;
 
-use crate::closing::Linger;
+use crate::closing::{self, Linger, Step};
 use crate::state::{self, REST, State};
 use crate::waiters::{Line, Want};
 use crate::{errors, logs};
@@ -346,6 +346,28 @@ impl Shared {
         lock(&self.sleepers).iter().for_each(Thread::unpark);
     }
 
+    /// Refuses all further calls, and waits for the backlog. Fails if a signal handler raises.
+    pub(crate) fn linger(&self, py: Python<'_>, timeout: Option<Duration>) -> PyResult<Step> {
+        self.begin_close();
+        // Whoever else gets the lock from now on sees the close, and does not wait. Only a second close waits for it.
+        self.waker.wake();
+        let linger = Linger::new(timeout);
+        let engines = engines();
+        loop {
+            let step = py.detach(|| {
+                let step = lock(&self.state).as_deref_mut().map_or(Step::Done, |state| linger.step(state));
+                for other in engines.iter().filter(|_| step == Step::Waiting) {
+                    other.help_out();
+                }
+                step
+            });
+            if step != Step::Waiting {
+                return Ok(step);
+            }
+            py.check_signals()?;
+        }
+    }
+
     /// Waits for the backlog, stops the engine, and frees all that it holds. Any thread may call this. Returns the
     /// number of messages that were never confirmed.
     pub(crate) fn close(self: &Arc<Self>, py: Python<'_>, timeout: Option<Duration>) -> PyResult<u64> {
@@ -354,23 +376,10 @@ impl Shared {
             std::mem::forget(Arc::clone(self));
             return Ok(0);
         }
-        self.begin_close();
-        // Whoever else gets the lock from now on sees the close, and does not wait. Only a second close waits for it.
-        self.waker.wake();
-        let (mut linger, engines, mut signalled) = (Linger::new(timeout), engines(), Ok(()));
-        let mut wait = || {
-            let goes_on = lock(&self.state).as_deref_mut().is_some_and(|state| linger.step(state));
-            for other in engines.iter().filter(|_| goes_on) {
-                other.help_out();
-            }
-            goes_on
-        };
-        while signalled.is_ok() && py.detach(&mut wait) {
-            signalled = py.check_signals();
-        }
+        let signalled = self.linger(py, timeout);
         let (unconfirmed, lines) = py.detach(|| {
             let mut guard = lock(&self.state);
-            let (unconfirmed, lines) = guard.take().map(|state| linger.finish(*state)).unwrap_or_default();
+            let (unconfirmed, lines) = guard.take().map(|state| closing::finish(*state)).unwrap_or_default();
             (*self.unconfirmed.get_or_init(|| unconfirmed), lines)
         });
         let logged = if lines.is_empty() { Ok(()) } else { logs::emit(py, lines) };

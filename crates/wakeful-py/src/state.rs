@@ -10,6 +10,7 @@ use wakeful as w;
 use wakeful_dns::Follower;
 
 use crate::answers::Unsent;
+use crate::closing::Progress;
 use crate::inbox::Inbox;
 use crate::logs;
 use crate::notices::Notice;
@@ -70,6 +71,7 @@ pub(crate) struct State {
     burst: u32,
     /// How many calls have sent a record, or have tried to.
     pub(crate) calls: u64,
+    pub(crate) closing: Progress,
 }
 
 impl State {
@@ -100,6 +102,7 @@ impl State {
             called_at: now,
             burst: 0,
             calls: 0,
+            closing: Progress::default(),
         }
     }
 

@@ -59,6 +59,91 @@ def test_the_loop_runs_while_a_dropped_engine_delivers_its_backlog() -> None:
     asyncio.run(scene())
 
 
+def test_a_dropped_engine_outlasts_a_stalled_receiver_and_frees_the_executor() -> None:
+    async def scene() -> None:
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+        async with w.AsyncEngine(transport="direct") as server:
+            client = w.AsyncEngine(transport="direct")
+            client.connect("orders", server.serve("orders", ANY))
+            for _ in range(100):
+                await client.send("orders", bytes(1_000_000), timeout=PATIENCE)
+            del client
+            await asyncio.sleep(0)
+            # This job gets the executor's only thread when the engine has waited as long as `close` does.
+            await asyncio.to_thread(lambda: None)
+            taken = 0
+            while not isinstance(event := await anext(server), w.Lost):
+                taken += isinstance(event, w.Message)
+            assert taken == 100
+
+    asyncio.run(scene())
+
+
+def test_an_exit_ends_the_wait_of_a_dropped_engine_with_a_warning(make: Make) -> None:
+    source = """
+        import asyncio
+        async def main():
+            engine = w.AsyncEngine()
+            engine.connect("orders", sys.argv[1])
+            await engine.send("orders", b"never taken", timeout=30)
+        asyncio.run(main())
+    """
+    with program(source, make(thread=True).serve("orders", ANY)) as process:
+        assert ending(process) == (0, "the engine has closed, and sent messages were never confirmed: 1\n")
+
+
+@pytest.mark.parametrize("is_answered", [True, False])
+def test_a_request_keeps_its_async_engine_until_it_ends(make: Make, is_answered: bool) -> None:
+    client = make(thread=True)
+
+    async def scene() -> None:
+        server = w.AsyncEngine()
+        client.connect("orders", server.serve("orders", ANY))
+        await asyncio.to_thread(lambda: client.submit("orders", b"?", timeout=PATIENCE))
+        while not isinstance(request := await anext(server), w.Request):
+            pass
+        del server
+        gc.collect()
+        await asyncio.sleep(0.05)
+        with request:
+            assert not request.is_expired
+            if is_answered:
+                request.reply(bytes(1_000_000))
+        if is_answered:
+            assert (await asyncio.to_thread(until, client, w.Reply)).data == bytes(1_000_000)
+        else:
+            assert (await asyncio.to_thread(until, client, w.RequestFailed)).error.reason == "InternalFailure"
+        assert (await asyncio.to_thread(until, client, w.Lost)).reason == "orderly"
+
+    asyncio.run(scene())
+
+
+def test_a_request_of_a_session_keeps_its_blocking_engine_until_it_is_answered(make: Make) -> None:
+    gateway = w.Engine(thread=True)
+    player = make(thread=True)
+    player.dial_session("bot", gateway.listen_sessions("players", ANY))
+    player.submit(until(player, w.SessionOpened).session, w.Packet("login", b""), timeout=PATIENCE)
+    request = until(gateway, w.SessionRequest)
+    del gateway
+    assert request.reply(w.Packet("login", b"welcome"))
+    until(player, w.SessionReply)
+    until(player, w.SessionClosed)
+
+
+def test_an_engine_that_only_its_own_request_holds_is_collected(make: Make) -> None:
+    class Server(w.Engine):
+        held: w.Request
+
+    server = Server(thread=True)
+    client = make(thread=True)
+    client.connect("orders", server.serve("orders", ANY))
+    client.submit("orders", b"?", timeout=PATIENCE)
+    server.held = until(server, w.Request)
+    del server
+    gc.collect()
+    assert until(client, w.Lost).reason == "orderly"
+
+
 def test_a_task_that_nobody_holds_keeps_the_engine_on_which_it_waits() -> None:
     async def serve(engine: w.AsyncEngine) -> None:
         async for event in engine:

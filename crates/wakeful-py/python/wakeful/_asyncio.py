@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import weakref
 from collections import OrderedDict
 from contextlib import suppress
@@ -20,6 +21,10 @@ if TYPE_CHECKING:
 
 # A task that never has to wait lets the other tasks run after these seconds.
 _SLICE = 0.002
+# A dropped engine waits these seconds longer than `close` for a receiver that has stalled.
+_LINGER = 60.0
+# Meanwhile it checks at this interval whether the program exits.
+_EXIT_CHECK_INTERVAL = 0.1
 
 
 def _release(future: asyncio.Future[None]) -> None:
@@ -175,7 +180,24 @@ class AsyncEngine(BaseEngine):
         self._leave_loop()
         # Without an executor, the engine closes as it is freed.
         with suppress(RuntimeError):
-            self._loop.run_in_executor(None, self._close, None)
+            self._loop.run_in_executor(None, self._close_dropped)
+
+    def _close_dropped(self) -> None:
+        """Closes in the executor, so that `asyncio.run` returns only after a backlog that moves has been delivered."""
+        has_stalled = self._linger(None)
+        if has_stalled:
+            # A longer wait must hold up neither `asyncio.run` nor the executor's other jobs.
+            with suppress(RuntimeError):
+                threading.Thread(target=self._outlast_stall, name="wakeful-linger", daemon=False).start()
+                return
+        self._close(None)
+
+    def _outlast_stall(self) -> None:
+        end = monotonic() + _LINGER
+        has_backlog = True
+        while has_backlog and monotonic() < end and threading.main_thread().is_alive():
+            has_backlog = self._linger(_EXIT_CHECK_INTERVAL)
+        self._close(None)
 
     def _leave_loop(self) -> None:
         self._watch(False)

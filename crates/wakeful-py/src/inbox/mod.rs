@@ -15,11 +15,11 @@ use smallvec::SmallVec;
 use wakeful::{self as w, Completion, Event, Outbox, Registration, SessionEvent, SessionOutcome};
 
 use crate::answers::{Duty, Request, SessionRequest, Unsent};
+use crate::engine::BaseEngine;
 use crate::errors;
 use crate::events::{Copied, Message, Origin, Published, Reply};
 use crate::notices::{Field, Notice};
 use crate::process::Process;
-use crate::shared::Shared;
 use crate::values::{Packet, RequestId, Session};
 
 /// The ceiling of a load, as a multiple of its bound.
@@ -556,17 +556,14 @@ impl Item {
         })
     }
     #[inline]
-    pub(crate) fn into_python<'py>(
-        self,
-        py: Python<'py>,
-        shared: &Arc<Shared>,
-    ) -> PyResult<Bound<'py, PyAny>> {
+    pub(crate) fn into_python<'py>(self, engine: &Bound<'py, BaseEngine>) -> PyResult<Bound<'py, PyAny>> {
+        let py = engine.py();
         let notice = match self {
             Self::Message(origin, copied, _) => {
                 return Message { origin, content: copied.to_python(py)? }.into_bound_py_any(py);
             }
             Self::Request(origin, copied, token) => {
-                let duty = Duty::new(shared, token);
+                let duty = Duty::new(engine, token);
                 return Request { origin, content: copied.to_python(py)?, duty }.into_bound_py_any(py);
             }
             Self::Published(publisher, topic, (copied, sequence), _) => {
@@ -574,7 +571,7 @@ impl Item {
                     .into_bound_py_any(py);
             }
             Self::SessionRequest(session, packet, token) => {
-                let duty = Duty::new(shared, token);
+                let duty = Duty::new(engine, token);
                 return SessionRequest { session, packet: Py::new(py, packet)?, duty }.into_bound_py_any(py);
             }
             Self::Ended(request, outcome) => {
