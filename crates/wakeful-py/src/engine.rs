@@ -434,6 +434,11 @@ impl BaseEngine {
         })
     }
 
+    /// Returns whether the engine has stopped at the end of a drain that nothing has cut short. Ask after `Stopped`.
+    fn is_drain_complete(&self) -> PyResult<bool> {
+        self.0.with(|state| state.engine.is_drain_complete())
+    }
+
     /// Drains one server, node or listener, while the engine may still make calls. `Drained` follows.
     #[pyo3(signature = (role, name, timeout = 5.0))]
     #[pyo3(text_signature = "($self, role, name, timeout=5.0)")]

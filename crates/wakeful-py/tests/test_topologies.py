@@ -240,12 +240,14 @@ def test_a_drain_finishes_accepted_work_and_ends_the_iteration(make: Make) -> No
     client.submit("orders", b"first")
     request = until(server, w.Request)
     server.drain(30)
+    assert not server.is_drain_complete()
     assert until(client, w.StateChanged).state == "draining"
     with pytest.raises(w.NoRouteError):
         client.send("orders", b"late", timeout=0)
     request.reply(b"done")
     assert until(client, w.Reply).data == b"done"
     assert list(server)[-1] == w.Stopped(0, 0)
+    assert server.is_drain_complete()
     assert until(client, w.Lost).reason == "orderly"
 
 

@@ -220,6 +220,7 @@ fn commands_take_effect_and_a_wrong_command_prints_a_line_on_standard_error() {
         (&json!(0), &json!(0)),
         "nothing is left open, so the drain ends before 30 s"
     );
+    assert_eq!(stopped["drain_complete"], true);
     client.next("lost");
 }
 

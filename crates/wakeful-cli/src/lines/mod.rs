@@ -52,7 +52,7 @@ pub enum Line<'a> {
     Untrusted { closed: usize },
     Stall { unwatched_ms: u64 },
     Snapshot(&'a Snapshot),
-    Stopped { replies: usize, requests: usize },
+    Stopped { replies: usize, requests: usize, drain_complete: bool },
 }
 
 /// Whom a line is about.

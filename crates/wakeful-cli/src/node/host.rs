@@ -264,8 +264,11 @@ impl Node {
             Event::Stopped { unfinished } => {
                 self.is_done = true;
                 self.report_bridge();
-                self.lines
-                    .print(Line::Stopped { replies: unfinished.replies, requests: unfinished.requests });
+                self.lines.print(Line::Stopped {
+                    replies: unfinished.replies,
+                    requests: unfinished.requests,
+                    drain_complete: outbox.is_drain_complete(),
+                });
             }
             _ => {}
         }
