@@ -15,6 +15,7 @@ use wakeful::{Client, Engine, Event, Host, LostReason, Outbox, Publisher, Server
 use crate::budget::{Budget, Toll};
 use crate::names::{channel, endpoint, rid};
 use crate::node::{MILLI, SECOND};
+use crate::promises::Expected;
 use crate::run::draws::{MICRO, below, between, one_in};
 use crate::run::{Outcome, last_panic};
 use crate::sessions::scene::roles::Role;
@@ -67,11 +68,11 @@ impl Plan {
             case,
             is_numbered,
             has_live_feed: case == Case::Subscriber && one_in(2),
-            records: between(1, 300) as u32,
-            record_bytes: 1 << between(3, 14),
+            records: if one_in(2) { 300 } else { between(1, 300) as u32 },
+            record_bytes: [8, 4_000, 4_000, 16_000][below(4) as usize],
             source_pace: if one_in(3) { 0 } else { below(pace_max) },
             latency: if one_in(3) { 200 * MICRO } else { between(MILLI, latency_max) },
-            handler_time: if one_in(3) { 0 } else { below(20 * MILLI) },
+            handler_time: if one_in(3) { 0 } else { between(5 * MILLI, 25 * MILLI) },
             drain_time: if one_in(4) { between(MILLI, 3 * SECOND) } else { AMPLE },
         }
     }
@@ -91,10 +92,12 @@ struct Tally {
 }
 
 impl Tally {
-    fn begin_drain(&self, engine: &mut Engine, plan: &Plan) {
+    fn begin_drain(&self, engine: &mut Engine, plan: &Plan, expected: &Expected) {
         if self.owed.get().is_none() {
             self.owed.set(Some(self.accepted.get()));
-            engine.drain(Instant::at(simulated::now() + plan.drain_time)).unwrap();
+            let deadline = simulated::now() + plan.drain_time;
+            engine.drain(Instant::at(deadline)).unwrap();
+            expected.stop_at(Some(deadline));
         }
     }
 }
@@ -115,9 +118,9 @@ fn play(transport: Transport, plan: &Plan, tally: &Tally) {
     });
     let mut scene = Scene::on(transport);
     scene.has_flow_control = false;
-    let mut source = Source { plan, tally, is_ready: false, feeds_at: 0 };
+    let mut source = Source { plan, tally, expected: Expected::default(), is_ready: false, feeds_at: 0 };
     source.start(&mut scene);
-    let mut sink = Sink { plan, tally, has_lost_source: false };
+    let mut sink = Sink { plan, tally, expected: Expected::default(), has_lost_source: false };
     sink.start(&mut scene);
     scene.play(&mut [&mut source, &mut sink], AMPLE);
 
@@ -140,14 +143,16 @@ fn draw_budget() -> Budget {
 struct Source<'a> {
     plan: &'a Plan,
     tally: &'a Tally,
+    expected: Expected,
     /// Whether this client may send.
     is_ready: bool,
     feeds_at: u64,
 }
 
 impl Source<'_> {
-    fn start(&self, scene: &mut Scene) {
+    fn start(&mut self, scene: &mut Scene) {
         let node = scene.start(draw_budget());
+        self.expected = node.promises.expected.clone();
         node.pace = (self.plan.source_pace, 0..u64::MAX);
         let mut publisher = Publisher::new(channel(), bind(SOURCE, 5000));
         if self.plan.is_numbered {
@@ -198,7 +203,7 @@ impl Role for Source<'_> {
             _ if !self.tally.is_sink_ready.get() => {}
             Case::Server if !self.is_ready => {}
             Case::Replay => {
-                self.tally.begin_drain(engine, self.plan);
+                self.tally.begin_drain(engine, self.plan, &self.expected);
                 self.tally.dropped.set(engine.snapshot().counters.published_dropped);
             }
             _ if self.tally.accepted.get() == 0 => self.send(engine, self.plan.records),
@@ -219,12 +224,15 @@ impl Role for Source<'_> {
 struct Sink<'a> {
     plan: &'a Plan,
     tally: &'a Tally,
+    expected: Expected,
     has_lost_source: bool,
 }
 
 impl Sink<'_> {
-    fn start(&self, scene: &mut Scene) {
-        let engine = &mut scene.start(draw_budget()).engine;
+    fn start(&mut self, scene: &mut Scene) {
+        let node = scene.start(draw_budget());
+        self.expected = node.promises.expected.clone();
+        let engine = &mut node.engine;
         let subscriber = Subscriber::new(channel()).publisher(endpoint(SOURCE)).filter(b"");
         match self.plan.case {
             Case::Server => _ = engine.serve(Server::new(channel(), rid(SINK), bind(SINK, 5000))).unwrap(),
@@ -262,9 +270,10 @@ impl Host for Sink<'_> {
 impl Role for Sink<'_> {
     fn act(&mut self, engine: &mut Engine) -> Option<Instant> {
         if self.plan.case != Case::Replay && self.tally.accepted.get() > 0 {
-            self.tally.begin_drain(engine, self.plan);
+            self.tally.begin_drain(engine, self.plan, &self.expected);
         }
-        None
+        // The drain must also begin while the whole backlog is still on its way.
+        Some(Instant::at(simulated::now() + FEED_INTERVAL))
     }
 
     fn is_done(&self) -> bool {

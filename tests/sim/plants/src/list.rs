@@ -424,7 +424,7 @@ pub const PLANTS: &[Plant] = &[
     },
     // A drain gives up a peer without credit whose calls still come.
     Plant {
-        name: "hasty-last-call",
+        name: "direct-hasty-last-call",
         file: "protocol/last_call.rs",
         text: "} else if has_gone_on && !has_credit {",
         by: "} else if !PLANTED && has_gone_on && !has_credit {",
