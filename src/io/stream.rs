@@ -353,7 +353,7 @@ impl Stream {
     }
 
     /// Returns whether the poller, a read or a write has found the connection reset.
-    pub(super) fn is_reset(&self) -> bool {
+    pub(crate) fn is_reset(&self) -> bool {
         self.socket.is_reset
     }
 

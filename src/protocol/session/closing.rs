@@ -59,9 +59,7 @@ fn close_as(
         return false;
     };
     let (group_key, has_notice) = (link.group, notice.is_some());
-    // Unless the host has closed the session itself, only the client's close proves that all its packets have come.
-    let is_cut = !session.is_dialled
-        && !matches!(end, SessionEnd::PeerClosed(_) | SessionEnd::Disconnected | SessionEnd::Closed(_));
+    let is_cut = !session.is_dialled && may_lack_packets(link, end);
     group.is_drain_cut |= is_cut && group.is_draining;
     let (end, text) = match end {
         SessionEnd::Closed(_) | SessionEnd::Untrusted => (end, text),
@@ -111,6 +109,16 @@ fn close_as(
     }
     core.emit(HostEvent::Session(SessionNews::Closed(session, end, text)));
     true
+}
+
+/// Returns whether packets of a client may be missing at this end of its session, unless the host has closed it itself. Only the
+/// client's close proves that all have come. After a reset, its kernel may have discarded some.
+fn may_lack_packets(link: &SessionLink, end: SessionEnd) -> bool {
+    match end {
+        SessionEnd::PeerClosed(_) | SessionEnd::Closed(_) => false,
+        SessionEnd::Disconnected => link.stream.is_reset(),
+        _ => true,
+    }
 }
 
 /// Ends the oldest request of a closed session, and returns its event.
@@ -290,7 +298,9 @@ fn give_up(core: &mut Core, key: Key, resets: bool) {
 pub(super) fn remove(core: &mut Core, key: Key) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     core.io.shared.acceptors.leave(Newcomer::Session(key));
-    if link.linger().is_some_and(|linger| linger.leaves_much) {
+    // A dialler needs no guard against a crowd that does not read, and a slow server may still be working through its packets.
+    let is_dialled = link.session.as_ref().is_some_and(|session| session.is_dialled);
+    if !is_dialled && link.linger().is_some_and(|linger| linger.leaves_much) {
         // Only the kernel sees whether the bytes that it holds still move.
         link.stream.limit_leftovers(link.limits.write_time().max(LINGER));
     }

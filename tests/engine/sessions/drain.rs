@@ -84,6 +84,18 @@ fn a_drain_sees_the_close_of_a_client_behind_all_that_it_has_sent_since_its_sess
 }
 
 #[test]
+fn a_client_that_resets_its_connection_makes_the_drain_incomplete() {
+    let mut rig = Rig::new();
+    let (client, _) = rig.open();
+    rig.node.engine.drain(rig.node.now + s(60)).unwrap();
+    rig.pass(ms(300));
+    // A close with unread input is a reset.
+    drop(client);
+    rig.until("the stop", |rig| stopped(rig) == Some(0));
+    assert!(!rig.node.engine.is_drain_complete());
+}
+
+#[test]
 fn the_deadline_ends_a_session_with_an_open_request() {
     let mut rig = Rig::new();
     let (client, id) = rig.open();
