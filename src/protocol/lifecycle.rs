@@ -567,7 +567,12 @@ pub(crate) fn close(core: &mut Core, index: ConnectionIx) {
 /// Ends a connection or a pair after a verdict.
 pub(crate) fn deadline_passed(core: &mut Core, index: ConnectionIx, silence: Silence) {
     let index = core.table.application_lane_of(index);
-    let Some(connection) = core.table.get(index) else { return };
+    let Some(connection) = core.table.get_mut(index) else { return };
+    if let Some(key) = connection.check.filter(|_| connection.is_silenced()) {
+        core.liveness.end(key);
+        connection.check = Some(core.liveness.begin_passive(index.number(), &core.watch.moment()));
+        return;
+    }
     let (is_live, topology) = (connection.is_live(), connection.topology);
     if connection.source.is_some() && !connection.has_beacon && connection.run.is_none() {
         plain::suspect(core, topology, Symptom::Silence);

@@ -24,6 +24,8 @@ pub(crate) struct HostStatus {
     pub(crate) left_by: Option<ClockTime>,
     /// Whether the last drain or relocation may have lost accepted work.
     pub(crate) is_drain_cut: bool,
+    /// How many records the engine had counted as lost when that began.
+    pub(crate) lost_before_drain: u64,
 }
 
 impl HostStatus {
@@ -35,6 +37,7 @@ impl HostStatus {
         undone: None,
         left_by: None,
         is_drain_cut: false,
+        lost_before_drain: 0,
     };
 
     /// Refuses a change of registrations after the stop.

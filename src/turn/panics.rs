@@ -4,9 +4,10 @@
 //! catches it. The turn then goes on as if its time for handlers were over, which keeps all other records and events for the
 //! next turn. At its end, the panic resumes.
 //!
-//! A message whose handler has panicked is never confirmed as handled. Suppose that it is number 50. Its sender learns at once
+//! A message whose handler has panicked is not confirmed as handled. Suppose that it is number 50. Its sender learns at once
 //! that 49 were handled, because the process may be about to end. If the host turns again, the sender learns that number 50 was
-//! discarded, and the confirmations go on from there.
+//! discarded, and the confirmations go on from there. But what the handler did before its panic stands: a close has confirmed
+//! the message, and a deferred confirmation is still the host's to settle.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};

@@ -243,13 +243,19 @@ fn finish(core: &mut Core) {
     core.io.shared.free_spares();
     core.ends.forget_all();
     core.file_descriptors.stop();
-    if core.host.leaving.is_some_and(|leaving| leaving.until <= core.watch.moment().now) {
+    let is_late = core.host.leaving.is_some_and(|leaving| leaving.until <= core.watch.moment().now);
+    if is_late || lost_records(core) > core.host.lost_before_drain {
         core.note_cut();
     }
     core.host.left_by = core.host.leaving.take().map(|leaving| leaving.until);
     if let Some(unfinished) = core.host.undone.take() {
         core.emit(HostEvent::Stopped(unfinished));
     }
+}
+
+/// Returns how many records have arrived but not reached the host, or were published and dropped. A replaced one is not lost.
+fn lost_records(core: &Core) -> u64 {
+    core.stats.counters.unhandled + core.io.dropped().saturating_sub(core.io.shared.replaced)
 }
 
 /// Closes a socket that listens or publishes, and removes its accepted connections.
@@ -309,6 +315,7 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
     core.host.state = state;
     if !before.is_leaving() {
         core.host.is_drain_cut = false;
+        core.host.lost_before_drain = lost_records(core);
     }
     for index in core.topologies.iter().map(|(index, _)| index).collect::<Vec<_>>() {
         drain::show_state(core, index);

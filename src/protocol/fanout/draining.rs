@@ -2,8 +2,8 @@
 //!
 //! Each connection passes the stages of [`DrainStage`]:
 //!
-//! 1. For 200 ms the engine reads the backlog into memory. The publisher may have closed already, with its last records still in
-//!    its kernel. That kernel would answer a cancel with a reset, and discard them.
+//! 1. The engine begins to read the backlog into memory, and keeps its filters for 200 ms. The publisher may have closed already,
+//!    with its last records still in its kernel. That kernel would answer a cancel with a reset, and discard them.
 //! 2. The engine cancels the host's filters on the wire. They stay in force here, or the backlog would be discarded. The beacon's
 //!    filter stays at both ends, or the publisher would be declared dead.
 //! 3. A numbered publisher on the direct transport acknowledges the cancel with a marker, behind all that it had queued. That end
@@ -14,9 +14,10 @@
 use std::time::Duration;
 
 use crate::clock::WatchTime;
-use crate::io::{Inbound, SocketId};
+use crate::io::SocketId;
 use crate::protocol::last_call::QUIET;
 use crate::state::Core;
+use crate::state::connection::Connection;
 use crate::state::connection::ending::End;
 use crate::state::connection::subscription::{DrainStage, StreamDrain};
 use crate::state::ids::{ConnectionIx, TopologyIx};
@@ -60,7 +61,10 @@ pub(crate) fn awaits_any(core: &Core, index: TopologyIx) -> bool {
     let has_begun = state.drain.is_some_and(|scanned| core.ends.scan.has_reached(scanned));
     let mut streams = core.ends.streams.of(index).filter_map(|id| core.table.find(id));
     // A publisher that has sent nothing yet may not exist at all.
-    !has_begun || streams.any(|it| it.source.is_some() || !core.rotation.is_empty(it.account))
+    let has_sent = |it: &Connection| {
+        it.source.is_some() || it.subscription.has_markers() || !core.rotation.is_empty(it.account)
+    };
+    !has_begun || streams.any(has_sent)
 }
 
 /// Begins or takes back the drain of a connection, as its subscriber demands. Returns whether that has changed anything.
@@ -84,8 +88,6 @@ fn begin_stream(core: &mut Core, index: ConnectionIx) {
         review_at: until,
         mark: None,
         quiet_since: now,
-        frames: 0,
-        frames_before_cancel: u64::MAX,
     }));
     core.ends.streams.insert(connection, until);
     // A subscriber that keeps the latest reads all its input before it delivers anyway.
@@ -96,6 +98,9 @@ fn resume_stream(core: &mut Core, index: ConnectionIx) {
     let socket = socket_of(core, index);
     let Some(connection) = core.table.get_mut(index) else { return };
     let was_cancelled = connection.subscription.is_cancelled();
+    if let Some(key) = connection.check.filter(|_| connection.is_silenced()) {
+        core.liveness.heard(key, &core.watch.moment());
+    }
     let Some(drain) = connection.subscription.drain.take() else { return };
     core.ends.streams.remove(connection, drain.review_at);
     core.rotation.set_read_ahead(connection.account, false);
@@ -171,7 +176,6 @@ fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<Drain
 fn cancel(core: &mut Core, index: ConnectionIx, socket: SocketId) -> Option<DrainStage> {
     let connection = core.table.get_mut(index)?;
     let subscription = &mut connection.subscription;
-    core.rotation.set_read_ahead(connection.account, false);
     subscription.last_change = subscription.last_change.map(ChangeId::next);
     if let Some(change) = subscription.last_change {
         core.io.filter(socket, &change.filter(), true);
@@ -183,18 +187,12 @@ fn cancel(core: &mut Core, index: ConnectionIx, socket: SocketId) -> Option<Drai
         core.io.filter(socket, &change.filter(), false);
         return Some(DrainStage::AwaitingMarker);
     }
-    // Without a marker, only the frames that were read by now are sure to be older than the cancel.
-    let is_first_counted = core.rotation.first_held(connection.account).is_some_and(Inbound::is_opened);
-    let uncounted = core.rotation.held_pieces(connection.account) - usize::from(is_first_counted);
-    let drain = subscription.drain.as_mut()?;
-    drain.frames_before_cancel = drain.frames + uncounted as u64;
     Some(DrainStage::AwaitingQuiet)
 }
 
 /// Notes a frame of a stream that is being drained.
 #[cold]
 pub(super) fn note_frame(drain: &mut StreamDrain, topic: &[u8], now: WatchTime) {
-    drain.frames += 1;
     if topic != RESERVED_TOPIC && topic != STATUS_TOPIC {
         drain.quiet_since = now;
         if drain.stage == DrainStage::AwaitingQuiet {
@@ -206,15 +204,18 @@ pub(super) fn note_frame(drain: &mut StreamDrain, topic: &[u8], now: WatchTime) 
 /// Handles a marker. The first one of a connection only shows that its publisher has markers.
 #[cold]
 pub(super) fn take_marker(core: &mut Core, index: ConnectionIx, marker: Marker) {
-    let Some(subscription) = core.table.get_mut(index).map(|it| &mut it.subscription) else { return };
-    let is_awaited = marker.change == *subscription.last_change.get_or_insert(ChangeId::FIRST);
+    let Some(Connection { subscription, source, .. }) = core.table.get_mut(index) else { return };
+    // A marker that comes only after records is another subscriber's, which a proxy has passed on.
+    if source.is_none() {
+        subscription.last_change = Some(ChangeId::FIRST);
+    }
+    let is_awaited = subscription.last_change == Some(marker.change);
     let Some(drain) =
         subscription.drain.as_mut().filter(|it| is_awaited && it.stage == DrainStage::AwaitingMarker)
     else {
         return;
     };
     drain.stage = DrainStage::Delivering;
-    drain.frames_before_cancel = drain.frames;
     review_at(core, index, core.watch.moment().watched);
     if marker.has_loss {
         core.note_cut();

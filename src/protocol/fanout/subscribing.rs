@@ -176,7 +176,7 @@ fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_
             gap.map(report);
             return is_new.then_some(Published::Batch { records: count, last });
         }
-        Content::Counts { topic, counts } if !connection.subscription.is_past_cancel() => {
+        Content::Counts { topic, counts } if !connection.subscription.has_ended() => {
             let counts =
                 counts.chunks_exact(8).filter_map(|bytes| bytes.try_into().ok().map(u64::from_be_bytes));
             state.runs[at].note_starts(topic as usize, counts.clone());
@@ -324,9 +324,6 @@ fn count_late(
     &Received { head, parts, .. }: &Received<'_>,
 ) -> u32 {
     core.stats.counters.unadmitted += u64::from(run.is_none());
-    if let Some(drain) = core.table.get_mut(index).and_then(|it| it.subscription.drain.as_mut()) {
-        drain.frames += 1;
-    }
     let envelope = numbered::parse(head, parts.get(0).unwrap_or_default(), 0).ok();
     let content = envelope.filter(|(source, _)| Some(source.run) == run).map(|(_, content)| content);
     match content.and_then(|content| follow(core, index, head, content)) {

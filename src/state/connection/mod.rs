@@ -224,6 +224,11 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    /// Returns whether a drain's cancel explains the silence of this publisher. A plain PUB socket has no beacons to send then.
+    pub(crate) fn is_silenced(&self) -> bool {
+        self.subscription.has_ended() && !self.has_beacon && self.run.is_none()
+    }
+
     pub(crate) fn new(
         id: ConnectionId,
         topology: TopologyIx,

@@ -22,10 +22,6 @@ pub(crate) struct StreamDrain {
     pub(crate) mark: Option<Mark>,
     /// When the last record came, or the drain began.
     pub(crate) quiet_since: WatchTime,
-    /// How many frames have come since the drain began.
-    pub(crate) frames: u64,
-    /// The counts in frames up to this number are older than the cancel.
-    pub(crate) frames_before_cancel: u64,
 }
 
 /// The stages of a [`StreamDrain`], in their order. It passes only one of the two that await the end.
@@ -50,8 +46,12 @@ impl Subscription {
         self.drain.as_ref().is_some_and(|drain| !matches!(drain.stage, DrainStage::ReadingAhead { .. }))
     }
 
-    /// Returns whether the counts in the last frame may include records from after the cancel, which are no gap.
-    pub(crate) fn is_past_cancel(&self) -> bool {
-        self.drain.as_ref().is_some_and(|drain| drain.frames > drain.frames_before_cancel)
+    pub(crate) fn has_markers(&self) -> bool {
+        self.last_change.is_some()
+    }
+
+    /// Returns whether a drain has found the end of the stream. Records that are missing from then on are no gap.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.drain.as_ref().is_some_and(|it| matches!(it.stage, DrainStage::Delivering | DrainStage::Done))
     }
 }

@@ -160,9 +160,10 @@ fn a_peer_that_ignores_the_notice_gets_100_000_records_and_the_drain_is_incomple
 #[test]
 #[ignore = "computes long"]
 fn a_slow_server_gets_the_whole_queue_of_a_client_without_flow_control() {
-    let (mut server, mut client) = pair_with(Node::without_credit());
+    let client = transport::builder(Config { queue_frames_max: 2_000, ..seeded() }).flow_control(false);
+    let (mut server, mut client) = pair_with(Node::of(client.build().unwrap()));
     let payload = vec![0; 200_000];
-    let sent = (0..1_000).take_while(|_| client.engine.send(&channel(), &[&payload]).is_ok()).count();
+    (0..1_000).for_each(|_| client.engine.send(&channel(), &[&payload]).unwrap());
     server.engine.drain(server.now + s(40)).unwrap();
     let mut handled = 0;
     wait_until("the stop", || {
@@ -175,7 +176,7 @@ fn a_slow_server_gets_the_whole_queue_of_a_client_without_flow_control() {
         });
         server.engine.turn_at(server.now, &mut slow).next.is_none()
     });
-    assert_eq!((handled, server.engine.is_drain_complete()), (sent, true));
+    assert_eq!((handled, server.engine.is_drain_complete()), (1_000, true));
 }
 
 #[test]

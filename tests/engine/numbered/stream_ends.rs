@@ -14,7 +14,11 @@ use super::{broadcast, expect, publish, publisher, step_until, subscribe, subscr
 
 /// Starts a publisher on the direct transport, which has markers if it is numbered. Subscribers keep the transport of the run.
 fn direct(publisher: Publisher) -> (Node, Endpoint) {
-    let mut node = Node::of(transport::builder_on(Transport::Direct, seeded()).build().unwrap());
+    on(Transport::Direct, publisher)
+}
+
+fn on(transport: Transport, publisher: Publisher) -> (Node, Endpoint) {
+    let mut node = Node::of(transport::builder_on(transport, seeded()).build().unwrap());
     let at = Endpoint::try_from(&node.engine.bind_publisher(publisher).unwrap()).unwrap();
     claim(at.as_str());
     (node, at)
@@ -102,18 +106,82 @@ fn the_marker_ends_the_stream_of_a_publisher_that_turns_rarely() {
 #[test]
 fn beside_a_live_feed_a_drain_ends_within_a_second_and_without_a_gap() {
     for is_numbered in [false, true] {
-        for start in [broadcast, direct] {
+        for is_direct in [false, true] {
+            let start = if is_direct { direct } else { broadcast };
             let (mut source, mut sink) = connect(start(publisher(is_numbered)), subscriber(is_numbered));
             let began = sink.now;
             let drained = drain(&mut sink, ms(20), ms(0), |_| {
                 publish_many(&mut source, 5, 10_000);
-                source.engine.send_beacon(&channel()).unwrap();
+                // Without a marker, the counts of a beacon would show the records from after the cancel.
+                if is_direct || !is_numbered {
+                    source.engine.send_beacon(&channel()).unwrap();
+                }
                 settle(&mut [&mut source]);
             });
             assert!(drained.handled >= 50 && drained.missed == 0 && drained.is_complete, "{drained:?}");
             assert!(sink.now - began < s(1));
         }
     }
+}
+
+#[test]
+fn without_a_marker_the_counts_that_come_after_the_cancel_still_show_earlier_drops() {
+    let source = on(Transport::Libzmq, publisher(true).queue_records_max(2));
+    let (mut source, mut sink) = connect(source, subscriber(true).queue_records_max(2));
+    publish_many(&mut source, 100, 500_000);
+    let drained = drain(&mut sink, ms(10), ms(0), |turn| {
+        if turn == 15 {
+            publish(&mut source, "tail", "keeps the stream from being quiet");
+        }
+        if turn > 25 {
+            source.engine.send_beacon(&channel()).unwrap();
+        }
+    });
+    assert!(drained.missed > 0 && drained.handled + drained.missed == 101, "{drained:?}");
+}
+
+#[test]
+fn a_slow_subscriber_that_drains_lets_its_publisher_finish_early() {
+    let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true));
+    publish_many(&mut source, 400, 50_000);
+    source.engine.drain(source.now + s(2)).unwrap();
+    let drained = drain(&mut sink, ms(10), ms(10), |turn| {
+        if turn > 30 {
+            let _ = source.pass(ms(10));
+        }
+    });
+    assert_eq!(drained, Drained::whole(400));
+}
+
+#[test]
+fn a_plain_publisher_that_the_cancel_has_silenced_gets_no_verdict() {
+    let plain = context().socket(zmq::PUB).unwrap();
+    plain.bind("tcp://127.0.0.1:*").unwrap();
+    let at: Endpoint = plain.get_last_endpoint().unwrap().unwrap().parse().unwrap();
+    claim(at.as_str());
+    let (mut source, mut sink) = connect(direct(publisher(false)), subscriber(false).publisher(at));
+    until(&mut [&mut sink], "ready", |nodes| {
+        plain.send_multipart(["t", "x"], 0).unwrap();
+        !nodes[0].inbox.events.is_empty()
+    });
+    // A second publisher has a backlog that keeps the drain going for 20 s.
+    publish_many(&mut source, 200, 8);
+    settle(&mut [&mut source]);
+    let began = sink.now;
+    let drained = drain(&mut sink, ms(100), ms(100), |_| _ = source.pass(ms(100)));
+    assert!(drained.is_complete && sink.now - began > s(19), "{drained:?}");
+    assert_eq!(sink.engine.snapshot().counters.lost_silence, 0);
+}
+
+#[test]
+fn a_subscriber_that_leaves_its_queue_behind_makes_the_drain_of_the_publisher_incomplete() {
+    let (mut source, sink) = connect(direct(publisher(true)), subscriber(true).queue_records_max(2));
+    publish_many(&mut source, 100, 500_000);
+    source.engine.drain(source.now + s(40)).unwrap();
+    drop(sink);
+    pass_all(&mut [&mut source], s(1), ms(100));
+    until(&mut [&mut source], "the stop", |nodes| !nodes[0].inbox.events.is_empty());
+    assert!(source.engine.snapshot().counters.published_dropped > 0 && !source.engine.is_drain_complete());
 }
 
 /// The cancel would make the kernel of that publisher discard what it still holds.

@@ -42,6 +42,7 @@ enum Case {
 struct Plan {
     case: Case,
     is_numbered: bool,
+    has_exact_end: bool,
     has_live_feed: bool,
     records: u32,
     record_bytes: usize,
@@ -67,6 +68,7 @@ impl Plan {
         Self {
             case,
             is_numbered,
+            has_exact_end,
             has_live_feed: case == Case::Subscriber && one_in(2),
             records: if one_in(2) { 300 } else { between(1, 300) as u32 },
             record_bytes: [8, 4_000, 4_000, 16_000][below(4) as usize],
@@ -255,7 +257,13 @@ impl Host for Sink<'_> {
                 simulated::set_now(simulated::now() + self.plan.handler_time);
             }
             Event::Gap { missed, .. } => {
-                assert!(self.plan.drain_time < AMPLE, "a gap of {missed}, though there was time")
+                // Without a marker, a beacon can show the records from after the cancel. They follow all that is owed.
+                let has_all_owed = self.tally.owed.get().is_some_and(|owed| self.tally.handled.get() >= owed);
+                let is_after_cancel = self.plan.has_live_feed && !self.plan.has_exact_end && has_all_owed;
+                assert!(
+                    self.plan.drain_time < AMPLE || is_after_cancel,
+                    "a gap of {missed}, though there was time"
+                );
             }
             Event::Lost { reason, .. } | Event::PublisherLost { reason, .. } => {
                 assert!(!matches!(reason, LostReason::Silence(_)), "a healthy source is declared dead");
