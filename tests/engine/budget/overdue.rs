@@ -32,10 +32,11 @@ fn catches_up(node: &mut Node, mut done: impl FnMut() -> usize) {
     assert!(node.engine.metrics().to_string().contains("\nwakeful_turns_overdue_total 1\n"));
 }
 
-/// Lets time pass in which nothing falls due. The next turn has not come yet.
+/// Lets time pass in which only the scan for retransmission caps falls due. The next turn has not come yet.
 fn idle(node: &mut Node, seconds: u64) {
     for _ in 1..seconds {
-        let _ = node.pass(s(1));
+        node.now += s(1);
+        wait_until("the end of the scan", || !node.pass(ms(0)).work_left);
     }
     node.now += s(1);
 }
