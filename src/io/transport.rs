@@ -540,6 +540,11 @@ impl Io {
         self.own().is_some_and(|sockets| sockets.has_input_left(socket))
     }
 
+    /// Returns whether bytes of a further record were read from a socket. libzmq does not show that.
+    pub(crate) fn is_within_record(&self, socket: SocketId) -> bool {
+        self.own().is_some_and(|sockets| sockets.is_within_record(socket))
+    }
+
     /// Counts the accepted connections that have brought no record yet, and of which no event tells.
     pub(crate) fn silent(&self) -> usize {
         self.own().map_or(0, Direct::silent)

@@ -163,7 +163,7 @@ fn time_out(core: &mut Core, index: ConnectionIx, now: WatchTime) -> bool {
         // Without credit, a large record comes in one piece. Its sender is not quiet, and a verdict bounds the wait for it.
         let is_within_record = !has_credit
             && rotation.read_since(account, mark).records == 0
-            && socket.is_some_and(|id| io.has_input_left(id));
+            && socket.is_some_and(|id| io.is_within_record(id));
         if rotation.has_reached(account, mark) && !is_within_record {
             wait.stage = LastCallStage::Delivering { last: ledger.read.max(ledger.taken + held) };
         }

@@ -66,7 +66,7 @@ pub(super) struct SocketAccount {
     pub(super) ahead: u64,
     /// How often the clock was read since then, while it was read ahead.
     pub(super) ahead_readings: u32,
-    /// Whether it is read ahead although its one peer has no credit: in a handshake, or early in a subscriber's drain.
+    /// Whether it is read ahead although its one peer has no credit: in a handshake, or in a subscriber's drain.
     pub(super) is_read_ahead: bool,
     /// Whether its unread input is the last.
     pub(super) is_ending: bool,

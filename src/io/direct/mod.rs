@@ -367,6 +367,11 @@ impl Direct {
         link.is_some_and(|link| matches!(link.stage, Stage::Open(_)) && !link.input.is_used_up())
     }
 
+    pub(super) fn is_within_record(&self, socket: SocketId) -> bool {
+        let link = self.links.all.get(socket.0);
+        link.is_some_and(|link| matches!(link.stage, Stage::Open(_)) && !link.input.is_empty())
+    }
+
     pub(super) fn sockets(&self) -> usize {
         self.links.all.len() + self.listeners.len()
     }

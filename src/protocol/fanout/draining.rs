@@ -160,11 +160,10 @@ fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<Drain
             cancel(core, index, socket)
         }
         DrainStage::AwaitingQuiet => {
-            // A large record that is still arriving shows only as input that is left.
             let is_quiet = now >= drain.quiet_since.plus(QUIET)
                 && !has_backlog
                 && core.rotation.has_read(account, &mut drain.mark)
-                && !core.io.has_input_left(socket);
+                && !core.io.is_within_record(socket);
             is_quiet.then_some(DrainStage::Done)
         }
         DrainStage::Delivering if !has_backlog => Some(DrainStage::Done),
