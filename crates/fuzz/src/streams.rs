@@ -77,6 +77,7 @@ fn envelope(topic: &[u8], bytes: &[u8]) {
                 counts.chunks(8).map(|it| u64::from_be_bytes(it.try_into().unwrap())).collect();
             source.emit_counts(topic, &counts, &mut again);
         }
+        Content::Marker(marker) => source.emit_marker(marker, &mut again),
         // A reader ignores the topic's number here.
         Content::Stopped => {
             source.emit_stopped(&mut again);
