@@ -341,7 +341,7 @@ impl EngineBuilder {
     /// has taken no byte for 15 minutes beyond its deadline.
     ///
     /// A connection has the cap only while TCP gets no answer, which the engine checks about once a second in its turns. So a peer
-    /// that merely reads slowly still gets the last output of a process that has ended.
+    /// that merely reads slowly still gets the last output of a process that has ended, as long as that peer sends nothing.
     pub fn cap_retransmission(mut self, is_capped: bool) -> Self {
         self.tuning.network.caps_retransmission = is_capped;
         self

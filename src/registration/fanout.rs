@@ -327,7 +327,7 @@ macro_rules! queues {
             ///   was added after connecting. Nor are they if they were lost before the first beacon, and the topic
             ///   is older than the connection or the publisher is older than 0.1.4.
             /// * Records still in flight when the subscriber disconnects for good, and those published after its drain has
-            ///   cancelled the filters.
+            ///   found the end of the stream.
             /// * The last records of a publisher that crashes or closes too soon. On libzmq, this includes one
             ///   that stops while the subscriber's queue is full. Its `LostReason` is then not `Orderly`.
             ///

@@ -92,7 +92,8 @@ calls!(
     /// Ask at [`Event::Stopped`](crate::Event::Stopped) or later; until the stop it is false.
     ///
     /// It stays false if accepted work may be lost: the deadline or [`stop`](crate::Engine::stop) came first, or the engine
-    /// gave up a peer before its last record. `docs/lifecycle.md` lists the cases, and the losses that no engine can know of.
+    /// gave up a peer before its last record, or it counted a record as unhandled or dropped during the drain.
+    /// `docs/lifecycle.md` lists the cases, and the losses that this does not show.
     ///
     /// ```
     /// use std::time::{Duration, Instant};

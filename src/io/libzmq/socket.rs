@@ -55,7 +55,7 @@ impl<'k> Plan<'k> {
             Dial::Sub(_) => zmq::XSUB,
         };
         let ipv6 = endpoint.is_ipv6();
-        // A subscriber sends only its filters. Above a high-water mark, libzmq would drop filters silently.
+        // A subscriber sends only its filters. It has no high-water mark for sending, so that libzmq drops none of them.
         let hwms = if let Dial::Sub(frames) = kind { Some((0, frames)) } else { None };
         Self { socket_type, dialled: true, hwms, subscribers_max: None, identity: None, ipv6, options }
     }

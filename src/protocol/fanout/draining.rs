@@ -9,7 +9,8 @@
 //! 3. A numbered publisher on the direct transport acknowledges the cancel with a marker, behind all that it had queued. That end
 //!    is exact at any pace and round trip. Any other stream has ended after 200 ms without a record.
 //!
-//! Only the drain's deadline or the end of the connection cuts this short, and the drain is then incomplete.
+//! If the drain's deadline or the end of the connection cuts this short, the drain is incomplete. The cancel also ends a replay of
+//! retained records, and only a marker tells of that.
 
 use std::time::Duration;
 
