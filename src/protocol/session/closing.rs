@@ -184,6 +184,9 @@ pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) -> Linger {
     core.sessions.set_limit(key, core.clock_now().plus(LINGER));
     let link = &mut core.sessions.links[key.index()];
     link.reading.mark = None;
+    if core.rotation.is_empty(link.account) && !link.reading.is_stopped {
+        link.reading.reached = [link.stream.position(); 2];
+    }
     if link.output.is_empty() {
         link.note_last_write(moment.watched);
     }
@@ -217,32 +220,33 @@ pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
     }
 }
 
-/// Gives up a link that has waited long enough for the other end's close, or whose other end no longer reads. In a drain, the
-/// client's backlog comes first: it has the time of its bytes at the least rate. And since its close lies behind that backlog, the
-/// client gets [`LINGER`] anew whenever the host is found to be behind.
+/// Gives up a link that has waited long enough for the other end's close, or whose other end no longer reads.
+///
+/// In a drain, that close lies behind the other end's backlog. So the backlog has the time of its bytes at the least rate, and the
+/// link is not given up while a full socket may hold the rest back. Unread input alone is no reason to wait: a client that ignores
+/// the notice would then hold an overloaded host until its deadline.
 pub(super) fn check_linger(core: &mut Core, key: Key) {
     output::flush(core, key);
     let (moment, Some(link)) = (core.watch.moment(), core.sessions.links.get_mut(key)) else { return };
     let is_over = link.is_over();
-    let is_open = link.open().is_some();
-    let is_host_behind = link.reading.is_stopped || !core.rotation.is_empty(link.account);
-    let Some(linger) = link.linger().filter(|_| !is_over) else { return remove(core, key) };
-    let takes_backlog = is_open && linger.late_bytes < IN_FLIGHT_BYTES_MAX;
-    if takes_backlog && is_host_behind {
-        linger.not_before = moment.watched.plus(LINGER);
-    }
-    let Linger { mut until, late_bytes, not_before, .. } = *linger;
+    let Some(&mut Linger { mut until, late_bytes, .. }) = link.linger().filter(|_| !is_over) else {
+        return remove(core, key);
+    };
     link.count_progress(moment.watched);
     if link.output.is_empty() {
         until = until.min(link.reads_until());
     }
+    let takes_backlog = link.open().is_some() && late_bytes < IN_FLIGHT_BYTES_MAX;
     if takes_backlog {
         until = until.plus(link.limits.transit(late_bytes));
     }
     let has_stopped_reading = link.has_stopped_reading(link.limits.write_time().max(LINGER), moment.watched);
-    let until = if has_stopped_reading { not_before } else { until.max(not_before) };
-    if moment.watched < until {
+    if moment.watched < until && !has_stopped_reading {
+        link.reading.mark = None;
         core.sessions.set_limit(key, moment.watches(until).min(moment.now.plus(WATCH_STEP)));
+    } else if takes_backlog && !input::has_handled_all(link, &mut core.rotation, WatchTime::START) {
+        // A full socket needs a round trip or more to refill.
+        core.sessions.set_limit(key, moment.now.plus(WATCH_STEP));
     } else {
         close(core, key, SessionEnd::Drained, "".into());
         give_up(core, key, false);

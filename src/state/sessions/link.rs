@@ -72,8 +72,6 @@ pub(crate) struct Open {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Linger {
     pub(crate) until: WatchTime,
-    /// In a drain, the wait lasts at least until then, because the host has been behind with the client's input.
-    pub(crate) not_before: WatchTime,
     /// How many bytes have arrived meanwhile.
     pub(crate) late_bytes: u64,
     /// Whether the kernel may hold many of its bytes when the socket closes.
@@ -129,7 +127,7 @@ pub(crate) struct Reading {
     /// What had arrived at a deadline, and that deadline.
     pub(crate) mark: Option<Mark>,
     pub(crate) marked_for: WatchTime,
-    /// The position of the stream at the last two marks for an unfinished frame, older first.
+    /// The position of the stream at the last two marks that others could follow, older first, or at a notice that found it empty.
     pub(crate) reached: [u64; 2],
 }
 

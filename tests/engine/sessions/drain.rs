@@ -248,24 +248,45 @@ fn a_client_that_ignores_the_notice_of_a_drain_has_2_s() {
     }
 }
 
-/// The rest of a client's backlog, and its close, may need a round trip once the host has made room for them.
+/// The last few bytes of a full socket can hold back all that follows. No read is large here.
 #[test]
-fn the_time_of_a_client_does_not_run_out_while_the_host_is_behind() {
+fn a_drain_reads_on_until_two_marks_in_a_row_have_brought_little() {
     for wire in WIRES {
         let mut rig = Rig::with(wire.listener());
         let (mut client, id) = rig.join(wire);
+        let mut send = |rig: &mut Rig, messages| {
+            for _ in 0..messages {
+                client.send(&message(&LARGEST[..4_000]));
+                assert_eq!(rig.payload().len(), 4_000);
+            }
+        };
+        rig.node.engine.drain_sessions(&channel(), None).unwrap();
+        rig.pass(ms(100));
+        send(&mut rig, 10);
+        // These bytes have until 3.3 s at the least rate. Then the marks are 1 s apart, and the second brings nothing.
+        rig.pass(ms(4_900));
+        send(&mut rig, 10);
+        rig.pass(ms(2_600));
+        assert!(rig.node.engine.snapshot().sessions.is_empty());
+        assert_eq!(rig.closed(), (id, SessionEnd::Drained));
+    }
+}
+
+#[test]
+fn a_client_that_ignores_the_notice_does_not_hold_an_overloaded_host_until_the_deadline() {
+    for wire in WIRES {
+        let mut rig = Rig::with(wire.listener());
+        let (mut client, _) = rig.join(wire);
         rig.node.engine.drain(rig.node.now + s(60)).unwrap();
         assert_eq!(rig.frame_for(&mut client), closing(4, ""));
-        client.send(&message(b"x").repeat(600));
-        arrive();
-        // A share of 64 messages takes the slow host a second.
-        while rig.node.pass(s(1)).work_left {}
-        rig.pass(ms(900));
-        client.send(&message(b"x"));
-        drop(client);
-        assert!((0..601).all(|_| rig.payload() == b"x"));
-        assert_eq!(rig.closed(), (id, SessionEnd::Drained));
-        rig.until("the stop", |rig| rig.node.engine.is_drain_complete());
+        let began = rig.node.now;
+        // A turn handles only a share of 64 messages.
+        while !rig.node.engine.snapshot().sessions.is_empty() {
+            client.send(&message(b"x").repeat(80));
+            arrive();
+            let _ = rig.node.pass(s(1));
+        }
+        assert!(rig.node.now - began < s(10));
     }
 }
 
