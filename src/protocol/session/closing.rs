@@ -59,10 +59,11 @@ fn close_as(
         return false;
     };
     let (group_key, has_notice) = (link.group, notice.is_some());
-    let is_cut = !session.is_dialled && may_lack_packets(link, end);
+    let is_cut = (has_notice || !session.is_dialled) && may_lack_packets(link, end);
     group.is_drain_cut |= is_cut && group.is_draining;
     let (end, text) = match end {
         SessionEnd::Closed(_) | SessionEnd::Untrusted => (end, text),
+        _ if has_notice && session.is_dialled => (SessionEnd::Stopped, "".into()),
         _ if has_notice => (SessionEnd::Drained, "".into()),
         _ => (end, text),
     };
@@ -104,6 +105,10 @@ fn close_as(
     if end == SessionEnd::UnfinishedFrame {
         input::discard(core, key);
     }
+    // The stop has removed this dialler, and has kept it only for its open session.
+    if has_notice && session.is_dialled {
+        core.sessions.groups.remove(group_key);
+    }
     if core.sessions.requests.has_any(key.index()) {
         core.emit(HostEvent::Abandoned(key));
     }
@@ -111,8 +116,8 @@ fn close_as(
     true
 }
 
-/// Returns whether packets of a client may be missing at this end of its session, unless the host has closed it itself. Only the
-/// client's close proves that all have come. After a reset, its kernel may have discarded some.
+/// Returns whether incoming packets may be missing at this end of a session, unless the host has closed it itself. Only the other
+/// end's close proves that all have come. After a reset, its kernel may have discarded some.
 fn may_lack_packets(link: &SessionLink, end: SessionEnd) -> bool {
     match end {
         SessionEnd::PeerClosed(_) | SessionEnd::Closed(_) => false,
@@ -222,7 +227,7 @@ pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
 
 /// Gives up a link that has waited long enough for the other end's close, or whose other end no longer reads.
 ///
-/// In a drain, that close lies behind the other end's backlog. So the backlog has the time of its bytes at the least rate, and the
+/// In a drain, that close lies behind the client's backlog. So the backlog has the time of its bytes at the least rate, and the
 /// link is not given up while a full socket may hold the rest back. Unread input alone is no reason to wait: a client that ignores
 /// the notice would then hold an overloaded host until its deadline.
 pub(super) fn check_linger(core: &mut Core, key: Key) {

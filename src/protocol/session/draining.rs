@@ -1,5 +1,7 @@
 //! The sessions of a host or a listener that leaves. Each gets its closing notice when it has no open request. It
 //! stays open until the client closes, so that the messages which cross the notice are delivered.
+//!
+//! A dialled session ends in the same way, but only with the stop at the end of the drain. Until then the host may need it.
 
 use std::time::Duration;
 
@@ -56,7 +58,28 @@ pub(super) fn end(core: &mut Core, key: Key) {
         return;
     }
     let time = closing::close_timeout(link, SessionEnd::Drained, now);
-    closing::send_notice(core, key, CloseReason::Drain, "");
+    give_notice(core, key, CloseReason::Drain, time);
+}
+
+/// Returns whether a session is dialled and open, and the engine stops with the remaining time of a drain.
+pub(super) fn reads_on_at_stop(core: &Core, link: &SessionLink) -> bool {
+    let is_dialled = link.open().is_some() && link.session.as_ref().is_some_and(|it| it.is_dialled);
+    let deadline = core.host.leaving.map(|leaving| leaving.until);
+    is_dialled && core.sessions.closes_at == deadline && deadline > Some(core.watch.moment().now)
+}
+
+/// Sends the notice to the server of a dialled session, unless it has one.
+pub(super) fn end_dialled(core: &mut Core, key: Key) {
+    let now = core.watch.moment().watched;
+    if let Some(link) = core.sessions.links.get_mut(key).filter(|link| link.takes_frames()) {
+        let time = closing::close_timeout(link, SessionEnd::Stopped, now);
+        give_notice(core, key, CloseReason::ClientClose, time);
+    }
+}
+
+/// Sends the closing notice, and keeps the session open while the other end has `time` to close.
+fn give_notice(core: &mut Core, key: Key, reason: CloseReason, time: Duration) {
+    closing::send_notice(core, key, reason, "");
     let linger = closing::await_close(core, key, time);
     core.sessions
         .links

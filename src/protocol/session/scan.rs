@@ -18,7 +18,7 @@ pub(crate) fn step(core: &mut Core) {
         }
     }
     if !core.sessions.scan.is_under_way() {
-        core.sessions.groups.retain(|group| !group.is_removed);
+        core.sessions.groups.retain(|group| !group.is_removed || group.open > 0);
     }
 }
 
@@ -30,6 +30,7 @@ pub(crate) fn follow(core: &mut Core, key: Key) -> bool {
     match link.stage {
         Stage::Connecting | Stage::Opening { .. } if is_removed => closing::remove(core, key),
         Stage::Closing(_) if link.reading.is_stopped => core.rotation.note_readable(link.socket),
+        _ if draining::reads_on_at_stop(core, link) => draining::end_dialled(core, key),
         _ if is_removed => {
             closing::close(core, key, SessionEnd::Stopped, "".into());
             output::flush(core, key);

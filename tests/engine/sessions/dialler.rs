@@ -1,6 +1,7 @@
 //! A dialler against a plain socket.
 
-use std::net::{TcpListener, TcpStream};
+use std::io::Read;
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::Duration;
 
 use wakeful::{
@@ -166,4 +167,60 @@ fn an_outage_is_reported_once_and_the_attempts_go_on() {
     rig.is_quiet();
     let attempts = rig.node.engine.snapshot().session_groups[0].failed;
     assert!((10..=20).contains(&attempts), "{attempts}");
+}
+
+#[test]
+fn a_drain_delivers_all_that_the_server_has_pushed_before_its_close() {
+    for has_server_closed in [true, false] {
+        let (mut rig, _server, socket, id) = dialled();
+        rig.node.engine.drain(rig.node.now + s(5)).unwrap();
+        rig.pass(ms(300));
+        rig.ends_with(&socket, &closing(1, ""));
+        rig.write(&socket, &message(b"x").repeat(500));
+        let _open = (!has_server_closed).then_some(socket);
+        assert!((0..500).all(|_| rig.payload() == b"x"));
+        rig.pass(s(5));
+        assert_eq!(rig.closed(), (id, SessionEnd::Stopped));
+        rig.until("the stop", |rig| rig.node.engine.next_due().is_none());
+        assert_eq!(rig.node.engine.is_drain_complete(), has_server_closed);
+    }
+}
+
+#[test]
+fn the_deadline_or_a_stop_ends_the_wait_for_the_server() {
+    for is_stopped in [true, false] {
+        let (mut rig, _server, _socket, id) = dialled();
+        rig.node.engine.drain(rig.node.now + s(1)).unwrap();
+        rig.pass(ms(300));
+        rig.is_quiet();
+        if is_stopped {
+            rig.node.engine.stop(&mut rig.node.inbox);
+        } else {
+            rig.pass(ms(700));
+        }
+        assert_eq!(rig.closed(), (id, SessionEnd::Stopped));
+        rig.until("the stop", |rig| rig.node.engine.next_due().is_none());
+        assert!(!rig.node.engine.is_drain_complete());
+    }
+}
+
+#[test]
+#[ignore = "takes long in real time"]
+fn the_last_packets_wait_in_the_kernel_for_a_draining_server_that_reads_late() {
+    let (mut rig, _server, socket, id) = dialled();
+    let payload = [7; 4_000];
+    for _ in 0..100 {
+        rig.outbox().push(id, wakeful::Packet::new(HI.name(), &payload)).unwrap();
+    }
+    rig.write(&socket, &closing(4, ""));
+    socket.shutdown(Shutdown::Write).unwrap();
+    assert_eq!(rig.closed(), (id, SessionEnd::PeerClosed(CloseReason::Drain)));
+    rig.pass(ms(100));
+    // Only the kernel's own timer could discard them, after the default `write_time_max` of 10 s.
+    std::thread::sleep(s(14));
+    socket.set_nonblocking(false).unwrap();
+    socket.set_read_timeout(Some(s(30))).unwrap();
+    let mut bytes = Vec::new();
+    (&socket).read_to_end(&mut bytes).unwrap();
+    assert_eq!(bytes.split(|byte| *byte != 7).filter(|run| *run == payload).count(), 100);
 }
