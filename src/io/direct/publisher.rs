@@ -17,7 +17,7 @@ use crate::io::shared::{Quota, Shared};
 use slab::Slab;
 
 use self::markers::Markers;
-use self::retained::{Replay, Retained};
+use self::retained::{FilterReplay, Replay, Retained};
 use super::filters::{Filters, Prefix};
 use super::latest::Latest;
 use super::link::Links;
@@ -256,21 +256,30 @@ impl Publisher {
             self.serial += 1;
             subscriber.filters.insert(prefix.into(), self.serial);
             if self.retained.is_some() {
-                subscriber.replay.filters.insert(self.serial, (prefix.len(), prefix.into()));
+                subscriber.replay.filters.insert(self.serial, FilterReplay::new(prefix));
                 self.list_replay(number);
             }
             self.filters.add(prefix, number);
             // Subscribers that come and go must not add filters faster than they are removed.
             self.remove_gone(2);
-        } else if let Some(serial) = (!is_wanted).then(|| subscriber.filters.remove(prefix)).flatten() {
-            if let (Some((_, next_topic)), Some(retained)) =
-                (subscriber.replay.filters.remove(&serial), &self.retained)
-            {
-                subscriber.markers.has_cut_replay |= retained.has_topics(prefix, &next_topic);
+        } else if let Some(&serial) = subscriber.filters.get(prefix) {
+            match subscriber.replay.filters.get_mut(&serial) {
+                Some(replay) if is_wanted => replay.is_cancelled = false,
+                Some(replay) if subscriber.markers.is_changing => replay.is_cancelled = true,
+                _ if is_wanted => {}
+                _ => self.remove_filter(number, prefix),
             }
-            self.filters.remove(prefix, number);
         }
         Ok(())
+    }
+
+    /// Removes a filter of a subscriber, with the rest of its replay.
+    fn remove_filter(&mut self, number: u32, prefix: &[u8]) {
+        let subscriber = &mut self.subscribers[number as usize];
+        if let Some(serial) = subscriber.filters.remove(prefix) {
+            subscriber.replay.filters.remove(&serial);
+            self.filters.remove(prefix, number);
+        }
     }
 
     /// Counts the subscribers whose time has come, and removes some filters of those that have gone. Returns whether

@@ -3,6 +3,8 @@
 //! A marker follows all that the subscriber was owed when the change ended: its part of the batch, its queue, and the replays
 //! for its filters. A full queue does not drop a marker. Instead, a queue holds only one at a time, and a newer change replaces
 //! one whose marker is not queued yet. So a subscriber that never reads cannot fill the memory with them.
+//!
+//! A replay is owed even if the change cancels its filter. That filter then stays in force until its replay is over.
 
 use super::{Publisher, Subscriber};
 use crate::io::direct::link::Links;
@@ -19,18 +21,19 @@ pub(super) struct Markers {
     serial: u64,
     /// How many messages must leave the queue until it holds no marker.
     pub(super) ahead: usize,
-    /// Whether the last change has cancelled a filter whose replay was not over.
-    pub(super) has_cut_replay: bool,
+    /// Whether a change has begun and not ended.
+    pub(super) is_changing: bool,
     /// Whether the full queue has dropped a message since the last beacon. The counts of that beacon show all earlier drops.
     pub(super) has_dropped: bool,
 }
 
 impl Markers {
     pub(super) fn begin_change(&mut self) {
-        self.has_cut_replay = false;
+        self.is_changing = true;
     }
 
     pub(super) fn end_change(&mut self, change: ChangeId, serial: u64) {
+        self.is_changing = false;
         self.owed = Some(change);
         self.serial = serial;
     }
@@ -58,10 +61,7 @@ impl Publisher {
 
         let Subscriber { queue, controls, latest, markers, .. } = &mut self.subscribers[number as usize];
         let mut envelope = shared.pool.take();
-        source.emit_marker(
-            Marker { change, has_loss: markers.has_cut_replay || markers.has_dropped },
-            &mut envelope,
-        );
+        source.emit_marker(Marker { change, has_loss: markers.has_dropped }, &mut envelope);
         let mut message = shared.pool.take();
         zmtp::put_message(&mut message, &STATUS_TOPIC, &[&envelope]);
         shared.pool.give_back(envelope);

@@ -33,11 +33,30 @@ pub(super) struct Retained {
 /// What a subscriber is still owed.
 #[derive(Default)]
 pub(super) struct Replay {
-    /// By the serial of each filter: its length, and the topic at which it goes on, which begins with the filter.
-    pub(super) filters: BTreeMap<u64, (usize, Prefix)>,
+    /// By the serial of each filter.
+    pub(super) filters: BTreeMap<u64, FilterReplay>,
     /// How many messages must leave its queue before the next step.
     pub(super) ahead: usize,
     is_listed: bool,
+}
+
+/// The rest of the replay for one filter.
+pub(super) struct FilterReplay {
+    /// The topic at which it goes on. Its first `filter_bytes` are the filter.
+    next_topic: Prefix,
+    filter_bytes: usize,
+    /// Whether the filter ends with this replay.
+    pub(super) is_cancelled: bool,
+}
+
+impl FilterReplay {
+    pub(super) fn new(filter: &[u8]) -> Self {
+        Self { next_topic: filter.into(), filter_bytes: filter.len(), is_cancelled: false }
+    }
+
+    fn filter(&self) -> &[u8] {
+        &self.next_topic[..self.filter_bytes]
+    }
 }
 
 fn cost(topic: &[u8], message_bytes: usize) -> u64 {
@@ -47,12 +66,6 @@ fn cost(topic: &[u8], message_bytes: usize) -> u64 {
 impl Retained {
     pub(super) fn new(bytes_max: u64) -> Self {
         Self { topics: BTreeMap::new(), bytes_free: bytes_max }
-    }
-
-    /// Returns whether a topic with this prefix is retained, from the topic `first` on.
-    pub(super) fn has_topics(&self, prefix: &[u8], first: &[u8]) -> bool {
-        let mut topics = self.topics.range::<[u8], _>((Included(first), Unbounded));
-        topics.next().is_some_and(|(topic, _)| topic.starts_with(prefix))
     }
 
     /// Makes a message of one record the newest of its topic. Returns false, and changes nothing, if it has no room.
@@ -154,9 +167,10 @@ impl Publisher {
         let (Some(retained), Some(mut first)) = (&self.retained, replay.filters.first_entry()) else {
             return;
         };
-        let (serial, (length, from)) = (*first.key(), first.get());
-        let topics = retained.topics.range::<[u8], _>((Included(&from[..]), Unbounded));
-        let mut topics = topics.take_while(|(topic, _)| topic.starts_with(&from[..*length]));
+        let serial = *first.key();
+        let rest = first.get();
+        let topics = retained.topics.range::<[u8], _>((Included(&rest.next_topic[..]), Unbounded));
+        let mut topics = topics.take_while(|(topic, _)| topic.starts_with(rest.filter()));
         let (room, mut bytes) = (self.frames_max.saturating_sub(queue.len()).min(self.frames_max / 2), 0);
         for (topic, entry) in topics.by_ref().take(room.min(VISITED_MAX)) {
             let is_older = |prefix| filters.get(prefix).is_some_and(|other| *other < serial);
@@ -173,9 +187,13 @@ impl Publisher {
             }
         }
         replay.ahead = if bytes > 0 { queue.len() } else { usize::from(room == 0) };
-        match topics.next() {
-            Some((topic, _)) => first.get_mut().1 = topic[..].into(),
-            None => _ = first.remove(),
+        if let Some((topic, _)) = topics.next() {
+            first.get_mut().next_topic = topic[..].into();
+            return;
+        }
+        let finished = first.remove();
+        if finished.is_cancelled {
+            self.remove_filter(number, finished.filter());
         }
     }
 }
