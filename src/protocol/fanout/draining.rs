@@ -2,15 +2,15 @@
 //!
 //! Each connection passes the stages of [`DrainStage`]:
 //!
-//! 1. The engine begins to read the backlog into memory, and keeps its filters for 200 ms. The publisher may have closed already,
-//!    with its last records still in its kernel. That kernel would answer a cancel with a reset, and discard them.
+//! 1. The engine reads the backlog into memory, until the stream is quiet or 700 ms have passed. A cancel could destroy what is
+//!    not read yet. The kernel of a publisher that has closed answers it with a reset, and a publisher without markers ends its
+//!    replay of retained records. Neither can tell the subscriber beforehand.
 //! 2. The engine cancels the host's filters on the wire. They stay in force here, or the backlog would be discarded. The beacon's
 //!    filter stays at both ends, or the publisher would be declared dead.
 //! 3. A numbered publisher on the direct transport acknowledges the cancel with a marker, behind all that it had queued. That end
 //!    is exact at any pace and round trip. Any other stream has ended after 200 ms without a record.
 //!
-//! If the drain's deadline or the end of the connection cuts this short, the drain is incomplete. The cancel also ends a replay of
-//! retained records, and only a marker tells of that.
+//! If the drain's deadline or the end of the connection cuts this short, the drain is incomplete.
 
 use std::time::Duration;
 
@@ -28,9 +28,10 @@ use crate::state::topology::TopologyEnd;
 use crate::wire::RESERVED_TOPIC;
 use crate::wire::numbered::{ChangeId, Marker, STATUS_TOPIC};
 
-/// How long the filters stay in force. Hosts rely on getting the records of this time, and more would prolong every drain.
-const READ_AHEAD_TIME: Duration = Duration::from_millis(200);
-/// How often a stream is reviewed from then on. The stop comes at most so much after the stream's end.
+/// How long the filters of a busy stream stay in force. A kernel holds up to 4 MiB for a closed socket, which takes half of this
+/// time at 100 Mbit/s. With more, a drain beside a live feed would take over a second.
+const READ_AHEAD_TIME_MAX: Duration = Duration::from_millis(700);
+/// How often a stream is reviewed. The stop comes at most so much after the stream's end.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the subscribers whose drain has not begun.
@@ -82,17 +83,24 @@ pub(crate) fn follow(core: &mut Core, index: ConnectionIx) -> bool {
 
 fn begin_stream(core: &mut Core, index: ConnectionIx) {
     let now = core.watched_now();
-    let until = now.plus(READ_AHEAD_TIME);
+    let until = now.plus(read_ahead_time(core));
+    let review_at = now.plus(QUIET);
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.subscription.drain = Some(Box::new(StreamDrain {
         stage: DrainStage::ReadingAhead { until },
-        review_at: until,
+        review_at,
         mark: None,
         quiet_since: now,
     }));
-    core.ends.streams.insert(connection, until);
+    core.ends.streams.insert(connection, review_at);
     // A subscriber that keeps the latest reads all its input before it delivers anyway.
     core.rotation.set_read_ahead(connection.account, connection.latest.is_none());
+}
+
+/// Returns how long a busy stream keeps its filters. Most of a short deadline is left for the backlog and the close.
+fn read_ahead_time(core: &Core) -> Duration {
+    let time_left = core.host.leaving.map_or(Duration::ZERO, |it| it.until.since(core.watch.moment().now));
+    (time_left / 4).clamp(QUIET, READ_AHEAD_TIME_MAX)
 }
 
 fn resume_stream(core: &mut Core, index: ConnectionIx) {
@@ -154,19 +162,20 @@ fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<Drain
     let account = connection.account;
     let has_backlog = core.rotation.has_held(account) || connection.has_latest();
     let drain = connection.subscription.drain.as_mut()?;
+    let seems_quiet =
+        now >= drain.quiet_since.plus(QUIET) && !has_backlog && !core.io.is_within_record(socket);
+    // A stage ends only when the engine has read what had arrived at the moment at which that end became due.
+    let mut has_ended = |is_due: bool| {
+        if !is_due {
+            drain.mark = None;
+        }
+        is_due && core.rotation.has_read(account, &mut drain.mark)
+    };
     match drain.stage {
-        DrainStage::ReadingAhead { until }
-            if now >= until && core.rotation.has_read(account, &mut drain.mark) =>
-        {
+        DrainStage::ReadingAhead { until } if has_ended(seems_quiet || now >= until) => {
             cancel(core, index, socket)
         }
-        DrainStage::AwaitingQuiet => {
-            let is_quiet = now >= drain.quiet_since.plus(QUIET)
-                && !has_backlog
-                && core.rotation.has_read(account, &mut drain.mark)
-                && !core.io.is_within_record(socket);
-            is_quiet.then_some(DrainStage::Done)
-        }
+        DrainStage::AwaitingQuiet => has_ended(seems_quiet).then_some(DrainStage::Done),
         DrainStage::Delivering if !has_backlog => Some(DrainStage::Done),
         _ => None,
     }

@@ -54,12 +54,12 @@ fn drain(
 }
 
 #[test]
-fn a_slow_subscriber_stops_behind_the_records_of_its_first_200_ms() {
+fn a_slow_subscriber_stops_behind_the_records_of_its_first_700_ms() {
     for is_numbered in [false, true] {
         let (mut source, mut sink) = slow_pair(is_numbered, subscriber(is_numbered));
         let (got, turns) = drain(&mut source, &mut sink, (50, 2), 1);
         assert!(got.iter().copied().eq(0..got.len() as u32), "{got:?}");
-        assert!((78..100).contains(&got.len()) && turns < 110, "{} records in {turns} turns", got.len());
+        assert!((144..166).contains(&got.len()) && turns < 176, "{} records in {turns} turns", got.len());
     }
 }
 
@@ -68,7 +68,7 @@ fn so_does_one_that_keeps_the_latest_of_many_topics() {
     let (mut source, mut sink) = slow_pair(false, subscriber(false).keep_latest());
     let (got, turns) = drain(&mut source, &mut sink, (50, 2), 30);
     assert!((0..30).all(|topic| got.iter().any(|number| number % 30 == topic)), "{got:?}");
-    assert!(turns < 70, "{turns}");
+    assert!(turns < 103, "{turns}");
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn a_feed_that_is_faster_than_the_handler_ends_at_the_cancel() {
         (0..2).for_each(|_| publish(&mut source, "t", &large));
         settle(&mut [&mut source]);
     });
-    assert!((8..20).contains(&got) && sink.engine.is_drain_complete(), "{got}");
+    assert!((28..40).contains(&got) && sink.engine.is_drain_complete(), "{got}");
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn a_steady_feed_behind_a_backlog_ends_at_the_cancel() {
         publish(&mut source, "t", &text);
         settle(&mut [&mut source]);
     });
-    assert!((53..80).contains(&got), "{got}");
+    assert!((86..113).contains(&got), "{got}");
 }
 
 #[test]
@@ -178,12 +178,12 @@ fn no_number_of_records_ends_the_wait_for_a_publisher() {
     for batch in 0..120 {
         publish_together(&mut source, (0..COUNT / 120).map(|_| ("t", "")));
         settle(&mut [&mut source]);
-        // The last third is left for the time after the 200 ms.
+        // The last third is left for the time after the cancel.
         if batch < 80 {
             let _ = sink.engine.turn_at(sink.now, &mut count);
         }
     }
-    sink.now += ms(200);
+    sink.now += ms(700);
     for _ in 0..4_000 {
         arrive();
         sink.now += ms(1);
@@ -225,7 +225,7 @@ fn a_record_that_takes_several_steps_to_read_counts_in_the_last_gap() {
 fn a_short_queue_loses_no_backlog_and_does_not_prolong_the_drain() {
     let (mut source, mut sink) = slow_pair(false, subscriber(false).queue_records_max(4));
     let (got, turns) = drain(&mut source, &mut sink, (30, 2), 1);
-    assert!(got.len() >= 58 && turns < 110, "{} records in {turns} turns", got.len());
+    assert!(got.len() >= 124 && turns < 176, "{} records in {turns} turns", got.len());
 }
 
 #[test]

@@ -9,7 +9,7 @@ use wakeful_testkit::{
     Node, arrive, channel, claim, context, ms, pass_all, s, seeded, settle, spend, transport, until,
 };
 
-use super::wire::STATUS;
+use super::wire::{STATUS, marker, raw_pair, records, silent_raw_pair};
 use super::{broadcast, expect, publish, publisher, step_until, subscribe, subscriber};
 
 /// Starts a publisher on the direct transport, which has markers if it is numbered. Subscribers keep the transport of the run.
@@ -130,14 +130,14 @@ fn without_a_marker_the_counts_that_come_after_the_cancel_still_show_earlier_dro
     let (mut source, mut sink) = connect(source, subscriber(true).queue_records_max(2));
     publish_many(&mut source, 100, 500_000);
     let drained = drain(&mut sink, ms(10), ms(0), |turn| {
-        if turn == 15 {
+        if turn % 15 == 0 && (15..=60).contains(&turn) {
             publish(&mut source, "tail", "keeps the stream from being quiet");
         }
-        if turn > 25 {
+        if turn > 75 {
             source.engine.send_beacon(&channel()).unwrap();
         }
     });
-    assert!(drained.missed > 0 && drained.handled + drained.missed == 101, "{drained:?}");
+    assert!(drained.missed > 0 && drained.handled + drained.missed == 104, "{drained:?}");
 }
 
 #[test]
@@ -188,9 +188,28 @@ fn a_subscriber_that_leaves_its_queue_behind_makes_the_drain_of_the_publisher_in
 #[test]
 fn the_last_records_of_a_publisher_that_has_gone_are_read_before_the_cancel() {
     let (mut source, mut sink) = connect(direct(publisher(false)), subscriber(false).queue_records_max(10));
-    publish_many(&mut source, 60, 10_000);
+    publish_many(&mut source, 400, 2_000);
     drop(source.into_engine());
-    assert_eq!(drain(&mut sink, ms(10), ms(10), |_| {}), Drained::whole(60));
+    assert_eq!(drain(&mut sink, ms(10), ms(10), |_| {}), Drained::whole(400));
+}
+
+#[test]
+fn a_quiet_stream_ends_after_200_ms() {
+    let (_source, mut sink) = connect(broadcast(publisher(false)), subscriber(false));
+    let began = sink.now;
+    assert_eq!(drain(&mut sink, ms(10), ms(0), |_| {}), Drained::whole(0));
+    assert!(sink.now - began < ms(300));
+}
+
+#[test]
+fn beside_a_live_feed_a_drain_with_a_short_deadline_is_complete() {
+    let (mut source, mut sink) = connect(broadcast(publisher(false)), subscriber(false));
+    sink.engine.drain(sink.now + ms(600)).unwrap();
+    for _ in 0..30 {
+        publish(&mut source, "t", "live");
+        pass_all(&mut [&mut source, &mut sink], ms(20), ms(20));
+    }
+    assert!(sink.engine.is_drain_complete());
 }
 
 #[test]
@@ -287,15 +306,48 @@ fn a_publisher_that_drains_finishes_its_replay_or_counts_the_rest() {
 }
 
 #[test]
-fn a_replay_that_the_cancel_cuts_makes_the_drain_incomplete() {
-    let (mut source, mut sink) = replaying(true);
-    let began = sink.now;
-    let drained = drain(&mut sink, ms(50), ms(0), |turn| {
-        if turn > 20 {
-            settle(&mut [&mut source]);
-        }
+fn a_drain_gets_the_rest_of_a_replay() {
+    // With markers, that also holds if the replay goes on only after the cancel.
+    for (is_numbered, stalled_turns) in [(false, 0), (true, 0), (true, 1_000)] {
+        let (mut source, mut sink) = replaying(is_numbered);
+        let early = count(&sink.events(), |it| matches!(it, OwnedEvent::Published { .. })) as u64;
+        let drained = drain(&mut sink, ms(1), ms(0), |turn| {
+            if turn >= stalled_turns {
+                settle(&mut [&mut source]);
+            }
+        });
+        assert_eq!(drained, Drained::whole(RETAINED - early));
+    }
+}
+
+#[test]
+fn a_filter_that_a_drain_has_cancelled_ends_with_its_replay_unless_it_is_set_again() {
+    for is_resumed in [false, true] {
+        let (mut source, at) = direct(publisher(true).retain_latest(1 << 20));
+        (0..300).for_each(|topic| publish(&mut source, &format!("t{topic}"), ""));
+        let mut changes = vec![&b"\x01t"[..], b"\x01\x01ZLF1N\x00\x01", b"\x00t", b"\x00\x01ZLF1N\x00\x01"];
+        changes.extend(is_resumed.then_some(&b"\x01t"[..]));
+        let (_raw, seen) = read_to_marker(&mut source, &at, &changes);
+        settle(&mut [&mut source]);
+        assert_eq!(seen.len(), 301);
+        assert_eq!(source.engine.snapshot().subscribers[0].filters, usize::from(is_resumed));
+    }
+}
+
+/// Sends subscriptions from a plain socket. Returns it, with all messages up to the first marker.
+fn read_to_marker(source: &mut Node, at: &Endpoint, changes: &[&[u8]]) -> (zmq::Socket, Vec<Vec<Vec<u8>>>) {
+    let raw = context().socket(zmq::XSUB).unwrap();
+    raw.connect(at.as_str()).unwrap();
+    changes.iter().for_each(|message| raw.send(*message, 0).unwrap());
+    let mut seen = Vec::new();
+    until(&mut [source], "the marker", |_| {
+        std::iter::from_fn(|| raw.recv_multipart(zmq::DONTWAIT).ok()).any(|frames| {
+            let is_marker = frames[0] == STATUS;
+            seen.push(frames);
+            is_marker
+        })
     });
-    assert!(drained.handled < RETAINED && !drained.is_complete && sink.now - began < s(10), "{drained:?}");
+    (raw, seen)
 }
 
 /// WIRE.md, "Markers".
@@ -303,17 +355,29 @@ fn a_replay_that_the_cancel_cuts_makes_the_drain_incomplete() {
 fn a_marker_names_its_change_and_follows_the_replay_for_it() {
     let (mut source, at) = direct(publisher(true).retain_latest(1 << 20).filters_max(1));
     (0..300).for_each(|topic| publish(&mut source, &format!("t{topic}"), ""));
-    let raw = context().socket(zmq::XSUB).unwrap();
-    raw.connect(at.as_str()).unwrap();
-    for message in [&b"\x01\x01ZLF1N\x01\x02"[..], b"\x01t", b"\x00\x01ZLF1N\x01\x02"] {
-        raw.send(message, 0).unwrap();
-    }
-    let mut seen = Vec::new();
-    until(&mut [&mut source], "the marker", |_| {
-        seen.extend(std::iter::from_fn(|| raw.recv_multipart(zmq::DONTWAIT).ok()));
-        seen.iter().any(|frames| frames[0] == STATUS)
-    });
+    let changes = [&b"\x01\x01ZLF1N\x01\x02"[..], b"\x01t", b"\x00\x01ZLF1N\x01\x02"];
+    let (_raw, seen) = read_to_marker(&mut source, &at, &changes);
     assert_eq!(seen.len(), 301);
     let envelope = &seen[300][1];
     assert_eq!((&envelope[..3], &envelope[15..]), (&b"ZN\x02"[..], &[0, 0, 2, 4][..]));
+}
+
+#[test]
+fn a_drain_waits_for_a_publisher_that_has_sent_only_its_first_marker() {
+    let (raw, mut sink) = silent_raw_pair(subscriber(true));
+    raw.send(STATUS, &[&marker(1)]);
+    let drained = drain(&mut sink, ms(100), ms(0), |turn| match turn {
+        20 => raw.send(b"t", &[&records(0, 0, &["slow"])]),
+        30 => raw.send(STATUS, &[&marker(2)]),
+        _ => {}
+    });
+    assert_eq!(drained, Drained::whole(1));
+}
+
+/// A proxy passes each marker on to all its subscribers.
+#[test]
+fn the_marker_of_another_subscriber_does_not_make_a_drain_wait_for_one() {
+    let (raw, mut sink) = raw_pair();
+    raw.send(STATUS, &[&marker(1)]);
+    assert_eq!(drain(&mut sink, ms(100), ms(0), |_| {}), Drained::whole(0));
 }

@@ -31,6 +31,10 @@ pub(super) fn counts(counts: &[u64]) -> Vec<u8> {
     envelope(2, 0, &counts.iter().flat_map(|count| count.to_be_bytes()).collect::<Vec<_>>())
 }
 
+pub(super) fn marker(change: u32) -> Vec<u8> {
+    envelope(2, 2 * change, &[])
+}
+
 /// A publisher over plain TCP. It ignores filters, so a test decides what is on its way.
 pub(super) struct RawPublisher(pub(super) TcpStream);
 
@@ -46,6 +50,14 @@ pub(super) fn raw_pair() -> (RawPublisher, Node) {
 }
 
 pub(super) fn raw_pair_of(subscriber: wakeful::Subscriber) -> (RawPublisher, Node) {
+    let (raw, mut sink) = silent_raw_pair(subscriber);
+    raw.send(STATUS, &[&counts(&[])]);
+    hear(&mut sink, &["ready"]);
+    (raw, sink)
+}
+
+/// Returns a raw publisher that has sent only its handshake, and its subscriber.
+pub(super) fn silent_raw_pair(subscriber: wakeful::Subscriber) -> (RawPublisher, Node) {
     let (listener, at) = wakeful_testkit::mute();
     listener.set_nonblocking(true).unwrap();
     let (mut sink, mut accepted) = (subscribe(subscriber, &at), None);
@@ -56,8 +68,6 @@ pub(super) fn raw_pair_of(subscriber: wakeful::Subscriber) -> (RawPublisher, Nod
     let mut raw = RawPublisher(accepted.unwrap().0);
     raw.0.set_nodelay(true).unwrap();
     zmtp::shake_hands_with(&mut sink, &mut raw.0, "PUB", b"").unwrap();
-    raw.send(STATUS, &[&counts(&[])]);
-    hear(&mut sink, &["ready"]);
     (raw, sink)
 }
 

@@ -398,8 +398,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "hasty-subscriber",
         file: "protocol/fanout/draining.rs",
-        text: "is_quiet.then_some",
-        by: "(is_quiet || PLANTED).then_some",
+        text: "has_ended(seems_quiet).then_some",
+        by: "(has_ended(seems_quiet) || PLANTED).then_some",
     },
     // A subscriber takes a quiet time for the end of the stream, although a marker would come.
     Plant {
