@@ -263,6 +263,8 @@ impl EngineBuilder {
     /// closing connection whose time is over writes all that its socket takes, and then gives its peer 200 ms to read that. And a
     /// `publish` that would overflow the queue of a subscriber whose socket has room writes instead.
     ///
+    /// If a publisher or its subscriber drains during a replay of retained records, one step queues all the remaining topics.
+    ///
     /// With or without this setting, these steps can take long:
     ///
     /// * A write on loopback also runs the receiver's half of TCP, and a step of a TLS handshake can include a signature.

@@ -321,6 +321,16 @@ fn a_drain_gets_the_rest_of_a_replay() {
 }
 
 #[test]
+fn a_replay_does_not_keep_the_live_feed_of_a_draining_subscriber_going() {
+    let (mut source, mut sink) = replaying(true);
+    sink.engine.drain(sink.now + s(40)).unwrap();
+    pass_all(&mut [&mut sink], s(1), ms(100));
+    settle(&mut [&mut source]);
+    let subscriber = &source.engine.snapshot().subscribers[0];
+    assert!(subscriber.queued > 0 && subscriber.filters == 0, "{subscriber:?}");
+}
+
+#[test]
 fn a_filter_that_a_drain_has_cancelled_ends_with_its_replay_unless_it_is_set_again() {
     for is_resumed in [false, true] {
         let (mut source, at) = direct(publisher(true).retain_latest(1 << 20));

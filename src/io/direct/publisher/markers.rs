@@ -4,7 +4,8 @@
 //! for its filters. A full queue does not drop a marker. Instead, a queue holds only one at a time, and a newer change replaces
 //! one whose marker is not queued yet. So a subscriber that never reads cannot fill the memory with them.
 //!
-//! A replay is owed even if the change cancels its filter. That filter then stays in force until its replay is over.
+//! A replay is owed even if the change cancels its filter. Its rest is queued at once before the marker, and the filter ends then.
+//! At the usual pace of a replay, new records would keep coming and could delay the marker without bound.
 
 use super::{Publisher, Subscriber};
 use crate::io::direct::link::Links;
@@ -42,9 +43,7 @@ impl Markers {
 impl Subscriber {
     /// Returns the change whose marker can be queued now.
     pub(super) fn due_marker(&self) -> Option<ChangeId> {
-        let change = self.markers.owed?;
-        let awaits_replay = self.replay.filters.range(..=self.markers.serial).next().is_some();
-        (self.markers.ahead == 0 && !awaits_replay).then_some(change)
+        self.markers.owed.filter(|_| self.markers.ahead == 0)
     }
 }
 
@@ -58,6 +57,7 @@ impl Publisher {
             return;
         };
         self.serve(shared, links, number, true);
+        self.queue_replays(links, number, self.subscribers[number as usize].markers.serial);
 
         let Subscriber { queue, controls, latest, markers, .. } = &mut self.subscribers[number as usize];
         let mut envelope = shared.pool.take();

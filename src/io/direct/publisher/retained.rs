@@ -129,7 +129,7 @@ impl Publisher {
         {
             // The batch may have an older message for it, from a filter that is gone.
             self.serve(shared, links, number, true);
-            self.queue_retained(number);
+            self.queue_retained(number, self.frames_max);
             // New records must not wait behind megabytes of a replay in the kernel. A queue of the latest has such a limit anyway.
             if let Some(stream) = links.all[link].stream().filter(|_| !self.keeps_latest) {
                 let is_over = self.subscribers[number as usize].replay.filters.is_empty();
@@ -143,26 +143,37 @@ impl Publisher {
         !self.replays.is_empty()
     }
 
-    /// Queues the rest of all replays, once the queues have no bound. Like any queued message, each retained one then leaves
-    /// before the close, or is counted as dropped. A queue holds only the numbers of its messages, so nothing is copied.
+    /// Queues the rest of all replays. Like any queued message, each retained one then leaves before the close, or is counted as
+    /// dropped.
     pub(super) fn finish_replays(&mut self, shared: &mut Shared, links: &mut Links) {
         let replaying = self.subscribers.iter().filter(|(_, it)| !it.replay.filters.is_empty());
         let numbers: Vec<usize> = replaying.map(|(number, _)| number).collect();
         for number in numbers {
             let Some(link) = self.subscribers[number].link else { continue };
             self.serve(shared, links, number as u32, false);
-            while !self.subscribers[number].replay.filters.is_empty() {
-                self.queue_retained(number as u32);
-            }
-            if let Some(stream) = links.all[link].stream() {
-                stream.limit_unsent(0);
-            }
+            self.queue_replays(links, number as u32, u64::MAX);
             links.list_writer(link);
         }
     }
 
+    /// Queues the rest of a subscriber's replays for the filters up to `serial`, beyond the bound of its queue. A queue holds only
+    /// the numbers of its messages, so nothing is copied.
+    pub(super) fn queue_replays(&mut self, links: &Links, number: u32, serial: u64) {
+        let has_rest = |it: &Subscriber| it.replay.filters.range(..=serial).next().is_some();
+        if !has_rest(&self.subscribers[number as usize]) {
+            return;
+        }
+        while has_rest(&self.subscribers[number as usize]) {
+            self.queue_retained(number, usize::MAX);
+        }
+        let link = self.subscribers[number as usize].link.filter(|_| !self.keeps_latest);
+        if let Some(stream) = link.and_then(|link| links.all[link].stream()) {
+            stream.limit_unsent(0);
+        }
+    }
+
     /// Queues the next messages of a subscriber's oldest replay. They leave half of the queue to new ones.
-    fn queue_retained(&mut self, number: u32) {
+    fn queue_retained(&mut self, number: u32, frames_max: usize) {
         let Subscriber { filters, queue, latest, replay, .. } = &mut self.subscribers[number as usize];
         let (Some(retained), Some(mut first)) = (&self.retained, replay.filters.first_entry()) else {
             return;
@@ -171,7 +182,7 @@ impl Publisher {
         let rest = first.get();
         let topics = retained.topics.range::<[u8], _>((Included(&rest.next_topic[..]), Unbounded));
         let mut topics = topics.take_while(|(topic, _)| topic.starts_with(rest.filter()));
-        let (room, mut bytes) = (self.frames_max.saturating_sub(queue.len()).min(self.frames_max / 2), 0);
+        let (room, mut bytes) = (frames_max.saturating_sub(queue.len()).min(frames_max / 2), 0);
         for (topic, entry) in topics.by_ref().take(room.min(VISITED_MAX)) {
             let is_older = |prefix| filters.get(prefix).is_some_and(|other| *other < serial);
             if entry.serial < serial && !self.filters.prefixes_of(topic).any(is_older) {
