@@ -59,7 +59,7 @@ fn close_as(
         return false;
     };
     let (group_key, has_notice) = (link.group, notice.is_some());
-    let is_cut = (has_notice || !session.is_dialled) && may_lack_packets(link, end);
+    let is_cut = may_lack_packets(link, end);
     group.is_drain_cut |= is_cut && group.is_draining;
     let (end, text) = match end {
         SessionEnd::Closed(_) | SessionEnd::Untrusted => (end, text),

@@ -224,3 +224,18 @@ fn the_last_packets_wait_in_the_kernel_for_a_draining_server_that_reads_late() {
     (&socket).read_to_end(&mut bytes).unwrap();
     assert_eq!(bytes.split(|byte| *byte != 7).filter(|run| *run == payload).count(), 100);
 }
+
+#[test]
+fn a_reset_before_the_notice_makes_the_drain_incomplete() {
+    let (mut rig, server, socket, id) = dialled();
+    rig.outbox().push(id, HI).unwrap();
+    rig.pass(ms(100));
+    rig.node.engine.drain(rig.node.now + s(1)).unwrap();
+    // A close with unread input is a reset.
+    drop(socket);
+    drop(server);
+    assert_eq!(rig.closed(), (id, SessionEnd::Disconnected));
+    rig.pass(ms(500));
+    rig.until("the stop", |rig| rig.node.engine.next_due().is_none());
+    assert!(!rig.node.engine.is_drain_complete());
+}

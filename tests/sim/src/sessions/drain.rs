@@ -26,7 +26,7 @@ pub(super) struct Drain {
     is_host_draining: bool,
     listener: Option<SessionListener>,
     stage: Stage,
-    /// Whether a fault has delayed a session that has closed. The drain may then have given up its client.
+    /// Whether a fault has reset or delayed a session that has closed. The drain may then have given up its client.
     pub(super) may_be_cut: bool,
 }
 

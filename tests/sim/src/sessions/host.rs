@@ -389,7 +389,7 @@ impl Player {
             ledger.of(socket).announced.is_none_or(|named| named == end),
             "socket {socket} has announced another end"
         );
-        self.drain.may_be_cut |= ledger.was_disturbed(socket, opened_at);
+        self.drain.may_be_cut |= was_reset || ledger.was_disturbed(socket, opened_at);
         ledger.verdicts += u64::from(end == SessionEnd::Silent);
         ledger.of(socket).end = Some(end);
         self.closed.push(id);
