@@ -33,6 +33,7 @@ pub(super) fn catch(outbox: &mut Outbox<'_>, handler: impl FnOnce(&mut Outbox<'_
 #[inline(never)]
 fn keep(core: &mut Core, payload: Box<dyn Any + Send>) {
     core.handler.panic = Some(Mutex::new(payload));
+    core.note_cut();
     core.rotation.interrupt();
     // The loop over a batch of messages watches only the pending tasks.
     core.schedule.agenda.announce(Tasks::of(&[Task::Events]));

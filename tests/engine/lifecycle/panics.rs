@@ -155,7 +155,7 @@ fn a_request_whose_handler_panics_is_declined() {
 }
 
 #[test]
-fn the_rest_of_a_published_batch_survives() {
+fn the_rest_of_a_published_batch_survives_but_a_drain_is_incomplete() {
     let mut source = Node::new();
     let at = source.engine.bind_publisher(Publisher::new(channel(), any()).numbered()).unwrap();
     let subscriber = Subscriber::new(channel()).numbered().filter(b"");
@@ -170,7 +170,13 @@ fn the_rest_of_a_published_batch_survives() {
         outbox.publish(&channel(), b"t", &[&[number]]).unwrap();
     }
     drop(outbox);
+    sink.engine.drain(sink.now + s(60)).unwrap();
     handle_up_to(&mut sink, COUNT, |number| number % 7 < 2);
+    until(&mut [&mut sink, &mut source], "the stop", |nodes| {
+        nodes[0].now += ms(10);
+        matches!(nodes[0].inbox.events.last(), Some(OwnedEvent::Stopped { .. }))
+    });
+    assert!(!sink.engine.is_drain_complete());
 }
 
 #[test]
