@@ -12,6 +12,7 @@ use super::panics;
 
 /// A host of any type. Only these two functions are compiled for each.
 pub(crate) trait AnyHost {
+    /// Call this within [`panics::catch`]. Catching in here would copy each event once more.
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>);
 
     fn on_messages(&mut self, run: Run<'_, '_>) -> (u32, u64, bool);
@@ -19,7 +20,7 @@ pub(crate) trait AnyHost {
 
 impl<H: Host + ?Sized> AnyHost for &mut H {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
-        panics::catch(outbox, |outbox| H::on_event(self, event, outbox));
+        H::on_event(self, event, outbox);
     }
 
     fn on_messages(&mut self, run: Run<'_, '_>) -> (u32, u64, bool) {
@@ -64,10 +65,10 @@ impl<'a> ToHost<'a> {
     }
 
     /// Passes a record. If its handler adds to a long queue of events, the next record of its peer waits for them.
-    #[inline]
+    #[inline(always)]
     pub(super) fn pass(&mut self, core: &mut Core, record: Event<'_>) {
         let before = self.crowded.map(|account| (account, core.events.last()));
-        self.host.on_event(record, &mut Outbox::in_turn(core));
+        panics::catch(&mut Outbox::in_turn(core), |outbox| self.host.on_event(record, outbox));
         if let Some((account, _)) = before.filter(|(_, last)| core.events.last() > *last) {
             core.rotation.await_event(account, core.events.last());
         }
@@ -103,7 +104,7 @@ pub(super) fn deliver_next(core: &mut Core, host: &mut dyn AnyHost) {
     };
     let Some(news) = abandoned.or_else(|| core.events.pop()) else { return };
     if let Some(event) = event_of(&news) {
-        host.on_event(event, &mut Outbox::in_turn(core));
+        panics::catch(&mut Outbox::in_turn(core), |outbox| host.on_event(event, outbox));
     }
     match &news {
         // The answer to its upgrade has waited for this, and so has the notice of a drain.

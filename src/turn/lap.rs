@@ -175,7 +175,7 @@ impl Lap<'_> {
     }
 
     /// Notes what a task needs after its steps.
-    #[inline]
+    #[inline(always)]
     fn note(&mut self, row: &Row, is_done: bool) {
         let need = (row.need)(self.core);
         self.core.schedule.note(row.task, if is_done { need.after_pass() } else { need }, self.now);
