@@ -90,10 +90,13 @@ impl BaseEngine {
     fn enter(
         &self,
         py: Python<'_>,
+        next: w::HostState,
         change: impl FnOnce(&mut w::Engine) -> Result<(), w::StateError>,
     ) -> PyResult<()> {
         self.0.manage(py, |state| {
             change(&mut state.engine).map_err(errors::state)?;
+            let has_dropped = state.inbox.has_dropped_in_drain.unwrap_or(false);
+            state.inbox.has_dropped_in_drain = (next == w::HostState::Draining).then_some(has_dropped);
             state.follow_drain();
             Ok(())
         })
@@ -409,12 +412,12 @@ impl BaseEngine {
 
     /// Takes no calls until `resume`.
     fn prepare(&self, py: Python<'_>) -> PyResult<()> {
-        self.enter(py, w::Engine::prepare)
+        self.enter(py, w::HostState::Preparing, w::Engine::prepare)
     }
 
     /// Serves again, after `prepare` or `drain`.
     fn resume(&self, py: Python<'_>) -> PyResult<()> {
-        self.enter(py, w::Engine::resume)
+        self.enter(py, w::HostState::Serving, w::Engine::resume)
     }
 
     /// Finishes accepted work, and takes no new. Requests that the program has not taken are declined. With a time-out, the engine then stops.
@@ -422,7 +425,7 @@ impl BaseEngine {
     #[pyo3(text_signature = "($self, timeout=5.0)")]
     fn drain(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {
         let timeout = time_out(timeout)?;
-        self.enter(py, |engine| {
+        self.enter(py, w::HostState::Draining, |engine| {
             // The engine refuses a deadline that has passed, as that of a short time-out may have by now.
             let mut slack = Duration::ZERO;
             loop {
@@ -434,9 +437,11 @@ impl BaseEngine {
         })
     }
 
-    /// Returns whether the engine has stopped at the end of a drain that nothing has cut short. Ask after `Stopped`.
+    /// Returns whether the engine has stopped at the end of a drain that nothing has cut short, and in which the inbox has
+    /// dropped nothing. Ask after `Stopped`.
     fn is_drain_complete(&self) -> PyResult<bool> {
-        self.0.with(|state| state.engine.is_drain_complete())
+        self.0
+            .with(|state| state.engine.is_drain_complete() && state.inbox.has_dropped_in_drain != Some(true))
     }
 
     /// Drains one server, node or listener, while the engine may still make calls. `Drained` follows.

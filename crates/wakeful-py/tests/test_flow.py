@@ -107,6 +107,20 @@ def test_published_records_beyond_the_ceiling_are_counted(make: Make) -> None:
     assert events[64] == w.Dropped(published=436, other=0)
 
 
+def test_a_drain_in_which_the_inbox_drops_records_is_incomplete(make: Make) -> None:
+    publisher, subscriber = make(thread=True), make(thread=True, inbox_records_max=1)
+    subscriber.subscribe("prices", publisher.bind_publisher("prices", ANY, numbered=True), numbered=True)
+    until(subscriber, w.PublisherReady)
+    subscriber.drain(None)
+    for _ in range(500):
+        publisher.publish("prices", b"EUR", b"1")
+    publisher.stop()
+    eventually(lambda: "ready 1" not in subscriber.snapshot() and "lost" in subscriber.snapshot().lower())
+    subscriber.drain(30)
+    assert any(isinstance(event, w.Dropped) for event in list(subscriber))
+    assert not subscriber.is_drain_complete()
+
+
 def test_a_session_that_floods_is_closed_and_its_neighbour_stays(make: Make) -> None:
     gateway, greedy, modest = make(thread=True, inbox_records_max=1), make(thread=True), make(thread=True)
     endpoint = gateway.listen_sessions("players", ANY)

@@ -76,7 +76,7 @@ pub struct Drained {
     /// The published records that did not leave for a subscriber, since the start of the engine. Only the direct transport
     /// counts them.
     pub published_dropped: u64,
-    /// Whether the time ran out before the drain was done, which takes 200 ms or more, or the drain was
+    /// Whether the time ran out before the drain was done, which takes 200 ms or more, a queue discarded a record meanwhile, or the drain was
     /// [cut short](Engine::is_drain_complete) in another way. On libzmq, only this shows that a publisher may have lost its last records.
     /// Nothing shows what libzmq has dropped at a full [queue](wakeful::Publisher::queue_records_max) before.
     pub is_incomplete: bool,
@@ -333,7 +333,8 @@ impl Handle {
         let is_late = tokio::time::timeout(time, self.until(Wait::State, is_done)).await.is_err();
         let result = |State { engine, host }: &mut State| {
             let unfinished = host.stopped.ok_or(SendError::WouldBlock)?;
-            let discarded = host.messages.discarded() + host.published.discarded();
+            let discarded = host.discarded();
+            let has_lost = !engine.is_drain_complete() || discarded > host.discarded_before_drain;
             let wakeful::Counters { unhandled, published_dropped, .. } = engine.snapshot().counters;
             let queued = host.queued(false);
             Ok(Drained {
@@ -343,7 +344,7 @@ impl Handle {
                 discarded,
                 unhandled,
                 published_dropped,
-                is_incomplete: is_late || host.is_draining && !engine.is_drain_complete(),
+                is_incomplete: is_late || host.is_draining && has_lost,
             })
         };
         self.until(Wait::State, result).await.unwrap_or_default()

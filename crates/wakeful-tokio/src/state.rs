@@ -75,6 +75,8 @@ pub(crate) struct Dispatcher {
     pub(crate) is_driven: bool,
     /// Whether a drain with a deadline has begun.
     pub(crate) is_draining: bool,
+    /// What the queues had discarded when the drain began.
+    pub(crate) discarded_before_drain: u64,
     /// The messages of this host that were not confirmed when their connections ended.
     pub(crate) unconfirmed: u64,
     /// Whether a queue without a stream may hold unconfirmed messages. It spares most turns a look at every queue.
@@ -100,6 +102,7 @@ impl State {
             stopped: None,
             is_driven: true,
             is_draining: false,
+            discarded_before_drain: 0,
             unconfirmed: 0,
             may_have_unread: false,
             news: News::default(),
@@ -112,6 +115,9 @@ impl State {
         // The engine refuses a deadline that has passed. Its other error means that it has stopped already.
         while self.engine.drain(clock::now() + time) == Err(StateError::DeadlinePassed) {
             time = 2 * time + Duration::from_millis(1);
+        }
+        if !self.host.is_draining {
+            self.host.discarded_before_drain = self.host.discarded();
         }
         self.host.is_draining |= self.host.stopped.is_none();
         self.host.wake_lines();
@@ -205,6 +211,11 @@ impl Dispatcher {
                 _ => false,
             });
         }
+    }
+
+    /// Returns how many messages and published records the queues have discarded.
+    pub(crate) fn discarded(&self) -> u64 {
+        self.messages.discarded() + self.published.discarded()
     }
 
     /// Reports the messages as discarded that no stream is likely to take. They stay in their queues.

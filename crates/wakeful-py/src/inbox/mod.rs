@@ -102,6 +102,8 @@ pub(crate) struct Inbox {
     loads: [Load; 7],
     /// What the latest `Item::Dropped` will report, while it waits.
     dropped: Option<(u64, u64)>,
+    /// From the start of a drain on: whether an event has been dropped since.
+    pub(crate) has_dropped_in_drain: Option<bool>,
     /// Whether the servers and nodes, and whether the clients, are paused.
     paused: [bool; 2],
     pub(crate) pausable: Vec<Registration>,
@@ -330,6 +332,9 @@ impl Inbox {
     }
 
     fn count_dropped(&mut self, published: u64, other: u64) {
+        if let Some(has_dropped) = &mut self.has_dropped_in_drain {
+            *has_dropped = true;
+        }
         if self.dropped.is_none() {
             self.push(Item::Dropped { published: 0, other: 0 }, Kind::Own, 0);
         }

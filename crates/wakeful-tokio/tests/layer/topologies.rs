@@ -2,8 +2,8 @@
 
 use tokio::task::JoinSet;
 use wakeful::{
-    Config, Endpoint, Lanes, MeshName, MeshNode, OwnedEvent, Packet, Publisher, SessionDialler, SessionEvent,
-    SessionListener, SessionOutcome, Subscriber, Target, Transport, Weight,
+    Config, Endpoint, HostState, Lanes, MeshName, MeshNode, OwnedEvent, Packet, Publisher, SessionDialler,
+    SessionEvent, SessionListener, SessionOutcome, Subscriber, Target, Transport, Weight,
 };
 
 use crate::support::*;
@@ -150,6 +150,30 @@ async fn a_late_subscriber_that_keeps_the_latest_queues_more_topics_than_others_
     until(|| records.queued() as u64 + records.discarded() == 17_000).await;
     let last = handle.with(|engine| engine.last_sequence(&prices, &[0, 0])).unwrap();
     assert_eq!((records.discarded(), records.recv().await.unwrap().sequence), (0, Some(last)));
+}
+
+#[test]
+fn a_drain_is_incomplete_if_a_queue_discards_records_meanwhile() {
+    everywhere(async |transport| {
+        let (handle, ticks) = (start(transport), channel("ticks"));
+        let mut source = engine(Transport::Direct, Config::default());
+        let mut inbox = wakeful::Inbox::default();
+        let at = source.bind_publisher(Publisher::new(ticks.clone(), any_port()).numbered()).unwrap();
+        let subscriber = Subscriber::new(ticks.clone()).numbered().filter(b"");
+        handle.with(|engine| engine.subscribe(subscriber.publisher((&at).try_into().unwrap()))).unwrap();
+        drop(handle.published(&ticks).bounded(1, usize::MAX));
+        let snapshot = || handle.with(|engine| engine.snapshot());
+        until(|| source.turn(&mut inbox).polled().is_ok() && !snapshot().sources.is_empty()).await;
+        // The drain waits for this publisher's marker, which needs a turn.
+        let feed = async {
+            until(|| snapshot().host == HostState::Draining).await;
+            (0..200).for_each(|_| source.publish(&ticks, b"t", &[b"1"]).unwrap());
+            until(|| source.turn(&mut inbox).polled().is_ok() && snapshot().host == HostState::Stopped).await;
+        };
+        let (drained, ()) = tokio::join!(handle.drain(LONG), feed);
+        assert!(handle.with(|engine| engine.is_drain_complete()));
+        assert!(drained.discarded > 0 && drained.is_incomplete, "{drained:?}");
+    });
 }
 
 #[test]
