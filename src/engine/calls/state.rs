@@ -93,7 +93,7 @@ calls!(
     ///
     /// It stays false if accepted work may be lost: the deadline or [`stop`](crate::Engine::stop) came first, or the engine
     /// gave up a peer before its last record, or it counted a record as unhandled or dropped during the drain.
-    /// `docs/lifecycle.md` lists the cases, and the losses that this does not show.
+    /// It does not cover a gap, or a message that its receiver has discarded. `docs/lifecycle.md` lists all cases.
     ///
     /// ```
     /// use std::time::{Duration, Instant};
