@@ -205,7 +205,8 @@ pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) -> Linger {
 pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     let begun = link.linger().copied();
-    if link.websocket.is_some() {
+    // A client has sent its Close frame with the notice of a drain.
+    if link.websocket.as_ref().is_some_and(|it| begun.is_none() || !it.is_client()) {
         output::append_control(core, key, WebSocket::emit_close);
     }
     let linger = begun.unwrap_or_else(|| await_close(core, key, time));

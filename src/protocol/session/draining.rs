@@ -14,6 +14,7 @@ use crate::state::schedule::{DueReason, Need};
 use crate::state::session_view::SessionEnd;
 use crate::state::sessions::{Group, SessionLink, Sessions};
 use crate::wire::session::CloseReason;
+use crate::wire::session::websocket::WebSocket;
 
 /// Held requests get their errors before the notice, unless that takes longer.
 const HELD_TIME_MAX: Duration = Duration::from_secs(20);
@@ -80,6 +81,9 @@ pub(super) fn end_dialled(core: &mut Core, key: Key) {
 /// Sends the closing notice, and keeps the session open while the other end has `time` to close.
 fn give_notice(core: &mut Core, key: Key, reason: CloseReason, time: Duration) {
     closing::send_notice(core, key, reason, "");
+    if core.sessions.links[key.index()].websocket.as_ref().is_some_and(|it| it.is_client()) {
+        output::append_control(core, key, WebSocket::emit_close);
+    }
     let linger = closing::await_close(core, key, time);
     core.sessions
         .links

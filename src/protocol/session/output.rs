@@ -462,11 +462,12 @@ fn note_flushed(core: &mut Core, key: Key) {
 }
 
 /// Ends the writing of a link whose last frame has left, and returns whether it has. A browser drops the messages that
-/// it has not sent yet when its connection ends, so the WebSocket of a drain stays open.
+/// it has not sent yet when its connection ends, so an accepted WebSocket stays open in a drain.
 #[inline]
 pub(super) fn is_written_out(link: &mut SessionLink) -> bool {
-    let is_done =
-        link.linger().is_some() && link.output.is_empty() && (link.is_closing() || link.websocket.is_none());
+    let may_end =
+        |link: &SessionLink| link.is_closing() || link.websocket.as_ref().is_none_or(|it| it.is_client());
+    let is_done = link.linger().is_some() && link.output.is_empty() && may_end(link);
     if is_done {
         link.stream.end_writing();
     }

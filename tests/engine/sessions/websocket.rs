@@ -330,6 +330,38 @@ fn a_dialler_speaks_websocket_and_learns_the_status_of_a_refusal() {
     assert_eq!(server.closed(), (accepted.id(), SessionEnd::Drained));
 }
 
+/// A server may ignore the notice of a client, but not its Close frame.
+#[test]
+fn a_dialler_that_drains_ends_its_websocket_before_it_waits_for_the_server() {
+    let read_until = |rig: &mut Rig, mut socket: &std::net::TcpStream, is_over: fn(&[u8], bool) -> bool| {
+        let mut bytes = Vec::new();
+        rig.until("the bytes", |_| {
+            let has_ended = std::io::Read::read_to_end(&mut socket, &mut bytes).is_ok();
+            is_over(&bytes, has_ended)
+        });
+        bytes
+    };
+    let (plain, _) = wakeful_testkit::mute();
+    let address = plain.local_addr().unwrap();
+    let mut client = Rig::dialling_with(SessionDialler::new(channel(), WS.endpoint(address)), address);
+    client.pass(ms(100));
+    let socket = prepared(plain.accept().unwrap().0);
+    // A listener computes the answer to the upgrade.
+    let mut server = Rig::with(WS.listener());
+    let relay = server.connect();
+    server.write(&relay, &read_until(&mut client, &socket, |bytes, _| bytes.ends_with(b"\r\n\r\n")));
+    client.write(&socket, &read_until(&mut server, &relay, |bytes, _| bytes.ends_with(b"\r\n\r\n")));
+    let id = client.opened();
+
+    client.node.engine.drain(client.node.now + s(60)).unwrap();
+    client.pass(ms(300));
+    let last = read_until(&mut client, &socket, |_, has_ended| has_ended);
+    assert_eq!(last[last.len() - 8..][..2], [0x88, 0x82]);
+    drop(socket);
+    assert_eq!(client.closed(), (id, SessionEnd::Stopped));
+    client.until("the stop", |rig| rig.node.engine.is_drain_complete());
+}
+
 #[test]
 fn only_sessions_take_a_websocket_endpoint_and_only_that_takes_a_path() {
     let mut engine = Node::new().into_engine();
