@@ -95,6 +95,8 @@ fn each_record_is_either_delivered_or_counted_as_dropped_for_each_subscriber() {
 #[test]
 #[ignore = "computes long"]
 fn a_subscriber_with_20000_filters_is_reported_within_2_s_at_60_hz_and_only_when_all_have_arrived() {
+    // One step takes many filters, so it needs far more than the default time.
+    wakeful_testkit::clock::set_tick(ms(1) / 10);
     for transport in transport::BOTH {
         let (mut source, at) = publisher(Publisher::report_subscribers);
         transport::pin(transport);

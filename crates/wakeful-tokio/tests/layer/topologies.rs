@@ -168,7 +168,8 @@ fn a_drain_is_incomplete_if_a_queue_discards_records_meanwhile() {
         let feed = async {
             until(|| snapshot().host == HostState::Draining).await;
             (0..200).for_each(|_| source.publish(&ticks, b"t", &[b"1"]).unwrap());
-            until(|| source.turn(&mut inbox).polled().is_ok() && snapshot().host == HostState::Stopped).await;
+            until(|| source.turn(&mut inbox).polled().is_ok() && handle.with(|it| it.sockets().open) == 0)
+                .await;
         };
         let (drained, ()) = tokio::join!(handle.drain(LONG), feed);
         assert!(handle.with(|engine| engine.is_drain_complete()));

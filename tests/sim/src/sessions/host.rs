@@ -389,7 +389,9 @@ impl Player {
             ledger.of(socket).announced.is_none_or(|named| named == end),
             "socket {socket} has announced another end"
         );
-        self.drain.may_be_cut |= was_reset || ledger.was_disturbed(socket, opened_at);
+        // A client that has given up before the accept answers the first output with a reset.
+        let has_given_up = theirs == Some(SessionEnd::Silent);
+        self.drain.may_be_cut |= was_reset || has_given_up || ledger.was_disturbed(socket, opened_at);
         ledger.verdicts += u64::from(end == SessionEnd::Silent);
         ledger.of(socket).end = Some(end);
         self.closed.push(id);
