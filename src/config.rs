@@ -135,11 +135,6 @@ impl Config {
         HoldLimits { records: self.pause_records_max, bytes: self.pause_bytes_max }
     }
 
-    /// Returns how much a drain holds of one publisher's backlog. Two kernels can hold far more small records than a pause does.
-    pub(crate) fn read_ahead_limits(&self) -> HoldLimits {
-        HoldLimits { records: self.pause_records_max.saturating_mul(10), bytes: self.pause_bytes_max }
-    }
-
     pub(crate) fn caps(&self) -> Caps {
         Caps { bytes: self.share_bytes_max, time: self.share_time_max, turn_time: self.receiving_time_max }
     }

@@ -348,7 +348,9 @@ fn a_filter_that_a_drain_has_cancelled_ends_with_its_replay_unless_it_is_set_aga
 fn read_to_marker(source: &mut Node, at: &Endpoint, changes: &[&[u8]]) -> (zmq::Socket, Vec<Vec<Vec<u8>>>) {
     let raw = context().socket(zmq::XSUB).unwrap();
     raw.connect(at.as_str()).unwrap();
-    changes.iter().for_each(|message| raw.send(*message, 0).unwrap());
+    for message in changes {
+        raw.send(*message, 0).unwrap();
+    }
     let mut seen = Vec::new();
     until(&mut [source], "the marker", |_| {
         std::iter::from_fn(|| raw.recv_multipart(zmq::DONTWAIT).ok()).any(|frames| {
