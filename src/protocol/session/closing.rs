@@ -311,8 +311,11 @@ pub(super) fn remove(core: &mut Core, key: Key) {
     // A dialler needs no guard against a crowd that does not read, and a slow server may still be working through its packets.
     let is_dialled = link.session.as_ref().is_some_and(|session| session.is_dialled);
     if !is_dialled && link.linger().is_some_and(|linger| linger.leaves_much) {
-        // Only the kernel sees whether the bytes that it holds still move.
-        link.stream.limit_leftovers(link.limits.write_time().max(LINGER));
+        // Only the kernel sees whether the bytes that it holds still move. A client that drains closes its half first, and its
+        // window opens only when it has handled much of its socket.
+        let is_half_closed = link.reading.end == InputEnd::Read;
+        let reading_time = if is_half_closed { link.limits.transit(link.unread()) } else { Duration::ZERO };
+        link.stream.limit_leftovers(link.limits.write_time().max(LINGER).saturating_add(reading_time));
     }
     // Only a host or a listener that leaves cuts sessions that have done no wrong. A flood must not cost a serving host
     // this time.

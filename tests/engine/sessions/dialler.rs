@@ -206,23 +206,29 @@ fn the_deadline_or_a_stop_ends_the_wait_for_the_server() {
 
 #[test]
 #[ignore = "takes long in real time"]
-fn the_last_packets_wait_in_the_kernel_for_a_draining_server_that_reads_late() {
-    let (mut rig, _server, socket, id) = dialled();
+fn the_last_packets_wait_in_the_kernel_for_a_draining_server_or_client_that_reads_late() {
     let payload = [7; 4_000];
-    for _ in 0..100 {
-        rig.outbox().push(id, wakeful::Packet::new(HI.name(), &payload)).unwrap();
+    let (dialler, _server, to_server, dialled_id) = dialled();
+    let mut listener = Rig::new();
+    let (to_client, accepted_id) = listener.open();
+    for (mut rig, socket, id) in [(dialler, &to_server, dialled_id), (listener, &to_client, accepted_id)] {
+        for _ in 0..200 {
+            rig.outbox().push(id, wakeful::Packet::new(HI.name(), &payload)).unwrap();
+        }
+        rig.write(socket, &closing(4, ""));
+        socket.shutdown(Shutdown::Write).unwrap();
+        assert_eq!(rig.closed(), (id, SessionEnd::PeerClosed(CloseReason::Drain)));
+        rig.pass(ms(100));
     }
-    rig.write(&socket, &closing(4, ""));
-    socket.shutdown(Shutdown::Write).unwrap();
-    assert_eq!(rig.closed(), (id, SessionEnd::PeerClosed(CloseReason::Drain)));
-    rig.pass(ms(100));
     // Only the kernel's own timer could discard them, after the default `write_time_max` of 10 s.
     std::thread::sleep(s(14));
-    socket.set_nonblocking(false).unwrap();
-    socket.set_read_timeout(Some(s(30))).unwrap();
-    let mut bytes = Vec::new();
-    (&socket).read_to_end(&mut bytes).unwrap();
-    assert_eq!(bytes.split(|byte| *byte != 7).filter(|run| *run == payload).count(), 100);
+    for mut socket in [to_server, to_client] {
+        socket.set_nonblocking(false).unwrap();
+        socket.set_read_timeout(Some(s(30))).unwrap();
+        let mut bytes = Vec::new();
+        socket.read_to_end(&mut bytes).unwrap();
+        assert_eq!(bytes.split(|byte| *byte != 7).filter(|run| *run == payload).count(), 200);
+    }
 }
 
 #[test]
