@@ -44,7 +44,7 @@ fn each_kind_of_line_has_exactly_these_bytes() {
         (None, Line::Reloaded, r#""event":"reloaded""#),
         (None, Line::Untrusted { closed: 1 }, r#""closed":1,"event":"untrusted""#),
         (None, Line::Stall { unwatched_ms: 7 }, r#""event":"stall","unwatched_ms":7"#),
-        (None, Line::Stopped { replies: 1, requests: 2, drain_complete: false }, r#""event":"stopped","replies":1,"requests":2,"drain_complete":false"#),
+        (None, Line::Stopped { replies: 1, requests: 2, drain_complete: false }, r#""drain_complete":false,"event":"stopped","replies":1,"requests":2"#),
     ] {
         assert_eq!(bytes(about, line), format!("{{\"at_ms\":5,{expected}}}\n"));
     }
