@@ -137,7 +137,7 @@ fn play(transport: Transport, plan: &Plan, tally: &Tally) {
 }
 
 /// Draws a budget that lets a host with rare turns make progress.
-fn draw_budget() -> Budget {
+pub fn draw_budget() -> Budget {
     let budget = std::iter::repeat_with(Budget::draw).find(|budget| !budget.is_zero()).unwrap();
     Budget { toll: Toll::default(), ..budget }
 }

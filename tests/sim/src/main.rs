@@ -9,6 +9,7 @@ mod foreign;
 mod fuzz;
 mod guest;
 mod host;
+mod late_turns;
 mod ledger;
 mod logger;
 mod names;
