@@ -2,6 +2,7 @@
 //! time out, even if they exceed a share. Without flow control, only the time-out itself makes the engine read that far ahead.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::simulated;
 use std::time::{Duration, Instant};
 
 use mio::tcp;
@@ -20,6 +21,8 @@ const CLIENT: usize = 1;
 const TIMEOUT: Duration = Duration::from_millis(100);
 /// The time between two turns of the client.
 const PACE: u64 = 150 * MILLI;
+/// With this time for each reply, the client needs many turns for them all.
+const HANDLER_TIME: u64 = MILLI / 2;
 
 /// Plays the run of the present seed.
 pub fn run(transport: Transport) -> Outcome {
@@ -76,6 +79,7 @@ impl Host for Caller {
             Event::Completed { outcome, .. } => {
                 assert!(matches!(outcome, Completion::Reply(_)), "a reply that had arrived is ignored");
                 self.unanswered -= 1;
+                simulated::set_now(simulated::now() + HANDLER_TIME);
             }
             _ => {}
         }
