@@ -33,6 +33,16 @@ pub(crate) struct Block(Vec<u8>);
 /// A read buffer. Its length is fixed, and the records in it may share it.
 pub(crate) type ReadBuffer = Arc<Block>;
 
+impl Block {
+    /// Empties it, and lowers its capacity to `bytes`. Returns false if the allocator has moved it for that.
+    fn shrink_in_place(&mut self, bytes: usize) -> bool {
+        let address = self.as_ptr();
+        self.clear();
+        self.shrink_to(bytes);
+        self.as_ptr() == address
+    }
+}
+
 impl Deref for Block {
     type Target = Vec<u8>;
 
@@ -308,12 +318,18 @@ impl Pool {
 
     /// Frees a part of what was discarded.
     pub(crate) fn free_some(&mut self) {
+        self.free_some_by(Block::shrink_in_place);
+    }
+
+    fn free_some_by(&mut self, shrink_in_place: fn(&mut Block, usize) -> bool) {
         let mut left = FREED_BYTES_MAX;
         while let Some(block) = self.discarded.last_mut().filter(|_| left > 0) {
             let before = block.capacity();
             if before > 2 * FREED_BYTES_MAX {
-                block.clear();
-                block.shrink_to(before - FREED_BYTES_MAX);
+                // An allocator that cannot shrink in place would copy the whole rest in each step.
+                if !shrink_in_place(block, before - FREED_BYTES_MAX) {
+                    *block = Block::default();
+                }
                 self.discarded_bytes -= before - block.capacity();
                 return;
             }
@@ -326,7 +342,7 @@ impl Pool {
 
 #[cfg(test)]
 mod tests {
-    use super::Pool;
+    use super::{Block, Pool};
 
     #[test]
     fn records_may_wait_in_one_read_buffer_at_a_time_and_never_in_a_large_one() {
@@ -359,8 +375,26 @@ mod tests {
         pool.give_back_read(buffer.clone());
         assert!(!pool.has_discarded() && !pool.has_excess());
         pool.give_back_read(buffer);
-        let steps = std::iter::from_fn(|| pool.has_discarded().then(|| pool.free_some())).count();
+        let as_glibc = |block: &mut Block, bytes| {
+            block.shrink_in_place(bytes);
+            true
+        };
+        let steps = std::iter::from_fn(|| pool.has_discarded().then(|| pool.free_some_by(as_glibc))).count();
         assert_eq!((steps, pool.discarded_bytes), (64, 0));
+    }
+
+    /// The counting allocator of the tests is such an allocator.
+    #[test]
+    fn an_allocator_that_moves_a_buffer_to_shrink_it_copies_it_only_once() {
+        let mut pool = Pool::default();
+        let buffer = pool.take_read(16 << 20).unwrap();
+        pool.give_back_read(buffer);
+        let allocated = allocation_counter::measure(|| {
+            while pool.has_discarded() {
+                pool.free_some();
+            }
+        });
+        assert!(allocated.bytes_total < 17 << 20 && pool.discarded_bytes == 0, "{allocated:?}");
     }
 
     #[test]
