@@ -66,6 +66,9 @@ impl Scene {
         self.settle("turns 0", !self.is_fanout())?;
         if self.is_fanout() {
             self.catch_up()?;
+        } else {
+            // A listener may have counted a session whose close it has not read yet. Its successor has been dialled by now.
+            self.settle("turns 1", true)?;
         }
         // This is more than the first window.
         let (burst, began) = (self.lossless(8), now() + 1);
