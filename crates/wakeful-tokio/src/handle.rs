@@ -76,8 +76,8 @@ pub struct Drained {
     /// The published records that did not leave for a subscriber, since the start of the engine. Only the direct transport
     /// counts them.
     pub published_dropped: u64,
-    /// Whether the time ran out before the drain was done, which takes 200 ms or more, a queue discarded a record meanwhile, or the drain was
-    /// [cut short](Engine::is_drain_complete) in another way. On libzmq, only this shows that a publisher may have lost its last records.
+    /// Whether the time ran out, the drain was [cut short](Engine::is_drain_complete) in another way, or `discarded` has grown
+    /// during it. A drain takes 200 ms or more. On libzmq, only this shows that a publisher may have lost its last records.
     /// Nothing shows what libzmq has dropped at a full [queue](wakeful::Publisher::queue_records_max) before.
     pub is_incomplete: bool,
 }

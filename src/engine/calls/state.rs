@@ -93,6 +93,7 @@ calls!(
     ///
     /// It stays false if accepted work may be lost: the deadline or [`stop`](crate::Engine::stop) came first, or the engine
     /// gave up a peer before its last record, or it counted a record as unhandled or dropped during the drain.
+    /// A panic of the handler during the drain also makes it false.
     /// It does not cover a gap, or a message that its receiver has discarded. `docs/lifecycle.md` lists all cases.
     ///
     /// ```

@@ -205,7 +205,7 @@ pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) -> Linger {
 pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     let begun = link.linger().copied();
-    // A client has sent its Close frame with the notice of a drain.
+    // A dialler that drains has already sent its Close frame, with its notice.
     if link.websocket.as_ref().is_some_and(|it| begun.is_none() || !it.is_client()) {
         output::append_control(core, key, WebSocket::emit_close);
     }
