@@ -154,8 +154,8 @@ fn a_request_whose_handler_panics_is_declined() {
     assert_eq!(client.events(), [OwnedEvent::Declined { request, reason: DeclineReason::InternalFailure }]);
 }
 
-#[test]
-fn the_rest_of_a_published_batch_survives_but_a_drain_is_incomplete() {
+/// Returns a publisher, and a subscriber to which it has sent one batch.
+fn with_published_batch() -> (Node, Node) {
     let mut source = Node::new();
     let at = source.engine.bind_publisher(Publisher::new(channel(), any()).numbered()).unwrap();
     let subscriber = Subscriber::new(channel()).numbered().filter(b"");
@@ -170,6 +170,18 @@ fn the_rest_of_a_published_batch_survives_but_a_drain_is_incomplete() {
         outbox.publish(&channel(), b"t", &[&[number]]).unwrap();
     }
     drop(outbox);
+    (source, sink)
+}
+
+#[test]
+fn the_rest_of_a_published_batch_survives() {
+    let (_source, mut sink) = with_published_batch();
+    handle_up_to(&mut sink, COUNT, |number| number % 7 < 2);
+}
+
+#[test]
+fn a_panic_at_a_published_record_makes_a_drain_incomplete() {
+    let (mut source, mut sink) = with_published_batch();
     sink.engine.drain(sink.now + s(60)).unwrap();
     handle_up_to(&mut sink, COUNT, |number| number % 7 < 2);
     until(&mut [&mut sink, &mut source], "the stop", |nodes| {
