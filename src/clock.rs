@@ -12,7 +12,6 @@
 //! never counts against a peer. So the engine needs no suspend detection and no second clock.
 
 use std::fmt::Debug;
-use std::hash::{Hash, Hasher};
 use std::num::NonZeroU64;
 use std::panic::RefUnwindSafe;
 use std::time::{Duration, Instant};
@@ -151,21 +150,12 @@ pub trait TestClock: Debug + Sync + RefUnwindSafe {
     fn before_sleep(&self, time_max: Duration);
 }
 
-/// How a clock gets its readings.
-#[derive(Debug, Clone, Copy)]
-enum Source {
-    /// The monotonic clock, as the difference between a [`stamp`] and this stamp of the origin.
-    Stamps(u64),
-    /// The monotonic clock, on a platform whose stamps do not count nanoseconds.
-    Instants,
-    Test(&'static dyn TestClock),
-}
-
 /// The monotonic clock, counted from the creation of the engine.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
     origin: Instant,
-    source: Source,
+    /// What a test has put in place of the monotonic clock.
+    test: Option<&'static dyn TestClock>,
     /// The last result of [`Clock::instant_again`].
     converted: (ClockTime, Instant),
 }
@@ -179,41 +169,24 @@ impl Clock {
 
     /// Returns a clock that starts now, and takes all its readings from a test.
     pub(crate) fn of_test(clock: &'static dyn TestClock) -> Self {
-        Self { source: Source::Test(clock), ..Self::at_origin(clock.now()) }
+        Self { test: Some(clock), ..Self::at_origin(clock.now()) }
     }
 
     fn at_origin(origin: Instant) -> Self {
-        let counts_nanos =
-            |span: u64| stamp(origin + Duration::from_nanos(span)).wrapping_sub(stamp(origin)) == span;
-        let has_stamps = [1, 999_999_999, 86_400_000_000_007].into_iter().all(counts_nanos);
-        let source = if has_stamps { Source::Stamps(stamp(origin)) } else { Source::Instants };
-        Self { origin, source, converted: (ClockTime::START, origin) }
+        Self { origin, test: None, converted: (ClockTime::START, origin) }
     }
 
     /// Reads the clock.
     #[expect(clippy::disallowed_methods, reason = "only this module reads the clock")]
-    #[inline]
     pub(crate) fn now(&self) -> RealTime {
-        match self.source {
-            Source::Stamps(origin) => RealTime(time_by_stamp(origin, Instant::now())),
-            Source::Instants | Source::Test(_) => self.now_without_stamps(),
-        }
-    }
-
-    #[expect(clippy::disallowed_methods, reason = "only this module reads the clock")]
-    #[inline(never)]
-    fn now_without_stamps(&self) -> RealTime {
-        RealTime(self.at(if let Source::Test(clock) = self.source { clock.now() } else { Instant::now() }))
+        RealTime(self.at(self.test.map_or_else(Instant::now, TestClock::now)))
     }
 
     /// Call this before each poll. The clock of a test must know when the engine sleeps, because it hardly advances otherwise.
     #[inline]
     pub(crate) fn before_poll(&self, timeout: Option<Duration>) {
-        match self.source {
-            Source::Test(clock) if timeout != Some(Duration::ZERO) => {
-                clock.before_sleep(timeout.unwrap_or(Duration::MAX));
-            }
-            _ => {}
+        if let Some(clock) = self.test.filter(|_| timeout != Some(Duration::ZERO)) {
+            clock.before_sleep(timeout.unwrap_or(Duration::MAX));
         }
     }
 
@@ -235,43 +208,6 @@ impl Clock {
     pub(crate) fn at(&self, instant: Instant) -> ClockTime {
         ClockTime::START.plus(instant.saturating_duration_since(self.origin))
     }
-}
-
-/// Returns the time of `reading` on a clock whose origin has the stamp `origin`.
-#[inline]
-fn time_by_stamp(origin: u64, reading: Instant) -> ClockTime {
-    ClockTime::START.plus_nanos(stamp(reading).saturating_sub(origin))
-}
-
-/// Returns the sum of the seconds and nanoseconds in an instant, in nanoseconds.
-///
-/// A subtraction of instants takes twice the instructions of a reading, and only `Hash` shows their fields. The standard
-/// library does not promise those, so each clock checks its stamps once, and subtracts if they are anything else.
-#[inline]
-fn stamp(instant: Instant) -> u64 {
-    struct Sum(u64);
-
-    impl Hasher for Sum {
-        fn write(&mut self, _: &[u8]) {}
-
-        #[inline]
-        fn write_i64(&mut self, seconds: i64) {
-            self.0 = self.0.wrapping_add(seconds.unsigned_abs().wrapping_mul(1_000_000_000));
-        }
-
-        #[inline]
-        fn write_u32(&mut self, nanos: u32) {
-            self.0 = self.0.wrapping_add(nanos.into());
-        }
-
-        fn finish(&self) -> u64 {
-            self.0
-        }
-    }
-
-    let mut sum = Sum(0);
-    instant.hash(&mut sum);
-    sum.0
 }
 
 /// A turn's view of time: one reading of the clock, and the watched time that results.
@@ -445,18 +381,6 @@ mod tests {
         let instant = clock.origin + Duration::from_millis(1_234);
         assert_eq!(clock.at(instant), ClockTime::START.plus(Duration::from_millis(1_234)));
         assert_eq!(clock.instant(clock.at(instant)), instant);
-    }
-
-    #[test]
-    fn a_reading_is_the_same_with_stamps_and_without() {
-        let clock = Clock::start();
-        for nanos in [0, 1, 999_999_999, 1_000_000_000, 123_456_789_012, 1 << 60] {
-            let reading = clock.origin + Duration::from_nanos(nanos);
-            assert_eq!(clock.at(reading), ClockTime::START.plus_nanos(nanos));
-            if let Source::Stamps(origin) = clock.source {
-                assert_eq!(time_by_stamp(origin, reading), ClockTime::START.plus_nanos(nanos));
-            }
-        }
     }
 
     #[test]
