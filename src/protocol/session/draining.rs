@@ -69,12 +69,11 @@ pub(super) fn reads_on_at_stop(core: &Core, link: &SessionLink) -> bool {
     is_dialled && core.sessions.closes_at == deadline && deadline > Some(core.watch.moment().now)
 }
 
-/// Sends the notice to the server of a dialled session, unless it has one.
+/// Sends the notice to the server of a dialled session, unless it has one. The server may close until the drain's deadline.
 pub(super) fn end_dialled(core: &mut Core, key: Key) {
-    let now = core.watch.moment().watched;
-    if let Some(link) = core.sessions.links.get_mut(key).filter(|link| link.takes_frames()) {
-        let time = closing::close_timeout(link, SessionEnd::Stopped, now);
-        give_notice(core, key, CloseReason::ClientClose, time);
+    let has_no_notice = core.sessions.links.get(key).is_some_and(SessionLink::takes_frames);
+    if let Some(deadline) = core.sessions.closes_at.filter(|_| has_no_notice) {
+        give_notice(core, key, CloseReason::ClientClose, deadline.since(core.watch.moment().now));
     }
 }
 
