@@ -69,6 +69,7 @@ pub struct Drained {
     /// This includes those that a peer has discarded. A peer without flow control confirms none.
     pub unconfirmed: u64,
     /// The messages and published records that this host's queues have discarded, since the start of the engine.
+    /// This includes the messages of sessions in the queue of [events](Handle::events).
     pub discarded: u64,
     /// The records of peers that the end of their connection cut off before they reached a queue, since the start of the
     /// engine.

@@ -230,21 +230,28 @@ impl<T> Queue<T> {
 
     /// Discards the oldest records until there is room for another.
     pub(crate) fn make_room(&mut self, bounds: Bounds, outbox: &mut Outbox<'_>) {
-        while self.has_reached(bounds) {
-            let Some(entry) = self.pop() else { return };
-            if let Some(message) = entry.confirmation {
-                outbox.confirm_discarded(message);
-            }
-            let before = self.discarded;
-            self.discarded += 1 + entry.skipped;
-            if let Some(label) =
-                self.label.as_ref().filter(|_| before.checked_ilog2() < self.discarded.checked_ilog2())
-            {
-                let why =
-                    if self.streams.is_empty() { "no stream takes them" } else { "their stream is too slow" };
-                log::warn!("{label} are discarded, because {why}: {} so far", self.discarded);
-            }
+        while self.discard_if_full(bounds, outbox).is_some() {}
+    }
+
+    /// Discards the oldest record if the queue has reached `bounds`, and returns that record.
+    pub(crate) fn discard_if_full(&mut self, bounds: Bounds, outbox: &mut Outbox<'_>) -> Option<T> {
+        if !self.has_reached(bounds) {
+            return None;
         }
+        let entry = self.pop()?;
+        if let Some(message) = entry.confirmation {
+            outbox.confirm_discarded(message);
+        }
+        let before = self.discarded;
+        self.discarded += 1 + entry.skipped;
+        if let Some(label) =
+            self.label.as_ref().filter(|_| before.checked_ilog2() < self.discarded.checked_ilog2())
+        {
+            let why =
+                if self.streams.is_empty() { "no stream takes them" } else { "their stream is too slow" };
+            log::warn!("{label} are discarded, because {why}: {} so far", self.discarded);
+        }
+        Some(entry.record)
     }
 
     pub(crate) fn wake(&mut self, wakeups: &mut Wakeups) {

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashMap;
 use wakeful::{
-    Completion, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent, Registration, Report,
-    RequestId, SendError, SessionEvent, Snapshot, StateError, Unfinished,
+    Completion, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent, OwnedSessionEvent,
+    Registration, Report, RequestId, SendError, SessionEvent, Snapshot, StateError, Unfinished,
 };
 
 use crate::answers::Answers;
@@ -75,6 +75,8 @@ pub(crate) struct Dispatcher {
     pub(crate) is_driven: bool,
     /// Whether a drain with a deadline has begun.
     pub(crate) is_draining: bool,
+    /// How many of the events that `events` has discarded were messages of sessions.
+    session_messages_discarded: u64,
     /// What the queues had discarded when the drain began.
     pub(crate) discarded_before_drain: u64,
     /// The messages of this host that were not confirmed when their connections ended.
@@ -102,6 +104,7 @@ impl State {
             stopped: None,
             is_driven: true,
             is_draining: false,
+            session_messages_discarded: 0,
             discarded_before_drain: 0,
             unconfirmed: 0,
             may_have_unread: false,
@@ -215,7 +218,7 @@ impl Dispatcher {
 
     /// Returns how many messages and published records the queues have discarded.
     pub(crate) fn discarded(&self) -> u64 {
-        self.messages.discarded() + self.published.discarded()
+        self.messages.discarded() + self.published.discarded() + self.session_messages_discarded
     }
 
     /// Reports the messages as discarded that no stream is likely to take. They stay in their queues.
@@ -287,7 +290,10 @@ impl Dispatcher {
             _ => 0,
         };
         let queue = self.events.named("", false);
-        queue.make_room(queue.bounds, outbox);
+        while let Some(oldest) = queue.discard_if_full(queue.bounds, outbox) {
+            let is_message = matches!(oldest, OwnedEvent::Session(OwnedSessionEvent::Message { .. }));
+            self.session_messages_discarded += u64::from(is_message);
+        }
         queue.push(Entry::new(event.into(), bytes), &mut self.wakeups);
     }
 }

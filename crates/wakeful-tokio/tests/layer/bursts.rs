@@ -59,8 +59,8 @@ fn messages_keep_their_order_when_each_takes_a_whole_share() {
     });
 }
 
-#[tokio::test]
-async fn on_one_thread_a_stream_with_room_for_a_share_loses_no_event() {
+/// Returns a gateway without a handler of sessions, a player, and the player's open session.
+async fn gateway_and_player() -> (wakeful_tokio::Handle, wakeful_tokio::Handle, wakeful::SessionId) {
     let builder = || EngineBuilder::new().transport(Transport::Direct).share_bytes_max(SHARE.len() as u64);
     let [gateway, player] = [(); 2].map(|()| wakeful_tokio::spawn(builder().build().unwrap()).unwrap());
     let bound =
@@ -70,6 +70,26 @@ async fn on_one_thread_a_stream_with_room_for_a_share_loses_no_event() {
     let opened = |event| if let Session(Opened { session, .. }) = event { Some(session.id()) } else { None };
     let session = event(&player, opened).await;
     event(&gateway, opened).await;
+    (gateway, player, session)
+}
+
+#[tokio::test]
+async fn a_drain_is_incomplete_if_the_event_queue_discards_messages_of_sessions_but_not_for_other_events() {
+    for messages in [0, 5] {
+        let (gateway, player, session) = gateway_and_player().await;
+        let events = gateway.events().bounded(1, usize::MAX);
+        for _ in 0..messages {
+            player.with(|engine| engine.push(session, Packet::new("move", b"north"))).unwrap();
+        }
+        let drained = gateway.drain(LONG).await;
+        assert!(events.discarded() > messages);
+        assert_eq!((drained.discarded, drained.is_incomplete), (messages, messages > 0));
+    }
+}
+
+#[tokio::test]
+async fn on_one_thread_a_stream_with_room_for_a_share_loses_no_event() {
+    let (gateway, player, session) = gateway_and_player().await;
     let mut events = gateway.events().bounded(1, usize::MAX);
     for _ in 0..50 {
         player.with(|engine| engine.push(session, Packet::new("move", &SHARE))).unwrap();
