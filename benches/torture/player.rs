@@ -181,8 +181,8 @@ impl Player {
     fn turn(&mut self) {
         if let Some((deadline, turns)) = &mut self.deadline {
             assert!(*turns < 2, "two turns have begun after the deadline of the drain");
-            // Under a strict budget, the stop may wait until it is overdue.
-            let grace = Duration::from_millis(if settings::is_on("--strict-budget") { 500 } else { 0 });
+            // Under a strict budget, the stop may wait until it is overdue. A peer then has 200 ms to read the last write.
+            let grace = Duration::from_millis(if settings::is_on("--strict-budget") { 500 + 200 } else { 0 });
             *turns += u32::from(*deadline + grace < Instant::now());
         }
         let report = match self.pace.0.as_str() {
