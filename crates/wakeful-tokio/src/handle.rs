@@ -64,6 +64,7 @@ pub struct Drained {
     /// The requests of peers and of this host that had no answer when the engine stopped.
     pub unfinished: Unfinished,
     /// The messages and published records that are still in their queues. Streams can still take them.
+    /// This includes the messages of sessions among the [events](Handle::events), for which a drain does not wait.
     pub queued: usize,
     /// The messages of this host that no peer has confirmed as handled, since the start of the engine. They may be lost.
     /// This includes those that a peer has discarded. A peer without flow control confirms none.
@@ -337,7 +338,7 @@ impl Handle {
             let discarded = host.discarded();
             let has_lost = !engine.is_drain_complete() || discarded > host.discarded_before_drain;
             let wakeful::Counters { unhandled, published_dropped, .. } = engine.snapshot().counters;
-            let queued = host.queued(false);
+            let queued = host.queued(false) + host.queued_session_messages();
             Ok(Drained {
                 unfinished,
                 queued,

@@ -189,6 +189,10 @@ impl<T> Queue<T> {
         Some(entry)
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
+        self.records.iter().map(|entry| &entry.record)
+    }
+
     pub(crate) fn get(&self, number: u64) -> Option<&T> {
         self.records.get(usize::try_from(number.checked_sub(self.popped)?).ok()?).map(|entry| &entry.record)
     }

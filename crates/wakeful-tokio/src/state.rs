@@ -19,7 +19,7 @@ use crate::lines::Lines;
 use crate::pace::Pace;
 use crate::parts::OwnedParts;
 use crate::pauses::{Pauses, Place};
-use crate::queue::{Bounds, Entry, Queues, Wakeups};
+use crate::queue::{Bounds, Entry, Queue, Queues, Wakeups};
 use crate::records::{Message, Published, Request, Responder};
 
 const REQUESTS: Bounds = Bounds { records: 256, bytes: 4 << 20 };
@@ -245,6 +245,11 @@ impl Dispatcher {
         messages.chain(published).filter(|(_, streams)| !needs_stream || *streams > 0).map(|it| it.0).sum()
     }
 
+    /// Returns how many messages of sessions wait among the events.
+    pub(crate) fn queued_session_messages(&self) -> usize {
+        self.events.all.iter().flat_map(Queue::iter).filter(|event| is_session_message(event)).count()
+    }
+
     fn complete(&mut self, request: RequestId, outcome: Completion<'_>, outbox: &mut Outbox<'_>) {
         self.news.has_ended_request = true;
         match self.calls.get_mut(&request) {
@@ -291,11 +296,14 @@ impl Dispatcher {
         };
         let queue = self.events.named("", false);
         while let Some(oldest) = queue.discard_if_full(queue.bounds, outbox) {
-            let is_message = matches!(oldest, OwnedEvent::Session(OwnedSessionEvent::Message { .. }));
-            self.session_messages_discarded += u64::from(is_message);
+            self.session_messages_discarded += u64::from(is_session_message(&oldest));
         }
         queue.push(Entry::new(event.into(), bytes), &mut self.wakeups);
     }
+}
+
+fn is_session_message(event: &OwnedEvent) -> bool {
+    matches!(event, OwnedEvent::Session(OwnedSessionEvent::Message { .. }))
 }
 
 impl Host for Dispatcher {

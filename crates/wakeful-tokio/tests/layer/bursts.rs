@@ -88,6 +88,16 @@ async fn a_drain_is_incomplete_if_the_event_queue_discards_messages_of_sessions_
 }
 
 #[tokio::test]
+async fn a_drain_counts_the_messages_of_sessions_that_still_wait() {
+    let (gateway, player, session) = gateway_and_player().await;
+    let _unread = gateway.events();
+    for _ in 0..5 {
+        player.with(|engine| engine.push(session, Packet::new("move", b"north"))).unwrap();
+    }
+    assert_eq!(gateway.drain(LONG).await.queued, 5);
+}
+
+#[tokio::test]
 async fn on_one_thread_a_stream_with_room_for_a_share_loses_no_event() {
     let (gateway, player, session) = gateway_and_player().await;
     let mut events = gateway.events().bounded(1, usize::MAX);
