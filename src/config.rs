@@ -135,6 +135,13 @@ impl Config {
         HoldLimits { records: self.pause_records_max, bytes: self.pause_bytes_max }
     }
 
+    /// Returns how much a drain holds of one publisher's backlog. Two kernels can hold far more small records than a pause does. On
+    /// libzmq, the socket has a queue besides.
+    pub(crate) fn read_ahead_limits(&self, transport: Transport) -> HoldLimits {
+        let factor = if transport == Transport::Direct { 10 } else { 1 };
+        HoldLimits { records: self.pause_records_max.saturating_mul(factor), bytes: self.pause_bytes_max }
+    }
+
     pub(crate) fn caps(&self) -> Caps {
         Caps { bytes: self.share_bytes_max, time: self.share_time_max, turn_time: self.receiving_time_max }
     }

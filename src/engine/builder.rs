@@ -109,7 +109,7 @@ impl EngineBuilder {
     /// reading it, and so sees neither the probes nor the ACKs of its peers. They are lost after 15 s of watched
     /// time, as `NoAnswerPaused` (contract §3).
     ///
-    /// A draining subscriber also holds up to this many of each publisher.
+    /// A draining subscriber also holds up to this many of each publisher, or ten times as many on the direct transport.
     pub fn pause_records_max(mut self, count: u32) -> Self {
         self.config.pause_records_max = count;
         self

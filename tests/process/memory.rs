@@ -1,7 +1,9 @@
 //! The engine leaves the allocator of its host as it is.
 
 use wakeful_benchkit::system::resident_kib;
+use wakeful_testkit::steps::texts;
 use wakeful_testkit::stream::{TCP, run};
+use wakeful_testkit::{channel, clock, ms, pair, settle, until};
 
 use crate::child;
 
@@ -28,4 +30,26 @@ pub fn play(is_mesh: bool) {
     drop(std::hint::black_box(large));
     let kept = resident_kib("self").saturating_sub(before + small.len() as u64 * 60);
     println!("MiB kept: {}", kept >> 10);
+}
+
+/// Freeing it at once would take milliseconds of one turn.
+#[test]
+fn the_buffer_of_a_large_record_goes_back_to_the_system_in_steps() {
+    child::alone(|| {
+        let (mut server, mut client) = pair();
+        client.engine.send(&channel(), &[&vec![7; 32 << 20]]).unwrap();
+        until(&mut [&mut server, &mut client], "the message", |nodes| !texts(&nodes[0].events()).is_empty());
+        settle(&mut [&mut server, &mut client]);
+        // Each step then uses up a turn.
+        clock::set_tick(ms(2));
+        let mut resident = vec![resident_kib("self")];
+        for _ in 0..800 {
+            let _ = server.engine.turn_at(server.now, &mut server.inbox);
+            server.now += ms(5);
+            resident.push(resident_kib("self"));
+        }
+        let largest_step = resident.windows(2).map(|it| it[0].saturating_sub(it[1])).max().unwrap();
+        let freed = resident[0].saturating_sub(resident[800]);
+        assert!(freed > 30 << 10 && largest_step < 8 << 10, "{largest_step} of {freed} KiB at once");
+    });
 }

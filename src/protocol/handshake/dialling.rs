@@ -348,7 +348,9 @@ fn dial_socket(
     let id = core.table.next_id();
     let (socket_key, account) = core.rotation.add_dedicated(socket.number(), id.index().number());
     match core.topologies.subscribing(topology) {
-        Some(_) => core.rotation.expect_publisher(socket_key, core.config.pause_limits()),
+        Some(_) => {
+            core.rotation.expect_publisher(socket_key, core.config.read_ahead_limits(core.tuning.transport))
+        }
         None => core.rotation.expect_greeting(socket_key),
     }
     let attached = Attached::Dialled { connection: id.index() };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use wakeful::{Endpoint, EngineBuilder, OwnedEvent, Publisher, RegisterError, SendError, Transport};
-use wakeful_testkit::{Dice, Node, channel, context, settle, transport, until};
+use wakeful_testkit::{Dice, Node, channel, context, ms, settle, transport, until};
 
 use super::{expect, publish, publish_together, publisher, story, subscribe, subscriber};
 
@@ -170,4 +170,27 @@ fn new_records_behind_a_stalled_replay_may_still_fill_the_socket() {
     (0..1_000).for_each(|_| publish(&mut source, "t", "new"));
     settle(&mut [&mut source]);
     assert_eq!(source.engine.snapshot().counters.published_dropped, 0);
+}
+
+/// The cancel cuts a classic replay, so all of it must be read ahead before that.
+#[test]
+fn a_drain_holds_a_classic_replay_of_more_records_than_a_pause_would() {
+    transport::pin(Transport::Direct);
+    let (mut source, at) = retaining(publisher(false), 64 << 20);
+    (0..30_000).for_each(|number| publish(&mut source, &format!("t{number}"), &"x".repeat(200)));
+    let mut sink = subscribe(subscriber(false), &at);
+    until(&mut [&mut sink, &mut source], "a record", |nodes| !nodes[0].inbox.events.is_empty());
+    sink.engine.drain(sink.now + ms(60_000)).unwrap();
+    let mut slow_records = 0;
+    for _ in 0..400 {
+        let mut slow = wakeful::host_fn(|event, _| {
+            slow_records += usize::from(matches!(event, wakeful::Event::Published { .. }));
+            wakeful_testkit::spend(ms(1));
+        });
+        sink.now += ms(2);
+        let _ = sink.engine.turn_at(sink.now, &mut slow);
+        settle(&mut [&mut source]);
+    }
+    settle(&mut [&mut sink, &mut source]);
+    assert_eq!(slow_records + story(&mut sink).iter().filter(|line| line.ends_with('x')).count(), 30_000);
 }
