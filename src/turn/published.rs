@@ -99,7 +99,7 @@ fn serve_latest(
     let is_over = |core: &Core| {
         core.rotation.now() >= until && (gap_nanos < nanos(LONG_GAP) || core.rotation.has_other_ready())
     };
-    subscribing::follow_catch_up(core, index, socket);
+    subscribing::begin_latest(core, index, socket);
     let mut is_emptied = false;
     while core.rotation.may_read() {
         let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
@@ -153,7 +153,7 @@ fn keep(core: &mut Core, index: ConnectionIx, records: &mut Records) {
 
 fn deliver_latest(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mut ToHost<'_>) {
     let Some(account) = core.table.get(index).map(|connection| connection.account) else { return };
-    let Some(record) = subscribing::take_latest(core, index, records) else { return };
+    let Some(record) = subscribing::take_latest(core, index) else { return };
     subscribing::note_held_records(core, index);
     make_way(core, index, host);
     // A record that waits for its gap is held. If a newer one could replace it, the host might get nothing but gaps.

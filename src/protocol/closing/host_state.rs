@@ -241,6 +241,7 @@ fn finish(core: &mut Core) {
     *core.timers = Timers::default();
     core.sending = Sending::new(&core.schedule.agenda);
     core.io.shared.free_spares();
+    core.receiving.records = None;
     core.ends.forget_all();
     core.file_descriptors.stop();
     let is_late = core.host.leaving.is_some_and(|leaving| leaving.until <= core.watch.moment().now);

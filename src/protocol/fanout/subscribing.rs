@@ -9,7 +9,7 @@ use crate::protocol::lifecycle;
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::ending::End;
-use crate::state::connection::latest::Latest;
+use crate::state::connection::latest::{Latest, Waiting};
 use crate::state::connection::phase::Phase;
 use crate::state::events::HostEvent;
 use crate::state::ids::{ConnectionIx, TopologyIx};
@@ -233,13 +233,15 @@ pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8],
     }
 }
 
-/// Lets a publisher catch up that the host's absence has held up. libzmq's thread has read on meanwhile.
-pub(crate) fn follow_catch_up(core: &mut Core, index: ConnectionIx, socket: SocketId) {
+/// Begins a share under `keep_latest`. A publisher that the host's absence has held up may catch up first, which needs no rule on
+/// libzmq: its thread has read on meanwhile.
+pub(crate) fn begin_latest(core: &mut Core, index: ConnectionIx, socket: SocketId) {
     let is_full =
         || core.io.stream(socket.0).is_some_and(|it| it.mark() - it.position() >= it.full_bytes() as u64);
     let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
     if let Some(latest) = latest {
         latest.follow(core.receiving.catch_up, core.rotation.now(), is_full);
+        latest.shrink(core.watch.moment().now);
     }
 }
 
@@ -261,24 +263,27 @@ pub(crate) fn keep_latest(core: &mut Core, index: ConnectionIx, read: &mut Recor
         return;
     }
     let Some(latest) = &mut connection.latest else { return };
-    let (place, skipped) = latest.add(topic, &read.inbound, records, core.watch.moment().now);
-    read.exchange(place, core.io.pool());
+    let skipped = latest.add(read, records, core.watch.moment().now, core.io.pool());
     totals.skipped_records += skipped;
     core.stats.counters.published_skipped += skipped;
 }
 
 /// Takes the next of the newest records, and reports the gap before it.
-pub(crate) fn take_latest(core: &mut Core, index: ConnectionIx, spares: &mut Records) -> Option<Inbound> {
-    let connection = core.table.get_mut(index)?;
-    let (topic, kept) = connection.latest.as_mut()?.next()?;
-    let (record, missed) = (spares.take_from(&mut kept.record), std::mem::take(&mut kept.skipped));
-    if let Some(source) = connection.source.clone().filter(|_| missed > 0) {
-        let topology = connection.topology;
-        if let Some(gap) = count_gap(core, topology, source, (topic, missed)) {
+pub(crate) fn take_latest(core: &mut Core, index: ConnectionIx) -> Option<Inbound> {
+    let Waiting { record, skipped, .. } = core.table.get_mut(index)?.latest.as_mut()?.next()?;
+    if skipped > 0 {
+        if let Some(gap) = gap_of_skipped(core, index, record.content().head, skipped) {
             core.explain(index, gap);
         }
     }
     Some(record)
+}
+
+/// Counts skipped records as a gap and returns its event, if the channel is numbered.
+fn gap_of_skipped(core: &mut Core, index: ConnectionIx, topic: &[u8], skipped: u64) -> Option<HostEvent> {
+    let Connection { topology, run, source, .. } = core.table.get(index)?;
+    let topic = core.topologies.subscribing(*topology)?.shared_name((*run)?, topic);
+    count_gap(core, *topology, source.clone()?, (topic, skipped))
 }
 
 /// Counts the records that a queue of the host has replaced.
@@ -363,8 +368,7 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     for (topic, records) in dropped {
         report_dropped(core, index, &topic, records);
     }
-    let mut spares = Records::default();
-    while let Some(record) = take_latest(core, index, &mut spares) {
+    while let Some(record) = take_latest(core, index) {
         report_dropped(core, index, record.content().head, 1);
     }
     let source = core.table.get_mut(index).and_then(|connection| connection.source.take());

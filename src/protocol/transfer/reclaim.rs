@@ -47,16 +47,26 @@ pub(crate) fn ask_idle_senders(core: &mut Core) {
 }
 
 /// Returns when [`free_buffers`] has work.
-pub(crate) fn need_of_buffers(Core { io, sending, watch, .. }: &Core) -> Need {
-    let at = io.shared.has_excess().then(|| sending.trimmed_at.plus(INTERVAL));
-    Need::timer(DueReason::Reclaim, io.shared.pool.has_discarded().then(|| watch.moment().now).or(at))
+pub(crate) fn need_of_buffers(core: &Core) -> Need {
+    let has_excess =
+        core.io.shared.has_excess() || core.receiving.records.as_ref().is_some_and(|it| it.has_excess());
+    let at = has_excess.then(|| core.sending.trimmed_at.plus(INTERVAL));
+    Need::timer(DueReason::Reclaim, is_freeing(core).then(|| core.watch.moment().now).or(at))
+}
+
+fn is_freeing(Core { io, receiving, .. }: &Core) -> bool {
+    io.shared.pool.has_discarded() || receiving.records.as_ref().is_some_and(|it| it.has_surplus())
 }
 
 /// Frees some of the buffers that are not needed.
 pub(crate) fn free_buffers(core: &mut Core) {
-    if !core.io.pool().has_discarded() {
+    let begins = !is_freeing(core);
+    let records = core.receiving.records.get_or_insert_default();
+    if begins {
         core.sending.trimmed_at = core.watch.moment().now;
         core.io.shared.trim();
+        records.trim();
     }
     core.io.pool().free_some();
+    records.free_some();
 }

@@ -1,11 +1,12 @@
 //! The newest record of each topic that one publisher has sent, until the host gets it.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
+use std::hash::BuildHasher;
 use std::time::Duration;
 
 use crate::clock::{ClockTime, Moment, RealTime};
-use crate::io::Inbound;
+use crate::collections::pool::Pool;
+use crate::io::{Inbound, Records};
 
 /// The host gets the records although the socket has more, once the reading has taken so long.
 const READING_MAX: Duration = Duration::from_millis(20);
@@ -13,6 +14,9 @@ const READING_MAX: Duration = Duration::from_millis(20);
 const ABSENCE: Duration = Duration::from_millis(100);
 /// A publisher with a backlog of large records begins the next one within this time.
 const NEXT_RECORD: Duration = Duration::from_millis(5);
+/// The tables shrink after they have been mostly empty for this long, but keep room for `KEPT_TOPICS`.
+const SHRINK_AFTER: Duration = Duration::from_secs(4);
+const KEPT_TOPICS: usize = 256;
 
 /// The time after an absence of the host in which a publisher may refill its socket, before the host gets anything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,20 +34,25 @@ impl CatchUp {
     }
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct Topic {
+/// The newest record of a topic.
+#[derive(Debug)]
+pub(crate) struct Waiting {
     pub(crate) record: Inbound,
     /// How many records it has replaced.
     pub(crate) skipped: u64,
-    is_waiting: bool,
+    topic_hash: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct Latest {
-    /// A topic stays after its delivery, so that its next record needs no allocation.
-    topics: HashMap<Arc<[u8]>, Topic>,
-    /// The topics with a record, the longest wait first. A newer record keeps the place, so no topic starves.
-    waiting: VecDeque<Arc<[u8]>>,
+    /// The longest wait first. A newer record takes the slot of the older one, so no topic starves.
+    waiting: VecDeque<Waiting>,
+    /// The index in `waiting` plus `delivered`, by the hash of the topic. A key that owned the name would allocate for each record.
+    /// If two hashes collide, a record is delivered that could have been skipped.
+    positions: HashMap<u64, u64>,
+    delivered: u64,
+    /// When the records last filled a quarter of `waiting`.
+    filled_at: ClockTime,
     topics_max: usize,
     /// When the first record since the last delivery was read.
     read_since: Option<ClockTime>,
@@ -58,8 +67,10 @@ pub(crate) struct Latest {
 impl Latest {
     pub(crate) fn new(topics_max: u32) -> Self {
         Self {
-            topics: HashMap::new(),
             waiting: VecDeque::new(),
+            positions: HashMap::new(),
+            delivered: 0,
+            filled_at: ClockTime::START,
             topics_max: topics_max as usize,
             read_since: None,
             flushing_since: None,
@@ -99,38 +110,47 @@ impl Latest {
         self.flushing_since.is_some() && !self.is_behind || self.waiting.len() > self.topics_max
     }
 
-    /// Notes so many `records` of a topic. Returns the place for the last of them, and how many records that replaces.
-    pub(crate) fn add(
-        &mut self,
-        name: &[u8],
-        new: &Inbound,
-        records: u32,
-        now: ClockTime,
-    ) -> (&mut Inbound, u64) {
+    /// Takes the record that was just `read`, which is the last of `records` in its frame. Returns how many records that skips.
+    pub(crate) fn add(&mut self, read: &mut Records, records: u32, now: ClockTime, pool: &mut Pool) -> u64 {
         self.read_since.get_or_insert(now);
-        let name = self.topics.get_key_value(name).map_or_else(|| name.into(), |(known, _)| known.clone());
-        if self.topics.len() > 2 * self.topics_max {
-            self.topics.retain(|_, topic| topic.is_waiting);
+        if self.waiting.len() >= self.waiting.capacity() / 4 {
+            self.filled_at = now;
         }
-        let topic = self.topics.entry(name.clone()).or_default();
-        let was_waiting = std::mem::replace(&mut topic.is_waiting, true);
-        if !was_waiting {
-            self.waiting.push_back(name);
+        let topic = read.inbound.content().head;
+        let topic_hash = self.positions.hasher().hash_one(topic);
+        let end = self.delivered + self.waiting.len() as u64;
+        let position = self.positions.entry(topic_hash).or_insert(end);
+        let older = self.waiting.get_mut((*position - self.delivered) as usize);
+        if let Some(older) = older.filter(|it| it.record.content().head == topic) {
+            // A retained copy of the waiting record skips nothing.
+            let skipped = u64::from(records) - u64::from(read.inbound.ends_like(&older.record));
+            older.skipped += skipped;
+            read.exchange(&mut older.record, pool);
+            return skipped;
         }
-        // A retained copy of the waiting record skips nothing.
-        let skipped = u64::from(records) - u64::from(!was_waiting || new.ends_like(&topic.record));
-        topic.skipped += skipped;
-        (&mut topic.record, skipped)
+        *position = end;
+        let skipped = u64::from(records) - 1;
+        self.waiting.push_back(Waiting { record: read.take(pool), skipped, topic_hash });
+        skipped
     }
 
-    /// Takes the next topic off the list.
-    pub(crate) fn next(&mut self) -> Option<(Arc<[u8]>, &mut Topic)> {
-        let name = self.waiting.pop_front()?;
-        (self.read_since, self.flushing_since) =
-            (None, self.flushing_since.filter(|_| !self.waiting.is_empty()));
+    /// Takes the record that has waited longest, and forgets its topic.
+    pub(crate) fn next(&mut self) -> Option<Waiting> {
+        let first = self.waiting.pop_front()?;
+        self.positions.remove(&first.topic_hash);
+        self.delivered += 1;
+        self.read_since = None;
+        self.flushing_since = self.flushing_since.filter(|_| !self.waiting.is_empty());
         self.is_behind = false;
-        let topic = self.topics.get_mut(&name)?;
-        topic.is_waiting = false;
-        Some((name, topic))
+        Some(first)
+    }
+
+    /// Frees the room that only an earlier burst has needed.
+    pub(crate) fn shrink(&mut self, now: ClockTime) {
+        if self.waiting.len() <= KEPT_TOPICS && now >= self.filled_at.plus(SHRINK_AFTER) {
+            self.waiting.shrink_to(KEPT_TOPICS);
+            self.positions.shrink_to(KEPT_TOPICS);
+            self.filled_at = now;
+        }
     }
 }

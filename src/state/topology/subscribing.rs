@@ -123,6 +123,13 @@ impl Subscribing {
         }
     }
 
+    /// Returns the name of a topic for an event. That allocates only if the run does not know the topic.
+    pub(crate) fn shared_name(&self, run: u64, name: &[u8]) -> Arc<[u8]> {
+        let at = self.runs.binary_search_by_key(&run, |it| it.id).ok();
+        let known = at.and_then(|at| self.runs[at].indexes.get_key_value(name));
+        known.map_or_else(|| name.into(), |(known, _)| known.clone())
+    }
+
     /// Removes a filter. Returns whether it existed.
     pub(crate) fn remove_filter(&mut self, prefix: &[u8], now: WatchTime) -> bool {
         if !self.filters.remove(prefix) {

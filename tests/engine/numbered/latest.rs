@@ -1,12 +1,15 @@
 //! Ends that keep only the newest record of each topic.
 
 use std::io::Write;
+use std::ops::Range;
 
-use wakeful::{OwnedEvent, Registration, Transport};
+use allocation_counter::AllocationInfo;
+use wakeful::{Event, OwnedEvent, Registration, Transport, host_fn};
 use wakeful_testkit::{Dice, Node, arrive, channel, clock, ms, settle, transport, until, zmtp};
 
 use super::wire::{raw_pair_of, records};
 use super::{hear, pair, publish, publish_together, publisher, story, subscriber};
+use crate::heap;
 
 /// libzmq's thread reads what a publisher on the direct transport would have to queue.
 fn direct_pair(is_numbered: bool, keeps_latest: bool) -> (Node, Node) {
@@ -222,4 +225,49 @@ fn after_an_absence_a_viewer_gives_the_frame_that_is_under_way_a_little_time() {
         raw.0.write_all(&next[40_000..]).unwrap();
         hear(&mut sink, &[&format!("t={}", "x".repeat(50_000))]);
     }
+}
+
+/// Lets the subscriber take one record of each topic, and returns what that allocates.
+fn take_topics(source: &mut Node, sink: &mut Node, numbers: Range<u32>, copies: usize) -> AllocationInfo {
+    let topics: Vec<_> = numbers.map(|number| format!("t{number:06}")).collect();
+    for _ in 0..copies {
+        publish_together(source, topics.iter().map(|topic| (&**topic, "x")));
+    }
+    settle(&mut [source]);
+    let mut records = 0;
+    let mut host = host_fn(|event, _| records += usize::from(matches!(event, Event::Published { .. })));
+    let allocated = heap::measure(|| while sink.engine.turn_at(sink.now, &mut host).work_left {});
+    assert_eq!(records, topics.len());
+    allocated
+}
+
+#[test]
+fn topics_that_come_and_go_allocate_nothing() {
+    let (mut source, mut sink) = pair(publisher(false), subscriber(false).keep_latest());
+    for round in 0..20 {
+        let allocated = take_topics(&mut source, &mut sink, round * 400..(round + 1) * 400, 1);
+        assert!(round < 5 || allocated.count_total <= 1, "round {round}: {allocated:?}");
+    }
+}
+
+#[test]
+fn skipped_records_and_their_gaps_allocate_nothing() {
+    let (mut source, mut sink) = direct_pair(true, true);
+    for round in 0..10 {
+        let allocated = take_topics(&mut source, &mut sink, 0..300, 2);
+        assert!(round < 5 || allocated.count_total <= 1, "round {round}: {allocated:?}");
+    }
+}
+
+#[test]
+fn the_memory_for_a_burst_of_topics_is_freed_within_seconds() {
+    let (mut source, mut sink) = direct_pair(false, true);
+    take_topics(&mut source, &mut sink, 0..300, 1);
+    let burst = take_topics(&mut source, &mut sink, 0..4_000, 1).bytes_current;
+    let mut kept = burst;
+    for _ in 0..6 {
+        sink.now += ms(1_000);
+        kept += take_topics(&mut source, &mut sink, 0..1, 1).bytes_current;
+    }
+    assert!(kept < burst / 10, "{kept} of {burst} bytes");
 }
