@@ -3,12 +3,16 @@
 //! A call to one peer waits on its connection (`wants_room`). A call to a channel depends on all members, so its
 //! obstacle is listed, and checked whenever the next turn is planned.
 
+use std::cell::OnceCell;
+
+use smallvec::smallvec;
+
 use super::egress;
 use crate::config::Config;
 use crate::name::ChannelName;
 use crate::state::Core;
 use crate::state::connection::loopback::Loopback;
-use crate::state::connection::sending::Obstacle;
+use crate::state::connection::sending::{Obstacle, Refused};
 use crate::state::connection::{Connection, Side};
 use crate::state::events::HostEvent;
 use crate::state::ids::TopologyIx;
@@ -46,55 +50,76 @@ pub(crate) fn note_refused(
     obstacle: impl FnOnce(u64) -> Obstacle,
 ) {
     let obstacle = obstacle(selection::digest(&core.topologies.get(topology).end, &core.table, channel));
-    if !core.sending.refused.iter().any(|it| it.0 == topology && it.2 == obstacle && it.1 == *channel) {
-        core.sending.refused.push((topology, channel.clone(), obstacle));
+    let refused = &mut core.sending.refused;
+    match refused.iter_mut().find(|it| it.topology == topology && it.channel == *channel) {
+        Some(known) if known.obstacles.contains(&obstacle) => {}
+        Some(known) => known.obstacles.push(obstacle),
+        None => refused.push(Refused { topology, channel: channel.clone(), obstacles: smallvec![obstacle] }),
     }
 }
 
 /// Returns whether a refused call to a channel could have another result now.
 pub(crate) fn need(core: &Core) -> Need {
-    let refused = &core.sending.refused;
-    let is_free = refused
-        .iter()
-        .any(|(topology, channel, obstacle)| !still_stands(core, *topology, channel, *obstacle));
-    Need::work(is_free).watching(!refused.is_empty())
+    let is_free = core.sending.refused.iter().any(|Refused { topology, channel, obstacles }| {
+        let digest = OnceCell::new();
+        obstacles.iter().any(|obstacle| !still_stands(core, *topology, channel, &digest, *obstacle))
+    });
+    Need::work(is_free).watching(!core.sending.refused.is_empty())
 }
 
 /// Notifies the host of each such channel.
 pub(crate) fn review_refused(core: &mut Core) {
-    let mut at = 0;
-    while let Some((topology, channel, obstacle)) = core.sending.refused.get(at) {
-        if still_stands(core, *topology, channel, *obstacle) {
-            at += 1;
-            continue;
+    let mut refused = std::mem::take(&mut *core.sending.refused);
+    refused.retain_mut(|Refused { topology, channel, obstacles }| {
+        let digest = OnceCell::new();
+        obstacles.retain(|obstacle| {
+            let stands = still_stands(core, *topology, channel, &digest, *obstacle);
+            if !stands {
+                report_gone(core, *topology, channel, *obstacle);
+            }
+            stands
+        });
+        !obstacles.is_empty()
+    });
+    *core.sending.refused = refused;
+}
+
+fn report_gone(core: &mut Core, topology: TopologyIx, channel: &ChannelName, obstacle: Obstacle) {
+    match obstacle {
+        // The owner's own queue may have reported its room already.
+        Obstacle::OwnerFull { owner, .. } if core.table.find(owner).is_some() => {
+            egress::emit_writable(core, owner.index());
         }
-        match core.sending.refused.remove(at) {
-            // The owner's own queue may have reported its room already.
-            (.., Obstacle::OwnerFull { owner, .. }) if core.table.find(owner).is_some() => {
-                egress::emit_writable(core, owner.index());
-            }
-            (.., Obstacle::OwnerFull { .. }) => {}
-            (topology, channel, _) => {
-                core.emit(HostEvent::ChannelWritable(core.topologies.get(topology).name.clone(), channel));
-            }
+        Obstacle::OwnerFull { .. } => {}
+        Obstacle::AllFull | Obstacle::Moved { .. } => {
+            core.emit(HostEvent::ChannelWritable(
+                core.topologies.get(topology).name.clone(),
+                channel.clone(),
+            ));
         }
     }
 }
 
-fn still_stands(core: &Core, topology: TopologyIx, channel: &ChannelName, obstacle: Obstacle) -> bool {
+/// The obstacles of one channel share its `digest`, because computing that visits every member.
+fn still_stands(
+    core: &Core,
+    topology: TopologyIx,
+    channel: &ChannelName,
+    digest: &OnceCell<u64>,
+    obstacle: Obstacle,
+) -> bool {
     let (end, table) = (&core.topologies.get(topology).end, &core.table);
+    let digest = || *digest.get_or_init(|| selection::digest(end, table, channel));
     match obstacle {
         _ if !core.host.state.admits() => false,
         Obstacle::AllFull => selection::are_all(end, table, channel, |member| {
             !is_writable(&core.config, &core.loopback, member)
         }),
         Obstacle::OwnerFull { owner, members } => {
-            table.find(owner).is_some_and(|it| it.wants_room)
-                && selection::digest(end, table, channel) == members
+            table.find(owner).is_some_and(|it| it.wants_room) && digest() == members
         }
         Obstacle::Moved { from, members } => {
-            !handover::is_finished(table, &core.requests, from)
-                && selection::digest(end, table, channel) == members
+            !handover::is_finished(table, &core.requests, from) && digest() == members
         }
     }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use smallvec::SmallVec;
+
 use crate::clock::{ClockTime, RealTime};
 use crate::collections::worklist::Worklist;
 use crate::flow::Steps;
@@ -20,6 +22,14 @@ pub(crate) enum Obstacle {
     OwnerFull { owner: ConnectionId, members: u64 },
     /// The key has moved, and its old owner has not finished.
     Moved { from: CallsSoFar, members: u64 },
+}
+
+/// A channel on which calls were refused.
+#[derive(Debug)]
+pub(crate) struct Refused {
+    pub(crate) topology: TopologyIx,
+    pub(crate) channel: ChannelName,
+    pub(crate) obstacles: SmallVec<[Obstacle; 8]>,
 }
 
 /// The calls on a connection up to some point.
@@ -58,7 +68,7 @@ pub(crate) struct Sending {
     /// When each connection must confirm the messages that it has handled, the earliest first.
     pub(crate) confirmations: Tracked<VecDeque<(ClockTime, ConnectionId)>>,
     /// Channels on which a call was refused, until the host has heard that it is worth trying again.
-    pub(crate) refused: Tracked<Vec<(TopologyIx, ChannelName, Obstacle)>>,
+    pub(crate) refused: Tracked<Vec<Refused>>,
     /// Connections that tell their peers of given-up requests in the next turn.
     pub(crate) cancelling: Tracked<VecDeque<ConnectionId>>,
     /// Publishers whose open batch will be sent soon.
