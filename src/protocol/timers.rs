@@ -65,15 +65,17 @@ pub(super) fn need_of_verdicts(core: &Core) -> Need {
 pub(super) fn judge(core: &mut Core) {
     let Core { liveness, table, rotation, watch, .. } = core;
     let due = liveness.judge(&watch.moment(), |owner, has_begun| {
-        let Some(Connection { account, mark, source, .. }) = table.get_mut(ConnectionIx::of_number(owner))
+        let Some(Connection { account, mark, source, ledger, .. }) =
+            table.get_mut(ConnectionIx::of_number(owner))
         else {
             return Look::Begun;
         };
         *mark = mark.filter(|_| has_begun);
+        let may_hold_ack = ledger.before_held_ack.is_some_and(|before| ledger.taken <= before);
         if rotation.hides_answers(*account) {
             Look::Paused
-        } else if source.is_some() && rotation.has_held(*account) {
-            // The held records of a publisher will show that it lives.
+        } else if (source.is_some() || may_hold_ack) && rotation.has_held(*account) {
+            // The held records of a publisher will show that it lives, and so may an ACK that a pause has left behind.
             Look::Begun
         } else if rotation.has_read(*account, mark) {
             Look::Empty

@@ -254,6 +254,11 @@ fn offer_plain(
         core.rotation.offer_control(account, received.bytes as u64);
         return handler.handle(core, index, &received);
     }
+    if let Some(Connection { ledger, .. }) =
+        core.table.get_mut(index).filter(|_| command == Some(Command::LivenessAck))
+    {
+        ledger.before_held_ack = Some(ledger.read);
+    }
     // While the host is paused, held records count against the bound of the whole socket. So the engine holds
     // only records that can still reach the host. Control records are handled even during a pause, because
     // they keep connections alive.

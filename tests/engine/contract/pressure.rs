@@ -313,3 +313,23 @@ fn a_pause_that_begins_before_the_first_probe_is_handled_loses_no_message() {
         nodes[0].events().iter().any(|event| matches!(event, OwnedEvent::Message { .. }))
     });
 }
+
+/// Without flow control, a pause holds an ACK behind the records of its peer. (contract §9)
+#[test]
+fn an_ack_that_a_pause_has_held_counts_although_its_backlog_outlasts_the_deadline() {
+    let (mut node, at) = Node::server("server");
+    let mut client = Raw::join("client", &at, &mut node);
+    node.pause();
+    (0..50).for_each(|_| client.message("slow"));
+    for _ in 0..149 {
+        client.answer();
+        node.now += ms(100);
+        settle(&mut [&mut node]);
+    }
+    node.engine.set_pressure(Pressure::Running);
+    for _ in 0..60 {
+        node.now += ms(20);
+        let _ = node.engine.turn_at(node.now, &mut wakeful::host_fn(|_, _| spend(ms(20))));
+    }
+    assert_eq!(node.ready_peers(), 1);
+}
