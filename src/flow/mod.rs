@@ -3,8 +3,8 @@
 //! connection and no clock.
 
 mod assembly;
+mod base_trip;
 mod budget;
-
 mod ceiling;
 mod control;
 mod credit;

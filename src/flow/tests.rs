@@ -220,7 +220,8 @@ impl Link {
         let size =
             |frame: &Frame| frame.iter().map(|record| cost(record) - credit::RECORD_CHARGE).sum::<u64>();
         let (mut frames, mut grants) = (VecDeque::new(), VecDeque::new());
-        self.window.note_round_trip(MILLI * round_trip as u32);
+        self.window.note_round_trip(MILLI * round_trip as u32, self.watch.moment().now, None);
+        let mut ack_at = None;
         let (mut free_at, mut carried, mut wait_max) = (0, 0, 0);
         for now in 0..millis {
             self.pass(MILLI);
@@ -237,6 +238,16 @@ impl Link {
                 let frame = frames.pop_front().unwrap().1;
                 carried += if now >= millis / 2 { size(&frame) } else { 0 };
                 self.receive(frame);
+            }
+            // A probe leaves every 5 s, and its ACK waits behind the frames on the link.
+            if now % 5_000 == round_trip / 2 {
+                ack_at = Some(now.max(free_at / bytes_a_milli) + round_trip / 2);
+            }
+            if ack_at == Some(now) {
+                let trip = MILLI * (now % 5_000) as u32;
+                let time = self.watch.moment().now;
+                self.is_grant_due |=
+                    self.window.note_round_trip(trip, time, Some(time.plus(MILLI * 5_000 - trip)));
             }
             grants.extend(self.grant().map(|grant| (now + round_trip / 2, grant)));
             while grants.front().is_some_and(|(at, _)| *at <= now) {
@@ -301,6 +312,31 @@ fn a_window_fills_a_link_of_100_mbit_with_a_round_trip_of_50_ms() {
     for bytes in [1_000, 256 << 10] {
         let (percent, wait) = Link::new(true).flood(bytes, 12_500, 50, 1_500);
         assert!(percent >= 80 && wait < 1_000, "{bytes} B: {percent} %, {wait} ms");
+    }
+}
+
+/// The largest window can fill this link.
+#[test]
+fn a_window_follows_a_round_trip_that_has_become_longer() {
+    for round_trip in [600, 1_800] {
+        let mut link = Link::new(true);
+        link.window.note_round_trip(MILLI * 40, ClockTime::START, None);
+        let rate = u64::from(link.window.ceiling) / round_trip;
+        let (percent, _) = link.flood(16 << 10, rate, round_trip, 90_000);
+        assert!(percent >= 70, "{round_trip} ms: {percent} %");
+    }
+}
+
+#[test]
+fn a_window_does_not_take_its_own_queue_for_a_longer_round_trip() {
+    for rate in [20, 50, 100] {
+        // The smallest window fills these links, and a window at its ceiling never measures.
+        let mut fixed = Link::new(true);
+        fixed.window.ceiling = WINDOW_MIN;
+        let (best_percent, best_wait) = fixed.flood(4_000, rate, 40, 240_000);
+        let (percent, wait) = Link::new(true).flood(4_000, rate, 40, 240_000);
+        assert!(percent + 1 >= best_percent, "{rate} KB/s: {percent} of {best_percent} %");
+        assert!(wait <= best_wait, "{rate} KB/s: {wait} instead of {best_wait} ms");
     }
 }
 

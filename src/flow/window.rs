@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::base_trip::BaseTrip;
 use super::budget::{Budget, CreditKind};
 use super::ceiling::{Carried, CeilingWatch};
 use crate::clock::{ClockTime, Moment, WATCH_STEP};
@@ -15,8 +16,6 @@ const SIZE_MIN: u64 = WINDOW_MIN as u64;
 const GROW_WITHIN: Duration = Duration::from_millis(500);
 /// A window halves if consuming it took longer than this.
 const SHRINK_AFTER: Duration = Duration::from_millis(1_500);
-/// A longer round trip counts as this one, so that a probe still passes the window in time.
-const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 
 /// Why a frame is not held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,8 +35,7 @@ pub(crate) struct Window {
     size: u64,
     pub(crate) ceiling: u32,
     pub(crate) credit_kind: CreditKind,
-    /// The shortest round trip to the peer: the delay of the link without a queue.
-    round_trip: Option<Duration>,
+    round_trip: BaseTrip,
     limit: u64,
     received: u64,
     consumed: u64,
@@ -68,7 +66,7 @@ impl Window {
             size: SIZE_MIN,
             ceiling: WINDOW_MIN,
             credit_kind: CreditKind::Lasting,
-            round_trip: None,
+            round_trip: BaseTrip::default(),
             limit: 0,
             received: 0,
             consumed: 0,
@@ -95,8 +93,28 @@ impl Window {
         self.epoch.0
     }
 
-    pub(crate) fn note_round_trip(&mut self, trip: Duration) {
-        self.round_trip = Some(trip.min(self.round_trip.unwrap_or(ROUND_TRIP_MAX)));
+    /// Takes a round trip that has ended `now`, and may plan a measurement for the `next_probe`. Returns whether credit was
+    /// withheld for this one, so that a grant is due.
+    pub(crate) fn note_round_trip(
+        &mut self,
+        trip: Duration,
+        now: ClockTime,
+        next_probe: Option<ClockTime>,
+    ) -> bool {
+        let has_withheld = self.round_trip.withholds(now);
+        // A window at its ceiling has nothing to gain.
+        self.round_trip.note(trip, now, next_probe.filter(|_| self.size < self.ceiling.into()));
+        if has_withheld {
+            self.epoch = (now, self.consumed);
+        }
+        has_withheld
+    }
+
+    /// Notes that no further probe will be answered. Returns whether credit was withheld for one, so that a grant is due.
+    pub(crate) fn end_probes(&mut self, now: ClockTime) -> bool {
+        let has_withheld = self.round_trip.withholds(now);
+        self.round_trip.cancel_measurement();
+        has_withheld
     }
 
     /// Counts a frame that was read.
@@ -132,7 +150,7 @@ impl Window {
 
     /// Returns the limit and the consumed cost for a grant. A pause keeps the limit where it is.
     pub(crate) fn grant(&mut self, moment: &Moment, is_paused: bool, budget: &mut Budget) -> (u64, u64) {
-        if !is_paused {
+        if !is_paused && !self.round_trip.withholds(moment.now) {
             self.resize(moment, budget);
             self.limit = self.limit.max(self.consumed + self.size);
         }
@@ -150,7 +168,7 @@ impl Window {
     fn resize(&mut self, moment: &Moment, budget: &Budget) {
         let (began, consumed) = self.epoch;
         // A round trip includes a gap between turns, so only the longer of the two is taken off.
-        let idle = moment.gap().min(WATCH_STEP).max(self.round_trip.unwrap_or_default());
+        let idle = moment.gap().min(WATCH_STEP).max(self.round_trip.get());
         let took = moment.now.since(began).saturating_sub(idle);
         let wanted = if took > SHRINK_AFTER {
             SIZE_MIN.max(self.size / 2)
@@ -173,7 +191,7 @@ impl Window {
         }
         let carried = Carried { cost: self.consumed, frames: self.overhead / FRAME_CHARGE, records, steps };
         let watch = self.at_ceiling.get_or_insert_with(|| CeilingWatch::new(now, carried));
-        self.is_limited = watch.note(now, carried, self.size, self.round_trip.unwrap_or_default());
+        self.is_limited = watch.note(now, carried, self.size, self.round_trip.get());
         self.is_limited
     }
 
