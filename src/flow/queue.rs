@@ -99,7 +99,7 @@ impl SendQueue {
 
     /// Cuts the payload of a queue under credit into frames of about this size.
     pub(crate) fn limit_frames(&mut self, bytes_max: u32) {
-        self.frame_bytes_max = bytes_max;
+        self.frame_bytes_max = self.frame_bytes_max.min(bytes_max);
         self.limit_packs(self.pack_bytes_max.min(bytes_max));
     }
 

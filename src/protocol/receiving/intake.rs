@@ -20,7 +20,7 @@ use crate::rotation::{Load, Offer, Offered};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, SocketIx};
-use crate::state::table::Attached;
+use crate::state::table::{Attached, Traffic};
 use crate::state::topology::Topologies;
 use crate::wire::credit::{PIECE_HEAD, Terms, cost_of_packed, is_charged};
 use crate::wire::{Command, Record, RejectReason, pack};
@@ -120,6 +120,7 @@ pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, hand
         }
         _ => (entry.id, None),
     };
+    let is_completion = matches!(entry.traffic, Traffic::Completion);
     if only.is_none() && core.rotation.may_read() {
         // Otherwise libzmq would go on serving the peers that it knows to have input, and a quiet one would wait.
         core.io.refresh_once(socket);
@@ -144,6 +145,20 @@ pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, hand
         }
         step_done(core);
     }
+    if let Some(lane) = only.filter(|_| is_completion) {
+        note_lane_bytes(core, lane, socket);
+    }
+}
+
+/// Counts any new byte as proof that a completion lane works, because one frame can take over 15 s on a slow link. libzmq shows
+/// only whole frames, so a node on libzmq asks for small ones instead.
+#[inline(never)]
+fn note_lane_bytes(core: &mut Core, index: ConnectionIx, socket: SocketId) {
+    let (Some(lane), Some(stream)) = (core.table.get_mut(index), core.io.stream(socket.0)) else { return };
+    if let Some(key) = lane.check.filter(|_| stream.position() > lane.bytes_heard) {
+        core.liveness.heard(key, &core.watch.moment());
+    }
+    lane.bytes_heard = stream.position();
 }
 
 /// Tells the rotation why the socket that is being served has brought no record.

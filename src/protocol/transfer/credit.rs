@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::egress;
-use crate::config::Tuning;
+use crate::config::{Transport, Tuning};
 use crate::flow::{Budget, Control, CreditKind, Overrun};
 use crate::io::STEP_BYTES;
 use crate::state::Core;
@@ -13,7 +13,8 @@ use crate::state::ids::ConnectionIx;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::calls::CALLS_EXTENSION;
 use crate::wire::credit::{
-    CREDIT_EXTENSION, FRAME_CHARGE, Grant, RECLAIM_EXTENSION, Terms, WATCHED_LANE_EXTENSION, WINDOW_MIN,
+    CREDIT_EXTENSION, FRAME_CHARGE, Grant, RECLAIM_EXTENSION, SMALL_FRAME_BYTES, SMALL_FRAMES_EXTENSION,
+    Terms, WATCHED_LANE_EXTENSION, WINDOW_MIN,
 };
 use crate::wire::{Admission, Lane, RejectReason, limit, pack};
 
@@ -24,6 +25,9 @@ pub(crate) fn extensions(tuning: &Tuning, bytes_max: u32, is_mesh: bool) -> Vec<
         extensions.push((CREDIT_EXTENSION, Terms::own(WINDOW_MIN, bytes_max).to_bytes().into()));
         extensions.extend([CALLS_EXTENSION, RECLAIM_EXTENSION].map(|id| (id, Box::default())));
         extensions.extend(is_mesh.then(|| (WATCHED_LANE_EXTENSION, Box::default())));
+        if is_mesh && tuning.transport == Transport::Libzmq {
+            extensions.push((SMALL_FRAMES_EXTENSION, Box::default()));
+        }
     }
     extensions.extend(limit::announce(bytes_max).filter(|_| is_mesh));
     extensions.sort_unstable();
@@ -56,6 +60,9 @@ pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'
     let has = |wanted| greeting.extensions().any(|(id, content)| id == wanted && content.is_empty());
     connection.calls.is_extended = has(CALLS_EXTENSION);
     connection.is_watched_lane = connection.lane == Lane::Completion && has(WATCHED_LANE_EXTENSION);
+    if connection.lane == Lane::Completion && has(SMALL_FRAMES_EXTENSION) {
+        connection.queue.limit_frames(SMALL_FRAME_BYTES);
+    }
     connection.window.credit_kind =
         if has(RECLAIM_EXTENSION) { CreditKind::Returnable } else { CreditKind::Lasting };
     connection.window.ceiling = core.tuning.window_ceiling(policy.window_bytes_max, connection.is_ipc);

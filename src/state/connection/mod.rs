@@ -152,6 +152,8 @@ pub(crate) struct Connection {
     pub(crate) partner: Option<ConnectionIx>,
     /// Whether it is a completion lane on which the peer answers each probe, so that its silence counts.
     pub(crate) is_watched_lane: bool,
+    /// How many bytes a completion lane of the direct transport had brought at its last read.
+    pub(crate) bytes_heard: u64,
     /// The identity of the bound ROUTER that we dialled. Our ROUTER addresses records by it.
     pub(crate) bound_as: Option<[u8; 1]>,
     pub(crate) side: Side,
@@ -244,6 +246,7 @@ impl Connection {
             lane: Lane::Application,
             partner: None,
             is_watched_lane: false,
+            bytes_heard: 0,
             bound_as: None,
             side,
             phase,

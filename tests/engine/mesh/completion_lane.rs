@@ -1,10 +1,10 @@
 //! The completion lane of a pair is watched, although probes use the other (contract §3).
 
-use wakeful::{Endpoint, Lanes, LostReason, Silence};
-use wakeful_testkit::mesh::{listening, plain};
+use wakeful::{Endpoint, Lanes, LostReason, OwnedEvent, Silence, Target, Transport};
+use wakeful_testkit::mesh::{listening, mesh, plain};
 use wakeful_testkit::proxy::{Proxy, Way};
-use wakeful_testkit::steps::losses;
-use wakeful_testkit::{Node, ms, settle, until_ready};
+use wakeful_testkit::steps::{losses, next_token};
+use wakeful_testkit::{Node, ms, rid, s, settle, transport, until_ready};
 
 /// Returns a listener and a dialler, and the cables of their application and completion lanes.
 fn pair(mut dialler: Node) -> ([Node; 2], [Proxy; 2]) {
@@ -65,4 +65,50 @@ fn neither_a_pause_nor_a_preparation_silences_the_lane() {
     nodes[0].pause();
     nodes[1].engine.prepare().unwrap();
     assert_eq!(pass(&mut nodes, 35, 1_000), [[]; 2]);
+}
+
+/// Lets the dialler answer a request of the listener with 400 KB.
+fn reply_at_length([listener, dialler]: &mut [Node; 2]) {
+    listener.engine.request(Target::Node(&mesh(), &rid("b")), &[b"?"], s(600)).unwrap();
+    let token = next_token(&mut [dialler, listener]);
+    dialler.engine.reply(token, &[&vec![7; 400_000]]).unwrap();
+}
+
+/// Returns a pair whose window has grown, and whose completion lane has become slow with such a reply under way.
+fn with_a_slow_reply() -> ([Node; 2], [Proxy; 2]) {
+    let (mut nodes, cables) = pair(Node::new());
+    for _ in 0..5 {
+        reply_at_length(&mut nodes);
+        pass(&mut nodes, 1, 0);
+    }
+    cables[1].throttle();
+    reply_at_length(&mut nodes);
+    (nodes, cables)
+}
+
+#[test]
+fn a_large_reply_arrives_although_the_link_falls_to_20_kb_a_second() {
+    let (mut nodes, [_application, completion]) = with_a_slow_reply();
+    for _ in 0..19 {
+        completion.allow(20_000);
+        assert_eq!(pass(&mut nodes, 1, 1_000), [[]; 2]);
+    }
+    completion.allow(40_000);
+    settle(&mut nodes.each_mut());
+    assert!(
+        matches!(&nodes[0].events()[..], [OwnedEvent::Replied { parts, .. }] if parts[0].len() == 400_000)
+    );
+}
+
+#[test]
+fn on_the_direct_transport_the_verdict_comes_15_s_after_the_last_byte() {
+    transport::pin(Transport::Direct);
+    let (mut nodes, [_application, completion]) = with_a_slow_reply();
+    for _ in 0..4 {
+        assert_eq!(pass(&mut nodes, 10, 1_000), [[]; 2]);
+        completion.allow(1);
+        pass(&mut nodes, 1, 0);
+    }
+    assert_eq!(pass(&mut nodes, 23, 650), [[]; 2]);
+    assert_eq!(pass(&mut nodes, 1, 50)[0], [LostReason::Silence(Silence::NoCompletionLane)]);
 }

@@ -414,7 +414,11 @@ fn each_admission_announces_the_largest_pack() {
     }
     let mut raw = RawNode::listening("raw");
     let (mut node, _) = Node::join(wakeful_testkit::mesh::plain("node").peer(raw.at()));
-    assert_eq!(raw.hello(&mut node, APPLICATION).extensions, [&unlimited[..], &[6, 0, 0, 0, 0]].concat());
+    let small_frames: &[u8] = if node.is_direct() { &[] } else { &[7, 0, 0, 0, 0] };
+    assert_eq!(
+        raw.hello(&mut node, APPLICATION).extensions,
+        [&unlimited[..], &[6, 0, 0, 0, 0], small_frames].concat()
+    );
 }
 
 /// A host that takes 3 ms when the peer `slow` is admitted. That uses up this peer's share.
