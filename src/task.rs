@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 pub(crate) enum Task {
     #[default]
     Polling,
+    /// Repeats the writes for which the kernel had no buffers.
+    WriteRetries,
     Writes,
     Links,
     ClosedLinks,

@@ -17,6 +17,7 @@ use super::stream::{ListeningSocket, Stream, Unaccepted};
 use crate::clock::ClockTime;
 use crate::collections::slots::{Key, Slots};
 use crate::collections::timer_heap::TimerHeap;
+use crate::config::Network;
 use crate::task::{Agenda, Task, Tracked};
 
 /// How long a listener rests when it cannot accept.
@@ -179,9 +180,10 @@ impl Acceptors {
         &mut self,
         key: Key,
         now: ClockTime,
+        network: &Network,
     ) -> Result<(Stream, Option<SocketAddr>), Unaccepted> {
         let acceptor = self.all.get_mut(key).ok_or(Unaccepted::Empty)?;
-        let accepted = acceptor.socket.as_mut().ok_or(Unaccepted::Empty)?.accept();
+        let accepted = acceptor.socket.as_mut().ok_or(Unaccepted::Empty)?.accept(network);
         let (burst, failures) = (std::mem::take(&mut acceptor.burst), std::mem::take(&mut acceptor.failures));
         let accepted = match accepted {
             Err(Unaccepted::Failing) if failures < FAILURES_MAX => {

@@ -39,6 +39,7 @@ mod parts;
 mod platform;
 mod poller;
 mod records;
+pub(crate) mod retries;
 mod shared;
 mod socket;
 mod steps;

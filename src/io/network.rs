@@ -27,10 +27,17 @@ pub(super) const RETRANSMISSION_TIME: Duration = Duration::from_secs(924);
 pub(super) fn listen(at: SocketAddr, network: &Network) -> io::Result<TcpListener> {
     // mio listens with a short backlog, and Windows keeps the first one.
     let listener = if at.is_ipv6() || cfg!(windows) { bind(at) } else { TcpListener::bind(at) }?;
-    // Accepted sockets inherit the class.
+    // This marks the answer to a SYN.
     set_class(&SockRef::from(&listener), at, network)?;
     SockRef::from(&listener).listen(BACKLOG)?;
     Ok(listener)
+}
+
+pub(super) fn accept(listener: &TcpListener, network: &Network) -> io::Result<(TcpStream, SocketAddr)> {
+    let (stream, remote) = listener.accept()?;
+    // Under gVisor a socket inherits no class. The listener has taken it, so only a connection that has ended can refuse it.
+    let _ = set_class(&SockRef::from(&stream), remote, network);
+    Ok((stream, remote))
 }
 
 /// As in libzmq, the wildcard of IPv6 takes clients of IPv4, too, whatever the system's default is.
@@ -58,6 +65,7 @@ pub(super) fn connect(to: SocketAddr, network: &Network) -> io::Result<Option<Tc
         socket.set_tcp_nodelay(true)?;
         set_class(&SockRef::from(&socket), to, network)?;
         if let Some(source) = network.source_address {
+            system::defer_port(&socket);
             socket.bind(&source_for(to, source)?.into())?;
         }
         let has_begun = socket.connect(&to.into()).err().is_none_or(|error| system::is_in_progress(&error));
@@ -102,4 +110,17 @@ pub(super) fn keep_alive(stream: &TcpStream, (idle, interval, tries): KeepAlive)
 /// than `patience`: its 15 retries take 13 times the smallest cap, and 7.7 times the largest. Returns whether the system has such a cap.
 pub(super) fn cap_retransmission(stream: &TcpStream, patience: Duration) -> bool {
     system::set_retransmission_time_max(stream, (patience / 15 * 2).clamp(CAP_MIN, CAP_MAX)).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_accepted_socket_gets_the_class_without_inheriting_it() {
+        let plain = TcpListener::from_std(std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let _client = std::net::TcpStream::connect(plain.local_addr().unwrap()).unwrap();
+        let (stream, _) = accept(&plain, &Network { dscp: Some(46), ..Network::default() }).unwrap();
+        assert_eq!(SockRef::from(&stream).tos_v4().unwrap() >> 2, 46);
+    }
 }

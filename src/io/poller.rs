@@ -11,7 +11,9 @@ use mio::{Interest, Registry, Token};
 
 use super::error::IoError;
 use super::platform::Census;
+use super::retries::WriteRetries;
 use crate::logs::{self, About, Level, anonymous};
+use crate::task::Agenda;
 
 /// File descriptors that must stay free for the host when a socket is opened.
 pub(super) const DESCRIPTORS_SPARED: usize = 2;
@@ -62,6 +64,7 @@ pub(crate) struct Poller {
     poll: mio::Poll,
     wakeups: mio::Events,
     census: Census,
+    pub(crate) write_retries: WriteRetries,
     /// The last poll has returned as many wake-ups as it can, so others may wait.
     has_more: bool,
     signal: Arc<Signal>,
@@ -77,13 +80,14 @@ pub(crate) struct Poller {
 }
 
 impl Poller {
-    pub(super) fn new(is_strict: bool) -> Result<Self, IoError> {
+    pub(super) fn new(is_strict: bool, agenda: &Agenda) -> Result<Self, IoError> {
         let poll = mio::Poll::new()?;
         let waker = mio::Waker::new(poll.registry(), WAKER)?;
         Ok(Self {
             poll,
             wakeups: mio::Events::with_capacity(EVENTS_PER_POLL[usize::from(is_strict)]),
             census: Census::default(),
+            write_retries: WriteRetries::new(agenda),
             has_more: false,
             signal: Arc::new(Signal { waker, is_raised: AtomicBool::new(false) }),
             wakeup: Wakeup::Delivered,

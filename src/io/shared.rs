@@ -49,7 +49,7 @@ impl Shared {
     pub(super) fn new(is_strict: bool) -> Result<Self, IoError> {
         let agenda = Agenda::default();
         Ok(Self {
-            poller: Poller::new(is_strict)?,
+            poller: Poller::new(is_strict, &agenda)?,
             acceptors: Acceptors::new(&agenda),
             network: Network::default(),
             pool: Pool::new(&agenda),

@@ -4,6 +4,7 @@ use super::direct::Direct;
 use super::shared::Quota;
 use super::socket::{Handshake, SocketId};
 use super::stream::Stream;
+use super::tcp::Wakeup;
 use super::transport::{Io, Sockets};
 use crate::clock::{Moment, RealTime};
 use crate::collections::deadline_queue::DeadlineQueue;
@@ -22,6 +23,16 @@ impl Io {
     #[inline]
     pub(crate) fn begin_turn(&mut self, moment: &Moment, begun: RealTime) {
         on_direct!(self, sockets => sockets.begin_turn(moment, begun));
+    }
+
+    /// Reports room to the links and sessions whose [writes must be repeated](super::retries).
+    pub(crate) fn retry_writes(&mut self) {
+        for token in self.shared.poller.write_retries.take() {
+            match Wakeup::of_room(token) {
+                Some(wakeup) => self.tcp_wakeups.push(wakeup),
+                None => on_direct!(self, sockets => sockets.wake_link(token.0 as u32, true)),
+            }
+        }
     }
 
     /// Lets the listener with this key accept one connection. Returns whether it has.

@@ -23,6 +23,7 @@ use socket2::SockRef;
 use super::ipc::{self, UnixListener, UnixStream};
 use super::platform::{self, Census, EXHAUSTED, Edges, NO_SIGNAL};
 use super::poller::Poller;
+use super::retries::WriteRetries;
 use super::socket::{FULL_BYTES, KeepAlive};
 use super::system::Written;
 use super::{network, system};
@@ -61,6 +62,7 @@ struct Socket {
     family: Family,
     edges: Edges,
     counted: Option<Census>,
+    retries: Option<(WriteRetries, Token)>,
     /// How many bytes were read, and behind how many the socket seems empty.
     position: u64,
     mark: u64,
@@ -86,6 +88,7 @@ impl From<Family> for Stream {
             family,
             edges: Edges::default(),
             counted: None,
+            retries: None,
             position: 0,
             mark: NO_MARK,
             is_reset: false,
@@ -131,11 +134,10 @@ impl ListeningSocket {
         }
     }
 
-    pub(super) fn accept(&self) -> Result<(Stream, Option<SocketAddr>), Unaccepted> {
+    pub(super) fn accept(&self, network: &Network) -> Result<(Stream, Option<SocketAddr>), Unaccepted> {
         match self {
-            Self::Tcp(listener) => {
-                listener.accept().map(|(stream, remote)| (Family::Tcp(stream).into(), Some(remote)))
-            }
+            Self::Tcp(listener) => network::accept(listener, network)
+                .map(|(stream, remote)| (Family::Tcp(stream).into(), Some(remote))),
             Self::Unix(listener) => listener.accept().map(|(stream, _)| (Family::Unix(stream).into(), None)),
         }
         .map_err(|error| unaccepted(&error))
@@ -165,6 +167,7 @@ impl Stream {
         }
         #[cfg(target_vendor = "apple")]
         let _ = self.socket.as_ref().set_nosigpipe(true);
+        self.socket.retries = Some((poller.write_retries.clone(), token));
         self.socket.counted = Some(poller.add(self.socket.family.source(), token, interest(wants_room))?);
         self.socket.edges.registered(poller.registry(), token, interest(wants_room))
     }
@@ -459,7 +462,7 @@ impl Socket {
         let moved = loop {
             match call(self) {
                 Ok(bytes) => break (bytes > 0).then_some(bytes)?,
-                Err(error) => match self.note_error(error) {
+                Err(error) => match self.note_error(error, direction) {
                     ErrorKind::Interrupted => {}
                     kind => break (kind == ErrorKind::WouldBlock).then_some(0)?,
                 },
@@ -471,10 +474,15 @@ impl Socket {
         Some(moved)
     }
 
-    /// The system tells of a reset only once, so this notes it.
+    /// The system tells of a reset only once, so this notes it. A write that is listed for a retry counts as `WouldBlock`.
     #[inline(never)]
     #[expect(clippy::needless_pass_by_value, reason = "the callers need no code to drop it")]
-    fn note_error(&mut self, error: io::Error) -> ErrorKind {
+    fn note_error(&mut self, error: io::Error, direction: Interest) -> ErrorKind {
+        let is_transient = direction == Interest::WRITABLE && platform::lacks_buffers(&error);
+        if let Some((retries, token)) = self.retries.as_ref().filter(|_| is_transient) {
+            retries.add(*token);
+            return ErrorKind::WouldBlock;
+        }
         self.is_reset |= error.kind() == ErrorKind::ConnectionReset;
         error.kind()
     }

@@ -37,30 +37,51 @@ mod unix {
     /// Sets the longest time between two retransmissions of TCP, from 1 s to 120 s. It needs Linux 6.15.
     pub(in crate::io) fn set_retransmission_time_max(socket: &impl AsRawFd, time: Duration) -> Option<()> {
         const TCP_RTO_MAX_MS: libc::c_int = 44;
-        let millis = libc::c_int::try_from(time.as_millis()).ok().filter(|_| cfg!(target_os = "linux"))?;
-        let (value, size) = ((&raw const millis).cast(), size_of_val(&millis) as libc::socklen_t);
+        set_linux_option(socket, libc::IPPROTO_TCP, TCP_RTO_MAX_MS, time.as_millis().try_into().ok()?)
+    }
+
+    /// Lets `connect` choose the port of a bound socket, so that connections to different peers can share one. It needs Linux.
+    pub(in crate::io) fn defer_port(socket: &impl AsRawFd) -> Option<()> {
+        const IPPROTO_IP: libc::c_int = 0;
+        const IP_BIND_ADDRESS_NO_PORT: libc::c_int = 24;
+        set_linux_option(socket, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, 1)
+    }
+
+    fn set_linux_option(
+        socket: &impl AsRawFd,
+        level: libc::c_int,
+        name: libc::c_int,
+        value: libc::c_int,
+    ) -> Option<()> {
+        if !cfg!(target_os = "linux") {
+            return None;
+        }
+        let size = size_of_val(&value) as libc::socklen_t;
         // SAFETY: The call reads `size` bytes at `value`, and keeps no pointer.
         let result =
-            unsafe { libc::setsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_RTO_MAX_MS, value, size) };
+            unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, (&raw const value).cast(), size) };
         (result == 0).then_some(())
     }
 
     /// Returns what has become of the written bytes. It needs Linux.
     pub(in crate::io) fn written(socket: &impl AsRawFd) -> Option<Written> {
         const TCP_INFO: libc::c_int = 11;
-        // The offsets of four fields in `struct tcp_info`. The first two have one byte, and the others four.
+        // The offsets of five fields in `struct tcp_info`. The first two have one byte, and the others four.
         const RETRANSMITS: usize = 2;
         const PROBES: usize = 3;
         const UNACKED: usize = 24;
         const NOTSENT_BYTES: usize = 144;
-        let mut info = cfg!(target_os = "linux").then_some([0_u8; NOTSENT_BYTES + 4])?;
+        const SND_WND: usize = 228;
+        let mut info = cfg!(target_os = "linux").then_some([0_u8; SND_WND + 4])?;
         let (value, mut size) = (info.as_mut_ptr().cast(), info.len() as libc::socklen_t);
         // SAFETY: The call writes at most `size` bytes at `value`, and keeps no pointer.
         let result = unsafe {
             libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_INFO, value, &raw mut size)
         };
         let is_zero = |at: usize| info[at..at + 4] == [0; 4];
-        (result == 0).then_some(if info[RETRANSMITS] > 0 || info[PROBES] > 1 {
+        // With packets in flight to a closed window, Linux would end the connection after twice the cap without an answer.
+        let has_shrunk = is_zero(SND_WND) && !is_zero(UNACKED);
+        (result == 0).then_some(if (info[RETRANSMITS] > 0 || info[PROBES] > 1) && !has_shrunk {
             Written::Unanswered
         } else if is_zero(UNACKED) && is_zero(NOTSENT_BYTES) {
             Written::Acknowledged
@@ -96,6 +117,10 @@ mod windows {
     }
 
     pub(in crate::io) fn set_retransmission_time_max(_: &impl AsRawSocket, _: Duration) -> Option<()> {
+        None
+    }
+
+    pub(in crate::io) fn defer_port(_: &impl AsRawSocket) -> Option<()> {
         None
     }
 

@@ -26,9 +26,18 @@ pub(crate) struct Wakeup {
     pub(crate) has_ended: bool,
 }
 
+fn number_of(token: Token) -> Option<u32> {
+    token.0.checked_sub(FIRST_TOKEN).filter(|number| *number < FIRST_TOKEN).map(|number| number as u32)
+}
+
 impl Wakeup {
+    /// Returns a report of room, if the token is that of a session.
+    pub(super) fn of_room(token: Token) -> Option<Self> {
+        Some(Self { number: number_of(token)?, is_readable: false, is_writable: true, has_ended: false })
+    }
+
     pub(super) fn of(event: &mio::event::Event) -> Option<Self> {
-        let number = event.token().0.checked_sub(FIRST_TOKEN).filter(|token| *token < FIRST_TOKEN)? as u32;
+        let number = number_of(event.token())?;
         let has_ended = event.is_read_closed() || event.is_error();
         Some(Self {
             number,
@@ -55,7 +64,7 @@ impl Tcp<'_> {
         number: u32,
         now: ClockTime,
     ) -> Result<(Stream, SocketAddr), Unaccepted> {
-        let (stream, remote) = self.0.acceptors.accept(listener, now)?;
+        let (stream, remote) = self.0.acceptors.accept(listener, now, &self.0.network)?;
         self.watch(stream, number).ok().zip(remote).ok_or(Unaccepted::Gone)
     }
 

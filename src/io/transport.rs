@@ -38,7 +38,7 @@ pub(crate) struct Io {
     pub(crate) shared: Shared,
     pub(super) sockets: Sockets,
     /// Wake-ups of the sockets of sessions that the caller has not taken yet.
-    tcp_wakeups: Worklist<tcp::Wakeup>,
+    pub(super) tcp_wakeups: Worklist<tcp::Wakeup>,
 }
 
 #[allow(clippy::large_enum_variant, reason = "an engine has one, and uses it for every record")]

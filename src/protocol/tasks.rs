@@ -12,6 +12,7 @@ use super::time_outs::Asked;
 use super::transfer::{confirmation, reclaim, writable};
 use super::{accepting, certificates, deadlines, flushing, retransmission, session, timers};
 use crate::clock::ClockTime;
+use crate::io::retries::WRITE_RETRY_INTERVAL;
 use crate::io::{Io, TlsStep};
 use crate::state::Core;
 use crate::state::events::{BACKLOG_MAX, Source};
@@ -66,6 +67,7 @@ const fn of_turn(task: Task, need: fn(&Core) -> Need) -> Row {
 
 pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::Polling, |core| Need::work(core.io.has_news() || core.rotation.is_blind()), intake::poll_on),
+    row(Task::WriteRetries, write_retries, retry_writes),
     row(Task::Writes, |core| Need::work(flushing::has_waiting(core)), write),
     row(Task::Links, links, |core| in_io(core, Io::step)),
     row(Task::ClosedLinks, closed_links, |core| in_io(core, Io::end_overdue)),
@@ -200,6 +202,20 @@ fn in_io(core: &mut Core, step: fn(&mut Io)) {
 fn write(core: &mut Core) {
     flushing::flush_waiting(core);
     intake::take_input(core);
+}
+
+/// A stopped engine has no timers, so it repeats its last writes in every turn.
+fn write_retries(core: &Core) -> Need {
+    if core.io.shared.poller.write_retries.is_empty() {
+        return Need::NONE;
+    }
+    let at = core.sending.retried_at.plus(WRITE_RETRY_INTERVAL);
+    Need::timer(DueReason::QueueFull, Some(at)).or_work(!is_running(core)).watching(true)
+}
+
+fn retry_writes(core: &mut Core) {
+    core.sending.retried_at = now(core);
+    in_io(core, Io::retry_writes);
 }
 
 fn links(core: &Core) -> Need {

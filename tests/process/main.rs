@@ -20,6 +20,7 @@ mod logs;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod memory;
 mod metrics_example;
+mod no_buffers;
 mod node;
 mod resend_example;
 mod scarcity;

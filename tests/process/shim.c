@@ -6,6 +6,7 @@
 #include <signal.h>
 #include <stdlib.h>
 #include <sys/epoll.h>
+#include <sys/socket.h>
 #include <sys/time.h>
 #include <unistd.h>
 
@@ -53,4 +54,24 @@ int poll(struct pollfd *descriptors, nfds_t count, int timeout) {
         return -1;
     }
     return real(descriptors, count, timeout);
+}
+
+/* With WAKEFUL_NO_BUFFERS, every other write to a socket fails on average, as if the kernel had no buffers. */
+static int lacks_buffers(void) {
+    static _Thread_local unsigned seed;
+    if (!getenv("WAKEFUL_NO_BUFFERS") || rand_r(&seed) % 2 == 0)
+        return 0;
+    errno = ENOBUFS;
+    return 1;
+}
+
+ssize_t send(int socket, const void *bytes, size_t size, int flags) {
+    return lacks_buffers() ? -1 : sendto(socket, bytes, size, flags, NULL, 0);
+}
+
+ssize_t sendmsg(int socket, const struct msghdr *message, int flags) {
+    static ssize_t (*real)(int, const struct msghdr *, int);
+    if (!real)
+        *(void **)&real = dlsym(RTLD_NEXT, "sendmsg");
+    return lacks_buffers() ? -1 : real(socket, message, flags);
 }

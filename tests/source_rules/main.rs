@@ -24,7 +24,7 @@ const ORDER: [(&str, &str); 11] = [
     ),
     (
         "src/io",
-        "error frame anchor socket platform poller parts framed inbound records ipc system network stream acceptor+newcomers shared tcp libzmq available direct transport steps",
+        "error frame anchor socket platform retries poller parts framed inbound records ipc system network stream acceptor+newcomers shared tcp libzmq available direct transport steps",
     ),
     (
         "src/state",

@@ -23,6 +23,13 @@ impl Tcp {
         Self::of(TcpStream::connect((LISTENER, port)).unwrap())
     }
 
+    /// Sets `SO_RCVBUF` of a connected socket.
+    pub fn with_buffer(self, bytes: usize) -> Self {
+        let Self::Connected(stream, _) = &self else { unreachable!() };
+        socket2::SockRef::from(stream).set_recv_buffer_size(bytes).unwrap();
+        self
+    }
+
     fn of(stream: TcpStream) -> Self {
         stream.set_nonblocking(true).unwrap();
         Self::Connected(stream, vec![0; 1 << 20])

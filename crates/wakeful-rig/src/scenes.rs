@@ -7,7 +7,7 @@ use wakeful::Transport::{self, Direct, Libzmq};
 
 use crate::hosts::{COMPLETION_PORT, Host, PORT};
 use crate::measures::{Stack, long_path, on};
-use crate::plain::Zmq;
+use crate::plain::{Tcp, Zmq};
 use crate::router::Path;
 use crate::stage::{DIALLER, LISTENER, Load, SPARE, Stage, ms, s};
 
@@ -44,6 +44,10 @@ pub const ALL: &[Scene] = &[
     ("an upload with a large window keeps up with TCP", BOTH, keeps_up),
     ("an upload survives a slow link with loss", BOTH, slow_and_lossy),
     ("a round trip of 3 s loses nobody", &[Direct], very_long),
+    ("a dial succeeds at a round trip of 5.8 s", BOTH, |it| bloated(&it)),
+    ("an upload follows a longer round trip", BOTH, longer_path),
+    ("a shrunk window outlasts an outage", &[Direct], |it| shrunk_windows(&it)),
+    ("one source port serves several servers", &[Direct], few_ports),
     ("a publisher's address moves", &[Direct], |it| publisher_moves(&it)),
     ("a subscriber's address changes", &[Direct], |it| subscriber_moves(&it)),
     ("a subscriber that does not read stays", &[Direct], |it| subscriber_stands_still(&it)),
@@ -162,6 +166,60 @@ fn very_long(builder: EngineBuilder) -> String {
     stage.play(s(55));
     assert_eq!(stage.losses(), [""; 0]);
     format!("connected in {took:.1?}")
+}
+
+/// With libzmq at both ends, ZeroMQ's greeting takes too many round trips for that.
+fn bloated(builder: &EngineBuilder) -> String {
+    let mut stage = Stage::new(Path { round_trip: ms(5_800), ..Path::default() });
+    let server = stage.listen(Load::Quiet, || Host::server(&on(Direct), PORT));
+    stage.dial(Load::Steady, || Host::client(builder, PORT));
+    format!("traffic after {:.1?}", stage.until_traffic(&[server], s(35)))
+}
+
+fn longer_path(builder: EngineBuilder) -> String {
+    let mut stage = Stage::new(long_path(ms(40)));
+    let server = Stack::Channel(builder).start(&mut stage, Load::Steady);
+    stage.play(s(6));
+    stage.router.state().path.round_trip = ms(600);
+    stage.players[server + 1].load = Load::Flood;
+    stage.step = ms(6);
+    stage.play(s(50));
+    stage.players[server].diary.bytes = 0;
+    stage.play(s(10));
+    let rate = stage.players[server].diary.bytes / 10_000;
+    assert!(rate >= 735, "{rate} kB/s");
+    format!("{rate} kB/s")
+}
+
+/// A reader that shrinks its buffer takes back a part of its window, so the sender has packets in flight to a closed window.
+fn shrunk_windows(builder: &EngineBuilder) -> String {
+    let mut stage = Stage::new(Path::default());
+    let readers: Vec<_> = (0..10)
+        .map(|number| {
+            let listener = stage.listen(Load::Quiet, || Host::session_listener(builder, PORT + number, 30));
+            let reader = stage.dial(Load::Frozen, || Tcp::dial(PORT + number).with_buffer(4_096));
+            stage.players[listener].load = Load::Flood;
+            stage.play(ms(100));
+            reader
+        })
+        .collect();
+    stage.play(s(6));
+    stage.outage(s(13));
+    readers.iter().for_each(|reader| stage.players[*reader].load = Load::Quiet);
+    stage.play(ms(100));
+    let took = stage.until_traffic(&readers, s(10));
+    assert_eq!(stage.losses(), [""; 0]);
+    format!("traffic {took:.1?} later")
+}
+
+fn few_ports(builder: EngineBuilder) -> String {
+    let mut stage = Stage::new(Path::default());
+    stage.dialler.enter();
+    std::fs::write("/proc/sys/net/ipv4/ip_local_port_range", "40000 40009").unwrap();
+    let stack = Stack::Channel(builder.source_address(DIALLER.into()));
+    let servers = [(); 15].map(|()| stack.start(&mut stage, Load::Steady));
+    stage.until_traffic(&servers, s(10));
+    "15 servers from 10 ports".into()
 }
 
 /// Returns a channel that has carried a record, its publisher and its subscriber.

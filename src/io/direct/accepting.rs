@@ -19,7 +19,8 @@ use crate::wire::zmtp::Decoded;
 impl Direct {
     /// Accepts one connection, and returns its link.
     pub(in crate::io) fn accept(&mut self, shared: &mut Shared, key: Key) -> Option<u32> {
-        let accepted = shared.acceptors.accept(self.listeners.get(key)?.acceptor()?, self.moment.now);
+        let accepted =
+            shared.acceptors.accept(self.listeners.get(key)?.acceptor()?, self.moment.now, &shared.network);
         if !matches!(accepted, Err(Unaccepted::Empty | Unaccepted::Gone)) {
             self.heard.push_back((id_of_listener(key), SocketEvent::UsedDescriptors));
         }

@@ -162,15 +162,22 @@ impl Direct {
             (false, false) => Unread::Nothing,
         };
         link.input.unread = link.input.unread.max(unread);
-        let is_open = matches!(link.stage, Stage::Open(_) | Stage::Poisoned(_) | Stage::Subscribed);
-        if is_open && link.wants_room() && event.is_writable() {
-            self.links.list_writer(index);
-        }
-        if !is_open || unread != Unread::Nothing {
+        self.wake_link(index, event.is_writable());
+        if unread != Unread::Nothing {
             self.links.schedule(index);
         }
         if unread == Unread::ToTheEnd {
             self.tell_end(index);
+        }
+    }
+
+    /// Lets a handshake or a close take its next step, and an open link write if it `has_room`.
+    pub(super) fn wake_link(&mut self, index: u32, has_room: bool) {
+        let Some(link) = self.links.all.at_mut(index) else { return };
+        if !matches!(link.stage, Stage::Open(_) | Stage::Poisoned(_) | Stage::Subscribed) {
+            self.links.schedule(index);
+        } else if has_room && link.wants_room() {
+            self.links.list_writer(index);
         }
     }
 

@@ -14,8 +14,14 @@ const IS_LINUX: bool = cfg!(any(target_os = "linux", target_os = "android"));
 /// option of the socket instead.
 pub(super) const NO_SIGNAL: i32 = if IS_LINUX { 0x4000 } else { 0 };
 
+const ENOBUFS: i32 = if IS_LINUX { 105 } else { 55 };
 /// `ENOMEM`, `ENFILE`, `EMFILE` and `ENOBUFS`.
-pub(super) const EXHAUSTED: &[i32] = &[12, 23, 24, if IS_LINUX { 105 } else { 55 }];
+pub(super) const EXHAUSTED: &[i32] = &[12, 23, 24, ENOBUFS];
+
+/// Returns whether a write has failed only for a lack of kernel buffers, and may succeed later.
+pub(super) fn lacks_buffers(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(ENOBUFS)
+}
 
 /// epoll and kqueue show whether a poll was full, so it needs no room for each socket.
 #[derive(Debug, Default, Clone)]

@@ -94,3 +94,8 @@ pub(super) fn has_descriptors(_: &Registry, _count: usize) -> bool {
 }
 
 pub(super) fn reserve_descriptors(_: &Registry, _count: usize) {}
+
+/// No write is repeated here, because [`Edges`] must see only the wake-ups of the poller.
+pub(super) fn lacks_buffers(_: &io::Error) -> bool {
+    false
+}

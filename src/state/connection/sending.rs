@@ -65,6 +65,8 @@ pub(crate) struct Sending {
     /// When the engine last searched for unused credit, and when for unused buffers.
     pub(crate) reclaimed_at: ClockTime,
     pub(crate) trimmed_at: ClockTime,
+    /// When it last repeated the writes for which the kernel had no buffers.
+    pub(crate) retried_at: ClockTime,
     /// When each connection must confirm the messages that it has handled, the earliest first.
     pub(crate) confirmations: Tracked<VecDeque<(ClockTime, ConnectionId)>>,
     /// Channels on which a call was refused, until the host has heard that it is worth trying again.

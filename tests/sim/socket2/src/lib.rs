@@ -210,3 +210,10 @@ impl From<Socket> for TcpStream {
         match socket {}
     }
 }
+
+/// Only a dial with a source address asks for this, and the simulator sets none.
+impl std::os::fd::AsRawFd for Socket {
+    fn as_raw_fd(&self) -> std::os::fd::RawFd {
+        -1
+    }
+}
