@@ -188,6 +188,8 @@ pub(crate) struct Tuning {
     pub(crate) network: Network,
     pub(crate) deferred_flush: bool,
     pub(crate) strict_budget: bool,
+    /// Whether the host has set `receiving_time_max`.
+    pub(crate) has_chosen_budget: bool,
     pub(crate) reserved_connections: u32,
     pub(crate) flow_control: bool,
     pub(crate) window_bytes_max: Option<u32>,
@@ -205,6 +207,7 @@ impl Default for Tuning {
             network: Network::default(),
             deferred_flush: false,
             strict_budget: false,
+            has_chosen_budget: false,
             reserved_connections: 0,
             flow_control: true,
             window_bytes_max: None,

@@ -25,7 +25,8 @@ pub struct EngineBuilder {
 impl Engine {
     /// Returns a builder that begins with the settings of a [`Config`]. [`EngineBuilder::new`] needs none.
     pub fn builder(config: Config) -> EngineBuilder {
-        EngineBuilder { config, tuning: Tuning::default() }
+        let has_chosen_budget = config.receiving_time_max != Config::default().receiving_time_max;
+        EngineBuilder { config, tuning: Tuning { has_chosen_budget, ..Tuning::default() } }
     }
 }
 
@@ -70,8 +71,12 @@ impl EngineBuilder {
     /// host's loop sooner. The engine does not read the clock after each fast record. So a turn may exceed
     /// this time by one record if records are slow to handle, and by up to 16 records if handling suddenly
     /// becomes slow.
+    ///
+    /// If you set neither this nor [`strict_budget`](Self::strict_budget), waiting events get up to 25 ms more, but no more than
+    /// the host has just spent outside the engine. In a [`Config`], the default value counts as unset.
     pub fn receiving_time_max(mut self, time: Duration) -> Self {
         self.config.receiving_time_max = time;
+        self.tuning.has_chosen_budget = true;
         self
     }
 

@@ -21,7 +21,8 @@ impl Engine {
     /// Runs one turn: receives, answers, probes, judges, and notifies the host. A turn never waits for input.
     /// Call it when the engine's file descriptor is readable and when [`Engine::next_due`] has come.
     ///
-    /// Its budget is [`EngineBuilder::receiving_time_max`]. Work that does not fit stays due, and the next turn goes on with it.
+    /// Its budget is [`EngineBuilder::receiving_time_max`]. While that is unset, events can add up to 25 ms.
+    /// Work that does not fit stays due, and the next turn goes on with it.
     /// `docs/loop.md` says how closely a turn keeps its budget. The wait after which work is [overdue](Report::was_overdue)
     /// counts from the first turn that could have done it. A connection that has ended gets no further call, even while its
     /// clean-up waits.
@@ -99,7 +100,7 @@ impl Engine {
         let begun = budget.begun;
         self.check_process_at(begun);
         let mut poll_error = None;
-        budget.is_fresh = self.has_just_polled(now, begun, budget.is_repeated);
+        budget.is_fresh = self.has_just_polled(now, begun);
         if !budget.is_fresh {
             self.polled.0 = begun;
             poll_error = self.poll(Some(Duration::ZERO)).err();
@@ -109,15 +110,15 @@ impl Engine {
     }
 
     /// Returns whether a turn can do without its own poll: it follows a wait at once, or continues the last turn.
-    /// A poller of the host needs a poll in each call, because only a poll lets the descriptor fall silent and rise again.
+    /// A poller of the host needs a poll in each turn, because only a poll lets the descriptor fall silent and rise again.
     #[inline]
-    fn has_just_polled(&self, now: ClockTime, begun: RealTime, is_repeated: bool) -> bool {
+    fn has_just_polled(&self, now: ClockTime, begun: RealTime) -> bool {
         let (at, was_wait) = self.polled;
         (was_wait || self.core.rotation.work_left())
             && now == begun.as_clock()
             && begun.is_within(POLL_INTERVAL, at)
             && !self.is_blind
-            && (!self.core.io.shared.poller.is_watched() || is_repeated)
+            && !self.core.io.shared.poller.is_watched()
     }
 
     /// Sleeps until a socket is ready, the next turn is due, a signal arrives, a [`Waker`] is used, or `timeout` is
@@ -164,8 +165,12 @@ impl Engine {
             }
         };
         self.core.io.shared.poller.deliver_wakeup();
-        self.polled = (at, true);
+        // The process may have been stopped between the poll and this reading. A deadline needs a poll that is known to follow it.
+        let is_due = due.is_some_and(|due| due <= at.as_clock());
+        self.polled = (if is_due { begun } else { at }, true);
         self.core.sending.steps.waited = at.nanos_since(begun);
+        let calls = &mut self.core.schedule.calls;
+        calls.returned_at = calls.returned_at.plus_nanos(at.nanos_since(begun));
         // This thread has not forked while it waited.
         self.process.1 = at;
         polled

@@ -12,6 +12,9 @@ pub(crate) const ITEMS_PER_STEP: usize = 16;
 /// completing takes time, too.
 const WAIT_MIN: Duration = Duration::from_millis(100);
 pub(crate) const WAIT_MAX: Duration = Duration::from_millis(450);
+/// The most that one turn adds to its budget for opening and closing connections, and for events.
+const TURNOVER_TIME_MAX: Duration = Duration::from_millis(500);
+const EVENT_TIME_MAX: Duration = Duration::from_millis(25);
 
 /// Why a turn is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -168,12 +171,14 @@ pub(crate) struct Schedule {
 pub(crate) struct Calls {
     called_at: ClockTime,
     last_gap: u64,
-    /// For how many nanoseconds the host leaves work waiting.
+    /// The expected time until the next call, in nanoseconds. Work with a deadline must not be left for that long.
     pub(crate) gap: u64,
-    /// For how many of them it was away.
-    pub(crate) away: u64,
-    /// How many nanoseconds the turns of the last call have really taken.
-    pub(crate) took: u64,
+    /// When the last turn ended, plus the time that the host has spent in `wait` since.
+    pub(crate) returned_at: ClockTime,
+    /// The nanoseconds that the host has spent outside the engine just before this call.
+    absence: u64,
+    /// The part of that absence in which work was waiting. A host that leaves work in every frame is taken to do so again.
+    neglect: u64,
     /// The time of the last call after a stall.
     woke_at: ClockTime,
 }
@@ -268,7 +273,8 @@ impl Schedule {
         let gap = moment.now.nanos_since(std::mem::replace(&mut calls.called_at, moment.now));
         let last_gap = std::mem::replace(&mut calls.last_gap, gap);
         calls.gap = gap.min(if self.left.is_empty() { calls.gap } else { last_gap });
-        calls.away = calls.gap.saturating_sub(std::mem::take(&mut calls.took));
+        calls.absence = moment.now.nanos_since(calls.returned_at);
+        calls.neglect = if self.left.is_empty() { calls.absence.min(calls.gap) } else { calls.absence };
         if gap > nanos(WATCH_STEP) {
             // The work of a stall falls due all at once, and needs its time. A wait that has had this excuse gets no second one.
             let woke_at = std::mem::replace(&mut calls.woke_at, moment.now);
@@ -284,8 +290,32 @@ impl Schedule {
         if self.left.contains(task) { now.since(self.left_since[task as usize]) } else { Duration::ZERO }
     }
 
-    /// Returns how many nanoseconds a task may take beyond the budget. What it leaves waits for one more gap.
-    pub(crate) fn allowance(&self, task: Task, now: ClockTime) -> u64 {
+    /// Returns whether reading ahead would soon need an allowance. A smaller window takes effect only after two more rounds, so this
+    /// must be true well before that.
+    pub(crate) fn is_reading_behind(&self, now: ClockTime) -> bool {
+        self.waited(Task::ReadingAhead, now) > WAIT_MIN / 4
+    }
+
+    /// Returns the nanoseconds that events may take on top of the default budget: as long as the host was away.
+    #[inline]
+    pub(crate) fn event_allowance(&self) -> u64 {
+        self.calls.absence.min(nanos(EVENT_TIME_MAX))
+    }
+
+    /// Returns the nanoseconds beyond the budget for a task that opens or closes connections.
+    ///
+    /// That is half of the time which the host has just taken for itself, between its calls or by the `overrun` of a slow handler.
+    /// Unused time is not saved up, or a host with frames of 1 ms would get one very long turn when a crowd arrives.
+    pub(crate) fn turnover_allowance(&self, task: Task, now: ClockTime, overrun: u64) -> u64 {
+        let host_time = self.calls.neglect.saturating_add(overrun);
+        if nanos(self.waited(task, now)).saturating_add(host_time) <= nanos(WAIT_MIN) {
+            return 0;
+        }
+        (host_time / 2).min(nanos(TURNOVER_TIME_MAX))
+    }
+
+    /// Returns the nanoseconds beyond the budget for a task that keeps peers alive. What it leaves waits for one more gap.
+    pub(crate) fn liveness_allowance(&self, task: Task, now: ClockTime) -> u64 {
         let wait = nanos(self.waited(task, now)).saturating_add(self.calls.gap);
         if wait >= nanos(WAIT_MAX) {
             return u64::MAX;

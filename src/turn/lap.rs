@@ -8,7 +8,7 @@ use crate::protocol::receiving::{ahead, intake};
 use crate::protocol::tasks::{self, LIVENESS, Row, TABLE, TURNOVER, WRITES};
 use crate::rotation::RotationEnd;
 use crate::state::Core;
-use crate::state::schedule::{Asking, WAIT_MAX};
+use crate::state::schedule::{Asking, Schedule, WAIT_MAX};
 use crate::task::{Task, Tasks};
 
 /// These run again after the lap, so that what a turn has caused needs no further turn.
@@ -52,6 +52,8 @@ struct Lap<'a> {
     /// The time of the turn, and when its steps must end.
     now: ClockTime,
     end: RealTime,
+    /// The nanoseconds that events have taken from their allowance.
+    event_nanos: u64,
     /// The tasks that get their next step whatever the time.
     owed: Tasks,
     has_stepped: bool,
@@ -102,6 +104,7 @@ fn run_lap(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> Done {
         budget,
         now,
         end,
+        event_nanos: 0,
         owed: Tasks::ALL,
         has_stepped: false,
         is_beyond_budget: false,
@@ -207,10 +210,25 @@ impl Lap<'_> {
         false
     }
 
-    /// The events that the handlers cause meanwhile wait for the other tasks.
+    /// Delivers the waiting events. If the host has chosen no budget, their allowance pays first, and leaves the budget to the
+    /// other tasks.
     fn deliver_events(&mut self) -> bool {
+        if self.budget.end.is_some() || self.core.tuning.has_chosen_budget || self.core.tuning.strict_budget {
+            return self.deliver_events_until(self.end);
+        }
+        let allowance = self.core.schedule.event_allowance() - self.event_nanos;
+        let begun = self.time();
+        let is_done = self.deliver_events_until(self.end.max(begun).plus_nanos(allowance));
+        let used = self.time().nanos_since(begun).min(allowance);
+        self.event_nanos += used;
+        self.end = self.end.plus_nanos(used);
+        is_done
+    }
+
+    /// The events that the handlers cause meanwhile wait for the other tasks.
+    fn deliver_events_until(&mut self, end: RealTime) -> bool {
         let last = self.core.events.last();
-        self.repeat(Task::Events, self.end, |lap| {
+        self.repeat(Task::Events, end, |lap| {
             events::deliver_next(lap.core, lap.host);
             !lap.core.events.is_delivered(last) && !lap.core.handler.has_panicked()
         })
@@ -270,19 +288,25 @@ impl Lap<'_> {
         let (urgent, begun) = (LIVENESS.with(Task::Stop, is_late), self.time());
         self.owed = Tasks::NONE;
         self.is_beyond_budget = true;
-        self.done.was_overdue = self.spend(urgent, begun, u64::MAX);
+        self.done.was_overdue = self.spend(urgent, begun, Schedule::liveness_allowance);
         if !self.core.tuning.strict_budget {
-            // A host that turns without a break gains nothing by longer turns.
-            self.spend(TURNOVER, begun, self.core.schedule.calls.away / 2);
+            let overrun = begun.nanos_since(self.end);
+            self.spend(TURNOVER, begun, |schedule, task, now| {
+                schedule.turnover_allowance(task, now, overrun)
+            });
         }
     }
 
-    /// Runs those of `tasks` that are due, each until its allowance is over, or at `most` so many nanoseconds, both counted from
-    /// `begun`. Returns whether any took a step.
-    fn spend(&mut self, tasks: Tasks, begun: RealTime, most: u64) -> bool {
+    /// Runs those of `tasks` that are due, each until its `allowance` is over, counted from `begun`. Returns whether any took a step.
+    fn spend(
+        &mut self,
+        tasks: Tasks,
+        begun: RealTime,
+        allowance: impl Fn(&Schedule, Task, ClockTime) -> u64,
+    ) -> bool {
         self.has_stepped = false;
         for row in tasks.map(|number| &TABLE[number]) {
-            let allowance = self.core.schedule.allowance(row.task, self.now).min(most);
+            let allowance = allowance(&self.core.schedule, row.task, self.now);
             if allowance > 0 {
                 tasks::ask(self.core, row);
                 if self.core.schedule.is_due(row.task, self.now) {

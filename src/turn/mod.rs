@@ -131,7 +131,7 @@ pub(crate) fn run(
     }
     let took = done.at.unwrap_or_else(|| core.clock.now()).nanos_since(budget.begun);
     core.schedule.wanted_at = next.map(|(at, _)| at);
-    core.schedule.calls.took += took;
+    core.schedule.calls.returned_at = moment.now.plus_nanos(took);
     // This turn has looked for grants, so the host's next calls need not.
     core.sending.polled_at = budget.begun;
     core.sending.is_blocked = false;

@@ -1,6 +1,7 @@
 //! The budget of a turn. No test here measures real time: a budget of zero shows what a turn does in any case.
 
 mod backlog;
+mod busy_hosts;
 mod crowds;
 mod deadlines;
 mod events;

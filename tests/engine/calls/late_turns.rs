@@ -1,11 +1,15 @@
 //! Time-outs that meet unread input: what has arrived comes first, within a bound.
 
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use wakeful::internal::{TestClock, with_test_clock};
 use wakeful::{Config, Event, OwnedEvent, Pressure, RequestId, Target, Unanswered, host_fn};
 use wakeful_testkit::mesh::{listening, mesh, mesh_pair, named, weight};
 use wakeful_testkit::raw::{self};
 use wakeful_testkit::steps::replied;
 use wakeful_testkit::{
-    Node, arrive, channel, ms, pair, pair_with, rid, s, seeded, settle, spend, transport, wait_until,
+    Node, arrive, channel, clock, ms, pair, pair_with, rid, s, seeded, settle, spend, transport, wait_until,
 };
 
 const REQUESTS: usize = 100;
@@ -95,6 +99,57 @@ fn so_does_a_node_that_has_answered_itself() {
     let asked = ask(&mut node, Target::MeshChannel(&mesh(), &named("work")));
     let expected = answer(&mut node, &asked);
     assert_eq!(outcomes(&mut node), expected);
+}
+
+/// A clock whose process can be stopped between the poll of a `wait` and the next reading, as by SIGSTOP.
+#[derive(Debug)]
+struct Stoppable;
+
+thread_local! {
+    static WHILE_STOPPED: Cell<Option<Box<dyn FnOnce()>>> = const { Cell::new(None) };
+    static HAS_SLEPT: Cell<bool> = const { Cell::new(false) };
+}
+
+impl TestClock for Stoppable {
+    fn now(&self) -> Instant {
+        if let Some(happen) = HAS_SLEPT.take().then(|| WHILE_STOPPED.take()).flatten() {
+            happen();
+        }
+        clock::now()
+    }
+
+    fn before_sleep(&self, _: Duration) {
+        HAS_SLEPT.set(true);
+    }
+}
+
+#[test]
+fn replies_that_arrive_while_the_process_is_stopped_in_a_wait_do_not_time_out() {
+    let (mut server, at) = Node::server("server");
+    // The kit's waits would watch the descriptor, and then each turn polls anyway.
+    let engine = with_test_clock(transport::builder(seeded()), &Stoppable).build().unwrap();
+    let mut client = Node::at_present(engine).dialling("client", &at);
+    let mut exchange = |client: &mut Node| {
+        for _ in 0..10 {
+            while client.engine.turn(&mut client.inbox).work_left {}
+            settle(&mut [&mut server]);
+        }
+    };
+    exchange(&mut client);
+    let asked = ask(&mut client, Target::Channel(&channel()));
+    exchange(&mut client);
+    client.events();
+    let (answers, answered) = std::sync::mpsc::channel();
+    WHILE_STOPPED.set(Some(Box::new(move || {
+        let expected = answer(&mut server, &asked);
+        settle(&mut [&mut server]);
+        spend(ms(2_050));
+        answers.send((server, expected)).unwrap();
+    })));
+    client.engine.wait(Some(ms(1))).unwrap();
+    while client.engine.turn(&mut client.inbox).work_left {}
+    let (_server, expected) = answered.try_recv().unwrap();
+    assert_eq!(outcomes(&mut client), expected);
 }
 
 #[test]

@@ -199,12 +199,9 @@ fn the_manual_has_the_defaults_and_bounds_of_the_engine() {
         pause_bytes_max connections_max requests_max replies_max retry_wait_max snapshot_entries_max seed
         strict_budget reserve_connections dscp cap_retransmission
     );
-    check(
-        "engine",
-        &EngineBuilder::new(),
-        |builder| builder.transport(Transport::Direct).build().is_ok(),
-        setters,
-    );
+    // The builder also notes that a budget was chosen, even the default one.
+    let chosen = EngineBuilder::new().receiving_time_max(wakeful::Config::default().receiving_time_max);
+    check("engine", &chosen, |builder| builder.transport(Transport::Direct).build().is_ok(), setters);
 }
 
 #[test]

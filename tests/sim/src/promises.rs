@@ -12,7 +12,7 @@ use std::simulated::{self, Tally};
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    Completion, ConnectionId, Engine, Event, Host, Report, RequestId, SessionEvent, SessionId,
+    Completion, Config, ConnectionId, Engine, Event, Host, Report, RequestId, SessionEvent, SessionId,
     SessionOutcome, host_fn,
 };
 
@@ -91,6 +91,8 @@ struct Call {
 /// What was seen of one turn. All times are in nanoseconds.
 struct Turn<'a> {
     budget: Budget,
+    /// Whether the host has chosen no budget, so that events have an allowance.
+    is_unbudgeted: bool,
     /// The time that it was given, and the time that it took.
     time: u64,
     took: u64,
@@ -176,7 +178,21 @@ impl Promises {
         let (took, tally) = (simulated::now() - begun, simulated::take_tally());
         let (time, gap) = (given.unwrap_or(self.time), at - self.at.replace(at).unwrap_or(at));
         let last_at = at + given.unwrap_or_default().min(took);
-        let turn = &Turn { budget: *budget, time, took, at, last_at, gap, calls, tally, report, known };
+        let is_default = Duration::from_nanos(time) == Config::default().receiving_time_max;
+        let is_unbudgeted = given.is_none() && is_default && !budget.is_strict;
+        let turn = &Turn {
+            budget: *budget,
+            is_unbudgeted,
+            time,
+            took,
+            at,
+            last_at,
+            gap,
+            calls,
+            tally,
+            report,
+            known,
+        };
         let checks = [
             ("bounded", self.bounded.check(turn, engine, owed.stop_at)),
             ("fair", self.fair.check(turn, engine, owed, ordered)),

@@ -1,5 +1,5 @@
 //! A turn ends within its budget, its allowance and one step. Without a strict budget, add its writes and one step for each
-//! ready task. No handler runs in the allowance.
+//! ready task. No handler runs in the allowance, but events have one of their own if the host has chosen no budget.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +22,9 @@ const LAP_CALLS_MAX: u64 = 120;
 const WRITE_CALLS_MAX: u64 = 3;
 /// Work for peers has no allowance until it has waited so long.
 const WAIT_MIN: u64 = 100 * MILLI;
+/// The largest allowance for events, and for opening and closing connections.
+const EVENT_TIME_MAX: u64 = 25 * MILLI;
+const TURNOVER_TIME_MAX: u64 = 500 * MILLI;
 
 #[derive(Debug, Default)]
 pub(super) struct Bounded {
@@ -44,7 +47,14 @@ impl Bounded {
         let wait = last_at - self.left_since.unwrap_or(at) + gap;
         let away = gap.saturating_sub(std::mem::replace(&mut self.took, took));
         self.left_since = report.work_left.then(|| self.left_since.unwrap_or(at));
-        let steps = self.late_steps(turn);
+        let events = turn.calls.iter().filter(|call| !call.kind.is_record());
+        let event_time: u64 =
+            events.map(|call| call.ended - call.begun + WRITE_CALLS_MAX * budget.call).sum();
+        // The engine takes the end of a turn a few calls before it returns.
+        let absence = away + STEP_CALLS_MAX * budget.call;
+        let for_events = if turn.is_unbudgeted { absence.min(EVENT_TIME_MAX) } else { 0 };
+        let time = time + event_time.min(for_events);
+        let steps = self.late_steps(turn, time, for_events);
         let is_late =
             |until| if budget.is_strict { last_at + gap >= until + WAIT_MAX } else { last_at >= until };
         if report.was_overdue && stop_at.is_some_and(is_late) {
@@ -55,15 +65,12 @@ impl Bounded {
             let late: String = late.map(|call| if call.kind.is_record() { 'r' } else { 'e' }).collect();
             format!("{steps} steps of the handler ended after the budget ({late}), in a turn of {took} ns")
         })?;
-        require(!report.was_overdue || wait > WAIT_MIN && took >= time, || {
+        require(!report.was_overdue || wait > WAIT_MIN && took >= turn.time, || {
             format!("a turn of {took} ns was overdue, after a wait of at most {wait} ns")
         })?;
-        let allowance = match report.was_overdue {
-            true if wait >= WAIT_MAX => return Ok(()),
-            true => gap,
-            false if wait > WAIT_MIN && !budget.is_strict => away / 2,
-            false => 0,
-        };
+        if report.was_overdue && wait >= WAIT_MAX {
+            return Ok(());
+        }
         let calls = match budget.is_strict {
             true => STEP_CALLS_MAX,
             false => LAP_CALLS_MAX + WRITE_CALLS_MAX * turn.tally.writes,
@@ -72,6 +79,10 @@ impl Bounded {
         let calls = calls + turn.tally.monitor_reads;
         let handling: u64 =
             turn.calls.iter().map(|call| call.ended.saturating_sub(call.begun.max(time))).sum();
+        let overrun = handling + calls * budget.call;
+        let has_turnover = wait + overrun > WAIT_MIN && !budget.is_strict;
+        let turnover = if has_turnover { away.midpoint(overrun).min(TURNOVER_TIME_MAX) } else { 0 };
+        let allowance = turnover.max(if report.was_overdue { gap } else { 0 });
         let (over, bound) = (took.saturating_sub(time + handling), allowance + calls * budget.call);
         // The step that ends the connection to a publisher reads what is left, to report it as gaps. One that ends the
         // connection to a peer writes what is left.
@@ -90,8 +101,8 @@ impl Bounded {
     }
 
     /// Returns how many steps have called the handler, and ended after the budget. Records share a step unless their source
-    /// is known to be slow.
-    fn late_steps(&mut self, turn: &Turn<'_>) -> u64 {
+    /// is known to be slow. A late event does not count if the rest of the allowance `for_events` covers it.
+    fn late_steps(&mut self, turn: &Turn<'_>, time: u64, mut for_events: u64) -> u64 {
         let slow = turn.calls.iter().filter(|call| call.kind.is_record() && call.ended - call.begun >= SLOW);
         let is_all_slow = slow.count() as u64 >= turn.report.records.into();
         if !is_all_slow {
@@ -107,7 +118,10 @@ impl Bounded {
                 }
                 kind => !kind.is_record(),
             };
-            if call.ended > turn.time {
+            let late_part = call.ended.saturating_sub(call.begun.max(turn.time));
+            if !call.kind.is_record() && late_part < for_events {
+                for_events -= late_part;
+            } else if call.ended > time {
                 if room == 0 || !call.kind.is_record() {
                     (steps, room) = (steps + 1, UNTIMED_MAX);
                 }

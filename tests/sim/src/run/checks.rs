@@ -58,7 +58,8 @@ impl Run {
                 self.fail(format!("node {at} judged node {on} ({name}) because of a pause or a change"));
             }
             // Without credit, an ACK waits behind all the records that have piled up in a row of naps.
-            let may_pile_up = self.has_napped && !has_credit(at, on);
+            let may_pile_up =
+                self.has_napped && !has_credit(at, on) && matches!(name, "noAnswerUnread" | "notAskable");
             if !self.has_faults && !may_pile_up && !is_own_doing(name) {
                 self.fail(format!("node {at} judged node {on} ({name}) in a run without faults"));
             }

@@ -289,17 +289,7 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
         node.may_retain = node.role == Role::Publisher && one_in(3);
         (node.is_described, node.is_numbered) = (is_described, is_numbered);
         (node.sizes, node.defers_flush) = (draw_sizes(), one_in(4));
-        // One small window in each turn must get the large records through in time.
-        if theme == Theme::LargeRecords
-            && (node.sizes.window_max as u64).min(node.sizes.window_budget) < 128 << 10
-        {
-            node.style.interval = node.style.interval.min(40 * MILLI);
-        }
         node.budget = Budget::draw();
-        // Slow calls leave three records to a share, and without credit a probe waits behind all of a peer's records.
-        if theme == Theme::Mixed && node.budget.call > MILLI / 100 {
-            node.style.interval = node.style.interval.min(40 * MILLI);
-        }
         node.budget.toll.fit(node.style.interval);
         if theme == Theme::Storm {
             node.budget.toll = Toll::steady(draw_cost());
