@@ -8,6 +8,7 @@ use wakeful_benchkit::engine::PATIENCE;
 use wakeful_benchkit::options::{flag, full_or};
 use wakeful_benchkit::process::Child;
 use wakeful_benchkit::system::thread_time;
+use wakeful_benchkit::table::percentile;
 use wakeful_testkit::tls::USUAL;
 
 const STEP: Duration = Duration::from_millis(1);
@@ -148,7 +149,10 @@ impl Stepper {
             let long = calls.iter().enumerate().filter(|(_, time)| **time > 300.0);
             let long: Vec<String> = long.map(|(at, time)| format!("{at}: {time:.0}")).collect();
             eprintln!(
-                "{label}: {} of {} calls; {}",
+                "{label}: p99 {:.0}, {} messages and {} overdue turns so far; {} of {} calls; {}",
+                percentile(&calls, 99),
+                self.seen.messages,
+                self.engine.snapshot().counters.turns_overdue,
                 long.len(),
                 calls.len(),
                 long[..long.len().min(30)].join(", ")

@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use wakeful::{Client, Endpoint, Publisher, Weight};
+use wakeful::{Client, Endpoint, Publisher, Target, Weight};
 use wakeful_benchkit::engine::{PATIENCE, any_port, channel, listen, offer, rid};
 use wakeful_benchkit::options::full_or;
 use wakeful_benchkit::process::Child;
@@ -93,6 +93,22 @@ pub fn list(host: &mut Stepper) {
     });
 }
 
+pub fn refused(host: &mut Stepper) {
+    let (count, channel) = (full_or(300, 3), channel());
+    let (child, endpoints) = start_servers(host, count);
+    host.engine.set_server_endpoints(&channel, &endpoints).unwrap();
+    host.until(|it| it.seen.ready == count);
+    child.signal(Signal::STOP);
+    for key in (0..20 * count).map(usize::to_be_bytes) {
+        while host.engine.send(Target::Keyed(&channel, &key), &[&[7; 4_200]]).is_ok() {}
+        host.engine.flush();
+    }
+    host.until(|it| !it.step());
+    host.row(format!("keyed calls wait for {count} full servers"), |host| {
+        host.pass(full_or(Duration::from_secs(1), Duration::from_millis(5)));
+    });
+}
+
 pub fn large(host: &mut Stepper) {
     let child = start_clients(host, "large", 1);
     host.row(format!("messages of {} MiB arrive", large_bytes() >> 20), |host| {
@@ -101,11 +117,12 @@ pub fn large(host: &mut Stepper) {
     });
 }
 
-pub fn flood(host: &mut Stepper) {
+pub fn flood(host: &mut Stepper, bytes: usize) {
     let count = full_or(50, 2);
-    let child = start_clients(host, "flooders", count);
+    let child = start_clients(host, &format!("flooders:{bytes}"), count);
     host.until(|it| it.seen.ready == count && it.seen.messages > 0);
-    host.row(format!("{count} clients flood with messages of 64 B"), |host| {
+    let size = if bytes < 1 << 10 { format!("{bytes} B") } else { format!("{} KiB", bytes >> 10) };
+    host.row(format!("{count} clients flood with messages of {size}"), |host| {
         host.pass(full_or(Duration::from_secs(3), Duration::from_millis(20)));
         child.signal(Signal::STOP);
         host.until(|it| !it.step());

@@ -20,13 +20,16 @@ use host::{Kind, Row, Stepper};
 /// A name, whether libzmq has a part in it, and what happens. Each scene has one row or several.
 type Scene = (&'static str, bool, fn(&mut Stepper));
 
-const SCENES: [Scene; 10] = [
+const SCENES: [Scene; 13] = [
     ("clients", true, links::clients),
     ("killed", true, links::killed),
     ("requests", true, links::requests),
     ("list", true, links::list),
     ("large", true, links::large),
-    ("flood", true, links::flood),
+    ("flood", true, |host| links::flood(host, 64)),
+    ("flood16k", true, |host| links::flood(host, 16 << 10)),
+    ("flood64k", true, |host| links::flood(host, 64 << 10)),
+    ("refused", true, links::refused),
     ("publish", true, links::publish),
     ("subscribers", true, links::catch_up),
     ("sessions", false, sessions::crowd),

@@ -55,9 +55,8 @@ pub fn play(role: &[&str]) {
         engines.push(engine);
     }
     let payload = match role {
-        "flooders" => vec![7; 64],
         "large" => vec![7; large_bytes()],
-        _ => Vec::new(),
+        _ => vec![7; role.strip_prefix("flooders:").map_or(0, |bytes| bytes.parse().unwrap())],
     };
     run(engines, &endpoints.join(" "), &payload);
 }

@@ -8,6 +8,8 @@ const STEP_PARTS: u64 = 16;
 const CLOSING_PARTS: u64 = 16;
 /// A window has at most this many times what it leaves to others. So busy windows shrink for a newcomer.
 const OWN_TO_LEFT: u64 = 4;
+/// A lack of time for reading shrinks the windows only until they have this much together. So a few peers keep theirs.
+const KEPT_WHEN_BEHIND: u64 = 4 << 20;
 
 /// Whether the sender of a window gives unused credit back when it is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,11 +26,18 @@ pub(crate) struct Budget {
     free: Tracked<u64>,
     /// What the lasting windows have.
     lasting: u64,
+    /// Whether input waits in the sockets for the time of a strict turn budget.
+    pub(crate) is_reading_behind: bool,
 }
 
 impl Budget {
     pub(crate) fn new(bytes: u64, agenda: &Agenda) -> Self {
-        Self { total: bytes, free: agenda.track(&[Task::Credit], bytes), lasting: 0 }
+        Self {
+            total: bytes,
+            free: agenda.track(&[Task::Credit], bytes),
+            lasting: 0,
+            is_reading_behind: false,
+        }
     }
 
     pub(crate) fn free(&self) -> u64 {
@@ -38,6 +47,12 @@ impl Budget {
     /// Returns whether so little is free that unused credit should come back at once.
     pub(crate) fn is_short(&self) -> bool {
         *self.free < self.total / 4
+    }
+
+    /// Returns whether the windows invite more than the turns can read. Probes lie behind that input, so the engine would soon have
+    /// to overrun its turn budget for them.
+    pub(super) fn is_overcommitted(&self) -> bool {
+        self.is_reading_behind && self.total - *self.free > KEPT_WHEN_BEHIND
     }
 
     /// Returns the most that a window may have after its next step, if it has `own` now.

@@ -174,6 +174,8 @@ impl Window {
             SIZE_MIN.max(self.size / 2)
         } else if self.consumed - consumed < self.size * 3 / 4 {
             return;
+        } else if budget.is_overcommitted() {
+            SIZE_MIN.max(self.size / 2)
         } else if took <= GROW_WITHIN * 3 / 4 {
             (2 * self.size).min(self.ceiling.into())
         } else {

@@ -24,6 +24,8 @@ pub(crate) const STRIDE_MAX: u8 = 16;
 /// shorter. If the records between two readings would take longer than this, the clock is read after each
 /// record. A record larger than a sixteenth of the byte cap is measured at once.
 const UNMETERED: u64 = 16;
+/// Holding a record runs no handler, but reading and copying it takes time. So the clock is also read after this many held bytes.
+const HELD_BYTES_MAX: u64 = 32 << 10;
 
 #[derive(Debug)]
 pub(super) struct Meter {
@@ -35,6 +37,8 @@ pub(super) struct Meter {
     /// How many of these steps handled a record. The other steps are cheap and do not show what a record
     /// costs.
     handled: u8,
+    /// The held bytes towards [`HELD_BYTES_MAX`].
+    held_bytes: u64,
     /// The clock is read after this many handled records: the shortest stride of the peers to be charged.
     stride: u8,
     /// No stride is longer for now. A handler that has become slow for one peer is likely to be so for all.
@@ -63,6 +67,7 @@ impl Meter {
             earlier: Vec::with_capacity(STRIDE_MAX.into()),
             steps: 0,
             handled: 0,
+            held_bytes: 0,
             stride: STRIDE_MAX,
             limit: STRIDE_MAX,
             slow: caps.time.min(caps.turn_time).as_nanos() as u64 / UNMETERED,
@@ -94,6 +99,13 @@ impl Meter {
     pub(super) fn step(&mut self) -> bool {
         self.steps += 1;
         self.steps >= STRIDE_MAX
+    }
+
+    /// Counts bytes that were held. Returns whether the clock must be read after this step.
+    pub(super) fn hold(&mut self, bytes: u64) -> bool {
+        let sum = self.held_bytes + bytes;
+        self.held_bytes = sum % HELD_BYTES_MAX;
+        sum >= HELD_BYTES_MAX
     }
 
     /// Counts a record handled for a peer with this stride. Returns whether the clock must be read now.

@@ -438,6 +438,7 @@ impl<R> Rotation<R> {
         record: R,
         load: Load,
     ) -> Result<(), R> {
+        self.meter_held(load);
         let Some(peer) = peer_mut(&mut self.peers, key) else { return Err(record) };
         let earlier = peer.limited_load();
         peer.hold.get_or_insert_with(|| self.spares.pop().unwrap_or_default()).push(record, bytes, load);
@@ -482,10 +483,17 @@ impl<R> Rotation<R> {
     /// same memory however small it is, so many small frames would take far more than the window says.
     pub(crate) fn extend_hold(&mut self, offered: &Offered, append: impl FnOnce(&mut R) -> Load) -> u32 {
         let Some(peer) = peer_mut(&mut self.peers, offered.peer) else { return 0 };
-        let records = peer.hold.as_mut().and_then(|hold| hold.extend(append)).map_or(0, |load| load.records);
-        peer.counters.held += u64::from(records);
-        self.report.held += records;
-        records
+        let load = peer.hold.as_mut().and_then(|hold| hold.extend(append)).unwrap_or_default();
+        peer.counters.held += u64::from(load.records);
+        self.report.held += load.records;
+        self.meter_held(load);
+        load.records
+    }
+
+    fn meter_held(&mut self, load: Load) {
+        if self.meter.hold(load.bytes) {
+            self.metered = Some(true);
+        }
     }
 
     /// Drops the record just offered instead of holding it. The socket's service ends, as with a full hold.

@@ -169,6 +169,8 @@ fn flush_with_controls(
     let deferred = deferred(core, connection);
     let is_paused = is_paused(core, connection);
     let is_in_handler = core.handler.message_from == Some(index);
+    core.receiving.budget.is_reading_behind =
+        core.tuning.strict_budget && core.schedule.is_reading_behind(core.watch.moment().now);
     let Core { table, io, sending, receiving, topologies, watch, ends, .. } = core;
     let Some(connection) = table.get_mut(index) else { return Ok(left) };
     let Connection { queue, side, bound_as, control, window, ledger, topology, lane, pair, .. } = connection;

@@ -6,6 +6,7 @@ mod crowds;
 mod deadlines;
 mod events;
 mod interleavings;
+mod large_floods;
 mod overdue;
 mod steps;
 mod strict;
