@@ -183,6 +183,7 @@ impl Network {
 
 /// The settings that [`Config`] lacks, because a new field would break callers.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub(crate) struct Tuning {
     pub(crate) transport: Transport,
     pub(crate) network: Network,

@@ -13,7 +13,9 @@ use crate::child;
 /// Lets 1 s pass, and returns the events. That is too short for a heartbeat to repeat a write.
 fn events_of_a_second(nodes: &mut [Node; 2]) -> Vec<OwnedEvent> {
     for _ in 0..100 {
-        nodes.iter_mut().for_each(|node| node.now += ms(10));
+        for node in &mut *nodes {
+            node.now += ms(10);
+        }
         settle(&mut nodes.each_mut());
     }
     nodes.iter_mut().flat_map(Node::events).collect()

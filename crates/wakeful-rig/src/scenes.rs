@@ -205,7 +205,9 @@ fn shrunk_windows(builder: &EngineBuilder) -> String {
         .collect();
     stage.play(s(6));
     stage.outage(s(13));
-    readers.iter().for_each(|reader| stage.players[*reader].load = Load::Quiet);
+    for reader in &readers {
+        stage.players[*reader].load = Load::Quiet;
+    }
     stage.play(ms(100));
     let took = stage.until_traffic(&readers, s(10));
     assert_eq!(stage.losses(), [""; 0]);
