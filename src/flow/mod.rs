@@ -3,8 +3,8 @@
 //! connection and no clock.
 
 mod assembly;
-mod base_trip;
 mod budget;
+
 mod ceiling;
 mod control;
 mod credit;
@@ -14,6 +14,7 @@ mod ledger;
 mod queue;
 #[cfg(test)]
 mod tests;
+mod trial;
 mod window;
 
 pub use self::ledger::{Confirmed, Delivery};

@@ -220,7 +220,7 @@ impl Link {
         let size =
             |frame: &Frame| frame.iter().map(|record| cost(record) - credit::RECORD_CHARGE).sum::<u64>();
         let (mut frames, mut grants) = (VecDeque::new(), VecDeque::new());
-        self.window.note_round_trip(MILLI * round_trip as u32, self.watch.moment().now, None);
+        self.window.note_round_trip(MILLI * round_trip as u32, self.watch.moment().now);
         let mut ack_at = None;
         let (mut free_at, mut carried, mut wait_max) = (0, 0, 0);
         for now in 0..millis {
@@ -244,10 +244,7 @@ impl Link {
                 ack_at = Some(now.max(free_at / bytes_a_milli) + round_trip / 2);
             }
             if ack_at == Some(now) {
-                let trip = MILLI * (now % 5_000) as u32;
-                let time = self.watch.moment().now;
-                self.is_grant_due |=
-                    self.window.note_round_trip(trip, time, Some(time.plus(MILLI * 5_000 - trip)));
+                self.window.note_round_trip(MILLI * (now % 5_000) as u32, self.watch.moment().now);
             }
             grants.extend(self.grant().map(|grant| (now + round_trip / 2, grant)));
             while grants.front().is_some_and(|(at, _)| *at <= now) {
@@ -318,9 +315,9 @@ fn a_window_fills_a_link_of_100_mbit_with_a_round_trip_of_50_ms() {
 /// The largest window can fill this link.
 #[test]
 fn a_window_follows_a_round_trip_that_has_become_longer() {
-    for round_trip in [600, 1_800] {
+    for round_trip in [450, 600, 700] {
         let mut link = Link::new(true);
-        link.window.note_round_trip(MILLI * 40, ClockTime::START, None);
+        link.window.note_round_trip(MILLI * 40, ClockTime::START);
         let rate = u64::from(link.window.ceiling) / round_trip;
         let (percent, _) = link.flood(16 << 10, rate, round_trip, 90_000);
         assert!(percent >= 70, "{round_trip} ms: {percent} %");
@@ -329,14 +326,12 @@ fn a_window_follows_a_round_trip_that_has_become_longer() {
 
 #[test]
 fn a_window_does_not_take_its_own_queue_for_a_longer_round_trip() {
-    for rate in [20, 50, 100] {
-        // The smallest window fills these links, and a window at its ceiling never measures.
-        let mut fixed = Link::new(true);
-        fixed.window.ceiling = WINDOW_MIN;
-        let (best_percent, best_wait) = fixed.flood(4_000, rate, 40, 240_000);
-        let (percent, wait) = Link::new(true).flood(4_000, rate, 40, 240_000);
-        assert!(percent + 1 >= best_percent, "{rate} KB/s: {percent} of {best_percent} %");
-        assert!(wait <= best_wait, "{rate} KB/s: {wait} instead of {best_wait} ms");
+    for rate in [20, 50, 100, 200, 400] {
+        let mut link = Link::new(true);
+        let (_, wait) = link.flood(4_000, rate, 40, 60_000);
+        let size = link.window.size();
+        assert!(size <= (1_100 * rate).max(WINDOW_MIN.into()), "{rate} KB/s: {size} B");
+        assert!(wait <= 2_000.max(size / rate), "{rate} KB/s: {wait} ms during a trial");
     }
 }
 

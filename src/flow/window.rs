@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use super::base_trip::BaseTrip;
 use super::budget::{Budget, CreditKind};
 use super::ceiling::{Carried, CeilingWatch};
+use super::trial::{Sample, Trial};
 use crate::clock::{ClockTime, Moment, WATCH_STEP};
 use crate::wire::credit::{CLOSING_ALLOWANCE, FRAME_CHARGE, WINDOW_MIN};
 
@@ -16,6 +16,8 @@ const SIZE_MIN: u64 = WINDOW_MIN as u64;
 const GROW_WITHIN: Duration = Duration::from_millis(500);
 /// A window halves if consuming it took longer than this.
 const SHRINK_AFTER: Duration = Duration::from_millis(1_500);
+/// A longer round trip counts as this one, so that a probe still passes the window in time.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 
 /// Why a frame is not held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +37,11 @@ pub(crate) struct Window {
     size: u64,
     pub(crate) ceiling: u32,
     pub(crate) credit_kind: CreditKind,
-    round_trip: BaseTrip,
+    /// The shortest round trip to the peer: the delay of the link without a queue.
+    round_trip: Option<Duration>,
+    trial: Trial,
+    /// The size that the trial wants from the next grant on.
+    trial_size: Option<u64>,
     limit: u64,
     received: u64,
     consumed: u64,
@@ -66,7 +72,9 @@ impl Window {
             size: SIZE_MIN,
             ceiling: WINDOW_MIN,
             credit_kind: CreditKind::Lasting,
-            round_trip: BaseTrip::default(),
+            round_trip: None,
+            trial: Trial::default(),
+            trial_size: None,
             limit: 0,
             received: 0,
             consumed: 0,
@@ -93,28 +101,12 @@ impl Window {
         self.epoch.0
     }
 
-    /// Takes a round trip that has ended `now`, and may plan a measurement for the `next_probe`. Returns whether credit was
-    /// withheld for this one, so that a grant is due.
-    pub(crate) fn note_round_trip(
-        &mut self,
-        trip: Duration,
-        now: ClockTime,
-        next_probe: Option<ClockTime>,
-    ) -> bool {
-        let has_withheld = self.round_trip.withholds(now);
-        // A window at its ceiling has nothing to gain.
-        self.round_trip.note(trip, now, next_probe.filter(|_| self.size < self.ceiling.into()));
-        if has_withheld {
-            self.epoch = (now, self.consumed);
-        }
-        has_withheld
-    }
-
-    /// Notes that no further probe will be answered. Returns whether credit was withheld for one, so that a grant is due.
-    pub(crate) fn end_probes(&mut self, now: ClockTime) -> bool {
-        let has_withheld = self.round_trip.withholds(now);
-        self.round_trip.cancel_measurement();
-        has_withheld
+    /// Takes a round trip that has ended `now`.
+    pub(crate) fn note_round_trip(&mut self, trip: Duration, now: ClockTime) {
+        let shortest_trip = trip.min(self.round_trip.unwrap_or(ROUND_TRIP_MAX));
+        self.round_trip = Some(shortest_trip);
+        self.trial_size =
+            self.trial.note(Sample { now, trip, shortest_trip, size: self.size, consumed: self.consumed });
     }
 
     /// Counts a frame that was read.
@@ -150,7 +142,7 @@ impl Window {
 
     /// Returns the limit and the consumed cost for a grant. A pause keeps the limit where it is.
     pub(crate) fn grant(&mut self, moment: &Moment, is_paused: bool, budget: &mut Budget) -> (u64, u64) {
-        if !is_paused && !self.round_trip.withholds(moment.now) {
+        if !is_paused {
             self.resize(moment, budget);
             self.limit = self.limit.max(self.consumed + self.size);
         }
@@ -168,10 +160,13 @@ impl Window {
     fn resize(&mut self, moment: &Moment, budget: &Budget) {
         let (began, consumed) = self.epoch;
         // A round trip includes a gap between turns, so only the longer of the two is taken off.
-        let idle = moment.gap().min(WATCH_STEP).max(self.round_trip.get());
+        let idle = moment.gap().min(WATCH_STEP).max(self.round_trip.unwrap_or_default());
         let took = moment.now.since(began).saturating_sub(idle);
+        let trial_size = self.trial_size.take().filter(|_| !budget.is_overcommitted());
         let wanted = if took > SHRINK_AFTER {
             SIZE_MIN.max(self.size / 2)
+        } else if let Some(size) = trial_size {
+            size.min(2 * self.size).min(self.ceiling.into())
         } else if self.consumed - consumed < self.size * 3 / 4 {
             return;
         } else if budget.is_overcommitted() {
@@ -193,7 +188,7 @@ impl Window {
         }
         let carried = Carried { cost: self.consumed, frames: self.overhead / FRAME_CHARGE, records, steps };
         let watch = self.at_ceiling.get_or_insert_with(|| CeilingWatch::new(now, carried));
-        self.is_limited = watch.note(now, carried, self.size, self.round_trip.get());
+        self.is_limited = watch.note(now, carried, self.size, self.round_trip.unwrap_or_default());
         self.is_limited
     }
 

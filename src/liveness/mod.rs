@@ -285,11 +285,6 @@ impl Liveness {
         self.grid.first().map(|((at, _), _)| at)
     }
 
-    /// Returns the next grid point of one check.
-    pub(crate) fn next_probe_at(&self, key: CheckKey) -> Option<ClockTime> {
-        self.find(key).and_then(|_| self.grid.get(key.index)).map(|(at, _)| at)
-    }
-
     /// Returns the next probe or beacon to send. The earliest grid point has `waited` so long since the first turn that
     /// could have sent its probe.
     pub(crate) fn next_due(&mut self, moment: &Moment, waited: Duration) -> Option<Due> {

@@ -548,12 +548,8 @@ pub(crate) fn reject(core: &mut Core, index: ConnectionIx, reason: RejectReason)
 /// Stops the probes and the deadlines of a connection and its pair.
 fn withdraw(core: &mut Core, index: ConnectionIx) {
     for lane in core.table.pair(index) {
-        let Some(connection) = core.table.get_mut(lane) else { continue };
-        if let Some(key) = connection.check.take() {
+        if let Some(key) = core.table.get_mut(lane).and_then(|connection| connection.check.take()) {
             core.liveness.end(key);
-        }
-        if connection.window.end_probes(core.watch.moment().now) {
-            credit::grant_soon(&mut core.sending, connection);
         }
     }
 }

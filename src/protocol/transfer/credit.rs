@@ -105,17 +105,11 @@ pub(crate) fn grant_soon(sending: &mut Sending, connection: &mut Connection) {
 
 /// Tells the windows of a connection and its pair how long an answer has taken.
 pub(crate) fn note_round_trip(core: &mut Core, index: ConnectionIx, trip: Duration) {
-    let Core { table, liveness, sending, watch, .. } = core;
-    // Withholding credit empties only the queue towards this host. A probe behind our own data measures nothing.
-    let in_flight = table.pair(index).filter_map(|lane| Some(table.get(lane)?.queue.credit()?.in_flight()));
-    let is_way_clear = in_flight.sum::<u64>() < u64::from(WINDOW_MIN / 2);
-    let next_probe =
-        table.get(index).and_then(|it| liveness.next_probe_at(it.check?)).filter(|_| is_way_clear);
-    for lane in table.pair(index) {
-        let Some(connection) = table.get_mut(lane) else { continue };
-        if connection.window.note_round_trip(trip, watch.moment().now, next_probe) {
-            grant_soon(sending, connection);
-        }
+    for lane in core.table.pair(index) {
+        core.table
+            .get_mut(lane)
+            .into_iter()
+            .for_each(|it| it.window.note_round_trip(trip, core.watch.moment().now));
     }
 }
 

@@ -1,0 +1,76 @@
+//! Lets a window grow on trial when probes have become slow.
+//!
+//! A window allows for the shortest round trip of its connection. If later probes take much longer, either the path has become longer
+//! and the window is too small, or the link is full and the probes wait behind data. Doubling the window tells these apart: only on
+//! a full link does the next probe take longer still. The window then returns to its size.
+//!
+//! For example, 64 KiB carry about 100 KB/s at a round trip of 600 ms. On a link of 300 KB/s, a probe still takes 600 ms with
+//! 128 KiB, but 870 ms with 256 KiB. So the window stays at 128 KiB.
+
+use std::time::Duration;
+
+use crate::clock::ClockTime;
+
+/// A probe is slow if it exceeds the shortest round trip by this much. A smaller error keeps no window from growing.
+const TOLERANCE: Duration = Duration::from_millis(200);
+/// A trial needs this many slow probes in a row.
+const SLOW_PROBES: u8 = 3;
+/// Before and after a trial, a whole window must be consumed within this time. Connections that share a link see each other's queue as a
+/// longer path, and this keeps them from outbidding each other.
+const WINDOW_TIME_MAX: Duration = Duration::from_secs(1);
+/// A trial doubles the delay on a full link, so the next one waits this long.
+const RETRY_AFTER: Duration = Duration::from_secs(180);
+
+#[derive(Debug, Default)]
+pub(super) struct Trial {
+    /// How many probes in a row were slow, and the quickest of them.
+    slow_probes: u8,
+    quickest: Duration,
+    /// When the last probe was answered, and how much had been consumed then.
+    answered_at: ClockTime,
+    consumed: u64,
+    /// The window before the running trial.
+    size_before: Option<u64>,
+    not_before: ClockTime,
+}
+
+/// A window at the answer to a probe.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sample {
+    pub(super) now: ClockTime,
+    pub(super) trip: Duration,
+    pub(super) shortest_trip: Duration,
+    pub(super) size: u64,
+    pub(super) consumed: u64,
+}
+
+impl Trial {
+    /// Returns the new size of the window, if a trial begins or has failed.
+    pub(super) fn note(
+        &mut self,
+        Sample { now, trip, shortest_trip, size, consumed }: Sample,
+    ) -> Option<u64> {
+        let elapsed = now.since(std::mem::replace(&mut self.answered_at, now));
+        let carried = consumed - std::mem::replace(&mut self.consumed, consumed);
+        let has_queued = trip > self.quickest + self.quickest / 4;
+        let is_busy =
+            u128::from(carried) * WINDOW_TIME_MAX.as_nanos() > u128::from(size) * elapsed.as_nanos();
+        if let Some(before) = self.size_before.take().filter(|_| has_queued || !is_busy) {
+            self.not_before = now.plus(RETRY_AFTER);
+            return Some(before.min(size));
+        }
+        if trip <= shortest_trip + TOLERANCE || now < self.not_before {
+            self.slow_probes = 0;
+            return None;
+        }
+        // A probe that is much slower than those before begins a new series.
+        if self.slow_probes == 0 || has_queued {
+            self.slow_probes = 0;
+            self.quickest = trip;
+        }
+        self.quickest = self.quickest.min(trip);
+        self.slow_probes = self.slow_probes.saturating_add(1);
+        self.size_before = (self.slow_probes >= SLOW_PROBES && is_busy).then_some(size);
+        self.size_before.map(|size| 2 * size)
+    }
+}
