@@ -88,8 +88,6 @@ pub(crate) struct Ledger {
     pieces_missing: usize,
     /// The number of the last reply among them that may have had to wait.
     pub(crate) last_reply: u64,
-    /// How many of them came before the last ACK that was read in a pause. Without credit, that ACK is held behind them.
-    pub(crate) before_held_ack: Option<u64>,
     /// How many records the peer has promised in a `lastCall`.
     pub(crate) promised: u64,
     /// Messages that were discarded because this host had stopped.

@@ -4,6 +4,7 @@ use super::closing::teardown;
 use super::fanout::publishing;
 use super::handshake::{dialling, routes};
 use super::lifecycle;
+use super::receiving::acks;
 use crate::liveness::{Due, Look, SECOND_LOOK};
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -64,18 +65,21 @@ pub(super) fn need_of_verdicts(core: &Core) -> Need {
 /// Looks at the next silent peer.
 pub(super) fn judge(core: &mut Core) {
     let Core { liveness, table, rotation, watch, .. } = core;
+    let mut late_ack = None;
     let due = liveness.judge(&watch.moment(), |owner, has_begun| {
-        let Some(Connection { account, mark, source, ledger, .. }) =
+        let Some(Connection { account, mark, source, held_ack, .. }) =
             table.get_mut(ConnectionIx::of_number(owner))
         else {
             return Look::Begun;
         };
         *mark = mark.filter(|_| has_begun);
-        let may_hold_ack = ledger.before_held_ack.is_some_and(|before| ledger.taken <= before);
         if rotation.hides_answers(*account) {
             Look::Paused
-        } else if (source.is_some() || may_hold_ack) && rotation.has_held(*account) {
-            // The held records of a publisher will show that it lives, and so may an ACK that a pause has left behind.
+        } else if let Some(id) = held_ack.take() {
+            late_ack = Some((ConnectionIx::of_number(owner), id));
+            Look::Begun
+        } else if source.is_some() && rotation.has_held(*account) {
+            // The held records of a publisher will show that it lives.
             Look::Begun
         } else if rotation.has_read(*account, mark) {
             Look::Empty
@@ -86,6 +90,9 @@ pub(super) fn judge(core: &mut Core) {
         }
     });
     act(core, due);
+    if let Some((index, id)) = late_ack {
+        acks::answered(core, index, id.get());
+    }
 }
 
 /// Returns when the time of the oldest handshake is over, or that its entry can go.

@@ -7,15 +7,27 @@ use crate::protocol::transfer::credit;
 use crate::state::Core;
 use crate::state::connection::ending::LastProbe;
 use crate::state::ids::ConnectionIx;
+use crate::wire::Record;
+
+/// Keeps the id of an ACK that a pause may hold, so that it can avert a verdict after the pause.
+#[cold]
+pub(super) fn note_held(core: &mut Core, index: ConnectionIx, head: &[u8]) {
+    if let (Some(connection), Ok(Record::LivenessAck(id))) =
+        (core.table.get_mut(index), Record::parse(head, 0))
+    {
+        connection.held_ack = Some(id);
+    }
+}
 
 /// Handles an ACK. Only the first ACK with the awaited id counts. After this ACK, the engine also refuses a
 /// held hello that claims the same RID.
-pub(super) fn answered(core: &mut Core, index: ConnectionIx, id: u64) {
+pub(crate) fn answered(core: &mut Core, index: ConnectionIx, id: u64) {
     let moment = core.watch.moment();
     let Some(connection) = core.table.get_mut(index) else { return };
     if let Some(half_closed) = connection.half_closed_mut().filter(|_| id == LastProbe::ID.get()) {
         half_closed.last_probe = LastProbe::Answered;
     }
+    connection.held_ack.take_if(|held| held.get() == id);
     let topology = connection.topology;
     let Some(key) = connection.check else { return };
     if core.liveness.answer(key, id, &moment) {

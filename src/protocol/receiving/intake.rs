@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use super::records;
+use super::{acks, records};
 use crate::flow::Overrun;
 use crate::io::{Inbound, Reading, Received, Records, Rest, SocketId, Walk};
 use crate::protocol::flushing;
@@ -269,10 +269,8 @@ fn offer_plain(
         core.rotation.offer_control(account, received.bytes as u64);
         return handler.handle(core, index, &received);
     }
-    if let Some(Connection { ledger, .. }) =
-        core.table.get_mut(index).filter(|_| command == Some(Command::LivenessAck))
-    {
-        ledger.before_held_ack = Some(ledger.read);
+    if command == Some(Command::LivenessAck) {
+        acks::note_held(core, index, received.head);
     }
     // While the host is paused, held records count against the bound of the whole socket. So the engine holds
     // only records that can still reach the host. Control records are handled even during a pause, because

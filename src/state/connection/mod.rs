@@ -204,6 +204,8 @@ pub(crate) struct Connection {
     pub(crate) notice: u64,
     pub(crate) sent: Sent,
     pub(crate) round_trips: RoundTrips,
+    /// The id of an ACK that was read in a pause. Without credit, that ACK may be held behind the records of its peer.
+    pub(crate) held_ack: Option<ProbeId>,
     pub(crate) control: PendingControl,
     /// A newer connection of the same peer. Its hello is admitted if this connection ends, and refused if this
     /// one answers a probe.
@@ -278,6 +280,7 @@ impl Connection {
             notice: 0,
             sent: Sent::default(),
             round_trips: RoundTrips::default(),
+            held_ack: None,
             control: PendingControl::default(),
             waiting_hello: None,
             handlers: PeerHandlers::default(),
