@@ -27,6 +27,18 @@ pub(crate) enum Refusal {
     Lost,
 }
 
+/// How a large record is cut under credit, even if the window could take it whole.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FrameLimits {
+    /// The largest record that leaves in one frame.
+    pub(crate) whole_bytes: u32,
+    pub(crate) piece_bytes: u32,
+}
+
+impl FrameLimits {
+    pub(super) const NONE: Self = Self { whole_bytes: u32::MAX, piece_bytes: u32::MAX };
+}
+
 /// An amount of waiting payload.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Load {
@@ -104,13 +116,12 @@ impl Entry {
         &self.bytes[self.at..]
     }
 
-    /// Sends the next frame. Returns its cost, or `None` if the entry must wait for credit. Under credit, a record of more
-    /// than `piece_bytes_max` leaves in pieces.
+    /// Sends the next frame. Returns its cost, or `None` if the entry must wait for credit.
     #[inline]
     pub(super) fn send(
         &mut self,
         credit: Option<&Credit>,
-        piece_bytes_max: usize,
+        limits: FrameLimits,
         transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<Option<u64>, Refusal> {
         let (end, records) = (self.bytes.len(), self.records);
@@ -118,7 +129,7 @@ impl Entry {
         {
             return self.send_pack(end, records, transmit);
         }
-        self.send_other(credit, piece_bytes_max, transmit)
+        self.send_other(credit, limits, transmit)
     }
 
     /// Sends the next records of a pack, up to `end`.
@@ -141,13 +152,13 @@ impl Entry {
     fn send_other(
         &mut self,
         credit: Option<&Credit>,
-        piece_bytes_max: usize,
+        limits: FrameLimits,
         transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<Option<u64>, Refusal> {
         if let Some(credit) = credit {
             let cost = frame_cost(self.rest().len(), self.records);
-            let is_in_pieces = !self.is_pack
-                && (self.at > FIRST_AT || self.rest().len() > piece_bytes_max.saturating_mul(2));
+            let is_in_pieces =
+                !self.is_pack && (self.at > FIRST_AT || self.rest().len() > limits.whole_bytes as usize);
             if is_in_pieces || cost > credit.frame_cost_max() {
                 // A large part leaves at once, because unused credit is missing on a long link.
                 let splits = credit.available() >= WINDOW_MIN.into();
@@ -155,7 +166,7 @@ impl Entry {
                     return Ok(None);
                 }
                 if !self.is_pack {
-                    return self.send_piece(credit, piece_bytes_max, transmit);
+                    return self.send_piece(credit, limits.piece_bytes as usize, transmit);
                 }
                 let (end, records) = self.fitting(credit.frame_cost_max());
                 return if records == 0 { Ok(None) } else { self.send_pack(end, records, transmit) };

@@ -23,7 +23,7 @@ pub(crate) use self::{
     budget::{Budget, CreditKind},
     ceiling::Steps,
     control::{Control, Controls},
-    entry::{Outgoing, Refusal},
+    entry::{FrameLimits, Outgoing, Refusal},
     ledger::Ledger,
     queue::{SendQueue, TransportLost},
     window::{Overrun, Window},

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use super::control::{Control, Controls};
 use super::credit::Credit;
-use super::entry::{Entry, Load, Outgoing, Refusal, frame_cost};
+use super::entry::{Entry, FrameLimits, Load, Outgoing, Refusal, frame_cost};
 use crate::collections::pool::Pool;
 use crate::wire::Correlation;
 use crate::wire::credit::{FRAME_CHARGE, Grant, Terms, WINDOW_MIN};
@@ -46,8 +46,7 @@ pub(crate) struct SendQueue {
     /// The smallest packed size that joins no pack, and the smallest that is not small.
     packed_end: usize,
     small_end: usize,
-    /// Under credit: the largest pack or piece that this engine wants to write at once.
-    frame_bytes_max: u32,
+    frame_limits: FrameLimits,
     credit: Option<Credit>,
     is_socket_full: bool,
 }
@@ -66,7 +65,7 @@ impl Default for SendQueue {
             pack_bytes_max: 0,
             packed_end: 0,
             small_end: 0,
-            frame_bytes_max: u32::MAX,
+            frame_limits: FrameLimits::NONE,
             credit: None,
             is_socket_full: false,
         }
@@ -97,10 +96,10 @@ impl SendQueue {
         }
     }
 
-    /// Cuts the payload of a queue under credit into frames of about this size.
-    pub(crate) fn limit_frames(&mut self, bytes_max: u32) {
-        self.frame_bytes_max = self.frame_bytes_max.min(bytes_max);
-        self.limit_packs(self.pack_bytes_max.min(bytes_max));
+    /// Cuts the payload of a queue under credit into smaller frames. A pack gets at most the size of a piece.
+    pub(crate) fn limit_frames(&mut self, limits: FrameLimits) {
+        self.frame_limits = limits;
+        self.limit_packs(self.pack_bytes_max.min(limits.piece_bytes));
     }
 
     fn limit_packs(&mut self, bytes_max: u32) {
@@ -285,7 +284,7 @@ impl SendQueue {
         let is_next =
             !self.has_payload() && !self.is_socket_full && !self.controls.contains(Control::Closing);
         if !is_next
-            || packed / 2 > self.frame_bytes_max as usize
+            || packed > self.frame_limits.whole_bytes as usize
             || self.credit.is_some_and(|credit| cost > credit.frame_cost_max())
         {
             return Ok(false);
@@ -378,9 +377,8 @@ impl SendQueue {
     ) -> Result<(), Refusal> {
         while let Some(entry) = self.entries.front_mut() {
             let before = entry.rest().len();
-            let sent = entry.send(self.credit.as_ref(), self.frame_bytes_max as usize, &mut |frame| {
-                transmit(transport, frame)
-            });
+            let sent =
+                entry.send(self.credit.as_ref(), self.frame_limits, &mut |frame| transmit(transport, frame));
             let Some(cost) = (if sent == Err(Refusal::Later) { None } else { sent? }) else { break };
             let left = entry.rest().len();
             self.bytes -= (before - left) as u64;

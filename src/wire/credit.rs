@@ -15,8 +15,6 @@ pub(crate) const RECLAIM_EXTENSION: u8 = 5;
 pub(crate) const WATCHED_LANE_EXTENSION: u8 = 6;
 /// The id of the admission extension by which a mesh node asks for small frames on the completion lane. It has no content.
 pub(crate) const SMALL_FRAMES_EXTENSION: u8 = 7;
-/// The size of a pack or a piece for such a node. A record of up to twice this size stays whole.
-pub(crate) const SMALL_FRAME_BYTES: u32 = 64 << 10;
 /// What each record costs besides its packed size.
 pub(crate) const RECORD_CHARGE: u64 = 32;
 /// What each ZeroMQ message with payload costs besides its records. It bounds the number of reads between a

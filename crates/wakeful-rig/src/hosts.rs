@@ -1,5 +1,7 @@
 //! The programs that embed an engine.
 
+use std::time::Duration;
+
 use wakeful::{
     ChannelName, Client, Completion, Engine, EngineBuilder, Event, Lanes, MeshName, MeshNode, Packet,
     Publisher, Rid, Server, SessionDialler, SessionEvent, SessionId, SessionListener, Subscriber, Weight,
@@ -15,6 +17,9 @@ pub struct Host {
     engine: Engine,
     call: Call,
     session: Option<SessionId>,
+    reply: Vec<u8>,
+    /// The time-out of its requests.
+    patience: Duration,
 }
 
 #[derive(Clone, Copy)]
@@ -49,7 +54,15 @@ impl Host {
     ) -> Self {
         let mut engine = builder.clone().build().unwrap();
         register(&mut engine).unwrap();
-        Self { engine, call, session: None }
+        Self { engine, call, session: None, reply: b"done".into(), patience: s(2) }
+    }
+
+    pub fn with_replies_of(self, bytes: usize) -> Self {
+        Self { reply: vec![0; bytes], ..self }
+    }
+
+    pub fn with_patience(self, patience: Duration) -> Self {
+        Self { patience, ..self }
     }
 
     pub fn server(builder: &EngineBuilder, port: u16) -> Self {
@@ -103,7 +116,7 @@ impl Program for Host {
             Event::Message { parts, .. } | Event::Published { parts, .. } => {
                 diary.bytes += parts.get(0).map_or(0, <[u8]>::len);
             }
-            Event::Request { token, .. } => _ = outbox.reply(token, &[b"done"]),
+            Event::Request { token, .. } => _ = outbox.reply(token, &[&self.reply]),
             Event::Completed { outcome: Completion::Reply(_), .. } => diary.replies += 1,
             Event::Failed { failure, .. } => diary.failed_dials.push(failure),
             Event::Completed { .. } => diary.failed_requests += 1,
@@ -121,7 +134,7 @@ impl Program for Host {
     fn send(&mut self, payload: &[u8]) -> bool {
         match self.call {
             Call::Send => self.engine.send(&channel(), &[payload]).is_ok(),
-            Call::Request => self.engine.request((&mesh(), &channel()), &[payload], s(2)).is_ok(),
+            Call::Request => self.engine.request((&mesh(), &channel()), &[payload], self.patience).is_ok(),
             Call::Publish => self.engine.publish(&channel(), b"topic", &[payload]).is_ok(),
             Call::Push => {
                 self.session.is_some_and(|it| self.engine.push(it, Packet::new("state", payload)).is_ok())

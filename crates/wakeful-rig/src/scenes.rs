@@ -22,6 +22,7 @@ pub const ALL: &[Scene] = &[
         quiet_behind_nat(&it, &it.clone().flow_control(false))
     }),
     ("a cut completion lane is noticed", BOTH, |it| cut_lane(&it)),
+    ("a large reply crosses a link that has become slow", BOTH, |it| slow_reply(&it)),
     ("an outage of 7.5 s loses nobody", &[Direct], |it| survived(&Stack::Channel(it), ms(0), ms(7_500))),
     ("an outage of 7.5 s at 110 ms loses nobody", &[Direct], |it| {
         survived(&Stack::Channel(it), ms(110), ms(7_500))
@@ -81,6 +82,25 @@ fn cut_lane(builder: &EngineBuilder) -> String {
     let took = stage.until("the loss at both ends", s(15), |stage| stage.losses().len() == 2);
     assert!(stage.losses().contains(&"Silence(NoCompletionLane)"), "{:?}", stage.losses());
     format!("after {took:.1?}")
+}
+
+fn slow_reply(builder: &EngineBuilder) -> String {
+    let mut stage = Stage::new(long_path(ms(40)));
+    stage.listen(Load::Quiet, || Host::serving_node(builder).with_replies_of(400_000));
+    let caller = stage.dial(Load::Quiet, || Host::calling_node(builder).with_patience(s(60)));
+    stage.play(s(2));
+    let call = |stage: &mut Stage| {
+        let before = stage.players[caller].diary.replies;
+        stage.players[caller].load = Load::Steady;
+        stage.play(s(0));
+        stage.players[caller].load = Load::Quiet;
+        stage.until("the reply", s(40), |stage| stage.players[caller].diary.replies > before)
+    };
+    for _ in 0..6 {
+        call(&mut stage);
+    }
+    stage.router.state().path.bytes_per_second = Some(20_000);
+    format!("after {:.1?}", call(&mut stage))
 }
 
 fn survived(stack: &Stack, round_trip: Duration, outage: Duration) -> String {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::egress;
 use crate::config::{Transport, Tuning};
-use crate::flow::{Budget, Control, CreditKind, Overrun};
+use crate::flow::{Budget, Control, CreditKind, FrameLimits, Overrun};
 use crate::io::STEP_BYTES;
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -13,10 +13,17 @@ use crate::state::ids::ConnectionIx;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::calls::CALLS_EXTENSION;
 use crate::wire::credit::{
-    CREDIT_EXTENSION, FRAME_CHARGE, Grant, RECLAIM_EXTENSION, SMALL_FRAME_BYTES, SMALL_FRAMES_EXTENSION,
-    Terms, WATCHED_LANE_EXTENSION, WINDOW_MIN,
+    CREDIT_EXTENSION, FRAME_CHARGE, Grant, RECLAIM_EXTENSION, SMALL_FRAMES_EXTENSION, Terms,
+    WATCHED_LANE_EXTENSION, WINDOW_MIN,
 };
 use crate::wire::{Admission, Lane, RejectReason, limit, pack};
+
+/// The frames for a completion lane whose receiver sees no bytes. At 16 KB/s, a whole record arrives within the 10 s that may be left
+/// of the lane's deadline. Pieces have all 15 s, because a tiny first piece restarts it. Smaller ones cost a fixed-step host whole steps.
+const SMALL_FRAMES: FrameLimits = FrameLimits { whole_bytes: 150 << 10, piece_bytes: 224 << 10 };
+const STRICT_FRAMES: FrameLimits =
+    FrameLimits { whole_bytes: 2 * STEP_BYTES as u32, piece_bytes: STEP_BYTES as u32 };
+const _: () = assert!(STRICT_FRAMES.whole_bytes <= SMALL_FRAMES.whole_bytes);
 
 /// Returns the extensions of this node's admission, by ascending id. `bytes_max` is the topology's limit on records.
 pub(crate) fn extensions(tuning: &Tuning, bytes_max: u32, is_mesh: bool) -> Vec<(u8, Box<[u8]>)> {
@@ -51,17 +58,16 @@ pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'
     let Topology { end, policy, .. } = core.topologies.get(connection.topology);
     let carries_replies = connection.lane == Lane::Completion || matches!(end, TopologyEnd::Server { .. });
     connection.queue.use_credit(terms, core.config.queue_frames_max, carries_replies);
-    if core.tuning.strict_budget {
-        connection.queue.limit_frames(STEP_BYTES as u32);
-    }
     if policy.queue_bytes_max > 0 {
         connection.queue.bound(policy.queue_bytes_max);
     }
     let has = |wanted| greeting.extensions().any(|(id, content)| id == wanted && content.is_empty());
     connection.calls.is_extended = has(CALLS_EXTENSION);
     connection.is_watched_lane = connection.lane == Lane::Completion && has(WATCHED_LANE_EXTENSION);
-    if connection.lane == Lane::Completion && has(SMALL_FRAMES_EXTENSION) {
-        connection.queue.limit_frames(SMALL_FRAME_BYTES);
+    if core.tuning.strict_budget {
+        connection.queue.limit_frames(STRICT_FRAMES);
+    } else if connection.lane == Lane::Completion && has(SMALL_FRAMES_EXTENSION) {
+        connection.queue.limit_frames(SMALL_FRAMES);
     }
     connection.window.credit_kind =
         if has(RECLAIM_EXTENSION) { CreditKind::Returnable } else { CreditKind::Lasting };
