@@ -282,7 +282,8 @@ pub(crate) fn take_latest(core: &mut Core, index: ConnectionIx) -> Option<Inboun
 /// Counts skipped records as a gap and returns its event, if the channel is numbered.
 fn gap_of_skipped(core: &mut Core, index: ConnectionIx, topic: &[u8], skipped: u64) -> Option<HostEvent> {
     let Connection { topology, run, source, .. } = core.table.get(index)?;
-    let topic = core.topologies.subscribing(*topology)?.shared_name((*run)?, topic);
+    let (state, _) = core.topologies.get_mut(*topology).subscriber_accounts()?;
+    let topic = state.shared_name((*run)?, topic);
     count_gap(core, *topology, source.clone()?, (topic, skipped))
 }
 
