@@ -204,17 +204,21 @@ fn write(core: &mut Core) {
     intake::take_input(core);
 }
 
-/// A stopped engine has no timers, so it repeats its last writes in every turn.
+/// After `Event::Stopped` no timer is left, so the last writes are repeated in every turn.
 fn write_retries(core: &Core) -> Need {
     if core.io.shared.poller.write_retries.is_empty() {
         return Need::NONE;
     }
-    let at = core.sending.retried_at.plus(WRITE_RETRY_INTERVAL);
-    Need::timer(DueReason::QueueFull, Some(at)).or_work(!is_running(core)).watching(true)
+    // The interval is real, because the time of the turns stands still in `Engine::stop`.
+    let at =
+        now(core).plus(core.sending.retried_at.plus(WRITE_RETRY_INTERVAL).since(core.schedule.polled_at));
+    Need::timer(DueReason::QueueFull, Some(at))
+        .or_work(!is_running(core) && core.host.undone.is_none())
+        .watching(true)
 }
 
 fn retry_writes(core: &mut Core) {
-    core.sending.retried_at = now(core);
+    core.sending.retried_at = core.schedule.polled_at;
     in_io(core, Io::retry_writes);
 }
 

@@ -6,7 +6,7 @@ use wakeful::{
 };
 use wakeful_testkit::fanout::ticks;
 use wakeful_testkit::tls::USUAL;
-use wakeful_testkit::{Node, any, channel, ms, rid, seeded, settle, transport};
+use wakeful_testkit::{Node, any, channel, ms, rid, seeded, settle, spend, transport};
 
 use crate::child;
 
@@ -16,6 +16,7 @@ fn events_of_a_second(nodes: &mut [Node; 2]) -> Vec<OwnedEvent> {
         for node in &mut *nodes {
             node.now += ms(10);
         }
+        spend(ms(10));
         settle(&mut nodes.each_mut());
     }
     nodes.iter_mut().flat_map(Node::events).collect()

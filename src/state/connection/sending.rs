@@ -66,7 +66,7 @@ pub(crate) struct Sending {
     pub(crate) reclaimed_at: ClockTime,
     pub(crate) trimmed_at: ClockTime,
     /// When it last repeated the writes for which the kernel had no buffers.
-    pub(crate) retried_at: ClockTime,
+    pub(crate) retried_at: RealTime,
     /// When each connection must confirm the messages that it has handled, the earliest first.
     pub(crate) confirmations: Tracked<VecDeque<(ClockTime, ConnectionId)>>,
     /// Channels on which a call was refused, until the host has heard that it is worth trying again.
