@@ -11,8 +11,8 @@ use crate::config::SERVES_MAX;
 use crate::endpoint::Endpoint;
 use crate::flow::Control;
 use crate::name::{ChannelName, Rid};
-use crate::protocol::lifecycle;
 use crate::protocol::transfer::credit;
+use crate::protocol::{last_call, lifecycle};
 use crate::state::Core;
 use crate::state::connection::ending::{End, Ending, Sweep};
 use crate::state::connection::phase::Phase;
@@ -152,7 +152,7 @@ pub(crate) fn completion_hello(core: &mut Core, index: ConnectionIx, hello: &Adm
             }
             credit::agree(core, index, hello);
             core.table.link_pair(application, index);
-            remember_newer(&mut core.table, application, hello);
+            remember_newer(core, application, hello);
             lifecycle::send_control(core, index, Control::Greeting);
         }
         Err(reason) => lifecycle::refuse_and_watch(core, index, reason),
@@ -195,11 +195,15 @@ fn completes(application: &Connection, admission: &Admission<'_>) -> Result<(), 
     }
 }
 
-fn remember_newer(table: &mut Table, application: ConnectionIx, admission: &Admission<'_>) {
-    let Some(connection) = table.get_mut(application) else { return };
+fn remember_newer(core: &mut Core, application: ConnectionIx, admission: &Admission<'_>) {
+    let Some(connection) = core.table.get_mut(application) else { return };
     let change = connection.admission.as_ref().map(|first| admission.updates(&first.read()));
     if let Some(Ok(AdmissionChange::Newer)) = change {
         lifecycle::remember(connection, admission);
+        // A drain that has begun between the two lanes' greetings waits for this answer, and its update will only be a repetition.
+        if admission.state().is_leaving() {
+            last_call::answer(core, application, admission.revision().get());
+        }
     }
 }
 
@@ -283,7 +287,7 @@ pub(crate) fn completion_admit(core: &mut Core, index: ConnectionIx, admit: &Adm
         return lifecycle::end(core, index, End::Failed(Failure::Unexpected(reason)));
     }
     let (topology, rid) = (first.topology, first.peer.as_ref().map(|peer| peer.rid().clone()));
-    remember_newer(&mut core.table, application, admit);
+    remember_newer(core, application, admit);
     credit::agree(core, index, admit);
     if let Some(connection) = core.table.get_mut(index) {
         lifecycle::note_packs(connection, admit);

@@ -1,23 +1,29 @@
 //! The completion lane of a pair is watched, although probes use the other (contract §3).
 
-use wakeful::{Endpoint, Lanes, LostReason, OwnedEvent, Silence, Target, Transport};
+use wakeful::{Endpoint, Lanes, LostReason, OwnedEvent, Registration, Silence, Target, Transport};
 use wakeful_testkit::mesh::{listening, mesh, plain};
 use wakeful_testkit::proxy::{Proxy, Way};
 use wakeful_testkit::steps::{losses, next_token};
 use wakeful_testkit::{Node, ms, rid, s, settle, transport, until_ready};
 
 /// Returns a listener and a dialler, and the cables of their application and completion lanes.
-fn pair(mut dialler: Node) -> ([Node; 2], [Proxy; 2]) {
+fn dial(mut dialler: Node) -> ([Node; 2], [Proxy; 2]) {
     let cables = [Proxy::new(), Proxy::new()];
     let [application, completion] = cables.each_ref().map(|cable| cable.endpoint.clone());
-    let (mut listener, bound) = Node::join(listening("a").advertised(Lanes { application, completion }));
+    let (listener, bound) = Node::join(listening("a").advertised(Lanes { application, completion }));
     let bound = bound.unwrap();
     cables[0].leads_to(&Endpoint::try_from(&bound.application).unwrap());
     cables[1].leads_to(&Endpoint::try_from(&bound.completion).unwrap());
     dialler.engine.join(plain("b").peer(cables[0].endpoint.clone())).unwrap();
-    until_ready(&mut [&mut listener, &mut dialler], 1);
-    settle(&mut [&mut listener, &mut dialler]);
     ([listener, dialler], cables)
+}
+
+/// Returns such a pair when it is ready.
+fn pair(dialler: Node) -> ([Node; 2], [Proxy; 2]) {
+    let (mut nodes, cables) = dial(dialler);
+    until_ready(&mut nodes.each_mut(), 1);
+    settle(&mut nodes.each_mut());
+    (nodes, cables)
 }
 
 /// Lets time pass in steps, and returns what each node has lost.
@@ -111,4 +117,24 @@ fn on_the_direct_transport_the_verdict_comes_15_s_after_the_last_byte() {
     }
     assert_eq!(pass(&mut nodes, 23, 650), [[]; 2]);
     assert_eq!(pass(&mut nodes, 1, 50)[0], [LostReason::Silence(Silence::NoCompletionLane)]);
+}
+
+#[test]
+fn a_drain_that_begins_between_the_greetings_of_the_two_lanes_gets_its_answer() {
+    for leaver in 0..2 {
+        let (mut nodes, [_application, completion]) = dial(Node::new());
+        completion.throttle();
+        settle(&mut nodes.each_mut());
+        let deadline = nodes[leaver].now + s(60);
+        nodes[leaver].engine.drain_registration(&Registration::MeshNode(mesh()), deadline).unwrap();
+        completion.allow(1 << 20);
+        settle(&mut nodes.each_mut());
+        nodes[leaver].now += s(1);
+        settle(&mut nodes.each_mut());
+        let events = nodes[leaver].events();
+        assert!(
+            events.iter().any(|it| matches!(it, OwnedEvent::Drained { is_complete: true, .. })),
+            "{events:?}"
+        );
+    }
 }
