@@ -327,11 +327,14 @@ fn a_window_follows_a_round_trip_that_has_become_longer() {
 #[test]
 fn a_window_does_not_take_its_own_queue_for_a_longer_round_trip() {
     for rate in [20, 50, 100, 200, 400] {
-        let mut link = Link::new(true);
-        let (_, wait) = link.flood(4_000, rate, 40, 60_000);
-        let size = link.window.size();
-        assert!(size <= (1_100 * rate).max(WINDOW_MIN.into()), "{rate} KB/s: {size} B");
-        assert!(wait <= 2_000.max(size / rate), "{rate} KB/s: {wait} ms during a trial");
+        // No trial begins in the first 10 s.
+        let [before, after] = [10_000, 150_000].map(|millis| {
+            let mut link = Link::new(true);
+            let (_, wait) = link.flood(4_000, rate, 40, millis);
+            assert!(wait <= 2_000.max(u64::from(WINDOW_MIN) / rate), "{rate} KB/s: {wait} ms");
+            link.window.size()
+        });
+        assert_eq!(before, after, "{rate} KB/s");
     }
 }
 

@@ -52,10 +52,12 @@ impl Trial {
     ) -> Option<u64> {
         let elapsed = now.since(std::mem::replace(&mut self.answered_at, now));
         let carried = consumed - std::mem::replace(&mut self.consumed, consumed);
-        let has_queued = trip > self.quickest + self.quickest / 4;
-        let is_busy =
-            u128::from(carried) * WINDOW_TIME_MAX.as_nanos() > u128::from(size) * elapsed.as_nanos();
-        if let Some(before) = self.size_before.take().filter(|_| has_queued || !is_busy) {
+        let has_queued = trip > with_margin(self.quickest);
+        let is_consumed_within =
+            |time: Duration| u128::from(carried) * time.as_nanos() > u128::from(size) * elapsed.as_nanos();
+        // The larger window takes effect only after a round trip, so its first interval gets a margin.
+        let has_failed = has_queued || !is_consumed_within(with_margin(WINDOW_TIME_MAX));
+        if let Some(before) = self.size_before.take().filter(|_| has_failed) {
             self.not_before = now.plus(RETRY_AFTER);
             return Some(before.min(size));
         }
@@ -70,7 +72,12 @@ impl Trial {
         }
         self.quickest = self.quickest.min(trip);
         self.slow_probes = self.slow_probes.saturating_add(1);
-        self.size_before = (self.slow_probes >= SLOW_PROBES && is_busy).then_some(size);
+        self.size_before =
+            (self.slow_probes >= SLOW_PROBES && is_consumed_within(WINDOW_TIME_MAX)).then_some(size);
         self.size_before.map(|size| 2 * size)
     }
+}
+
+fn with_margin(time: Duration) -> Duration {
+    time + time / 4
 }
