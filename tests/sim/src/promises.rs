@@ -213,8 +213,9 @@ impl Promises {
         self.calls.iter().any(|call| !call.kind.is_record())
     }
 
-    /// Stops the engine, which has no budget for that. Returns what was out of order.
+    /// Stops the engine, which has no budget for that, and no strict one afterwards. Returns what was out of order.
     pub fn stop(&mut self, engine: &mut Engine, host: &mut impl Host) -> Option<String> {
+        self.budget.is_strict = false;
         engine.stop(&mut host_fn(|event, outbox| {
             self.ordered.see(&event, Kind::of(&event), outbox, &self.expected);
             host.on_event(event, outbox);
