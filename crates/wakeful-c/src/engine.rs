@@ -116,7 +116,7 @@ impl wakeful_config {
         }
         copy!(From::from: queue_frames_max, published_records_max, share_bytes_max, pause_bytes_max, seed);
         copy!(From::from: pause_records_max, snapshot_entries_max, connections_max, requests_max, replies_max);
-        copy!(Duration::from_nanos: share_time_max, retry_wait_max);
+        copy!(Duration::from_nanos: share_time_max, receiving_time_max, retry_wait_max);
         let mut builder = Engine::builder(config).spin_time_max(Duration::from_nanos(self.spin_time_max));
         builder = builder.deferred_flush(self.deferred_flush != 0).transport(match self.transport {
             WAKEFUL_TRANSPORT_LIBZMQ => Transport::default(),
@@ -130,9 +130,6 @@ impl wakeful_config {
         }
         if self.window_budget_bytes != 0 {
             builder = builder.window_budget_bytes(self.window_budget_bytes);
-        }
-        if self.receiving_time_max != 0 {
-            builder = builder.receiving_time_max(Duration::from_nanos(self.receiving_time_max));
         }
         if self.tls_time_max != 0 {
             builder = builder.tls_time_max(Duration::from_nanos(self.tls_time_max));
