@@ -41,6 +41,7 @@ pub(super) struct Sample {
     pub(super) trip: Duration,
     pub(super) shortest_trip: Duration,
     pub(super) size: u64,
+    pub(super) ceiling: u64,
     pub(super) consumed: u64,
 }
 
@@ -48,7 +49,7 @@ impl Trial {
     /// Returns the new size of the window, if a trial begins or has failed.
     pub(super) fn note(
         &mut self,
-        Sample { now, trip, shortest_trip, size, consumed }: Sample,
+        Sample { now, trip, shortest_trip, size, ceiling, consumed }: Sample,
     ) -> Option<u64> {
         let elapsed = now.since(std::mem::replace(&mut self.answered_at, now));
         let carried = consumed - std::mem::replace(&mut self.consumed, consumed);
@@ -72,12 +73,39 @@ impl Trial {
         }
         self.quickest = self.quickest.min(trip);
         self.slow_probes = self.slow_probes.saturating_add(1);
-        self.size_before =
-            (self.slow_probes >= SLOW_PROBES && is_consumed_within(WINDOW_TIME_MAX)).then_some(size);
-        self.size_before.map(|size| 2 * size)
+        let begins = self.slow_probes >= SLOW_PROBES && size < ceiling && is_consumed_within(WINDOW_TIME_MAX);
+        self.size_before = begins.then_some(size);
+        begins.then_some(ceiling.min(2 * size))
     }
 }
 
 fn with_margin(time: Duration) -> Duration {
     time + time / 4
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_an_upload_at_the_ceiling_does_not_delay_the_next_trial() {
+        let mut trial = Trial::default();
+        let mut sample = Sample {
+            now: ClockTime::START,
+            trip: Duration::from_millis(600),
+            shortest_trip: Duration::from_millis(40),
+            size: 0,
+            ceiling: 896 << 10,
+            consumed: 0,
+        };
+        let mut probe = |size, windows_consumed| {
+            sample.now = sample.now.plus(Duration::from_secs(5));
+            sample.consumed += size * windows_consumed;
+            trial.note(Sample { size, ..sample })
+        };
+        for windows_consumed in [8, 8, 8, 8, 0] {
+            probe(896 << 10, windows_consumed);
+        }
+        assert_eq!(probe(64 << 10, 8), Some(128 << 10));
+    }
 }

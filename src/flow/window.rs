@@ -105,8 +105,14 @@ impl Window {
     pub(crate) fn note_round_trip(&mut self, trip: Duration, now: ClockTime) {
         let shortest_trip = trip.min(self.round_trip.unwrap_or(ROUND_TRIP_MAX));
         self.round_trip = Some(shortest_trip);
-        self.trial_size =
-            self.trial.note(Sample { now, trip, shortest_trip, size: self.size, consumed: self.consumed });
+        self.trial_size = self.trial.note(Sample {
+            now,
+            trip,
+            shortest_trip,
+            size: self.size,
+            ceiling: self.ceiling.into(),
+            consumed: self.consumed,
+        });
     }
 
     /// Counts a frame that was read.
@@ -166,7 +172,8 @@ impl Window {
         let wanted = if took > SHRINK_AFTER {
             SIZE_MIN.max(self.size / 2)
         } else if let Some(size) = trial_size {
-            size.min(2 * self.size).min(self.ceiling.into())
+            // The credit may have been reclaimed since the probe.
+            size.min(2 * self.size)
         } else if self.consumed - consumed < self.size * 3 / 4 {
             return;
         } else if budget.is_overcommitted() {
