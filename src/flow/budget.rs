@@ -26,7 +26,7 @@ pub(crate) struct Budget {
     free: Tracked<u64>,
     /// What the lasting windows have.
     lasting: u64,
-    /// Whether input waits in the sockets for the time of a strict turn budget.
+    /// Whether a strict turn budget has left input unread for too long. The caller sets this before each grant.
     pub(crate) is_reading_behind: bool,
 }
 

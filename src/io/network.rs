@@ -35,7 +35,7 @@ pub(super) fn listen(at: SocketAddr, network: &Network) -> io::Result<TcpListene
 
 pub(super) fn accept(listener: &TcpListener, network: &Network) -> io::Result<(TcpStream, SocketAddr)> {
     let (stream, remote) = listener.accept()?;
-    // Under gVisor a socket inherits no class. The listener has taken it, so only a connection that has ended can refuse it.
+    // Under gVisor an accepted socket inherits no DSCP. The same call has worked for the listener, so an error is ignored.
     let _ = set_class(&SockRef::from(&stream), remote, network);
     Ok((stream, remote))
 }

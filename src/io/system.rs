@@ -13,7 +13,7 @@ pub(super) use self::windows::*;
 #[cfg_attr(windows, allow(dead_code, reason = "only Linux tells"))]
 pub(super) enum Written {
     Acknowledged,
-    /// Some are in flight, or wait for a peer that does not read.
+    /// Some are in flight, or wait for a peer that does not read or has shrunk its window.
     Pending,
     /// TCP has timed out on a packet or on a probe of a closed window, and has had no answer since.
     Unanswered,

@@ -18,8 +18,9 @@ use crate::wire::credit::{
 };
 use crate::wire::{Admission, Lane, RejectReason, limit, pack};
 
-/// The frames for a completion lane whose receiver sees no bytes. At 16 KB/s, a whole record arrives within the 10 s that may be left
-/// of the lane's deadline. Pieces have all 15 s, because a tiny first piece restarts it. Smaller ones cost a fixed-step host whole steps.
+/// The limits on a completion lane whose receiver sees only whole frames. Each frame must arrive before the lane's deadline, even at
+/// 16 KB/s. An uncut record may have only 10 s left for that. A piece has all 15 s, because the tiny first piece restarts the deadline.
+/// Smaller pieces would slow down a host that turns once per step.
 const SMALL_FRAMES: FrameLimits = FrameLimits { whole_bytes: 150 << 10, piece_bytes: 224 << 10 };
 const STRICT_FRAMES: FrameLimits =
     FrameLimits { whole_bytes: 2 * STEP_BYTES as u32, piece_bytes: STEP_BYTES as u32 };
