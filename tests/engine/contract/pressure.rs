@@ -319,7 +319,7 @@ fn a_pause_that_begins_before_the_first_probe_is_handled_loses_no_message() {
 fn an_ack_that_a_pause_has_held_counts_although_its_backlog_outlasts_the_deadline() {
     let (mut node, at) = Node::server("server");
     let mut client = Raw::join("client", &at, &mut node);
-    node.pause();
+    node.engine.set_pressure(Pressure::Paused);
     (0..50).for_each(|_| client.message("slow"));
     for _ in 0..149 {
         client.answer();

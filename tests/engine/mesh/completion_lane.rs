@@ -68,7 +68,7 @@ fn the_lane_of_a_peer_that_has_promised_no_records_is_not_judged() {
 #[test]
 fn neither_a_pause_nor_a_preparation_silences_the_lane() {
     let (mut nodes, _cables) = pair(Node::new());
-    nodes[0].pause();
+    nodes[0].engine.set_pressure(wakeful::Pressure::Paused);
     nodes[1].engine.prepare().unwrap();
     assert_eq!(pass(&mut nodes, 35, 1_000), [[]; 2]);
 }

@@ -182,15 +182,17 @@ fn a_drain_holds_a_classic_replay_of_more_records_than_a_pause_would() {
     until(&mut [&mut sink, &mut source], "a record", |nodes| !nodes[0].inbox.events.is_empty());
     sink.engine.drain(sink.now + ms(60_000)).unwrap();
     let mut slow_records = 0;
+    let mut held = 0;
     for _ in 0..400 {
         let mut slow = wakeful::host_fn(|event, _| {
             slow_records += usize::from(matches!(event, wakeful::Event::Published { .. }));
             wakeful_testkit::spend(ms(1));
         });
         sink.now += ms(2);
-        let _ = sink.engine.turn_at(sink.now, &mut slow);
+        held += sink.engine.turn_at(sink.now, &mut slow).held;
         settle(&mut [&mut source]);
     }
+    assert!(held > 29_000, "{held} records were read ahead");
     settle(&mut [&mut sink, &mut source]);
     assert_eq!(slow_records + story(&mut sink).iter().filter(|line| line.ends_with('x')).count(), 30_000);
 }
