@@ -23,11 +23,10 @@ impl Tcp {
         Self::of(TcpStream::connect((LISTENER, port)).unwrap())
     }
 
-    /// Sets `SO_RCVBUF` of a connected socket.
-    pub fn with_buffer(self, bytes: usize) -> Self {
-        let Self::Connected(stream, _) = &self else { unreachable!() };
-        socket2::SockRef::from(stream).set_recv_buffer_size(bytes).unwrap();
-        self
+    /// Returns a second handle of a connected socket, to change its options later.
+    pub fn socket(&self) -> socket2::Socket {
+        let Self::Connected(stream, _) = self else { unreachable!() };
+        stream.try_clone().unwrap().into()
     }
 
     fn of(stream: TcpStream) -> Self {

@@ -212,24 +212,36 @@ fn longer_path(builder: EngineBuilder) -> String {
 }
 
 /// A reader that shrinks its buffer takes back a part of its window, so the sender has packets in flight to a closed window.
+/// A first, short outage makes TCP count them as unanswered. Without a cap, the next retransmission may take as long again as all
+/// before it. The readers answer no ping, so the sessions' limit must cover that.
 fn shrunk_windows(builder: &EngineBuilder) -> String {
     let mut stage = Stage::new(Path::default());
-    let readers: Vec<_> = (0..10)
-        .map(|number| {
-            let listener = stage.listen(Load::Quiet, || Host::session_listener(builder, PORT + number, 30));
-            let reader = stage.dial(Load::Frozen, || Tcp::dial(PORT + number).with_buffer(4_096));
-            stage.players[listener].load = Load::Flood;
-            stage.play(ms(100));
-            reader
+    let mut sockets = Vec::new();
+    let readers: Vec<_> = (PORT..PORT + 10)
+        .map(|port| {
+            stage.listen(Load::Steady, || Host::session_listener(builder, port, 45));
+            stage.dial(Load::Frozen, || {
+                let reader = Tcp::dial(port);
+                sockets.push(reader.socket());
+                reader
+            })
         })
         .collect();
-    stage.play(s(6));
-    stage.outage(s(13));
+    stage.play(s(3));
+    // TCP would reset its count if a delayed ACK came after the outage.
+    std::thread::sleep(ms(300));
+    for socket in &sockets {
+        socket.set_recv_buffer_size(1_024).unwrap();
+    }
+    stage.outage(ms(800));
+    stage.play(s(5));
+    stage.outage(s(19));
     for reader in &readers {
         stage.players[*reader].load = Load::Quiet;
     }
     stage.play(ms(100));
-    let took = stage.until_traffic(&readers, s(10));
+    assert_eq!(stage.losses(), [""; 0]);
+    let took = stage.until_traffic(&readers, s(16));
     assert_eq!(stage.losses(), [""; 0]);
     format!("traffic {took:.1?} later")
 }
