@@ -14,7 +14,6 @@ mod ledger;
 mod queue;
 #[cfg(test)]
 mod tests;
-mod trial;
 mod window;
 
 pub use self::ledger::{Confirmed, Delivery};

@@ -220,7 +220,7 @@ impl Link {
         let size =
             |frame: &Frame| frame.iter().map(|record| cost(record) - credit::RECORD_CHARGE).sum::<u64>();
         let (mut frames, mut grants) = (VecDeque::new(), VecDeque::new());
-        self.window.note_round_trip(MILLI * round_trip as u32, self.watch.moment().now);
+        self.window.note_round_trip(MILLI * round_trip as u32);
         let mut ack_at = None;
         let (mut free_at, mut carried, mut wait_max) = (0, 0, 0);
         for now in 0..millis {
@@ -244,7 +244,7 @@ impl Link {
                 ack_at = Some(now.max(free_at / bytes_a_milli) + round_trip / 2);
             }
             if ack_at == Some(now) {
-                self.window.note_round_trip(MILLI * (now % 5_000) as u32, self.watch.moment().now);
+                self.window.note_round_trip(MILLI * (now % 5_000) as u32);
             }
             grants.extend(self.grant().map(|grant| (now + round_trip / 2, grant)));
             while grants.front().is_some_and(|(at, _)| *at <= now) {
@@ -312,22 +312,9 @@ fn a_window_fills_a_link_of_100_mbit_with_a_round_trip_of_50_ms() {
     }
 }
 
-/// The largest window can fill this link.
-#[test]
-fn a_window_follows_a_round_trip_that_has_become_longer() {
-    for round_trip in [450, 600, 700] {
-        let mut link = Link::new(true);
-        link.window.note_round_trip(MILLI * 40, ClockTime::START);
-        let rate = u64::from(link.window.ceiling) / round_trip;
-        let (percent, _) = link.flood(16 << 10, rate, round_trip, 90_000);
-        assert!(percent >= 70, "{round_trip} ms: {percent} %");
-    }
-}
-
 #[test]
 fn a_window_does_not_take_its_own_queue_for_a_longer_round_trip() {
     for rate in [20, 50, 100, 200, 400] {
-        // No trial begins in the first 10 s.
         let [before, after] = [10_000, 150_000].map(|millis| {
             let mut link = Link::new(true);
             let (_, wait) = link.flood(4_000, rate, 40, millis);

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use super::budget::{Budget, CreditKind};
 use super::ceiling::{Carried, CeilingWatch};
-use super::trial::{Sample, Trial};
 use crate::clock::{ClockTime, Moment, WATCH_STEP};
 use crate::wire::credit::{CLOSING_ALLOWANCE, FRAME_CHARGE, WINDOW_MIN};
 
@@ -39,9 +38,6 @@ pub(crate) struct Window {
     pub(crate) credit_kind: CreditKind,
     /// The shortest round trip to the peer: the delay of the link without a queue.
     round_trip: Option<Duration>,
-    trial: Trial,
-    /// The size that the trial wants from the next grant on.
-    trial_size: Option<u64>,
     limit: u64,
     received: u64,
     consumed: u64,
@@ -73,8 +69,6 @@ impl Window {
             ceiling: WINDOW_MIN,
             credit_kind: CreditKind::Lasting,
             round_trip: None,
-            trial: Trial::default(),
-            trial_size: None,
             limit: 0,
             received: 0,
             consumed: 0,
@@ -101,18 +95,10 @@ impl Window {
         self.epoch.0
     }
 
-    /// Takes a round trip that has ended `now`.
-    pub(crate) fn note_round_trip(&mut self, trip: Duration, now: ClockTime) {
-        let shortest_trip = trip.min(self.round_trip.unwrap_or(ROUND_TRIP_MAX));
-        self.round_trip = Some(shortest_trip);
-        self.trial_size = self.trial.note(Sample {
-            now,
-            trip,
-            shortest_trip,
-            size: self.size,
-            ceiling: self.ceiling.into(),
-            consumed: self.consumed,
-        });
+    /// Only the shortest round trip counts. A slower probe may have waited in the queue of a shared link, which looks like a longer
+    /// path. A window that grew for it would lengthen that queue, until healthy peers miss their deadline.
+    pub(crate) fn note_round_trip(&mut self, trip: Duration) {
+        self.round_trip = Some(trip.min(self.round_trip.unwrap_or(ROUND_TRIP_MAX)));
     }
 
     /// Counts a frame that was read.
@@ -168,12 +154,8 @@ impl Window {
         // A round trip includes a gap between turns, so only the longer of the two is taken off.
         let idle = moment.gap().min(WATCH_STEP).max(self.round_trip.unwrap_or_default());
         let took = moment.now.since(began).saturating_sub(idle);
-        let trial_size = self.trial_size.take().filter(|_| !budget.is_overcommitted());
         let wanted = if took > SHRINK_AFTER {
             SIZE_MIN.max(self.size / 2)
-        } else if let Some(size) = trial_size {
-            // The credit may have been reclaimed since the probe.
-            size.min(2 * self.size)
         } else if self.consumed - consumed < self.size * 3 / 4 {
             return;
         } else if budget.is_overcommitted() {

@@ -46,7 +46,6 @@ pub const ALL: &[Scene] = &[
     ("an upload survives a slow link with loss", BOTH, slow_and_lossy),
     ("a round trip of 3 s loses nobody", &[Direct], very_long),
     ("a dial succeeds at a round trip of 5.8 s", BOTH, |it| bloated(&it)),
-    ("an upload follows a longer round trip", BOTH, longer_path),
     ("a shrunk window outlasts an outage", &[Direct], |it| shrunk_windows(&it)),
     ("one source port serves several servers", &[Direct], few_ports),
     ("a publisher's address moves", &[Direct], |it| publisher_moves(&it)),
@@ -194,21 +193,6 @@ fn bloated(builder: &EngineBuilder) -> String {
     let server = stage.listen(Load::Quiet, || Host::server(&on(Direct), PORT));
     stage.dial(Load::Steady, || Host::client(builder, PORT));
     format!("traffic after {:.1?}", stage.until_traffic(&[server], s(35)))
-}
-
-fn longer_path(builder: EngineBuilder) -> String {
-    let mut stage = Stage::new(long_path(ms(40)));
-    let server = Stack::Channel(builder).start(&mut stage, Load::Steady);
-    stage.play(s(6));
-    stage.router.state().path.round_trip = ms(600);
-    stage.players[server + 1].load = Load::Flood;
-    stage.step = ms(6);
-    stage.play(s(50));
-    stage.players[server].diary.bytes = 0;
-    stage.play(s(10));
-    let rate = stage.players[server].diary.bytes / 10_000;
-    assert!(rate >= 735, "{rate} kB/s");
-    format!("{rate} kB/s")
 }
 
 /// A reader that shrinks its buffer takes back a part of its window, so the sender has packets in flight to a closed window.

@@ -113,10 +113,7 @@ pub(crate) fn grant_soon(sending: &mut Sending, connection: &mut Connection) {
 /// Tells the windows of a connection and its pair how long an answer has taken.
 pub(crate) fn note_round_trip(core: &mut Core, index: ConnectionIx, trip: Duration) {
     for lane in core.table.pair(index) {
-        core.table
-            .get_mut(lane)
-            .into_iter()
-            .for_each(|it| it.window.note_round_trip(trip, core.watch.moment().now));
+        core.table.get_mut(lane).into_iter().for_each(|it| it.window.note_round_trip(trip));
     }
 }
 
