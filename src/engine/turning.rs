@@ -100,7 +100,7 @@ impl Engine {
         let begun = budget.begun;
         self.check_process_at(begun);
         let mut poll_error = None;
-        budget.is_fresh = self.has_just_polled(now, begun);
+        budget.is_fresh = self.has_just_polled(now, begun, budget.is_repeated);
         if !budget.is_fresh {
             self.polled.0 = begun;
             poll_error = self.poll(Some(Duration::ZERO)).err();
@@ -110,15 +110,16 @@ impl Engine {
     }
 
     /// Returns whether a turn can do without its own poll: it follows a wait at once, or continues the last turn.
-    /// A poller of the host needs a poll in each turn, because only a poll lets the descriptor fall silent and rise again.
+    /// A poller of the host needs a poll in each call, because only a poll lets the descriptor fall silent and rise again.
+    /// The repeated turns of one call share their polls, or a flood of small messages would cost one for each share.
     #[inline]
-    fn has_just_polled(&self, now: ClockTime, begun: RealTime) -> bool {
+    fn has_just_polled(&self, now: ClockTime, begun: RealTime, is_repeated: bool) -> bool {
         let (at, was_wait) = self.polled;
         (was_wait || self.core.rotation.work_left())
             && now == begun.as_clock()
             && begun.is_within(POLL_INTERVAL, at)
             && !self.is_blind
-            && !self.core.io.shared.poller.is_watched()
+            && (!self.core.io.shared.poller.is_watched() || is_repeated)
     }
 
     /// Sleeps until a socket is ready, the next turn is due, a signal arrives, a [`Waker`] is used, or `timeout` is
