@@ -310,6 +310,9 @@ pub enum RegisterError {
         "libzmq cannot retain records: choose the direct transport (`Transport::Direct`, `--transport direct`)"
     )]
     RetainNeedsDirect,
+    /// A subscriber has [`report_caught_up`](crate::Subscriber::report_caught_up), but is not numbered.
+    #[error("report_caught_up needs a numbered channel")]
+    CatchUpNeedsNumbered,
 }
 
 /// The reason why the host did not change its state. Nothing was changed.
@@ -394,6 +397,9 @@ pub enum SendError {
     /// The record would exceed the bound of [`retain_latest`](crate::Publisher::retain_latest), and was not published.
     #[error("the retained records have no room for this one; forget some topics, or raise the bound")]
     RetainLimit,
+    /// [`try_publish`](crate::Outbox::try_publish) was called on libzmq, which does not show the queues of its subscribers.
+    #[error("only a publisher on the direct transport can wait for its subscribers")]
+    NeedsDirect,
 }
 
 /// The reason why no connection leads to the target.

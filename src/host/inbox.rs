@@ -141,6 +141,23 @@ pub enum OwnedEvent {
         registration: Registration,
         is_complete: bool,
     },
+    #[non_exhaustive]
+    CaughtUp {
+        publisher: PublisherInfo,
+        filter: Option<Vec<u8>>,
+    },
+    #[non_exhaustive]
+    CatchUpUnsupported {
+        publisher: PublisherInfo,
+    },
+}
+
+impl OwnedEvent {
+    /// Lets `wakeful-tokio` report the records that its own queue has discarded.
+    #[doc(hidden)]
+    pub fn gap(publisher: PublisherInfo, topic: &[u8], missed: u64) -> Self {
+        Self::Gap { publisher, topic: topic.to_vec(), missed }
+    }
 }
 
 impl Inbox {
@@ -200,8 +217,12 @@ impl From<Event<'_>> for OwnedEvent {
             Event::Writable { topology, channel, peer } => {
                 Self::Writable { topology: topology.clone(), channel: channel.cloned(), peer: peer.cloned() }
             }
-            Event::Gap { publisher, topic, missed } => {
-                Self::Gap { publisher: publisher.clone(), topic: topic.to_vec(), missed }
+            Event::Gap { publisher, topic, missed } => Self::gap(publisher.clone(), topic, missed),
+            Event::CaughtUp { publisher, filter } => {
+                Self::CaughtUp { publisher: publisher.clone(), filter: filter.map(<[u8]>::to_vec) }
+            }
+            Event::CatchUpUnsupported { publisher } => {
+                Self::CatchUpUnsupported { publisher: publisher.clone() }
             }
             Event::Subscribers { channel, count } => Self::Subscribers { channel: channel.clone(), count },
             Event::Disconnected { peer, reason, unhandled } => {

@@ -216,7 +216,7 @@ pub enum Event<'a> {
     /// call would now fail for another reason. The event comes once, however many calls were refused.
     #[non_exhaustive]
     Writable {
-        /// The mesh, or the channel of the client or server.
+        /// The mesh, or the channel of the client, server or publisher.
         topology: &'a TopologyName,
         /// The channel, if a call by channel was refused.
         channel: Option<&'a ChannelName>,
@@ -279,6 +279,22 @@ pub enum Event<'a> {
         /// Whether the host has got all earlier messages, and has answered every request that it got. It is also false if the
         /// engine cannot tell, because a verdict on a peer without flow control may have left input unread.
         is_complete: bool,
+    },
+    /// The host has got a publisher's present state: a record of each topic that it [retains](crate::Publisher::retain_latest) for the
+    /// filter. The filter is also in force there. Only a subscriber that [asks](crate::Subscriber::report_caught_up) gets this.
+    #[non_exhaustive]
+    CaughtUp {
+        /// The publisher.
+        publisher: &'a PublisherInfo,
+        /// A filter from [`Outbox::add_filter`]. `None` stands for all filters that the subscriber had when the publisher became ready.
+        filter: Option<&'a [u8]>,
+    },
+    /// A publisher will never cause [`Event::CaughtUp`], because it uses libzmq or is older than 0.1.5. Its records arrive as usual.
+    /// This follows [`Event::PublisherReady`] for a subscriber that [asks](crate::Subscriber::report_caught_up).
+    #[non_exhaustive]
+    CatchUpUnsupported {
+        /// The publisher.
+        publisher: &'a PublisherInfo,
     },
 }
 

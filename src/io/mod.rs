@@ -60,7 +60,7 @@ pub use self::poller::Waker;
 pub(crate) use self::records::Records;
 pub(crate) use self::shared::{Quota, STEP_BYTES, Shared, VISIT_BYTES};
 pub(crate) use self::socket::{
-    Answered, Arrival, Credential, Dial, Handshake, KEEP_ALIVE_TIMEOUT, LAST_RECORDS, Limits, Linger, Listen,
-    Mechanism, ORDERLY, Options, SocketEvent, SocketId, SubscriberCounts,
+    Answered, Arrival, Contents, Credential, Dial, Handshake, KEEP_ALIVE_TIMEOUT, LAST_RECORDS, Limits,
+    Linger, Listen, Mechanism, ORDERLY, Options, SocketEvent, SocketId, SubscriberCounts,
 };
 pub(crate) use self::transport::Io;

@@ -168,6 +168,8 @@ pub(crate) enum SocketEvent {
     UsedDescriptors,
     /// A publisher now has this many subscribers. If it can know that, their filters have arrived.
     Subscribers(usize),
+    /// A publisher that had no room for a message may have room now.
+    Writable,
     /// A publisher has closed a subscriber that broke the protocol or a bound.
     BadSubscriber,
     /// A closed publisher has dropped this many records in its whole life. `Stopped` follows.
@@ -211,6 +213,15 @@ pub(crate) struct Arrival {
     pub(crate) remote: Option<IpAddr>,
 }
 
+/// What a published message carries.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Contents {
+    /// The number of the host's records. It is 0 for the engine's own messages.
+    pub(crate) records: u32,
+    /// Whether no queue may drop it. The caller has checked for room.
+    pub(crate) is_lossless: bool,
+}
+
 /// What a publisher knows of one subscriber.
 #[derive(Debug, Clone)]
 pub(crate) struct SubscriberCounts {
@@ -219,6 +230,7 @@ pub(crate) struct SubscriberCounts {
     pub(crate) filters: usize,
     pub(crate) queued: usize,
     pub(crate) dropped: u64,
+    pub(crate) is_full: bool,
 }
 
 /// What a client has shown.

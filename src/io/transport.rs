@@ -20,7 +20,7 @@ use super::platform;
 use super::records::Records;
 use super::shared::Shared;
 use super::socket::{
-    Answered, Arrival, Credential, Dial, Limits, Linger, Listen, Options, SocketEvent, SocketId,
+    Answered, Arrival, Contents, Credential, Dial, Limits, Linger, Listen, Options, SocketEvent, SocketId,
     SubscriberCounts,
 };
 use super::{acceptor, tcp};
@@ -251,7 +251,7 @@ impl Io {
         }
     }
 
-    /// Publishes one message, which may wait for a flush. It carries this many of the host's `records`. Returns whether
+    /// Publishes one message, which may wait for a flush. Returns whether
     /// so much has gathered that a call of the host should [empty the batch](Self::empty_batch).
     #[inline]
     pub(crate) fn publish(
@@ -259,13 +259,23 @@ impl Io {
         socket: SocketId,
         topic: &[u8],
         parts: &[&[u8]],
-        records: u32,
+        contents: Contents,
     ) -> Result<bool, SendRefused> {
         match &mut self.sockets {
             Sockets::Libzmq(sockets) => {
                 sockets.send(socket, None, topic, parts, &mut self.shared.anchors.sent).map(|()| false)
             }
-            Sockets::Direct(sockets) => sockets.publish(&mut self.shared, socket, topic, parts, records),
+            Sockets::Direct(sockets) => sockets.publish(&mut self.shared, socket, topic, parts, contents),
+        }
+    }
+
+    /// Returns whether all subscribers of a topic have room for a lossless message, or `None` if the transport cannot tell.
+    /// After `false`, [`SocketEvent::Writable`] follows.
+    #[inline]
+    pub(crate) fn check_room(&mut self, socket: SocketId, topic: &[u8]) -> Option<bool> {
+        match &mut self.sockets {
+            Sockets::Libzmq(_) => None,
+            Sockets::Direct(sockets) => Some(sockets.check_room(socket, topic)),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Publishers and subscribers of fanout channels: their settings, their registration, and changes of them
 //! (contract §4).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::credentials::Credentials;
 use super::keys::ClientKind;
@@ -14,8 +14,8 @@ use crate::error::RegisterError;
 use crate::io::Listen;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, TopologyName};
-use crate::protocol::fanout::publishing;
 use crate::protocol::fanout::publishing::RECORDS_PER_REFRESH;
+use crate::protocol::fanout::{catching_up, publishing};
 use crate::rng::random;
 use crate::secret::Secret;
 use crate::state::Core;
@@ -123,20 +123,22 @@ impl Publisher {
     /// Retains the newest record of each topic, and sends it to each subscriber that connects or adds a matching filter later.
     /// It needs [`Transport::Direct`](crate::Transport::Direct) at this end only.
     ///
+    /// **A subscriber that keeps reading ends up with the newest retained record of every topic that it matches.** If its full queue
+    /// drops a record, the publisher remembers the topic, in about 40 bytes, and sends the newest record later. The drop is still
+    /// counted, and a `Gap` may report it.
+    ///
     /// `bytes_max` bounds all retained records together, from 4 KiB to 1 TiB. Each costs its size, its topic once more, and under
     /// 200 bytes; records of varying size can take twice that in memory. Beyond the bound, `publish` fails with [`RetainLimit`](crate::SendError::RetainLimit) until
     /// [`forget_retained`](crate::Outbox::forget_retained) makes room.
     ///
     /// Retained records leave as fast as their subscriber reads, between new records. If a topic
-    /// gets a new record first, the subscriber gets only that. On a numbered channel, records no longer share frames.
+    /// gets a new record first, the subscriber gets only that. On a numbered channel, records no longer share frames. Up to 128 retained
+    /// records, or about 64 KiB, can wait beyond the bound of a queue.
     ///
-    /// Retained records come sorted by topic. When the publisher [closes](Self#closing), the rest of a replay is sent or counted
+    /// The records for one filter come sorted by topic. When the publisher [closes](Self#closing), the rest of a replay is sent or counted
     /// like any queued record. That takes one step over the topics of each subscriber whose replay is not over. After a reconnect, a classic channel
     /// repeats them all. A numbered one delivers only those that the subscriber lacks, even if a `Gap` has counted
     /// them. A restored filter brings its records again on both, unless a numbered subscriber is older than 0.1.4.
-    ///
-    /// Dial a numbered publisher that retains at one address only, because a second connection does not finish the
-    /// replay of one that fails.
     pub fn retain_latest(mut self, bytes_max: u64) -> Self {
         self.retained_bytes = Some(bytes_max);
         self
@@ -206,6 +208,7 @@ pub struct Subscriber {
     filters: Vec<Vec<u8>>,
     queue: Queue,
     credentials: Credentials,
+    reports_caught_up: bool,
 }
 
 impl Subscriber {
@@ -220,6 +223,7 @@ impl Subscriber {
             filters: Vec::new(),
             queue: Queue::default(),
             credentials: Credentials::default(),
+            reports_caught_up: false,
         }
     }
 
@@ -248,6 +252,22 @@ impl Subscriber {
     /// sends all filters to its publisher within one turn. For 10,000 filters, that took 5 ms.
     pub fn filter(mut self, prefix: &[u8]) -> Self {
         self.filters.push(prefix.to_vec());
+        self
+    }
+
+    /// Asks for [`Event::CaughtUp`](crate::Event::CaughtUp), which follows the last [retained](Publisher::retain_latest) record of a
+    /// connect or of an added filter. It also proves that the publisher has the filter, even if that publisher retains nothing.
+    /// The subscriber must be [`numbered`](Self::numbered).
+    ///
+    /// Each connection brings one event for the connect. It also brings one for each filter from
+    /// [`add_filter`](crate::Outbox::add_filter), unless you remove that filter first. If two connections lead to one publisher,
+    /// the events of the second can come up to 5 s late.
+    ///
+    /// A publisher on libzmq, or one older than 0.1.5, causes [`Event::CatchUpUnsupported`](crate::Event::CatchUpUnsupported) instead.
+    /// Behind a ZeroMQ proxy the event proves nothing, because the publisher takes the proxy for a single subscriber.
+    #[doc(alias = "wait_for_historical_data")]
+    pub fn report_caught_up(mut self) -> Self {
+        self.reports_caught_up = true;
         self
     }
 
@@ -466,8 +486,12 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
 
 /// Registers a subscriber. Its first attempts to connect are due at once.
 pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), RegisterError> {
-    let Subscriber { channel, endpoints, descriptors, filters, queue, credentials } = subscriber;
+    let Subscriber { channel, endpoints, descriptors, filters, queue, credentials, reports_caught_up } =
+        subscriber;
     core.host.check_running()?;
+    if reports_caught_up && !queue.is_numbered {
+        return Err(RegisterError::CatchUpNeedsNumbered);
+    }
     let (frames_max, bytes_max) = (queue.frames(core, 1)?, queue.record_bytes_max);
     let latest_frames = queue.latest_frames(core, frames_max)?;
     if core.topologies.subscriber(&channel).is_some() {
@@ -490,6 +514,7 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
         frames_max,
         latest_frames,
         serial: 0,
+        added_filters: reports_caught_up.then(BTreeMap::new),
         channel: queue.is_numbered.then(|| channel_id(&channel)),
         runs: Vec::new(),
         removals: 0,
@@ -560,11 +585,11 @@ pub(crate) fn set_filter(
         .table
         .iter()
         .filter(|(_, connection)| connection.topology == index && !connection.subscription.is_cancelled())
-        .filter_map(|(_, connection)| core.table.socket(connection.socket))
-        .map(|entry| entry.id)
+        .filter_map(|(index, connection)| Some((index, core.table.socket(connection.socket)?.id)))
         .collect();
-    for socket in sockets {
+    for (connection, socket) in sockets {
         core.io.filter(socket, prefix, wanted);
+        catching_up::ask(core, connection);
     }
     Ok(true)
 }

@@ -25,6 +25,8 @@ pub struct SubscriberStatus {
     pub queued: usize,
     /// The records that the publisher has dropped for it, because its queue was full, too.
     pub dropped: u64,
+    /// Whether its queue makes [`try_publish`](crate::Outbox::try_publish) refuse the topics of its filters.
+    pub is_full: bool,
     certificate: Option<Arc<PeerCertificate>>,
 }
 
@@ -36,8 +38,8 @@ impl SubscriberStatus {
     }
 }
 
-/// Whom a record of one topic would reach now. A host that publishes a burst of at most `queue_records_max` records only
-/// when `queued` is 0 loses nothing to a slow subscriber.
+/// Whom a record of one topic would reach now. To lose nothing to a slow subscriber, use
+/// [`try_publish`](crate::Outbox::try_publish).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Reach {
@@ -83,7 +85,7 @@ impl Snapshot {
             if let Some(place) = self.place_of(index) {
                 self.topologies[place].dropped = dropped.or(state.dropped);
             }
-            for SubscriberCounts { remote, filters, queued, dropped, certificate } in
+            for SubscriberCounts { remote, filters, queued, dropped, is_full, certificate } in
                 all.into_iter().flatten()
             {
                 if self.subscribers.len() == limit {
@@ -96,6 +98,7 @@ impl Snapshot {
                         filters,
                         queued,
                         dropped,
+                        is_full,
                         certificate,
                     });
                 }
@@ -106,9 +109,10 @@ impl Snapshot {
 
 impl fmt::Display for SubscriberStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { topology, remote, filters, queued, dropped, .. } = self;
+        let Self { topology, remote, filters, queued, dropped, is_full, .. } = self;
         write!(f, "{topology}: subscriber")?;
         remote.map_or(Ok(()), |remote| write!(f, " at {remote}"))?;
-        write!(f, ": {filters} filters, {queued} queued, {dropped} dropped")
+        write!(f, ": {filters} filters, {queued} queued, {dropped} dropped")?;
+        f.write_str(if *is_full { ", full" } else { "" })
     }
 }

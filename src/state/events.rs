@@ -76,6 +76,8 @@ pub(crate) enum HostEvent {
     // Stands for the ends of all requests that a closed session still has.
     Abandoned(Key),
     Gap { source: Arc<PublisherInfo>, topic: Arc<[u8]>, missed: u64 },
+    CaughtUp { source: Arc<PublisherInfo>, filter: Option<Arc<[u8]>> },
+    CatchUpUnsupported(Arc<PublisherInfo>),
     Subscribers(ChannelName, usize),
     PeerWritable(Arc<Peer>),
     ChannelWritable(TopologyName, ChannelName),
@@ -296,7 +298,8 @@ pub struct Counters {
     /// too. The metrics have the causes.
     pub tls_failures: u64,
     /// Published records that did not leave for a subscriber: its queue was full, or it or the publisher ended while they
-    /// waited. A record counts once for each subscriber. Only the direct transport counts this.
+    /// waited. A record counts once for each subscriber. Only the direct transport counts this. A retained record counts even if
+    /// the subscriber gets it later.
     pub published_dropped: u64,
     /// Accepted connections that were closed in their handshake to make room for newer ones, because their dialler did
     /// not go on. Those of sessions count, too.

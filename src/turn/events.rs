@@ -121,6 +121,10 @@ fn event_of(news: &HostEvent) -> Option<Event<'_>> {
         HostEvent::Abandoned(_) => return None,
         HostEvent::Session(news) => Event::Session(SessionEvent::of(news)),
         HostEvent::Gap { source, topic, missed } => Event::Gap { publisher: source, topic, missed: *missed },
+        HostEvent::CaughtUp { source, filter } => {
+            Event::CaughtUp { publisher: source, filter: filter.as_deref() }
+        }
+        HostEvent::CatchUpUnsupported(publisher) => Event::CatchUpUnsupported { publisher },
         HostEvent::Subscribers(channel, count) => Event::Subscribers { channel, count: *count },
         HostEvent::Admitted(peer) => Event::Admitted { peer },
         HostEvent::Ready(peer) => Event::Ready { peer },

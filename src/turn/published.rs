@@ -11,8 +11,8 @@ use crate::clock::{Moment, nanos};
 use crate::host::Event;
 use crate::io::{Inbound, Reading, Received, Records, Rest, SocketId};
 use crate::protocol::closing::scan;
-use crate::protocol::fanout::subscribing;
 use crate::protocol::fanout::subscribing::Published;
+use crate::protocol::fanout::{catching_up, subscribing};
 use crate::protocol::receiving::intake::{self, load_of, step_done};
 use crate::rotation::{AccountKey, Held, Offer, ServedSocket};
 use crate::state::Core;
@@ -80,6 +80,7 @@ fn serve_held(
     } else {
         core.io.give_back(records, batch);
         core.rotation.finish(loan);
+        catching_up::report_if_delivered(core, index);
     }
 }
 
@@ -163,6 +164,7 @@ fn deliver_latest(core: &mut Core, index: ConnectionIx, records: &mut Records, h
     }
     deliver_batch(core, index, &record, host, |_, _| Break(()));
     core.io.give_back(records, record);
+    catching_up::report_if_delivered(core, index);
 }
 
 fn handle(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mut ToHost<'_>) {

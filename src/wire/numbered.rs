@@ -73,9 +73,11 @@ pub(crate) struct ChangeId(NonZeroU16);
 
 impl ChangeId {
     pub(crate) const FIRST: Self = Self(NonZeroU16::MIN);
+    /// Stands for no change, but asks for the retained records of all filters again. It gets no marker.
+    pub(crate) const REPEAT: Self = Self(NonZeroU16::MAX);
 
     pub(crate) fn next(self) -> Self {
-        self.0.checked_add(1).map_or(Self::FIRST, Self)
+        Some(Self(self.0.saturating_add(1))).filter(|next| *next != Self::REPEAT).unwrap_or(Self::FIRST)
     }
 
     /// Returns the filter that a subscriber sets before this change, and cancels after it. The beacon's filter covers it, so

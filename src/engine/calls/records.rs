@@ -7,6 +7,7 @@ use crate::flow::{Confirmed, Delivery};
 use crate::host::Answerable;
 use crate::name::ChannelName;
 use crate::protocol::closing::scan;
+use crate::protocol::fanout::publishing::WhenFull;
 use crate::protocol::fanout::{publishing, subscribing};
 use crate::protocol::transfer::confirmation;
 use crate::protocol::{calls, deadlines, flushing, session};
@@ -191,7 +192,32 @@ calls!(
     /// `ReservedTopic`, `TooManyParts` and `UnknownChannel` of [`SendError`], and `ShuttingDown` after a stop.
     /// `TooLarge` above the limit of the publisher, `TopicLimit` on a numbered channel, and `RetainLimit`.
     pub fn publish(&mut self, channel: &ChannelName, topic: &[u8], parts: &[&[u8]]) -> Result<(), SendError> {
-        publishing::publish(self.lend().core, channel, topic, parts)
+        publishing::publish(self.lend().core, channel, topic, parts, WhenFull::Drop)
+    }
+
+    /// Publishes a record only if every subscriber of its topic has room for it, like `ZMQ_XPUB_NODROP`. No queue drops the record
+    /// afterwards, unless its connection ends or [`keep_latest`](crate::Publisher::keep_latest) replaces it. Without any subscriber,
+    /// the call succeeds.
+    ///
+    /// A queue is full from [`queue_records_max`](crate::Publisher::queue_records_max) records on, until half of them have left.
+    /// So the slowest subscriber sets the pace, and one that stops reading holds up its topics for as long as it is connected.
+    /// [`SubscriberStatus::is_full`](crate::SubscriberStatus::is_full) shows which one that is. To go on without it, call
+    /// [`publish`](Self::publish).
+    ///
+    /// # Errors
+    ///
+    /// `WouldBlock` if a queue is full. No subscriber gets the record then, it takes no sequence number, and it is not retained.
+    /// [`Event::Writable`](crate::Event::Writable) follows when such a queue has room, or its subscriber leaves or removes a filter.
+    ///
+    /// `NeedsDirect` on libzmq, and the errors of [`publish`](Self::publish).
+    #[doc(alias = "ZMQ_XPUB_NODROP", alias = "offer")]
+    pub fn try_publish(
+        &mut self,
+        channel: &ChannelName,
+        topic: &[u8],
+        parts: &[&[u8]],
+    ) -> Result<(), SendError> {
+        publishing::publish(self.lend().core, channel, topic, parts, WhenFull::Refuse)
     }
 
     /// Returns the sequence number of the last record that this host has published on a topic; before the first, that is 0. Send it

@@ -250,6 +250,9 @@ impl Direct {
             // A subscriber has unread filters.
             (false, Some(_)) => {}
         }
+        if mem::take(&mut publisher.has_new_room) {
+            self.heard.push_back((id_of_listener(key), SocketEvent::Writable));
+        }
         let changes = publisher.changes.drain(..);
         self.heard.extend(changes.map(|count| (id_of_listener(key), SocketEvent::Subscribers(count))));
     }

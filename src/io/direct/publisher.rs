@@ -3,8 +3,12 @@
 //!
 //! Messages gather in one batch, and a flush writes each subscriber's part of it. Only what a socket refuses is
 //! queued. What a queue refuses is dropped, and so is the queue of a link that ends. Each dropped record is counted.
+//! If it is retained, the subscriber is owed its topic, and gets the newest message later.
 
+mod backpressure;
 mod markers;
+mod owed;
+mod replay;
 mod retained;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -16,15 +20,17 @@ use crate::collections::pool::Pool;
 use crate::io::shared::{Quota, Shared};
 use slab::Slab;
 
+use self::backpressure::Room;
 use self::markers::Markers;
-use self::retained::{FilterReplay, Replay, Retained};
+use self::replay::{FilterReplay, Replay};
+use self::retained::{Retained, Version};
 use super::filters::{Filters, Prefix};
 use super::latest::Latest;
 use super::link::Links;
 use super::store::Store;
 use crate::clock::WatchTime;
 use crate::io::error::SendRefused;
-use crate::io::socket::SubscriberCounts;
+use crate::io::socket::{Contents, SubscriberCounts};
 use crate::wire::RESERVED_TOPIC;
 use crate::wire::numbered::{ChangeId, Source};
 use crate::wire::zmtp::{self, Command, Fault};
@@ -61,6 +67,7 @@ struct Subscriber {
     controls: usize,
     replay: Replay,
     markers: Markers,
+    room: Room,
     latest: Option<Box<Latest>>,
     dropped: u64,
     /// Until it counts: when it will if no further filter comes, and at the latest.
@@ -78,8 +85,7 @@ impl Subscriber {
 struct Batched {
     /// Where it begins in the bytes of the batch.
     at: usize,
-    /// How many of the host's records it carries.
-    records: u32,
+    contents: Contents,
     /// Its number in the store, if a subscriber has had to queue it.
     stored: Option<u32>,
 }
@@ -88,6 +94,8 @@ struct Batched {
 struct Batch {
     bytes: Vec<u8>,
     messages: Vec<Batched>,
+    /// For each message, its version among the retained ones. It is empty unless the publisher retains.
+    versions: Vec<Option<Version>>,
     has_stored: bool,
     /// Whether a beacon is among them.
     has_beacon: bool,
@@ -110,7 +118,7 @@ pub(super) struct Publisher {
     retained: Option<Retained>,
     /// The channel and the run that its markers name. Only a numbered publisher has markers.
     source: Option<Source>,
-    /// The serial of the last filter.
+    /// The serial of the last filter or retained message.
     serial: u64,
     /// The subscribers whose replay can take a step or whose marker is due, the longest wait first. A number may be out of date.
     replays: VecDeque<u32>,
@@ -120,6 +128,9 @@ pub(super) struct Publisher {
     filters_max: usize,
     subscribers_max: usize,
     keeps_latest: bool,
+    /// How many subscribers have no [`Room`], and whether a refused call is worth another attempt.
+    full_queues: usize,
+    pub(super) has_new_room: bool,
     /// How many subscribers count, and each change of that number which the caller has not taken.
     count: usize,
     pub(super) changes: Vec<usize>,
@@ -149,6 +160,8 @@ impl Publisher {
             filters_max: filters_max as usize,
             subscribers_max: subscribers_max.map_or(usize::MAX, |most| most as usize),
             keeps_latest: false,
+            full_queues: 0,
+            has_new_room: false,
             count: 0,
             changes: Vec::new(),
             counts_at: None,
@@ -175,6 +188,17 @@ impl Publisher {
         self.subscribers.len() - self.gone.len() >= self.subscribers_max
     }
 
+    /// Drops the retained message of a topic. Returns whether there was one.
+    pub(super) fn forget(&mut self, topic: &[u8], pool: &mut Pool) -> bool {
+        self.retained.as_mut().is_some_and(|it| it.forget(topic, &mut self.store, pool))
+    }
+
+    /// Returns whether a write has left work for a later step: a replay, a marker, or the news of room.
+    #[inline]
+    pub(super) fn needs_step(&self) -> bool {
+        !self.replays.is_empty() || self.has_new_room
+    }
+
     /// Lets the last messages of a publisher pass the bound of the queues. The rest of each replay goes before them.
     pub(super) fn allow_last(&mut self, shared: &mut Shared, links: &mut Links) {
         self.frames_max = usize::MAX;
@@ -196,6 +220,7 @@ impl Publisher {
             controls: 0,
             replay: Replay::default(),
             markers: Markers::default(),
+            room: Room::Free,
             latest: self.keeps_latest.then(Box::default),
             dropped: 0,
             counts_at: Some((latest, latest)),
@@ -219,13 +244,15 @@ impl Publisher {
     fn drop_queue(&mut self, number: u32, pool: &mut Pool) {
         let subscriber = &mut self.subscribers[number as usize];
         (subscriber.at, subscriber.controls) = (0, 0);
-        subscriber.replay.filters.clear();
+        subscriber.replay = Replay::default();
+        subscriber.markers = Markers::default();
         for message in mem::take(&mut subscriber.queue) {
             let records = u64::from(self.store.records(message));
             subscriber.dropped += records;
             self.dropped += records;
             self.store.release(message, pool);
         }
+        self.update_room(number);
     }
 
     /// Sets or removes a filter. Fails if the subscriber has too many.
@@ -234,12 +261,13 @@ impl Publisher {
         let is_wanted = matches!(command, Command::Subscribe(_));
         let subscriber = &mut self.subscribers[number as usize];
         if let Some(change) = self.source.and_then(|_| ChangeId::of_filter(prefix)) {
-            if is_wanted {
-                subscriber.markers.begin_change();
-            } else {
-                subscriber.markers.end_change(change, self.serial);
-            }
             subscriber.is_growing = false;
+            match (change, is_wanted) {
+                (ChangeId::REPEAT, true) => {}
+                (ChangeId::REPEAT, false) => self.repeat_replays(number),
+                (_, true) => subscriber.markers.begin_change(),
+                (_, false) => subscriber.markers.end_change(change, self.serial),
+            }
             return Ok(());
         }
         subscriber.is_growing = is_wanted && !subscriber.filters.contains_key(prefix);
@@ -265,7 +293,10 @@ impl Publisher {
         } else if let Some(&serial) = subscriber.filters.get(prefix) {
             match subscriber.replay.filters.get_mut(&serial) {
                 Some(replay) if is_wanted => replay.is_cancelled = false,
-                Some(replay) if subscriber.markers.is_changing => replay.is_cancelled = true,
+                Some(replay) if subscriber.markers.is_changing => {
+                    replay.is_cancelled = true;
+                    subscriber.markers.has_cancelled_replay = true;
+                }
                 _ if is_wanted => {}
                 _ => self.remove_filter(number, prefix),
             }
@@ -279,6 +310,7 @@ impl Publisher {
         if let Some(serial) = subscriber.filters.remove(prefix) {
             subscriber.replay.filters.remove(&serial);
             self.filters.remove(prefix, number);
+            self.end_wait(number);
         }
     }
 
@@ -321,7 +353,7 @@ impl Publisher {
 
     pub(super) fn counts(&self, links: &Links) -> impl Iterator<Item = SubscriberCounts> {
         self.subscribers.iter().filter_map(|(_, subscriber)| {
-            let Subscriber { link, filters, queue, dropped, .. } = subscriber;
+            let Subscriber { link, filters, queue, dropped, room, .. } = subscriber;
             let filters = filters.len() - usize::from(filters.contains_key(&RESERVED_TOPIC[..]));
             Some(SubscriberCounts {
                 certificate: links.all[(*link)?].certificate.clone(),
@@ -329,6 +361,7 @@ impl Publisher {
                 filters,
                 queued: queue.len(),
                 dropped: *dropped,
+                is_full: *room != Room::Free,
             })
         })
     }
@@ -363,11 +396,13 @@ impl Publisher {
         pool: &mut Pool,
         topic: &[u8],
         parts: &[&[u8]],
-        records: u32,
+        contents: Contents,
     ) -> Result<bool, SendRefused> {
-        let retained = self.retained.as_mut().filter(|_| records > 0);
-        if retained.is_some_and(|it| !it.put(topic, parts, self.serial, &mut self.store, pool)) {
-            return Err(SendRefused::WouldBlock);
+        let mut version = None;
+        if let Some(retained) = self.retained.as_mut().filter(|_| contents.records > 0) {
+            self.serial += 1;
+            let put = retained.put(topic, parts, self.serial, &mut self.store, pool);
+            version = Some(put.ok_or(SendRefused::WouldBlock)?);
         }
         let (number, mut is_wanted) = (self.batch.messages.len() as u32, false);
         self.filters.find(topic, |reader| {
@@ -389,8 +424,11 @@ impl Publisher {
             if number == 0 {
                 self.batch.bytes = pool.take_for(parts.iter().map(|part| part.len()).sum());
             }
-            self.batch.messages.push(Batched { at: self.batch.bytes.len(), records, stored: None });
-            self.batch.has_beacon |= records == 0 && topic == RESERVED_TOPIC;
+            self.batch.messages.push(Batched { at: self.batch.bytes.len(), contents, stored: None });
+            if self.retained.is_some() {
+                self.batch.versions.push(version);
+            }
+            self.batch.has_beacon |= contents.records == 0 && topic == RESERVED_TOPIC;
             zmtp::put_message(&mut self.batch.bytes, topic, parts);
         }
         // Half of a queue is sure to be free for a burst. So the batch must fit into the other half.
@@ -409,6 +447,7 @@ impl Publisher {
                 }
             }
             self.batch.messages.clear();
+            self.batch.versions.clear();
             self.batch.has_beacon = false;
             shared.pool.give_back(mem::take(&mut self.batch.bytes));
         }
@@ -488,15 +527,17 @@ impl Publisher {
         for message in subscriber.runs.drain(..).flatten() {
             shared.count_work(QUEUEING_BYTES);
             let bytes = self.batch.bytes_of(&(message..message + 1));
-            let Batched { records, stored, .. } = self.batch.messages[message as usize];
+            let Batched { contents: Contents { records, is_lossless }, stored, .. } =
+                self.batch.messages[message as usize];
             if written >= bytes.len() {
                 written -= bytes.len();
                 continue;
             }
-            let Subscriber { latest, queue, at, controls, markers, .. } = subscriber;
+            let Subscriber { latest, queue, at, controls, markers, replay, .. } = subscriber;
             let place = latest.as_ref().and_then(|it| it.find(bytes, queue, &self.store, *at));
             let mut dropped = records;
             if place.is_some()
+                || is_lossless
                 || queue.len() < self.frames_max && (records > 0 || *controls < self.controls_max)
             {
                 let stored = stored.unwrap_or_else(|| self.store.insert(bytes, records, &mut shared.pool));
@@ -518,10 +559,14 @@ impl Publisher {
                 }
             } else {
                 markers.has_dropped = true;
+                if let Some(&Some(version)) = self.batch.versions.get(message as usize) {
+                    replay.owed.add(version);
+                }
             }
             subscriber.dropped += u64::from(dropped);
             self.dropped += u64::from(dropped);
         }
+        self.update_room(number);
     }
 
     /// Drops a subscriber's messages of the batch, because its link has ended.
@@ -530,7 +575,7 @@ impl Publisher {
         let subscriber = &mut self.subscribers[number as usize];
         let messages =
             subscriber.runs.drain(..).flatten().map(|message| self.batch.messages[message as usize]);
-        let records: u64 = messages.map(|message| u64::from(message.records)).sum();
+        let records: u64 = messages.map(|message| u64::from(message.contents.records)).sum();
         subscriber.dropped += records;
         self.dropped += records;
     }
@@ -573,16 +618,21 @@ impl Publisher {
         while let Some(&first) = queue.front() {
             let bytes = self.store.get(first).len();
             if *at < bytes + unsent {
-                return false;
+                break;
             }
             *at -= bytes;
             *controls -= usize::from(self.store.records(first) == 0);
-            replay.ahead = replay.ahead.saturating_sub(1);
+            replay.round.advance();
             markers.ahead = markers.ahead.saturating_sub(1);
             queue.pop_front();
             self.store.release(first, &mut shared.pool);
         }
-        *at = 0;
-        true
+        let is_drained = queue.is_empty();
+        if is_drained {
+            *at = 0;
+        }
+        self.update_room(number);
+        self.list_replay(number);
+        is_drained
     }
 }

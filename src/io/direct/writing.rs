@@ -6,7 +6,7 @@ use super::{Direct, key_of_listener};
 use crate::collections::slots::Key;
 use crate::io::error::SendRefused;
 use crate::io::shared::{Quota, Shared};
-use crate::io::socket::SocketId;
+use crate::io::socket::{Contents, SocketId};
 
 impl Direct {
     /// Returns whether the batch is full.
@@ -17,17 +17,22 @@ impl Direct {
         socket: SocketId,
         topic: &[u8],
         parts: &[&[u8]],
-        records: u32,
+        contents: Contents,
     ) -> Result<bool, SendRefused> {
         let key = key_of_listener(socket);
         let listener = self.listeners.get_mut(key).filter(|listener| listener.acceptor().is_some());
         let publisher =
             listener.and_then(|listener| listener.publisher.as_mut()).ok_or(SendRefused::NoSocket)?;
-        let is_full = publisher.publish(&mut shared.pool, topic, parts, records)?;
+        let is_full = publisher.publish(&mut shared.pool, topic, parts, contents)?;
         if publisher.readers() > 0 && !std::mem::replace(&mut publisher.is_listed, true) {
             self.unflushed.push(key);
         }
         Ok(is_full)
+    }
+
+    #[inline]
+    pub(in crate::io) fn check_room(&mut self, socket: SocketId, topic: &[u8]) -> bool {
+        self.publisher_mut(socket).is_none_or(|publisher| publisher.check_room(topic))
     }
 
     pub(in crate::io) fn forget_retained(
@@ -44,6 +49,9 @@ impl Direct {
             self.listeners.get_mut(key_of_listener(socket)).and_then(|it| it.publisher.as_mut())
         {
             publisher.empty_batch(shared, &mut self.links);
+            if publisher.needs_step() {
+                self.schedule(key_of_listener(socket));
+            }
         }
     }
 
@@ -112,6 +120,9 @@ impl Direct {
         if publisher.is_listed {
             self.unflushed.push(key);
         }
+        if publisher.needs_step() {
+            self.schedule(key);
+        }
     }
 
     fn write_link(&mut self, shared: &mut Shared, index: u32) {
@@ -139,7 +150,7 @@ impl Direct {
         let is_drained = match publisher.zip(subscriber) {
             Some((publisher, number)) => {
                 let is_drained = publisher.drain(shared, &mut self.links, number);
-                if let Some(listener) = listener.filter(|_| publisher.list_replay(number)) {
+                if let Some(listener) = listener.filter(|_| publisher.needs_step()) {
                     self.schedule(listener);
                 }
                 is_drained

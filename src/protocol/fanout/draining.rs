@@ -14,6 +14,7 @@
 
 use std::time::Duration;
 
+use super::catching_up;
 use crate::clock::WatchTime;
 use crate::io::SocketId;
 use crate::protocol::last_call::QUIET;
@@ -119,6 +120,7 @@ fn resume_stream(core: &mut Core, index: ConnectionIx) {
         for filter in state.filters.iter() {
             core.io.filter(socket, filter, true);
         }
+        catching_up::ask_again(core, index);
     }
 }
 

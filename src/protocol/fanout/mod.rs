@@ -1,5 +1,6 @@
 //! Both ends of a fanout channel.
 
+pub(crate) mod catching_up;
 pub(crate) mod draining;
 pub(crate) mod publishing;
 pub(crate) mod subscribing;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::clock::ClockTime;
 use crate::error::{NoRoute, SendError};
-use crate::io::{Io, SendRefused, SocketId};
+use crate::io::{Contents, Io, SendRefused, SocketId};
 use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
 use crate::protocol::calls::check_addressable;
@@ -31,6 +31,14 @@ pub(crate) const RECORDS_PER_REFRESH: u32 = 32;
 const SETTLING: (Duration, Duration) = (Duration::from_millis(15), Duration::from_secs(3));
 /// The most changes of the subscribers that wait for their events. Further ones replace the last.
 const REPORTS_MAX: usize = 1_024;
+const LOST: SendError = SendError::RouteNotConnected(NoRoute::Lost);
+
+/// What becomes of a record if the queue of a subscriber is full.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WhenFull {
+    Drop,
+    Refuse,
+}
 
 /// Publishes one record.
 #[inline]
@@ -39,6 +47,7 @@ pub(crate) fn publish(
     channel: &ChannelName,
     topic: &[u8],
     parts: &[&[u8]],
+    when_full: WhenFull,
 ) -> Result<(), SendError> {
     if topic == RESERVED_TOPIC {
         return Err(SendError::ReservedTopic);
@@ -62,8 +71,12 @@ pub(crate) fn publish(
         return Err(SendError::TooLarge { bytes, bytes_max });
     }
     let (mut sender, numbers) = Sender::of(io, table, *socket, state);
+    let contents = Contents { records: 1, is_lossless: when_full == WhenFull::Refuse };
+    if contents.is_lossless {
+        sender.check_room(topic)?;
+    }
     match numbers {
-        None => sender.send(topic, parts, 1)?,
+        None => sender.send(topic, parts, contents)?,
         Some(numbers) => {
             let size = numbers.batch.len();
             if size == 0
@@ -83,9 +96,10 @@ pub(crate) fn publish(
             }
             pack::put(&mut numbers.batch, &[], parts);
             if numbers.shares_frames {
-                numbers.batched += 1;
+                numbers.batched.records += 1;
+                numbers.batched.is_lossless |= contents.is_lossless;
             } else {
-                let sent = sender.send(topic, &[&numbers.batch], 1);
+                let sent = sender.send(topic, &[&numbers.batch], contents);
                 numbers.batch.clear();
                 sent?;
             }
@@ -153,7 +167,7 @@ pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
         // A large record has had a batch of its own. Its buffer serves others until now, and not for ever.
         numbers.batch.shrink_to(2 * BATCH_BYTES_MAX);
     }
-    let sent = sender.send(&RESERVED_TOPIC, &[&BEACON_PAYLOAD], 0);
+    let sent = sender.send(&RESERVED_TOPIC, &[&BEACON_PAYLOAD], Contents::default());
     sender.finish();
     if let Err(error) = sent {
         core.log(About::Host, Level::Error, anonymous!("a beacon could not be sent: {}", error));
@@ -220,6 +234,14 @@ pub(crate) fn keep_dropped(core: &mut Core, id: SocketId, dropped: u64) {
         found.map(|(index, _)| index).and_then(|index| core.topologies.publishing(index))
     {
         state.dropped = Some(dropped);
+    }
+}
+
+/// Tells the host that a record which was refused is worth another attempt.
+pub(crate) fn note_room(core: &mut Core, socket: SocketIx) {
+    let Some(index) = core.topologies.index_listening_on(socket) else { return };
+    if let topology @ TopologyName::Fanout(channel) = &core.topologies.get(index).name {
+        core.emit(HostEvent::ChannelWritable(topology.clone(), channel.clone()));
     }
 }
 
@@ -330,9 +352,18 @@ impl<'a> Sender<'a> {
         *self.frames = self.refresh_every;
     }
 
-    fn send(&mut self, topic: &[u8], parts: &[&[u8]], records: u32) -> Result<(), SendError> {
-        let lost = SendError::RouteNotConnected(NoRoute::Lost);
-        let socket = self.table.socket(self.socket).ok_or(lost)?.id;
+    #[inline]
+    fn check_room(&mut self, topic: &[u8]) -> Result<(), SendError> {
+        let socket = self.table.socket(self.socket).ok_or(LOST)?.id;
+        match self.io.check_room(socket, topic) {
+            Some(true) => Ok(()),
+            Some(false) => Err(SendError::WouldBlock),
+            None => Err(SendError::NeedsDirect),
+        }
+    }
+
+    fn send(&mut self, topic: &[u8], parts: &[&[u8]], contents: Contents) -> Result<(), SendError> {
+        let socket = self.table.socket(self.socket).ok_or(LOST)?.id;
         *self.frames += 1;
         if *self.frames >= self.refresh_every {
             *self.frames = 0;
@@ -340,8 +371,8 @@ impl<'a> Sender<'a> {
         }
         // A full queue refuses nothing.
         let error_of =
-            |refusal| if refusal == SendRefused::WouldBlock { SendError::RetainLimit } else { lost };
-        if self.io.publish(socket, topic, parts, records).map_err(error_of)? {
+            |refusal| if refusal == SendRefused::WouldBlock { SendError::RetainLimit } else { LOST };
+        if self.io.publish(socket, topic, parts, contents).map_err(error_of)? {
             self.full = Some(socket);
         }
         Ok(())
@@ -373,7 +404,7 @@ impl<'a> Sender<'a> {
     }
 
     fn send_status(&mut self, envelope: &mut Vec<u8>) {
-        let _ = self.send(&STATUS_TOPIC, &[envelope], 0);
+        let _ = self.send(&STATUS_TOPIC, &[envelope], Contents::default());
         envelope.clear();
     }
 }

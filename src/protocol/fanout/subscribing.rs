@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::draining;
+use super::{catching_up, draining};
 use crate::io::{Inbound, Reading, Received, Records, SocketId};
 use crate::protocol::lifecycle;
 use crate::state::Core;
@@ -123,6 +123,7 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
         (Ok(Some(Content::Marker(_))), ..) => {}
         (_, Phase::Dialling | Phase::HelloSent | Phase::AwaitingRecord, _) => {
             lifecycle::publisher_ready(core, index);
+            catching_up::begin(core, index);
         }
         _ => {}
     }
@@ -141,10 +142,28 @@ pub(crate) fn open_frame(core: &mut Core, index: ConnectionIx, frame: &mut Inbou
     taken.is_some()
 }
 
+/// Returns the index of a connection's run, unless another connection brings the records of that run.
+#[inline]
+fn run_of(core: &mut Core, index: ConnectionIx) -> Option<usize> {
+    let Core { table, topologies, watch, .. } = core;
+    let connection = table.get(index).filter(|it| it.source.is_some())?;
+    let state = topologies.subscribing(connection.topology)?;
+    let is_up = |id| table.find(id).is_some_and(Connection::may_deliver);
+    let at = state.run_on(connection.run?, (connection.id, connection.serial), watch.moment().watched, is_up);
+    if connection.subscription.is_standby != at.is_none() {
+        table.get_mut(index)?.subscription.is_standby = at.is_none();
+        if at.is_some() {
+            catching_up::take_over(core, index);
+        }
+    }
+    at
+}
+
 /// Compares an envelope with the numbers that are expected, and reports each gap.
 fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_>) -> Option<Published> {
     if let Content::Marker(marker) = content {
         draining::take_marker(core, index, marker);
+        catching_up::take_marker(core, index, marker.change);
         return None;
     }
     if content == Content::Stopped {
@@ -155,14 +174,14 @@ fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_
         }
         return None;
     }
-    let Core { table, topologies, events, watch, rotation, .. } = core;
+    let Some(at) = run_of(core, index) else {
+        catching_up::report_if_delivered(core, index);
+        return None;
+    };
+    let Core { table, topologies, events, rotation, .. } = core;
     let connection = table.get(index)?;
     let (source, (state, totals)) =
         (connection.source.as_ref()?, topologies.get_mut(connection.topology).subscriber_accounts()?);
-    let at =
-        state.run_on(connection.run?, (connection.id, connection.serial), watch.moment().watched, |id| {
-            table.find(id).is_some_and(Connection::may_deliver)
-        })?;
     let report = |(topic, missed): Gap| {
         totals.missed_records = totals.missed_records.saturating_add(missed);
         core.stats.counters.published_missed = core.stats.counters.published_missed.saturating_add(missed);

@@ -158,6 +158,7 @@ fn listening(core: &mut Core, socket: SocketIx, event: SocketEvent) {
             }
         }
         SocketEvent::Subscribers(count) => publishing::note(core, socket, count),
+        SocketEvent::Writable => publishing::note_room(core, socket),
         SocketEvent::HandshakeFailed(Handshake::Full) => {
             core.stats.counters.refused += 1;
             if let Some(topology) = core.topologies.listening_on_mut(socket) {

@@ -84,6 +84,16 @@ impl Latest {
         self.waiting.is_empty()
     }
 
+    /// Returns the position behind the records that wait now.
+    pub(crate) fn end(&self) -> u64 {
+        self.delivered + self.waiting.len() as u64
+    }
+
+    /// Returns whether all records before a position have been taken.
+    pub(crate) fn has_reached(&self, position: u64) -> bool {
+        self.delivered >= position
+    }
+
     /// Takes part in a new catch-up if the socket `is_full`, and leaves one that is over. No record waits through two catch-ups.
     pub(crate) fn follow(&mut self, catch_up: CatchUp, now: RealTime, is_full: impl FnOnce() -> bool) {
         if std::mem::replace(&mut self.catch_up, catch_up) != catch_up {
@@ -118,7 +128,7 @@ impl Latest {
         }
         let topic = read.inbound.content().head;
         let topic_hash = self.positions.hasher().hash_one(topic);
-        let end = self.delivered + self.waiting.len() as u64;
+        let end = self.end();
         let position = self.positions.entry(topic_hash).or_insert(end);
         let older = self.waiting.get_mut((*position - self.delivered) as usize);
         if let Some(older) = older.filter(|it| it.record.content().head == topic) {

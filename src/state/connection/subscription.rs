@@ -1,5 +1,5 @@
 //! A subscriber's filters at one publisher: whether they are in force, and how far a drain has come.
-//! `protocol/fanout/draining.rs` has the rules.
+//! `protocol/fanout/catching_up.rs` and `protocol/fanout/draining.rs` have the rules.
 
 use crate::clock::WatchTime;
 use crate::rotation::Mark;
@@ -10,6 +10,27 @@ pub(crate) struct Subscription {
     /// The last change of filters for which a marker was asked. `None` until the publisher has shown that it sends markers.
     pub(crate) last_change: Option<ChangeId>,
     pub(crate) drain: Option<Box<StreamDrain>>,
+    /// Set if the host has asked for `CaughtUp`, and the publisher is ready and has markers.
+    pub(crate) progress: Option<Box<Progress>>,
+    /// Whether its last envelope was ignored, because another connection brings the records of the same publisher.
+    pub(crate) is_standby: bool,
+}
+
+/// For which filters the host has the present state of one publisher. Filters are known by their serials.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    /// The serial up to which `CaughtUp` was reported. It is 0 before the first event.
+    pub(crate) reported: u64,
+    /// The serial up to which it will be reported next, and what that waits for.
+    pub(crate) next: Option<(u64, Awaited)>,
+}
+
+/// What `CaughtUp` waits for, in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    Marker(ChangeId),
+    /// The delivery of the records before this position in the queue of `keep_latest`.
+    Delivery(u64),
 }
 
 /// The drain of one publisher's stream.

@@ -74,6 +74,8 @@ fn place(event: &HostEvent) -> Option<(About, Level)> {
         | HostEvent::Abandoned(_)
         | HostEvent::Session(SessionNews::Writable(_) | SessionNews::Ended(..))
         | HostEvent::Gap { .. }
+        | HostEvent::CaughtUp { .. }
+        | HostEvent::CatchUpUnsupported(_)
         | HostEvent::PeerWritable(_)
         | HostEvent::ChannelWritable(..) => return None,
         HostEvent::Failed { .. } => (About::Intent, Level::Warn),
@@ -202,6 +204,8 @@ impl LogText<'_> {
             }
             // These are not logged, or only as details.
             HostEvent::Gap { .. }
+            | HostEvent::CaughtUp { .. }
+            | HostEvent::CatchUpUnsupported(_)
             | HostEvent::Ended { .. }
             | HostEvent::Abandoned(_)
             | HostEvent::PeerWritable(_)

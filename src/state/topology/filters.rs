@@ -22,9 +22,9 @@ impl Filters {
         !self.0.contains_key(prefix) && self.0.insert(prefix.to_vec(), serial).is_none()
     }
 
-    /// Removes a prefix. Returns whether it was there.
-    pub(crate) fn remove(&mut self, prefix: &[u8]) -> bool {
-        self.0.remove(prefix).is_some()
+    /// Removes a prefix. Returns its serial, if it was there.
+    pub(crate) fn remove(&mut self, prefix: &[u8]) -> Option<u64> {
+        self.0.remove(prefix)
     }
 
     /// Returns every prefix once.
@@ -88,7 +88,7 @@ mod tests {
                 if added {
                     prop_assert_eq!(filters.add(&prefix, 0), left.insert(prefix));
                 } else {
-                    prop_assert_eq!(filters.remove(&prefix), left.remove(&prefix));
+                    prop_assert_eq!(filters.remove(&prefix).is_some(), left.remove(&prefix));
                 }
             }
             prop_assert!(filters.iter().eq(left.iter().map(Vec::as_slice)));

@@ -4,6 +4,7 @@ use std::collections::{HashMap, VecDeque};
 
 use crate::clock::ClockTime;
 use crate::collections::route_hash::RouteHashes;
+use crate::io::Contents;
 use crate::wire::numbered::{Source, TOPIC_BYTES_MAX, TOPICS_MAX};
 
 #[derive(Debug, Default)]
@@ -33,8 +34,7 @@ pub(crate) struct Numbers {
     pub(crate) index: u32,
     /// An envelope, or nothing.
     pub(crate) batch: Vec<u8>,
-    /// How many records it has.
-    pub(crate) batched: u32,
+    pub(crate) batched: Contents,
     /// A record that is retained needs an envelope of its own.
     pub(crate) shares_frames: bool,
 }
@@ -48,7 +48,7 @@ impl Numbers {
             topic: Vec::new(),
             index: 0,
             batch: Vec::new(),
-            batched: 0,
+            batched: Contents::default(),
             shares_frames,
         }
     }

@@ -30,6 +30,8 @@ pub(crate) struct Subscribing {
     pub(crate) latest_frames: Option<u32>,
     /// Counts dials and added filters, to tell their order.
     pub(crate) serial: u64,
+    /// If the host has asked for `CaughtUp`: the filters that it has added since the registration, by their serials.
+    pub(crate) added_filters: Option<BTreeMap<u64, Arc<[u8]>>>,
     /// The number that stands for the channel, if it is numbered.
     pub(crate) channel: Option<u32>,
     /// By ascending id.
@@ -109,10 +111,19 @@ impl Subscribing {
         Some(at)
     }
 
+    /// Returns the connection on which the records of a run count.
+    pub(crate) fn path_of(&self, run: u64) -> Option<ConnectionId> {
+        self.runs.binary_search_by_key(&run, |it| it.id).ok().map(|at| self.runs[at].path)
+    }
+
     /// Adds a filter. Returns whether it is new.
     pub(crate) fn add_filter(&mut self, prefix: &[u8]) -> bool {
         let serial = self.next_serial();
-        self.filters.add(prefix, serial)
+        let is_new = self.filters.add(prefix, serial);
+        if let Some(added) = self.added_filters.as_mut().filter(|_| is_new) {
+            added.insert(serial, prefix.into());
+        }
+        is_new
     }
 
     /// Notes that the last records of a topic were read, and did not reach the host.
@@ -132,8 +143,9 @@ impl Subscribing {
 
     /// Removes a filter. Returns whether it existed.
     pub(crate) fn remove_filter(&mut self, prefix: &[u8], now: WatchTime) -> bool {
-        if !self.filters.remove(prefix) {
-            return false;
+        let Some(serial) = self.filters.remove(prefix) else { return false };
+        if let Some(added) = &mut self.added_filters {
+            added.remove(&serial);
         }
         self.removals += 1;
         if self.channel.is_none() || self.filters.fit(prefix) {

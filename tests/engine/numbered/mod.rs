@@ -1,5 +1,7 @@
 //! Fanout that reports what it loses: queues, counted subscribers, and numbered channels.
 
+mod backpressure;
+mod catching_up;
 mod draining;
 mod gaps;
 mod identity;
@@ -75,6 +77,9 @@ fn story(sink: &mut Node) -> Vec<String> {
             format!("{}={}", topic.escape_ascii(), parts.join(&b',').escape_ascii())
         }
         OwnedEvent::Gap { topic, missed, .. } => format!("{} missed {missed}", topic.escape_ascii()),
+        OwnedEvent::CaughtUp { filter: None, .. } => "caught up".into(),
+        OwnedEvent::CaughtUp { filter: Some(filter), .. } => format!("caught up {}", filter.escape_ascii()),
+        OwnedEvent::CatchUpUnsupported { .. } => "unsupported".into(),
         other => format!("{other:?}"),
     };
     sink.events().into_iter().map(line).collect()

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use wakeful::{Endpoint, EngineBuilder, OwnedEvent, Publisher, RegisterError, SendError, Transport};
 use wakeful_testkit::{Dice, Node, channel, context, ms, settle, transport, until};
 
+use super::stream_ends::connect;
 use super::{expect, publish, publish_together, publisher, story, subscribe, subscriber};
 
 /// The subscribers keep the transport of the run.
-fn retaining(publisher: Publisher, bytes_max: u64) -> (Node, Endpoint) {
+pub(super) fn retaining(publisher: Publisher, bytes_max: u64) -> (Node, Endpoint) {
     let mut node =
         Node::of(transport::builder_on(Transport::Direct, wakeful::Config::default()).build().unwrap());
     let at =
@@ -195,4 +196,93 @@ fn a_drain_holds_a_classic_replay_of_more_records_than_a_pause_would() {
     assert!(held > 29_000, "{held} records were read ahead");
     settle(&mut [&mut sink, &mut source]);
     assert_eq!(slow_records + story(&mut sink).iter().filter(|line| line.ends_with('x')).count(), 30_000);
+}
+
+/// Adds the records that a subscriber has got to `state`: the first byte of each, by its topic.
+pub(super) fn collect(sink: &mut Node, state: &mut BTreeMap<Vec<u8>, u8>) {
+    for event in sink.events() {
+        if let OwnedEvent::Published { topic, parts, .. } = event {
+            assert!(state.insert(topic, parts[0][0]) <= Some(parts[0][0]));
+        }
+    }
+}
+
+#[test]
+fn topics_that_change_while_a_busy_subscriber_gets_its_replay_all_arrive() {
+    for is_numbered in [false, true] {
+        let (mut source, at) = retaining(publisher(is_numbered), 1 << 30);
+        (0..20_000).for_each(|topic| publish(&mut source, &format!("t{topic}"), &"a".repeat(1_000)));
+        let mut sink = subscribe(subscriber(is_numbered), &at);
+        until(&mut [&mut sink, &mut source], "ready", |nodes| !nodes[0].inbox.events.is_empty());
+        (0..10_000).for_each(|half| publish(&mut source, &format!("t{}", 2 * half), &"b".repeat(1_000)));
+        assert!(source.engine.snapshot().counters.published_dropped > 0);
+        let mut state = BTreeMap::new();
+        until(&mut [&mut sink, &mut source], "the newest of each topic", |nodes| {
+            collect(nodes[0], &mut state);
+            state.len() == 20_000 && state.values().filter(|it| **it == b'b').count() == 10_000
+        });
+    }
+}
+
+/// Returns a publisher and its subscriber, whose full queue has dropped 20 quiet topics.
+fn with_dropped_topics() -> (Node, Node) {
+    let source = retaining(publisher(true).queue_records_max(10), 1 << 30);
+    let (mut source, sink) = connect(source, subscriber(true).queue_records_max(2));
+    for topic in 0..20 {
+        overflow(&mut source);
+        publish(&mut source, &format!("t{topic}"), "quiet");
+    }
+    (source, sink)
+}
+
+/// Publishes large records until one is dropped.
+fn overflow(source: &mut Node) {
+    let dropped = |source: &Node| source.engine.snapshot().counters.published_dropped;
+    let before = dropped(source);
+    assert!((0..2_000).any(|_| {
+        publish(source, "t-camera", &"x".repeat(100_000));
+        dropped(source) > before
+    }));
+}
+
+#[test]
+fn dropped_topics_arrive_even_if_a_feed_keeps_the_queue_full() {
+    let (mut source, mut sink) = with_dropped_topics();
+    let mut state = BTreeMap::new();
+    until(&mut [&mut source], "the quiet topics", |nodes| {
+        let _ = sink.pass(ms(0));
+        collect(&mut sink, &mut state);
+        overflow(nodes[0]);
+        assert!(nodes[0].engine.snapshot().subscribers[0].queued <= 30);
+        state.len() == 21
+    });
+}
+
+#[test]
+fn a_publisher_that_drains_sends_the_topics_that_it_owes() {
+    let (mut source, mut sink) = with_dropped_topics();
+    source.engine.drain(source.now + ms(60_000)).unwrap();
+    let mut state = BTreeMap::new();
+    wakeful_testkit::pass_all(&mut [&mut source], ms(1_000), ms(500));
+    until(&mut [&mut sink, &mut source], "the quiet topics", |nodes| {
+        collect(nodes[0], &mut state);
+        state.len() == 21
+    });
+}
+
+#[test]
+fn the_replays_of_many_filters_wait_for_a_full_link_together() {
+    let (mut source, at) = retaining(publisher(true).keep_latest(), 1 << 30);
+    (0..100).for_each(|topic| publish(&mut source, &format!("u{topic:02}"), &"x".repeat(100)));
+    let (mut source, mut sink) = connect((source, at), subscriber(true).queue_records_max(2));
+    for _ in 0..10 {
+        overflow(&mut source);
+        settle(&mut [&mut source]);
+    }
+    (0..100)
+        .for_each(|topic| _ = sink.engine.add_filter(&channel(), format!("u{topic:02}").as_bytes()).unwrap());
+    sink.engine.flush();
+    until(&mut [&mut source], "all replays in the queue", |nodes| {
+        nodes[0].engine.snapshot().subscribers[0].queued > 100
+    });
 }

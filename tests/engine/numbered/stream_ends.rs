@@ -13,18 +13,18 @@ use super::wire::{STATUS, marker, raw_pair, records, silent_raw_pair};
 use super::{broadcast, expect, publish, publisher, step_until, subscribe, subscriber};
 
 /// Starts a publisher on the direct transport, which has markers if it is numbered. Subscribers keep the transport of the run.
-fn direct(publisher: Publisher) -> (Node, Endpoint) {
+pub(super) fn direct(publisher: Publisher) -> (Node, Endpoint) {
     on(Transport::Direct, publisher)
 }
 
-fn on(transport: Transport, publisher: Publisher) -> (Node, Endpoint) {
+pub(super) fn on(transport: Transport, publisher: Publisher) -> (Node, Endpoint) {
     let mut node = Node::of(transport::builder_on(transport, seeded()).build().unwrap());
     let at = Endpoint::try_from(&node.engine.bind_publisher(publisher).unwrap()).unwrap();
     claim(at.as_str());
     (node, at)
 }
 
-fn connect((mut source, at): (Node, Endpoint), subscriber: Subscriber) -> (Node, Node) {
+pub(super) fn connect((mut source, at): (Node, Endpoint), subscriber: Subscriber) -> (Node, Node) {
     let mut sink = subscribe(subscriber, &at);
     expect(&mut source, &mut sink, &["ready"]);
     (source, sink)

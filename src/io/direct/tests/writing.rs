@@ -8,9 +8,12 @@ use crate::io::direct::link::{Link, Links, Stage};
 use crate::io::direct::publisher::Publisher;
 use crate::io::error::SendRefused;
 use crate::io::shared::Shared;
+use crate::io::socket::Contents;
 use crate::io::stream::Stream;
 use crate::model::{Memory, with_seeds};
 use crate::wire::zmtp::Command;
+
+const ONE_RECORD: Contents = Contents { records: 1, is_lossless: false };
 
 const SIZES: [usize; 8] = [0, 20, 255, 2 << 10, 2 << 10, 16 << 10, 34 << 10, 64 << 10];
 const ROOMS: [usize; 5] = [1, 9, 2 << 10, 64 << 10, 500_000];
@@ -149,7 +152,7 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
                         serial += 1;
                         let topic = [&[b't', dice.pick(b"011")][..], &serial.to_be_bytes()].concat();
                         let parts = if sizes == 0 { vec![] } else { dice.parts(&SIZES[..sizes]) };
-                        if publisher.publish(&mut shared.pool, &topic, &parts, 1).unwrap() {
+                        if publisher.publish(&mut shared.pool, &topic, &parts, ONE_RECORD).unwrap() {
                             publisher.empty_batch(shared, &mut links);
                         }
                         for (.., wanted) in subscribers.iter_mut().filter(|it| topic.starts_with(it.2)) {
@@ -202,7 +205,7 @@ fn what_a_subscriber_cannot_read_when_its_link_ends_counts_as_dropped_wherever_t
             peer.make_room(&mut links, dice.below(50_000));
             publisher.drain(shared, &mut links, number);
             for _ in 0..dice.below(100_000 / (size + 200)) {
-                if publisher.publish(&mut shared.pool, b"t", &[part], 1).unwrap() {
+                if publisher.publish(&mut shared.pool, b"t", &[part], ONE_RECORD).unwrap() {
                     publisher.empty_batch(shared, &mut links);
                 }
                 records += 1;

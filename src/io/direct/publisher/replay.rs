@@ -1,0 +1,227 @@
+//! Sends a subscriber the retained messages that it lacks: those of its new filters, and those that its queue has dropped.
+//!
+//! The replay for a filter leaves out messages that are newer than the filter, and the topics of the subscriber's older filters. The
+//! subscriber has got those already, or is owed them. So no message follows a newer one, or comes twice.
+//!
+//! Retained messages enter the queue in *rounds* of up to 128 messages or 64 KiB, and the next round begins when the last has left.
+//! So new messages never wait behind much of a replay. A round enters even a full queue, or a fast feed would starve it.
+
+use std::collections::BTreeMap;
+
+use super::owed::OwedTopics;
+use super::{BATCH_BYTES, Publisher, Subscriber};
+use crate::io::direct::filters::Prefix;
+use crate::io::direct::link::Links;
+use crate::io::direct::store::Store;
+use crate::io::shared::Shared;
+
+const ROUND_MESSAGES_MAX: usize = 128;
+/// One step visits at most this many topics and filters.
+const VISITS_MAX: usize = 128;
+
+/// The retained messages that one subscriber still lacks.
+#[derive(Default)]
+pub(super) struct Replay {
+    /// By the serial of each filter.
+    pub(super) filters: BTreeMap<u64, FilterReplay>,
+    pub(super) owed: OwedTopics,
+    pub(super) round: Round,
+    /// Whether the last step has served `owed`. Steps alternate, so that neither kind of replay starves the other.
+    has_served_owed: bool,
+    is_listed: bool,
+}
+
+impl Replay {
+    fn is_over(&self) -> bool {
+        self.filters.is_empty() && self.owed.is_empty()
+    }
+
+    /// Returns whether a filter up to this serial still has a replay.
+    pub(super) fn has_filters_up_to(&self, serial: u64) -> bool {
+        self.filters.range(..=serial).next().is_some()
+    }
+}
+
+/// The retained messages that have entered a queue since it last held none.
+#[derive(Default)]
+pub(super) struct Round {
+    pub(super) messages: usize,
+    bytes: usize,
+    /// How many messages of any kind must leave the queue until the round is over.
+    ahead: usize,
+}
+
+impl Round {
+    /// A round leaves at least half of a queue to new messages. A queue without a bound takes a whole replay.
+    fn has_room(&self, frames_max: usize) -> bool {
+        frames_max == usize::MAX
+            || self.messages < ROUND_MESSAGES_MAX.min(frames_max / 2) && self.bytes < BATCH_BYTES
+    }
+
+    /// Notes that the first message of the queue has left.
+    pub(super) fn advance(&mut self) {
+        self.ahead = self.ahead.saturating_sub(1);
+        if self.ahead == 0 {
+            *self = Self::default();
+        }
+    }
+}
+
+/// The rest of the replay for one filter.
+pub(super) struct FilterReplay {
+    /// The topic at which it goes on. Its first `filter_bytes` are the filter.
+    next_topic: Prefix,
+    filter_bytes: usize,
+    /// Whether the filter ends with this replay.
+    pub(super) is_cancelled: bool,
+    /// Whether it repeats the topics of all older filters, instead of leaving them out.
+    is_repeat: bool,
+}
+
+impl FilterReplay {
+    pub(super) fn new(filter: &[u8]) -> Self {
+        Self { next_topic: filter.into(), filter_bytes: filter.len(), is_cancelled: false, is_repeat: false }
+    }
+
+    fn filter(&self) -> &[u8] {
+        &self.next_topic[..self.filter_bytes]
+    }
+}
+
+impl Subscriber {
+    fn queue_retained(&mut self, stored: u32, store: &mut Store) {
+        store.retain(stored);
+        if let Some(latest) = &mut self.latest {
+            latest.add(store.get(stored), self.queue.len());
+        }
+        self.queue.push_back(stored);
+        let round = &mut self.replay.round;
+        round.messages += 1;
+        round.bytes += store.get(stored).len();
+        round.ahead = self.queue.len();
+    }
+}
+
+impl Publisher {
+    /// Begins to send a subscriber the retained messages of all its filters again. That replaces its other replays of filters.
+    pub(super) fn repeat_replays(&mut self, number: u32) {
+        let subscriber = &mut self.subscribers[number as usize];
+        if self.retained.is_some() {
+            self.serial += 1;
+            subscriber.replay.filters.retain(|_, it| it.is_cancelled);
+            let repeat = FilterReplay { is_repeat: true, ..FilterReplay::new(&[]) };
+            subscriber.replay.filters.insert(self.serial, repeat);
+        }
+    }
+
+    /// Lists a subscriber if its replay can take a step, or its marker is due.
+    pub(in crate::io::direct) fn list_replay(&mut self, number: u32) {
+        let subscriber = &mut self.subscribers[number as usize];
+        let has_marker = subscriber.is_marker_due();
+        let replay = &mut subscriber.replay;
+        let has_step = !replay.is_over() && replay.round.has_room(self.frames_max);
+        if (has_step || has_marker) && !replay.is_listed {
+            replay.is_listed = true;
+            self.replays.push_back(number);
+        }
+    }
+
+    /// Takes a step of the replay that has waited longest. Returns whether more steps can follow.
+    pub(in crate::io::direct) fn replay(&mut self, shared: &mut Shared, links: &mut Links) -> bool {
+        let Some(number) = self.replays.pop_front() else { return false };
+        if let Some(link) =
+            self.subscribers.get(number as usize).filter(|it| it.replay.is_listed).and_then(|it| it.link)
+        {
+            // The batch may have an older message of a topic, or a newer one that will be dropped.
+            self.serve(shared, links, number, true);
+            self.queue_next(number);
+            self.limit_kernel_queue(links, number);
+            self.write_queue(shared, links, number, link);
+            self.send_marker(shared, links, number);
+            self.subscribers[number as usize].replay.is_listed = false;
+            self.list_replay(number);
+        }
+        !self.replays.is_empty()
+    }
+
+    /// Keeps new records from waiting behind megabytes of a replay in the kernel. With `keep_latest`, there is always such a limit.
+    pub(super) fn limit_kernel_queue(&self, links: &Links, number: u32) {
+        let Subscriber { link, replay, .. } = &self.subscribers[number as usize];
+        if let Some(stream) = link.filter(|_| !self.keeps_latest).and_then(|link| links.all[link].stream()) {
+            stream.limit_unsent(if replay.is_over() { 0 } else { BATCH_BYTES as u32 });
+        }
+    }
+
+    /// Queues the rest of all replays, after the bound of the queues was lifted. Like any queued message, each retained one then
+    /// leaves before the close, or is counted as dropped. A queue holds only the numbers of its messages, so nothing is copied.
+    pub(super) fn finish_replays(&mut self, shared: &mut Shared, links: &mut Links) {
+        let replaying = self.subscribers.iter().filter(|(_, it)| !it.replay.is_over());
+        let numbers: Vec<u32> = replaying.map(|(number, _)| number as u32).collect();
+        for number in numbers {
+            let Some(link) = self.subscribers[number as usize].link else { continue };
+            self.serve(shared, links, number, false);
+            while !self.subscribers[number as usize].replay.is_over() {
+                self.queue_next(number);
+            }
+            self.limit_kernel_queue(links, number);
+            self.send_marker(shared, links, number);
+            links.list_writer(link);
+        }
+    }
+
+    /// Queues the next retained messages for a subscriber, as far as one step and its round allow.
+    fn queue_next(&mut self, number: u32) {
+        let replay = &mut self.subscribers[number as usize].replay;
+        replay.has_served_owed =
+            !replay.owed.is_empty() && (replay.filters.is_empty() || !replay.has_served_owed);
+        if replay.has_served_owed {
+            self.queue_owed(number);
+        } else {
+            self.queue_for_filters(number, self.frames_max);
+        }
+    }
+
+    fn queue_owed(&mut self, number: u32) {
+        let Some(retained) = &self.retained else { return };
+        let subscriber = &mut self.subscribers[number as usize];
+        for _ in 0..VISITS_MAX {
+            if !subscriber.replay.round.has_room(self.frames_max) {
+                return;
+            }
+            let Some(version) = subscriber.replay.owed.take() else { return };
+            if let Some(stored) = retained.get(version) {
+                subscriber.queue_retained(stored, &mut self.store);
+            }
+        }
+    }
+
+    /// Takes one step over a subscriber's replays of filters, the oldest first.
+    pub(super) fn queue_for_filters(&mut self, number: u32, frames_max: usize) {
+        let mut visits = 0;
+        while visits < VISITS_MAX {
+            let Some(retained) = &self.retained else { return };
+            let subscriber = &mut self.subscribers[number as usize];
+            let Some((serial, mut rest)) = subscriber.replay.filters.pop_first() else { return };
+            for (topic, entry) in retained.topics_from(&rest.next_topic) {
+                if !topic.starts_with(rest.filter()) {
+                    break;
+                }
+                if visits == VISITS_MAX || !subscriber.replay.round.has_room(frames_max) {
+                    rest.next_topic = topic.into();
+                    subscriber.replay.filters.insert(serial, rest);
+                    return;
+                }
+                visits += 1;
+                let is_older = |prefix| subscriber.filters.get(prefix).is_some_and(|other| *other < serial);
+                let has_older_filter = self.filters.prefixes_of(topic).any(is_older);
+                if entry.serial < serial && has_older_filter == rest.is_repeat {
+                    subscriber.queue_retained(entry.stored, &mut self.store);
+                }
+            }
+            visits += 1;
+            if rest.is_cancelled {
+                self.remove_filter(number, rest.filter());
+            }
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! `try_publish` refuses a record that a queue would drop.
+
+use wakeful::{Event, OwnedEvent, SendError, Transport, host_fn};
+use wakeful_testkit::{Node, channel, settle, until};
+
+use super::stream_ends::{connect, direct, on};
+use super::{expect, publish, publisher, subscribe, subscriber};
+
+/// Publishes until a refusal lasts. Returns how many records were accepted.
+fn fill(source: &mut Node) -> u64 {
+    let (payload, mut accepted) = (vec![0; 100_000], 0);
+    until(&mut [source], "a lasting refusal", |nodes| {
+        settle(nodes);
+        nodes[0].events();
+        let engine = &mut nodes[0].engine;
+        let more = (0..100).map_while(|_| engine.try_publish(&channel(), b"t", &[&payload]).ok()).count();
+        accepted += more as u64;
+        more == 0
+    });
+    accepted
+}
+
+fn is_writable(source: &mut Node) -> bool {
+    source
+        .events()
+        .iter()
+        .any(|it| matches!(it, OwnedEvent::Writable { channel: Some(name), .. } if *name == channel()))
+}
+
+#[test]
+fn a_refusal_changes_nothing_and_concerns_only_the_topics_of_the_full_subscriber() {
+    let (source, at) = direct(publisher(true).queue_records_max(20).retain_latest(1 << 20));
+    let (mut source, _frozen) = connect((source, at.clone()), subscriber(true).queue_records_max(2));
+    let accepted = fill(&mut source);
+    assert_eq!(source.engine.try_publish(&channel(), b"t", &[b"refused"]), Err(SendError::WouldBlock));
+    assert_eq!(source.engine.try_publish(&channel(), b"t2", &[b"refused"]), Err(SendError::WouldBlock));
+    assert_eq!(source.engine.last_sequence(&channel(), b"t").unwrap().number, accepted);
+    assert_eq!(source.engine.try_publish(&channel(), b"u", &[b"taken"]), Ok(()));
+
+    let mut other = subscribe(wakeful::Subscriber::new(channel()).numbered().filter(b"t2").filter(b"u"), &at);
+    expect(&mut source, &mut other, &["ready", "u=taken"]);
+    let snapshot = source.engine.snapshot();
+    assert_eq!(snapshot.subscribers.iter().map(|it| it.is_full).collect::<Vec<_>>(), [true, false]);
+    assert_eq!(snapshot.counters.published_dropped, 0);
+    publish(&mut source, "t2", "regardless");
+    expect(&mut source, &mut other, &["t2=regardless"]);
+}
+
+#[test]
+fn writable_follows_when_the_subscriber_reads_removes_its_filter_or_leaves() {
+    let remedies: [fn(&mut Option<Node>); 3] = [
+        |sink| _ = sink.as_mut().unwrap().pass(std::time::Duration::ZERO),
+        |sink| _ = sink.as_mut().unwrap().engine.remove_filter(&channel(), b"t").unwrap(),
+        |sink| *sink = None,
+    ];
+    for remedy in remedies {
+        let (mut source, sink) =
+            connect(direct(publisher(true).queue_records_max(20)), subscriber(true).queue_records_max(2));
+        fill(&mut source);
+        let mut sink = Some(sink);
+        until(&mut [&mut source], "room", |nodes| {
+            remedy(&mut sink);
+            is_writable(nodes[0])
+        });
+        assert_eq!(source.engine.try_publish(&channel(), b"t", &[]), Ok(()));
+    }
+}
+
+#[test]
+fn a_publisher_on_libzmq_refuses_the_call() {
+    let (mut source, _) = on(Transport::Libzmq, publisher(false));
+    assert_eq!(source.engine.try_publish(&channel(), b"t", &[]), Err(SendError::NeedsDirect));
+}
+
+#[test]
+fn all_records_reach_a_fast_and_a_slow_subscriber_through_default_queues() {
+    const RECORDS: u32 = 20_000;
+    for is_numbered in [false, true] {
+        let (mut source, at) = direct(publisher(is_numbered));
+        let mut sinks = [4, 1].map(|turns| {
+            let mut sink = subscribe(subscriber(is_numbered), &at);
+            expect(&mut source, &mut sink, &["ready"]);
+            (sink, turns, 0_u32)
+        });
+        let (mut sent, mut refusals) = (0, 0);
+        until(&mut [&mut source], "all records", |nodes| {
+            if sent == 0 || is_writable(nodes[0]) {
+                let mut outbox = nodes[0].engine.outbox();
+                while sent < RECORDS
+                    && outbox
+                        .try_publish(
+                            &channel(),
+                            &[b't', (sent / 2) as u8],
+                            &[&sent.to_be_bytes(), &[0; 1_000]],
+                        )
+                        .is_ok()
+                {
+                    sent += 1;
+                }
+                refusals += u32::from(sent < RECORDS);
+            }
+            assert!(nodes[0].engine.snapshot().subscribers.iter().all(|it| it.queued <= 2_000));
+            for (sink, turns, received) in &mut sinks {
+                let mut host = host_fn(|event, _| {
+                    let Event::Published { parts, .. } = event else { panic!("{event:?}") };
+                    assert_eq!(parts.get(0).unwrap(), received.to_be_bytes());
+                    *received += 1;
+                });
+                (0..*turns).for_each(|_| _ = sink.engine.turn_at(sink.now, &mut host));
+            }
+            sinks.iter().all(|it| it.2 == RECORDS)
+        });
+        assert!(refusals > 0);
+    }
+}

@@ -1,0 +1,107 @@
+//! A subscriber learns when it has the present state.
+
+use wakeful::{OwnedEvent, RegisterError, Transport};
+use wakeful_testkit::proxy::Proxy;
+use wakeful_testkit::{Node, channel, ms, pass_all, s, settle, until};
+
+use super::retained::retaining;
+use super::stream_ends::{direct, on};
+use super::{expect, publish, publish_together, publisher, step_until, story, subscribe, subscriber};
+
+#[test]
+fn the_event_follows_the_retained_records_of_a_connect_and_of_each_added_filter() {
+    for end in [subscriber(true), subscriber(true).keep_latest()] {
+        let (mut source, at) = retaining(publisher(true), 1 << 20);
+        publish_together(&mut source, [("t1", "a"), ("t2", "b"), ("u", "c"), ("v", "d")]);
+        let mut sink = subscribe(end.report_caught_up(), &at);
+        expect(&mut source, &mut sink, &["ready", "t1=a", "t2=b", "caught up"]);
+        for filter in [b"u", b"w", b"x"] {
+            sink.engine.add_filter(&channel(), filter).unwrap();
+        }
+        sink.engine.remove_filter(&channel(), b"w").unwrap();
+        expect(&mut source, &mut sink, &["u=c", "caught up u", "caught up x"]);
+
+        sink.engine.set_publisher_endpoints(&channel(), &[]).unwrap();
+        settle(&mut [&mut sink, &mut source]);
+        story(&mut sink);
+        publish(&mut source, "x", "e");
+        sink.engine.set_publisher_endpoints(&channel(), &[at]).unwrap();
+        expect(&mut source, &mut sink, &["ready", "x=e", "caught up u", "caught up x", "caught up"]);
+    }
+}
+
+#[test]
+fn without_retained_records_the_event_proves_that_the_filter_is_in_force() {
+    let (mut source, at) = direct(publisher(true));
+    let mut sink = subscribe(subscriber(true).report_caught_up(), &at);
+    expect(&mut source, &mut sink, &["ready", "caught up"]);
+    sink.engine.add_filter(&channel(), b"u").unwrap();
+    expect(&mut source, &mut sink, &["caught up u"]);
+    publish(&mut source, "u", "first");
+    expect(&mut source, &mut sink, &["u=first"]);
+}
+
+#[test]
+fn a_publisher_without_markers_is_reported_and_a_classic_subscriber_is_refused() {
+    let (mut source, at) = on(Transport::Libzmq, publisher(true));
+    let mut sink = subscribe(subscriber(true).report_caught_up(), &at);
+    expect(&mut source, &mut sink, &["ready", "unsupported"]);
+    publish(&mut source, "t", "a");
+    expect(&mut source, &mut sink, &["t=a"]);
+    let refused = Node::new().engine.subscribe(subscriber(false).report_caught_up());
+    assert_eq!(refused, Err(RegisterError::CatchUpNeedsNumbered));
+}
+
+#[test]
+fn the_event_waits_for_topics_that_were_dropped_during_the_replay() {
+    let (mut source, at) = retaining(publisher(true).queue_records_max(10), 1 << 30);
+    let change_all =
+        |source: &mut Node| (0..2_000).for_each(|it| publish(source, &format!("t{it}"), &"x".repeat(10_000)));
+    change_all(&mut source);
+    let mut sink = subscribe(subscriber(true).report_caught_up().queue_records_max(2), &at);
+    step_until(&mut source, &mut sink, "ready", |sink| !sink.inbox.events.is_empty());
+    settle(&mut [&mut source]);
+    assert!(source.engine.snapshot().subscribers[0].queued <= 20, "the marker does not hurry the replay");
+    change_all(&mut source);
+    let mut topics = std::collections::BTreeSet::new();
+    until(&mut [&mut sink, &mut source], "the event", |nodes| {
+        nodes[0].events().into_iter().any(|event| {
+            if let OwnedEvent::Published { topic, .. } = &event {
+                topics.insert(topic.clone());
+            }
+            matches!(event, OwnedEvent::CaughtUp { .. })
+        })
+    });
+    assert_eq!(topics.len(), 2_000);
+}
+
+#[test]
+fn a_filter_that_is_added_during_a_drain_is_reported_after_a_resume() {
+    let (mut source, at) = retaining(publisher(true), 1 << 20);
+    publish(&mut source, "u", "a");
+    let mut sink = subscribe(subscriber(true).report_caught_up(), &at);
+    expect(&mut source, &mut sink, &["ready", "caught up"]);
+    sink.engine.drain(sink.now + s(40)).unwrap();
+    pass_all(&mut [&mut sink], ms(600), ms(100));
+    sink.engine.add_filter(&channel(), b"u").unwrap();
+    sink.engine.resume().unwrap();
+    expect(&mut source, &mut sink, &["u=a", "caught up u"]);
+}
+
+#[test]
+fn a_second_connection_makes_up_for_the_records_that_the_first_has_lost() {
+    let (mut source, at) = retaining(publisher(true), 1 << 20);
+    publish_together(&mut source, [("t", "a"), ("u", "b")]);
+    let first = Proxy::to(&at);
+    let mut sink = subscribe(subscriber(true).report_caught_up(), &first.endpoint);
+    expect(&mut source, &mut sink, &["ready", "t=a", "caught up"]);
+    sink.engine.set_publisher_endpoints(&channel(), &[first.endpoint.clone(), at.clone()]).unwrap();
+    expect(&mut source, &mut sink, &["ready", "caught up"]);
+
+    first.freeze();
+    sink.engine.add_filter(&channel(), b"u").unwrap();
+    settle(&mut [&mut sink, &mut source]);
+    assert_eq!(story(&mut sink), [""; 0]);
+    sink.engine.set_publisher_endpoints(&channel(), &[at]).unwrap();
+    expect(&mut source, &mut sink, &["retired", "u=b", "caught up u"]);
+}
