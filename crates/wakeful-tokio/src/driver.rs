@@ -20,6 +20,9 @@ use crate::state::{Dispatcher, State};
 
 /// How long an engine that nobody uses any more goes on delivering what its calls have accepted.
 const LINGER: Duration = Duration::from_secs(60);
+/// A turn brings only one share of each peer, and on a single thread the next turn follows the task's whole batch. So while a
+/// backlog can fill the batch of a `recv_many`, turns are repeated for up to this time.
+const BATCH_TIME_MAX: Duration = Duration::from_millis(2);
 
 type Sessions = Box<dyn FnMut(SessionEvent<'_>, &mut Outbox<'_>) + Send>;
 
@@ -91,7 +94,7 @@ struct Driver {
 }
 
 impl Driver {
-    /// Runs one turn, so that other tasks run between any two. Is ready when nobody uses the engine any more.
+    /// Runs one turn, or enough for one batch, and then lets other tasks run. Is ready when nobody uses the engine any more.
     fn poll(
         &mut self,
         descriptor: &AsyncFd<OwnedFd>,
@@ -134,9 +137,15 @@ impl Driver {
         let mut sessions = self.sessions.take();
         let has_handler = sessions.is_some();
         let mut turn = |State { engine, host }: &mut State| {
-            let report = engine.turn(&mut with_sessions(host, &mut sessions));
-            host.finish_turn(&report, engine);
-            (report, host.run_timers(engine))
+            let mut end = None;
+            loop {
+                let report = engine.turn(&mut with_sessions(host, &mut sessions));
+                host.finish_turn(&report, engine);
+                let wants_more = report.work_left && report.polled().is_ok() && host.is_filling_batch();
+                if !wants_more || clock::now() >= *end.get_or_insert_with(|| clock::now() + BATCH_TIME_MAX) {
+                    return (report, host.run_timers(engine));
+                }
+            }
         };
         let report = if has_handler { self.state.lend(turn) } else { turn(&mut self.state.lock()) };
         self.sessions = sessions;

@@ -178,7 +178,7 @@ impl Handle {
         self.until(wait, |state| state.engine.send_with_receipt(to, parts)).await
     }
 
-    /// Publishes a record. A publisher never waits for a subscriber, so this only lets other tasks run now and then.
+    /// Publishes a record. This never waits for a subscriber, and only lets other tasks run now and then.
     /// If the future is dropped before it is ready, nothing was published.
     ///
     /// # Errors
@@ -194,6 +194,37 @@ impl Handle {
             let (budget, mut state) = (ready!(coop::poll_proceed(context)), self.lock());
             state.host.pace.charge(&budget, context);
             Poll::Ready(state.engine.publish(channel, topic, parts))
+        })
+        .await
+    }
+
+    /// Publishes a record once every subscriber of its topic has room, as [`Engine::try_publish`] does. It needs the direct transport.
+    /// If the future is dropped before it is ready, nothing was published.
+    ///
+    /// # Errors
+    ///
+    /// `WouldBlock` after `timeout`, and the other errors of [`Engine::try_publish`].
+    pub async fn publish_wait(
+        &self,
+        channel: &ChannelName,
+        topic: &[u8],
+        parts: &[&[u8]],
+        timeout: Duration,
+    ) -> Result<(), SendError> {
+        let mut attempt = Attempt::new(self, Wait::Publish { channel, topic });
+        // Only a record that has to wait needs a timer.
+        let mut timer = pin!(None::<Sleep>);
+        poll_fn(|context| {
+            let result = attempt.poll(context, |state| state.engine.try_publish(channel, topic, parts));
+            let Some((_, error)) = attempt.place else { return result };
+            if timer.is_none() {
+                timer.set(Some(tokio::time::sleep(timeout)));
+            }
+            timer
+                .as_mut()
+                .as_pin_mut()
+                .map_or(Poll::Pending, |timer| timer.poll(context))
+                .map(|()| Err(error))
         })
         .await
     }
@@ -223,6 +254,9 @@ impl Handle {
     /// Returns a stream of the records that the subscriber of a channel receives. If it is too slow, the queue keeps
     /// the newest records, and [counts](Incoming::discarded) and logs the others. With
     /// [`keep_latest`](wakeful::Subscriber::keep_latest), it keeps one record of each publisher and topic.
+    ///
+    /// On a numbered channel, a `Gap` among the [events](Self::events) reports each discard. `CaughtUp` appears there only when the
+    /// records before it have left this queue, so read both streams. It is left out if its publisher is lost first.
     pub fn published(&self, channel: &ChannelName) -> Incoming<Published> {
         Incoming::open(self, queue_of(channel.into()))
     }

@@ -126,18 +126,15 @@ impl<T> Incoming<T> {
     /// |---|---|---|
     /// | requests | 256, 4 MiB | the senders wait |
     /// | messages | 1,024, 4 MiB | the senders wait |
-    /// | published records, events | 16,384, 64 MiB | the oldest is [discarded](Self::discarded) |
-    /// | published records with `keep_latest` | 262,144, 64 MiB | the same |
+    /// | published records | 262,144, 64 MiB | the oldest is [discarded](Self::discarded) |
+    /// | events | 16,384, 64 MiB | the same |
     ///
     /// If making the senders wait could hold up the calls of this host, a queue first takes a reserve: up to 64 times
     /// these records, and 16 times these bytes.
     #[must_use]
     pub fn bounded(self, records_max: usize, bytes_max: usize) -> Self {
         let bounds = Bounds { records: records_max.max(1), bytes: bytes_max.max(1) };
-        let mut state = self.handle.lock();
-        let queue = self.queue(&mut state.host);
-        (queue.bounds, queue.is_bounded_by_host) = (bounds, true);
-        drop(state);
+        self.queue(&mut self.handle.lock().host).bounds = bounds;
         self
     }
 
@@ -169,6 +166,7 @@ impl<T> Incoming<T> {
         let (State { engine, host }, mut count) = (&mut *state, 0);
         let queue = self.queue(host);
         let before = queue.len();
+        queue.batch_limit = limit;
         while count < limit {
             let Some(mut entry) = queue.pop() else { break };
             if (self.finish)(&mut entry, engine, &self.handle) {
@@ -177,6 +175,9 @@ impl<T> Incoming<T> {
             }
         }
         if queue.len() < before {
+            if queue.has_due_event() {
+                host.release_caught_up(self.queue, &mut engine.outbox());
+            }
             note_room(state);
         }
         let is_stopped = state.host.stopped.is_some();

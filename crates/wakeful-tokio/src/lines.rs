@@ -11,7 +11,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
-use wakeful::{NoRoute, SendError, Target};
+use wakeful::{ChannelName, NoRoute, SendError, Target};
 
 use crate::clock;
 use crate::queue::Wakeups;
@@ -28,6 +28,8 @@ const SMALL_BYTES_MAX: usize = 4096;
 pub(crate) enum Wait<'a> {
     /// That the engine takes a call. Requests have a limit of their own, so messages do not wait behind them.
     Call { to: Target<'a>, parts: &'a [&'a [u8]], is_request: bool },
+    /// That all subscribers of a topic have room.
+    Publish { channel: &'a ChannelName, topic: &'a [u8] },
     /// A state of the engine. Such a future is alone in its line.
     State,
 }
@@ -89,6 +91,9 @@ impl Lines {
     /// Returns a place at the end of a line.
     pub(crate) fn ticket(&mut self, wait: Wait<'_>) -> Ticket {
         self.issued += 1;
+        if let Wait::Publish { channel, topic } = wait {
+            return Ticket { line: self.hasher.hash_one((channel, topic)), number: self.issued };
+        }
         let Wait::Call { to, parts, is_request } = wait else {
             return Ticket { line: self.hasher.hash_one(self.issued), number: self.issued };
         };

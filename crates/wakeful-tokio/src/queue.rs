@@ -6,10 +6,12 @@ use std::time::Instant;
 
 use slab::Slab;
 use smallvec::SmallVec;
-use wakeful::{ChannelName, Confirmation, ConnectionId, MeshName, Outbox, Peer, TopologyName};
+use wakeful::{
+    ChannelName, Confirmation, ConnectionId, MeshName, Outbox, OwnedEvent, Peer, TOPICS_MAX, TopologyName,
+};
 
 use crate::clock;
-use crate::latest::Latest;
+use crate::fanout::TopicIndex;
 
 /// The log names a queue from which nothing was taken between so many looks.
 const IDLE_LOOKS_MAX: u8 = 3;
@@ -67,11 +69,13 @@ pub(crate) struct Entry<T> {
     pub(crate) confirmation: Option<Confirmation>,
     /// How many published records it has replaced.
     pub(crate) skipped: u64,
+    /// Whether it is the gap of a discard. Each topic has at most one, and those must not displace other events.
+    pub(crate) is_extra: bool,
 }
 
 impl<T> Entry<T> {
     pub(crate) fn new(record: T, bytes: usize) -> Self {
-        Self { record, bytes, confirmation: None, skipped: 0 }
+        Self { record, bytes, confirmation: None, skipped: 0, is_extra: false }
     }
 }
 
@@ -85,14 +89,20 @@ pub(crate) struct Queue<T> {
     records: VecDeque<Entry<T>>,
     /// How many records have left, which is the number of the first.
     pub(crate) popped: u64,
-    pub(crate) latest: Latest,
+    pub(crate) topics: TopicIndex,
+    /// Events that are due when `popped` reaches their number.
+    pub(crate) held_events: VecDeque<(u64, OwnedEvent)>,
+    /// How many entries are extra.
+    extras: usize,
+    /// How many records a stream has last asked for at once, and the end of the queue when the driver last looked.
+    pub(crate) batch_limit: usize,
+    seen_end: u64,
     bytes: usize,
     /// How many records have a confirmation.
     unconfirmed: usize,
     /// Since when they wait without a stream.
     unread_since: Option<Instant>,
     pub(crate) bounds: Bounds,
-    pub(crate) is_bounded_by_host: bool,
     /// The open streams. Only those that have found the queue empty have a waker.
     pub(crate) streams: Slab<Option<Waker>>,
     /// Whether no stream is expected any more.
@@ -113,12 +123,29 @@ impl<T> Queue<T> {
         self.records.len()
     }
 
+    /// Returns the number that the next record gets.
+    pub(crate) fn end(&self) -> u64 {
+        self.popped + self.len() as u64
+    }
+
+    #[inline]
+    pub(crate) fn has_due_event(&self) -> bool {
+        self.held_events.front().is_some_and(|(number, _)| *number <= self.popped)
+    }
+
+    /// Returns whether it has got records since the last call, and still has less than a stream takes at once.
+    fn is_filling_batch(&mut self) -> bool {
+        let end = self.end();
+        let has_grown = std::mem::replace(&mut self.seen_end, end) != end;
+        has_grown && self.len() < self.batch_limit && !self.is_full()
+    }
+
     pub(crate) fn is_full(&self) -> bool {
         self.has_reached(self.bounds)
     }
 
     fn has_reached(&self, bounds: Bounds) -> bool {
-        self.len() >= bounds.records || self.bytes >= bounds.bytes
+        self.len() - self.extras.min(TOPICS_MAX) >= bounds.records || self.bytes >= bounds.bytes
     }
 
     #[inline]
@@ -176,6 +203,7 @@ impl<T> Queue<T> {
             self.wake(wakeups);
         }
         self.bytes += entry.bytes;
+        self.extras += usize::from(entry.is_extra);
         self.unconfirmed += usize::from(entry.confirmation.is_some());
         self.records.push_back(entry);
     }
@@ -185,6 +213,7 @@ impl<T> Queue<T> {
         let entry = self.records.pop_front()?;
         self.popped += 1;
         self.bytes -= entry.bytes;
+        self.extras -= usize::from(entry.is_extra);
         self.unconfirmed -= usize::from(entry.confirmation.is_some());
         Some(entry)
     }
@@ -193,20 +222,18 @@ impl<T> Queue<T> {
         self.records.iter().map(|entry| &entry.record)
     }
 
-    pub(crate) fn get(&self, number: u64) -> Option<&T> {
-        self.records.get(usize::try_from(number.checked_sub(self.popped)?).ok()?).map(|entry| &entry.record)
+    pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut T> {
+        self.records
+            .get_mut(usize::try_from(number.checked_sub(self.popped)?).ok()?)
+            .map(|entry| &mut entry.record)
     }
 
     /// Puts a record in the place of the one with this number.
-    pub(crate) fn replace(&mut self, number: u64, new: Entry<T>, outbox: &mut Outbox<'_>) {
+    pub(crate) fn replace(&mut self, number: u64, new: Entry<T>) {
         let old = &mut self.records[(number - self.popped) as usize];
         let (before, bytes) = (old.bytes, new.bytes);
         *old = Entry { skipped: old.skipped + 1, ..new };
         self.bytes = self.bytes - before + bytes;
-        self.make_room(
-            Bounds { records: usize::MAX, bytes: self.bounds.bytes.saturating_add(bytes) },
-            outbox,
-        );
     }
 
     /// Keeps the records that `is_kept` accepts. Unless it `is_thorough`, it ends at the first of those.
@@ -238,12 +265,12 @@ impl<T> Queue<T> {
     }
 
     /// Discards the oldest record if the queue has reached `bounds`, and returns that record.
-    pub(crate) fn discard_if_full(&mut self, bounds: Bounds, outbox: &mut Outbox<'_>) -> Option<T> {
+    pub(crate) fn discard_if_full(&mut self, bounds: Bounds, outbox: &mut Outbox<'_>) -> Option<Entry<T>> {
         if !self.has_reached(bounds) {
             return None;
         }
-        let entry = self.pop()?;
-        if let Some(message) = entry.confirmation {
+        let mut entry = self.pop()?;
+        if let Some(message) = entry.confirmation.take() {
             outbox.confirm_discarded(message);
         }
         let before = self.discarded;
@@ -255,7 +282,7 @@ impl<T> Queue<T> {
                 if self.streams.is_empty() { "no stream takes them" } else { "their stream is too slow" };
             log::warn!("{label} are discarded, because {why}: {} so far", self.discarded);
         }
-        Some(entry.record)
+        Some(entry)
     }
 
     pub(crate) fn wake(&mut self, wakeups: &mut Wakeups) {
@@ -301,12 +328,15 @@ impl<T> Queues<T> {
             label: self.kind.map(|kind| format!("{kind} of {name:?}")),
             records: VecDeque::new(),
             popped: 0,
-            latest: Latest::default(),
+            topics: TopicIndex::default(),
+            held_events: VecDeque::new(),
+            extras: 0,
+            batch_limit: 1,
+            seen_end: 0,
             bytes: 0,
             unconfirmed: 0,
             unread_since: None,
             bounds: self.bounds,
-            is_bounded_by_host: false,
             streams: Slab::new(),
             is_abandoned: false,
             is_ended: false,
@@ -338,6 +368,10 @@ impl<T> Queues<T> {
 
     pub(crate) fn has_stream(&self, channel: &str) -> bool {
         self.channels.get(channel).is_some_and(|index| !self.all[*index].streams.is_empty())
+    }
+
+    pub(crate) fn is_filling_batch(&mut self) -> bool {
+        self.all.iter_mut().any(Queue::is_filling_batch)
     }
 
     pub(crate) fn has_new_stream(&self) -> bool {

@@ -25,7 +25,8 @@ use crate::records::{Message, Published, Request, Responder};
 const REQUESTS: Bounds = Bounds { records: 256, bytes: 4 << 20 };
 const MESSAGES: Bounds = Bounds { records: 1024, bytes: 4 << 20 };
 /// Nothing slows the source of published records and events, so their queues must hold a whole burst.
-const BURSTS: Bounds = Bounds { records: 16_384, bytes: 64 << 20 };
+const PUBLISHED: Bounds = Bounds { records: wakeful::TOPICS_MAX, bytes: 64 << 20 };
+const EVENTS: Bounds = Bounds { records: 16_384, bytes: 64 << 20 };
 /// How long messages wait for a stream before their senders are told not to count on them. Until then no later message
 /// of the same connection is confirmed, and the drain of a sender waits.
 const UNREAD_TIME_MAX: Duration = Duration::from_secs(10);
@@ -91,8 +92,8 @@ impl State {
         let host = Dispatcher {
             requests: Queues::new(Some("requests"), REQUESTS),
             messages: Queues::new(Some("messages"), MESSAGES),
-            published: Queues::new(Some("published records"), BURSTS),
-            events: Queues::new(None, BURSTS),
+            published: Queues::new(Some("published records"), PUBLISHED),
+            events: Queues::new(None, EVENTS),
             calls: FxHashMap::default(),
             answers: Answers::default(),
             causes: Causes::default(),
@@ -216,6 +217,13 @@ impl Dispatcher {
         }
     }
 
+    /// Returns whether another turn may add to the next batch of a `recv_many`.
+    pub(crate) fn is_filling_batch(&mut self) -> bool {
+        self.published.is_filling_batch()
+            || self.messages.is_filling_batch()
+            || self.requests.is_filling_batch()
+    }
+
     /// Returns how many messages and published records the queues have discarded.
     pub(crate) fn discarded(&self) -> u64 {
         self.messages.discarded() + self.published.discarded() + self.session_messages_discarded
@@ -294,11 +302,15 @@ impl Dispatcher {
             }
             _ => 0,
         };
+        self.queue_event(Entry::new(event.into(), bytes), outbox);
+    }
+
+    pub(crate) fn queue_event(&mut self, entry: Entry<OwnedEvent>, outbox: &mut Outbox<'_>) {
         let queue = self.events.named("", false);
         while let Some(oldest) = queue.discard_if_full(queue.bounds, outbox) {
-            self.session_messages_discarded += u64::from(is_session_message(&oldest));
+            self.session_messages_discarded += u64::from(is_session_message(&oldest.record));
         }
-        queue.push(Entry::new(event.into(), bytes), &mut self.wakeups);
+        queue.push(entry, &mut self.wakeups);
     }
 }
 
@@ -339,7 +351,7 @@ impl Host for Dispatcher {
                 }
                 let (bytes, confirmation) = (parts.size(), outbox.defer_confirmation(peer.connection()));
                 queue.push(
-                    Entry { record: Message { peer: peer.clone(), parts }, bytes, confirmation, skipped: 0 },
+                    Entry { confirmation, ..Entry::new(Message { peer: peer.clone(), parts }, bytes) },
                     &mut self.wakeups,
                 );
                 self.feeds.watch();
@@ -349,20 +361,11 @@ impl Host for Dispatcher {
             }
             Event::Published { publisher, topic, parts } => {
                 self.news.records += 1;
-                let queue = self.published.named(publisher.channel().as_str(), false);
                 let parts = OwnedParts::copy(topic, parts.iter());
-                let bytes = parts.size();
-                let entry = Entry::new(
-                    Published { publisher: publisher.clone(), parts, sequence: outbox.sequence() },
-                    bytes,
-                );
-                if publisher.keeps_latest() {
-                    queue.push_latest(entry, outbox, &mut self.wakeups);
-                } else {
-                    queue.make_room(queue.bounds, outbox);
-                    queue.push(entry, &mut self.wakeups);
-                }
+                let record = Published { publisher: publisher.clone(), parts, sequence: outbox.sequence() };
+                self.queue_published(record, outbox);
             }
+            Event::CaughtUp { publisher, .. } => self.hold_caught_up(publisher, event.into(), outbox),
             Event::Completed { request, outcome } => {
                 self.news.records += u32::from(!matches!(outcome, Completion::Unanswered(_)));
                 self.complete(request, outcome, outbox);
@@ -393,6 +396,7 @@ impl Host for Dispatcher {
                         let own = self.feeds.ending.iter_mut().filter(|(end, _)| end == registration);
                         own.for_each(|(_, result)| *result = Some(is_complete));
                     }
+                    Event::PublisherLost { publisher, .. } => self.drop_caught_up(publisher),
                     Event::Stopped { unfinished } => self.stop(unfinished),
                     _ => {}
                 }

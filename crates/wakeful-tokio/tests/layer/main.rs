@@ -3,6 +3,7 @@
 mod bursts;
 mod clock;
 mod ends;
+mod fanout;
 mod hints;
 mod lending;
 mod queues;

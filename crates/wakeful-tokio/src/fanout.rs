@@ -1,0 +1,117 @@
+//! Queues published records: lets a newer one replace a waiting one, reports discards as gaps, and keeps `CaughtUp` behind its records.
+
+use std::collections::HashMap;
+use std::hash::BuildHasher;
+
+use wakeful::{Outbox, OwnedEvent, PublisherInfo};
+
+use crate::queue::{Bounds, Entry, Queue};
+use crate::records::Published;
+use crate::state::Dispatcher;
+
+/// The number of each topic's last entry in its queue, by a hash of publisher and topic. That entry may have left.
+#[derive(Default)]
+pub(crate) struct TopicIndex(HashMap<u64, u64>);
+
+impl<T> Queue<T> {
+    fn key_of(&self, record: &Published) -> u64 {
+        self.topics.0.hasher().hash_one((record.publisher.endpoint().as_str(), record.topic()))
+    }
+
+    /// Notes that the next entry belongs to the topic with this key.
+    fn index_next(&mut self, key: u64) {
+        if self.topics.0.len() > 2 * self.len() + 16 {
+            let first = self.popped;
+            self.topics.0.retain(|_, number| *number >= first);
+        }
+        let number = self.end();
+        self.topics.0.insert(key, number);
+    }
+}
+
+impl Dispatcher {
+    #[inline]
+    pub(crate) fn queue_published(&mut self, record: Published, outbox: &mut Outbox<'_>) {
+        let index = self.published.index(record.publisher.channel().as_str(), false);
+        let queue = &mut self.published.all[index];
+        let (bounds, bytes) = (queue.bounds, record.parts.size());
+        if record.publisher.keeps_latest() {
+            let key = queue.key_of(&record);
+            let is_alike =
+                |old: &mut Published| old.topic() == record.topic() && old.publisher == record.publisher;
+            let number = queue.topics.0.get(&key).copied();
+            if let Some(number) = number.filter(|number| queue.get_mut(*number).is_some_and(is_alike)) {
+                queue.replace(number, Entry::new(record, bytes));
+                let bounds = Bounds { records: usize::MAX, bytes: bounds.bytes.saturating_add(bytes) };
+                return self.discard_published(index, bounds, outbox);
+            }
+            queue.index_next(key);
+        }
+        self.discard_published(index, bounds, outbox);
+        self.published.all[index].push(Entry::new(record, bytes), &mut self.wakeups);
+    }
+
+    /// Discards the oldest records of a queue until it is below `bounds`.
+    #[inline]
+    fn discard_published(&mut self, index: usize, bounds: Bounds, outbox: &mut Outbox<'_>) {
+        while let Some(Entry { record, skipped, .. }) =
+            self.published.all[index].discard_if_full(bounds, outbox)
+        {
+            if record.sequence.is_some() {
+                self.report_gap(record, 1 + skipped, outbox);
+            }
+            self.release_caught_up(index, outbox);
+        }
+    }
+
+    /// Adds discarded records to the `Gap` that waits for their topic, or queues one.
+    #[cold]
+    fn report_gap(&mut self, record: Published, count: u64, outbox: &mut Outbox<'_>) {
+        let events = self.events.named("", false);
+        let key = events.key_of(&record);
+        match events.topics.0.get(&key).copied().and_then(|number| events.get_mut(number)) {
+            Some(OwnedEvent::Gap { publisher, topic, missed, .. })
+                if *publisher == record.publisher && topic == record.topic() =>
+            {
+                *missed += count;
+            }
+            _ => {
+                events.index_next(key);
+                let gap = OwnedEvent::gap(record.publisher, record.parts.topic(), count);
+                self.queue_event(Entry { is_extra: true, ..Entry::new(gap, 0) }, outbox);
+            }
+        }
+    }
+
+    /// Holds a `CaughtUp` until the records before it have left their queue.
+    pub(crate) fn hold_caught_up(
+        &mut self,
+        publisher: &PublisherInfo,
+        event: OwnedEvent,
+        outbox: &mut Outbox<'_>,
+    ) {
+        let index = self.published.index(publisher.channel().as_str(), false);
+        let queue = &mut self.published.all[index];
+        queue.held_events.push_back((queue.end(), event));
+        self.release_caught_up(index, outbox);
+    }
+
+    /// Passes on the held events of a queue whose records have left.
+    pub(crate) fn release_caught_up(&mut self, index: usize, outbox: &mut Outbox<'_>) {
+        while self.published.all[index].has_due_event() {
+            let event = self.published.all[index].held_events.pop_front();
+            // No event may follow `Stopped`.
+            if let Some((_, event)) = event.filter(|_| self.stopped.is_none()) {
+                self.queue_event(Entry::new(event, 0), outbox);
+            }
+        }
+    }
+
+    /// Drops the held events of a lost publisher. The program would take them for those of its next connection.
+    pub(crate) fn drop_caught_up(&mut self, lost: &PublisherInfo) {
+        let queue = self.published.named(lost.channel().as_str(), false);
+        queue
+            .held_events
+            .retain(|(_, it)| !matches!(it, OwnedEvent::CaughtUp { publisher, .. } if publisher == lost));
+    }
+}

@@ -1,0 +1,107 @@
+//! Published records behind the layer's queue, and a publisher that waits.
+
+use std::time::Duration;
+
+use wakeful::{ChannelName, Config, Endpoint, OwnedEvent, Publisher, SendError, Subscriber, Transport};
+use wakeful_tokio::Handle;
+
+use crate::support::*;
+
+fn ticks() -> ChannelName {
+    channel("ticks")
+}
+
+/// Returns a publisher that retains this many topics, and the settings of a subscriber for it.
+fn feed(topics: u32) -> (Handle, Subscriber) {
+    let mut engine = engine(Transport::Direct, Config::default());
+    let bound =
+        engine.bind_publisher(Publisher::new(ticks(), any_port()).numbered().retain_latest(1 << 30)).unwrap();
+    (0..topics).for_each(|topic| engine.publish(&ticks(), &topic.to_be_bytes(), &[]).unwrap());
+    let subscriber = Subscriber::new(ticks()).numbered().report_caught_up().filter(b"");
+    (wakeful_tokio::spawn(engine).unwrap(), subscriber.publisher(Endpoint::try_from(&bound).unwrap()))
+}
+
+fn reader(transport: Transport, subscriber: Subscriber) -> Handle {
+    let handle = start(transport);
+    handle.with(|engine| engine.subscribe(subscriber)).unwrap();
+    handle
+}
+
+async fn caught_up(reader: &Handle) {
+    event(reader, |event| matches!(event, OwnedEvent::CaughtUp { .. }).then_some(())).await;
+}
+
+#[tokio::test]
+async fn a_large_replay_fits_the_queue_and_caught_up_follows_its_last_record() {
+    let (feed, subscriber) = feed(76_000);
+    let reader = reader(Transport::Direct, subscriber);
+    let (mut records, events) = (reader.published(&ticks()), reader.events());
+    until(|| records.queued() as u64 + records.discarded() == 76_000).await;
+    // This record follows the marker.
+    feed.publish(&ticks(), b"later", &[]).await.unwrap();
+    until(|| records.queued() as u64 + records.discarded() == 76_001).await;
+    assert_eq!(records.recv_many(&mut Vec::new(), 75_999).await, 75_999);
+    assert_eq!(events.queued(), 1);
+    records.recv().await.unwrap();
+    assert_eq!(events.queued(), 2);
+    caught_up(&reader).await;
+}
+
+#[test]
+fn the_discards_of_a_topic_add_up_in_one_gap() {
+    everywhere(async |transport| {
+        let (feed, subscriber) = feed(0);
+        let reader = reader(transport, subscriber);
+        let records = reader.published(&ticks()).bounded(10, usize::MAX);
+        let mut events = reader.events().bounded(2, usize::MAX);
+        caught_up(&reader).await;
+        for number in 0..110 {
+            feed.publish(&ticks(), &[number % 5], &[]).await.unwrap();
+        }
+        until(|| records.discarded() == 100).await;
+        assert_eq!((records.queued(), events.queued()), (10, 5));
+        for expected in 0..5 {
+            let gap = events.recv().await.unwrap();
+            assert!(
+                matches!(&gap, OwnedEvent::Gap { topic, missed: 20, .. } if *topic == [expected]),
+                "{gap:?}"
+            );
+        }
+    });
+}
+
+#[tokio::test]
+async fn on_one_thread_a_backlog_gives_recv_many_more_than_one_share() {
+    let (feed, subscriber) = feed(0);
+    let reader = reader(Transport::Direct, subscriber);
+    let (mut records, mut taken) = (reader.published(&ticks()), Vec::new());
+    caught_up(&reader).await;
+    feed.with(|engine| (0..2_000).try_for_each(|_| engine.publish(&ticks(), b"t", &[]))).unwrap();
+    let mut largest = 0;
+    while taken.len() < 2_000 {
+        largest = largest.max(records.recv_many(&mut taken, 1_000).await);
+    }
+    assert!(largest > 128, "{largest}");
+}
+
+#[test]
+fn publish_wait_times_out_behind_a_frozen_subscriber_and_goes_on_when_that_reads() {
+    everywhere(async |transport| {
+        let (feed, subscriber) = feed(0);
+        let mut frozen = engine(transport, Config::default());
+        frozen.subscribe(subscriber.queue_records_max(2)).unwrap();
+        let mut inbox = wakeful::Inbox::default();
+        until(|| frozen.turn(&mut inbox).polled().is_ok() && !inbox.is_empty()).await;
+        let mut accepted = 0;
+        let refusal = loop {
+            match feed.publish_wait(&ticks(), b"t", &[&LARGE], Duration::from_millis(20)).await {
+                Ok(()) => accepted += 1,
+                Err(error) => break error,
+            }
+        };
+        assert_eq!(refusal, SendError::WouldBlock);
+        let records = wakeful_tokio::spawn(frozen).unwrap().published(&ticks());
+        feed.publish_wait(&ticks(), b"t", &[], Duration::MAX).await.unwrap();
+        until(|| records.queued() == accepted + 1).await;
+    });
+}
