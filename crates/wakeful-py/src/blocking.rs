@@ -98,6 +98,21 @@ impl Engine {
         self.insist((to, false), &call, time_out(timeout)?, |state, _| call.send(state))
     }
 
+    /// Publishes a record once every subscriber of its topic has room, so that no queue drops it. It needs the direct transport.
+    ///
+    /// After `timeout` it raises `WouldBlockError`, and nothing was published. Without a time-out, it waits for as long as a subscriber
+    /// that does not read stays connected. `snapshot()` shows that subscriber as full.
+    #[pyo3(signature = (channel, topic, /, *parts, timeout = None))]
+    fn publish_wait(
+        &self,
+        channel: &str,
+        topic: &Bound<'_, PyAny>,
+        parts: &Bound<'_, PyTuple>,
+        timeout: Option<f64>,
+    ) -> PyResult<()> {
+        self.send(Bound::new(topic.py(), calls::Topic::new(channel, topic)?)?.as_any(), parts, timeout)
+    }
+
     /// Sends a request, and waits for its reply.
     ///
     /// The `timeout` includes the wait for a ready peer and for room. The reply of a session arrives without the

@@ -1,13 +1,14 @@
-//! One attempt to send a message or a request, and how long a refused call may wait. All forms use both.
+//! One attempt to send a message, a request or a published record, and how long a refused call may wait. All forms use both.
 
 use std::time::{Duration, Instant};
 
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyString, PyTuple};
+use smallvec::SmallVec;
 use wakeful::{self as w, SendError};
 
-use crate::arguments::{Parts, parse};
+use crate::arguments::{self, Parts, parse};
 use crate::errors;
 use crate::inbox::Receiver;
 use crate::state::{State, now};
@@ -24,6 +25,23 @@ enum Destination<'a> {
 enum Form<'a, 'py> {
     Record(Destination<'a>, Parts<'py>),
     Packet(w::SessionId, Bound<'py, Packet>),
+    Published(&'a Topic, Parts<'py>),
+}
+
+/// The destination of `publish_wait`. Calls for the same topic wait in one line.
+#[pyclass(frozen, eq, hash, module = "wakeful._native")]
+#[derive(PartialEq, Hash)]
+pub(crate) struct Topic {
+    channel: w::ChannelName,
+    name: SmallVec<[u8; 16]>,
+}
+
+#[pymethods]
+impl Topic {
+    #[new]
+    pub(crate) fn new(channel: &str, name: &Bound<'_, PyAny>) -> PyResult<Self> {
+        Ok(Self { channel: parse("channel", channel)?, name: arguments::bytes(name)?.as_bytes().into() })
+    }
 }
 
 pub(crate) struct Call<'a, 'py>(Form<'a, 'py>);
@@ -58,6 +76,8 @@ impl<'a, 'py> Call<'a, 'py> {
             let (packet,) =
                 parts.extract().map_err(|_| PyTypeError::new_err("a session takes one Packet"))?;
             return Ok(Self(Form::Packet(session.get().0.id(), packet)));
+        } else if let Ok(topic) = to.cast::<Topic>() {
+            return Ok(Self(Form::Published(topic.get(), Parts::read(parts)?)));
         } else if let Ok(name) = to.cast::<PyString>() {
             Destination::Channel(name.to_str()?)
         } else {
@@ -82,6 +102,9 @@ impl<'a, 'py> Call<'a, 'py> {
             Form::Packet(to, packet) => {
                 state.call(may_wait, |outbox, _| packet.get().lend(|packet| outbox.push(*to, packet)))
             }
+            Form::Published(to, parts) => {
+                state.call(may_wait, |outbox, _| outbox.try_publish(&to.channel, &to.name, &parts.slices()))
+            }
         };
         state.channel = last;
         Ok(sent)
@@ -104,6 +127,7 @@ impl<'a, 'py> Call<'a, 'py> {
             Form::Packet(to, packet) => state.call(may_wait, |outbox, _| {
                 packet.get().lend(|packet| outbox.session_request(*to, packet, timeout))
             }),
+            Form::Published(..) => Err(SendError::Unsupported),
         };
         state.channel = last;
         state.inbox.wants_place |= sent == Err(SendError::TooManyRequests);

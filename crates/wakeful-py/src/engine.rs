@@ -204,7 +204,7 @@ impl BaseEngine {
     /// With `one_family=True`, the IPv6 addresses of a host name are dialled only while no IPv4 address connects.
     ///
     /// Settings: `secret`, `tls`, `numbered`, `keep_latest`, `queue_records_max`, `queue_bytes_max`, `filters`,
-    /// `message_bytes_max`, `one_family`.
+    /// `message_bytes_max`, `one_family`, `report_caught_up`.
     #[pyo3(signature = (channel, publishers, **options))]
     fn subscribe(
         &self,

@@ -31,7 +31,7 @@ mod _native {
     #[pymodule_export]
     use crate::blocking::{Engine, Events};
     #[pymodule_export]
-    use crate::calls::Wait;
+    use crate::calls::{Topic, Wait};
     #[pymodule_export]
     use crate::engine::BaseEngine;
     #[pymodule_export]

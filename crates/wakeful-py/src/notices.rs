@@ -16,6 +16,7 @@ pub(crate) enum Field {
     Text(String),
     MaybeText(Option<String>),
     Bytes(Vec<u8>),
+    MaybeBytes(Option<Vec<u8>>),
     Peer(Option<Peer>),
     Session(Session),
     Packet(Packet),
@@ -77,6 +78,10 @@ impl Notice {
                 from("PublisherLost", publisher, vec![text(reason.name())])
             }
             Event::Gap { publisher, topic, missed, .. } => Self::gap(publisher, topic, missed),
+            Event::CaughtUp { publisher, filter, .. } => {
+                from("CaughtUp", publisher, vec![Field::MaybeBytes(filter.map(<[u8]>::to_vec))])
+            }
+            Event::CatchUpUnsupported { publisher, .. } => from("CatchUpUnsupported", publisher, vec![]),
             Event::Subscribers { channel, count, .. } => {
                 Self("Subscribers", vec![text(channel), Field::Count(count as u64)])
             }

@@ -9,7 +9,7 @@ use wakeful_dns::{Follower, Name, Names};
 
 use crate::arguments::{Options, apply, parse};
 use crate::errors;
-use crate::inbox::{Inbox, Load};
+use crate::inbox::Inbox;
 use crate::process::Process;
 use crate::state::State;
 
@@ -41,14 +41,14 @@ pub(crate) fn engine(options: Options<'_>) -> PyResult<(w::Engine, Inbox, bool, 
         w::Engine::builder(config).transport(transport).deferred_flush(!is_strict).strict_budget(is_strict);
     apply!(options, builder: tls, window_bytes_max, window_budget_bytes, spin_time_max, reserve_connections);
     apply!(options, builder: source_address, dscp, cap_retransmission);
-    let bound = |name, default| match options.take(name)? {
+    let bound = |name| match options.take(name)? {
         Some(0) => Err(errors::argument(name, "it must be at least 1")),
-        given => Ok(given.unwrap_or(default)),
+        given => Ok(given),
     };
-    let load = Load { records: bound("inbox_records_max", 1024)?, bytes: bound("inbox_bytes_max", 4 << 20)? };
+    let inbox = Inbox::new(bound("inbox_records_max")?, bound("inbox_bytes_max")?);
     let has_thread = options.take("thread")?.unwrap_or(false);
     options.finish()?;
-    Ok((builder.build().map_err(errors::start)?, Inbox::new(load), has_thread, is_strict))
+    Ok((builder.build().map_err(errors::start)?, inbox, has_thread, is_strict))
 }
 
 /// Returns the given RID, or a random one.
@@ -117,7 +117,7 @@ pub(crate) fn subscriber(channel: w::ChannelName, options: Options<'_>) -> PyRes
         end = end.filter(&prefix);
     }
     apply_to_fanout!(options, end);
-    apply!(options, end: message_bytes_max);
+    apply!(options, end: message_bytes_max; report_caught_up);
     options.finish().map(|()| end)
 }
 

@@ -41,6 +41,8 @@ from .errors import (
     WouldBlockError,
 )
 from .events import (
+    CatchUpUnsupported,
+    CaughtUp,
     DescriptorsExhausted,
     DescriptorsFree,
     DialFailed,
@@ -74,6 +76,8 @@ __all__ = [
     "ArgumentError",
     "AsyncEngine",
     "BaseEngine",
+    "CatchUpUnsupported",
+    "CaughtUp",
     "ClosedError",
     "ConcurrentUseError",
     "DeclinedError",

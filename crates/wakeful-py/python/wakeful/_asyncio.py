@@ -10,11 +10,11 @@ from contextlib import suppress
 from time import monotonic
 from typing import TYPE_CHECKING, Any, overload
 
-from ._native import BaseEngine, Packet, Reply, RequestId, Session, Wait
+from ._native import BaseEngine, Packet, Reply, RequestId, Session, Topic, Wait
 from .errors import ClosedError, ConcurrentUseError
 
 if TYPE_CHECKING:
-    from typing_extensions import Self, Unpack
+    from typing_extensions import Buffer, Self, Unpack
 
     from ._native import _EngineOptions, _Payload, _To
     from .events import Event
@@ -105,6 +105,13 @@ class AsyncEngine(BaseEngine):
         result = self._attempt(to, parts, timeout, False, None)
         if isinstance(result, Wait):
             await self._insist(to, parts, False, result)
+
+    async def publish_wait(
+        self, channel: str, topic: Buffer, /, *parts: _Payload, timeout: float | None = None
+    ) -> None:
+        """Publishes once every subscriber of the topic has room. If it raises or is cancelled, nothing was sent."""
+        to: Any = Topic(channel, topic)
+        await self.send(to, *parts, timeout=timeout)
 
     @overload
     async def request(self, to: _To, /, *parts: _Payload, timeout: float = 10.0) -> Reply: ...

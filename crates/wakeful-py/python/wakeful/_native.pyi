@@ -20,6 +20,7 @@ __all__ = [
     "SessionRequest",
     "Target",
     "Tls",
+    "Topic",
     "Wait",
     "close_all",
     "note_fork",
@@ -122,6 +123,7 @@ class _PublisherOptions(_Fanout, total=False):
 class _SubscriberOptions(_Fanout, total=False):
     filters: Buffer | Iterable[Buffer]
     one_family: bool
+    report_caught_up: bool
     message_bytes_max: int
 
 @type_check_only
@@ -325,6 +327,10 @@ class Events:
     def __next__(self) -> Event: ...
 
 @final
+class Topic:
+    def __new__(cls, channel: str, name: Buffer) -> Self: ...
+
+@final
 class Wait:
     @property
     def seconds(self) -> float | None: ...
@@ -396,6 +402,7 @@ class Engine(BaseEngine):
     def send(self, to: _To, /, *parts: _Payload, timeout: float | None = None) -> None: ...
     @overload
     def send(self, to: Session, packet: Packet, /, *, timeout: float | None = None) -> None: ...
+    def publish_wait(self, channel: str, topic: Buffer, /, *parts: _Payload, timeout: float | None = None) -> None: ...
     @overload
     def request(self, to: _To, /, *parts: _Payload, timeout: float = 10.0) -> Reply: ...
     @overload

@@ -103,12 +103,29 @@ class PublisherLost:
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """Records of a numbered channel never arrived."""
+    """Records of a numbered channel never arrived, or the inbox has dropped them."""
 
     channel: str
     endpoint: str
     topic: bytes
     missed: int
+
+
+@dataclass(frozen=True, slots=True)
+class CaughtUp:
+    """A subscriber with `report_caught_up` has the present state for an added filter, or with `None` for a connect."""
+
+    channel: str
+    endpoint: str
+    filter: bytes | None
+
+
+@dataclass(frozen=True, slots=True)
+class CatchUpUnsupported:
+    """A publisher will never cause `CaughtUp`, because it uses libzmq or is older than 0.1.5."""
+
+    channel: str
+    endpoint: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -237,6 +254,8 @@ Event: TypeAlias = (
     | PublisherDisconnected
     | PublisherLost
     | Gap
+    | CaughtUp
+    | CatchUpUnsupported
     | Subscribers
     | SessionOpened
     | SessionMessage

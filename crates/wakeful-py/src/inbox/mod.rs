@@ -3,7 +3,7 @@
 //! Each kind of event has a load of its own, so one kind never takes the room of another. When a load is full, its
 //! senders are slowed. What cannot be slowed may grow to a ceiling, and is then refused or counted.
 
-mod latest;
+mod fanout;
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -24,8 +24,6 @@ use crate::values::{Packet, RequestId, Session};
 
 /// The ceiling of a load, as a multiple of its bound.
 const CEILING: usize = 64;
-/// The same for the number of newest records. Under the default bound, all topics of a publisher then fit.
-const LATEST_CEILING: usize = 256;
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Load {
@@ -44,7 +42,7 @@ enum Kind {
     Latest,
     Session,
     Notice,
-    /// What only the program's own calls cause.
+    /// What only the program's own calls cause, and the reports of drops.
     Own,
 }
 
@@ -55,6 +53,8 @@ pub(crate) enum Item {
     Request(Arc<Origin>, Copied, w::ReplyToken),
     /// The number is a gap that the program must see first.
     Published(Arc<w::PublisherInfo>, SmallVec<[u8; 16]>, Numbered, u64),
+    /// The gap of records that the inbox has dropped. Their number is filled in when it leaves.
+    Gap(Arc<w::PublisherInfo>, SmallVec<[u8; 16]>, u64),
     SessionPacket(&'static str, Arc<w::Session>, Packet),
     SessionRequest(Arc<w::Session>, Packet, w::ReplyToken),
     Ended(w::RequestId, Outcome),
@@ -93,12 +93,16 @@ pub(crate) enum Receiver {
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct Inbox {
     bound: Load,
+    /// Whether the program has set `inbox_records_max`.
+    has_own_bound: bool,
     process: Process,
     items: VecDeque<(Item, Kind, usize)>,
     /// How many items have left, which is the number of the first.
     popped: u64,
     /// The number of the last record of each topic, for subscribers that keep the latest. It may have left.
     latest: HashMap<u64, u64>,
+    /// What each waiting `Item::Gap` will report, by the key of its topic.
+    gaps: HashMap<u64, u64>,
     loads: [Load; 7],
     /// What the latest `Item::Dropped` will report, while it waits.
     dropped: Option<(u64, u64)>,
@@ -130,8 +134,13 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    pub(crate) fn new(bound: Load) -> Self {
-        Self { bound, process: Process::own(), ..Self::default() }
+    /// The default of `inbox_records_max`.
+    const RECORDS_MAX: usize = 1_024;
+
+    pub(crate) fn new(records_max: Option<usize>, bytes_max: Option<usize>) -> Self {
+        let bound =
+            Load { records: records_max.unwrap_or(Self::RECORDS_MAX), bytes: bytes_max.unwrap_or(4 << 20) };
+        Self { bound, has_own_bound: records_max.is_some(), process: Process::own(), ..Self::default() }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -306,6 +315,10 @@ impl Inbox {
                 (*published, *other) = self.dropped.take().unwrap_or_default();
                 None
             }
+            Item::Gap(publisher, topic, missed) => {
+                *missed = self.gaps.remove(&self.key(publisher, topic)).unwrap_or_default();
+                None
+            }
             Item::SessionPacket(_, session, _) | Item::SessionRequest(session, ..) => Some(session.id()),
             _ => None,
         };
@@ -361,39 +374,6 @@ impl Inbox {
         let is_server =
             matches!(peer.topology(), w::TopologyName::ClientServer(_)) && peer.endpoint().is_some();
         (Arc::clone(origin), if is_server { Kind::Pushed } else { Kind::Served })
-    }
-
-    fn published(
-        &mut self,
-        publisher: &w::PublisherInfo,
-        topic: &[u8],
-        parts: w::Parts<'_>,
-        outbox: &mut Outbox<'_>,
-    ) {
-        if self.replace(publisher, topic, parts, outbox) {
-            return;
-        }
-        let kind = if publisher.keeps_latest() { Kind::Latest } else { Kind::Published };
-        let Load { records, bytes } = self.loads[kind as usize];
-        let topics_max = self.bound.records.saturating_mul(LATEST_CEILING);
-        if self.reaches(kind, CEILING)
-            && !(publisher.keeps_latest() && records < topics_max && bytes < self.ceiling_bytes())
-        {
-            return self.count_dropped(1, 0);
-        }
-        if publisher.keeps_latest() {
-            self.index_next(publisher, topic);
-        }
-        let known = self.last_publisher.take().filter(|last| **last == *publisher);
-        let publisher =
-            Arc::clone(self.last_publisher.insert(known.unwrap_or_else(|| Arc::new(publisher.clone()))));
-        let copied = Copied::of(parts);
-        let bytes = topic.len() + copied.bytes();
-        self.push(
-            Item::Published(publisher, SmallVec::from_slice(topic), (copied, outbox.sequence()), 0),
-            kind,
-            bytes,
-        );
     }
 
     /// Counts a packet of a session. At the ceiling, a session with at least the mean number of packets gets no place.
@@ -595,6 +575,7 @@ impl Item {
             Self::Dropped { published, other } => {
                 Notice("Dropped", vec![Field::Count(published), Field::Count(other)])
             }
+            Self::Gap(publisher, topic, missed) => Notice::gap(&publisher, &topic, missed),
             Self::Notice(notice) => notice,
         };
         notice.into_python(py)

@@ -1,0 +1,75 @@
+"""Published records behind the inbox, and a publisher that waits."""
+
+import asyncio
+
+import pytest
+from kit import ANY, PATIENCE, Make, count, eventually, until
+
+import wakeful as w
+
+RECEIVED = "wakeful_received_records_total"
+
+
+def test_a_large_replay_fits_the_inbox_and_caught_up_follows_it(make: Make) -> None:
+    with w.Engine(transport="direct", thread=True) as feed:
+        at, trader = feed.bind_publisher("prices", ANY, numbered=True, retain_latest=1 << 30), make(thread=True)
+        for topic in range(76_000):
+            feed.publish("prices", b"t%d" % topic)
+        trader.subscribe("prices", at, numbered=True, report_caught_up=True, filters=b"t")
+        eventually(lambda: count(trader, RECEIVED) >= 76_000)
+        events = iter(trader)
+        assert isinstance(next(events), w.PublisherReady)
+        assert all(isinstance(next(events), w.Published) for _ in range(76_000))
+        assert next(events) == w.CaughtUp("prices", at, None)
+        trader.add_filter("prices", b"u")
+        assert next(events) == w.CaughtUp("prices", at, b"u")
+
+
+def test_what_a_bounded_inbox_drops_is_one_gap_for_each_topic(make: Make) -> None:
+    with w.Engine(transport="direct", thread=True) as feed:
+        at, trader = feed.bind_publisher("prices", ANY, numbered=True), make(thread=True, inbox_records_max=1)
+        trader.subscribe("prices", at, numbered=True)
+        until(trader, w.PublisherReady)
+        for number in range(164):
+            feed.publish("prices", b"%d" % (number % 2))
+        feed.drain(PATIENCE)
+        eventually(lambda: count(trader, "wakeful_connections_lost_total") == 1)
+    assert until(trader, w.Dropped).published == 100
+    assert [until(trader, w.Gap) for _ in range(2)] == [w.Gap("prices", at, topic, 50) for topic in (b"0", b"1")]
+
+
+def test_a_publisher_on_libzmq_can_neither_wait_nor_mark_its_state(make: Make) -> None:
+    with w.Engine(transport="libzmq", thread=True) as feed:
+        at, trader = feed.bind_publisher("prices", ANY, numbered=True), make()
+        trader.subscribe("prices", at, numbered=True, report_caught_up=True)
+        assert until(trader, w.CatchUpUnsupported).endpoint == at
+        with pytest.raises(w.SendError, match="direct"):
+            feed.publish_wait("prices", b"EUR")
+
+
+def test_publish_wait_times_out_behind_a_frozen_subscriber_and_loses_nothing(make: Make) -> None:
+    with w.Engine(transport="direct", thread=True) as feed:
+        at, trader = feed.bind_publisher("prices", ANY, numbered=True, queue_records_max=10), make()
+        trader.subscribe("prices", at, numbered=True, queue_records_max=2)
+        until(trader, w.PublisherReady)
+        with pytest.raises(w.WouldBlockError):
+            for _ in range(1000):
+                feed.publish_wait("prices", b"EUR", bytes(100_000), timeout=0.1)
+        assert ", full" in feed.snapshot()
+        run, accepted = feed.last_sequence("prices", b"EUR") or (0, 0)
+        assert accepted > 10
+        assert all(until(trader, w.Published).sequence == (run, 1 + number) for number in range(accepted))
+
+
+def test_an_async_publisher_goes_at_the_pace_of_its_subscriber(make: Make) -> None:
+    async def main() -> None:
+        async with w.AsyncEngine(transport="direct") as feed:
+            at, trader = feed.bind_publisher("prices", ANY, numbered=True, queue_records_max=2), make()
+            trader.subscribe("prices", at, numbered=True, queue_records_max=2)
+            await asyncio.to_thread(until, trader, w.PublisherReady)
+            calls = [feed.publish_wait("prices", b"EUR", bytes(100_000), timeout=PATIENCE) for _ in range(300)]
+            reading = asyncio.to_thread(lambda: [until(trader, w.Published) for _ in range(300)])
+            await asyncio.gather(*calls, reading)
+            assert count(feed, "wakeful_published_dropped_total") == 0
+
+    asyncio.run(main())
