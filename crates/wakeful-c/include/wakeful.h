@@ -174,6 +174,11 @@ enum wakeful_event_kind
     // The drain of the registration `name` with the `wakeful_role` in `other_value` is over. `value` is 1 if the host
     // has got all earlier messages and has answered every request, and 0 if the time has run out first.
     WAKEFUL_EVENT_DRAINED = 33,
+    // The host has got all that the publisher `peer` retains for a filter, and that filter is in force. If `value` is 1, this is about
+    // the added filter `name`. If it is 0, it is about all filters from before the publisher was ready.
+    WAKEFUL_EVENT_CAUGHT_UP = 34,
+    // The publisher `peer` will never cause `WAKEFUL_EVENT_CAUGHT_UP`, because it uses libzmq or is older than 0.1.5.
+    WAKEFUL_EVENT_CATCH_UP_UNSUPPORTED = 35,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -246,6 +251,8 @@ enum wakeful_flag
     WAKEFUL_FLAG_KEEP_KEY_ORDER = 1024,
     // Publisher, subscriber: a queue keeps only the newest record of each topic. A publisher does so on the direct transport.
     WAKEFUL_FLAG_KEEP_LATEST = 2048,
+    // Subscriber: asks for `WAKEFUL_EVENT_CAUGHT_UP`. It needs `WAKEFUL_FLAG_NUMBERED`.
+    WAKEFUL_FLAG_REPORT_CAUGHT_UP = 4096,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -436,8 +443,7 @@ typedef const char *wakeful_text;
 // Makes the calls of a batch. It must return: no exception or `longjmp` may leave it.
 typedef void (*wakeful_on_batch)(void *context, struct wakeful_engine *engine);
 
-// Whom a published record would reach now. A host that publishes at most the length of a queue while `queued` is 0
-// loses nothing to a slow subscriber.
+// Whom a published record would reach now. To lose nothing to a slow subscriber, use `wakeful_try_publish`.
 typedef struct wakeful_reach {
     uint32_t size;
     uint32_t reserved;
@@ -945,6 +951,15 @@ wakeful_status wakeful_publish(struct wakeful_engine *engine,
                                struct wakeful_bytes topic,
                                const struct wakeful_bytes *parts,
                                size_t part_count);
+
+// Publishes a record only if every subscriber of its topic has room. Otherwise it fails with `WAKEFUL_ERROR_WOULD_BLOCK` and
+// changes nothing, and `WAKEFUL_EVENT_WRITABLE` follows when that subscriber has room or leaves. `wakeful_snapshot` shows it
+// as full. This needs the direct transport.
+wakeful_status wakeful_try_publish(struct wakeful_engine *engine,
+                                   const struct wakeful_target *target,
+                                   struct wakeful_bytes topic,
+                                   const struct wakeful_bytes *parts,
+                                   size_t part_count);
 
 // Gives the sequence number of the last record that a numbered publisher has published on a topic, or 0, and the run of that
 // publisher. Either pointer may be null.

@@ -449,6 +449,9 @@ public:
     [[nodiscard]] Status publish(const Target& to, std::string_view topic, const PartsView& parts) noexcept {
         return wakeful_publish(get(), to.get(), bytes(topic), parts.data(), parts.size());
     }
+    [[nodiscard]] Status try_publish(const Target& to, std::string_view topic, const PartsView& parts) noexcept {
+        return wakeful_try_publish(get(), to.get(), bytes(topic), parts.data(), parts.size());
+    }
     void send_beacon(const char* channel) { check(wakeful_send_beacon(get(), channel)); }
     uint64_t last_sequence(const char* channel, std::string_view topic, uint64_t* run = nullptr) {
         uint64_t number = 0;

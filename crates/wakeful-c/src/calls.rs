@@ -236,11 +236,35 @@ pub unsafe extern "C" fn wakeful_publish(
     enter(engine, |handle| {
         // SAFETY: The caller's promise.
         let (parts, topic) = (unsafe { array(parts, part_count, "parts") }?, topic.read("topic")?);
-        let To::Channel(channel) = &need(target, "target")?.0 else {
-            return Err(invalid("target", "a publisher needs a channel without a mesh or a key"));
-        };
+        let channel = fanout_channel(target)?;
         with_slices(parts, |parts| handle.outbox(|outbox| Ok(outbox.publish(channel, topic, parts)?)))
     })
+}
+
+/// Publishes a record only if every subscriber of its topic has room. Otherwise it fails with `WAKEFUL_ERROR_WOULD_BLOCK` and
+/// changes nothing, and `WAKEFUL_EVENT_WRITABLE` follows when that subscriber has room or leaves. `wakeful_snapshot` shows it
+/// as full. This needs the direct transport.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_try_publish(
+    engine: Option<&wakeful_engine>,
+    target: Option<&wakeful_target>,
+    topic: wakeful_bytes,
+    parts: *const wakeful_bytes,
+    part_count: usize,
+) -> wakeful_status {
+    enter(engine, |handle| {
+        // SAFETY: The caller's promise.
+        let (parts, topic) = (unsafe { array(parts, part_count, "parts") }?, topic.read("topic")?);
+        let channel = fanout_channel(target)?;
+        with_slices(parts, |parts| handle.outbox(|outbox| Ok(outbox.try_publish(channel, topic, parts)?)))
+    })
+}
+
+fn fanout_channel(target: Option<&wakeful_target>) -> Result<&ChannelName> {
+    match &need(target, "target")?.0 {
+        To::Channel(channel) => Ok(channel),
+        _ => Err(invalid("target", "a publisher needs a channel without a mesh or a key")),
+    }
 }
 
 /// Gives the sequence number of the last record that a numbered publisher has published on a topic, or 0, and the run of that

@@ -6,8 +6,7 @@ use crate::abi::{self, Growing, wakeful_bytes, wakeful_text};
 use crate::handle::{enter, wakeful_engine};
 use crate::status::{WAKEFUL_ERROR_UNSUPPORTED, wakeful_status};
 
-/// Whom a published record would reach now. A host that publishes at most the length of a queue while `queued` is 0
-/// loses nothing to a slow subscriber.
+/// Whom a published record would reach now. To lose nothing to a slow subscriber, use `wakeful_try_publish`.
 #[repr(C)]
 pub struct wakeful_reach {
     pub size: u32,

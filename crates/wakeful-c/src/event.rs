@@ -88,6 +88,11 @@ pub enum wakeful_event_kind {
     /// The drain of the registration `name` with the `wakeful_role` in `other_value` is over. `value` is 1 if the host
     /// has got all earlier messages and has answered every request, and 0 if the time has run out first.
     WAKEFUL_EVENT_DRAINED = 33,
+    /// The host has got all that the publisher `peer` retains for a filter, and that filter is in force. If `value` is 1, this is about
+    /// the added filter `name`. If it is 0, it is about all filters from before the publisher was ready.
+    WAKEFUL_EVENT_CAUGHT_UP = 34,
+    /// The publisher `peer` will never cause `WAKEFUL_EVENT_CAUGHT_UP`, because it uses libzmq or is older than 0.1.5.
+    WAKEFUL_EVENT_CATCH_UP_UNSUPPORTED = 35,
 }
 
 /// An event. It and all that it points to are valid until the callback returns. Fields that its kind does not name

@@ -213,6 +213,13 @@ impl<'a> Foreign<'a> {
             Event::Gap { publisher, topic, missed, .. } => {
                 WAKEFUL_EVENT_GAP.about(other_end.insert(source(publisher))).name(topic).value(missed)
             }
+            Event::CaughtUp { publisher, filter, .. } => {
+                let event = WAKEFUL_EVENT_CAUGHT_UP.about(other_end.insert(source(publisher)));
+                event.name(filter.unwrap_or_default()).value(filter.is_some().into())
+            }
+            Event::CatchUpUnsupported { publisher, .. } => {
+                WAKEFUL_EVENT_CATCH_UP_UNSUPPORTED.about(other_end.insert(source(publisher)))
+            }
             Event::Subscribers { channel, count, .. } => {
                 WAKEFUL_EVENT_SUBSCRIBERS.event().name(channel.as_str()).value(count as u64)
             }

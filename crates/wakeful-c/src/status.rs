@@ -115,7 +115,7 @@ impl From<SendError> for wakeful_status {
             SendError::TooManyRequests => WAKEFUL_ERROR_TOO_MANY_REQUESTS,
             SendError::RequestGone => WAKEFUL_ERROR_GONE,
             SendError::ShuttingDown => WAKEFUL_ERROR_STATE,
-            SendError::Unsupported => WAKEFUL_ERROR_UNSUPPORTED,
+            SendError::Unsupported | SendError::NeedsDirect => WAKEFUL_ERROR_UNSUPPORTED,
             _ => WAKEFUL_ERROR_INVALID,
         }
         .because(error)

@@ -509,6 +509,26 @@ TEST(a_late_subscriber_gets_the_retained_record_with_its_number) {
     assert(record.name == "EUR" && record.value == 2 && record.other_value == run);
 }
 
+TEST(a_subscriber_catches_up_and_then_holds_up_a_publisher_that_refuses_to_drop) {
+    auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
+    auto direct = sized<wakeful_config>();
+    direct.transport = WAKEFUL_TRANSPORT_DIRECT, publisher.queue_records_max = subscriber.queue_records_max = 2;
+    publisher.flags = WAKEFUL_FLAG_NUMBERED;
+    subscriber.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_REPORT_CAUGHT_UP;
+    Pair p(publisher, subscriber, remote(nullptr), direct);
+    assert(p.next(p.near, WAKEFUL_EVENT_CAUGHT_UP).value == 0);
+    OK(wakeful_add_filter(p.near.get(), "orders", bytes("EUR")));
+    const Seen added = p.next(p.near, WAKEFUL_EVENT_CAUGHT_UP);
+    assert(added.value == 1 && added.name == "EUR");
+
+    const std::string large(500'000, 'x');
+    uint64_t accepted = 0;
+    while (accepted < 200 && p.far.try_publish(p.orders, "EUR", large) == WAKEFUL_OK) accepted++;
+    FAILS(p.far.try_publish(p.orders, "EUR", large), WOULD_BLOCK, "full");
+    assert(p.next(p.far, WAKEFUL_EVENT_WRITABLE).name == "orders");
+    for (uint64_t n = 1; n <= accepted; n++) assert(p.next(p.near, WAKEFUL_EVENT_PUBLISHED).value == n);
+}
+
 TEST(a_target_names_one_server) {
     Pair p;
     FAILS(p.near.send(Target::server("orders", "other"), "x"), NOT_CONNECTED, "");

@@ -19,7 +19,7 @@ use crate::status::{Result, invalid};
 use crate::tls::read_tls;
 use crate::values::OBJECT_ROLES;
 
-const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_KEEP_LATEST as u64 - 1;
+const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_REPORT_CAUGHT_UP as u64 - 1;
 
 /// Calls a builder's method only for what the host has given.
 trait Builder: Sized {
@@ -164,6 +164,7 @@ impl wakeful_registration {
             ("WAKEFUL_FLAG_TCP_HEALTH_CHECKS", self.has(WAKEFUL_FLAG_TCP_HEALTH_CHECKS), listener),
             ("WAKEFUL_FLAG_KEEP_KEY_ORDER", self.has(WAKEFUL_FLAG_KEEP_KEY_ORDER), client || node),
             ("WAKEFUL_FLAG_KEEP_LATEST", self.has(WAKEFUL_FLAG_KEEP_LATEST), fanout),
+            ("WAKEFUL_FLAG_REPORT_CAUGHT_UP", self.has(WAKEFUL_FLAG_REPORT_CAUGHT_UP), subscriber),
             ("an unknown flag", self.flags > FLAGS_KNOWN, false),
         ];
         match fields.iter().find(|(_, is_given, is_taken)| *is_given && !is_taken) {
@@ -323,6 +324,7 @@ impl wakeful_registration {
                 end.queue_bytes_max(bytes, self.message_bytes_max)
             })
             .when(self.has(WAKEFUL_FLAG_KEEP_LATEST), Subscriber::keep_latest)
+            .when(self.has(WAKEFUL_FLAG_REPORT_CAUGHT_UP), Subscriber::report_caught_up)
             .when(self.has(WAKEFUL_FLAG_NUMBERED), Subscriber::numbered);
         // SAFETY: As in `register`.
         for filter in unsafe { array(self.filters, self.filter_count, "filters") }? {

@@ -48,6 +48,8 @@ pub enum wakeful_flag {
     WAKEFUL_FLAG_KEEP_KEY_ORDER = 1024,
     /// Publisher, subscriber: a queue keeps only the newest record of each topic. A publisher does so on the direct transport.
     WAKEFUL_FLAG_KEEP_LATEST = 2048,
+    /// Subscriber: asks for `WAKEFUL_EVENT_CAUGHT_UP`. It needs `WAKEFUL_FLAG_NUMBERED`.
+    WAKEFUL_FLAG_REPORT_CAUGHT_UP = 4096,
 }
 
 /// A registration. A field or flag that its role does not take is an error.
