@@ -213,3 +213,31 @@ fn a_late_subscriber_prints_the_retained_record_with_its_number() {
         first_number() == first_number()
     });
 }
+
+#[test]
+fn with_once_a_subscriber_prints_the_present_state_of_all_publishers_and_exits() {
+    let start = |topic| {
+        Node::publisher(&format!("--publish {topic}=1 --numbered --retain-latest 4096 --transport direct"))
+    };
+    let publishers = ["EUR", "EGP"].map(start);
+    for (_, endpoint) in &publishers {
+        Node::subscriber(&[endpoint], "--subscribe E --numbered").next("published");
+    }
+    let mut once = Node::subscriber(&[&publishers[0].1, &publishers[1].1], "--subscribe E --numbered --once");
+    assert!(once.end().success());
+    for topic in ["EUR", "EGP"] {
+        assert!(once.all("published").iter().any(|line| line["topic"] == topic));
+    }
+}
+
+#[test]
+fn with_once_a_subscriber_fails_if_it_cannot_know_the_whole_state() {
+    let (_publisher, on_libzmq) = Node::publisher("--numbered --transport libzmq");
+    for (endpoint, more, cause) in
+        [(on_libzmq, "", "direct transport"), (super::process::vacant(), "--seconds 1", "incomplete")]
+    {
+        let mut once = Node::subscriber(&[&endpoint], &format!("--subscribe E --numbered --once {more}"));
+        assert!(once.complaint().contains(cause));
+        assert_eq!(once.end().code(), Some(1));
+    }
+}

@@ -255,6 +255,7 @@ impl Flags {
                 Role::Server(ServerFlags { channel, bind, rid, generation, echo, door, registry, common })
             }
             (None, None) if is_fanout => Role::Subscriber(SubscriberFlags {
+                once: false,
                 channel,
                 connect,
                 subscribe,

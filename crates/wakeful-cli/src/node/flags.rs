@@ -223,6 +223,11 @@ pub struct SubscriberFlags {
     /// If the output is a pipe, the node waits up to 1 s for the reader to take each record.
     #[arg(long)]
     pub keep_latest: bool,
+    /// Print the records that the publishers retain, and exit. New records that arrive meanwhile are printed, too.
+    ///
+    /// The publishers need the direct transport. The command fails if one of them is not ready within 10 s.
+    #[arg(long, requires_all = ["numbered", "subscribe"])]
+    pub once: bool,
     #[command(flatten)]
     pub registry: RegistryFlags,
     #[command(flatten)]

@@ -16,6 +16,7 @@ use crate::node::answers::Answers;
 use crate::node::files::Files;
 use crate::node::flags::{CommonFlags, Publication};
 use crate::node::hints::Hints;
+use crate::node::once::Once;
 use crate::node::pace::Pace;
 use crate::node::registry::Registry;
 use crate::node::sessions::Sessions;
@@ -41,6 +42,7 @@ pub struct Node {
     answers: Answers,
     sessions: Sessions,
     pub hints: Hints,
+    pub once: Option<Once>,
     pub tls: TlsFlags,
     pub files: Files,
     /// It takes all records, if the node has one.
@@ -147,6 +149,7 @@ impl Node {
             bridge: None,
             sessions: Sessions::default(),
             hints: Hints::default(),
+            once: None,
             tls: common.connection.tls.clone(),
         }
     }
@@ -278,6 +281,9 @@ impl Node {
 impl Host for Node {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         self.hints.look_at(&event);
+        if let Some(once) = &mut self.once {
+            once.look_at(&event);
+        }
         self.answers.look_at(&event, outbox);
         let left = match &mut self.bridge {
             Some(bridge) => bridge.on_event(event, outbox),

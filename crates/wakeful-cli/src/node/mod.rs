@@ -9,6 +9,7 @@ mod hints;
 mod host;
 mod monitor;
 pub mod names;
+mod once;
 pub mod pace;
 pub mod registry;
 pub mod roles;
@@ -80,6 +81,9 @@ fn serve(
             }
         }
         let now = Instant::now();
+        if node.once.as_mut().map_or(Ok(false), |once| once.is_complete(engine, now))? {
+            return Ok(());
+        }
         if !is_draining && (signals::wants_drain() || end.is_some_and(|end| now >= end)) {
             if common.drain.is_zero() {
                 break;
@@ -111,6 +115,9 @@ fn serve(
             None => engine.wait(Some(sleep))?,
         }
         let _ = engine.turn(node);
+    }
+    if node.once.is_some() && node.lines.failure.is_none() {
+        return Err("the state is incomplete: the subscriber was stopped".into());
     }
     Ok(())
 }

@@ -20,6 +20,7 @@ use crate::node::flags::{
 use crate::node::hints::Hints;
 use crate::node::host::{Node, Sends, Sent};
 use crate::node::names::{known, resolved, with_key};
+use crate::node::once::Once;
 use crate::node::pace::Pace;
 use crate::node::registry::{Part, Registry};
 
@@ -179,6 +180,7 @@ fn subscribe(
     is_bridge: bool,
 ) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     let (mut node, own) = (Node::new(FANOUT, &flags.common), &flags.common.connection.credentials);
+    node.once = flags.once.then(|| Once::new(flags.connect.len()));
     let targets = resolved(flags.connect, is_bridge, flags.common.seconds)?;
     // A classic subscriber would get each record twice from a publisher's old and new address, too.
     let targets = if flags.numbered { targets.sticky() } else { targets.one_family() };
@@ -189,6 +191,9 @@ fn subscribe(
     }
     if flags.keep_latest {
         subscriber = subscriber.keep_latest();
+    }
+    if flags.once {
+        subscriber = subscriber.report_caught_up();
     }
     let subscriber = targets.endpoints().into_iter().fold(subscriber, Subscriber::publisher);
     node.registry = Registry::start(&flags.registry, own, || Ok(Part::Subscriber(flags.channel.clone())))?;
