@@ -1,18 +1,20 @@
 //! A feed of market data, and a trader who joins late.
 //!
 //! * Each quote is a whole state, so the retained one is all that the trader needs.
-//! * Trades are changes. The trader asks for a snapshot of the volume, and joins it to them by their sequence numbers.
+//! * Trades are changes. The trader asks for a snapshot of the volume, and joins it to them by their sequence numbers. It asks
+//!   only while the feed is ready, and starts afresh after a jump of the numbers or the loss of the feed.
 //! * All payloads are structs of a fixed size, which `zerocopy` reads where they lie. They have no alignment, so their fields are
 //!   `Unaligned`.
 //!
 //! `cargo run --example market_data`
 
 use std::error::Error;
+use std::ops::Range;
 use std::time::Duration;
 
 use wakeful::{
-    ChannelName, Client, Completion, Endpoint, Engine, EngineBuilder, Event, Host, Outbox, Parts, Publisher,
-    RequestId, Sequence, Server, Subscriber, Transport, host_fn,
+    BindEndpoint, ChannelName, Client, Completion, Endpoint, Engine, EngineBuilder, Event, Host, Outbox,
+    Parts, Publisher, RequestId, Sequence, Server, Subscriber, Transport, host_fn,
 };
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -54,6 +56,20 @@ struct Exchange {
 }
 
 impl Exchange {
+    /// Binds the endpoints for the feed and the snapshots, and notes their actual ports.
+    fn start([feed_at, snapshots_at]: &mut [BindEndpoint; 2]) -> Outcome<Self> {
+        let (mut engine, feed) = (direct_engine()?, ChannelName::new("feed")?);
+        *feed_at = engine.bind_publisher(
+            Publisher::new(feed.clone(), feed_at.clone()).numbered().retain_latest(1 << 20),
+        )?;
+        *snapshots_at =
+            engine.serve(Server::new("snapshots".parse()?, "exchange".parse()?, snapshots_at.clone()))?;
+        for (topic, bid) in [(b"quotes/ACME", 10_125), (b"quotes/BOLT", 870)] {
+            engine.publish(&feed, topic, &[Quote { bid: bid.into(), ask: (bid + 5).into() }.as_bytes()])?;
+        }
+        Ok(Self { engine, feed, volume: 0 })
+    }
+
     fn trade(&mut self, shares: u64) -> Outcome {
         self.engine.publish(&self.feed, TRADES, &[Trade { shares: shares.into() }.as_bytes()])?;
         self.volume += shares;
@@ -78,6 +94,8 @@ impl Exchange {
 
 #[derive(Default)]
 struct Trader {
+    /// Trades from before the feed is ready never arrive, and cause no `Gap`. An earlier snapshot could lack them.
+    is_feed_ready: bool,
     /// `None` while it needs a snapshot.
     volume: Option<Volume>,
     asked: Option<RequestId>,
@@ -86,6 +104,15 @@ struct Trader {
 }
 
 impl Trader {
+    /// Forgets the volume, and ignores a snapshot that is under way.
+    fn reset(&mut self, is_feed_ready: bool) {
+        *self = Self { is_feed_ready, ..Self::default() };
+    }
+
+    fn needs_snapshot(&self) -> bool {
+        self.is_feed_ready && self.volume.is_none() && self.asked.is_none()
+    }
+
     fn apply(&mut self, sequence: Sequence, shares: u64) {
         match &mut self.volume {
             None => self.early.extend(self.asked.map(|_| (sequence, shares))),
@@ -113,7 +140,9 @@ impl Host for Trader {
                     .inspect(|it| println!("{}: {} to {}", topic.escape_ascii(), it.bid, it.ask));
             }
             // A snapshot that is under way may lack the lost trades, too.
-            Event::Gap { topic: TRADES, .. } => *self = Self::default(),
+            Event::Gap { topic: TRADES, .. } | Event::PublisherReady { .. } => self.reset(true),
+            // The exchange may restart, and no further trade may come to show its new run.
+            Event::PublisherLost { .. } => self.reset(false),
             Event::Completed { request, outcome } if self.asked == Some(request) => {
                 self.asked = None;
                 if let Completion::Reply(parts) = outcome {
@@ -130,40 +159,48 @@ impl Host for Trader {
     }
 }
 
-fn main() -> Outcome {
-    let (feed, snapshots) = (ChannelName::new("feed")?, ChannelName::new("snapshots")?);
-    let direct = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true);
-    let any_port = "tcp://127.0.0.1:0";
+fn direct_engine() -> Outcome<Engine> {
+    Ok(EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?)
+}
 
-    let mut engine = direct.clone().build()?;
-    let feed_at = engine
-        .bind_publisher(Publisher::new(feed.clone(), any_port.parse()?).numbered().retain_latest(1 << 20))?;
-    let snapshots_at =
-        engine.serve(Server::new(snapshots.clone(), "exchange".parse()?, any_port.parse()?))?;
-    for (topic, bid) in [(b"quotes/ACME", 10_125), (b"quotes/BOLT", 870)] {
-        engine.publish(&feed, topic, &[Quote { bid: bid.into(), ask: (bid + 5).into() }.as_bytes()])?;
-    }
-    let mut exchange = Exchange { engine, feed: feed.clone(), volume: 0 };
+fn main() -> Outcome {
+    let mut endpoints = ["tcp://127.0.0.1:0".parse()?, "tcp://127.0.0.1:0".parse()?];
+    let mut exchange = Exchange::start(&mut endpoints)?;
     (1..=100).try_for_each(|shares| exchange.trade(shares))?;
 
-    let (mut engine, mut trader) = (direct.build()?, Trader::default());
-    engine
-        .subscribe(Subscriber::new(feed).numbered().filter(b"").publisher(Endpoint::try_from(&feed_at)?))?;
+    let (mut engine, mut trader) = (direct_engine()?, Trader::default());
+    let snapshots = ChannelName::new("snapshots")?;
+    let subscriber = Subscriber::new("feed".parse()?).numbered().filter(b"");
+    engine.subscribe(subscriber.publisher(Endpoint::try_from(&endpoints[0])?))?;
     engine.connect(
-        Client::new(snapshots.clone(), "trader".parse()?).server(Endpoint::try_from(&snapshots_at)?),
+        Client::new(snapshots.clone(), "trader".parse()?).server(Endpoint::try_from(&endpoints[1])?),
     )?;
 
-    let mut later = 101..=200;
-    while trader.volume.is_none_or(|it| it.number.get() < 200) {
-        later.next().map(|shares| exchange.trade(shares)).transpose()?;
-        exchange.turn()?;
-        if trader.volume.is_none() && trader.asked.is_none() {
-            trader.asked = engine.request(&snapshots, &[TRADES], Duration::from_secs(1)).ok();
+    // Makes these trades, and turns both ends until they agree.
+    let mut follow = |exchange: &mut Exchange, mut trades: Range<u64>| -> Outcome {
+        for _ in 0..10_000 {
+            trades.next().map(|shares| exchange.trade(shares)).transpose()?;
+            exchange.turn()?;
+            if trader.needs_snapshot() {
+                trader.asked = engine.request(&snapshots, &[TRADES], Duration::from_secs(1)).ok();
+            }
+            engine.wait(Some(Duration::from_millis(1)))?;
+            engine.turn(&mut trader).polled()?;
+            if trades.is_empty() && trader.volume.is_some_and(|it| it.shares == exchange.volume) {
+                println!("both have a volume of {}", exchange.volume);
+                return Ok(());
+            }
         }
-        engine.wait(Some(Duration::from_millis(1)))?;
-        engine.turn(&mut trader).polled()?;
-    }
-    assert_eq!(trader.volume.map(|it| it.shares.get()), Some(exchange.volume));
-    println!("after trade 200, both have a volume of {}", exchange.volume);
-    Ok(())
+        Err("the trader's volume is wrong".into())
+    };
+    follow(&mut exchange, 101..201)?;
+
+    println!("the exchange restarts");
+    drop(exchange);
+    follow(&mut Exchange::start(&mut endpoints)?, 0..0)
+}
+
+#[test]
+fn the_trader_follows_the_exchange_across_a_restart() -> Outcome {
+    main()
 }
