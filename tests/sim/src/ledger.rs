@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use wakeful::{Confirmed, ConnectionId, Delivery};
 use zmq::world;
 
-/// How many topics a publisher has. A topic is one byte.
-pub const TOPICS: u8 = 3;
+pub use tap::TOPICS;
+
 /// The removal of a filter explains this many jumps: over what arrived without it, and over what was not sent.
 const JUMPS_PER_REMOVAL: u32 = 2;
 
@@ -270,18 +270,15 @@ impl Ledger {
         }
         let Some(reader) = readers.get_mut(&to) else { return wrong("arrived at the wrong node") };
         let is_twice = reader.last.replace(place) == Some(place);
-        // A filter that is back brings the retained record again. So does a reconnect, but on a numbered channel only for a gap.
+        // A retained record can follow the gap that has counted it. It comes twice only for a filter that is back, or after a
+        // reconnect on a classic channel.
         if let Way::Topic { topic, is_numbered, is_retained: true, .. } = source.way
             && (is_twice || place + 1 == reader.next)
         {
-            let losses = self.losses.get(&(to, from)).filter(|_| !(is_numbered && is_twice));
+            let losses = self.losses.get(&(to, from)).filter(|_| !is_numbered);
             let causes = self.removals.get(&(to, topic)).into_iter().chain(losses).sum();
             reader.repeats += u32::from(is_twice);
-            return if reader.repeats.max(1) > causes {
-                wrong("was repeated without a cause")
-            } else {
-                Ok(())
-            };
+            return if reader.repeats > causes { wrong("was repeated without a cause") } else { Ok(()) };
         }
         let Some(passed) = records.get(reader.next..place) else {
             return wrong("arrived twice, after a later one, or after it was reported as missed");

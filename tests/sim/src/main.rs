@@ -19,6 +19,7 @@ mod payload;
 mod plain_server;
 mod planted;
 mod promises;
+mod retained;
 mod run;
 mod sessions;
 

@@ -142,6 +142,10 @@ impl Promises {
         Self { poller: mio::last_made(), budget, time: time.as_nanos() as u64, ..Self::default() }
     }
 
+    pub fn note_keep_latest(&mut self) {
+        self.quiet.keeps_latest = true;
+    }
+
     /// Runs one turn at the time `shown`. Also returns the first promise that it has broken.
     pub fn turn(
         &mut self,

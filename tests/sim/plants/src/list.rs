@@ -45,8 +45,22 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-no-replay",
         file: "io/direct/publisher.rs",
-        text: "if self.retained.is_some() {",
-        by: "if self.retained.is_some() && !PLANTED {",
+        text: "subscriber.replay.filters.insert(self.serial, FilterReplay::new(prefix));",
+        by: "if !PLANTED { subscriber.replay.filters.insert(self.serial, FilterReplay::new(prefix)); }",
+    },
+    // A retained record that a full queue drops is never sent again.
+    Plant {
+        name: "direct-nothing-owed",
+        file: "io/direct/publisher.rs",
+        text: "replay.owed.add(version);",
+        by: "if !PLANTED { replay.owed.add(version); }",
+    },
+    // A marker overtakes the topics that are owed.
+    Plant {
+        name: "direct-early-marker",
+        file: "io/direct/publisher/markers.rs",
+        text: "replay.owed.has_reached(position)",
+        by: "(replay.owed.has_reached(position) || PLANTED)",
     },
     // The cursor stays at the served socket, so each rotation begins at the same socket.
     Plant {

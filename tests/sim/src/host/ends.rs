@@ -173,12 +173,20 @@ impl Seen {
     }
 
     /// Checks that each record that a publisher has accepted for a subscriber has reached that subscriber's socket whole,
-    /// or is counted as dropped, and none is both. Unless `is_done`, some may still wait. Retained records come on top.
+    /// or is counted as dropped, and none is both. Unless `is_done`, some may still wait.
+    ///
+    /// A publisher that retains may also write a record that it has counted as dropped, and one for each topic of each subscription.
     pub fn check_copies(&mut self, dropped: u64, is_done: bool) {
         let written =
             tap::with(|tap| tap.departures.published.get(&self.number).copied()).unwrap_or_default();
-        if written + dropped > self.copies && !self.is_retaining || is_done && written + dropped < self.copies
-        {
+        let subscribed =
+            tap::with(|tap| tap.departures.subscribed.get(&self.number).copied()).unwrap_or_default();
+        let is_too_many = if self.is_retaining {
+            written > self.copies + subscribed
+        } else {
+            written + dropped > self.copies
+        };
+        if is_too_many || is_done && written + dropped < self.copies {
             let copies = self.copies;
             self.fail(format!(
                 "of {copies} records for subscribers, {written} were written and {dropped} count as dropped"

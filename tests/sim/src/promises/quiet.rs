@@ -13,6 +13,8 @@ use crate::node::{MILLI, SECOND};
 const SOON: u64 = MILLI / 2;
 /// A shorter wait may be for the last records of a connection, and any turn may find that none can come.
 const SLEEP: u64 = 50 * MILLI;
+/// After such a gap, `keep_latest` may spin for a quarter of the gap, and for this time at most.
+const ABSENCE: u64 = 100 * MILLI;
 /// The most turns in a row that have time to spare, show no work, and ask for another at once. Some work shows nowhere.
 const EMPTY_MAX: u64 = 8;
 /// The same for turns that spend their budget on such work.
@@ -25,6 +27,9 @@ pub(super) struct Quiet {
     asks_at: u64,
     empty: u64,
     busy: u64,
+    /// Whether the engine has a subscriber with `keep_latest`, and until when that may spin for newer records.
+    pub(super) keeps_latest: bool,
+    spins_until: u64,
 }
 
 impl Quiet {
@@ -70,7 +75,10 @@ impl Quiet {
 
         let has_worked = !turn.calls.is_empty() || report.records + report.held > 0 || turn.tally.moves > 0;
         let was_asked = std::mem::replace(&mut self.asks_at, if is_readable { at } else { next }) <= at;
-        if has_worked || !was_asked || self.asks_at >= at + SOON {
+        if self.keeps_latest && turn.gap >= ABSENCE {
+            self.spins_until = at + ABSENCE.min(turn.gap / 4);
+        }
+        if has_worked || at < self.spins_until || !was_asked || self.asks_at >= at + SOON {
             (self.empty, self.busy) = (0, 0);
         } else if turn.took < turn.time {
             self.empty += 1;

@@ -127,18 +127,15 @@ impl Run {
             && subscriber.own(self.now) > known.ready_at.max(heard_at.unwrap_or_default()) + BEACONS
     }
 
-    /// Checks that a subscriber has each retained record that is older than its connection or its filter.
+    /// Checks that a subscriber has the last retained record of each of its topics.
     pub(super) fn check_retained(&mut self) {
-        let lacks = |node: &Node, topic: u8, (source, at): (Source, u64), has_last: bool| {
-            let Some(known) = node.seen.publishers.get(&source.from) else { return false };
+        let lacks = |node: &Node, topic: u8, source: Source, has_last: bool| {
             let is_owed = match node.seen.refiltered.get(&topic) {
-                Some(since) => at < *since && self.now > since + BEACONS,
-                None => at < known.ready_at && !has_last && !node.seen.unfiltered.contains(&topic),
+                Some(since) => self.now > since + BEACONS,
+                None => !has_last && !node.seen.unfiltered.contains(&topic),
             };
-            // A short queue can drop a new record before its subscriber is ready.
             is_owed
                 && matches!(source.way, Way::Topic { is_retained: true, .. })
-                && self.nodes[source.from].fanout_queue >= 1_000
                 && self.has_counts(source, node.number)
         };
         let is_stale = |node: &&Node| {
@@ -146,7 +143,7 @@ impl Run {
                 (0..ledger::TOPICS).any(|topic| {
                     ledger
                         .last_of_topic(topic)
-                        .any(|last| lacks(node, topic, last, ledger.has_last(last.0, node.number)))
+                        .any(|(source, _)| lacks(node, topic, source, ledger.has_last(source, node.number)))
                 })
             })
         };
@@ -161,7 +158,7 @@ impl Run {
             let ready_at = node.seen.publishers.get(&source.from).map(|known| known.ready_at + node.behind);
             let calm_at =
                 self.disturbed_at(source.from, node.number).max(self.woke_at(source.from, node.number));
-            // A short queue can lose every record of a topic.
+            // A short queue can lose every record of a topic, unless that is retained. `check_retained` covers those.
             self.nodes[source.from].fanout_queue >= 1_000
                 && self.has_counts(source, node.number)
                 && ready_at.is_some_and(|ready_at| {

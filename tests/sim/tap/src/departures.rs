@@ -21,6 +21,8 @@ pub struct Departures {
     pub calls_read: BTreeMap<Process, u64>,
     /// How many published records the TCP sockets of each process have taken whole.
     pub published: BTreeMap<Process, u64>,
+    /// How many topics the subscriptions match that each process has been sent, added up.
+    pub subscribed: BTreeMap<Process, u64>,
     /// The tick of the first piece of a request whose number follows in the next piece, by the number of its end.
     begun: BTreeMap<usize, u64>,
     /// The tick at which a frame began that is offered to its socket in steps, by the number of its end.

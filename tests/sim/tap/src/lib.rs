@@ -25,6 +25,9 @@ pub use record::Gist;
 /// The number of a simulated process.
 pub type Process = usize;
 
+/// How many topics a publisher has. A topic is one byte.
+pub const TOPICS: u8 = 3;
+
 /// The nodes of a run have lower numbers. A fuzzer can send anything.
 const ENGINES_MAX: Process = 90;
 
@@ -77,6 +80,7 @@ impl Tap {
     pub fn restart(&mut self, process: Process) {
         self.departures.calls_read.remove(&process);
         self.departures.published.remove(&process);
+        self.departures.subscribed.remove(&process);
         self.buffered.retain(|(end, _)| end.own != process);
     }
 

@@ -64,6 +64,7 @@ impl Tap {
         }
         while let Some((item, bytes)) = zmtp::next(&stream.unparsed[used..]) {
             used += bytes;
+            *self.departures.subscribed.entry(end.peer).or_default() += subscribed_in(&item);
             let (until, record) = match item {
                 Item::Message(record) => (stream.parsed + used, record),
                 Item::Command(body) => {
@@ -145,4 +146,13 @@ impl Tap {
             stream.is_discarded = true;
         }
     }
+}
+
+/// Returns how many topics an item subscribes to, in either version of ZMTP.
+fn subscribed_in(item: &Item<'_>) -> u64 {
+    let filter = match item {
+        Item::Command(body) => body.strip_prefix(b"\x09SUBSCRIBE"),
+        Item::Message(frames) => frames[0].strip_prefix(&[1]),
+    };
+    filter.map_or(0, |filter| (0..crate::TOPICS).filter(|topic| [*topic].starts_with(filter)).count() as u64)
 }
