@@ -2,11 +2,13 @@
 //!
 //! Subscribers confirm each lap of records through their pipe, and the publisher stays a few laps ahead of the
 //! slowest. So no queue overflows. Each record has a number, and a subscriber fails if one is missing.
+//!
+//! With `try_publish`, the engine sets the pace instead, with its default queues.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful::{Event, Publisher, Subscriber};
+use wakeful::{Event, Publisher, SendError, Subscriber};
 use wakeful_benchkit::engine::{PATIENCE, any_port, channel, engine_of, step};
 use wakeful_benchkit::options::{full_or, is_chosen, option, rounds};
 use wakeful_benchkit::process::{Child, end_with_parent, say, say_numbers};
@@ -32,23 +34,52 @@ pub fn print() {
         "classic, direct ÷ raw PUB/SUB",
     ];
     table("fanout", &head, || {
-        for (topics, label) in [("1", "one topic"), ("1000", "1,000 topics")] {
-            for count in ["1", full_or("8", "2")] {
-                if !is_chosen("--rows", &format!("{topics}-to-{count}")) {
-                    continue;
-                }
-                let rates: [_; 5] = alternate(rounds(5), |column| {
-                    let kind =
-                        ["numbered-direct", "classic-direct", "numbered-libzmq", "classic-libzmq", "raw"]
-                            [column];
-                    Child::start(&["publisher", kind, topics, count]).numbers::<1>("rate")[0] / 1e3
-                });
+        measure(
+            ["numbered-direct", "classic-direct", "numbered-libzmq", "classic-libzmq", "raw"],
+            |label, rates| {
                 let cells = rates.iter().map(|rates| figure(median(rates)));
-                let ratios = [ratios(&rates[1], &rates[4])];
-                row(&format!("{label}, {count} subscribed"), cells.chain(ratios));
+                row(label, cells.chain([ratios(&rates[1], &rates[4])]));
+            },
+        );
+    });
+    print_lossless();
+}
+
+fn print_lossless() {
+    let head = [
+        "`try_publish`: thousand messages a second to each subscriber",
+        "numbered",
+        "classic",
+        "numbered ÷ `publish`",
+        "classic ÷ `publish`",
+    ];
+    table("lossless", &head, || {
+        measure(
+            ["numbered-try-direct", "classic-try-direct", "numbered-direct", "classic-direct"],
+            |label, rates| {
+                let cells = rates[..2].iter().map(|rates| figure(median(rates)));
+                row(label, cells.chain([ratios(&rates[0], &rates[2]), ratios(&rates[1], &rates[3])]));
+            },
+        );
+    });
+}
+
+/// Passes the label of each row to `show`, with the rates of these kinds of publisher.
+fn measure<const N: usize>(kinds: [&str; N], show: impl Fn(&str, [Vec<f64>; N])) {
+    for (topics, label) in [("1", "one topic"), ("1000", "1,000 topics")] {
+        for count in ["1", full_or("8", "2")] {
+            if is_chosen("--rows", &format!("{topics}-to-{count}")) {
+                let rates = alternate(rounds(5), |column| {
+                    Child::start(&["publisher", kinds[column], topics, count]).numbers::<1>("rate")[0] / 1e3
+                });
+                show(&format!("{label}, {count} subscribed"), rates);
             }
         }
-    });
+    }
+}
+
+fn is_lossless(kind: &str) -> bool {
+    kind.contains("-try-")
 }
 
 pub fn play(role: &[&str]) {
@@ -83,14 +114,25 @@ fn publish(kind: &str, topics: u64, count: usize) {
         })
     } else {
         let (mut engine, channel) = (engine_of(kind), channel());
-        let publisher = Publisher::new(channel.clone(), any_port()).queue_records_max(QUEUE);
+        let publisher = Publisher::new(channel.clone(), any_port());
+        let is_lossless = is_lossless(kind);
+        let publisher = if is_lossless { publisher } else { publisher.queue_records_max(QUEUE) };
         let bound = engine
             .broadcast(if kind.starts_with("numbered") { publisher.numbered() } else { publisher })
             .unwrap();
         pace(kind, &bound.to_string(), count, |first, length| {
             let mut outbox = engine.outbox();
             for (topic, record) in burst(first, length) {
-                outbox.publish(&channel, topic, &[&record]).unwrap();
+                if !is_lossless {
+                    outbox.publish(&channel, topic, &[&record]).unwrap();
+                    continue;
+                }
+                while let Err(error) = outbox.try_publish(&channel, topic, &[&record]) {
+                    assert_eq!(error, SendError::WouldBlock);
+                    drop(outbox);
+                    step(&mut engine, PATIENCE, |_, _| {});
+                    outbox = engine.outbox();
+                }
             }
             drop(outbox);
             step(&mut engine, Duration::ZERO, |_, _| {});
@@ -113,10 +155,11 @@ fn pace(kind: &str, endpoint: &str, count: usize, mut emit: impl FnMut(u64, u64)
         assert!(begin.elapsed() < PATIENCE, "a subscriber gets nothing");
     }
     let (lap, mut sent, mut confirmed) = (lap(), 0, 0);
+    let ahead_max = if is_lossless(kind) { u64::MAX } else { LAPS_AHEAD * lap };
     let mut run = |span| {
         let (begin, before) = (Instant::now(), sent);
         loop {
-            while sent == before || sent < confirmed + LAPS_AHEAD * lap && begin.elapsed() < span {
+            while sent == before || sent - confirmed < ahead_max && begin.elapsed() < span {
                 (0..lap / BURST).for_each(|burst| emit(1 + sent + burst * BURST, BURST));
                 sent += lap;
             }
