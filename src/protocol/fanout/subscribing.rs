@@ -145,11 +145,18 @@ pub(crate) fn open_frame(core: &mut Core, index: ConnectionIx, frame: &mut Inbou
 /// Returns the index of a connection's run, unless another connection brings the records of that run.
 #[inline]
 fn run_of(core: &mut Core, index: ConnectionIx) -> Option<usize> {
-    let Core { table, topologies, watch, .. } = core;
+    let Core { table, topologies, watch, rotation, .. } = core;
     let connection = table.get(index).filter(|it| it.source.is_some())?;
     let state = topologies.subscribing(connection.topology)?;
     let is_up = |id| table.find(id).is_some_and(Connection::may_deliver);
-    let at = state.run_on(connection.run?, (connection.id, connection.serial), watch.moment().watched, is_up);
+    let has_backlog = |id| table.find(id).is_some_and(|it| it.has_latest() || rotation.has_held(it.account));
+    let at = state.run_on(
+        connection.run?,
+        (connection.id, connection.serial),
+        watch.moment().watched,
+        is_up,
+        has_backlog,
+    );
     if connection.subscription.is_standby != at.is_none() {
         table.get_mut(index)?.subscription.is_standby = at.is_none();
         if at.is_some() {

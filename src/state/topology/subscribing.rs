@@ -83,7 +83,8 @@ impl Subscribing {
         self.serial
     }
 
-    /// Returns the place of a run, unless its records count on another connection.
+    /// Returns the place of a run, unless its records count on another connection. That one keeps the run while it
+    /// `has_backlog`, or its older records would reach the host after newer ones.
     #[inline]
     pub(crate) fn run_on(
         &mut self,
@@ -91,6 +92,7 @@ impl Subscribing {
         (path, serial): (ConnectionId, u64),
         now: WatchTime,
         is_up: impl Fn(ConnectionId) -> bool,
+        has_backlog: impl Fn(ConnectionId) -> bool,
     ) -> Option<usize> {
         let at = self.runs.binary_search_by_key(&id, |run| run.id).unwrap_or_else(|_| {
             let absent = || self.runs.iter().enumerate().filter(|(_, run)| !is_up(run.path));
@@ -104,7 +106,10 @@ impl Subscribing {
             at
         });
         let run = &mut self.runs[at];
-        if run.path != path && is_up(run.path) && now.since(run.heard_at) < PATH_TIMEOUT {
+        if run.path != path
+            && is_up(run.path)
+            && (now.since(run.heard_at) < PATH_TIMEOUT || has_backlog(run.path))
+        {
             return None;
         }
         (run.path, run.heard_at) = (path, now);
