@@ -220,6 +220,8 @@ pub(crate) struct Contents {
     pub(crate) records: u32,
     /// Whether no queue may drop it. The caller has checked for room.
     pub(crate) is_lossless: bool,
+    /// Whether it says that the publisher has stopped. A subscriber reads nothing behind that.
+    pub(crate) is_stop: bool,
 }
 
 /// What a publisher knows of one subscriber.

@@ -124,8 +124,8 @@ impl Publisher {
     /// It needs [`Transport::Direct`](crate::Transport::Direct) at this end only.
     ///
     /// **A subscriber that keeps reading ends up with the newest retained record of every topic that it matches.** If its full queue
-    /// drops a record, the publisher remembers the topic, in about 40 bytes, and sends the newest record later. The drop is still
-    /// counted, and a `Gap` may report it.
+    /// drops a record, the publisher remembers the topic, and sends the newest record later. The drop is still
+    /// counted, and a `Gap` may report it. While a subscriber is behind, this takes up to 16 bytes for each retained topic.
     ///
     /// `bytes_max` bounds all retained records together, from 4 KiB to 1 TiB. Each costs its size, its topic once more, and under
     /// 200 bytes; records of varying size can take twice that in memory. Beyond the bound, `publish` fails with [`RetainLimit`](crate::SendError::RetainLimit) until

@@ -39,7 +39,10 @@ impl fmt::Display for Snapshot {
         all(f, self.left_out.connections, "connections")?;
         self.sources.iter().try_for_each(|source| writeln!(f, "{source}"))?;
         all(f, self.left_out.sources, "publishers")?;
-        self.subscribers.iter().filter(|each| each.dropped > 0).try_for_each(|each| writeln!(f, "{each}"))?;
+        self.subscribers
+            .iter()
+            .filter(|each| each.dropped > 0 || each.is_full)
+            .try_for_each(|each| writeln!(f, "{each}"))?;
         self.session_groups.iter().try_for_each(|group| writeln!(f, "{group}"))?;
         self.losses.iter().try_for_each(|loss| writeln!(f, "{loss}"))
     }

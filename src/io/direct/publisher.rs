@@ -6,6 +6,7 @@
 //! If it is retained, the subscriber is owed its topic, and gets the newest message later.
 
 mod backpressure;
+mod closing;
 mod markers;
 mod owed;
 mod replay;
@@ -68,6 +69,8 @@ struct Subscriber {
     replay: Replay,
     markers: Markers,
     room: Room,
+    /// Whether the notice that the publisher has stopped waits for the owed topics.
+    is_stop_owed: bool,
     latest: Option<Box<Latest>>,
     dropped: u64,
     /// Until it counts: when it will if no further filter comes, and at the latest.
@@ -75,6 +78,10 @@ struct Subscriber {
 }
 
 impl Subscriber {
+    fn wants(&self, topic: &[u8], all: &Filters) -> bool {
+        all.prefixes_of(topic).any(|prefix| self.filters.contains_key(prefix))
+    }
+
     /// Returns how many of its messages are in its queue or in the batch.
     fn waiting(&self) -> usize {
         self.queue.len() + self.runs.iter().map(Range::len).sum::<usize>()
@@ -199,13 +206,6 @@ impl Publisher {
         !self.replays.is_empty() || self.has_new_room
     }
 
-    /// Lets the last messages of a publisher pass the bound of the queues. The rest of each replay goes before them.
-    pub(super) fn allow_last(&mut self, shared: &mut Shared, links: &mut Links) {
-        self.frames_max = usize::MAX;
-        self.controls_max = usize::MAX;
-        self.finish_replays(shared, links);
-    }
-
     /// Adds the subscriber behind a link, and returns its number.
     pub(super) fn add(&mut self, link: u32, now: WatchTime) -> u32 {
         let latest = now.plus(FILTERS_TIMEOUT);
@@ -221,6 +221,7 @@ impl Publisher {
             replay: Replay::default(),
             markers: Markers::default(),
             room: Room::Free,
+            is_stop_owed: false,
             latest: self.keeps_latest.then(Box::default),
             dropped: 0,
             counts_at: Some((latest, latest)),
@@ -368,10 +369,11 @@ impl Publisher {
 
     /// Returns how many subscribers want a topic, and the longest of their queues.
     pub(super) fn reach(&self, topic: &[u8]) -> (usize, usize) {
-        let wanting = self.subscribers.iter().map(|(_, subscriber)| subscriber).filter(|subscriber| {
-            let mut prefixes = self.filters.prefixes_of(topic);
-            subscriber.link.is_some() && prefixes.any(|prefix| subscriber.filters.contains_key(prefix))
-        });
+        let wanting = self
+            .subscribers
+            .iter()
+            .map(|(_, subscriber)| subscriber)
+            .filter(|subscriber| subscriber.link.is_some() && subscriber.wants(topic, &self.filters));
         wanting.fold((0, 0), |(count, queued), subscriber| (count + 1, queued.max(subscriber.queue.len())))
     }
 
@@ -501,7 +503,8 @@ impl Publisher {
                 latest.unsent_max = bytes;
             }
         }
-        let is_clear = may_write && !self.has_queue(number) && !links.all[link].has_rest();
+        let holds_back = self.is_closing() && !self.subscribers[number as usize].replay.owed.is_empty();
+        let is_clear = may_write && !holds_back && !self.has_queue(number) && !links.all[link].has_rest();
         let slices = self.subscribers[number as usize].runs.iter().map(|run| self.batch.bytes_of(run));
         let written = if is_clear { links.write(shared, link, slices.clone()) } else { 0 };
         if written == BROKEN {
@@ -527,10 +530,14 @@ impl Publisher {
         for message in subscriber.runs.drain(..).flatten() {
             shared.count_work(QUEUEING_BYTES);
             let bytes = self.batch.bytes_of(&(message..message + 1));
-            let Batched { contents: Contents { records, is_lossless }, stored, .. } =
+            let Batched { contents: Contents { records, is_lossless, is_stop }, stored, .. } =
                 self.batch.messages[message as usize];
             if written >= bytes.len() {
                 written -= bytes.len();
+                continue;
+            }
+            if is_stop && !subscriber.replay.owed.is_empty() {
+                subscriber.is_stop_owed = true;
                 continue;
             }
             let Subscriber { latest, queue, at, controls, markers, replay, .. } = subscriber;
@@ -631,8 +638,14 @@ impl Publisher {
         if is_drained {
             *at = 0;
         }
+        let link = *link;
         self.update_room(number);
-        self.list_replay(number);
+        if !self.is_closing() {
+            self.list_replay(number);
+        } else if is_drained && self.queue_last(shared, number) {
+            links.list_writer(link);
+            return false;
+        }
         is_drained
     }
 }

@@ -71,7 +71,7 @@ pub(crate) fn publish(
         return Err(SendError::TooLarge { bytes, bytes_max });
     }
     let (mut sender, numbers) = Sender::of(io, table, *socket, state);
-    let contents = Contents { records: 1, is_lossless: when_full == WhenFull::Refuse };
+    let contents = Contents { records: 1, is_lossless: when_full == WhenFull::Refuse, is_stop: false };
     if contents.is_lossless {
         sender.check_room(topic)?;
     }
@@ -205,7 +205,8 @@ pub(crate) fn stop(core: &mut Core, index: TopologyIx, until: ClockTime) {
     sender.refresh_next();
     sender.send_counts(numbers);
     numbers.source.emit_stopped(&mut numbers.batch);
-    sender.send_status(&mut numbers.batch);
+    let _ = sender.send(&STATUS_TOPIC, &[&numbers.batch], Contents { is_stop: true, ..Contents::default() });
+    numbers.batch.clear();
 }
 
 /// Gives up the ending publisher at this place, or stops waiting for it.

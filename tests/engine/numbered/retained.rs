@@ -259,15 +259,32 @@ fn dropped_topics_arrive_even_if_a_feed_keeps_the_queue_full() {
 }
 
 #[test]
-fn a_publisher_that_drains_sends_the_topics_that_it_owes() {
+fn a_publisher_that_drains_sends_its_counts_and_then_the_topics_that_it_owes() {
     let (mut source, mut sink) = with_dropped_topics();
     source.engine.drain(source.now + ms(60_000)).unwrap();
-    let mut state = BTreeMap::new();
     wakeful_testkit::pass_all(&mut [&mut source], ms(1_000), ms(500));
-    until(&mut [&mut sink, &mut source], "the quiet topics", |nodes| {
-        collect(nodes[0], &mut state);
-        state.len() == 21
+    until(&mut [&mut sink, &mut source], "the end", |nodes| {
+        matches!(nodes[0].inbox.events.last(), Some(OwnedEvent::PublisherLost { .. }))
     });
+    let lines = story(&mut sink);
+    let quiet = |line: &String| line.ends_with("=quiet");
+    assert_eq!(lines.iter().filter(|line| quiet(line)).count(), 20);
+    assert!(
+        lines.iter().rposition(|line| line.contains("missed")).unwrap()
+            < lines.iter().rposition(quiet).unwrap()
+    );
+    assert_eq!(lines.last().unwrap(), "orderly");
+}
+
+#[test]
+fn the_owed_topics_of_a_removed_filter_are_not_sent() {
+    let source = retaining(publisher(true).queue_records_max(10), 1 << 30);
+    let (mut source, mut sink) = connect(source, subscriber(true).queue_records_max(2));
+    (0..500).for_each(|topic| publish(&mut source, &format!("t{topic}"), &"x".repeat(100_000)));
+    sink.engine.remove_filter(&channel(), b"t").unwrap();
+    until(&mut [&mut source], "the cancel", |nodes| nodes[0].engine.snapshot().subscribers[0].filters == 0);
+    settle(&mut [&mut sink, &mut source]);
+    assert!((1..250).contains(&sink.engine.snapshot().counters.unsubscribed));
 }
 
 #[test]

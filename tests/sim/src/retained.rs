@@ -145,8 +145,8 @@ impl Role for Source<'_> {
         if self.plan.is_lossless {
             let snapshot = engine.snapshot();
             assert_eq!(snapshot.counters.published_dropped, 0, "an accepted record was dropped");
-            // A round of a replay and a marker can come on top.
-            let queued_max = 3 * self.plan.queue as usize + 2;
+            // Each of these can have the stated length: the queue, the batch, the room of a round that has partly left, and the next round.
+            let queued_max = 4 * self.plan.queue as usize + 2;
             assert!(snapshot.subscribers.iter().all(|it| it.queued <= queued_max), "{snapshot}");
         }
         let outbox = &mut engine.outbox();
@@ -215,7 +215,7 @@ impl<'a> Sink<'a> {
             state: Versions::new(),
             repeats_left: BTreeMap::new(),
             awaited: BTreeMap::new(),
-            changes_at: next_change(0),
+            changes_at: 0,
         }
     }
 
@@ -270,7 +270,6 @@ impl<'a> Sink<'a> {
 impl Host for Sink<'_> {
     fn on_event(&mut self, event: Event<'_>, _: &mut Outbox<'_>) {
         match event {
-            Event::PublisherReady { .. } => self.await_caught_up(None),
             Event::Published { topic, parts, .. } => {
                 let version = u32::from_be_bytes(*parts.get(0).unwrap().first_chunk().unwrap());
                 self.take_record(topic.try_into().unwrap(), version);
@@ -287,6 +286,7 @@ impl Host for Sink<'_> {
             Event::PublisherLost { reason, .. } => {
                 assert!(self.plan.has_resets && reason == LostReason::Transport, "lost as {reason:?}");
                 self.allow_repeats(&[]);
+                self.await_caught_up(None);
             }
             Event::CatchUpUnsupported { .. } => panic!("the publisher's markers were not recognised"),
             _ => {}
@@ -296,6 +296,9 @@ impl Host for Sink<'_> {
 
 impl Role for Sink<'_> {
     fn act(&mut self, engine: &mut Engine) -> Option<Instant> {
+        if self.changes_at == 0 {
+            self.await_caught_up(None);
+        }
         if simulated::now() >= self.changes_at {
             self.changes_at = next_change(simulated::now());
             if self.plan.has_resets && one_in(4) {

@@ -1,7 +1,7 @@
 //! Sends a subscriber the retained messages that it lacks: those of its new filters, and those that its queue has dropped.
 //!
-//! The replay for a filter leaves out messages that are newer than the filter, and the topics of the subscriber's older filters. The
-//! subscriber has got those already, or is owed them. So no message follows a newer one, or comes twice.
+//! The replay for a filter leaves out messages that are newer than the filter, and the topics of the subscriber's older filters, unless
+//! the queue has dropped them. So at its end the subscriber has every topic of the filter, and no message has followed a newer one.
 //!
 //! Retained messages enter the queue in *rounds* of up to 128 messages or 64 KiB, and the next round begins when the last has left.
 //! So new messages never wait behind much of a replay. A round enters even a full queue, or a fast feed would starve it.
@@ -14,6 +14,7 @@ use crate::io::direct::filters::Prefix;
 use crate::io::direct::link::Links;
 use crate::io::direct::store::Store;
 use crate::io::shared::Shared;
+use crate::wire::zmtp;
 
 const ROUND_MESSAGES_MAX: usize = 128;
 /// One step visits at most this many topics and filters.
@@ -32,7 +33,7 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    fn is_over(&self) -> bool {
+    pub(super) fn is_over(&self) -> bool {
         self.filters.is_empty() && self.owed.is_empty()
     }
 
@@ -117,7 +118,7 @@ impl Publisher {
     /// Lists a subscriber if its replay can take a step, or its marker is due.
     pub(in crate::io::direct) fn list_replay(&mut self, number: u32) {
         let subscriber = &mut self.subscribers[number as usize];
-        let has_marker = subscriber.is_marker_due();
+        let has_marker = subscriber.due_marker().is_some();
         let replay = &mut subscriber.replay;
         let has_step = !replay.is_over() && replay.round.has_room(self.frames_max);
         if (has_step || has_marker) && !replay.is_listed {
@@ -145,28 +146,19 @@ impl Publisher {
     }
 
     /// Keeps new records from waiting behind megabytes of a replay in the kernel. With `keep_latest`, there is always such a limit.
-    pub(super) fn limit_kernel_queue(&self, links: &Links, number: u32) {
+    fn limit_kernel_queue(&self, links: &Links, number: u32) {
         let Subscriber { link, replay, .. } = &self.subscribers[number as usize];
         if let Some(stream) = link.filter(|_| !self.keeps_latest).and_then(|link| links.all[link].stream()) {
-            stream.limit_unsent(if replay.is_over() { 0 } else { BATCH_BYTES as u32 });
+            stream.limit_unsent(if replay.is_over() || self.is_closing() { 0 } else { BATCH_BYTES as u32 });
         }
     }
 
-    /// Queues the rest of all replays, after the bound of the queues was lifted. Like any queued message, each retained one then
-    /// leaves before the close, or is counted as dropped. A queue holds only the numbers of its messages, so nothing is copied.
-    pub(super) fn finish_replays(&mut self, shared: &mut Shared, links: &mut Links) {
-        let replaying = self.subscribers.iter().filter(|(_, it)| !it.replay.is_over());
-        let numbers: Vec<u32> = replaying.map(|(number, _)| number as u32).collect();
-        for number in numbers {
-            let Some(link) = self.subscribers[number as usize].link else { continue };
-            self.serve(shared, links, number, false);
-            while !self.subscribers[number as usize].replay.is_over() {
-                self.queue_next(number);
-            }
-            self.limit_kernel_queue(links, number);
-            self.send_marker(shared, links, number);
-            links.list_writer(link);
+    /// Queues the rest of the replays for the filters up to `serial`. A queue holds only the numbers of its messages, so nothing is copied.
+    pub(super) fn queue_replays_at_once(&mut self, links: &Links, number: u32, serial: u64) {
+        while self.subscribers[number as usize].replay.has_filters_up_to(serial) {
+            self.queue_for_filters(number, usize::MAX);
         }
+        self.limit_kernel_queue(links, number);
     }
 
     /// Queues the next retained messages for a subscriber, as far as one step and its round allow.
@@ -181,7 +173,8 @@ impl Publisher {
         }
     }
 
-    fn queue_owed(&mut self, number: u32) {
+    /// Takes one step over the topics that a subscriber is owed, and queues those that it still wants.
+    pub(super) fn queue_owed(&mut self, number: u32) {
         let Some(retained) = &self.retained else { return };
         let subscriber = &mut self.subscribers[number as usize];
         for _ in 0..VISITS_MAX {
@@ -189,20 +182,21 @@ impl Publisher {
                 return;
             }
             let Some(version) = subscriber.replay.owed.take() else { return };
-            if let Some(stored) = retained.get(version) {
+            let Some(stored) = retained.get(version) else { continue };
+            if subscriber.wants(zmtp::head_of(self.store.get(stored)), &self.filters) {
                 subscriber.queue_retained(stored, &mut self.store);
             }
         }
     }
 
     /// Takes one step over a subscriber's replays of filters, the oldest first.
-    pub(super) fn queue_for_filters(&mut self, number: u32, frames_max: usize) {
+    fn queue_for_filters(&mut self, number: u32, frames_max: usize) {
         let mut visits = 0;
         while visits < VISITS_MAX {
             let Some(retained) = &self.retained else { return };
             let subscriber = &mut self.subscribers[number as usize];
             let Some((serial, mut rest)) = subscriber.replay.filters.pop_first() else { return };
-            for (topic, entry) in retained.topics_from(&rest.next_topic) {
+            for (topic, version, stored) in retained.topics_from(&rest.next_topic) {
                 if !topic.starts_with(rest.filter()) {
                     break;
                 }
@@ -214,8 +208,9 @@ impl Publisher {
                 visits += 1;
                 let is_older = |prefix| subscriber.filters.get(prefix).is_some_and(|other| *other < serial);
                 let has_older_filter = self.filters.prefixes_of(topic).any(is_older);
-                if entry.serial < serial && has_older_filter == rest.is_repeat {
-                    subscriber.queue_retained(entry.stored, &mut self.store);
+                let is_owed = subscriber.replay.owed.take_early(version);
+                if is_owed || version.serial < serial && has_older_filter == rest.is_repeat {
+                    subscriber.queue_retained(stored, &mut self.store);
                 }
             }
             visits += 1;

@@ -13,11 +13,11 @@ use crate::wire::zmtp;
 const ENTRY_BYTES: usize = 128;
 
 #[derive(Clone, Copy)]
-pub(super) struct Entry {
+struct Entry {
     /// Its number in the store.
-    pub(super) stored: u32,
+    stored: u32,
     /// Messages and filters take their serials from one counter, so serials tell which came first.
-    pub(super) serial: u64,
+    serial: u64,
 }
 
 /// Names one retained message. It is stale once that message has been replaced or forgotten.
@@ -88,12 +88,15 @@ impl Retained {
         (entry.serial == version.serial).then_some(entry.stored)
     }
 
-    /// Returns the topics from `first` on, in sorted order.
+    /// Returns the topics from `first` on, in sorted order, each with its version and its number in the store.
     pub(super) fn topics_from<'a>(
         &'a self,
         first: &[u8],
-    ) -> impl Iterator<Item = (&'a [u8], Entry)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a [u8], Version, u32)> + use<'a> {
         let slots = self.slots.range::<[u8], _>((Included(first), Unbounded));
-        slots.map(|(topic, slot)| (&topic[..], self.entries[*slot as usize]))
+        slots.map(|(topic, &slot)| {
+            let Entry { stored, serial } = self.entries[slot as usize];
+            (&topic[..], Version { slot, serial }, stored)
+        })
     }
 }

@@ -58,9 +58,9 @@ pub const PLANTS: &[Plant] = &[
     // A marker overtakes the topics that are owed.
     Plant {
         name: "direct-early-marker",
-        file: "io/direct/publisher/markers.rs",
-        text: "replay.owed.has_reached(position)",
-        by: "(replay.owed.has_reached(position) || PLANTED)",
+        file: "io/direct/publisher/replay.rs",
+        text: "let is_owed = subscriber",
+        by: "let is_owed = !PLANTED && subscriber",
     },
     // The cursor stays at the served socket, so each rotation begins at the same socket.
     Plant {
@@ -432,7 +432,7 @@ pub const PLANTS: &[Plant] = &[
     // A publisher that closes forgets the rest of a replay.
     Plant {
         name: "direct-cut-replay",
-        file: "io/direct/publisher.rs",
+        file: "io/direct/publisher/closing.rs",
         text: "self.finish_replays(shared, links);",
         by: "if !PLANTED { self.finish_replays(shared, links); }",
     },
