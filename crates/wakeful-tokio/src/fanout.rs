@@ -14,8 +14,8 @@ use crate::state::Dispatcher;
 pub(crate) struct TopicIndex(HashMap<u64, u64>);
 
 impl<T> Queue<T> {
-    fn key_of(&self, record: &Published) -> u64 {
-        self.topics.0.hasher().hash_one((record.publisher.endpoint().as_str(), record.topic()))
+    fn key_of(&self, publisher: &PublisherInfo, topic: &[u8]) -> u64 {
+        self.topics.0.hasher().hash_one((publisher.endpoint().as_str(), topic))
     }
 
     /// Notes that the next entry belongs to the topic with this key.
@@ -36,7 +36,7 @@ impl Dispatcher {
         let queue = &mut self.published.all[index];
         let (bounds, bytes) = (queue.bounds, record.parts.size());
         if record.publisher.keeps_latest() {
-            let key = queue.key_of(&record);
+            let key = queue.key_of(&record.publisher, record.topic());
             let is_alike =
                 |old: &mut Published| old.topic() == record.topic() && old.publisher == record.publisher;
             let number = queue.topics.0.get(&key).copied();
@@ -58,26 +58,30 @@ impl Dispatcher {
             self.published.all[index].discard_if_full(bounds, outbox)
         {
             if record.sequence.is_some() {
-                self.report_gap(record, 1 + skipped, outbox);
+                self.report_gap(&record.publisher, record.topic(), 1 + skipped, outbox);
             }
             self.release_caught_up(index, outbox);
         }
     }
 
-    /// Adds discarded records to the `Gap` that waits for their topic, or queues one.
+    /// Adds missed records to the `Gap` that waits for their topic, or queues one.
     #[cold]
-    fn report_gap(&mut self, record: Published, count: u64, outbox: &mut Outbox<'_>) {
+    pub(crate) fn report_gap(
+        &mut self,
+        from: &PublisherInfo,
+        name: &[u8],
+        count: u64,
+        outbox: &mut Outbox<'_>,
+    ) {
         let events = self.events.named("", false);
-        let key = events.key_of(&record);
+        let key = events.key_of(from, name);
         match events.topics.0.get(&key).copied().and_then(|number| events.get_mut(number)) {
-            Some(OwnedEvent::Gap { publisher, topic, missed, .. })
-                if *publisher == record.publisher && topic == record.topic() =>
-            {
-                *missed += count;
+            Some(OwnedEvent::Gap { publisher, topic, missed, .. }) if publisher == from && topic == name => {
+                *missed = missed.saturating_add(count);
             }
             _ => {
                 events.index_next(key);
-                let gap = OwnedEvent::gap(record.publisher, record.parts.topic(), count);
+                let gap = OwnedEvent::gap(from.clone(), name, count);
                 self.queue_event(Entry { is_extra: true, ..Entry::new(gap, 0) }, outbox);
             }
         }

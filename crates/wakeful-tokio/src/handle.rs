@@ -256,13 +256,16 @@ impl Handle {
     /// [`keep_latest`](wakeful::Subscriber::keep_latest), it keeps one record of each publisher and topic.
     ///
     /// On a numbered channel, a `Gap` among the [events](Self::events) reports each discard. `CaughtUp` appears there only when the
-    /// records before it have left this queue, so read both streams. It is left out if its publisher is lost first.
+    /// records before it have left this queue, so read both streams. It is left out if its publisher is lost first. Discarded records have left
+    /// too, so your state is complete only if [`discarded`](Incoming::discarded) has not grown.
     pub fn published(&self, channel: &ChannelName) -> Incoming<Published> {
         Incoming::open(self, queue_of(channel.into()))
     }
 
     /// Returns a stream of all other events but `Writable`, from the start of the engine on: peers that come and go,
     /// failed attempts, gaps, and last `Stopped`. The queue keeps the newest, and [counts](Incoming::discarded) the others.
+    ///
+    /// The gaps of a topic add up while one of them waits. Up to 262,144 gaps do not count towards the bound of the queue.
     pub fn events(&self) -> Incoming<OwnedEvent> {
         Incoming::open(self, |queues| queues.index("", false))
     }

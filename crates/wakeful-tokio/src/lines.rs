@@ -138,15 +138,20 @@ impl Lines {
         }
     }
 
-    /// Wakes the first of each line whose error may be over.
+    /// Wakes the first of each line whose error may be over. Lines can compete for the same room, so the longest wait goes first.
     pub(crate) fn wake(&mut self, wakeups: &mut Wakeups, may_be_over: impl Fn(SendError) -> bool) {
+        let mut firsts = SmallVec::<[Ticket; 8]>::new();
         let mut after = Unbounded;
-        while let Some((&Ticket { line, .. }, first)) = self.waiting.range_mut((after, Unbounded)).next() {
+        while let Some((&ticket, first)) = self.waiting.range((after, Unbounded)).next() {
             if may_be_over(first.error) {
-                first.wake(wakeups);
-                self.watch(line);
+                firsts.push(ticket);
             }
-            after = Excluded(*places(line).end());
+            after = Excluded(*places(ticket.line).end());
+        }
+        firsts.sort_unstable_by_key(|ticket| ticket.number);
+        for ticket in firsts {
+            self.waiting.entry(ticket).and_modify(|first| first.wake(wakeups));
+            self.watch(ticket.line);
         }
     }
 

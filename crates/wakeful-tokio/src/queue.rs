@@ -69,7 +69,7 @@ pub(crate) struct Entry<T> {
     pub(crate) confirmation: Option<Confirmation>,
     /// How many published records it has replaced.
     pub(crate) skipped: u64,
-    /// Whether it is the gap of a discard. Each topic has at most one, and those must not displace other events.
+    /// Whether it is a gap. Each topic has at most one, and gaps must not displace other events.
     pub(crate) is_extra: bool,
 }
 

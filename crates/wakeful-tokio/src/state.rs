@@ -378,7 +378,8 @@ impl Host for Dispatcher {
             }
             // Without a handler of sessions, the engine fails their requests.
             Event::Session(SessionEvent::Request { .. }) => {}
-            Event::Session(_) | Event::Gap { .. } => self.report(event, outbox),
+            Event::Gap { publisher, topic, missed, .. } => self.report_gap(publisher, topic, missed, outbox),
+            Event::Session(_) => self.report(event, outbox),
             _ => {
                 self.news.has_change = true;
                 match event {

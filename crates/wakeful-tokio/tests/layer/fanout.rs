@@ -105,3 +105,25 @@ fn publish_wait_times_out_behind_a_frozen_subscriber_and_goes_on_when_that_reads
         until(|| records.queued() == accepted + 1).await;
     });
 }
+
+#[tokio::test]
+async fn tasks_that_wait_for_one_subscriber_with_different_topics_go_in_their_order() {
+    let (feed, subscriber) = feed(0);
+    let mut frozen = engine(Transport::Direct, Config::default());
+    frozen.subscribe(subscriber).unwrap();
+    let mut inbox = wakeful::Inbox::default();
+    until(|| frozen.turn(&mut inbox).polled().is_ok() && !inbox.is_empty()).await;
+    feed.with(|engine| while engine.try_publish(&ticks(), b"large", &[&LARGE]).is_ok() {});
+    for topic in 0..20 {
+        let feed = feed.clone();
+        tokio::spawn(async move { feed.publish_wait(&ticks(), &[topic], &[], LONG).await });
+    }
+    let mut records = wakeful_tokio::spawn(frozen).unwrap().published(&ticks());
+    let mut topics = Vec::new();
+    while topics.len() < 20 {
+        if let [topic] = records.recv().await.unwrap().topic() {
+            topics.push(*topic);
+        }
+    }
+    assert!(topics.is_sorted(), "{topics:?}");
+}
