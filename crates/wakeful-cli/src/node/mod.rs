@@ -81,7 +81,7 @@ fn serve(
             }
         }
         let now = Instant::now();
-        if node.once.as_mut().map_or(Ok(false), |once| once.is_complete(engine, now))? {
+        if node.once.as_mut().map_or(Ok(false), |once| once.is_complete(engine, node.names.as_ref(), now))? {
             return Ok(());
         }
         if !is_draining && (signals::wants_drain() || end.is_some_and(|end| now >= end)) {

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use wakeful::{Endpoint, Engine, Event, IntentStatus, RouteState};
+use wakeful_dns::Follower;
 
 use super::pace::Pace;
 
@@ -44,7 +45,12 @@ impl Once {
     }
 
     /// Returns whether the state is complete, or why it will not be.
-    pub fn is_complete(&mut self, engine: &Engine, now: Instant) -> Result<bool, String> {
+    pub fn is_complete(
+        &mut self,
+        engine: &Engine,
+        names: Option<&Follower>,
+        now: Instant,
+    ) -> Result<bool, String> {
         if let Some(endpoint) = &self.unsupported {
             return Err(format!(
                 "the publisher at {endpoint} cannot tell when its state is complete; it needs the direct transport and wakeful 0.1.5"
@@ -55,7 +61,10 @@ impl Once {
         }
         let mut missing = engine.snapshot().intents;
         missing.retain(|it| !self.caught_up.contains(&it.endpoint));
-        if self.caught_up.len() >= self.publishers_min && missing.iter().all(|it| self.is_other_family(it)) {
+        // Two names may have the same address.
+        let is_resolved = names.is_none_or(|it| it.unresolved().next().is_none());
+        let needed = if missing.is_empty() && is_resolved { 1 } else { self.publishers_min };
+        if self.caught_up.len() >= needed && missing.iter().all(|it| self.is_other_family(it)) {
             return Ok(true);
         }
         if now < self.deadline || missing.iter().any(|it| it.state == RouteState::Ready) {
@@ -63,7 +72,7 @@ impl Once {
         }
         Err(match missing.first() {
             Some(intent) => {
-                format!("the state is incomplete: no numbered publisher is ready at {}", intent.endpoint)
+                format!("the state is incomplete: {intent}")
             }
             None => "the state is incomplete: a publisher was not found".into(),
         })

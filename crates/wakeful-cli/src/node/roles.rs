@@ -200,7 +200,9 @@ fn subscribe(
     node.names = Some(Follower::subscriber(engine, flags.channel, targets)?);
     let wanted = flags.subscribe.iter();
     engine.subscribe(wanted.fold(subscriber, |all, prefix| all.filter(prefix.as_bytes())))?;
-    node.hints = Hints::for_subscriber(&flags.subscribe, flags.numbered);
+    if !flags.once {
+        node.hints = Hints::for_subscriber(&flags.subscribe, flags.numbered);
+    }
     Ok((node, flags.common))
 }
 
