@@ -36,7 +36,7 @@ const ORDER: [(&str, &str); 11] = [
          closing receiving timers tasks",
     ),
     ("src/protocol/transfer", "egress credit confirmation pressure reclaim writable"),
-    ("src/protocol/fanout", "publishing draining subscribing"),
+    ("src/protocol/fanout", "publishing catching_up standby draining subscribing"),
     (
         "src/protocol/handshake",
         "replacement dialling authentication monitor client_server mesh newcomers routes",

@@ -208,6 +208,7 @@ calls!(
     ///
     /// `WouldBlock` if a queue is full. No subscriber gets the record then, it takes no sequence number, and it is not retained.
     /// [`Event::Writable`](crate::Event::Writable) follows when such a queue has room, or its subscriber leaves or removes a filter.
+    /// It does not follow if the host itself ends the publisher, as by a drain.
     ///
     /// `NeedsDirect` on libzmq, and the errors of [`publish`](Self::publish).
     #[doc(alias = "ZMQ_XPUB_NODROP", alias = "offer")]

@@ -3,8 +3,7 @@
 //! After a connect or a new filter, the subscriber sends an empty change. Its marker follows the retained records of all filters that
 //! were sent before. A connection awaits one marker at a time, and the next one covers all filters that were added meanwhile.
 //!
-//! If two connections lead to one publisher, the records of only one count. The other is a *standby*, and reports only after the
-//! first has. When it takes over, it asks for all retained records again, because the first may not have brought those that it has ignored.
+//! A standby reports only after the connection whose records count.
 
 use std::ops::Bound::{Excluded, Included};
 
@@ -63,15 +62,6 @@ pub(super) fn ask_again(core: &mut Core, index: ConnectionIx) {
         progress.next = None;
         ask(core, index);
     }
-}
-
-/// Lets a standby, whose records count from now on, make up for those that it has ignored.
-#[cold]
-pub(super) fn take_over(core: &mut Core, index: ConnectionIx) {
-    if core.table.get(index).is_some_and(|it| it.is_live() && it.subscription.has_markers()) {
-        send_empty_change(core, index, ChangeId::REPEAT);
-    }
-    ask_again(core, index);
 }
 
 pub(super) fn take_marker(core: &mut Core, index: ConnectionIx, change: ChangeId) {

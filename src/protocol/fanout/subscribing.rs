@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{catching_up, draining};
+use super::{catching_up, draining, standby};
 use crate::io::{Inbound, Reading, Received, Records, SocketId};
 use crate::protocol::lifecycle;
 use crate::state::Core;
@@ -142,30 +142,6 @@ pub(crate) fn open_frame(core: &mut Core, index: ConnectionIx, frame: &mut Inbou
     taken.is_some()
 }
 
-/// Returns the index of a connection's run, unless another connection brings the records of that run.
-#[inline]
-fn run_of(core: &mut Core, index: ConnectionIx) -> Option<usize> {
-    let Core { table, topologies, watch, rotation, .. } = core;
-    let connection = table.get(index).filter(|it| it.source.is_some())?;
-    let state = topologies.subscribing(connection.topology)?;
-    let is_up = |id| table.find(id).is_some_and(Connection::may_deliver);
-    let has_backlog = |id| table.find(id).is_some_and(|it| it.has_latest() || rotation.has_held(it.account));
-    let at = state.run_on(
-        connection.run?,
-        (connection.id, connection.serial),
-        watch.moment().watched,
-        is_up,
-        has_backlog,
-    );
-    if connection.subscription.is_standby != at.is_none() {
-        table.get_mut(index)?.subscription.is_standby = at.is_none();
-        if at.is_some() {
-            catching_up::take_over(core, index);
-        }
-    }
-    at
-}
-
 /// Compares an envelope with the numbers that are expected, and reports each gap.
 fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_>) -> Option<Published> {
     if let Content::Marker(marker) = content {
@@ -181,7 +157,7 @@ fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_
         }
         return None;
     }
-    let Some(at) = run_of(core, index) else {
+    let Some(at) = standby::run_of(core, index) else {
         catching_up::report_if_delivered(core, index);
         return None;
     };

@@ -155,6 +155,12 @@ impl Latest {
         Some(first)
     }
 
+    /// Puts back the record that was taken last. Its gap has been reported, so no newer one replaces it.
+    pub(crate) fn put_back(&mut self, record: Inbound) {
+        self.delivered -= 1;
+        self.waiting.push_front(Waiting { record, skipped: 0, topic_hash: 0 });
+    }
+
     /// Frees the room that only an earlier burst has needed.
     pub(crate) fn shrink(&mut self, now: ClockTime) {
         if self.waiting.len() <= KEPT_TOPICS && now >= self.filled_at.plus(SHRINK_AFTER) {

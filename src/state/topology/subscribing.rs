@@ -83,8 +83,8 @@ impl Subscribing {
         self.serial
     }
 
-    /// Returns the place of a run, unless its records count on another connection. That one keeps the run while it
-    /// `has_backlog`, or its older records would reach the host after newer ones.
+    /// Returns the place of a run, unless its records count on another connection. Also returns the connection on
+    /// which they have counted until now.
     #[inline]
     pub(crate) fn run_on(
         &mut self,
@@ -92,8 +92,7 @@ impl Subscribing {
         (path, serial): (ConnectionId, u64),
         now: WatchTime,
         is_up: impl Fn(ConnectionId) -> bool,
-        has_backlog: impl Fn(ConnectionId) -> bool,
-    ) -> Option<usize> {
+    ) -> Option<(usize, ConnectionId)> {
         let at = self.runs.binary_search_by_key(&id, |run| run.id).unwrap_or_else(|_| {
             let absent = || self.runs.iter().enumerate().filter(|(_, run)| !is_up(run.path));
             if let Some((at, _)) =
@@ -106,14 +105,11 @@ impl Subscribing {
             at
         });
         let run = &mut self.runs[at];
-        if run.path != path
-            && is_up(run.path)
-            && (now.since(run.heard_at) < PATH_TIMEOUT || has_backlog(run.path))
-        {
+        if run.path != path && is_up(run.path) && now.since(run.heard_at) < PATH_TIMEOUT {
             return None;
         }
-        (run.path, run.heard_at) = (path, now);
-        Some(at)
+        run.heard_at = now;
+        Some((at, std::mem::replace(&mut run.path, path)))
     }
 
     /// Returns the connection on which the records of a run count.

@@ -107,8 +107,8 @@ fn a_second_connection_makes_up_for_the_records_that_the_first_has_lost() {
 }
 
 #[test]
-fn a_second_connection_does_not_overtake_the_waiting_records_of_the_first() {
-    let (mut source, at) = retaining(publisher(true), 1 << 20);
+fn a_second_connection_takes_over_the_waiting_records_of_the_first() {
+    let (mut source, at) = direct(publisher(true));
     let first = Proxy::to(&at);
     let mut sink = subscribe(subscriber(true).keep_latest(), &first.endpoint);
     expect(&mut source, &mut sink, &["ready"]);
@@ -117,7 +117,7 @@ fn a_second_connection_does_not_overtake_the_waiting_records_of_the_first() {
     let topics: Vec<_> = (0..100).map(|topic| format!("t{topic}")).collect();
     publish_together(&mut source, topics.iter().map(|topic| (topic.as_str(), "a")));
     let mut seen = Vec::new();
-    until(&mut [&mut source], "both records of the last topic", |nodes| {
+    until(&mut [&mut source], "the newest record of each topic", |nodes| {
         let mut slow = wakeful::host_fn(|event, _| {
             if let wakeful::Event::Published { topic, parts, .. } = event {
                 seen.push((topic == b"t99", parts.get(0).unwrap()[0]));
@@ -128,9 +128,12 @@ fn a_second_connection_does_not_overtake_the_waiting_records_of_the_first() {
         if !seen.is_empty() {
             first.freeze();
             sink.now += ms(100);
-            publish(nodes[0], "t99", "b");
+            // The first connection has timed out by then, and still has records.
+            if seen.len() == 70 {
+                publish(nodes[0], "t99", "b");
+            }
         }
-        seen.len() >= 100 && seen.contains(&(true, b'b')) && seen.iter().filter(|it| !it.0).count() == 99
+        seen.contains(&(true, b'b')) && seen.iter().filter(|it| !it.0).count() == 99
     });
     settle(&mut [&mut sink]);
     assert!(!story(&mut sink).contains(&"t99=a".into()));
