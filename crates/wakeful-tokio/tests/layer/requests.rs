@@ -168,10 +168,10 @@ fn a_round_trip_allocates_only_its_two_payloads_and_small_ones_not_at_all() {
         };
         allocation_counter::measure(|| runtime.block_on(ask))
     };
-    // Buffers grow in the first rounds, and perhaps for a probe.
+    // Buffers grow in the first rounds, and perhaps for a probe. One round may also include the snapshot that checks a new stream.
     let steady = |trips, part: &[u8]| {
-        let mut rounds = (0..100).map(|_| allocations(trips, part));
-        rounds.find(|used| used.bytes_current == 0).expect("the heap grows without end").count_total
+        let rounds = (0..100).map(|_| allocations(trips, part)).filter(|used| used.bytes_current == 0);
+        rounds.take(2).map(|used| used.count_total).min().expect("the heap grows without end")
     };
     assert_eq!(steady(100, &[7; 65]) - steady(0, &[]), 2 * 100);
     assert_eq!(steady(100, b"one"), steady(0, &[]));
