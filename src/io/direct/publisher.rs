@@ -11,11 +11,11 @@ mod markers;
 mod owed;
 mod replay;
 mod retained;
+mod subscriptions;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::ops::Range;
-use std::time::Duration;
 
 use crate::collections::pool::Pool;
 use crate::io::shared::{Quota, Shared};
@@ -23,8 +23,9 @@ use slab::Slab;
 
 use self::backpressure::Room;
 use self::markers::Markers;
-use self::replay::{FilterReplay, Replay};
+use self::replay::Replay;
 use self::retained::{Retained, Version};
+use self::subscriptions::FILTERS_TIMEOUT;
 use super::filters::{Filters, Prefix};
 use super::latest::Latest;
 use super::link::Links;
@@ -33,20 +34,13 @@ use crate::clock::WatchTime;
 use crate::io::error::SendRefused;
 use crate::io::socket::{Contents, SubscriberCounts};
 use crate::wire::RESERVED_TOPIC;
-use crate::wire::numbered::{ChangeId, Source};
-use crate::wire::zmtp::{self, Command, Fault};
+use crate::wire::numbered::Source;
+use crate::wire::zmtp;
 
 /// What a write to a link returns if its socket is broken.
 const BROKEN: usize = usize::MAX;
 /// A batch of this size leaves at once.
 const BATCH_BYTES: usize = 64 << 10;
-/// wakeful's subscriber sets the beacon's filter last, and counts at once. After any other filter, a subscriber counts
-/// when none has come for the first time. Before its first filter, and in all, it gets the second time, unless new
-/// filters still wait to be read.
-const FILTERS_QUIET: Duration = Duration::from_millis(100);
-const FILTERS_TIMEOUT: Duration = Duration::from_secs(2);
-/// One step removes so many filters.
-const REMOVED_MAX: usize = 64;
 /// Queueing a message for a subscriber takes as long as writing so many bytes.
 const QUEUEING_BYTES: usize = 64;
 /// Nothing can be replaced in the kernel. So it gets about one batch ahead of the link, or this much.
@@ -254,98 +248,6 @@ impl Publisher {
             self.store.release(message, pool);
         }
         self.update_room(number);
-    }
-
-    /// Sets or removes a filter. Fails if the subscriber has too many.
-    pub(super) fn filter(&mut self, number: u32, command: Command<'_>, now: WatchTime) -> Result<(), Fault> {
-        let (Command::Subscribe(prefix) | Command::Cancel(prefix)) = command else { return Ok(()) };
-        let is_wanted = matches!(command, Command::Subscribe(_));
-        let subscriber = &mut self.subscribers[number as usize];
-        if let Some(change) = self.source.and_then(|_| ChangeId::of_filter(prefix)) {
-            subscriber.is_growing = false;
-            match (change, is_wanted) {
-                (ChangeId::REPEAT, true) => {}
-                (ChangeId::REPEAT, false) => self.repeat_replays(number),
-                (_, true) => subscriber.markers.begin_change(),
-                (_, false) => subscriber.markers.end_change(change, self.serial),
-            }
-            return Ok(());
-        }
-        subscriber.is_growing = is_wanted && !subscriber.filters.contains_key(prefix);
-        if let Some((quiet, latest)) = &mut subscriber.counts_at {
-            let is_last = is_wanted && (prefix.is_empty() || prefix == RESERVED_TOPIC);
-            *quiet = if is_last { now } else { now.plus(FILTERS_QUIET).min(*latest) };
-            self.counts_at = Some(self.counts_at.map_or(*quiet, |earlier| earlier.min(*quiet)));
-        }
-        if subscriber.is_growing {
-            // The beacon's filter comes on top of the limit.
-            if subscriber.filters.len() > self.filters_max {
-                return Err(Fault::TooLarge);
-            }
-            self.serial += 1;
-            subscriber.filters.insert(prefix.into(), self.serial);
-            if self.retained.is_some() {
-                subscriber.replay.filters.insert(self.serial, FilterReplay::new(prefix));
-                self.list_replay(number);
-            }
-            self.filters.add(prefix, number);
-            // Subscribers that come and go must not add filters faster than they are removed.
-            self.remove_gone(2);
-        } else if let Some(&serial) = subscriber.filters.get(prefix) {
-            match subscriber.replay.filters.get_mut(&serial) {
-                Some(replay) if is_wanted => replay.is_cancelled = false,
-                Some(replay) if subscriber.markers.is_changing => {
-                    replay.is_cancelled = true;
-                    subscriber.markers.has_cancelled_replay = true;
-                }
-                _ if is_wanted => {}
-                _ => self.remove_filter(number, prefix),
-            }
-        }
-        Ok(())
-    }
-
-    /// Removes a filter of a subscriber, with the rest of its replay.
-    fn remove_filter(&mut self, number: u32, prefix: &[u8]) {
-        let subscriber = &mut self.subscribers[number as usize];
-        if let Some(serial) = subscriber.filters.remove(prefix) {
-            subscriber.replay.filters.remove(&serial);
-            self.filters.remove(prefix, number);
-            self.end_wait(number);
-        }
-    }
-
-    /// Counts the subscribers whose time has come, and removes some filters of those that have gone. Returns whether
-    /// more are left.
-    pub(super) fn tidy(&mut self, links: &Links, now: WatchTime) -> bool {
-        if self.counts_at.take_if(|at| *at <= now).is_some() {
-            for (_, subscriber) in &mut self.subscribers {
-                let Some((quiet, latest)) = subscriber.counts_at else { continue };
-                let has_unread = subscriber.link.is_some_and(|link| links.all[link].is_busy);
-                let counts = if has_unread { latest <= now && !subscriber.is_growing } else { quiet <= now };
-                if counts {
-                    subscriber.counts_at = None;
-                    self.count += 1;
-                    self.changes.push(self.count);
-                } else {
-                    self.counts_at = Some(self.counts_at.map_or(quiet, |earlier| earlier.min(quiet)));
-                }
-            }
-        }
-        self.remove_gone(REMOVED_MAX);
-        !self.gone.is_empty()
-    }
-
-    fn remove_gone(&mut self, most: usize) {
-        for _ in 0..most {
-            let Some(&number) = self.gone.last() else { return };
-            if let Some((prefix, _)) = self.subscribers[number as usize].filters.pop_first() {
-                self.filters.remove(&prefix, number);
-            } else {
-                self.subscribers.remove(number as usize);
-                self.gone.pop();
-            }
-        }
     }
 
     pub(super) fn has_links(&self) -> bool {

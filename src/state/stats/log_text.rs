@@ -202,15 +202,8 @@ impl LogText<'_> {
             HostEvent::Session(SessionNews::Failed(channel, failure)) => {
                 put(anonymous!("sessions {}: {}", channel, failure))
             }
-            // These are not logged, or only as details.
-            HostEvent::Gap { .. }
-            | HostEvent::CaughtUp { .. }
-            | HostEvent::CatchUpUnsupported(_)
-            | HostEvent::Ended { .. }
-            | HostEvent::Abandoned(_)
-            | HostEvent::PeerWritable(_)
-            | HostEvent::ChannelWritable(..)
-            | HostEvent::Session(_) => Ok(()),
+            // `place` lists the others, which are not logged, or only as details.
+            _ => Ok(()),
         }
     }
 }

@@ -44,7 +44,7 @@ pub const PLANTS: &[Plant] = &[
     // A new filter brings no retained record.
     Plant {
         name: "direct-no-replay",
-        file: "io/direct/publisher.rs",
+        file: "io/direct/publisher/subscriptions.rs",
         text: "subscriber.replay.filters.insert(self.serial, FilterReplay::new(prefix));",
         by: "if !PLANTED { subscriber.replay.filters.insert(self.serial, FilterReplay::new(prefix)); }",
     },
