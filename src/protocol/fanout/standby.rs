@@ -15,7 +15,7 @@ use crate::wire::numbered::ChangeId;
 pub(super) fn run_of(core: &mut Core, index: ConnectionIx) -> Option<usize> {
     let Core { table, topologies, watch, .. } = core;
     let connection = table.get(index).filter(|it| it.source.is_some())?;
-    let state = topologies.subscribing(connection.topology)?;
+    let (state, _) = topologies.get_mut(connection.topology).subscriber_accounts()?;
     let is_up = |id| table.find(id).is_some_and(Connection::may_deliver);
     let path = (connection.id, connection.serial);
     let Some((at, before)) = state.run_on(connection.run?, path, watch.moment().watched, is_up) else {
