@@ -241,7 +241,7 @@ fn the_manual_has_the_defaults_and_bounds_of_fanout() {
     );
 
     let setters: &[Setter<Subscriber>] = setters!(
-        queue_records_max message_bytes_max; numbered keep_latest;
+        queue_records_max message_bytes_max; numbered keep_latest report_caught_up;
         "queue_bytes_max(bytes, _)" => |end, bytes| Some(end.queue_bytes_max(bytes, 4 << 10)),
         "queue_bytes_max(_, record)" => |end, bytes| Some(end.queue_bytes_max(u64::MAX, u32::of(bytes)?))
     );
