@@ -234,7 +234,7 @@ fn with_once_a_subscriber_prints_the_present_state_of_all_publishers_and_exits()
 fn with_once_a_subscriber_fails_if_it_cannot_know_the_whole_state() {
     let (_publisher, on_libzmq) = Node::publisher("--numbered --transport libzmq");
     for (endpoint, more, cause) in
-        [(on_libzmq, "", "direct transport"), (super::process::vacant(), "--seconds 1", "incomplete")]
+        [(on_libzmq, "", "direct transport"), (super::process::vacant(), "--for 1", "incomplete")]
     {
         let mut once = Node::subscriber(&[&endpoint], &format!("--subscribe E --numbered --once {more}"));
         assert!(once.complaint().contains(cause));
