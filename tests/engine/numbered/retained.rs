@@ -212,7 +212,8 @@ fn topics_that_change_while_a_busy_subscriber_gets_its_replay_all_arrive() {
     for is_numbered in [false, true] {
         let (mut source, at) = retaining(publisher(is_numbered), 1 << 30);
         (0..20_000).for_each(|topic| publish(&mut source, &format!("t{topic}"), &"a".repeat(1_000)));
-        let mut sink = subscribe(subscriber(is_numbered), &at);
+        // With a longer queue, the thread of libzmq and the kernel can take all changes.
+        let mut sink = subscribe(subscriber(is_numbered).queue_records_max(10), &at);
         until(&mut [&mut sink, &mut source], "ready", |nodes| !nodes[0].inbox.events.is_empty());
         (0..10_000).for_each(|half| publish(&mut source, &format!("t{}", 2 * half), &"b".repeat(1_000)));
         assert!(source.engine.snapshot().counters.published_dropped > 0);
