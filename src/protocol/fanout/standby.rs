@@ -15,6 +15,10 @@ use crate::wire::numbered::ChangeId;
 pub(super) fn run_of(core: &mut Core, index: ConnectionIx) -> Option<usize> {
     let Core { table, topologies, watch, .. } = core;
     let connection = table.get(index).filter(|it| it.source.is_some())?;
+    // A drain no longer waits for such a stream, and ignores its counts. So it could lose the other's records without a sign.
+    if connection.subscription.is_standby && connection.subscription.has_ended() {
+        return None;
+    }
     let (state, _) = topologies.get_mut(connection.topology).subscriber_accounts()?;
     let is_up = |id| table.find(id).is_some_and(Connection::may_deliver);
     let path = (connection.id, connection.serial);

@@ -139,3 +139,24 @@ fn a_second_connection_takes_over_the_waiting_records_of_the_first() {
     assert!(!story(&mut sink).contains(&"t99=a".into()));
     assert!(seen.iter().filter(|it| it.0).is_sorted());
 }
+
+#[test]
+fn a_second_connection_whose_drain_has_ended_leaves_the_records_to_the_first() {
+    let (mut source, at) = direct(publisher(true));
+    let first = Proxy::to(&at);
+    let mut sink = subscribe(subscriber(true), &first.endpoint);
+    expect(&mut source, &mut sink, &["ready"]);
+    sink.engine.set_publisher_endpoints(&channel(), &[first.endpoint.clone(), at]).unwrap();
+    expect(&mut source, &mut sink, &["ready"]);
+    first.freeze();
+    // The proxy may still pass on what it was about to read.
+    source.engine.send_beacon(&channel()).unwrap();
+    settle(&mut [&mut sink, &mut source]);
+    publish(&mut source, "t", "delayed");
+    sink.engine.drain(sink.now + s(40)).unwrap();
+    pass_all(&mut [&mut sink, &mut source], s(12), ms(250));
+    assert_eq!(story(&mut sink), [""; 0]);
+    first.thaw();
+    settle(&mut [&mut sink, &mut source]);
+    assert!(story(&mut sink).contains(&"t=delayed".into()));
+}
