@@ -438,7 +438,12 @@ impl Inbox {
             Event::Stopped { .. } => self.is_stopped = true,
             _ => {}
         }
-        if let Some(notice) = Notice::of(event) {
+        let Some(notice) = Notice::of(event) else { return };
+        // A program may wait for this event, so a flood of gaps must not displace it.
+        let is_awaited = matches!(event, Event::CaughtUp { .. } | Event::CatchUpUnsupported { .. });
+        if is_awaited && self.loads[Kind::Notice as usize].records < w::TOPICS_MAX {
+            self.push(Item::Notice(notice), Kind::Notice, 0);
+        } else {
             self.push_notice(notice);
         }
     }
