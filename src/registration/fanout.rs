@@ -139,6 +139,9 @@ impl Publisher {
     /// like any queued record. That takes one step over the topics of each subscriber whose replay is not over. After a reconnect, a classic channel
     /// repeats them all. A numbered one delivers only those that the subscriber lacks, even if a `Gap` has counted
     /// them. A restored filter brings its records again on both, unless a numbered subscriber is older than 0.1.4.
+    ///
+    /// Prefer one address for each numbered publisher. A second connection takes over after 6 s of silence on the first, and cannot
+    /// make up for the records of that time if the publisher has closed by then.
     pub fn retain_latest(mut self, bytes_max: u64) -> Self {
         self.retained_bytes = Some(bytes_max);
         self

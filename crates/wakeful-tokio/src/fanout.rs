@@ -82,7 +82,7 @@ impl Dispatcher {
             _ => {
                 events.index_next(key);
                 let gap = OwnedEvent::gap(from.clone(), name, count);
-                self.queue_event(Entry { is_extra: true, ..Entry::new(gap, 0) }, outbox);
+                self.queue_event(Entry { is_gap: true, ..Entry::new(gap, 0) }, outbox);
             }
         }
     }

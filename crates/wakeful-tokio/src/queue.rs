@@ -70,12 +70,12 @@ pub(crate) struct Entry<T> {
     /// How many published records it has replaced.
     pub(crate) skipped: u64,
     /// Whether it is a gap. Each topic has at most one, and gaps must not displace other events.
-    pub(crate) is_extra: bool,
+    pub(crate) is_gap: bool,
 }
 
 impl<T> Entry<T> {
     pub(crate) fn new(record: T, bytes: usize) -> Self {
-        Self { record, bytes, confirmation: None, skipped: 0, is_extra: false }
+        Self { record, bytes, confirmation: None, skipped: 0, is_gap: false }
     }
 }
 
@@ -92,8 +92,8 @@ pub(crate) struct Queue<T> {
     pub(crate) topics: TopicIndex,
     /// Events that are due when `popped` reaches their number.
     pub(crate) held_events: VecDeque<(u64, OwnedEvent)>,
-    /// How many entries are extra.
-    extras: usize,
+    /// How many entries are gaps.
+    gaps: usize,
     /// How many records a stream has last asked for at once, and the end of the queue when the driver last looked.
     pub(crate) batch_limit: usize,
     seen_end: u64,
@@ -145,7 +145,7 @@ impl<T> Queue<T> {
     }
 
     fn has_reached(&self, bounds: Bounds) -> bool {
-        self.len() - self.extras.min(TOPICS_MAX) >= bounds.records || self.bytes >= bounds.bytes
+        self.len() - self.gaps.min(TOPICS_MAX) >= bounds.records || self.bytes >= bounds.bytes
     }
 
     #[inline]
@@ -203,7 +203,7 @@ impl<T> Queue<T> {
             self.wake(wakeups);
         }
         self.bytes += entry.bytes;
-        self.extras += usize::from(entry.is_extra);
+        self.gaps += usize::from(entry.is_gap);
         self.unconfirmed += usize::from(entry.confirmation.is_some());
         self.records.push_back(entry);
     }
@@ -213,7 +213,7 @@ impl<T> Queue<T> {
         let entry = self.records.pop_front()?;
         self.popped += 1;
         self.bytes -= entry.bytes;
-        self.extras -= usize::from(entry.is_extra);
+        self.gaps -= usize::from(entry.is_gap);
         self.unconfirmed -= usize::from(entry.confirmation.is_some());
         Some(entry)
     }
@@ -330,7 +330,7 @@ impl<T> Queues<T> {
             popped: 0,
             topics: TopicIndex::default(),
             held_events: VecDeque::new(),
-            extras: 0,
+            gaps: 0,
             batch_limit: 1,
             seen_end: 0,
             bytes: 0,

@@ -1,4 +1,4 @@
-//! Several connections to one numbered publisher. The records of only one count, and each other is a *standby*.
+//! Several connections to one numbered publisher. The records of only one count, and the others are *standbys*.
 //!
 //! A standby takes over when the active connection has ended or fallen silent. It then asks for all retained records again, because
 //! the other may not have brought those that the standby has ignored.
@@ -15,7 +15,7 @@ use crate::wire::numbered::ChangeId;
 pub(super) fn run_of(core: &mut Core, index: ConnectionIx) -> Option<usize> {
     let Core { table, topologies, watch, .. } = core;
     let connection = table.get(index).filter(|it| it.source.is_some())?;
-    // A drain no longer waits for such a stream, and ignores its counts. So it could lose the other's records without a sign.
+    // A standby whose drain has ended must not take over: the drain neither waits for its records nor reads its counts.
     if connection.subscription.is_standby && connection.subscription.has_ended() {
         return None;
     }
