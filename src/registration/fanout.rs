@@ -140,8 +140,9 @@ impl Publisher {
     /// repeats them all. A numbered one delivers only those that the subscriber lacks, even if a `Gap` has counted
     /// them. A restored filter brings its records again on both, unless a numbered subscriber is older than 0.1.4.
     ///
-    /// Prefer one address for each numbered publisher. A second connection takes over after 6 s of silence on the first, and cannot
-    /// make up for the records of that time if the publisher has closed by then.
+    /// If you dial a numbered publisher at two addresses, the second connection takes over after 6 s of silence on the first, and
+    /// asks for the retained records again. If the publisher closes before that, its last records are missing, and the first connection
+    /// ends with another reason than `Orderly`, as it would alone.
     pub fn retain_latest(mut self, bytes_max: u64) -> Self {
         self.retained_bytes = Some(bytes_max);
         self

@@ -10,10 +10,12 @@ use std::simulated;
 use std::time::Instant;
 
 use mio::tcp;
-use wakeful::{Engine, Event, Host, LostReason, Outbox, Publisher, SendError, Subscriber, Transport};
+use wakeful::{
+    Endpoint, Engine, Event, Host, LostReason, Outbox, Publisher, SendError, Subscriber, Transport,
+};
 
 use crate::drains::draw_budget;
-use crate::names::{channel, endpoint};
+use crate::names::channel;
 use crate::network;
 use crate::node::{MILLI, SECOND};
 use crate::run::draws::{MICRO, below, between, one_in};
@@ -26,8 +28,8 @@ const GROUPS: u8 = 4;
 /// The topic of a feed that never ends, and can keep a queue full.
 const FEED: Topic = [GROUPS, 0];
 const FEED_INTERVAL: u64 = 50 * MILLI;
-/// Topics and filters change until this time.
-const CALM_AT: u64 = 7 * SECOND;
+/// The publisher's address, and a second one that leads there too.
+const ADDRESSES: [&str; 2] = ["10.0.0.0:5000", "10.0.0.9:5000"];
 const ENDS_AT: u64 = 300 * SECOND;
 
 type Topic = [u8; 2];
@@ -40,6 +42,8 @@ struct Plan {
     is_lossless: bool,
     has_feed: bool,
     has_resets: bool,
+    /// Whether the subscribers dial both addresses. Single connections then stall and break.
+    has_standbys: bool,
     keeps_latest: bool,
     topics_per_group: u8,
     queue: u32,
@@ -50,8 +54,10 @@ struct Plan {
 impl Plan {
     fn draw() -> Self {
         let is_lossless = one_in(5);
+        let is_numbered = !one_in(4);
         Self {
-            is_numbered: !one_in(4),
+            is_numbered,
+            has_standbys: is_numbered && !is_lossless && one_in(3),
             is_lossless,
             has_feed: !is_lossless && one_in(4),
             has_resets: !is_lossless && one_in(4),
@@ -60,6 +66,25 @@ impl Plan {
             queue: [2, 8, 60][below(3) as usize],
             record_bytes_max: [100, 1_500][below(2) as usize],
             latency: if one_in(2) { 200 * MICRO } else { between(MILLI, 30 * MILLI) },
+        }
+    }
+
+    fn endpoints(&self) -> impl Iterator<Item = Endpoint> + use<> {
+        let addresses = &ADDRESSES[..=usize::from(self.has_standbys)];
+        addresses.iter().map(|address| format!("tcp://{address}").parse().unwrap())
+    }
+
+    /// Returns the time until which topics and filters change. A standby needs 6 s to take over.
+    fn calm_at(&self) -> u64 {
+        if self.has_standbys { 25 * SECOND } else { 7 * SECOND }
+    }
+
+    fn draw_next_change(&self) -> u64 {
+        let now = simulated::now();
+        if now < self.calm_at() {
+            now + below(if one_in(2) { 20 * MILLI } else { 3 * SECOND })
+        } else {
+            ENDS_AT
         }
     }
 
@@ -84,6 +109,7 @@ fn play(plan: &Plan) {
     tcp::with(|network| {
         network.buffer_bytes = 16 << 10;
         network.latency_max = plan.latency;
+        network.aliases.insert(ADDRESSES[1].parse().unwrap(), ADDRESSES[0].parse().unwrap());
     });
     let published = RefCell::default();
     let mut scene = Scene::on(Transport::Direct);
@@ -156,7 +182,7 @@ impl Role for Source<'_> {
         }
         if now >= self.bursts_at {
             self.unsent += below(200);
-            self.bursts_at = next_change(now);
+            self.bursts_at = self.plan.draw_next_change();
         }
         while self.unsent > 0 && !self.awaits_room {
             self.awaits_room = !self.publish(outbox, self.plan.draw_topic());
@@ -168,10 +194,6 @@ impl Role for Source<'_> {
     fn is_done(&self) -> bool {
         self.bursts_at == ENDS_AT && self.unsent == 0
     }
-}
-
-fn next_change(now: u64) -> u64 {
-    if now < CALM_AT { now + below(if one_in(2) { 20 * MILLI } else { 3 * SECOND }) } else { ENDS_AT }
 }
 
 struct Sink<'a> {
@@ -192,7 +214,7 @@ struct Sink<'a> {
 impl<'a> Sink<'a> {
     fn start(scene: &mut Scene, node: usize, plan: &'a Plan, published: &'a RefCell<Versions>) -> Self {
         let filters = BTreeSet::from([FEED.to_vec(), plan.draw_filter(), plan.draw_filter()]);
-        let mut subscriber = Subscriber::new(channel()).publisher(endpoint(SOURCE));
+        let mut subscriber = plan.endpoints().fold(Subscriber::new(channel()), Subscriber::publisher);
         subscriber = filters.iter().fold(subscriber, |subscriber, filter| subscriber.filter(filter));
         if plan.is_numbered {
             subscriber = subscriber.numbered().report_caught_up();
@@ -204,7 +226,7 @@ impl<'a> Sink<'a> {
                 subscriber.keep_latest().queue_records_max(if one_in(2) { plan.queue } else { 1_000 });
         }
         started.engine.subscribe(subscriber).unwrap();
-        let rests_at = between(SECOND, CALM_AT);
+        let rests_at = between(SECOND, plan.calm_at());
         started.pace = (below(4 * SECOND), rests_at..rests_at + SECOND);
         Self {
             node,
@@ -283,6 +305,11 @@ impl Host for Sink<'_> {
                     );
                 }
             }
+            // The other connection may keep the state complete, so the next `CaughtUp` need not wait for anything.
+            Event::PublisherLost { .. } if self.plan.has_standbys => {
+                self.allow_repeats(&[]);
+                self.awaited.entry(None).or_default();
+            }
             Event::PublisherLost { reason, .. } => {
                 assert!(self.plan.has_resets && reason == LostReason::Transport, "lost as {reason:?}");
                 self.allow_repeats(&[]);
@@ -300,9 +327,13 @@ impl Role for Sink<'_> {
             self.await_caught_up(None);
         }
         if simulated::now() >= self.changes_at {
-            self.changes_at = next_change(simulated::now());
+            self.changes_at = self.plan.draw_next_change();
             if self.plan.has_resets && one_in(4) {
                 network::reset(SOURCE, self.node);
+            }
+            if self.plan.has_standbys && one_in(5) {
+                let until = (!one_in(4)).then(|| simulated::now() + below(12 * SECOND));
+                tcp::with(|network| network.disturb_one(SOURCE, self.node, until));
             }
             (0..below(4)).for_each(|_| self.toggle_filter(engine, self.plan.draw_filter()));
         }

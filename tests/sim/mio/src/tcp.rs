@@ -55,6 +55,8 @@ pub struct End {
     up_at: u64,
     /// Whether the path from this end is cut for ever. The connection is then half-open.
     is_lost: bool,
+    /// Nothing moves from this end before this time.
+    stalls_until: u64,
     pub(crate) is_closed: bool,
     /// The input that its close has left unread. More can arrive afterwards, until the reset.
     pub unread_at_close: Option<usize>,
@@ -107,6 +109,8 @@ pub struct Network {
     pub cuts: Vec<(Process, Process)>,
     /// A process whose bytes come and go in small pieces with long gaps, and until when.
     pub slow: Option<(Process, u64)>,
+    /// Second addresses of listeners, and the addresses that those are bound to.
+    pub aliases: BTreeMap<SocketAddr, SocketAddr>,
     /// Whether the connections carry ZMTP, and the tap sees them.
     pub is_tapped: bool,
     /// An end with an even number has dialled, and `number ^ 1` is the other end. The number is its port, too.
@@ -152,6 +156,18 @@ impl Network {
             for end in [end, end ^ 1] {
                 self.ends[end].was_reset = true;
                 self.fail(end);
+            }
+        }
+    }
+
+    /// Stalls one connection between two processes until a time, or with `None` resets it.
+    pub fn disturb_one(&mut self, one: Process, other: Process, until: Option<u64>) {
+        let ends: Vec<_> = self.ends_of(one, Some(other)).filter(|end| self.ends[*end].is_open()).collect();
+        let Some(&end) = ends.get(draw() as usize % ends.len().max(1)) else { return };
+        for end in [end, end ^ 1] {
+            match until {
+                Some(until) => self.ends[end].stalls_until = until,
+                None => self.fail(end),
             }
         }
     }
@@ -259,6 +275,7 @@ impl Network {
 
     fn connect(&mut self, end: usize) {
         let End { process, dials, is_closed, .. } = self.ends[end];
+        let dials = dials.map(|to| *self.aliases.get(&to).unwrap_or(&to));
         let Some(port) = dials.filter(|_| !is_closed).and_then(|to| self.ports.get_mut(&to)) else {
             return self.fail(end);
         };
@@ -277,6 +294,9 @@ impl Network {
         let [from, to] = self.ends.get_disjoint_mut([end, end ^ 1]).expect("ends come in pairs");
         if from.is_lost {
             return;
+        }
+        if let Some(rest) = from.stalls_until.checked_sub(self.now) {
+            return self.schedule(end, rest);
         }
         if self.cuts.contains(&(from.process, to.process)) {
             let backoff = (2 * from.backoff).clamp(RETRY, RETRY_MAX);
