@@ -44,14 +44,16 @@ pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
     };
     connection.serial = state.next_serial();
     connection.latest = state.latest_frames.map(|frames| Box::new(Latest::new(frames)));
-    let socket = connection.socket;
-    let Some(socket) = core.table.socket(socket) else { return };
+    let Connection { socket, topology, .. } = *connection;
     if state.channel.is_some() {
         // This empty change asks for a marker, which comes before all records. While no other filter is set, it cannot exceed
         // the `filters_max` of a publisher that takes it for a filter.
-        core.io.filter(socket.id, &ChangeId::FIRST.filter(), true);
-        core.io.filter(socket.id, &ChangeId::FIRST.filter(), false);
+        catching_up::send_empty_change(core, index, ChangeId::FIRST);
     }
+    let (Some(socket), Some(state)) = (core.table.socket(socket), core.topologies.subscribing(topology))
+    else {
+        return;
+    };
     for filter in state.filters.iter() {
         core.io.filter(socket.id, filter, true);
     }
