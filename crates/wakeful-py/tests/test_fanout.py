@@ -1,6 +1,7 @@
 """Published records behind the inbox, and a publisher that waits."""
 
 import asyncio
+from itertools import takewhile
 
 import pytest
 from kit import ANY, PATIENCE, Make, count, eventually, until
@@ -73,3 +74,25 @@ def test_an_async_publisher_goes_at_the_pace_of_its_subscriber(make: Make) -> No
             assert count(feed, "wakeful_published_dropped_total") == 0
 
     asyncio.run(main())
+
+
+def test_a_flood_of_gaps_loses_none_and_displaces_no_other_event(make: Make) -> None:
+    topics = 70_000
+    with w.Engine(transport="direct", thread=True) as feed:
+        at, trader = feed.bind_publisher("prices", ANY, numbered=True), make(thread=True)
+        trader.subscribe("prices", at, numbered=True, report_caught_up=True)
+        until(trader, w.CaughtUp)
+        for topic in range(topics):
+            feed.publish_wait("prices", b"%d" % topic, timeout=PATIENCE)
+        for _ in range(topics):
+            until(trader, w.Published)
+        trader.set_endpoints("subscriber", "prices", [])
+        until(trader, w.PublisherLost)
+        for topic in range(topics):
+            feed.publish("prices", b"%d" % topic)
+        trader.set_endpoints("subscriber", "prices", [at])
+        eventually(lambda: count(trader, "wakeful_published_missed_total") == topics)
+        feed.drain(PATIENCE)
+        eventually(lambda: count(trader, "wakeful_connections_lost_total") == 2)
+    kinds = [type(event) for event in takewhile(lambda event: not isinstance(event, w.PublisherLost), trader)]
+    assert (kinds.count(w.Gap), kinds.count(w.Dropped)) == (topics, 0)

@@ -7,7 +7,10 @@ use wakeful::{Outbox, OwnedEvent, PublisherInfo};
 
 use crate::queue::{Bounds, Entry, Queue};
 use crate::records::Published;
-use crate::state::Dispatcher;
+use crate::state::{Dispatcher, PUBLISHED};
+
+/// The length to which a queue shrinks while it keeps overflowing.
+const OVERLOADED_RECORDS_MAX: usize = 16_384;
 
 /// The number of each topic's last entry in its queue, by a hash of publisher and topic. That entry may have left.
 #[derive(Default)]
@@ -16,6 +19,25 @@ pub(crate) struct TopicIndex(HashMap<u64, u64>);
 impl<T> Queue<T> {
     fn key_of(&self, publisher: &PublisherInfo, topic: &[u8]) -> u64 {
         self.topics.0.hasher().hash_one((publisher.endpoint().as_str(), topic))
+    }
+
+    /// Numbered records are keyed by their run. So no record overtakes an older one that has come on another connection.
+    fn key_of_record(&self, record: &Published) -> u64 {
+        match record.sequence {
+            Some(sequence) => self.topics.0.hasher().hash_one((sequence.run, record.topic())),
+            None => self.key_of(&record.publisher, record.topic()),
+        }
+    }
+
+    /// Lowers the default bound by one record at each overflow, and restores it when the reader has caught up.
+    /// The large bound is for bursts. For a reader that is always too slow, it would only make the records older.
+    #[inline]
+    fn adapt_bound(&mut self) {
+        if self.len() == 0 {
+            self.bounds.records = PUBLISHED.records;
+        } else if self.is_full() {
+            self.bounds.records = (self.len() - 1).max(OVERLOADED_RECORDS_MAX);
+        }
     }
 
     /// Notes that the next entry belongs to the topic with this key.
@@ -34,9 +56,12 @@ impl Dispatcher {
     pub(crate) fn queue_published(&mut self, record: Published, outbox: &mut Outbox<'_>) {
         let index = self.published.index(record.publisher.channel().as_str(), false);
         let queue = &mut self.published.all[index];
+        if !queue.is_bounded_by_host && !record.publisher.keeps_latest() {
+            queue.adapt_bound();
+        }
         let (bounds, bytes) = (queue.bounds, record.parts.size());
         if record.publisher.keeps_latest() {
-            let key = queue.key_of(&record.publisher, record.topic());
+            let key = queue.key_of_record(&record);
             let is_alike =
                 |old: &mut Published| old.topic() == record.topic() && old.publisher == record.publisher;
             let number = queue.topics.0.get(&key).copied();

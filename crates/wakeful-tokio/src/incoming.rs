@@ -129,12 +129,19 @@ impl<T> Incoming<T> {
     /// | published records | 262,144, 64 MiB | the oldest is [discarded](Self::discarded) |
     /// | events | 16,384, 64 MiB | the same |
     ///
+    /// A default queue of published records that keeps overflowing shrinks to 16,384, until it has been emptied. That keeps the records
+    /// of a slow reader fresh. It does not apply under `keep_latest`.
+    ///
     /// If making the senders wait could hold up the calls of this host, a queue first takes a reserve: up to 64 times
     /// these records, and 16 times these bytes.
     #[must_use]
     pub fn bounded(self, records_max: usize, bytes_max: usize) -> Self {
         let bounds = Bounds { records: records_max.max(1), bytes: bytes_max.max(1) };
-        self.queue(&mut self.handle.lock().host).bounds = bounds;
+        let mut state = self.handle.lock();
+        let queue = self.queue(&mut state.host);
+        queue.bounds = bounds;
+        queue.is_bounded_by_host = true;
+        drop(state);
         self
     }
 

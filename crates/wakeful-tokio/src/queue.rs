@@ -103,6 +103,7 @@ pub(crate) struct Queue<T> {
     /// Since when they wait without a stream.
     unread_since: Option<Instant>,
     pub(crate) bounds: Bounds,
+    pub(crate) is_bounded_by_host: bool,
     /// The open streams. Only those that have found the queue empty have a waker.
     pub(crate) streams: Slab<Option<Waker>>,
     /// Whether no stream is expected any more.
@@ -337,6 +338,7 @@ impl<T> Queues<T> {
             unconfirmed: 0,
             unread_since: None,
             bounds: self.bounds,
+            is_bounded_by_host: false,
             streams: Slab::new(),
             is_abandoned: false,
             is_ended: false,

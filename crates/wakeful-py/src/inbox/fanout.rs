@@ -8,6 +8,7 @@ use wakeful::{self as w, Outbox};
 
 use super::{CEILING, Inbox, Item, Kind, Load, Numbered};
 use crate::events::Copied;
+use crate::notices::Notice;
 
 /// Replaces `CEILING` for the number of published records, unless the program has set a bound and wants every record.
 /// Under the default bound, all topics of a publisher then fit.
@@ -21,22 +22,25 @@ impl Inbox {
         parts: w::Parts<'_>,
         outbox: &mut Outbox<'_>,
     ) {
-        if self.replace(publisher, topic, parts, outbox) {
+        if publisher.keeps_latest() && self.replace(publisher, topic, parts, outbox) {
             return;
         }
         let kind = if publisher.keeps_latest() { Kind::Latest } else { Kind::Published };
         let Load { records, bytes } = self.loads[kind as usize];
-        let takes_all_topics = publisher.keeps_latest() || !self.has_own_bound;
+        // The large ceiling is for bursts. For a program that is always too slow, it would only make the records older.
+        self.has_overflowed &= self.loads[Kind::Published as usize].records > 0;
+        let takes_all_topics = publisher.keeps_latest() || !(self.has_own_bound || self.has_overflowed);
         let ceiling = if takes_all_topics { TOPICS_CEILING } else { CEILING };
         if records >= self.bound.records.saturating_mul(ceiling) || bytes >= self.ceiling_bytes() {
+            self.has_overflowed |= !publisher.keeps_latest();
             self.count_dropped(1, 0);
             if outbox.sequence().is_some() {
-                self.report_gap(publisher, topic);
+                self.merge_gap(publisher, topic, 1);
             }
             return;
         }
         if publisher.keeps_latest() {
-            self.index_next(publisher, topic);
+            self.index_next(publisher, topic, outbox.sequence());
         }
         let copied = Copied::of(parts);
         let bytes = topic.len() + copied.bytes();
@@ -49,14 +53,14 @@ impl Inbox {
         self.push(item, kind, bytes);
     }
 
-    /// Adds a dropped record to the gap that waits for its topic, or queues one.
+    /// Adds missed records to the gap that waits for its topic, or queues one.
     #[cold]
-    fn report_gap(&mut self, publisher: &w::PublisherInfo, topic: &[u8]) {
+    fn merge_gap(&mut self, publisher: &w::PublisherInfo, topic: &[u8], records: u64) {
         let key = self.key(publisher, topic);
         if let Some(missed) = self.gaps.get_mut(&key) {
-            *missed += 1;
+            *missed = missed.saturating_add(records);
         } else if self.gaps.len() < w::TOPICS_MAX {
-            self.gaps.insert(key, 1);
+            self.gaps.insert(key, records);
             let gap = Item::Gap(self.share(publisher), SmallVec::from_slice(topic), 0);
             self.push(gap, Kind::Own, 0);
         } else {
@@ -73,6 +77,15 @@ impl Inbox {
 
     pub(super) fn key(&self, publisher: &w::PublisherInfo, topic: &[u8]) -> u64 {
         self.latest.hasher().hash_one((publisher.channel().as_str(), publisher.endpoint().as_str(), topic))
+    }
+
+    fn key_in_run(&self, sequence: w::Sequence, topic: &[u8]) -> u64 {
+        self.latest.hasher().hash_one((sequence.run, topic))
+    }
+
+    /// Returns whether the last record of a topic has come on this connection. A record must not overtake one of another connection.
+    fn has_brought_last(&self, publisher: &w::PublisherInfo, topic: &[u8], sequence: w::Sequence) -> bool {
+        self.latest.get(&self.key_in_run(sequence, topic)) == self.latest.get(&self.key(publisher, topic))
     }
 
     /// Returns the waiting record of a topic, the gap before it, and its size.
@@ -100,6 +113,9 @@ impl Inbox {
         parts: w::Parts<'_>,
         outbox: &mut Outbox<'_>,
     ) -> bool {
+        if outbox.sequence().is_some_and(|it| !self.has_brought_last(publisher, topic, it)) {
+            return false;
+        }
         let is_full = self.loads[Kind::Latest as usize].bytes >= self.ceiling_bytes();
         let Some((copied, _, bytes)) = self.waiting(publisher, topic) else { return false };
         if is_full && topic.len() + parts.iter().map(<[u8]>::len).sum::<usize>() > *bytes {
@@ -113,18 +129,25 @@ impl Inbox {
         true
     }
 
-    /// Returns whether a gap has joined the one before a waiting record.
-    pub(super) fn join_gap(&mut self, publisher: &w::PublisherInfo, topic: &[u8], records: u64) -> bool {
-        self.waiting(publisher, topic)
-            .map(|(_, missed, _)| *missed = missed.saturating_add(records))
-            .is_some()
+    /// Queues a gap that the engine has found. It keeps its place among the records while there is room for that.
+    pub(super) fn gap(&mut self, publisher: &w::PublisherInfo, topic: &[u8], records: u64) {
+        if let Some((_, missed, _)) = self.waiting(publisher, topic) {
+            *missed = missed.saturating_add(records);
+        } else if self.has_room_for_news(Kind::Gap) {
+            self.push(Item::Notice(Notice::gap(publisher, topic, records)), Kind::Gap, 0);
+        } else {
+            self.merge_gap(publisher, topic, records);
+        }
     }
 
     /// Notes that the next item is the record of this topic.
-    fn index_next(&mut self, publisher: &w::PublisherInfo, topic: &[u8]) {
-        if self.latest.len() > 2 * self.loads[Kind::Latest as usize].records + 16 {
+    fn index_next(&mut self, publisher: &w::PublisherInfo, topic: &[u8], sequence: Option<w::Sequence>) {
+        if self.latest.len() > 4 * self.loads[Kind::Latest as usize].records + 16 {
             self.latest.retain(|_, number| *number >= self.popped);
         }
         self.latest.insert(self.key(publisher, topic), self.end());
+        if let Some(sequence) = sequence {
+            self.latest.insert(self.key_in_run(sequence, topic), self.end());
+        }
     }
 }

@@ -42,6 +42,7 @@ enum Kind {
     Latest,
     Session,
     Notice,
+    Gap,
     /// What only the program's own calls cause, and the reports of drops.
     Own,
 }
@@ -95,15 +96,18 @@ pub(crate) struct Inbox {
     bound: Load,
     /// Whether the program has set `inbox_records_max`.
     has_own_bound: bool,
+    /// Whether a published record has been dropped since the inbox last held none.
+    has_overflowed: bool,
     process: Process,
     items: VecDeque<(Item, Kind, usize)>,
     /// How many items have left, which is the number of the first.
     popped: u64,
     /// The number of the last record of each topic, for subscribers that keep the latest. It may have left.
+    /// A numbered record is listed twice: for its connection, and for its run.
     latest: HashMap<u64, u64>,
     /// What each waiting `Item::Gap` will report, by the key of its topic.
     gaps: HashMap<u64, u64>,
-    loads: [Load; 7],
+    loads: [Load; 8],
     /// What the latest `Item::Dropped` will report, while it waits.
     dropped: Option<(u64, u64)>,
     /// From the start of a drain on: whether an event has been dropped since.
@@ -178,10 +182,14 @@ impl Inbox {
         self.loads[Kind::Latest as usize].records > 0
     }
 
-    /// Adds a notice, or counts it at the ceiling. A small bound on records must not cost the news of peers.
+    /// Returns whether a notice or a gap fits. A small bound on records must not cost the news of peers.
+    fn has_room_for_news(&self, kind: Kind) -> bool {
+        self.loads[kind as usize].records < self.bound.records.max(Self::RECORDS_MAX).saturating_mul(CEILING)
+    }
+
+    /// Adds a notice, or counts it at the ceiling.
     pub(crate) fn push_notice(&mut self, notice: Notice) {
-        let ceiling = self.bound.records.max(1024).saturating_mul(CEILING);
-        if self.loads[Kind::Notice as usize].records < ceiling || self.is_stopped {
+        if self.has_room_for_news(Kind::Notice) || self.is_stopped {
             self.push(Item::Notice(notice), Kind::Notice, 0);
         } else {
             self.count_dropped(0, 1);
@@ -438,12 +446,7 @@ impl Inbox {
             Event::Stopped { .. } => self.is_stopped = true,
             _ => {}
         }
-        let Some(notice) = Notice::of(event) else { return };
-        // A program may wait for this event, so a flood of gaps must not displace it.
-        let is_awaited = matches!(event, Event::CaughtUp { .. } | Event::CatchUpUnsupported { .. });
-        if is_awaited && self.loads[Kind::Notice as usize].records < w::TOPICS_MAX {
-            self.push(Item::Notice(notice), Kind::Notice, 0);
-        } else {
+        if let Some(notice) = Notice::of(event) {
             self.push_notice(notice);
         }
     }
@@ -503,7 +506,7 @@ impl w::Host for Inbox {
                 },
             ),
             Event::Published { publisher, topic, parts } => self.published(publisher, topic, parts, outbox),
-            Event::Gap { publisher, topic, missed, .. } if self.join_gap(publisher, topic, missed) => {}
+            Event::Gap { publisher, topic, missed, .. } => self.gap(publisher, topic, missed),
             Event::Session(event) => self.on_session_event(event, outbox),
             event => self.notice(&event),
         }

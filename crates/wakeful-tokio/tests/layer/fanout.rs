@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use wakeful::{ChannelName, Config, Endpoint, OwnedEvent, Publisher, SendError, Subscriber, Transport};
+use wakeful::{
+    BindEndpoint, ChannelName, Config, Endpoint, OwnedEvent, Publisher, SendError, Subscriber, Transport,
+};
 use wakeful_tokio::Handle;
 
 use crate::support::*;
@@ -13,12 +15,15 @@ fn ticks() -> ChannelName {
 
 /// Returns a publisher that retains this many topics, and the settings of a subscriber for it.
 fn feed(topics: u32) -> (Handle, Subscriber) {
+    let (feed, at) = feed_at(any_port(), topics);
+    (feed, Subscriber::new(ticks()).numbered().report_caught_up().filter(b"").publisher(at))
+}
+
+fn feed_at(at: BindEndpoint, topics: u32) -> (Handle, Endpoint) {
     let mut engine = engine(Transport::Direct, Config::default());
-    let bound =
-        engine.bind_publisher(Publisher::new(ticks(), any_port()).numbered().retain_latest(1 << 30)).unwrap();
+    let bound = engine.bind_publisher(Publisher::new(ticks(), at).numbered().retain_latest(1 << 30)).unwrap();
     (0..topics).for_each(|topic| engine.publish(&ticks(), &topic.to_be_bytes(), &[]).unwrap());
-    let subscriber = Subscriber::new(ticks()).numbered().report_caught_up().filter(b"");
-    (wakeful_tokio::spawn(engine).unwrap(), subscriber.publisher(Endpoint::try_from(&bound).unwrap()))
+    (wakeful_tokio::spawn(engine).unwrap(), Endpoint::try_from(&bound).unwrap())
 }
 
 fn reader(transport: Transport, subscriber: Subscriber) -> Handle {
@@ -126,4 +131,43 @@ async fn tasks_that_wait_for_one_subscriber_with_different_topics_go_in_their_or
         }
     }
     assert!(topics.is_sorted(), "{topics:?}");
+}
+
+#[tokio::test]
+async fn a_queue_that_keeps_overflowing_shrinks_until_it_has_been_emptied() {
+    let (feed, subscriber) = feed(0);
+    let reader = reader(Transport::Direct, subscriber);
+    let mut records = reader.published(&ticks());
+    caught_up(&reader).await;
+    for (published, kept) in [(60_000, 16_384), (20_000, 20_000)] {
+        let total = records.discarded() + published;
+        for _ in 0..published {
+            feed.publish_wait(&ticks(), b"t", &[&[0; 2_000]], LONG).await.unwrap();
+        }
+        until(|| records.queued() as u64 + records.discarded() == total).await;
+        assert_eq!(records.recv_many(&mut Vec::new(), usize::MAX).await, kept);
+    }
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn no_record_overtakes_an_older_one_of_another_connection_and_no_event_outlives_its_own() {
+    let path =
+        |detour| format!("ipc://{}/{detour}two-paths-{}", std::env::temp_dir().display(), std::process::id());
+    let (feed, direct) = feed_at(path("").parse().unwrap(), 1);
+    let subscriber = Subscriber::new(ticks()).numbered().report_caught_up().keep_latest().filter(b"");
+    let reader = reader(Transport::Direct, subscriber);
+    let (mut records, mut events) = (reader.published(&ticks()), reader.events());
+    for (number, path) in [direct.clone(), path("./").parse().unwrap(), direct].into_iter().enumerate() {
+        reader.with(|engine| engine.set_publisher_endpoints(&ticks(), &[path])).unwrap();
+        while !matches!(events.recv().await.unwrap(), OwnedEvent::PublisherReady { .. }) {}
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        feed.publish(&ticks(), b"t", &[]).await.unwrap();
+        until(|| records.queued() == 2 + number).await;
+    }
+    records.recv().await.unwrap();
+    assert_eq!(events.queued(), 0, "the first connection has ended before its records were taken");
+    for number in 1..=3 {
+        assert_eq!(records.recv().await.unwrap().sequence.unwrap().number, number);
+    }
 }
