@@ -227,8 +227,9 @@ pub(super) fn take_marker(core: &mut Core, index: ConnectionIx, marker: Marker) 
         return;
     };
     drain.stage = DrainStage::Delivering;
+    let has_loss = marker.has_loss || subscription.lacks_counts;
     review_at(core, index, core.watch.moment().watched);
-    if marker.has_loss {
+    if has_loss {
         core.note_cut();
     }
 }

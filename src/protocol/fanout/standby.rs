@@ -39,6 +39,7 @@ fn take_over(core: &mut Core, index: ConnectionIx, before: ConnectionId) {
     }
     let Some(connection) = core.table.get_mut(index) else { return };
     if std::mem::take(&mut connection.subscription.is_standby) {
+        connection.subscription.lacks_counts = true;
         if connection.is_live() && connection.subscription.has_markers() {
             catching_up::send_empty_change(core, index, ChangeId::REPEAT);
         }

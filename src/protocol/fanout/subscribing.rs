@@ -188,6 +188,7 @@ fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_
                 .zip(counts)
                 .filter_map(|(topic, count)| state.runs[at].count(topic, count, &state.filters))
                 .for_each(report);
+            table.get_mut(index)?.subscription.lacks_counts = false;
         }
         Content::Counts { .. } | Content::Stopped | Content::Marker(_) => {}
     }

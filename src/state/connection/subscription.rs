@@ -14,6 +14,8 @@ pub(crate) struct Subscription {
     pub(crate) progress: Option<Box<Progress>>,
     /// Whether its last envelope was ignored, because another connection brings the records of the same publisher.
     pub(crate) is_standby: bool,
+    /// Whether it has taken over, and no counts have shown yet what it ignored before.
+    pub(crate) lacks_counts: bool,
 }
 
 /// For which filters the host has the present state of one publisher. Filters are known by their serials.

@@ -140,8 +140,8 @@ fn a_second_connection_takes_over_the_waiting_records_of_the_first() {
     assert!(seen.iter().filter(|it| it.0).is_sorted());
 }
 
-#[test]
-fn a_second_connection_whose_drain_has_ended_leaves_the_records_to_the_first() {
+/// Returns a publisher, a subscriber with two connections to it, and the frozen path of the first, which holds a record.
+fn with_a_delayed_record() -> (Node, Node, Proxy) {
     let (mut source, at) = direct(publisher(true));
     let first = Proxy::to(&at);
     let mut sink = subscribe(subscriber(true), &first.endpoint);
@@ -153,6 +153,25 @@ fn a_second_connection_whose_drain_has_ended_leaves_the_records_to_the_first() {
     source.engine.send_beacon(&channel()).unwrap();
     settle(&mut [&mut sink, &mut source]);
     publish(&mut source, "t", "delayed");
+    (source, sink, first)
+}
+
+#[test]
+fn a_drain_is_incomplete_if_no_counts_have_shown_what_a_standby_ignored_before_it_took_over() {
+    let (mut source, mut sink, first) = with_a_delayed_record();
+    pass_all(&mut [&mut sink, &mut source], ms(6_500), ms(250));
+    publish(&mut source, "t2", "later");
+    expect(&mut source, &mut sink, &["t2=later"]);
+    first.thaw();
+    sink.engine.drain(sink.now + s(40)).unwrap();
+    pass_all(&mut [&mut sink, &mut source], s(2), ms(100));
+    assert!(sink.events().iter().any(|event| matches!(event, OwnedEvent::Stopped { .. })));
+    assert!(!sink.engine.is_drain_complete());
+}
+
+#[test]
+fn a_second_connection_whose_drain_has_ended_leaves_the_records_to_the_first() {
+    let (mut source, mut sink, first) = with_a_delayed_record();
     sink.engine.drain(sink.now + s(40)).unwrap();
     pass_all(&mut [&mut sink, &mut source], s(12), ms(250));
     assert_eq!(story(&mut sink), [""; 0]);
