@@ -1,6 +1,10 @@
 """Published records behind the inbox, and a publisher that waits."""
 
 import asyncio
+import select
+import socket
+import time
+from contextlib import ExitStack
 from itertools import takewhile
 
 import pytest
@@ -96,3 +100,30 @@ def test_a_flood_of_gaps_loses_none_and_displaces_no_other_event(make: Make) -> 
         eventually(lambda: count(trader, "wakeful_connections_lost_total") == 2)
     kinds = [type(event) for event in takewhile(lambda event: not isinstance(event, w.PublisherLost), trader)]
     assert (kinds.count(w.Gap), kinds.count(w.Dropped)) == (topics, 0)
+
+
+def test_no_record_overtakes_an_older_one_of_another_connection() -> None:
+    with ExitStack() as stack:
+        feed, trader = (stack.enter_context(w.Engine(thread=True)) for _ in range(2))
+        port = int(feed.bind_publisher("prices", ANY, numbered=True).rpartition(":")[2])
+        relays = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(2)]
+        endpoints = [f"tcp://127.0.0.1:{relay.getsockname()[1]}" for relay in relays]
+        trader.subscribe("prices", endpoints, numbered=True, keep_latest=True)
+        paths = []
+        for relay in relays:
+            relay.settimeout(PATIENCE)
+            near = stack.enter_context(relay.accept()[0])
+            far = stack.enter_context(socket.create_connection(("127.0.0.1", port)))
+            paths.append({near: far, far: near})
+        first, second = paths
+        # The paths must stall, because a lost publisher's records are never replaced.
+        # A standby takes over after 6 s of silence.
+        for ends, seconds in [(first, 0.5), (first | second, 0.5), (second, 6.6), (first, 6.6)]:
+            deadline = time.monotonic() + seconds
+            while time.monotonic() < deadline:
+                feed.publish("prices", b"EUR")
+                while ready := select.select(list(ends), [], [], 0.05)[0]:
+                    ends[ready[0]].sendall(ready[0].recv(1 << 16))
+        records = [event for event in trader.turn() if isinstance(event, w.Published)]
+        assert records[-1].sequence == feed.last_sequence("prices", b"EUR")
+        assert len(records) == 3

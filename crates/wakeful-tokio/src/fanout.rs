@@ -32,8 +32,8 @@ impl<T> Queue<T> {
     /// Lowers the default bound by one record at each overflow, and restores it when the reader has caught up.
     /// The large bound is for bursts. For a reader that is always too slow, it would only make the records older.
     #[inline]
-    fn adapt_bound(&mut self) {
-        if self.len() == 0 {
+    fn adapt_bound(&mut self, keeps_latest: bool) {
+        if keeps_latest || self.len() == 0 {
             self.bounds.records = PUBLISHED.records;
         } else if self.is_full() {
             self.bounds.records = (self.len() - 1).max(OVERLOADED_RECORDS_MAX);
@@ -56,8 +56,8 @@ impl Dispatcher {
     pub(crate) fn queue_published(&mut self, record: Published, outbox: &mut Outbox<'_>) {
         let index = self.published.index(record.publisher.channel().as_str(), false);
         let queue = &mut self.published.all[index];
-        if !queue.is_bounded_by_host && !record.publisher.keeps_latest() {
-            queue.adapt_bound();
+        if !queue.is_bounded_by_host {
+            queue.adapt_bound(record.publisher.keeps_latest());
         }
         let (bounds, bytes) = (queue.bounds, record.parts.size());
         if record.publisher.keeps_latest() {

@@ -27,12 +27,11 @@ impl Inbox {
         }
         let kind = if publisher.keeps_latest() { Kind::Latest } else { Kind::Published };
         let Load { records, bytes } = self.loads[kind as usize];
-        // The large ceiling is for bursts. For a program that is always too slow, it would only make the records older.
-        self.has_overflowed &= self.loads[Kind::Published as usize].records > 0;
-        let takes_all_topics = publisher.keeps_latest() || !(self.has_own_bound || self.has_overflowed);
-        let ceiling = if takes_all_topics { TOPICS_CEILING } else { CEILING };
-        if records >= self.bound.records.saturating_mul(ceiling) || bytes >= self.ceiling_bytes() {
-            self.has_overflowed |= !publisher.keeps_latest();
+        self.shrunk_by.take_if(|_| self.loads[Kind::Published as usize].records == 0);
+        if records >= self.published_max(publisher.keeps_latest()) || bytes >= self.ceiling_bytes() {
+            if !publisher.keeps_latest() {
+                self.shrunk_by.get_or_insert(0);
+            }
             self.count_dropped(1, 0);
             if outbox.sequence().is_some() {
                 self.merge_gap(publisher, topic, 1);
@@ -41,6 +40,8 @@ impl Inbox {
         }
         if publisher.keeps_latest() {
             self.index_next(publisher, topic, outbox.sequence());
+        } else if let Some(records) = &mut self.shrunk_by {
+            *records = records.saturating_add(1);
         }
         let copied = Copied::of(parts);
         let bytes = topic.len() + copied.bytes();
@@ -51,6 +52,17 @@ impl Inbox {
             0,
         );
         self.push(item, kind, bytes);
+    }
+
+    /// Returns how many published records may wait. The large ceiling is for bursts: for a program that is always too slow, it would
+    /// only make the records older. So after a drop it shrinks by one with each record that is accepted.
+    fn published_max(&self, keeps_latest: bool) -> usize {
+        let [small, large] = [CEILING, TOPICS_CEILING].map(|times| self.bound.records.saturating_mul(times));
+        match (keeps_latest, self.has_own_bound) {
+            (true, _) => large,
+            (false, true) => small,
+            (false, false) => large.saturating_sub(self.shrunk_by.unwrap_or(0)).max(small),
+        }
     }
 
     /// Adds missed records to the gap that waits for its topic, or queues one.

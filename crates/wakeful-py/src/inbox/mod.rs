@@ -96,8 +96,8 @@ pub(crate) struct Inbox {
     bound: Load,
     /// Whether the program has set `inbox_records_max`.
     has_own_bound: bool,
-    /// Whether a published record has been dropped since the inbox last held none.
-    has_overflowed: bool,
+    /// By how much the ceiling of published records has shrunk, if one was dropped since the inbox last held none.
+    shrunk_by: Option<usize>,
     process: Process,
     items: VecDeque<(Item, Kind, usize)>,
     /// How many items have left, which is the number of the first.
