@@ -181,12 +181,38 @@ impl Network {
     }
 }
 
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SharedMemory {
+    pub(crate) bytes_max: u64,
+    pub(crate) ring_bytes: u32,
+}
+
+impl Default for SharedMemory {
+    fn default() -> Self {
+        Self { bytes_max: 0, ring_bytes: 1 << 20 }
+    }
+}
+
+impl SharedMemory {
+    const RING_BYTES: RangeInclusive<u64> = 64 << 10..=64 << 20;
+
+    /// Returns the size of the rings that this engine offers.
+    pub(crate) fn ring_size(self) -> usize {
+        self.ring_bytes.next_power_of_two() as usize
+    }
+
+    pub(crate) fn is_ring_size(bytes: u64) -> bool {
+        bytes.is_power_of_two() && Self::RING_BYTES.contains(&bytes)
+    }
+}
+
 /// The settings that [`Config`] lacks, because a new field would break callers.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub(crate) struct Tuning {
     pub(crate) transport: Transport,
     pub(crate) network: Network,
+    pub(crate) shared_memory: SharedMemory,
     pub(crate) deferred_flush: bool,
     pub(crate) strict_budget: bool,
     /// Whether the host has set `receiving_time_max`.
@@ -206,6 +232,7 @@ impl Default for Tuning {
         Self {
             transport: Transport::default(),
             network: Network::default(),
+            shared_memory: SharedMemory::default(),
             deferred_flush: false,
             strict_budget: false,
             has_chosen_budget: false,
@@ -232,6 +259,8 @@ impl Tuning {
         let tls_time_max = self.tls_time_max.as_nanos().try_into().unwrap_or(u64::MAX);
         bound("tls_time_max", tls_time_max, 100_000..=100_000_000)?;
         bound("dscp", self.network.dscp.map_or(0, u64::from), 0..=63)?;
+        bound("shared_memory_bytes_max", self.shared_memory.bytes_max, 0..=1 << 40)?;
+        bound("ring_bytes", self.shared_memory.ring_bytes.into(), SharedMemory::RING_BYTES)?;
         bound("reserve_connections", self.reserved_connections.into(), 0..=1_000_000)?;
         bound("window_budget_bytes", self.window_budget_bytes, 0..=1 << 40)
     }

@@ -91,6 +91,7 @@ impl Engine {
             Transport::Direct => Io::direct(limits, tuning.strict_budget, clock, watch.moment())?,
         };
         io.shared.network = tuning.network;
+        io.shared.memory_budget.settings = tuning.shared_memory;
         let mut core = Core::new(config, tuning, clock, watch, io);
         if core.tuning.reserved_connections > 0 {
             core.reserve(core.tuning.reserved_connections as usize);

@@ -67,7 +67,8 @@ impl Nodes {
     fn new(clients: usize) -> Self {
         let mut all: Vec<_> =
             (0..=clients).map(|_| (transport::engine(Config::default()), Counting::default())).collect();
-        let server = Server::new(channel(), rid("server"), "tcp://127.0.0.1:0".parse().unwrap());
+        let at = if transport::has_rings() { wakeful_testkit::any_path() } else { any() };
+        let server = Server::new(channel(), rid("server"), at);
         let endpoint = Endpoint::try_from(&all[0].0.serve(server).unwrap()).unwrap();
         for (number, (engine, _)) in all.iter_mut().enumerate().skip(1) {
             let client = Client::new(channel(), rid(&format!("client-{number}"))).server(endpoint.clone());

@@ -277,6 +277,7 @@ impl EngineBuilder {
     ///   engine reads all of libzmq's waiting events for that listener.
     /// * To report a `Gap` when its connection ends, a subscriber reads up to 4,096 frames that are left in the socket.
     /// * A publisher that ends frees all its retained records at once, and a connection all that wait under `keep_latest`.
+    /// * The first pass through a ring of shared memory takes its page faults, and the end of its connection frees all pages.
     /// * `close_untrusted` checks every connection, although later turns close them.
     /// * `push_many` queues a copy for each session, and a new list of peers is compared with the old one.
     ///
@@ -311,6 +312,35 @@ impl EngineBuilder {
     /// sends, the direct transport reads that socket without polling, and polls the others every 10 µs.
     pub fn spin_time_max(mut self, time: Duration) -> Self {
         self.tuning.spin_time_max = time;
+        self
+    }
+
+    /// Lets `ipc://` connections move their bytes through shared memory, and sets how much of that the engine may map in all.
+    /// Default 0, which turns it off; at most 1 TiB. Each connection takes [two rings](Self::ring_bytes) and 4 KiB.
+    ///
+    /// Both ends need this setting with room left, [`Transport::Direct`] and Linux, and must not use TLS. Any other connection works
+    /// over its socket as usual. [`ConnectionStatus::has_shared_memory`](crate::ConnectionStatus::has_shared_memory) shows which it is.
+    ///
+    /// Latency falls for hosts that [spin](Self::spin_time_max) or have a fixed step. A host that sleeps gains only throughput.
+    ///
+    /// ```
+    /// use wakeful::{EngineBuilder, Transport};
+    /// let engine = EngineBuilder::new().transport(Transport::Direct).shared_memory_bytes_max(256 << 20).build()?;
+    /// # Ok::<(), wakeful::StartError>(())
+    /// ```
+    #[doc(alias = "shm")]
+    pub fn shared_memory_bytes_max(mut self, bytes: u64) -> Self {
+        self.tuning.shared_memory.bytes_max = bytes;
+        self
+    }
+
+    /// Sets the size of the rings in [shared memory](Self::shared_memory_bytes_max) for the connections that this engine accepts.
+    /// Default 1 MiB; 64 KiB to 64 MiB, rounded up to a power of two. A dialler takes the size that its listener offers.
+    ///
+    /// Larger records stream through a ring. But while either end does not turn, a connection moves at most one ring. So raise this for
+    /// a host with a fixed step and large records, or for a publisher with long bursts.
+    pub fn ring_bytes(mut self, bytes: u32) -> Self {
+        self.tuning.shared_memory.ring_bytes = bytes;
         self
     }
 

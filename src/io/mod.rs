@@ -31,6 +31,7 @@ mod inbound;
 mod ipc;
 #[cfg_attr(any(windows, wakeful_no_libzmq), path = "libzmq/absent.rs")]
 mod libzmq;
+mod memory_budget;
 mod network;
 mod newcomers;
 mod parts;
@@ -40,6 +41,7 @@ mod platform;
 mod poller;
 mod records;
 pub(crate) mod retries;
+mod rings;
 mod shared;
 mod socket;
 mod steps;

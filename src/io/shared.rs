@@ -6,6 +6,7 @@ use mio::Registry;
 use super::acceptor::Acceptors;
 use super::anchor::Anchors;
 use super::error::IoError;
+use super::memory_budget::MemoryBudget;
 use super::poller::Poller;
 use crate::collections::pool::Pool;
 use crate::config::Network;
@@ -31,6 +32,7 @@ pub(crate) struct Shared {
     pub(crate) poller: Poller,
     pub(crate) acceptors: Acceptors,
     pub(crate) network: Network,
+    pub(crate) memory_budget: MemoryBudget,
     pub(crate) agenda: Agenda,
     pub(crate) pool: Pool,
     pub(crate) anchors: Tracked<Anchors>,
@@ -52,6 +54,7 @@ impl Shared {
             poller: Poller::new(is_strict, &agenda)?,
             acceptors: Acceptors::new(&agenda),
             network: Network::default(),
+            memory_budget: MemoryBudget::default(),
             pool: Pool::new(&agenda),
             anchors: agenda.list(&[Task::Buffers]),
             agenda,

@@ -161,6 +161,8 @@ pub(crate) enum SocketEvent {
         /// The file descriptor that the connection had.
         fd: i32,
     },
+    /// The connection is gone, because its peer has corrupted the counters of their shared memory.
+    Corrupted,
     /// The closed socket's connections are physically gone, and its id is no longer valid. Its endpoint can be
     /// dialled again.
     Stopped,
@@ -233,6 +235,7 @@ pub(crate) struct SubscriberCounts {
     pub(crate) queued: usize,
     pub(crate) dropped: u64,
     pub(crate) is_full: bool,
+    pub(crate) has_rings: bool,
 }
 
 /// What a client has shown.

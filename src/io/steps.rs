@@ -66,6 +66,11 @@ impl Io {
         self.own()?.stream(link)
     }
 
+    /// Counts the connections that use shared memory.
+    pub(crate) fn ring_connections(&self) -> usize {
+        self.own().filter(|_| self.shared.memory_budget.used_bytes() > 0).map_or(0, Direct::ring_connections)
+    }
+
     /// Returns a bound on the indexes of links.
     pub(crate) fn links_end(&self) -> u32 {
         self.own().map_or(0, Direct::links_end)

@@ -9,6 +9,8 @@
     expect(clippy::match_same_arms, reason = "there a Unix socket has the type of a TCP socket")
 )]
 
+mod sharing;
+
 use std::io::{self, ErrorKind, IoSlice, Read};
 use std::mem::MaybeUninit;
 use std::net::{Shutdown, SocketAddr};
@@ -20,6 +22,7 @@ use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Registry, Token};
 use socket2::SockRef;
 
+use self::sharing::Sharing;
 use super::ipc::{self, UnixListener, UnixStream};
 use super::platform::{self, Census, EXHAUSTED, Edges, NO_SIGNAL};
 use super::poller::Poller;
@@ -49,6 +52,14 @@ enum Family {
 }
 
 impl Family {
+    #[inline]
+    fn as_ref(&self) -> SockRef<'_> {
+        match self {
+            Self::Tcp(stream) => SockRef::from(stream),
+            Self::Unix(stream) => SockRef::from(stream),
+        }
+    }
+
     fn source(&mut self) -> &mut dyn Source {
         match self {
             Self::Tcp(stream) => stream,
@@ -58,8 +69,12 @@ impl Family {
 }
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 struct Socket {
     family: Family,
+    sharing: Sharing,
+    /// Whether the poller reports room in the socket.
+    reports_room: bool,
     edges: Edges,
     counted: Option<Census>,
     retries: Option<(WriteRetries, Token)>,
@@ -86,6 +101,8 @@ impl From<Family> for Stream {
     fn from(family: Family) -> Self {
         let socket = Socket {
             family,
+            sharing: Sharing::Off,
+            reports_room: false,
             edges: Edges::default(),
             counted: None,
             retries: None,
@@ -167,18 +184,23 @@ impl Stream {
         }
         #[cfg(target_vendor = "apple")]
         let _ = self.socket.as_ref().set_nosigpipe(true);
+        self.socket.reports_room = wants_room;
         self.socket.retries = Some((poller.write_retries.clone(), token));
         self.socket.counted = Some(poller.add(self.socket.family.source(), token, interest(wants_room))?);
         self.socket.edges.registered(poller.registry(), token, interest(wants_room))
     }
 
-    /// Changes whether the poller reports room for output.
+    /// Changes whether the poller reports room for output. A ring needs no change, because a short write asks for the doorbell.
     pub(super) fn want_room(
         &mut self,
         registry: &Registry,
         token: Token,
         wants_room: bool,
     ) -> io::Result<()> {
+        let wants_room = wants_room && !self.has_rings();
+        if std::mem::replace(&mut self.socket.reports_room, wants_room) == wants_room {
+            return Ok(());
+        }
         registry.reregister(self.socket.family.source(), token, interest(wants_room))?;
         self.socket.edges.registered(registry, token, interest(wants_room))
     }
@@ -262,6 +284,9 @@ impl Stream {
         match &mut self.tls {
             #[cfg(test)]
             None if self.socket.memory.is_some() => self.socket.write_slices(&[IoSlice::new(bytes)]),
+            None if !matches!(self.socket.sharing, Sharing::Off) => {
+                self.socket.write_shared(&[IoSlice::new(bytes)])
+            }
             None => self.socket.transfer(Interest::WRITABLE, bytes.len(), |socket| {
                 socket.as_ref().send_with_flags(bytes, NO_SIGNAL)
             }),
@@ -293,6 +318,9 @@ impl Stream {
 
     /// Returns the position behind all that has arrived.
     pub(crate) fn mark(&self) -> u64 {
+        if let Some(mark) = self.socket.ring_mark() {
+            return mark;
+        }
         let unread = match &self.socket.family {
             Family::Tcp(stream) => system::unread_bytes(stream),
             Family::Unix(stream) => system::unread_bytes(stream),
@@ -372,6 +400,7 @@ impl Stream {
 impl Stream {
     /// Puts all further bytes under TLS. At most `batch_bytes` of them wait here for a full socket.
     pub(crate) fn secure(&mut self, tls: &Tls, side: Side<'_>, batch_bytes: usize) -> Result<(), TlsFailure> {
+        self.expect_no_offer();
         tls.layer(side, batch_bytes).map(|layer| self.tls = Some(Box::new(layer)))
     }
 
@@ -445,10 +474,22 @@ impl Stream {
 impl Socket {
     #[inline]
     fn as_ref(&self) -> SockRef<'_> {
-        match &self.family {
-            Family::Tcp(stream) => SockRef::from(stream),
-            Family::Unix(stream) => SockRef::from(stream),
-        }
+        self.family.as_ref()
+    }
+
+    #[inline]
+    fn read_plain(&mut self, into: &mut [u8]) -> Option<usize> {
+        self.transfer(Interest::READABLE, into.len(), |socket| match &mut socket.family {
+            Family::Tcp(stream) => platform::read(stream, into),
+            Family::Unix(stream) => stream.read(into),
+        })
+    }
+
+    fn write_plain(&mut self, slices: &[IoSlice<'_>]) -> Option<usize> {
+        let all = slices.iter().map(|slice| slice.len()).sum();
+        self.transfer(Interest::WRITABLE, all, |socket| {
+            socket.as_ref().send_vectored_with_flags(slices, NO_SIGNAL)
+        })
     }
 
     /// Reads or writes. If fewer than `wanted` bytes move, the socket is used up in that direction.
@@ -497,10 +538,8 @@ impl Wire for Socket {
         }
         let most = (self.mark - self.position).min(into.len() as u64) as usize;
         let into @ [_, ..] = &mut into[..most] else { return Some(0) };
-        let bytes = self.transfer(Interest::READABLE, most, |socket| match &mut socket.family {
-            Family::Tcp(stream) => platform::read(stream, into),
-            Family::Unix(stream) => stream.read(into),
-        })?;
+        let bytes =
+            if let Sharing::Off = self.sharing { self.read_plain(into) } else { self.read_shared(into) }?;
         self.position += bytes as u64;
         Some(bytes)
     }
@@ -510,10 +549,11 @@ impl Wire for Socket {
         if let Some(memory) = &mut self.memory {
             return memory.write_slices(slices);
         }
-        let all = slices.iter().map(|slice| slice.len()).sum();
-        let written = self.transfer(Interest::WRITABLE, all, |socket| {
-            socket.as_ref().send_vectored_with_flags(slices, NO_SIGNAL)
-        });
+        let written = if let Sharing::Off = self.sharing {
+            self.write_plain(slices)
+        } else {
+            self.write_shared(slices)
+        };
         self.has_written |= written > Some(0);
         written
     }

@@ -121,7 +121,11 @@ impl Io {
     /// Polls the sockets. Blocks for up to `timeout`, or without limit if there is none. Returns early on input or
     /// a signal. Takes a bounded number of wake-ups; the next call takes more.
     #[inline]
-    pub(crate) fn wait(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
+    pub(crate) fn wait(&mut self, mut timeout: Option<Duration>) -> Result<(), IoError> {
+        let sleeper = self.own_mut().filter(|it| it.has_hot_rings() && timeout != Some(Duration::ZERO));
+        if sleeper.is_some_and(|it| !it.prepare_sleep()) {
+            timeout = Some(Duration::ZERO);
+        }
         let Self { shared: Shared { poller, acceptors, .. }, sockets, tcp_wakeups } = self;
         let polled = poller.wait(
             timeout,
@@ -135,7 +139,12 @@ impl Io {
         );
         match sockets {
             Sockets::Libzmq(sockets) => sockets.polled(),
-            Sockets::Direct(sockets) => sockets.is_blind = polled.is_err(),
+            Sockets::Direct(sockets) => {
+                sockets.is_blind = polled.is_err();
+                if sockets.has_hot_rings() {
+                    sockets.complete_poll(poller);
+                }
+            }
         }
         polled
     }

@@ -320,6 +320,17 @@ pub(super) static FAMILIES: &[Family] = &[
         |row, emit| count(emit, row.totals.unconfirmed),
     ),
     engine(
+        in_unit(
+            gauge("wakeful_shared_memory_bytes", "Shared memory that is mapped for connections"),
+            "bytes",
+        ),
+        |all, emit| count(emit, all.snapshot.shared_memory_bytes),
+    ),
+    engine(
+        gauge("wakeful_shared_memory_connections", "Connections that use shared memory; a mesh peer has two"),
+        |all, emit| count(emit, all.ring_connections),
+    ),
+    engine(
         counter(
             "wakeful_unhandled_records",
             "Records that had arrived, and that the end of their connection cut off",

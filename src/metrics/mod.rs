@@ -39,6 +39,7 @@ pub struct Metrics {
     /// connections that are still open.
     totals: Vec<Totals>,
     flows: Vec<FlowStatus>,
+    ring_connections: u64,
 }
 
 /// A metric: a family of samples that share a name and differ in their labels.

@@ -8,6 +8,7 @@ impl Metrics {
     /// Replaces all values with the engine's present ones.
     pub(crate) fn take(&mut self, core: &Core) {
         self.turns = core.stats.turns;
+        self.ring_connections = core.io.ring_connections() as u64;
         self.totals.clear();
         self.totals.extend(core.topologies.iter().map(|(_, topology)| topology.totals.clone()));
         self.flows.clear();

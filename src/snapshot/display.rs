@@ -82,9 +82,14 @@ impl fmt::Display for IntentStatus {
     }
 }
 
+pub(super) fn medium(has_shared_memory: bool) -> &'static str {
+    if has_shared_memory { ", shared memory" } else { "" }
+}
+
 impl fmt::Display for ConnectionStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.peer, self.state)?;
+        f.write_str(medium(self.has_shared_memory))?;
         if self.host_state != HostState::Serving {
             write!(f, ", {}", self.host_state)?;
         }
@@ -130,6 +135,7 @@ impl fmt::Display for ConnectionStatus {
 impl fmt::Display for SourceStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}, in {}", self.source, self.state, self.received)?;
+        f.write_str(medium(self.has_shared_memory))?;
         self.deadline_left.map_or(Ok(()), |left| write!(f, ", {left:.1?} to its deadline"))
     }
 }

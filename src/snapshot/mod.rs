@@ -83,6 +83,8 @@ pub struct Snapshot {
     pub contexts: usize,
     /// The part of [`EngineBuilder::window_budget_bytes`](crate::EngineBuilder::window_budget_bytes) that no window has.
     pub window_budget_free: u64,
+    /// How much of [`shared_memory_bytes_max`](crate::EngineBuilder::shared_memory_bytes_max) is mapped.
+    pub shared_memory_bytes: u64,
     /// Totals since the engine was made.
     pub counters: Counters,
     /// The number of entries that each list leaves out.
@@ -403,6 +405,8 @@ pub struct ConnectionStatus {
     /// Whether a new connection of the same peer waits for the end of this one. If this one is half-closed, it waits
     /// for the `unhandled` records. [`Outbox::close`](crate::Outbox::close) gives them up.
     pub has_waiting_successor: bool,
+    /// Whether its bytes move through [shared memory](crate::EngineBuilder::shared_memory_bytes_max); in a mesh, on both lanes.
+    pub has_shared_memory: bool,
 }
 
 /// The windows and queues of a connection, in bytes. Credit counts a small charge for each record, too.
@@ -477,6 +481,8 @@ pub struct SourceStatus {
     pub received: Volume,
     /// The number of turns in which a cap ended the publisher's share, for each cap.
     pub capped: Capped,
+    /// Whether its bytes move through [shared memory](crate::EngineBuilder::shared_memory_bytes_max).
+    pub has_shared_memory: bool,
 }
 
 impl Default for Snapshot {
@@ -507,6 +513,7 @@ impl Default for Snapshot {
             replies: 0,
             contexts: 0,
             window_budget_free: 0,
+            shared_memory_bytes: 0,
             counters: Counters::default(),
             left_out: LeftOut::default(),
             session_groups: Vec::new(),

@@ -27,6 +27,8 @@ pub struct SubscriberStatus {
     pub dropped: u64,
     /// Whether its queue makes [`try_publish`](crate::Outbox::try_publish) refuse the topics of its filters.
     pub is_full: bool,
+    /// Whether its bytes move through [shared memory](crate::EngineBuilder::shared_memory_bytes_max).
+    pub has_shared_memory: bool,
     certificate: Option<Arc<PeerCertificate>>,
 }
 
@@ -85,7 +87,7 @@ impl Snapshot {
             if let Some(place) = self.place_of(index) {
                 self.topologies[place].dropped = dropped.or(state.dropped);
             }
-            for SubscriberCounts { remote, filters, queued, dropped, is_full, certificate } in
+            for SubscriberCounts { remote, filters, queued, dropped, is_full, has_rings, certificate } in
                 all.into_iter().flatten()
             {
                 if self.subscribers.len() == limit {
@@ -99,6 +101,7 @@ impl Snapshot {
                         queued,
                         dropped,
                         is_full,
+                        has_shared_memory: has_rings,
                         certificate,
                     });
                 }
@@ -113,6 +116,7 @@ impl fmt::Display for SubscriberStatus {
         write!(f, "{topology}: subscriber")?;
         remote.map_or(Ok(()), |remote| write!(f, " at {remote}"))?;
         write!(f, ": {filters} filters, {queued} queued, {dropped} dropped")?;
+        f.write_str(super::display::medium(self.has_shared_memory))?;
         f.write_str(if *is_full { ", full" } else { "" })
     }
 }

@@ -54,6 +54,7 @@ impl Snapshot {
         (self.counters, self.window_budget_free) = (core.stats.counters, core.receiving.budget.free());
         self.counters.published_dropped = core.io.dropped();
         self.counters.published_replaced = core.io.shared.replaced;
+        self.shared_memory_bytes = core.io.shared.memory_budget.used_bytes();
         self.left_out = LeftOut::default();
         refill(&mut self.last_stalls, watch.recent_stalls().map(|stall| stall_status(stall, now)));
         refill(&mut self.losses, core.stats.losses.iter().rev().map(|loss| loss_status(loss, now)));
@@ -364,6 +365,7 @@ impl ConnectionStatus {
             delivery: Delivery::default(),
             unhandled: 0,
             has_waiting_successor: false,
+            has_shared_memory: false,
         }
     }
 
@@ -397,6 +399,7 @@ impl ConnectionStatus {
         for lane in core.table.pair(connection.id.index()).filter_map(|lane| core.table.get(lane)) {
             self.flow.add(lane);
         }
+        self.has_shared_memory = has_shared_memory(core, connection);
         self.blocked = sent.blocked;
         self.delivery = connection.ledger.delivery();
         self.unhandled = core.unhandled(connection.id.index());
@@ -435,7 +438,17 @@ fn source_status(
         deadline_left: standing.map(|standing| standing.left),
         received: Volume { records: counted.served, bytes: counted.bytes },
         capped: capped(counted),
+        has_shared_memory: has_shared_memory(core, connection),
     }
+}
+
+/// Returns whether all lanes of a connection have rings.
+fn has_shared_memory(core: &Core, connection: &Connection) -> bool {
+    let has_rings = |lane| {
+        let socket = core.table.socket(core.table.get(lane)?.socket)?;
+        Some(core.io.stream(socket.id.0)?.has_rings())
+    };
+    connection.is_ipc && core.table.pair(connection.id.index()).all(|lane| has_rings(lane) == Some(true))
 }
 
 fn standing(liveness: &Liveness, watch: &Watch, connection: &Connection) -> Option<Standing> {

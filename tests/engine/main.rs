@@ -25,5 +25,7 @@ mod packs;
 mod requests;
 mod secret;
 mod sessions;
+#[cfg(target_os = "linux")]
+mod shared_memory;
 mod tls;
 mod wakeups;

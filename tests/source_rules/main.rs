@@ -24,7 +24,7 @@ const ORDER: [(&str, &str); 11] = [
     ),
     (
         "src/io",
-        "error frame anchor socket platform retries poller parts framed inbound records ipc system network stream acceptor+newcomers shared tcp libzmq available direct transport steps",
+        "error frame anchor socket platform retries poller parts framed inbound records ipc system rings memory_budget network stream acceptor+newcomers shared tcp libzmq available direct transport steps",
     ),
     (
         "src/state",
@@ -57,8 +57,8 @@ const BANS: [(&[&str], Scope, &[&str], &str); 13] = [
     (
         &["unsafe", "libc", "allow ( unsafe_code"],
         TestsToo,
-        &["src/io/system.rs"],
-        "add a safe function to that file",
+        &["src/io/system/"],
+        "add a safe function to that module",
     ),
     (&["log ::"], Shipped, &["src/logs.rs"], "log through `Core::log` or `crate::logs`"),
     (

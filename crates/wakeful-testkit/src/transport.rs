@@ -4,7 +4,8 @@
 //! |---|---|
 //! | none, or `libzmq` | all on libzmq |
 //! | `direct` | all on the direct transport |
-//! | `tls` | the same under TLS, with a terminator in front of each raw peer |
+//! | `rings` | the same with shared memory, which `ipc://` connections then use |
+//! | `tls` | the direct transport under TLS, with a terminator in front of each raw peer |
 //! | `direct-first`, `libzmq-first` | on both in turn, in the order in which a test makes them |
 
 use std::cell::Cell;
@@ -50,6 +51,11 @@ pub fn is_under_tls() -> bool {
     PINNED.get().is_none() && std::env::var(TRANSPORT).is_ok_and(|name| name == "tls")
 }
 
+/// Returns whether the engines of this run offer and accept shared memory.
+pub fn has_rings() -> bool {
+    std::env::var(TRANSPORT).is_ok_and(|name| name == "rings")
+}
+
 /// Returns whether this test has made an engine that shakes hands only in its turns.
 pub fn has_direct() -> bool {
     HAS_DIRECT.get()
@@ -61,7 +67,7 @@ pub fn next() -> Transport {
     let made = MADE.replace(MADE.get() + 1);
     let transport = PINNED.get().unwrap_or_else(|| match std::env::var(TRANSPORT).as_deref() {
         Err(_) | Ok("libzmq") => Transport::Libzmq,
-        Ok("direct" | "tls") => Transport::Direct,
+        Ok("direct" | "rings" | "tls") => Transport::Direct,
         Ok("libzmq-first") => BOTH[made % 2],
         Ok("direct-first") => BOTH[1 - made % 2],
         Ok(other) => panic!("{TRANSPORT} is {other}, which is no transport"),
@@ -78,6 +84,7 @@ pub fn name(transport: Transport) -> &'static str {
 /// Returns a builder for the next engine of this test.
 pub fn builder(config: Config) -> EngineBuilder {
     let builder = builder_on(next(), config).strict_budget(is_strict());
+    let builder = builder.shared_memory_bytes_max(if has_rings() { 1 << 30 } else { 0 });
     if is_under_tls() { builder.tls(USUAL.1.trusting(&USUAL.0)) } else { builder }
 }
 

@@ -21,7 +21,7 @@ pub struct Own {
 
 impl Own {
     /// Returns whether its READY follows its greeting at once, which saves the dialler a step.
-    fn is_ready_at_once(self) -> bool {
+    pub(super) fn is_ready_at_once(self) -> bool {
         self.listens && self.mechanism == Mechanism::Null && !self.may_be_full
     }
 }

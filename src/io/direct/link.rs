@@ -155,6 +155,14 @@ impl Link {
         self.stream().is_some_and(Stream::is_handshaking)
     }
 
+    pub(super) fn has_rings(&self) -> bool {
+        self.stream().is_some_and(Stream::has_rings)
+    }
+
+    pub(super) fn is_corrupt(&self) -> bool {
+        self.stream().is_some_and(Stream::is_corrupt)
+    }
+
     pub(super) fn has_rest(&self) -> bool {
         !self.output.rest.is_empty()
     }
@@ -404,6 +412,15 @@ impl Links {
         }
     }
 
+    /// Writes a listener's READY from `out` with an offer of shared memory, if one is possible. [`Links::put`] must follow.
+    pub(super) fn offer_rings(&mut self, shared: &mut Shared, index: u32) {
+        let Link { stream: Some(stream), output, .. } = &mut self.all[index] else { return };
+        if output.rest.is_empty() {
+            let written = stream.write_with_offer(&self.out, &shared.memory_budget);
+            self.out.drain(..written.unwrap_or(0));
+        }
+    }
+
     /// Keeps what a write has left in `out`, unless the link is broken.
     #[cold]
     fn put_rest(&mut self, shared: &mut Shared, index: u32, written: Option<usize>) {
@@ -486,11 +503,15 @@ impl Links {
     /// Sets whether the poller reports room. A Unix socket would otherwise wake the host whenever its peer reads.
     pub(super) fn want_room(&mut self, shared: &mut Shared, index: u32, wants_room: bool) {
         let Link { stream: Some(stream), output, input, .. } = &mut self.all[index] else { return };
-        if mem::replace(&mut output.wants_room, wants_room) != wants_room
-            && stream.want_room(shared.registry(), token(index), wants_room).is_err()
-        {
+        if mem::replace(&mut output.wants_room, wants_room) == wants_room {
+            return;
+        }
+        if stream.want_room(shared.registry(), token(index), wants_room).is_err() {
             (output.is_broken, input.unread) = (true, Unread::ToTheEnd);
             self.schedule(index);
+        } else if wants_room && stream.has_rings() {
+            // The poller would report room that is there already. For a ring, only another write finds that.
+            self.list_writer(index);
         }
     }
 }

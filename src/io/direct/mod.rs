@@ -9,6 +9,7 @@ mod closing;
 mod filters;
 #[doc(hidden)]
 pub mod handshake;
+mod hot_rings;
 mod input;
 mod latest;
 mod link;
@@ -91,6 +92,8 @@ pub(super) struct Direct {
     pub(super) has_new_room: bool,
     /// The last poll failed.
     pub(super) is_blind: bool,
+    /// The links whose rings may not be armed, the oldest first. An index may be out of date.
+    hot_rings: Vec<u32>,
 }
 
 impl Direct {
@@ -115,6 +118,7 @@ impl Direct {
             served: 0,
             has_new_room: false,
             is_blind: false,
+            hot_rings: Vec::new(),
         }
     }
 
@@ -138,6 +142,9 @@ impl Direct {
         let (index, Links { all, listed, .. }) = (event.token().0 as u32, &mut self.links);
         if let Some(stream) = all.at_mut(index).and_then(link::Link::stream_mut) {
             stream.woken(event.is_readable(), event.is_writable());
+            if stream.answer_doorbell(event) {
+                return self.note_doorbell(index, event);
+            }
         }
         let is_input =
             event.is_readable() && !(event.is_read_closed() || event.is_error() || event.is_writable());
@@ -161,8 +168,14 @@ impl Direct {
             (false, true) => Unread::Maybe,
             (false, false) => Unread::Nothing,
         };
-        link.input.unread = link.input.unread.max(unread);
-        self.wake_link(index, event.is_writable());
+        self.note_readiness(index, unread, event.is_writable());
+    }
+
+    #[inline]
+    fn note_readiness(&mut self, index: u32, unread: Unread, has_room: bool) {
+        let input = &mut self.links.all[index].input;
+        input.unread = input.unread.max(unread);
+        self.wake_link(index, has_room);
         if unread != Unread::Nothing {
             self.links.schedule(index);
         }
@@ -259,6 +272,10 @@ impl Direct {
 
     pub(super) fn stream(&self, link: Key) -> Option<&Stream> {
         self.links.all.get(link)?.stream()
+    }
+
+    pub(super) fn ring_connections(&self) -> usize {
+        self.links.all.iter().filter(|(_, link)| link.has_rings()).count()
     }
 
     pub(super) fn links_end(&self) -> u32 {

@@ -77,7 +77,8 @@ impl Direct {
             Some(address) => Stream::to_port(address, &shared.network)?,
             None => Stream::to_path(path_of(endpoint.as_str())).ok(),
         };
-        if let Some(stream) = stream {
+        if let Some(mut stream) = stream {
+            stream.expect_offer(&shared.memory_budget);
             stream.set_options(if socket_type == SocketType::Sub {
                 SUBSCRIBER_KEEP_ALIVE
             } else {
@@ -164,6 +165,13 @@ impl Direct {
             }
             _ => {}
         }
+        // If a listener has anything to say at the end of the handshake, that is its READY.
+        if matches!(stepped, Ok(Some(_)))
+            && self.links.all[index].listener.is_some()
+            && !self.links.out.is_empty()
+        {
+            self.links.offer_rings(shared, index);
+        }
         self.links.put(shared, index);
         let is_flushed = self.links.flush(shared, index);
         self.links.want_room(shared, index, !is_flushed);
@@ -243,6 +251,7 @@ impl Direct {
         let Some(listener) = link.listener else {
             // That limit would also end a live peer that does not read.
             link.stream().inspect(|stream| stream.limit_unacknowledged(None));
+            link.stream_mut().map(Stream::expect_no_offer);
             link.stage = Stage::Open(met);
             self.heard.push_back((SocketId(key), SocketEvent::Connected));
             if !link.input.is_empty() || link.may_have_input() {

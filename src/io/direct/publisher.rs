@@ -265,6 +265,7 @@ impl Publisher {
                 queued: queue.len(),
                 dropped: *dropped,
                 is_full: *room != Room::Free,
+                has_rings: links.all[(*link)?].has_rings(),
             })
         })
     }

@@ -90,12 +90,19 @@ impl Direct {
         }
     }
 
-    /// Reads the link that has brought the last two records, if it has nothing else to read. The caller has just polled.
+    /// Scans the hot rings. Then reads the link that has brought the last two records, if it has nothing else to read.
+    /// The caller has just polled.
     pub(in crate::io) fn read_likely(&mut self, shared: &mut Shared) -> Option<bool> {
+        if self.has_hot_rings() && self.scan_hot_rings() {
+            return Some(true);
+        }
         let index = self.links.is_reader_repeated.then_some(self.links.last_reader)?;
         let link = self.links.all.at_mut(index).filter(|link| {
             matches!(link.stage, Stage::Open(_)) && link.listing == Listing::Quiet && link.input.is_used_up()
         })?;
+        if self.hot_rings.contains(&index) && link.has_rings() {
+            return Some(false);
+        }
         link.input.unread = Unread::Maybe;
         match link.read(shared, 1, read_bytes(shared)) {
             Filled::Empty => return Some(false),
@@ -318,7 +325,9 @@ impl Direct {
         if let Some(listener) = listener {
             self.schedule(listener);
         }
-        if let (Err(_), Some(listener)) = (&result, listener) {
+        if let Some(listener) =
+            listener.filter(|_| result.is_err() || result == Ok(false) && self.links.all[index].is_corrupt())
+        {
             self.heard.push_back((id_of_listener(listener), SocketEvent::BadSubscriber));
         }
         if !result.is_ok_and(|is_up| is_up) {

@@ -38,6 +38,12 @@ pub(crate) fn drain_events(core: &mut Core) {
                     {
                         ending(core, connection);
                     }
+                    Some(&(Attached::Dialled { connection } | Attached::Accepted { connection, .. }))
+                        if event == SocketEvent::Corrupted =>
+                    {
+                        core.stats.counters.protocol_errors += 1;
+                        lifecycle::end_as(core, connection, LostReason::Protocol, Failure::Protocol);
+                    }
                     Some(&Attached::Dialled { connection }) => dialled(core, connection, event),
                     // The end of its transport is the only other event of such a socket.
                     Some(&Attached::Accepted { connection, .. }) => {
@@ -196,6 +202,7 @@ fn listening(core: &mut Core, socket: SocketIx, event: SocketEvent) {
         | SocketEvent::Connected
         | SocketEvent::Unreachable
         | SocketEvent::Disconnected
+        | SocketEvent::Corrupted
         | SocketEvent::Dropped(_)
         | SocketEvent::Ending
         | SocketEvent::Stopped => {}

@@ -197,7 +197,7 @@ fn the_manual_has_the_defaults_and_bounds_of_the_engine() {
         receiving_time_max share_time_max share_bytes_max tls_time_max spin_time_max deferred_flush
         window_budget_bytes window_bytes_max queue_frames_max published_records_max flow_control pause_records_max
         pause_bytes_max connections_max requests_max replies_max retry_wait_max snapshot_entries_max seed
-        strict_budget reserve_connections dscp cap_retransmission
+        strict_budget reserve_connections dscp cap_retransmission shared_memory_bytes_max ring_bytes
     );
     // The builder also notes that a budget was chosen, even the default one.
     let chosen = EngineBuilder::new().receiving_time_max(wakeful::Config::default().receiving_time_max);

@@ -1,6 +1,7 @@
 //! Stands in for the `libc` crate: the calls on sockets that `mio` and `socket2` lack.
 
-pub use std::ffi::c_int;
+// The calls for shared memory stay real. They are never made, because no Unix socket can be opened.
+pub use real::*;
 
 /// Asks how many bytes have arrived and are not read.
 pub const FIONREAD: u64 = 0x541B;

@@ -102,6 +102,11 @@ impl Event {
         self.is_read_closed
     }
 
+    /// Returns whether no more output can leave.
+    pub fn is_write_closed(&self) -> bool {
+        self.is_error
+    }
+
     /// Returns whether the connection was refused or reset.
     pub fn is_error(&self) -> bool {
         self.is_error

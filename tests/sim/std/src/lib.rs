@@ -244,7 +244,7 @@ pub mod os {
     pub mod fd {
         use core::marker::PhantomData;
 
-        pub use real::os::fd::{AsRawFd, RawFd};
+        pub use real::os::fd::{AsRawFd, FromRawFd, RawFd};
 
         /// A source of a borrowed file descriptor.
         pub trait AsFd {

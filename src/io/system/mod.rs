@@ -1,12 +1,20 @@
-//! The calls on sockets that neither mio nor socket2 offers. No other file of the library may use `unsafe`. Each call stands
+//! The system calls that neither mio nor socket2 offers. No other module of the library may use `unsafe`. Each call stands
 //! behind a safe function, which returns `None` if the system lacks or refuses it.
 
 #![allow(unsafe_code)]
 
+#[cfg_attr(not(target_os = "linux"), path = "no_memory.rs")]
+mod memory;
+
+pub(super) use self::memory::{Mapping, SealedFile};
 #[cfg(unix)]
 pub(super) use self::unix::*;
 #[cfg(windows)]
 pub(super) use self::windows::*;
+
+/// The size of the header of shared memory, and the type of its words.
+pub(super) const HEADER_BYTES: usize = 4 << 10;
+pub(super) type Word = std::sync::atomic::AtomicU64;
 
 /// What has become of the bytes that were written to a TCP socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
