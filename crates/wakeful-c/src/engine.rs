@@ -79,6 +79,11 @@ pub struct wakeful_config {
     pub dscp: u32,
     /// 1 to leave TCP's retransmission time-out as the system has it. Otherwise the engine caps it on its own sockets.
     pub uncapped_retransmission: u32,
+    /// Lets `ipc://` connections use this much shared memory in all. A connection does if both ends set this, run the direct transport
+    /// on Linux, and have no TLS. Default none; 1 to 1 TiB.
+    pub shared_memory_bytes_max: u64,
+    /// The shared memory for each direction of an accepted connection. Default 1 MiB; 64 KiB to 64 MiB.
+    pub ring_bytes: u64,
 }
 
 /// What a turn has done.
@@ -140,6 +145,10 @@ impl wakeful_config {
         }
         if self.dscp != 0 {
             builder = builder.dscp(self.dscp.try_into().unwrap_or(u8::MAX));
+        }
+        builder = builder.shared_memory_bytes_max(self.shared_memory_bytes_max);
+        if self.ring_bytes != 0 {
+            builder = builder.ring_bytes(self.ring_bytes.try_into().unwrap_or(u32::MAX));
         }
         if !self.tls.is_null() {
             // SAFETY: Only the caller makes this struct, and its pointer is valid for the call.

@@ -176,7 +176,8 @@ fn the_header_states_the_true_default_and_bounds_of_each_setting_of_an_engine() 
     let makers = settings! {
         config() => queue_frames_max published_records_max share_bytes_max share_time_max receiving_time_max
             pause_bytes_max pause_records_max snapshot_entries_max connections_max requests_max replies_max
-            window_bytes_max window_budget_bytes retry_wait_max spin_time_max tls_time_max reserve_connections dscp;
+            window_bytes_max window_budget_bytes retry_wait_max spin_time_max tls_time_max reserve_connections dscp
+            shared_memory_bytes_max ring_bytes;
     };
     check("wakeful_config", &makers);
 }

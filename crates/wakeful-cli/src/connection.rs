@@ -29,6 +29,10 @@ pub struct ConnectionFlags {
     /// Let TCP wait longer than 2 s between retransmissions, for a link with a longer round trip.
     #[arg(long)]
     uncapped_retransmission: bool,
+    /// Move the bytes of ipc:// connections through shared memory, up to 256 MiB or =MIB in all. Both ends need this flag, and the direct transport.
+    #[arg(long, value_name = "MIB", num_args = 0..=1, require_equals = true, default_missing_value = "256", conflicts_with = "keys")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
+    shared_memory: Option<u64>,
 }
 
 /// Makes the direct transport the default of `--transport`, except under keys.
@@ -51,7 +55,10 @@ impl ConnectionFlags {
         // A node has installed its own logger by now.
         Logger::Warnings(&[CERTIFICATES]).install();
         let tls = self.tls.settings()?;
-        let needs_direct = tls.is_some() || self.source_address.is_some() || self.dscp.is_some();
+        let needs_direct = tls.is_some()
+            || self.source_address.is_some()
+            || self.dscp.is_some()
+            || self.shared_memory.is_some();
         let transport = match (self.transport, needs_direct) {
             (None, false) => Transport::default(),
             (Some(Choice::Libzmq), _) => Transport::Libzmq,
@@ -59,6 +66,7 @@ impl ConnectionFlags {
         };
         let builder = Engine::builder(Config::default())
             .transport(transport)
+            .shared_memory_bytes_max(self.shared_memory.unwrap_or(0) << 20)
             .cap_retransmission(!self.uncapped_retransmission);
         let builder = self.source_address.into_iter().fold(builder, EngineBuilder::source_address);
         let builder = self.dscp.into_iter().fold(builder, EngineBuilder::dscp);

@@ -40,7 +40,7 @@ pub(crate) fn engine(options: Options<'_>) -> PyResult<(w::Engine, Inbox, bool, 
     let mut builder =
         w::Engine::builder(config).transport(transport).deferred_flush(!is_strict).strict_budget(is_strict);
     apply!(options, builder: tls, window_bytes_max, window_budget_bytes, spin_time_max, reserve_connections);
-    apply!(options, builder: source_address, dscp, cap_retransmission);
+    apply!(options, builder: source_address, dscp, cap_retransmission, shared_memory_bytes_max, ring_bytes);
     let bound = |name| match options.take(name)? {
         Some(0) => Err(errors::argument(name, "it must be at least 1")),
         given => Ok(given),

@@ -4,6 +4,7 @@ import array
 import logging
 import socket
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -301,3 +302,15 @@ def test_a_session_has_a_round_trip_after_its_first_pong(make: Make) -> None:
     player.dial_session("bot", gateway.listen_sessions("players", ANY, heartbeat=(0.02, 60)))
     session = until(gateway, w.SessionOpened).session
     eventually(lambda: 0 < (session.round_trip or 0) < 1)
+
+
+def test_engines_that_sleep_exchange_large_records_through_shared_memory() -> None:
+    def engine() -> w.Engine:
+        return w.Engine(transport="direct", thread=True, shared_memory_bytes_max=1 << 20, ring_bytes=1 << 16)
+
+    with engine() as server, engine() as client:
+        client.connect("orders", server.serve("orders", "ipc://*"))
+        until(client, w.Ready)
+        client.send("orders", bytes(500_000))
+        assert until(server, w.Message).data == bytes(500_000)
+        assert ("shared memory" in server.snapshot()) == (sys.platform == "linux")

@@ -1,6 +1,7 @@
 //! The objects in a line: the name of each field, its type, and where its value comes from.
 #![expect(clippy::struct_field_names, reason = "the names are those of the lines")]
 
+use std::ops::Not;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -58,6 +59,7 @@ objects! {
         round_trip: Option<RoundTrip> = it.round_trip.map(RoundTrip::of), served: u64 = it.received.records,
         received: Volume = Volume::of(it.received), sent: Volume = Volume::of(it.sent), flow: Flow = Flow::of(it.flow),
         capped: Vec<u64> = vec![it.capped.by_records, it.capped.by_bytes, it.capped.by_time], blocked_ms: u64 = ms(it.blocked),
+        #[serde(skip_serializing_if = "Not::not")] shared_memory: bool = it.has_shared_memory,
     }
     Source(it: &wakeful::SourceStatus) [] {
         topology: String = FANOUT.into(), name: String = it.source.channel().as_str().into(), state: String = route(it.state),
@@ -65,6 +67,7 @@ objects! {
         last_received_ms: Option<u64> = it.last_received.map(ms), ready_ms: Option<u64> = it.ready_for.map(ms),
         left_ms: Option<u64> = it.deadline_left.map(ms), received: Volume = Volume::of(it.received),
         capped: Vec<u64> = vec![it.capped.by_records, it.capped.by_bytes, it.capped.by_time],
+        #[serde(skip_serializing_if = "Not::not")] shared_memory: bool = it.has_shared_memory,
     }
     Intent(it: &wakeful::IntentStatus) [attempts_failed] {
         name: String = it.topology.as_str().into(), endpoint: String = it.endpoint.as_str().into(), state: String = route(it.state),
@@ -87,7 +90,10 @@ objects! {
         received: Volume = Volume::of(it.received), sent: Volume = Volume::of(it.sent),
     }
     Listener(it: &wakeful::ListenerStatus) [] { name: String = it.topology.as_str().into(), endpoint: String = it.bound.as_str().into() }
-    Subscriber(it: &wakeful::SubscriberStatus) [filters, queued, dropped] { remote: Option<std::net::IpAddr> = it.remote }
+    Subscriber(it: &wakeful::SubscriberStatus) [filters, queued, dropped] {
+        remote: Option<std::net::IpAddr> = it.remote,
+        #[serde(skip_serializing_if = "Not::not")] shared_memory: bool = it.has_shared_memory,
+    }
     Loss(it: &wakeful::LossStatus) [] { who: String = it.whom.to_string(), reason: String = lost(it.reason), ago_ms: u64 = ms(it.ago) }
     Stall(it: &wakeful::StallStatus) [] { ago_ms: u64 = ms(it.ago), unwatched_ms: u64 = ms(it.unwatched) }
     RoundTrip(it: wakeful::RoundTrip) [] { last_us: u64 = us(it.last), smoothed_us: u64 = us(it.smoothed), worst_us: u64 = us(it.worst) }

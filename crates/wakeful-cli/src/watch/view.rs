@@ -197,7 +197,7 @@ fn remarks(model: &Model, view: &View, width: u16, rows_max: usize) -> Vec<Line<
             all.push((name, "has printed no snapshot: start it with --report MS", Color::Yellow));
         } else if node.is_current(model.now) {
             all.extend(node.remarks.troubles.iter().map(|words| (name, words.as_str(), Color::Red)));
-            calm.extend(node.remarks.sessions.iter().map(|words| (name, words.as_str(), Color::Reset)));
+            calm.extend(node.remarks.notes.iter().map(|words| (name, words.as_str(), Color::Reset)));
         }
     }
     all.append(&mut calm);

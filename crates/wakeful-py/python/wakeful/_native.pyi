@@ -68,6 +68,8 @@ class _EngineOptions(TypedDict, total=False):
     reserve_connections: int
     source_address: str
     dscp: int
+    shared_memory_bytes_max: int
+    ring_bytes: int
     cap_retransmission: bool
     seed: int | None
 

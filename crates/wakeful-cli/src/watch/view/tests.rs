@@ -164,3 +164,12 @@ fn characters_that_steer_a_terminal_are_not_shown_and_hide_no_peer() {
     assert!(shown.contains("2 peers ready") && shown.contains("a·b of c (2)"), "{shown}");
     assert!(!shown.contains(['\u{9b}', '\u{202e}']));
 }
+
+#[test]
+fn a_node_with_shared_memory_names_the_peers_that_lack_it() {
+    let peers = json!([{ "rid": "near", "shared_memory": true }, { "rid": "far" }]);
+    let line = json!({ "event": "snapshot", "at_ms": 1_000, "host": "Serving", "connections": peers });
+    let shown = screen(&[&line.to_string()]);
+    assert!(shown.contains("shared memory with 1 of 2 peers, not with far"), "{shown}");
+    assert!(!screen(&[&report(1_000, 0)]).contains("shared memory"));
+}
