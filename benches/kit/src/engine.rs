@@ -7,7 +7,7 @@ use wakeful::{
     Outbox, Rid, SendError, Server, Target, Transport, host_fn,
 };
 
-use crate::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
+use crate::job::{Job, Library, Sink, Source, Traffic, Trips, announce, read_all};
 use crate::options::option;
 
 pub const CHANNEL: &str = "bench";
@@ -100,6 +100,8 @@ pub enum Wakeful {
     Direct,
     /// The direct transport with windows of 16 MiB, for large records.
     DirectWide,
+    /// The direct transport with shared memory. `--ring-bytes N` sets the size of its rings.
+    Rings,
     Libzmq,
     /// libzmq under keys.
     Curve,
@@ -126,6 +128,11 @@ impl Wakeful {
         match self {
             Self::Direct => builder.transport(Transport::Direct),
             Self::DirectWide => builder.transport(Transport::Direct).window_bytes_max(16 << 20),
+            Self::Rings => option("--ring-bytes")
+                .into_iter()
+                .fold(builder, EngineBuilder::ring_bytes)
+                .transport(Transport::Direct)
+                .shared_memory_bytes_max(256 << 20),
             Self::Libzmq | Self::Curve => builder.transport(Transport::Libzmq),
         }
         .spin_time_max(if job.spins { Duration::from_millis(100) } else { Duration::ZERO })
@@ -217,7 +224,10 @@ pub fn ask(engine: &mut Engine, target: Target<'_>, job: Job, trips: &mut Trips)
         }
         step(engine, PATIENCE, |event, _| {
             if let Event::Completed { outcome, .. } = event {
-                assert!(matches!(outcome, Completion::Reply(_)), "{outcome:?}");
+                let Completion::Reply(parts) = outcome else { panic!("{outcome:?}") };
+                if job.reads_payload {
+                    parts.iter().for_each(read_all);
+                }
                 trips.replied();
             }
         });

@@ -71,8 +71,10 @@ pub struct Job {
     pub is_pinned: bool,
     /// Both ends poll without sleeping.
     pub spins: bool,
-    /// The ends meet at a Unix socket.
+    /// The ends meet at a Unix socket, or in shared memory.
     pub is_ipc: bool,
+    /// The handler reads the whole message. Otherwise a library that lends its memory would move nothing between the cores.
+    pub reads_payload: bool,
     /// Before each request, the asker spends so long on work that clears the processor's caches.
     pub own_work: Duration,
     /// wakeful defers its flushes. The other libraries send as they always do.
@@ -90,6 +92,7 @@ impl Job {
             is_pinned: false,
             spins: false,
             is_ipc: false,
+            reads_payload: false,
             own_work: Duration::ZERO,
             is_deferred: false,
             millis: 500,
@@ -176,6 +179,11 @@ enum Phase {
     Over,
 }
 
+/// Reads every byte.
+pub fn read_all(record: &[u8]) {
+    std::hint::black_box(record.iter().fold(0, |sum, byte| sum ^ byte));
+}
+
 /// The handler of messages. It reports their rate, and then the delays of the quiet peer.
 pub struct Sink {
     cost: Duration,
@@ -185,6 +193,7 @@ pub struct Sink {
     /// The clock is read when these bits of the count are zero.
     clock_mask: u64,
     has_quiet_peer: bool,
+    reads_payload: bool,
     delays: Vec<f64>,
 }
 
@@ -197,6 +206,7 @@ impl Sink {
             count: 0,
             clock_mask: if job.bytes > 4_096 || job.cost.as_micros() > 10 { 0 } else { 255 },
             has_quiet_peer: false,
+            reads_payload: job.reads_payload,
             delays: Vec::new(),
         }
     }
@@ -205,6 +215,9 @@ impl Sink {
     pub fn take(&mut self, record: &[u8]) {
         if record[0] == QUIET {
             return self.take_quiet(record);
+        }
+        if self.reads_payload {
+            read_all(record);
         }
         if !self.cost.is_zero() {
             spin(self.cost);

@@ -1,7 +1,7 @@
 //! Aeron: UDP on loopback, with exclusive publications. Each process embeds a media driver in C, and runs it on the
 //! application's thread, so that two ends need only two cores. Aeron has no blocking calls, so both ends always spin.
 
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::net::UdpSocket;
 use std::{fs, process};
 
@@ -20,11 +20,11 @@ pub enum Aeron {
     Wide,
 }
 
-struct End {
+pub struct End {
     client: Client,
-    driver: AeronDriver,
+    driver: Option<AeronDriver>,
     /// The folder of the shared memory, until it is removed.
-    folder: Option<String>,
+    pub folder: Option<String>,
 }
 
 fn channel(address: &str) -> CString {
@@ -32,7 +32,7 @@ fn channel(address: &str) -> CString {
 }
 
 impl Aeron {
-    fn start(&self) -> End {
+    pub fn start(&self) -> End {
         let folder = format!("/dev/shm/wakeful-bench-{}", process::id());
         let path = CString::new(folder.clone()).unwrap();
         let settings = AeronDriverContext::new().unwrap();
@@ -48,23 +48,30 @@ impl Aeron {
         let driver = AeronDriver::new(&settings).unwrap();
         driver.start(true).unwrap();
         driver.main_do_work().unwrap();
-        let settings = AeronContext::new().unwrap();
-        settings.set_dir(&path).unwrap();
-        settings.set_use_conductor_agent_invoker(true).unwrap();
-        settings.set_pre_touch_mapped_memory(true).unwrap();
-        let client = Client::new(&settings).unwrap();
-        client.start().unwrap();
-        End { client, driver, folder: Some(folder) }
+        End { driver: Some(driver), folder: Some(folder.clone()), ..End::join(&folder) }
     }
 }
 
 impl End {
-    fn work(&self) {
-        self.driver.main_do_work().unwrap();
+    /// Becomes a client of the driver in this folder.
+    pub fn join(folder: &str) -> Self {
+        let settings = AeronContext::new().unwrap();
+        settings.set_dir(&CString::new(folder).unwrap()).unwrap();
+        settings.set_use_conductor_agent_invoker(true).unwrap();
+        settings.set_pre_touch_mapped_memory(true).unwrap();
+        let client = Client::new(&settings).unwrap();
+        client.start().unwrap();
+        Self { client, driver: None, folder: None }
+    }
+
+    pub fn work(&self) {
+        if let Some(driver) = &self.driver {
+            driver.main_do_work().unwrap();
+        }
         self.client.main_do_work().unwrap();
     }
 
-    fn until<T>(&self, mut poll: impl FnMut() -> Option<T>) -> T {
+    pub fn until<T>(&self, mut poll: impl FnMut() -> Option<T>) -> T {
         loop {
             match poll() {
                 Some(result) => return result,
@@ -73,26 +80,25 @@ impl End {
         }
     }
 
-    fn subscribe(&self, address: &str) -> AeronSubscription {
-        let adding =
-            self.client.async_add_subscription(&channel(address), STREAM, Handlers::NONE, Handlers::NONE);
+    pub fn subscribe(&self, channel: &CStr, stream: i32) -> AeronSubscription {
+        let adding = self.client.async_add_subscription(channel, stream, Handlers::NONE, Handlers::NONE);
         let adding = adding.unwrap();
         self.until(|| adding.poll().unwrap())
     }
 
-    fn publish(&self, address: &str) -> AeronExclusivePublication {
-        let adding = self.client.async_add_exclusive_publication(&channel(address), STREAM).unwrap();
+    pub fn publish(&self, channel: &CStr, stream: i32) -> AeronExclusivePublication {
+        let adding = self.client.async_add_exclusive_publication(channel, stream).unwrap();
         self.until(|| adding.poll().unwrap())
     }
 
-    fn offer(&self, publication: &AeronExclusivePublication, record: &[u8]) {
+    pub fn offer(&self, publication: &AeronExclusivePublication, record: &[u8]) {
         self.until(|| {
             publication.offer(record).map_err(|error| assert!(error.is_retryable(), "{error:?}")).ok()
         });
     }
 
     /// The parent kills this process, so it removes its files as soon as all of them are mapped.
-    fn unlink(&mut self) {
+    pub fn unlink(&mut self) {
         if let Some(folder) = self.folder.take() {
             fs::remove_dir_all(folder).unwrap();
         }
@@ -113,7 +119,10 @@ impl Library for Aeron {
         let free = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
         let [there, back] = free.map(|socket| socket.local_addr().unwrap().to_string());
         let mut end = self.start();
-        let (input, replies) = (end.subscribe(&there), job.has_requests().then(|| end.publish(&back)));
+        let (input, replies) = (
+            end.subscribe(&channel(&there), STREAM),
+            job.has_requests().then(|| end.publish(&channel(&back), STREAM)),
+        );
         announce([format!("{there},{back}")]);
         loop {
             end.work();
@@ -129,7 +138,7 @@ impl Library for Aeron {
 
     fn stream(&self, _: Job, endpoint: &str, mut source: Source) {
         let mut end = self.start();
-        let output = end.publish(endpoint.split_once(',').unwrap().0);
+        let output = end.publish(&channel(endpoint.split_once(',').unwrap().0), STREAM);
         end.unlink();
         loop {
             let (record, count) = source.burst();
@@ -141,7 +150,8 @@ impl Library for Aeron {
     fn ask(&self, job: Job, endpoint: &str, trips: &mut Trips) {
         let ((there, back), mut end, payload) =
             (endpoint.split_once(',').unwrap(), self.start(), job.payload());
-        let (replies, requests) = (end.subscribe(back), end.publish(there));
+        let (replies, requests) =
+            (end.subscribe(&channel(back), STREAM), end.publish(&channel(there), STREAM));
         while trips.due().is_some() {
             end.offer(&requests, &payload);
             end.until(|| (replies.poll_fn(|_, _| {}, 1).unwrap() > 0).then_some(()));

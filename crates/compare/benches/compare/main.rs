@@ -1,14 +1,18 @@
-//! How does wakeful compare with raw libzmq, omq-tokio, zenoh, Aeron and plain TCP?
+//! How does wakeful compare with raw libzmq, omq-tokio, zenoh, Aeron, iceoryx2 and plain TCP?
 //!
 //! ```sh
 //! cargo bench --manifest-path crates/compare/Cargo.toml -- --rows 64,trip --peers direct,omq --rounds 9
 //! ```
 //!
 //! The keys of rows and peers are the first words below. `--millis N` sets the measured time of a run. Aeron's
-//! column is empty without `--features aeron`, and zenoh's with `--no-default-features`.
+//! columns are empty without `--features aeron`, iceoryx2's without `--features iceoryx2`, and zenoh's with `--no-default-features`.
 
 #[cfg(feature = "aeron")]
 mod aeron;
+#[cfg(feature = "aeron")]
+mod aeron_ipc;
+#[cfg(feature = "iceoryx2")]
+mod iceoryx;
 mod layer;
 mod omq;
 #[cfg(feature = "zenoh")]
@@ -39,6 +43,24 @@ const ZENOH: Column = Column("zenoh", "zenoh", &[]);
 const AERON: Column = Column("aeron", "Aeron", &[&aeron::Aeron::Default, &aeron::Aeron::Wide]);
 #[cfg(not(feature = "aeron"))]
 const AERON: Column = Column("aeron", "Aeron", &[]);
+const RINGS: Column = Column("rings", "wakeful, shared memory", &[&Wakeful::Rings]);
+const SOCKET: Column = Column("direct", "wakeful, Unix socket", &[&Wakeful::Direct]);
+const ICEORYX: Column = Column(
+    "iceoryx",
+    "iceoryx2",
+    #[cfg(feature = "iceoryx2")]
+    &[&iceoryx::Iceoryx(4), &iceoryx::Iceoryx(32), &iceoryx::Iceoryx(1024)],
+    #[cfg(not(feature = "iceoryx2"))]
+    &[],
+);
+const AERON_IPC: Column = Column(
+    "aeron",
+    "Aeron IPC",
+    #[cfg(feature = "aeron")]
+    &[&aeron_ipc::AeronIpc::Default, &aeron_ipc::AeronIpc::Compact],
+    #[cfg(not(feature = "aeron"))]
+    &[],
+);
 const TCP: Column = Column("tcp", "plain TCP", &[&tcp::Tcp::Blocking]);
 const POLLED: Column = Column("polled", "TCP with a poller", &[&tcp::Tcp::Polled]);
 
@@ -48,7 +70,11 @@ const fn flood(sockets: usize) -> Job {
     Job { cost: Duration::from_micros(1), ..Job::new(Flood { flooders: 1, sockets }, 64) }
 }
 
-const CONTESTS: [Contest; 2] = [
+const fn local(job: Job) -> Job {
+    Job { is_ipc: true, reads_payload: true, ..job }
+}
+
+const CONTESTS: [Contest; 3] = [
     Contest {
         name: "peers-throughput",
         unit: "thousand messages a second",
@@ -91,9 +117,27 @@ const CONTESTS: [Contest; 2] = [
             Row("flood-apart", "quiet peer's delay p99, own socket", flood(2), P99),
         ],
     },
+    Contest {
+        name: "shared-memory",
+        unit: "between processes of one machine",
+        rounds: 5,
+        columns: &[RINGS, SOCKET, ICEORYX, AERON_IPC],
+        versus: "iceoryx",
+        rows: &[
+            Row("spin", "round trip p50, both spin, µs", Job { spins: true, ..local(TRIP) }, P50),
+            Row("spin", "round trip p99, both spin, µs", Job { spins: true, ..local(TRIP) }, P99),
+            Row("trip", "round trip p50, both sleep, µs", local(TRIP), P50),
+            Row("single", "64 B, one call each, thousand a second", local(Job::new(Singles, 64)), Rate),
+            Row("64", "64 B, in batches, thousand a second", local(Job::new(Bursts, 64)), Rate),
+            Row("64k", "64 KiB, thousand a second", local(Job::new(Bursts, 64 << 10)), Rate),
+            Row("1m", "1 MiB, thousand a second", local(Job::new(Bursts, 1 << 20)), Rate),
+        ],
+    },
 ];
 
 fn main() {
     play_role(|role| CONTESTS.iter().for_each(|contest| contest.play(role)));
     CONTESTS.iter().for_each(Contest::print);
+    #[cfg(feature = "iceoryx2")]
+    drop(iceoryx::node());
 }
