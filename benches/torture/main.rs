@@ -8,6 +8,7 @@
 //! | `--seconds N` | 60 | no scene or round begins later |
 //! | `--seed N` | 1 | of the first scene; each further scene has the next one |
 //! | `--step N` | 1 | the distance between seeds: 0 repeats one scene, 5 keeps to one topology, and 13 to the layers |
+//! | `--scheme NAME` | drawn | for all scenes that can have it, such as `rings` for shared memory |
 //! | `--at-once N` | 4 | scenes that run at the same time, up to 250; it bounds the load |
 //! | `--python PATH` | none | an interpreter that has the package; Python then plays beside tokio |
 //! | `--failures N` | 1 | the run ends after so many |

@@ -17,7 +17,7 @@ pub const NAME: &str = "torture.test";
 pub const TOPICS: [&str; 3] = ["a", "b", "unwanted"];
 
 /// Each of these is left at its default two times in three.
-const CHOICES: [(&str, &[u32]); 16] = [
+const CHOICES: [(&str, &[u32]); 17] = [
     ("--window-bytes", &[64 << 10, 100_000, 256 << 10, 4 << 20]),
     ("--window-budget-bytes", &[0, 200_000, 2 << 20]),
     ("--queue-frames", &[2, 3, 16, 1000]),
@@ -34,6 +34,7 @@ const CHOICES: [(&str, &[u32]); 16] = [
     ("--calls-per-outbox", &[1, 3]),
     ("--calls-per-turn", &[1, 5, 2000]),
     ("--calls-in-handlers", &[1]),
+    ("--ring-bytes", &[64 << 10, 64 << 10, 4 << 20]),
 ];
 
 pub fn draw(dice: &mut Dice) -> Vec<String> {
@@ -97,6 +98,8 @@ pub fn engine() -> Engine {
         share_time_max: micros("--share-us"),
         receiving_time_max: micros("--receiving-us"),
         retry_wait_max: option("--retry-ms").map(Duration::from_millis),
+        shared_memory_bytes_max: option("--shared-memory-bytes"),
+        ring_bytes: option("--ring-bytes"),
         seed: option("--seed")
     );
     builder.build().unwrap()

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use tempfile::TempDir;
+use wakeful_benchkit::options::option;
 use wakeful_testkit::Dice;
 use wakeful_testkit::tls::Authority;
 
@@ -17,12 +18,12 @@ use crate::settings;
 
 const TICK_MS: u64 = 20;
 
-/// The roles that listen and dial, and the schemes. `tls` is TCP under TLS.
+/// The roles that listen and dial, and the schemes. `tls` is TCP under TLS, and `rings` is `ipc` with shared memory.
 const TOPOLOGIES: [(&str, &str, &[&str]); 5] = [
-    ("server", "client", &["tcp", "ipc", "tls"]),
-    ("node", "node", &["tcp", "ipc", "tls"]),
-    ("publisher", "subscriber", &["tcp", "ipc", "ipc", "tls"]),
-    ("publisher", "subscriber", &["tcp", "ipc", "ipc", "tls"]),
+    ("server", "client", &["tcp", "ipc", "rings", "tls"]),
+    ("node", "node", &["tcp", "ipc", "rings", "tls"]),
+    ("publisher", "subscriber", &["tcp", "ipc", "ipc", "rings", "tls"]),
+    ("publisher", "subscriber", &["tcp", "ipc", "ipc", "rings", "tls"]),
     ("listener", "dialler", &["tcp", "ws", "tls", "wss"]),
 ];
 
@@ -45,6 +46,7 @@ pub struct Scene {
     /// `None` in a brief scene.
     until: Option<Instant>,
     is_under_tls: bool,
+    has_rings: bool,
     seats: Vec<Seat>,
     processes: Vec<Process>,
     /// Numbers the registrations and the reports.
@@ -63,10 +65,12 @@ impl Scene {
         let folder = tempfile::Builder::new().prefix(&format!("torture-{seed}-")).tempdir().unwrap();
         let (listens, dials, schemes) = TOPOLOGIES[(seed % 5) as usize];
         let (scheme, path) = (dice.pick(schemes).unwrap(), folder.path().display());
+        let chosen = option::<String>("--scheme");
+        let scheme = chosen.as_deref().filter(|it| schemes.contains(it)).unwrap_or(scheme);
         let (pid, is_session, is_mesh) = (std::process::id(), listens == "listener", listens == "node");
         let host = format!("127.{}.{}.{}", 1 + pid / 256 % 254, pid % 256, 1 + stage);
         let endpoint = |port: usize| match scheme {
-            "ipc" => format!("ipc://{path}/{port}"),
+            "ipc" | "rings" => format!("ipc://{path}/{port}"),
             "tls" if !is_session => format!("tcp://{host}:{}", 21000 + port),
             _ => format!("{scheme}://{host}:{}", 21000 + port),
         };
@@ -85,6 +89,9 @@ impl Scene {
             share("--payload-bytes", &dice.pick(&[1024, 64 << 10, 64 << 10, 2 << 20]).unwrap());
         } else if dice.roll(3) == 0 {
             share("--secret", &"a-secret-that-all-players-share");
+        }
+        if scheme == "rings" {
+            share("--shared-memory-bytes", &dice.pick(&[5 << 20, 1 << 30, 1 << 30]).unwrap());
         }
         share("--numbered", &u8::from(seed % 5 == 3));
         share("--retry-ms", &until.map_or(100, |_| dice.pick(&[100, 500, 500, 5000]).unwrap()));
@@ -125,7 +132,17 @@ impl Scene {
             }
         };
         let seats = (0..all).map(seat).collect();
-        Self { seed, dice, until, is_under_tls, seats, processes: Vec::new(), count: 0, folder }
+        Self {
+            seed,
+            dice,
+            until,
+            is_under_tls,
+            has_rings: scheme == "rings",
+            seats,
+            processes: Vec::new(),
+            count: 0,
+            folder,
+        }
     }
 
     pub fn play(&mut self) -> Outcome {
@@ -182,8 +199,9 @@ impl Scene {
         (seat.process, seat.runs) = (self.processes.len(), seat.runs + 1);
         let seed = (self.seed * 1000 + seat.runs) * 10 + at as u64;
         let mut dice = dice(seed);
-        let is_direct =
-            dice.roll(2) == 0 || self.is_under_tls && !matches!(seat.role, "listener" | "dialler");
+        let is_direct = dice.roll(2) == 0
+            || self.has_rings && dice.roll(4) > 0
+            || self.is_under_tls && !matches!(seat.role, "listener" | "dialler");
         let own = ["--seed".into(), seed.to_string(), "--direct".into(), u8::from(is_direct).to_string()];
         let flags = [&seat.flags[..], &own, &settings::draw(&mut dice)].concat();
         let name = format!("{}-{at}.{}", seat.role, seat.runs);

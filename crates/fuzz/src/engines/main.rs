@@ -4,9 +4,12 @@
 //! settings, the size of each record, where the stream is cut, and the gaps between turns. Each record must arrive once,
 //! whole and in order, and the publisher must end with the subscriber's filters. The input may also put any bytes into
 //! the stream. From then on, only a panic is a failure.
+//!
+//! With shared memory, the engines meet without the relay, and the input overwrites their rings instead.
 #![no_main]
 
 mod relay;
+mod rings;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::LazyLock;
@@ -126,11 +129,13 @@ impl Run {
             let builder = builder.receiving_time_max(Duration::from_millis(100));
             let builder = builder
                 .share_bytes_max([4 << 10, 256 << 10, 256 << 10, 16 << 20][usize::from(settings >> 6)]);
+            let builder = builder.shared_memory_bytes_max(1 << 20).ring_bytes(rings::RING_BYTES);
             builder.flow_control(has(1)).deferred_flush(has(2)).build().unwrap()
         });
         let (listener, channel) = (relay::listen(), || CHANNEL.clone());
         let bind = format!("ipc://@{}", relay::name("engine")).parse().unwrap();
-        let dial = format!("ipc://@{}", relay::name("relay")).parse().unwrap();
+        let dial =
+            format!("ipc://@{}", relay::name(if has(5) { "engine" } else { "relay" })).parse().unwrap();
         if has(0) {
             let publisher = Publisher::new(channel(), bind);
             let subscriber = Subscriber::new(channel()).publisher(dial).filter(b"t");
@@ -155,6 +160,7 @@ impl Run {
             run.relay = run.relay.take().or_else(|| Relay::accept(&listener));
             run.settle(piece);
             if run.engines.iter().all(|engine| engine.snapshot().topologies[0].ready == 1) {
+                assert_eq!(run.engines[1].snapshot().shared_memory_bytes > 0, has(5));
                 return run;
             }
             let _ = run.engines[0].send_beacon(&CHANNEL);
@@ -227,7 +233,9 @@ impl Run {
     /// Carries and turns until nothing is left to do. No time passes, so no timer can hide a lost wake-up.
     fn settle(&mut self, piece: usize) {
         let mut idle = 0;
-        while idle < 3 {
+        // A turn that only moves a part of a record through a ring reports nothing.
+        let idle_max = if self.relay.is_some() { 3 } else { 40 };
+        while idle < idle_max {
             let is_busy = [0, 1].map(|end| self.carry(end, piece) | self.turn(end));
             idle = if is_busy == [false; 2] { idle + 1 } else { 0 };
         }
@@ -251,6 +259,9 @@ impl Run {
         }
         (self.relay, self.oracle.is_damaged) = (None, true);
         self.settle(0);
+        // Otherwise the drop of the first engine would wait for the second to close.
+        self.engines.iter_mut().for_each(|engine| drop(engine.drain(self.now)));
+        self.settle(0);
     }
 }
 
@@ -259,10 +270,13 @@ fn check(input: &[u8]) {
     let mut run = Run::begin(settings, 1 + usize::from(piece));
     while let Some((&step, others)) = rest.split_first_chunk() {
         rest = others;
-        if let ([255, to @ (0 | 1), length, _], Some(relay)) = (step, &mut run.relay) {
+        if let [255, to @ (0 | 1), length, place] = step {
             let foreign;
             (foreign, rest) = rest.split_at(rest.len().min(length.into()));
-            relay.insert(to.into(), foreign);
+            match &mut run.relay {
+                Some(relay) => relay.insert(to.into(), foreign),
+                None => rings::overwrite(to, place, foreign),
+            }
             run.oracle.is_damaged = true;
         } else {
             run.step(step);
@@ -275,9 +289,10 @@ fn check(input: &[u8]) {
 fn seed() {
     let corpus = std::path::PathBuf::from(std::env::var_os("CORPUS").expect("CORPUS must name a folder"));
     std::fs::create_dir_all(&corpus).unwrap();
-    for number in 0..36 {
-        let damage: &[u8] = if number < 32 { &[] } else { &[255, number / 2 % 2, 4, 0, 0, 2, 1, 1] };
-        let input = [&[number | (number % 3) << 6, 200], damage, &noise(number.into(), 400)].concat();
+    for number in 0..72 {
+        let damage: &[u8] = if number < 64 { &[] } else { &[255, number / 2 % 2, 4, 194, 0, 2, 1, 1] };
+        let settings = if number < 68 { number % 64 } else { number - 36 };
+        let input = [&[settings | (number % 3) << 6, 200], damage, &noise(number.into(), 400)].concat();
         std::fs::write(corpus.join(format!("seed-{number}")), input).unwrap();
     }
 }

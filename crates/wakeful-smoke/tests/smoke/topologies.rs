@@ -37,6 +37,17 @@ fn a_server_answers_over_ipc() {
     client_and_server(Node::new(Way::Direct), Node::of(EngineBuilder::new()), "ipc://*");
 }
 
+#[cfg(unix)]
+#[test]
+fn a_server_answers_through_shared_memory_where_the_system_has_it() {
+    let builder = EngineBuilder::new().transport(Transport::Direct).shared_memory_bytes_max(64 << 20);
+    let mut server = Node::of(builder.clone());
+    let mut client = Node::of(builder);
+    client.connect(server.serve("ipc://*".parse().unwrap()));
+    server.echoes(|| converse(&mut client, &channel()));
+    assert_eq!(client.engine.snapshot().connections[0].has_shared_memory, cfg!(target_os = "linux"));
+}
+
 #[test]
 fn a_stream_of_many_windows_arrives_in_order() {
     const COUNT: u32 = 500;
