@@ -185,7 +185,9 @@ impl Engine {
     #[inline(never)]
     fn spin(&mut self, begun: RealTime, limit: &mut u64) -> Result<Option<RealTime>, IoError> {
         let end = begun.plus_nanos(nanos(self.core.tuning.spin_time_max).min(*limit));
-        let (mut now, mut polled_at) = (begun, None);
+        let mut now = begun;
+        // A poll takes about as long as a peer needs to answer through a ring. So with hot rings, a recent poll still counts.
+        let mut polled_at = (self.core.io.has_hot_rings() && !self.is_blind).then_some(self.polled.0);
         while now < end {
             // A read finds its input one system call sooner. The turn should not have to poll again, so it gets half the interval.
             let is_polled = polled_at.is_some_and(|at| now.is_within(POLL_INTERVAL / 2, at));

@@ -66,6 +66,11 @@ impl Io {
         self.own()?.stream(link)
     }
 
+    #[inline]
+    pub(crate) fn has_hot_rings(&self) -> bool {
+        self.own().is_some_and(Direct::has_hot_rings)
+    }
+
     /// Counts the connections that use shared memory.
     pub(crate) fn ring_connections(&self) -> usize {
         self.own().filter(|_| self.shared.memory_budget.used_bytes() > 0).map_or(0, Direct::ring_connections)
