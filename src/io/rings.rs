@@ -112,12 +112,14 @@ impl Rings {
         std::mem::replace(&mut self.peer_written, count) != count
     }
 
-    /// Returns how many bytes were read. A read that does not fill `into` has emptied the ring.
+    /// Returns how many bytes were read. A read that does not fill `into` has taken all that was known to be there, and
+    /// [`has_new_input`](Self::has_new_input) reports the rest. So a fast writer cannot keep its reader copying.
     #[inline]
     pub(super) fn read(&mut self, into: &mut [u8], doorbell: impl Fn() -> bool) -> Result<usize, Corrupt> {
-        let unread = self.unread_bytes()?;
-        self.peer_written = self.read + unread as u64;
-        let total = unread.min(into.len());
+        if self.peer_written == self.read {
+            self.peer_written = load(self.memory.word(WRITTEN + self.input()));
+        }
+        let total = self.filled(self.peer_written, self.read)?.min(into.len());
         let mut done = 0;
         while done < total {
             let offset = self.read as usize & (self.size - 1);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::closing::{confirmed_close, drain, half_close, host_state, scan, teardown};
 use super::fanout::{self, publishing};
 use super::handshake::authentication;
-use super::receiving::intake;
+use super::receiving::{ahead, intake};
 use super::session::draining;
 use super::time_outs::Asked;
 use super::transfer::{confirmation, reclaim, writable};
@@ -81,7 +81,7 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::FullQueues, flushing::need_of_full, flushing::retry_full),
     of_turn(Task::OwnCalls, |core| Need::work(core.loopback.has_work())),
     of_turn(Task::Receiving, |core| Need::work(core.rotation.work_left())),
-    of_turn(Task::ReadingAhead, |core| Need::timer(DueReason::WorkLeft, core.rotation.unread_since())),
+    of_turn(Task::ReadingAhead, ahead::need),
     // A client that has closed and dials again must find its place free, so this follows receiving.
     row(Task::Accepts, accepts, accept),
     row(Task::Tls, tls, step_tls),

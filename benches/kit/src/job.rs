@@ -180,6 +180,7 @@ enum Phase {
 }
 
 /// Reads every byte.
+#[inline(never)]
 pub fn read_all(record: &[u8]) {
     std::hint::black_box(record.iter().fold(0, |sum, byte| sum ^ byte));
 }

@@ -13,10 +13,26 @@ use crate::protocol::{flushing, session};
 use crate::rotation::Offer;
 use crate::state::Core;
 use crate::state::ids::{ConnectionIx, SocketIx};
+use crate::state::schedule::{DueReason, Need};
 use crate::state::sessions::FIRST_OWNER;
 
 /// How often calls between turns poll for grants while records wait for them.
 const GRANT_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// How long input may stay in shared memory before it is read ahead, while turns follow each other faster than that.
+const RING_DELAY: Duration = Duration::from_millis(2);
+
+/// Returns when the next pass is due.
+///
+/// A writer refills a ring as fast as the engine empties it. Reading ahead in every turn would therefore hold a whole window, which
+/// falls out of the processor's cache and halves the rate. So the shares get a moment to empty the ring by themselves.
+pub(crate) fn need(core: &Core) -> Need {
+    let may_wait = core.io.shared.memory_budget.used_bytes() > 0
+        && core.rotation.work_left()
+        && core.watch.moment().gap() < RING_DELAY;
+    let at = core.rotation.unread_since().map(|since| if may_wait { since.plus(RING_DELAY) } else { since });
+    Need::timer(DueReason::WorkLeft, at)
+}
 
 struct ControlOnly;
 
