@@ -614,6 +614,11 @@ typedef struct wakeful_config {
     uint32_t dscp;
     // 1 to leave TCP's retransmission time-out as the system has it. Otherwise the engine caps it on its own sockets.
     uint32_t uncapped_retransmission;
+    // Lets `ipc://` connections use this much shared memory in all. A connection does if both ends set this, run the direct transport
+    // on Linux, and have no TLS. Default none; 1 to 1 TiB.
+    uint64_t shared_memory_bytes_max;
+    // The shared memory for each direction of an accepted connection. Default 1 MiB; 64 KiB to 64 MiB.
+    uint64_t ring_bytes;
 } wakeful_config;
 
 // The other end in an event: a peer, a publisher or a session. What is not known is zero or empty.

@@ -54,7 +54,9 @@ impl Engine {
     fn send_any_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
         if !self.core.sending.is_deferred {
             let mut outbox = self.outbox();
-            return calls::send_message(outbox.core, to, parts).map(drop).inspect_err(|error| outbox.note_refusal(*error));
+            return calls::send_message(outbox.core, to, parts)
+                .map(drop)
+                .inspect_err(|error| outbox.note_refusal(*error));
         }
         let Some(picked) = calls::join_message(&mut self.core, to, parts).transpose() else { return Ok(()) };
         let mut outbox = self.outbox();

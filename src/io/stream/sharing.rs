@@ -50,14 +50,8 @@ pub(super) struct Mapped {
 }
 
 impl Mapped {
-    fn new(rings: Rings, reservation: Reservation) -> Box<Self> {
-        Box::new(Self {
-            rings,
-            start: 0,
-            has_input_ended: false,
-            has_hung_up: false,
-            _reservation: reservation,
-        })
+    fn new(rings: Rings, reservation: Reservation) -> Self {
+        Self { rings, start: 0, has_input_ended: false, has_hung_up: false, _reservation: reservation }
     }
 }
 
@@ -66,7 +60,7 @@ impl Expecting {
         let size =
             Some((file.bytes() - HEADER_BYTES) / 2).filter(|it| SharedMemory::is_ring_size(*it as u64))?;
         let reservation = self.budget.reserve(file.bytes())?;
-        Some(Mapped::new(Rings::accept(file.map()?, size, self.sent)?, reservation))
+        Some(Box::new(Mapped::new(Rings::accept(file.map()?, size, self.sent)?, reservation)))
     }
 }
 
@@ -89,7 +83,7 @@ impl Stream {
         let file = SealedFile::create(HEADER_BYTES + 2 * size)?;
         let rings = Rings::offer(file.map()?, size);
         let written = file.send(socket, bytes)?;
-        self.socket.sharing = Sharing::Offered(Mapped::new(rings, reservation));
+        self.socket.sharing = Sharing::Offered(Box::new(Mapped::new(rings, reservation)));
         Some(written)
     }
 

@@ -91,7 +91,7 @@ fn a_connection_stays_on_its_socket_if_either_end_cannot_share() {
 fn connections_beyond_the_bound_use_their_sockets() {
     let (server, at) = IPC.end(sharing().shared_memory_bytes_max(2 * MAPPED).build().unwrap()).listening();
     let client = || end().dialling(std::slice::from_ref(&at));
-    let ends = ready([server, client(), client(), client()]);
+    let ends = ready(vec![server, client(), client(), client()]);
     assert_eq!(ends[1..].iter().filter(|end| end.status().has_shared_memory).count(), 2);
     assert_eq!(mapped(&ends[0]), 2 * MAPPED);
 }

@@ -91,6 +91,7 @@ fn a_stream_that_wraps_its_ring_arrives_although_both_ends_sleep() {
             writer
         });
         reader.expect(b"abcd");
+        assert_eq!(reader.rings.unread_bytes(), Ok(0));
         assert!(writing.join().unwrap().rings.is_all_taken());
     });
 }
