@@ -27,11 +27,13 @@ const RING_DELAY: Duration = Duration::from_millis(2);
 /// A writer refills a ring as fast as the engine empties it. Reading ahead in every turn would therefore hold a whole window, which
 /// falls out of the processor's cache and halves the rate. So the shares get a moment to empty the ring by themselves.
 pub(crate) fn need(core: &Core) -> Need {
+    let since = core.rotation.unread_since();
     let may_wait = core.io.shared.memory_budget.used_bytes() > 0
         && core.rotation.work_left()
-        && core.watch.moment().gap() < RING_DELAY;
-    let at = core.rotation.unread_since().map(|since| if may_wait { since.plus(RING_DELAY) } else { since });
-    Need::timer(DueReason::WorkLeft, at)
+        && core.watch.moment().gap() < RING_DELAY
+        && since.is_some_and(|since| core.watch.moment().now < since.plus(RING_DELAY));
+    // The wait needs no timer, because the work that is left makes the next turn due.
+    Need::timer(DueReason::WorkLeft, since).unless(may_wait)
 }
 
 struct ControlOnly;
