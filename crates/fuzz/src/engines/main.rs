@@ -260,7 +260,7 @@ impl Run {
         (self.relay, self.oracle.is_damaged) = (None, true);
         self.settle(0);
         // Otherwise the drop of the first engine would wait for the second to close.
-        self.engines.iter_mut().for_each(|engine| drop(engine.drain(self.now)));
+        self.engines.iter_mut().for_each(|engine| _ = engine.drain(self.now));
         self.settle(0);
     }
 }
