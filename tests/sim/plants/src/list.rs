@@ -272,8 +272,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-forgotten-room",
         file: "io/direct/link.rs",
-        text: "if mem::replace(&mut output.wants_room, wants_room) != wants_room",
-        by: "let wants_room = wants_room && !PLANTED; if mem::replace(&mut output.wants_room, wants_room) != wants_room",
+        text: "if mem::replace(&mut output.wants_room, wants_room) == wants_room",
+        by: "let wants_room = wants_room && !PLANTED; if mem::replace(&mut output.wants_room, wants_room) == wants_room",
     },
     // Bytes that have come during the handshake stay unread.
     Plant {
