@@ -61,6 +61,8 @@ struct Nodes {
     channel: ChannelName,
     all: Vec<(Engine, Counting)>,
     now: Instant,
+    /// The time that passes with each turn.
+    step: Duration,
 }
 
 impl Nodes {
@@ -74,12 +76,13 @@ impl Nodes {
             let client = Client::new(channel(), rid(&format!("client-{number}"))).server(endpoint.clone());
             engine.connect(client).unwrap();
         }
-        let mut nodes = Self { channel: channel(), all, now: clock::now() };
+        let mut nodes = Self { channel: channel(), all, now: clock::now(), step: Duration::ZERO };
         nodes.until(|nodes| nodes.iter().map(|(_, host)| host.ready).sum::<usize>() == 2 * clients);
         nodes
     }
 
     fn turn(&mut self) {
+        self.now += self.step;
         for (engine, host) in &mut self.all {
             let _ = engine.turn_at(self.now, host);
         }
@@ -150,6 +153,10 @@ fn a_request_and_its_reply_allocate_nothing() {
 #[test]
 fn a_record_of_a_peer_that_reaches_its_cap_in_every_turn_allocates_nothing() {
     let mut nodes = Nodes::new(3);
+    // A ring is read ahead into the holds only if time passes.
+    if transport::has_rings() {
+        nodes.step = ms(2);
+    }
     for parts in [1, 6] {
         let before = nodes.held();
         assert_eq!(allocations(&mut nodes, |nodes| nodes.messages(480, parts)), 0, "{parts} parts");
