@@ -189,7 +189,8 @@ pub(crate) struct SharedMemory {
 
 impl Default for SharedMemory {
     fn default() -> Self {
-        Self { bytes_max: 0, ring_bytes: 1 << 20 }
+        // A ring holds as much as the socket that it replaces. Otherwise a host that turns rarely would lose by the setting.
+        Self { bytes_max: 0, ring_bytes: 4 << 20 }
     }
 }
 

@@ -34,7 +34,7 @@ const CHOICES: [(&str, &[u32]); 17] = [
     ("--calls-per-outbox", &[1, 3]),
     ("--calls-per-turn", &[1, 5, 2000]),
     ("--calls-in-handlers", &[1]),
-    ("--ring-bytes", &[64 << 10, 64 << 10, 4 << 20]),
+    ("--ring-bytes", &[64 << 10, 64 << 10, 1 << 20]),
 ];
 
 pub fn draw(dice: &mut Dice) -> Vec<String> {

@@ -335,10 +335,10 @@ impl EngineBuilder {
     }
 
     /// Sets the size of the rings in [shared memory](Self::shared_memory_bytes_max) for the connections that this engine accepts.
-    /// Default 1 MiB; 64 KiB to 64 MiB, rounded up to a power of two. A dialler takes the size that its listener offers.
+    /// Default 4 MiB; 64 KiB to 64 MiB, rounded up to a power of two. A dialler takes the size that its listener offers.
     ///
-    /// Larger records stream through a ring. But while either end does not turn, a connection moves at most one ring. So raise this for
-    /// a host with a fixed step and large records, or for a publisher with long bursts.
+    /// Larger records stream through a ring. But while either end does not turn, a connection moves at most one ring. The default holds as
+    /// much as the socket does. Lower it to save memory only if both ends turn promptly, or send little.
     pub fn ring_bytes(mut self, bytes: u32) -> Self {
         self.tuning.shared_memory.ring_bytes = bytes;
         self

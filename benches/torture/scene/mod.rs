@@ -91,7 +91,7 @@ impl Scene {
             share("--secret", &"a-secret-that-all-players-share");
         }
         if scheme == "rings" {
-            share("--shared-memory-bytes", &dice.pick(&[5 << 20, 1 << 30, 1 << 30]).unwrap());
+            share("--shared-memory-bytes", &dice.pick(&[20 << 20, 1 << 30, 1 << 30]).unwrap());
         }
         share("--numbered", &u8::from(seed % 5 == 3));
         share("--retry-ms", &until.map_or(100, |_| dice.pick(&[100, 500, 500, 5000]).unwrap()));
