@@ -120,10 +120,10 @@ impl Io {
 
     /// Polls the sockets. Blocks for up to `timeout`, or without limit if there is none. Returns early on input or
     /// a signal. Takes a bounded number of wake-ups; the next call takes more.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn wait(&mut self, mut timeout: Option<Duration>) -> Result<(), IoError> {
-        let sleeper = self.own_mut().filter(|it| it.has_hot_rings() && timeout != Some(Duration::ZERO));
-        if sleeper.is_some_and(|it| !it.prepare_sleep()) {
+        let may_sleep = timeout.is_none_or(|time| !time.is_zero());
+        if may_sleep && self.own_mut().is_some_and(|it| it.has_hot_rings() && !it.prepare_sleep()) {
             timeout = Some(Duration::ZERO);
         }
         let Self { shared: Shared { poller, acceptors, .. }, sockets, tcp_wakeups } = self;
