@@ -321,7 +321,8 @@ impl EngineBuilder {
     /// Both ends need this setting with room left, [`Transport::Direct`] and Linux, and must not use TLS. Any other connection works
     /// over its socket as usual. [`ConnectionStatus::has_shared_memory`](crate::ConnectionStatus::has_shared_memory) shows which it is.
     ///
-    /// Latency falls for hosts that [spin](Self::spin_time_max) or have a fixed step. A host that sleeps gains only throughput.
+    /// A host that [spins](Self::spin_time_max) gets lower latency, and one with a fixed step cheaper turns. A host that sleeps gains
+    /// only throughput.
     ///
     /// ```
     /// use wakeful::{EngineBuilder, Transport};

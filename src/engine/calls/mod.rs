@@ -53,6 +53,7 @@ impl Engine {
 
     fn send_any_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
         if !self.core.sending.is_deferred {
+            // `Outbox::send_message` would first try to join an open pack, which a single call seldom finds.
             let mut outbox = self.outbox();
             return calls::send_message(outbox.core, to, parts)
                 .map(drop)

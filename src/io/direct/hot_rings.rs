@@ -1,8 +1,8 @@
-//! How a poll finds input in shared memory. Deadlines take a link that no poll has reported for empty, so one rule must always hold:
+//! How a poll finds input in shared memory. Deadlines treat a link as empty unless a poll has reported it, so one rule must always hold:
 //!
 //! **A ring is armed, so that new input rings its doorbell, or it is on the *hot list*, which every poll scans.**
 //!
-//! A doorbell makes a ring hot. While it stays hot, neither end makes a system call for it. All rings are armed before the host may sleep.
+//! A doorbell makes a ring hot. While it stays hot, its input needs no system call. All rings are armed before the host may sleep.
 
 use mio::event::Event;
 

@@ -19,7 +19,7 @@ use crate::state::sessions::FIRST_OWNER;
 /// How often calls between turns poll for grants while records wait for them.
 const GRANT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// How long input may stay in shared memory before it is read ahead, while turns follow each other faster than that.
+/// How long an engine with shared memory puts off reading ahead, on all its sockets. A longer gap between turns ends the delay.
 const RING_DELAY: Duration = Duration::from_millis(2);
 
 /// Returns when the next pass is due.
