@@ -1,7 +1,7 @@
 //! The numbers that hosts can read, and the first records of a topic.
 
-use wakeful::{Event, Sequence, host_fn};
-use wakeful_testkit::{channel, settle, wait_until};
+use wakeful::{Event, Publisher, Sequence, host_fn};
+use wakeful_testkit::{any_path, channel, settle, wait_until};
 
 use super::wire::{STATUS, counts, raw_pair, records};
 use super::{hear, pair, publish, publish_together, publisher, story, subscriber};
@@ -54,8 +54,9 @@ fn lost_first_records_are_reported_from_the_first_counts_on() {
 
 #[test]
 fn a_subscriber_that_has_just_become_ready_learns_of_a_first_record_that_met_a_full_queue() {
-    let (mut source, mut sink) =
-        pair(publisher(true).queue_records_max(2), subscriber(true).queue_records_max(2));
+    // A Unix socket stays full. TCP's timers could make room for the first record.
+    let publisher = Publisher::new(channel(), any_path()).numbered();
+    let (mut source, mut sink) = pair(publisher.queue_records_max(2), subscriber(true).queue_records_max(2));
     // Each round lets the sockets take what they can.
     for _ in 0..30 {
         publish_together(&mut source, [("t", vec![b'x'; 1 << 20])]);
