@@ -543,3 +543,17 @@ TEST(a_session_has_a_round_trip_after_its_first_pong) {
     uint64_t time = 0;
     FAILS(wakeful_session_round_trip(p.far.get(), dialled, &time), GONE, "session");
 }
+
+TEST(a_record_that_is_larger_than_a_ring_passes_through_shared_memory) {
+    auto sharing = direct();
+    sharing.shared_memory_bytes_max = 1 << 20;
+    sharing.ring_bytes = 1 << 16;
+    auto server = Pair::server();
+    server.bind = "ipc://*";
+    Pair p(server, Pair::client(), remote(nullptr), sharing, sharing);
+    p.next(p.near, WAKEFUL_EVENT_READY);
+    const std::string large(500'000, 'x');
+    OK(p.near.send(p.orders, large));
+    assert(p.next(p.far, WAKEFUL_EVENT_MESSAGE).payload == large);
+    assert(p.far.snapshot().find("shared memory") != std::string::npos);
+}

@@ -194,3 +194,21 @@ fn a_drain_is_incomplete_if_a_subscriber_has_not_taken_its_records() {
         assert!(handle.drain(std::time::Duration::from_millis(50)).await.is_incomplete);
     });
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn requests_that_are_larger_than_a_ring_pass_through_shared_memory() {
+    let builder = wakeful::EngineBuilder::new().transport(Transport::Direct);
+    let builder = builder.shared_memory_bytes_max(1 << 20).ring_bytes(64 << 10);
+    let [server, client] = [(); 2].map(|()| wakeful_tokio::spawn(builder.clone().build().unwrap()).unwrap());
+    let work = channel("work");
+    let serving = wakeful::Server::new(work.clone(), rid("server"), "ipc://*".parse().unwrap());
+    let bound = server.with(|engine| engine.serve(serving)).unwrap();
+    connect(&client, &work, "client", Endpoint::try_from(&bound).unwrap());
+    tokio::spawn(echo(server.requests(&work)));
+    for bytes in [1, 500_000, 1] {
+        let part = vec![7; bytes];
+        assert_eq!(client.request(&work, &[&part], LONG).await.unwrap()[0], part);
+    }
+    assert!(client.with(|engine| engine.snapshot()).connections[0].has_shared_memory);
+}
