@@ -19,9 +19,11 @@ const WRITTEN: usize = 2;
 const READ: usize = 4;
 
 const VERSION_1: u64 = u64::from_le_bytes(*b"wakeful1");
-// Any other answer is an acceptance.
-const OFFERED: u64 = u64::MAX;
-const WITHDRAWN: u64 = u64::MAX - 1;
+// The values of the answer.
+const OFFERED: u64 = 0;
+const ACCEPTED: u64 = 1;
+const WITHDRAWN: u64 = 2;
+/// The lowest bit of a counter.
 const ARMED: u64 = 1;
 /// A large write is published in chunks of this size, so that both ends can copy at the same time.
 const CHUNK_BYTES: usize = 32 << 10;
@@ -59,21 +61,20 @@ impl Rings {
         Self::new(memory, size, true)
     }
 
-    /// Returns the dialler's end, unless the offer was withdrawn. `sent` is the number of bytes that it has sent through the socket.
-    pub(super) fn accept(memory: Mapping, size: usize, sent: u64) -> Option<Self> {
+    /// Returns the dialler's end, unless the offer was withdrawn.
+    pub(super) fn accept(memory: Mapping, size: usize) -> Option<Self> {
         let is_accepted = memory.word(VERSION).load(Acquire) == VERSION_1
-            && memory.word(ANSWER).compare_exchange(OFFERED, sent, AcqRel, Acquire).is_ok();
+            && memory.word(ANSWER).compare_exchange(OFFERED, ACCEPTED, AcqRel, Acquire).is_ok();
         is_accepted.then(|| Self::new(memory, size, false))
     }
 
-    /// Returns the dialler's `sent`, if it has accepted.
-    pub(super) fn answer(&self) -> Option<u64> {
-        Some(self.memory.word(ANSWER).load(Acquire)).filter(|answer| *answer != OFFERED)
+    pub(super) fn is_accepted(&self) -> bool {
+        self.memory.word(ANSWER).load(Acquire) != OFFERED
     }
 
-    /// Withdraws the offer. If that comes too late, it returns the dialler's `sent`, and the rings must be used.
-    pub(super) fn withdraw(&self) -> Option<u64> {
-        self.memory.word(ANSWER).compare_exchange(OFFERED, WITHDRAWN, AcqRel, Acquire).err()
+    /// Withdraws the offer. Returns `false` if the dialler has accepted it, and then the rings must be used.
+    pub(super) fn withdraw(&self) -> bool {
+        self.memory.word(ANSWER).compare_exchange(OFFERED, WITHDRAWN, AcqRel, Acquire).is_ok()
     }
 
     /// Returns the index of the ring that this end reads.

@@ -57,9 +57,6 @@ impl Direct {
         (link.listener, link.is_opening) = (Some(key), true);
         stream.set_options(KEEP_ALIVE);
         let link = self.links.insert(shared, link, stream).inspect_err(|_| self.links.out.clear()).ok()?;
-        if listener.own.is_ready_at_once() {
-            self.links.offer_rings(shared, link.index());
-        }
         self.links.put(shared, link.index());
         listener.opening += 1;
         shared.acceptors.set_time(

@@ -38,8 +38,8 @@ impl Direct {
         let failure = if is_health_check { Failure::NotBegun } else { of_tls.map_or(failure, Failure::Tls) };
         let event = match stage {
             Stage::Handshaking(Handshake { awaited: Awaited::Connection, .. }) => SocketEvent::Unreachable,
-            Stage::Handshaking(_) if link.is_corrupt() => SocketEvent::HandshakeFailed(Failure::Broken),
             Stage::Handshaking(_) => SocketEvent::HandshakeFailed(failure),
+            Stage::Silent(_) if link.is_corrupt() => SocketEvent::HandshakeFailed(Failure::Broken),
             _ if link.is_corrupt() => SocketEvent::Corrupted,
             _ => SocketEvent::Disconnected,
         };

@@ -15,14 +15,14 @@ pub struct Own {
     pub mechanism: Mechanism,
     pub identity: Option<u8>,
     pub listens: bool,
-    /// Whether it may refuse a dialler for lack of a place.
-    pub may_be_full: bool,
+    /// Whether a listener's READY waits for the dialler's. Only then can it refuse a dialler for lack of a place, or offer shared memory.
+    pub defers_ready: bool,
 }
 
 impl Own {
     /// Returns whether its READY follows its greeting at once, which saves the dialler a step.
-    pub(super) fn is_ready_at_once(self) -> bool {
-        self.listens && self.mechanism == Mechanism::Null && !self.may_be_full
+    fn is_ready_at_once(self) -> bool {
+        self.listens && self.mechanism == Mechanism::Null && !self.defers_ready
     }
 }
 

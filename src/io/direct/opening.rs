@@ -66,7 +66,7 @@ impl Direct {
             mechanism: mechanism_of(mechanism)?,
             identity: None,
             listens: false,
-            may_be_full: false,
+            defers_ready: false,
         };
         let secret =
             if let Mechanism::PlainDialler(secret) = mechanism { Some(secret.clone()) } else { None };
@@ -120,8 +120,10 @@ impl Direct {
             }
         };
         let may_be_full = matches!(kind, Listen::Pub { subscribers_max: Some(_), .. });
+        let may_share = shared.memory_budget.settings.bytes_max > 0 && endpoint.socket_addr().is_none();
+        let defers_ready = may_be_full || may_share;
         let own =
-            Own { socket_type, mechanism: mechanism_of(mechanism)?, identity, listens: true, may_be_full };
+            Own { socket_type, mechanism: mechanism_of(mechanism)?, identity, listens: true, defers_ready };
         check_descriptors(shared)?;
         let path = ipc::prepare(endpoint)?;
         let endpoint = path.as_ref().map_or(endpoint, |path| &path.endpoint);

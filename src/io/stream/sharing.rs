@@ -1,8 +1,9 @@
 //! Moves the bytes of a Unix socket to [`Rings`] in shared memory. The socket then carries only doorbells and the end of the connection.
 //!
-//! 1. The listener attaches the memory's descriptor to its READY. If the dialler just reads, the kernel discards the descriptor.
-//! 2. The dialler accepts by storing in the header how many bytes it has sent. Its later bytes on the socket are doorbells.
-//! 3. The listener checks for that answer after each read. Before its next write it withdraws the offer, which settles the matter.
+//! 1. The listener attaches the memory's descriptor to its READY, which is the last message of the handshake. If the dialler just reads,
+//!    the kernel discards the descriptor.
+//! 2. The dialler accepts in the memory's header, before it sends anything more.
+//! 3. As soon as the listener reads or writes another byte, it withdraws the offer, unless that was accepted.
 //!
 //! If any of this fails, the connection stays on its socket.
 
@@ -11,7 +12,7 @@ use std::io::{IoSlice, Read};
 use mio::Interest;
 use mio::event::Event;
 
-use super::{Family, NO_SIGNAL, Socket, Stream, UNIX_BUFFER_BYTES};
+use super::{Family, NO_SIGNAL, Socket, Stream};
 use crate::config::SharedMemory;
 use crate::io::memory_budget::{MemoryBudget, Reservation};
 use crate::io::rings::{Corrupt, Rings};
@@ -24,7 +25,7 @@ const DOORBELLS_MAX: usize = 64;
 pub(super) enum Sharing {
     Off,
     /// A dialler that has not got the listener's READY yet.
-    Expecting(Box<Expecting>),
+    Expecting(Box<MemoryBudget>),
     /// A listener that has no answer yet.
     Offered(Box<Mapped>),
     On(Box<Mapped>),
@@ -33,16 +34,8 @@ pub(super) enum Sharing {
 }
 
 #[derive(Debug)]
-pub(super) struct Expecting {
-    budget: MemoryBudget,
-    sent: u64,
-}
-
-#[derive(Debug)]
 pub(super) struct Mapped {
     rings: Rings,
-    /// The input before this position comes through the socket.
-    start: u64,
     /// Whether the peer has shut down its writing. The input ends when the ring is empty.
     has_input_ended: bool,
     has_hung_up: bool,
@@ -51,16 +44,14 @@ pub(super) struct Mapped {
 
 impl Mapped {
     fn new(rings: Rings, reservation: Reservation) -> Self {
-        Self { rings, start: 0, has_input_ended: false, has_hung_up: false, _reservation: reservation }
+        Self { rings, has_input_ended: false, has_hung_up: false, _reservation: reservation }
     }
-}
 
-impl Expecting {
-    fn accept(&self, file: &SealedFile) -> Option<Box<Mapped>> {
+    fn accept(file: &SealedFile, budget: &MemoryBudget) -> Option<Box<Self>> {
         let size =
             Some((file.bytes() - HEADER_BYTES) / 2).filter(|it| SharedMemory::is_ring_size(*it as u64))?;
-        let reservation = self.budget.reserve(file.bytes())?;
-        Some(Box::new(Mapped::new(Rings::accept(file.map()?, size, self.sent)?, reservation)))
+        let reservation = budget.reserve(file.bytes())?;
+        Some(Box::new(Self::new(Rings::accept(file.map()?, size)?, reservation)))
     }
 }
 
@@ -72,7 +63,7 @@ impl Family {
 }
 
 impl Stream {
-    /// Writes bytes that end with a listener's READY, and attaches an offer. Returns how many were written, or `None` without an offer.
+    /// Writes a listener's READY, and attaches an offer. Returns how many bytes were written, or `None` without an offer.
     ///
     /// No other write may carry the descriptor. A read stops short behind it, which a peer takes for an empty socket. That is true only
     /// here, where the dialler speaks next.
@@ -87,10 +78,10 @@ impl Stream {
         Some(written)
     }
 
-    /// Lets a dialler that has written nothing yet accept an offer.
+    /// Lets a dialler accept an offer during its handshake.
     pub(in crate::io) fn expect_offer(&mut self, budget: &MemoryBudget) {
         if budget.settings.bytes_max > 0 && matches!(self.socket.family, Family::Unix(_)) {
-            self.socket.sharing = Sharing::Expecting(Box::new(Expecting { budget: budget.clone(), sent: 0 }));
+            self.socket.sharing = Sharing::Expecting(Box::new(budget.clone()));
         }
     }
 
@@ -126,54 +117,47 @@ impl Stream {
 impl Socket {
     #[inline(never)]
     fn answer_doorbell(&mut self, event: &Event) -> bool {
-        self.check_answer();
+        if matches!(&self.sharing, Sharing::Offered(mapped) if mapped.rings.is_accepted()) {
+            self.settle_offer();
+        }
         let Sharing::On(mapped) = &mut self.sharing else { return false };
         mapped.has_input_ended |= event.is_read_closed() || event.is_error();
         mapped.has_hung_up |= event.is_write_closed();
         // The socket's own error does not tell, because an unread doorbell causes that too.
         self.is_reset |= mapped.has_hung_up && !mapped.rings.is_all_taken();
-        if let (Family::Unix(socket), true) = (&mut self.family, self.position >= mapped.start) {
+        if let Family::Unix(socket) = &mut self.family {
             let _ = socket.read(&mut [0; DOORBELLS_MAX]);
         }
         true
-    }
-
-    /// Begins to use the offered rings, if the dialler has accepted them.
-    fn check_answer(&mut self) {
-        if matches!(&self.sharing, Sharing::Offered(mapped) if mapped.rings.answer().is_some()) {
-            self.settle_offer();
-        }
     }
 
     /// Withdraws the offer, unless the dialler has accepted it.
     #[cold]
     fn settle_offer(&mut self) {
         let Sharing::Offered(mut mapped) = std::mem::replace(&mut self.sharing, Sharing::Off) else { return };
-        let Some(start) = mapped.rings.withdraw() else { return };
-        mapped.start = start;
-        // A read may have taken the first doorbell for input, and then no poll reports it. That read goes on in the ring.
-        mapped.rings.has_new_input(true);
-        let is_possible = start.wrapping_sub(self.position) <= UNIX_BUFFER_BYTES as u64;
-        self.sharing = if is_possible { Sharing::On(mapped) } else { Sharing::Corrupt };
+        if !mapped.rings.withdraw() {
+            // The ring must be armed again, because no poll reports a doorbell that `read_answer` has taken.
+            mapped.rings.has_new_input(true);
+            self.sharing = Sharing::On(mapped);
+        }
     }
 
     /// Returns the position behind all that has arrived, if the peer writes to a ring. Doorbells do not count.
     pub(super) fn ring_mark(&self) -> Option<u64> {
-        let (mapped, start) = match &self.sharing {
-            Sharing::On(mapped) => (mapped, mapped.start),
-            Sharing::Offered(mapped) => (mapped, mapped.rings.answer()?),
+        let rings = match &self.sharing {
+            Sharing::On(mapped) => &mapped.rings,
+            Sharing::Offered(mapped) if mapped.rings.is_accepted() => &mapped.rings,
             _ => return None,
         };
-        let in_socket = start.saturating_sub(self.position).min(UNIX_BUFFER_BYTES as u64);
-        Some(self.position + in_socket + mapped.rings.unread_bytes().unwrap_or(0) as u64)
+        Some(self.position + rings.unread_bytes().unwrap_or(0) as u64)
     }
 
     #[inline(never)]
     pub(super) fn read_shared(&mut self, into: &mut [u8]) -> Option<usize> {
         match &self.sharing {
-            Sharing::On(mapped) if self.position >= mapped.start => self.read_ring(into),
             Sharing::Expecting(_) => self.read_offer(into),
-            _ => self.read_up_to_ring(into),
+            Sharing::Offered(_) => self.read_answer(into),
+            _ => self.read_ring(into),
         }
     }
 
@@ -189,39 +173,27 @@ impl Socket {
     #[cold]
     fn read_offer(&mut self, into: &mut [u8]) -> Option<usize> {
         self.transfer(Interest::READABLE, into.len(), |socket| {
-            let (Family::Unix(stream), Sharing::Expecting(expecting)) = (&socket.family, &socket.sharing)
-            else {
+            let (Family::Unix(stream), Sharing::Expecting(budget)) = (&socket.family, &socket.sharing) else {
                 return Ok(0);
             };
             let (bytes, file) = SealedFile::receive(stream, into)?;
             if let Some(file) = file {
                 // After a full read, the rest of the listener's write could still be in the socket.
-                let accepted = if bytes < into.len() { expecting.accept(&file) } else { None };
+                let accepted = if bytes < into.len() { Mapped::accept(&file, budget) } else { None };
                 socket.sharing = accepted.map_or(Sharing::Off, Sharing::On);
             }
             Ok(bytes)
         })
     }
 
-    /// Reads what the dialler has sent through the socket, and goes on in the ring if it has accepted.
+    /// Reads the first bytes after an offer. They are a doorbell if the dialler has accepted, and otherwise input.
     #[cold]
-    fn read_up_to_ring(&mut self, into: &mut [u8]) -> Option<usize> {
-        let most = match &self.sharing {
-            Sharing::On(mapped) => into.len().min((mapped.start - self.position) as usize),
-            _ => into.len(),
-        };
-        let read = self.read_plain(&mut into[..most]);
-        // The answer precedes the first doorbell. So only a check after the read tells which of its bytes are input.
-        self.check_answer();
-        let left = match &self.sharing {
-            Sharing::On(mapped) => (mapped.start - self.position) as usize,
-            Sharing::Corrupt => return None,
-            _ => return read,
-        };
-        if read.unwrap_or(0) < left {
-            return read;
+    fn read_answer(&mut self, into: &mut [u8]) -> Option<usize> {
+        let read = self.read_plain(into);
+        if read != Some(0) {
+            self.settle_offer();
         }
-        self.read_ring(&mut into[left..]).map(|bytes| left + bytes)
+        if let Sharing::On(_) = self.sharing { self.read_ring(into) } else { read }
     }
 
     #[inline(never)]
@@ -237,13 +209,7 @@ impl Socket {
                 self.settle_offer();
                 self.write_shared(slices)
             }
-            Sharing::Off | Sharing::Expecting(_) => {
-                let written = self.write_plain(slices)?;
-                if let Sharing::Expecting(expecting) = &mut self.sharing {
-                    expecting.sent += written as u64;
-                }
-                Some(written)
-            }
+            Sharing::Off | Sharing::Expecting(_) => self.write_plain(slices),
         }
     }
 

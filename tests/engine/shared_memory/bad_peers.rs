@@ -13,13 +13,12 @@ use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
     SendFlags, recvmsg, sendmsg,
 };
-use wakeful::LostReason;
+use wakeful::{Endpoint, LostReason};
 use wakeful_testkit::stream::{End, ready, run};
 use wakeful_testkit::{Dice, any_path};
 
-use super::{MAPPED, RING, end, exchange, mapped};
+use super::{MAPPED, RING, end, exchange, mapped, publisher, sharing, subscriber};
 
-const ANSWER: u64 = 128;
 const LISTENER_WRITTEN: u64 = 256;
 const DIALLER_WRITTEN: u64 = 384;
 const LISTENER_READ: u64 = 640;
@@ -40,6 +39,18 @@ struct Relay {
 }
 
 impl Relay {
+    /// Puts a relay between the listener `at` and the end that `dial` returns.
+    fn before(at: &str, dial: impl FnOnce(Endpoint) -> End) -> (Self, End) {
+        let address = |endpoint: &str| SocketAddr::from_abstract_name(&endpoint["ipc://@".len()..]).unwrap();
+        let front = any_path();
+        let listener = UnixListener::bind_addr(&address(front.as_str())).unwrap();
+        let mut relayed = dial((&front).try_into().unwrap());
+        relayed.turn();
+        listener.set_nonblocking(true).unwrap();
+        let sockets = [UnixStream::connect_addr(&address(at)).unwrap(), listener.accept().unwrap().0];
+        (Self { sockets, memory: None, substitute: None }, relayed)
+    }
+
     fn carry(&mut self) {
         for from in 0..2 {
             let mut bytes = [0; 4_096];
@@ -77,17 +88,10 @@ impl Relay {
 
 impl Scene {
     fn dialling(substitute: Option<File>) -> Self {
-        let address = |endpoint: &str| SocketAddr::from_abstract_name(&endpoint["ipc://@".len()..]).unwrap();
         let (server, at) = end().listening();
         let [server, neighbour] = ready([server, end().dialling(std::slice::from_ref(&at))]);
-        let front = any_path();
-        let listener = UnixListener::bind_addr(&address(front.as_str())).unwrap();
-        let mut relayed = end().dialling(&[(&front).try_into().unwrap()]);
-        relayed.turn();
-        listener.set_nonblocking(true).unwrap();
-        let sockets =
-            [UnixStream::connect_addr(&address(at.as_str())).unwrap(), listener.accept().unwrap().0];
-        Self { ends: [server, neighbour, relayed], relay: Relay { sockets, memory: None, substitute } }
+        let (relay, relayed) = Relay::before(at.as_str(), |front| end().dialling(&[front]));
+        Self { ends: [server, neighbour, relayed], relay: Relay { substitute, ..relay } }
     }
 
     fn ready(substitute: Option<File>) -> Self {
@@ -121,7 +125,6 @@ impl Scene {
 fn offer(bytes: u64, version: [u8; 8], seals: SealFlags) -> File {
     let file = File::from(memfd_create("offer", MemfdFlags::ALLOW_SEALING).unwrap());
     file.write_all_at(&version, 0).unwrap();
-    file.write_all_at(&[0xFF; 8], ANSWER).unwrap();
     file.set_len(bytes).unwrap();
     fcntl_add_seals(&file, seals).unwrap();
     file
@@ -176,12 +179,24 @@ fn a_reader_that_claims_more_than_was_written_is_a_protocol_error_and_confirms_n
 }
 
 #[test]
-fn an_impossible_answer_fails_the_handshake() {
+fn an_impossible_count_before_the_first_record_fails_the_handshake() {
     let mut scene = Scene::dialling(None);
-    scene.run(|ends| mapped(&ends[SERVER]) == 2 * MAPPED);
-    scene.relay.overwrite(ANSWER, 1 << 50);
+    scene.run(|ends| mapped(&ends[RELAYED]) == MAPPED);
+    scene.relay.overwrite(DIALLER_WRITTEN, 1 << 50);
     scene.run(|ends| ends[SERVER].engine.snapshot().counters.failed_handshakes == 1);
     scene.finish();
+}
+
+#[test]
+fn an_impossible_count_of_a_subscriber_ends_only_its_own_subscription() {
+    let (source, at) = publisher(sharing());
+    let (relay, relayed) = Relay::before(at.as_str(), |front| subscriber(sharing(), front));
+    let mut scene = Scene { ends: [source, subscriber(sharing(), at), relayed], relay };
+    scene.run(|ends| super::subscribers_with_rings(&ends[SERVER]) == [true, true]);
+    scene.relay.overwrite(DIALLER_WRITTEN, 1 << 50);
+    scene.run(|ends| super::subscribers_with_rings(&ends[SERVER]) == [true]);
+    assert_eq!(scene.ends[SERVER].engine.snapshot().counters.protocol_errors, 1);
+    assert_eq!(mapped(&scene.ends[SERVER]), MAPPED);
 }
 
 #[test]

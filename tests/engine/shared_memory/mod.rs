@@ -3,7 +3,9 @@
 mod bad_peers;
 mod readiness;
 
-use wakeful::{Config, EngineBuilder, LostReason, OwnedEvent, Publisher, Secret, Subscriber, Transport};
+use wakeful::{
+    Config, Endpoint, EngineBuilder, LostReason, OwnedEvent, Publisher, Secret, Subscriber, Transport,
+};
 use wakeful_testkit::stream::{End, Way, assert_no_loss, pass, ready, run};
 use wakeful_testkit::tls::USUAL;
 use wakeful_testkit::{Dice, Node, any_path, channel, ms, s, transport, until};
@@ -25,6 +27,24 @@ fn end() -> End {
 fn pair(way: Way, listener: EngineBuilder, dialler: EngineBuilder) -> [End; 2] {
     let (receiver, at) = way.end(listener.build().unwrap()).listening();
     ready([receiver, way.end(dialler.build().unwrap()).dialling(&[at])])
+}
+
+fn publisher(builder: EngineBuilder) -> (End, Endpoint) {
+    let mut end = IPC.end(builder.build().unwrap());
+    let bound = end.engine.bind_publisher(Publisher::new(channel(), any_path())).unwrap();
+    (end, (&bound).try_into().unwrap())
+}
+
+fn subscriber(builder: EngineBuilder, at: Endpoint) -> End {
+    let mut end = IPC.end(builder.build().unwrap());
+    end.engine.subscribe(Subscriber::new(channel()).filter(b"t").publisher(at)).unwrap();
+    end
+}
+
+/// Returns for each subscriber whose filter has arrived whether it has rings.
+fn subscribers_with_rings(publisher: &End) -> Vec<bool> {
+    let subscribers = publisher.engine.snapshot().subscribers;
+    subscribers.iter().filter(|it| it.filters > 0).map(|it| it.has_shared_memory).collect()
 }
 
 fn mapped(end: &End) -> u64 {
@@ -94,6 +114,31 @@ fn connections_beyond_the_bound_use_their_sockets() {
     let ends = ready(vec![server, client(), client(), client()]);
     assert_eq!(ends[1..].iter().filter(|end| end.status().has_shared_memory).count(), 2);
     assert_eq!(mapped(&ends[0]), 2 * MAPPED);
+}
+
+#[test]
+fn a_subscriber_that_cannot_share_leaves_the_bound_to_one_that_can() {
+    let (source, at) = publisher(sharing().shared_memory_bytes_max(MAPPED));
+    let mut ends = vec![source, subscriber(sharing().shared_memory_bytes_max(0), at.clone())];
+    run(&mut ends, |ends| subscribers_with_rings(&ends[0]) == [false]);
+    assert_eq!(mapped(&ends[0]), 0);
+    ends.push(subscriber(sharing(), at));
+    run(&mut ends, |ends| subscribers_with_rings(&ends[0]) == [false, true]);
+}
+
+#[test]
+fn a_default_ring_takes_as_much_as_the_socket_from_a_publisher_that_stops_turning() {
+    let builder =
+        transport::builder_on(Transport::Direct, Config::default()).shared_memory_bytes_max(1 << 30);
+    let (source, at) = publisher(builder.clone());
+    let mut ends = [source, subscriber(builder, at)];
+    run(&mut ends, |ends| subscribers_with_rings(&ends[0]) == [true]);
+    for _ in 0..400 {
+        ends[0].engine.publish(&channel(), b"t", &[&[7; 10_000]]).unwrap();
+    }
+    run(&mut ends[1..], |ends| {
+        ends[0].host.others.iter().filter(|it| matches!(it, OwnedEvent::Published { .. })).count() == 400
+    });
 }
 
 #[test]

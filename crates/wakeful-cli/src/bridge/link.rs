@@ -54,7 +54,7 @@ impl Own {
         let (socket_type, mechanism) = (self.socket_type, Mechanism::Null);
         // A peer sends as soon as it has our READY. So that waits for the peer's own, and a drain can still turn it away.
         let mut handshake = Handshake::new(
-            handshake::Own { socket_type, mechanism, identity: None, listens, may_be_full: true },
+            handshake::Own { socket_type, mechanism, identity: None, listens, defers_ready: true },
             None,
         );
         handshake.name = self.identity[..].into();

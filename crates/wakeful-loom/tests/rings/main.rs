@@ -50,7 +50,7 @@ struct End {
 fn ends() -> [End; 2] {
     let memory = Mapping::new(2 * SIZE);
     let listener = End { rings: Rings::offer(memory.clone(), SIZE), own: Rc::default(), peer: Rc::default() };
-    let rings = Rings::accept(memory, SIZE, 0).unwrap();
+    let rings = Rings::accept(memory, SIZE).unwrap();
     let dialler = End { rings, own: listener.peer.clone(), peer: listener.own.clone() };
     [listener, dialler]
 }
@@ -126,10 +126,10 @@ fn both_ends_agree_whether_an_offer_was_accepted_or_withdrawn() {
     model(|| {
         let memory = Mapping::new(2 * SIZE);
         let listener = Rings::offer(memory.clone(), SIZE);
-        let dialling = thread::spawn(move || Rings::accept(memory, SIZE, 11).map(|_| 11));
-        let early = listener.answer();
-        let last = listener.withdraw();
-        assert!(early.is_none() || early == last);
-        assert_eq!(dialling.join().unwrap(), last);
+        let dialling = thread::spawn(move || Rings::accept(memory, SIZE).is_some());
+        let was_seen_accepted = listener.is_accepted();
+        let is_withdrawn = listener.withdraw();
+        assert!(!(was_seen_accepted && is_withdrawn));
+        assert_eq!(dialling.join().unwrap(), !is_withdrawn);
     });
 }
