@@ -29,15 +29,6 @@ const LOST: SendError = SendError::RouteNotConnected(NoRoute::Lost);
 /// messages of a burst need.
 #[inline]
 pub(crate) fn join_only_server(core: &mut Core, channel: &ChannelName, parts: &[&[u8]]) -> bool {
-    // The compiler makes a copy for one part, without the loops over the parts.
-    match parts {
-        &[part] => join_parts(core, channel, &[part]),
-        _ => join_parts(core, channel, parts),
-    }
-}
-
-#[inline(always)]
-fn join_parts(core: &mut Core, channel: &ChannelName, parts: &[&[u8]]) -> bool {
     let Some(index) = only_server(core, channel).filter(|_| check_parts(parts, 1).is_ok()) else {
         return false;
     };
@@ -53,7 +44,7 @@ fn only_server(core: &mut Core, channel: &ChannelName) -> Option<ConnectionIx> {
 }
 
 /// Accepts a message if it joins the open pack of a connection. Returns whether it has.
-#[inline(always)]
+#[inline]
 fn join(sending: &mut Sending, connection: &mut Connection, record: &Record<'_>, parts: &[&[u8]]) -> bool {
     let bytes = size(record, parts);
     let packed = pack::packed_bytes(bytes, parts.len());
@@ -77,15 +68,6 @@ pub(crate) fn send_message(
     to: Target<'_>,
     parts: &[&[u8]],
 ) -> Result<ConnectionIx, SendError> {
-    // The compiler makes a copy for the usual call, without the branches for the others.
-    match (to, parts) {
-        (Target::Channel(channel), &[part]) => pick_and_send(core, Target::Channel(channel), &[part]),
-        _ => pick_and_send(core, to, parts),
-    }
-}
-
-#[inline(always)]
-fn pick_and_send(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> Result<ConnectionIx, SendError> {
     let named = peer_channel(core, to, parts, false)?;
     let record = message(to, named.as_ref());
     let bytes = size(&record, parts);
@@ -325,7 +307,7 @@ fn send_answer(
 }
 
 /// Selects the connection for a call. It has `time_bytes` more for a peer that takes the time-out of a request.
-#[inline(always)]
+#[inline]
 fn pick(
     core: &mut Core,
     to: Target<'_>,
