@@ -3,7 +3,8 @@
 use std::os::fd::AsFd;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use wakeful_testkit::stream::{End, ready};
+use wakeful_testkit::ms;
+use wakeful_testkit::stream::{End, pass, ready};
 
 use super::{IPC, RING, end, exchange, pair, sharing};
 
@@ -34,7 +35,7 @@ fn a_host_that_asks_for_the_descriptor_while_its_ring_is_hot_misses_neither_inpu
 
 #[test]
 fn one_turn_finds_the_input_of_hot_and_of_armed_rings() {
-    let builder = sharing().receiving_time_max(wakeful_testkit::ms(100));
+    let builder = sharing().receiving_time_max(ms(100));
     let (server, at) = IPC.end(builder.build().unwrap()).listening();
     let clients = (0..40).map(|_| end().dialling(std::slice::from_ref(&at)));
     let mut ends = ready([server].into_iter().chain(clients).collect::<Vec<_>>());
@@ -42,5 +43,20 @@ fn one_turn_finds_the_input_of_hot_and_of_armed_rings() {
         ends[1..].iter_mut().for_each(|client| client.send(8).unwrap());
         ends[0].turn();
         assert_eq!(ends[0].host.messages, 40 * round);
+    }
+}
+
+#[test]
+fn a_backlog_in_a_ring_is_read_ahead_after_2_ms_or_after_one_longer_gap() {
+    for (step, turns) in [(ms(1), 3), (ms(16), 1)] {
+        let mut ends = pair(IPC, sharing(), sharing());
+        ends[0].host.cost = ms(1) / 10;
+        ends[1].fill(600, 8);
+        for _ in 0..turns {
+            assert_eq!(ends[0].status().held, 0, "{step:?}");
+            pass(&mut ends, step);
+            ends[0].turn();
+        }
+        assert!(ends[0].status().held > 0, "{step:?}: {} handled", ends[0].host.messages);
     }
 }
