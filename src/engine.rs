@@ -92,6 +92,13 @@ impl Engine {
         };
         io.shared.network = tuning.network;
         io.shared.memory_budget.settings = tuning.shared_memory;
+        if tuning.transport == Transport::Libzmq && io.shared.memory_budget.is_on() {
+            logs::write(
+                About::Host,
+                Level::Warn,
+                anonymous!("shared_memory_bytes_max has no effect on libzmq; choose the direct transport"),
+            );
+        }
         let mut core = Core::new(config, tuning, clock, watch, io);
         if core.tuning.reserved_connections > 0 {
             core.reserve(core.tuning.reserved_connections as usize);

@@ -41,7 +41,7 @@ impl fmt::Display for Snapshot {
         all(f, self.left_out.sources, "publishers")?;
         self.subscribers
             .iter()
-            .filter(|each| each.dropped > 0 || each.is_full)
+            .filter(|each| each.dropped > 0 || each.is_full || each.has_shared_memory)
             .try_for_each(|each| writeln!(f, "{each}"))?;
         self.session_groups.iter().try_for_each(|group| writeln!(f, "{group}"))?;
         self.losses.iter().try_for_each(|loss| writeln!(f, "{loss}"))

@@ -123,15 +123,20 @@ pub fn read_greeting(bytes: &[u8], own: Mechanism) -> Result<Option<Greeting>, F
 pub struct Metadata<'a> {
     pub socket_type: &'a [u8],
     pub identity: &'a [u8],
+    /// Whether a dialler asks for shared memory.
+    pub wants_rings: bool,
 }
+
+/// The property with which a dialler asks for shared memory. Its value is ignored.
+const RINGS_PROPERTY: &[u8] = b"X-Wakeful-Rings";
 
 impl<'a> Metadata<'a> {
     pub const fn of(socket_type: SocketType, identity: &'a [u8]) -> Self {
-        Self { socket_type: socket_type.name(), identity }
+        Self { socket_type: socket_type.name(), identity, wants_rings: false }
     }
 
     fn parse(mut bytes: &'a [u8]) -> Option<Self> {
-        let mut metadata = Self { socket_type: &[], identity: &[] };
+        let mut metadata = Self { socket_type: &[], identity: &[], wants_rings: false };
         while !bytes.is_empty() {
             let (name, rest) = split_short(bytes)?;
             let (length, rest) = rest.split_first_chunk()?;
@@ -140,6 +145,8 @@ impl<'a> Metadata<'a> {
                 metadata.socket_type = value;
             } else if name.eq_ignore_ascii_case(b"Identity") {
                 metadata.identity = value;
+            } else if name.eq_ignore_ascii_case(RINGS_PROPERTY) {
+                metadata.wants_rings = true;
             }
             bytes = rest;
         }
@@ -155,6 +162,9 @@ impl<'a> Metadata<'a> {
         property(b"Socket-Type", self.socket_type);
         if !self.identity.is_empty() {
             property(b"Identity", self.identity);
+        }
+        if self.wants_rings {
+            property(RINGS_PROPERTY, b"1");
         }
     }
 }

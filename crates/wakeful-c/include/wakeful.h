@@ -617,7 +617,7 @@ typedef struct wakeful_config {
     // Lets `ipc://` connections use this much shared memory in all. A connection does if both ends set this, run the direct transport
     // on Linux, and have no TLS. Default none; 1 to 1 TiB.
     uint64_t shared_memory_bytes_max;
-    // The shared memory for each direction of an accepted connection. Default 4 MiB; 64 KiB to 64 MiB.
+    // The shared memory for each direction of an accepted connection, rounded up to a power of two. Default 4 MiB; 64 KiB to 64 MiB.
     uint64_t ring_bytes;
 } wakeful_config;
 

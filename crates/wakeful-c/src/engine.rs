@@ -82,7 +82,7 @@ pub struct wakeful_config {
     /// Lets `ipc://` connections use this much shared memory in all. A connection does if both ends set this, run the direct transport
     /// on Linux, and have no TLS. Default none; 1 to 1 TiB.
     pub shared_memory_bytes_max: u64,
-    /// The shared memory for each direction of an accepted connection. Default 4 MiB; 64 KiB to 64 MiB.
+    /// The shared memory for each direction of an accepted connection, rounded up to a power of two. Default 4 MiB; 64 KiB to 64 MiB.
     pub ring_bytes: u64,
 }
 

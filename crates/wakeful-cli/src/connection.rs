@@ -29,7 +29,7 @@ pub struct ConnectionFlags {
     /// Let TCP wait longer than 2 s between retransmissions, for a link with a longer round trip.
     #[arg(long)]
     uncapped_retransmission: bool,
-    /// Move the bytes of ipc:// connections through shared memory, up to 256 MiB or =MIB in all. Both ends need this flag, and the direct transport.
+    /// Move the bytes of ipc:// connections through shared memory, up to 256 MiB or =MIB in all. A connection takes just over 8 MiB. Both ends need this flag, and the direct transport.
     #[arg(long, value_name = "MIB", num_args = 0..=1, require_equals = true, default_missing_value = "256", conflicts_with = "keys")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     shared_memory: Option<u64>,

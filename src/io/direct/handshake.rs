@@ -49,6 +49,8 @@ pub struct Met {
     pub greeting: Greeting,
     /// Its identity, if that has one byte.
     pub identity: Option<u8>,
+    /// Whether it has asked for shared memory.
+    pub wants_rings: bool,
 }
 
 pub struct Handshake {
@@ -61,6 +63,8 @@ pub struct Handshake {
     filters: Vec<u8>,
     /// An identity of any length, for an end without one of a single byte.
     pub name: Box<[u8]>,
+    /// Whether this dialler asks for shared memory.
+    pub(super) wants_rings: bool,
 }
 
 impl Handshake {
@@ -73,6 +77,7 @@ impl Handshake {
             greeting,
             filters: Vec::new(),
             name: Box::default(),
+            wants_rings: false,
         }
     }
 
@@ -190,13 +195,11 @@ impl Handshake {
             filters = rest;
         }
         let identity = if let [byte] = peer.identity { Some(*byte) } else { None };
-        Met { greeting: self.greeting, identity }
+        Met { greeting: self.greeting, identity, wants_rings: peer.wants_rings }
     }
 
     fn metadata(&self) -> Metadata<'_> {
-        Metadata::of(
-            self.own.socket_type,
-            self.own.identity.as_ref().map_or(&self.name, std::slice::from_ref),
-        )
+        let identity = self.own.identity.as_ref().map_or(&*self.name, std::slice::from_ref);
+        Metadata { wants_rings: self.wants_rings, ..Metadata::of(self.own.socket_type, identity) }
     }
 }

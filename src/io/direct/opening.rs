@@ -71,14 +71,15 @@ impl Direct {
         let secret =
             if let Mechanism::PlainDialler(secret) = mechanism { Some(secret.clone()) } else { None };
         check_descriptors(shared)?;
-        let mut link = Link::new(Stage::Handshaking(Handshake::new(own, secret)), limit_of(frame_bytes_max));
-        link.owner = Some(owner);
-        let stream = match endpoint.socket_addr() {
+        let mut stream = match endpoint.socket_addr() {
             Some(address) => Stream::to_port(address, &shared.network)?,
             None => Stream::to_path(path_of(endpoint.as_str())).ok(),
         };
-        if let Some(mut stream) = stream {
-            stream.expect_offer(&shared.memory_budget);
+        let mut handshake = Handshake::new(own, secret);
+        handshake.wants_rings = stream.as_mut().is_some_and(|it| it.expect_offer(&shared.memory_budget));
+        let mut link = Link::new(Stage::Handshaking(handshake), limit_of(frame_bytes_max));
+        link.owner = Some(owner);
+        if let Some(stream) = stream {
             stream.set_options(if socket_type == SocketType::Sub {
                 SUBSCRIBER_KEEP_ALIVE
             } else {
@@ -120,7 +121,7 @@ impl Direct {
             }
         };
         let may_be_full = matches!(kind, Listen::Pub { subscribers_max: Some(_), .. });
-        let may_share = shared.memory_budget.settings.bytes_max > 0 && endpoint.socket_addr().is_none();
+        let may_share = shared.memory_budget.is_on() && endpoint.socket_addr().is_none();
         let defers_ready = may_be_full || may_share;
         let own =
             Own { socket_type, mechanism: mechanism_of(mechanism)?, identity, listens: true, defers_ready };
@@ -167,10 +168,9 @@ impl Direct {
             }
             _ => {}
         }
-        // If a listener has anything to say at the end of the handshake, that is its READY.
-        if matches!(stepped, Ok(Some(_)))
+        if matches!(stepped, Ok(Some(Met { wants_rings: true, .. })))
             && self.links.all[index].listener.is_some()
-            && !self.links.out.is_empty()
+            && shared.memory_budget.is_on()
         {
             self.links.offer_rings(shared, index);
         }

@@ -1,7 +1,6 @@
 //! Moves the bytes of a Unix socket to [`Rings`] in shared memory. The socket then carries only doorbells and the end of the connection.
 //!
-//! 1. The listener attaches the memory's descriptor to its READY, which is the last message of the handshake. If the dialler just reads,
-//!    the kernel discards the descriptor.
+//! 1. If the dialler has asked for rings, the listener attaches the memory's descriptor to its READY, which ends the handshake.
 //! 2. The dialler accepts in the memory's header, before it sends anything more.
 //! 3. As soon as the listener reads or writes another byte, it withdraws the offer, unless that was accepted.
 //!
@@ -78,11 +77,13 @@ impl Stream {
         Some(written)
     }
 
-    /// Lets a dialler accept an offer during its handshake.
-    pub(in crate::io) fn expect_offer(&mut self, budget: &MemoryBudget) {
-        if budget.settings.bytes_max > 0 && matches!(self.socket.family, Family::Unix(_)) {
+    /// Lets a dialler accept an offer during its handshake. Returns whether it should ask for one.
+    pub(in crate::io) fn expect_offer(&mut self, budget: &MemoryBudget) -> bool {
+        let can_share = budget.is_on() && matches!(self.socket.family, Family::Unix(_));
+        if can_share {
             self.socket.sharing = Sharing::Expecting(Box::new(budget.clone()));
         }
+        can_share
     }
 
     pub(in crate::io) fn expect_no_offer(&mut self) {

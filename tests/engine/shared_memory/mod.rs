@@ -119,11 +119,15 @@ fn connections_beyond_the_bound_use_their_sockets() {
 #[test]
 fn a_subscriber_that_cannot_share_leaves_the_bound_to_one_that_can() {
     let (source, at) = publisher(sharing().shared_memory_bytes_max(MAPPED));
-    let mut ends = vec![source, subscriber(sharing().shared_memory_bytes_max(0), at.clone())];
+    let with_bound = |bytes| subscriber(sharing().shared_memory_bytes_max(bytes), at.clone());
+    // This one asks, and then declines the offer.
+    let mut ends = vec![source, with_bound(1)];
     run(&mut ends, |ends| subscribers_with_rings(&ends[0]) == [false]);
     assert_eq!(mapped(&ends[0]), 0);
-    ends.push(subscriber(sharing(), at));
-    run(&mut ends, |ends| subscribers_with_rings(&ends[0]) == [false, true]);
+    ends.extend([0, 0, MAPPED].map(with_bound));
+    run(&mut ends, |ends| subscribers_with_rings(&ends[0]).len() == 4);
+    assert_eq!(subscribers_with_rings(&ends[0]), [false, false, false, true]);
+    assert_eq!(ends[0].engine.snapshot().to_string().matches("shared memory").count(), 1);
 }
 
 #[test]
