@@ -71,6 +71,10 @@ impl Io {
         self.own().is_some_and(Direct::has_hot_rings)
     }
 
+    pub(crate) fn has_rings(&self, socket: SocketId) -> bool {
+        self.stream(socket.0).is_some_and(Stream::has_rings)
+    }
+
     /// Counts the connections that use shared memory.
     pub(crate) fn ring_connections(&self) -> usize {
         self.own().filter(|_| self.shared.memory_budget.used_bytes() > 0).map_or(0, Direct::ring_connections)

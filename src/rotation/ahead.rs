@@ -77,6 +77,11 @@ impl<R> Rotation<R> {
         self.unread.head().map(|index| self.sockets[index].unread_since)
     }
 
+    /// Returns the owner of the socket that has waited longest to be read ahead.
+    pub(crate) fn first_unread(&self) -> Option<u32> {
+        self.unread.head().map(|index| self.sockets[index].owner)
+    }
+
     /// Begins a pass at `now` that lasts until `end`. It reads at least once.
     pub(crate) fn begin_ahead(&mut self, now: RealTime, end: RealTime, is_urgent: bool) -> Pass {
         self.meter.begin(now);

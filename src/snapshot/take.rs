@@ -446,7 +446,7 @@ fn source_status(
 fn has_shared_memory(core: &Core, connection: &Connection) -> bool {
     let has_rings = |lane| {
         let socket = core.table.socket(core.table.get(lane)?.socket)?;
-        Some(core.io.stream(socket.id.0)?.has_rings())
+        Some(core.io.has_rings(socket.id))
     };
     connection.is_ipc && core.table.pair(connection.id.index()).all(|lane| has_rings(lane) == Some(true))
 }

@@ -19,7 +19,7 @@ use crate::state::sessions::FIRST_OWNER;
 /// How often calls between turns poll for grants while records wait for them.
 const GRANT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// How long an engine with shared memory puts off reading ahead, on all its sockets. A longer gap between turns ends the delay.
+/// How long reading ahead is put off while a ring is next in line. A longer gap between turns ends the delay.
 const RING_DELAY: Duration = Duration::from_millis(2);
 
 /// Returns when the next pass is due.
@@ -31,9 +31,16 @@ pub(crate) fn need(core: &Core) -> Need {
     let may_wait = core.io.shared.memory_budget.used_bytes() > 0
         && core.rotation.work_left()
         && core.watch.moment().gap() < RING_DELAY
-        && since.is_some_and(|since| core.watch.moment().now < since.plus(RING_DELAY));
+        && since.is_some_and(|since| core.watch.moment().now < since.plus(RING_DELAY))
+        && is_ring_next(core);
     // The wait needs no timer, because the work that is left makes the next turn due.
     Need::timer(DueReason::WorkLeft, since).unless(may_wait)
+}
+
+fn is_ring_next(core: &Core) -> bool {
+    let owner = core.rotation.first_unread().filter(|owner| *owner < FIRST_OWNER);
+    let socket = owner.and_then(|owner| core.table.socket(SocketIx::of_number(owner)));
+    socket.is_some_and(|socket| core.io.has_rings(socket.id))
 }
 
 struct ControlOnly;
