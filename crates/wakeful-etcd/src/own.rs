@@ -26,7 +26,9 @@ const KEEP_ALIVE_RETRY: u64 = 100;
 pub(crate) struct Own {
     key: String,
     value: String,
-    pub(crate) lease: Option<i64>,
+    lease: Option<i64>,
+    /// A lease that was replaced while it was alive, until the entry is known to have moved to the new one.
+    replaced_lease: Option<i64>,
     standing: Standing,
     /// How many leases in a row have replaced one that could not be kept alive.
     replacements: u64,
@@ -42,7 +44,20 @@ enum Standing {
 
 impl Own {
     pub(crate) fn new(key: String, value: String) -> Self {
-        Self { key, value, lease: None, standing: Standing::New, replacements: 0, has_failed_read: false }
+        Self {
+            key,
+            value,
+            lease: None,
+            replaced_lease: None,
+            standing: Standing::New,
+            replacements: 0,
+            has_failed_read: false,
+        }
+    }
+
+    /// Returns the leases that may hold the entry. A stop can interrupt a renewal at any point.
+    pub(crate) fn leases(&self) -> impl Iterator<Item = i64> {
+        self.lease.into_iter().chain(self.replaced_lease)
     }
 
     /// Renews the lease, and writes the entry if it has to. Returns the cluster's revision.
@@ -66,7 +81,10 @@ impl Own {
                 if let (Err(fault), 0) = (&kept, self.replacements) {
                     mailbox.tell(Notice::Unrenewed { cause: fault.to_string() });
                 }
-                self.replacements += u64::from(kept.is_err());
+                if kept.is_err() {
+                    self.replacements += 1;
+                    self.replaced_lease = self.replaced_lease.or(earlier);
+                }
                 read = client.get(&self.key).await?;
                 lease
             }
@@ -88,6 +106,7 @@ impl Own {
                 Standing::Registered { revision }
             }
         };
+        self.replaced_lease = None;
         match (std::mem::replace(&mut self.standing, standing), standing) {
             (Standing::Registered { .. }, Standing::Registered { .. })
             | (Standing::Superseded, Standing::Superseded) => {}

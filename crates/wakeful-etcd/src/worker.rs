@@ -87,9 +87,9 @@ impl Worker {
             self.fail(Notice::Crashed { cause: text_of(&*panic).into() });
             pause = PAUSE_MAX;
         }
-        if let Some(lease) = self.own.and_then(|own| own.lease) {
+        for lease in self.own.iter().flat_map(Own::leases) {
             let tls = self.tls.as_mut().map(Connectors::fresh);
-            runtime.block_on(own::remove(lease, self.client, &mut self.members, tls, &self.options));
+            runtime.block_on(own::remove(lease, self.client.take(), &mut self.members, tls, &self.options));
         }
     }
 
