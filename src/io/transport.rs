@@ -325,6 +325,7 @@ impl Io {
         tcp::Tcp(&mut self.shared)
     }
 
+    #[inline]
     pub(crate) fn next_tcp_wakeup(&mut self) -> Option<tcp::Wakeup> {
         self.tcp_wakeups.pop_new()
     }
