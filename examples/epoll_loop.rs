@@ -19,6 +19,8 @@ fn main() {
 
 #[cfg(target_os = "linux")]
 fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    // Shows the engine's advice if the program makes a mistake. `RUST_LOG=info` shows more.
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful::hint"));
     gateway::run()
 }
 
@@ -74,7 +76,8 @@ mod gateway {
         let backend = Backend::start()?;
         let echo = ChannelName::new("echo")?;
         let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
-        engine.connect(Client::new(echo.clone(), Rid::new("gateway")?).server(backend.endpoint.clone()))?;
+        engine
+            .connect(Client::new(echo.clone(), Rid::unique("gateway")?).server(backend.endpoint.clone()))?;
 
         let listener = TcpListener::bind("127.0.0.1:0")?;
         listener.set_nonblocking(true)?;

@@ -25,6 +25,8 @@ const STEPS: u32 = 5 * 60;
 const PLAYERS: usize = 8;
 
 fn main() -> Result<(), Box<dyn Error>> {
+    // Shows the engine's advice if the program makes a mistake. `RUST_LOG=info` shows more.
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful::hint"));
     let mut engine =
         EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).strict_budget(true).build()?;
     let bound = engine.serve(Server::new(

@@ -11,6 +11,8 @@ use wakeful::{
 };
 
 fn main() -> Result<(), Box<dyn Error>> {
+    // Shows the engine's advice if the program makes a mistake. `RUST_LOG=info` shows more.
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful::hint"));
     let orders = ChannelName::new("orders")?;
 
     // The server listens on a port that the system chooses. It prints its events and answers requests.
@@ -29,8 +31,9 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     // The client collects its events and reads them between its turns.
     let mut client = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
-    client
-        .connect(Client::new(orders.clone(), Rid::new("trader")?).server(Endpoint::try_from(&listening)?))?;
+    client.connect(
+        Client::new(orders.clone(), Rid::unique("trader")?).server(Endpoint::try_from(&listening)?),
+    )?;
     let mut inbox = Inbox::default();
 
     // This loop drives both engines. A real host has one engine, and does its other work in this loop too.

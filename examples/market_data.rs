@@ -164,6 +164,8 @@ fn direct_engine() -> Outcome<Engine> {
 }
 
 fn main() -> Outcome {
+    // Shows the engine's advice if the program makes a mistake. `RUST_LOG=info` shows more.
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful::hint"));
     let mut endpoints = ["tcp://127.0.0.1:0".parse()?, "tcp://127.0.0.1:0".parse()?];
     let mut exchange = Exchange::start(&mut endpoints)?;
     (1..=100).try_for_each(|shares| exchange.trade(shares))?;
@@ -173,7 +175,8 @@ fn main() -> Outcome {
     let subscriber = Subscriber::new("feed".parse()?).numbered().filter(b"");
     engine.subscribe(subscriber.publisher(Endpoint::try_from(&endpoints[0])?))?;
     engine.connect(
-        Client::new(snapshots.clone(), "trader".parse()?).server(Endpoint::try_from(&endpoints[1])?),
+        Client::new(snapshots.clone(), wakeful::Rid::unique("trader")?)
+            .server(Endpoint::try_from(&endpoints[1])?),
     )?;
 
     // Makes these trades, and turns both ends until they agree.

@@ -63,6 +63,8 @@ struct Arguments {
 type Page = Arc<Mutex<[String; 2]>>;
 
 fn main() -> ExitCode {
+    // Shows the engine's advice if the program makes a mistake. `RUST_LOG=info` shows more.
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful::hint"));
     match run(&Arguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

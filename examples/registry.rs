@@ -31,6 +31,8 @@ const READ_EVERY: Duration = Duration::from_secs(1);
 type Fault = Box<dyn Error>;
 
 fn main() -> Result<(), Fault> {
+    // Shows the engine's advice if the program makes a mistake. `RUST_LOG=info` shows more.
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful::hint"));
     match env::args().nth(1) {
         Some(file) => Watcher::new(file.into())?.run(None, &mut []),
         None => play(),
@@ -54,7 +56,7 @@ impl Watcher {
             EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?,
             ChannelName::new("orders")?,
         );
-        engine.connect(Client::new(orders.clone(), Rid::new("watcher")?).described([]))?;
+        engine.connect(Client::new(orders.clone(), Rid::unique("watcher")?).described([]))?;
         Ok(Self { engine, orders, file, next: Instant::now(), fault: None })
     }
 

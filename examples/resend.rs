@@ -56,12 +56,14 @@ impl Log {
 }
 
 fn main() -> Result<()> {
+    // Shows the engine's advice if the program makes a mistake. `RUST_LOG=info` shows more.
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful::hint"));
     let channel = ChannelName::new("orders")?;
     if let Some(name) = std::env::args().nth(1) {
         return serve(channel, &name);
     }
     let (mut servers, mut printers) = (Vec::new(), Vec::new());
-    let mut client = Client::new(channel.clone(), Rid::new("trader")?);
+    let mut client = Client::new(channel.clone(), Rid::unique("trader")?);
     for name in ["a", "b", "c"] {
         let mut server = Command::new(std::env::current_exe()?)
             .arg(name)

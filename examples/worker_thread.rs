@@ -140,10 +140,12 @@ fn drive(
 }
 
 fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
+    // Shows the engine's advice if the program makes a mistake. `RUST_LOG=info` shows more.
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful::hint"));
     let backend = Backend::start()?;
     let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
     let client =
-        Client::new(ChannelName::new("echo")?, Rid::new("threads")?).server(backend.endpoint.clone());
+        Client::new(ChannelName::new("echo")?, Rid::unique("threads")?).server(backend.endpoint.clone());
     engine.connect(client)?;
     let poll = Poll::new()?;
     let waker = Arc::new(Waker::new(poll.registry(), CALLS)?);

@@ -15,7 +15,7 @@ use crate::endpoint::{BindEndpoint, Lanes};
 use crate::error::{RegisterError, StartError};
 use crate::host::{Host, Outbox, host_fn};
 use crate::io::{Io, LAST_RECORDS, Limits, ORDERLY};
-use crate::logs::{self, About, Level, anonymous};
+use crate::logs::{self, About, Hint, Level, anonymous};
 use crate::metrics::Metrics;
 use crate::name::ChannelName;
 use crate::protocol::closing::host_state;
@@ -93,11 +93,9 @@ impl Engine {
         io.shared.network = tuning.network;
         io.shared.memory_budget.settings = tuning.shared_memory;
         if tuning.transport == Transport::Libzmq && io.shared.memory_budget.is_on() {
-            logs::write(
-                About::Host,
-                Level::Warn,
-                anonymous!("shared_memory_bytes_max has no effect on libzmq; choose the direct transport"),
-            );
+            Hint::default().give(anonymous!(
+                "`shared_memory_bytes_max` has no effect on libzmq; choose the direct transport"
+            ));
         }
         let mut core = Core::new(config, tuning, clock, watch, io);
         if core.tuning.reserved_connections > 0 {

@@ -130,7 +130,8 @@
 //! * [`Engine::metrics`] has counters, gauges and histograms for the engine and each topology, never for a
 //!   peer. The `Display` of [`Metrics`] is OpenMetrics text.
 //! * The `log` crate gets one line for each change of state, under the targets below. Lines of `Info` and
-//!   above name no peer. `Debug` lines can name peers. Each target has at most ten lines a second.
+//!   above name no peer. `Debug` lines can name peers. Each target has at most ten lines a second. To see them, install a logger, for
+//!   example with `env_logger::init()` and `RUST_LOG=wakeful=info`.
 //!
 //! | target | lines |
 //! |---|---|
@@ -141,6 +142,7 @@
 //! | `wakeful::session` | a session opens, ends or fails in its handshake (`Debug`); a dialler cannot connect (`Warn`); a listener cannot listen again (`Error`) |
 //! | `wakeful::record` | malformed records (`Debug`) |
 //! | `wakeful::plain` | a peer looks like a plain ZeroMQ socket, once for each registration and symptom (`Warn`) |
+//! | `wakeful::hint` | a mistake of this host has done harm, with its remedy; once for each registration or engine (`Warn`) |
 //! | `wakeful::tls` | this host's certificate expires soon or has expired, or its files use an unsupported algorithm (`Warn`) |
 //!
 //! ## Further documents
@@ -268,6 +270,8 @@ mod manual {
     struct Liveness;
     #[doc = include_str!("../docs/loop.md")]
     struct Loop;
+    #[doc = include_str!("../docs/observability.md")]
+    struct Observability;
     #[doc = include_str!("../docs/security.md")]
     struct Security;
     #[doc = include_str!("../docs/transports.md")]

@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub(crate) use log::Level;
@@ -72,9 +73,11 @@ pub(crate) enum About {
     Plain,
     /// This host's own certificates and authorities.
     Tls,
+    /// Mistakes of the host that have done harm. Only a [`Hint`] writes these.
+    Hint,
 }
 
-const ALL: [About; 8] = [
+const ALL: [About; 9] = [
     About::Connection,
     About::Intent,
     About::Topology,
@@ -83,6 +86,7 @@ const ALL: [About; 8] = [
     About::Session,
     About::Plain,
     About::Tls,
+    About::Hint,
 ];
 
 impl About {
@@ -96,6 +100,7 @@ impl About {
             Self::Session => "wakeful::session",
             Self::Plain => "wakeful::plain",
             Self::Tls => "wakeful::tls",
+            Self::Hint => "wakeful::hint",
         }
     }
 }
@@ -159,6 +164,25 @@ impl Logs {
         }
         *lines += 1;
         *lines <= LINES_MAX
+    }
+}
+
+/// A warning that names a mistake of the host and its remedy. It is written once in the life of its owner, a registration or an engine.
+///
+/// Give a hint only for harm that the engine has observed, so that a correct program gets none. docs/troubleshooting.md lists them all.
+#[derive(Debug, Default)]
+pub(crate) struct Hint {
+    is_given: AtomicBool,
+}
+
+impl Hint {
+    /// Writes the line, unless this hint was given before. A hint that no logger reads stays pending, for a logger that comes later.
+    #[cold]
+    pub(crate) fn give(&self, line: Line<'_>) {
+        if !self.is_given.load(Ordering::Relaxed) && is_read(About::Hint, Level::Warn) {
+            self.is_given.store(true, Ordering::Relaxed);
+            write(About::Hint, Level::Warn, line);
+        }
     }
 }
 

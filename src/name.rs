@@ -203,6 +203,28 @@ impl Rid {
         Ok(Self(bytes.into()))
     }
 
+    /// Creates a RID that no other node has: `prefix`, a hyphen and 16 random hexadecimal digits.
+    ///
+    /// A peer takes only one connection for each RID, so copies of one program need different ones. Use this wherever no peer has to
+    /// know the name, as for most clients. A server that owns [keys](crate::Target::Keyed) gets them back after a restart only with a fixed RID.
+    ///
+    /// ```
+    /// use wakeful::Rid;
+    /// assert!(Rid::unique("trader")?.as_bytes().starts_with(b"trader-"));
+    /// assert_ne!(Rid::unique("trader")?, Rid::unique("trader")?);
+    /// # Ok::<(), wakeful::NameError>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// `TooLong` of [`NameError`], if `prefix` has more than 238 bytes.
+    #[doc(alias = "random")]
+    pub fn unique(prefix: &str) -> Result<Self, NameError> {
+        // The children of a fork draw the same random numbers, but have different process ids.
+        let number = crate::rng::random() ^ u64::from(std::process::id());
+        Self::new(format!("{prefix}-{number:016x}"))
+    }
+
     /// Returns the bytes of the RID.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0

@@ -106,6 +106,8 @@ impl Flags {
 }
 
 fn main() -> Result<()> {
+    // Shows the engine's advice if the program makes a mistake. `RUST_LOG=info` shows more.
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful::hint"));
     let flags = Flags::parse();
     if (flags.proxy_protocol || flags.tls_cert.is_some()) && flags.bots > 0 {
         return Err("bots speak neither the PROXY protocol nor TLS: give --bots 0".into());

@@ -35,6 +35,8 @@ const JOBS: u32 = 800;
 const JOB_TIME: Duration = Duration::from_millis(20);
 
 fn main() -> ExitCode {
+    // Shows the engine's advice if the program makes a mistake. `RUST_LOG=info` shows more.
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful::hint"));
     let arguments: Vec<String> = env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let outcome = match arguments[..] {

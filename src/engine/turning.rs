@@ -136,6 +136,7 @@ impl Engine {
     /// after the engine has sent on that socket.
     pub fn wait(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
         let mut begun = self.check_process();
+        self.core.loop_hints.records_left_at = None;
         if self.core.sending.is_deferred {
             flushing::flush_open(&mut self.core);
             begun = self.core.clock.now();
@@ -175,6 +176,12 @@ impl Engine {
         // This thread has not forked while it waited.
         self.process.1 = at;
         polled
+    }
+
+    /// Turns off the hint about `turn_for`, for a binding whose users do not write the loop.
+    #[doc(hidden)]
+    pub fn note_run_by_binding(&mut self) {
+        self.core.loop_hints.is_run_by_binding = true;
     }
 
     pub(super) fn has_work(&mut self) -> bool {

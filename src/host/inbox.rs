@@ -12,6 +12,7 @@ use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
 use crate::state::events::{Unanswered, Unfinished};
 use crate::state::peer::{Failure, LostReason, Peer, PublisherInfo};
+use crate::wire::numbered::Sequence;
 use crate::wire::{DeclineReason, HostState};
 
 /// A host that queues its events, for a program that prefers to pull.
@@ -31,7 +32,7 @@ use crate::wire::{DeclineReason, HostState};
 /// ```
 #[derive(Debug, Default)]
 pub struct Inbox {
-    events: VecDeque<OwnedEvent>,
+    events: VecDeque<(OwnedEvent, Option<Sequence>)>,
 }
 
 /// An event with copies of everything that it borrowed.
@@ -163,13 +164,28 @@ impl OwnedEvent {
 impl Inbox {
     /// Removes the oldest event, and returns it.
     pub fn pop(&mut self) -> Option<OwnedEvent> {
+        self.pop_with_sequence().map(|(event, _)| event)
+    }
+
+    /// Removes the oldest event, and returns it with its sequence number. Only [`OwnedEvent::Published`] has a number, and only
+    /// if its subscriber is [numbered](crate::Subscriber::numbered).
+    ///
+    /// ```
+    /// # let mut inbox = wakeful::Inbox::default();
+    /// while let Some((event, sequence)) = inbox.pop_with_sequence() {
+    ///     if let (wakeful::OwnedEvent::Published { topic, .. }, Some(sequence)) = (event, sequence) {
+    ///         println!("record {} of {}", sequence.number, topic.escape_ascii());
+    ///     }
+    /// }
+    /// ```
+    pub fn pop_with_sequence(&mut self) -> Option<(OwnedEvent, Option<Sequence>)> {
         self.events.pop_front()
     }
 
     /// Removes all events, and returns them from the oldest to the newest. Dropping the iterator drops the
     /// events that were not taken.
     pub fn drain(&mut self) -> impl Iterator<Item = OwnedEvent> + '_ {
-        self.events.drain(..)
+        self.events.drain(..).map(|(event, _)| event)
     }
 
     /// Returns how many events wait.
@@ -184,8 +200,8 @@ impl Inbox {
 }
 
 impl Host for Inbox {
-    fn on_event(&mut self, event: Event<'_>, _: &mut Outbox<'_>) {
-        self.events.push_back(OwnedEvent::from(event));
+    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
+        self.events.push_back((OwnedEvent::from(event), outbox.sequence()));
     }
 }
 

@@ -13,6 +13,7 @@ use crate::endpoint::Endpoint;
 use crate::error::SendError;
 use crate::io::Parts;
 use crate::name::{ChannelName, Registration, TopologyName};
+use crate::requests::ReplyError;
 use crate::requests::deadlines::RequestStatus;
 use crate::requests::deadlines::StatusNanos;
 use crate::requests::incoming::ReplyToken;
@@ -310,6 +311,13 @@ pub enum Event<'a> {
 /// [`Event::Writable`].
 pub struct Unclaimed<'a> {
     slot: &'a Slot,
+}
+
+/// Drops the borrowed token, so that the error can leave the handler. The engine then declines the request.
+impl From<ReplyError<Unclaimed<'_>>> for SendError {
+    fn from(refused: ReplyError<Unclaimed<'_>>) -> Self {
+        refused.error
+    }
 }
 
 /// Holds the token of the current request until the host uses or claims it.

@@ -1,11 +1,11 @@
 //! The bound on the shared memory of one engine.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use crate::config::SharedMemory;
-use crate::logs::{self, About, Level, anonymous};
+use crate::logs::{Hint, anonymous};
 
 /// All clones share one [`Usage`].
 #[derive(Debug, Clone, Default)]
@@ -14,11 +14,11 @@ pub(crate) struct MemoryBudget {
     usage: Arc<Usage>,
 }
 
-/// The fields are atomic only so that an engine can move to another thread.
+/// The count is atomic only so that an engine can move to another thread.
 #[derive(Debug, Default)]
 struct Usage {
     bytes: AtomicU64,
-    has_refused: AtomicBool,
+    refusal: Hint,
 }
 
 /// A part of the budget, which returns when this is dropped.
@@ -45,18 +45,12 @@ impl MemoryBudget {
             self.usage.bytes.fetch_add(bytes, Relaxed);
             return Some(Reservation { usage: Arc::clone(&self.usage), bytes });
         }
-        if !self.usage.has_refused.swap(true, Relaxed) {
-            logs::write(
-                About::Host,
-                Level::Warn,
-                anonymous!(
-                    "a connection stays on its socket: it needs {} bytes of shared memory, and {} are left; \
-                     raise shared_memory_bytes_max",
-                    bytes,
-                    free
-                ),
-            );
-        }
+        self.usage.refusal.give(anonymous!(
+            "a connection stays on its socket: it needs {} bytes of shared memory, and {} are left; \
+             raise `shared_memory_bytes_max`",
+            bytes,
+            free
+        ));
         None
     }
 }

@@ -2,7 +2,7 @@
 //! socket.
 
 use std::fmt;
-use std::ops::Deref;
+use std::ops::{Deref, Index};
 use std::slice;
 
 use smallvec::SmallVec;
@@ -74,6 +74,24 @@ impl<'a> Parts<'a> {
             Frames::Packed { lengths, parts } => Cursor::Packed { lengths, parts },
             Frames::Encoded(frames) => Cursor::Encoded { frames, count: self.count as u8 },
         })
+    }
+}
+
+/// `parts[0]` is the first part.
+///
+/// # Panics
+///
+/// If the record has no such part. Its sender chooses how many it has, so use [`Parts::get`] unless you trust the sender. A reply or
+/// a published record can have no part at all.
+impl Index<usize> for Parts<'_> {
+    type Output = [u8];
+
+    #[track_caller]
+    fn index(&self, index: usize) -> &[u8] {
+        let Some(part) = self.get(index) else {
+            panic!("the record has {} parts, but the index is {index}", self.count)
+        };
+        part
     }
 }
 
@@ -170,3 +188,26 @@ impl<'a> Iterator for PartsIter<'a> {
 }
 
 impl ExactSizeIterator for PartsIter<'_> {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TWO: Parts<'_> = Parts {
+        first: b"a",
+        count: 2,
+        frames: Frames::Packed { lengths: &[0, 0, 0, 1, 0, 0, 0, 2], parts: b"abc" },
+    };
+
+    #[test]
+    fn an_index_selects_a_part() {
+        assert_eq!(&TWO[0], b"a");
+        assert_eq!(&TWO[1], b"bc");
+    }
+
+    #[test]
+    #[should_panic(expected = "the record has 2 parts, but the index is 2")]
+    fn an_index_beyond_the_parts_panics_as_for_a_slice() {
+        let _ = &TWO[2];
+    }
+}

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::collections::slots::Key;
 use crate::keys::{KeyPair, PublicKey};
+use crate::name::ChannelName;
 use crate::secret::Secret;
 use crate::tls::{PeerCertificate, TlsFailure};
 use crate::wire::numbered::Source;
@@ -86,7 +87,7 @@ pub(crate) enum Mechanism<'k> {
 }
 
 /// The kind of socket that listens.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Listen {
     /// A socket that many peers share.
     Router {
@@ -95,6 +96,8 @@ pub(crate) enum Listen {
     },
     /// A publisher's socket.
     Pub {
+        /// The name for the log.
+        channel: ChannelName,
         /// How many frames it queues to each subscriber.
         frames: u32,
         /// How many changes of filters libzmq queues from each subscriber.

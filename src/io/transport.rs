@@ -103,7 +103,7 @@ impl Io {
         options: Options<'_>,
     ) -> Result<(SocketId, BindEndpoint), IoError> {
         match &mut self.sockets {
-            Sockets::Libzmq(sockets) => sockets.listen(self.shared.registry(), kind, endpoint, options),
+            Sockets::Libzmq(sockets) => sockets.listen(self.shared.registry(), &kind, endpoint, options),
             Sockets::Direct(sockets) => sockets.listen(&mut self.shared, kind, endpoint, options),
         }
     }

@@ -227,9 +227,14 @@ pub(crate) fn send_reply(
     let (owner, correlation) = core.replies.peek(token).ok_or(SendError::RequestGone)?;
     let correlation = Correlation::new(correlation).ok_or(SendError::RequestGone)?;
     let index = ConnectionIx::of_number(owner);
-    let lane = core.table.get(index).filter(|it| it.is_live()).ok_or(LOST)?.partner.unwrap_or(index);
+    let connection = core.table.get(index).filter(|it| it.is_live()).ok_or(LOST)?;
+    let lane = connection.partner.unwrap_or(index);
+    let may_be_late = connection.calls.deadlines.has_given_up();
     let record = Record::Reply { correlation, outcome };
     send_answer(core, lane, &record, parts, core.replies.is_in_handler(token))?;
+    if may_be_late && outcome == Outcome::Reply {
+        super::hints::note_reply(core, token);
+    }
     forget(core, token);
     Ok(())
 }

@@ -256,7 +256,8 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
     connection.check = Some(core.liveness.begin_passive(index.number(), &moment));
     connection.source = Some(source.clone());
     core.topologies.get_mut(topology).totals.opened += 1;
-    core.explain(index, HostEvent::PublisherReady(source));
+    let has_filter = core.topologies.subscribing(topology).is_some_and(|state| !state.filters.is_empty());
+    core.explain(index, HostEvent::PublisherReady { source, has_filter });
     if is_lost {
         transport_lost(core, index);
     }

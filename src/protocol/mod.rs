@@ -10,6 +10,7 @@ pub(crate) mod deadlines;
 pub(crate) mod fanout;
 pub(crate) mod flushing;
 pub(crate) mod handshake;
+pub(crate) mod hints;
 pub(crate) mod last_call;
 pub(crate) mod lifecycle;
 pub(crate) mod notices;

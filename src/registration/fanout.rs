@@ -464,6 +464,7 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
     let (filters_queued, latest_frames) = (filters_queued_max, queue.latest_frames(core, frames)?);
     let source = queue.is_numbered.then(|| Source { channel: channel_id(&channel), run: random() });
     let kind = Listen::Pub {
+        channel: channel.clone(),
         frames,
         filters_queued,
         filters_max,

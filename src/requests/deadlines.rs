@@ -99,6 +99,12 @@ impl Deadlines {
         }
     }
 
+    /// Returns whether the peer has reported a time-out or a cancellation.
+    #[inline]
+    pub(crate) fn has_given_up(&self) -> bool {
+        !self.given_up.is_empty()
+    }
+
     /// Keeps the memory in proportion to the `known` requests, which are open or to come. The records up to `taken` have
     /// arrived, and `open` lists those that wait for an answer, ascending.
     pub(crate) fn bound(&mut self, taken: u64, known: usize, open: impl Iterator<Item = u64>) {

@@ -87,7 +87,7 @@ pub(crate) enum HostEvent {
     Ended { request: RequestId, why: Unanswered },
     Stalled { unwatched: Duration },
     Stopped(Unfinished),
-    PublisherReady(Arc<PublisherInfo>),
+    PublisherReady { source: Arc<PublisherInfo>, has_filter: bool },
     PublisherLost { source: Arc<PublisherInfo>, reason: LostReason },
 }
 
@@ -122,7 +122,7 @@ impl HostEvent {
         Some(match self {
             Self::Admitted(peer) => opened(peer.endpoint().is_some()),
             Self::Session(SessionNews::Opened(session)) => opened(session.is_dialled),
-            Self::PublisherReady(_) | Self::Failed { .. } | Self::Session(SessionNews::Failed(..)) => {
+            Self::PublisherReady { .. } | Self::Failed { .. } | Self::Session(SessionNews::Failed(..)) => {
                 opened(true)
             }
             Self::Ended { why: Unanswered::TimedOut, .. } => (Source::TimeOuts, 1),

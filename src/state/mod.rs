@@ -6,6 +6,7 @@ pub(crate) mod dial;
 pub(crate) mod ends;
 pub(crate) mod events;
 pub(crate) mod file_descriptors;
+pub(crate) mod hints;
 pub(crate) mod host;
 pub(crate) mod ids;
 pub(crate) mod peer;
@@ -94,6 +95,7 @@ pub(crate) struct Core {
     pub(crate) events: Events,
     pub(crate) stats: Stats,
     pub(crate) logs: Logs,
+    pub(crate) loop_hints: hints::LoopHints,
 
     /// The place at which each selection begins.
     pub(crate) first_pick: u64,
@@ -157,6 +159,7 @@ impl Core {
             events: Events::new(&agenda),
             stats: Stats { losses: VecDeque::with_capacity(LOSSES_KEPT), ..Stats::default() },
             logs: Logs::new(now),
+            loop_hints: hints::LoopHints::default(),
             first_pick: Draws::new(!seed).next(),
             draws: Draws::new(seed),
             tuning,

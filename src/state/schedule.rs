@@ -183,6 +183,13 @@ pub(crate) struct Calls {
     woke_at: ClockTime,
 }
 
+impl Calls {
+    /// Returns how long the host was outside the engine just before this call.
+    pub(crate) fn absence(&self) -> Duration {
+        Duration::from_nanos(self.absence)
+    }
+}
+
 impl Schedule {
     pub(crate) fn new(agenda: Agenda) -> Self {
         Self {

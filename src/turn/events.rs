@@ -152,7 +152,7 @@ fn event_of(news: &HostEvent) -> Option<Event<'_>> {
         }
         HostEvent::DescriptorsExhausted => Event::DescriptorsExhausted,
         HostEvent::DescriptorsFree { lasted } => Event::DescriptorsFree { lasted: *lasted },
-        HostEvent::PublisherReady(publisher) => Event::PublisherReady { publisher },
+        HostEvent::PublisherReady { source: publisher, .. } => Event::PublisherReady { publisher },
         HostEvent::PublisherLost { source, reason } => {
             Event::PublisherLost { publisher: source, reason: *reason }
         }

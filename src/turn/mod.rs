@@ -14,7 +14,7 @@ use crate::clock::{ClockTime, LATENESS_ALLOWED, RealTime, WATCH_STEP, nanos};
 use crate::io::IoError;
 use crate::protocol::closing::scan;
 use crate::protocol::receiving::intake;
-use crate::protocol::tasks;
+use crate::protocol::{hints, tasks};
 use crate::rotation::RotationEnd;
 use crate::state::Core;
 use crate::state::events::{HostEvent, Unfinished};
@@ -167,6 +167,9 @@ pub(crate) fn run(
 fn end_single_turn(core: &mut Core, budget: &Budget, work_left: bool) {
     if budget.end.is_none() {
         core.io.shared.poller.end_call(work_left);
+        if core.rotation.work_left() {
+            hints::note_records_left(core);
+        }
     }
 }
 

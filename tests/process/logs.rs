@@ -63,7 +63,7 @@ impl log::Log for PerThread {
 }
 
 /// Turns the log of this thread on, up to this level.
-fn read(level: LevelFilter) {
+pub fn read(level: LevelFilter) {
     static SET: Once = Once::new();
     SET.call_once(|| {
         log::set_logger(&PerThread).unwrap();
@@ -77,7 +77,7 @@ fn lines() -> Vec<Line> {
     LINES.take()
 }
 
-fn texts(target: &str) -> Vec<(Level, String)> {
+pub fn texts(target: &str) -> Vec<(Level, String)> {
     let of_target = |line: &Line| line.1 == target;
     lines().into_iter().filter(of_target).map(|(level, _, text)| (level, text)).collect()
 }
@@ -365,30 +365,4 @@ fn a_certificate_gets_one_warning_before_it_expires_and_one_after() {
         said.last().unwrap().contains("has expired")
     });
     assert!(said.len() <= 2, "{said:?}");
-}
-
-#[test]
-fn an_engine_that_cannot_use_its_shared_memory_says_why_once() {
-    use wakeful::{EngineBuilder, Transport};
-    use wakeful_testkit::stream::{Way, ready};
-
-    read(LevelFilter::Warn);
-    let end = |transport, bytes| {
-        let builder = EngineBuilder::new().transport(transport).shared_memory_bytes_max(bytes);
-        Way { is_mesh: false, is_ipc: true }.end(builder.build().unwrap())
-    };
-    let too_small = "a connection stays on its socket: it needs 8392704 bytes of shared memory, and 256 are left; \
-                     raise shared_memory_bytes_max";
-    let on_libzmq = "shared_memory_bytes_max has no effect on libzmq; choose the direct transport";
-    for (transport, of_server, of_clients, warning) in [
-        (Transport::Direct, 256, 1 << 30, Some(too_small)),
-        (Transport::Libzmq, 1 << 30, 1 << 30, Some(on_libzmq)),
-        (Transport::Direct, 256, 0, None),
-        (Transport::Direct, 0, 256, None),
-    ] {
-        let (server, at) = end(transport, of_server).listening();
-        let client = || end(Transport::Direct, of_clients).dialling(std::slice::from_ref(&at));
-        let _ends = ready([server, client(), client()]);
-        assert_eq!(texts("wakeful::host"), warning.map(|it| (Level::Warn, it.to_owned())).as_slice());
-    }
 }

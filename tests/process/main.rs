@@ -13,6 +13,7 @@ mod direct;
 mod exhaustion;
 mod failing_poller;
 mod fork;
+mod hints;
 mod leaks;
 mod listening;
 mod log_volume;

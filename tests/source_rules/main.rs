@@ -19,7 +19,7 @@ use source::{File, code_lines, item_end, rust_files, sources, test_modules};
 const ORDER: [(&str, &str); 11] = [
     (
         "src",
-        "name keys secret endpoint resolve tls rng model task clock logs collections wire flow liveness rotation config io error \
+        "rng name keys secret endpoint resolve tls model task clock logs collections wire flow liveness rotation config io error \
          requests state authority protocol registration host turn snapshot metrics engine",
     ),
     (
@@ -28,11 +28,11 @@ const ORDER: [(&str, &str); 11] = [
     ),
     (
         "src/state",
-        "ids schedule peer session_view events host stats connection ends dial table topology sessions timers file_descriptors",
+        "ids hints schedule peer session_view events host stats connection ends dial table topology sessions timers file_descriptors",
     ),
     (
         "src/protocol",
-        "certificates retransmission plain transfer lifecycle last_call notices calls deadlines session accepting time_outs fanout flushing handshake \
+        "certificates retransmission hints plain transfer lifecycle last_call notices calls deadlines session accepting time_outs fanout flushing handshake \
          closing receiving timers tasks",
     ),
     ("src/protocol/transfer", "egress credit confirmation pressure reclaim writable"),

@@ -8,7 +8,8 @@ use clap::{Arg, Args, ValueEnum};
 use wakeful::{Config, Engine, EngineBuilder, Transport};
 
 use crate::credentials::Credentials;
-use crate::logger::{CERTIFICATES, Logger};
+use crate::logger::{CERTIFICATES, HINTS, Logger};
+use crate::size;
 use crate::tls::{BadFiles, TlsFlags};
 
 #[derive(Args)]
@@ -29,9 +30,9 @@ pub struct ConnectionFlags {
     /// Let TCP wait longer than 2 s between retransmissions, for a link with a longer round trip.
     #[arg(long)]
     uncapped_retransmission: bool,
-    /// Move the bytes of ipc:// connections through shared memory, up to 256 MiB or =MIB in all. A connection takes just over 8 MiB. Both ends need this flag, and the direct transport.
-    #[arg(long, value_name = "MIB", num_args = 0..=1, require_equals = true, default_missing_value = "256", conflicts_with = "keys")]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
+    /// Move the bytes of ipc:// connections through shared memory, up to 256M or =BYTES in all. A connection takes just over 8M. Both ends need this flag, which selects the direct transport.
+    #[arg(long, value_name = "BYTES", num_args = 0..=1, require_equals = true, default_missing_value = "256M", conflicts_with = "keys")]
+    #[arg(value_parser = |text: &str| size::within(text, 1 << 20..=1 << 40))]
     shared_memory: Option<u64>,
 }
 
@@ -40,6 +41,13 @@ pub fn prefer_direct(flag: Arg) -> Arg {
     let flag = flag
         .help("How bytes move. The wire is the same, so each end chooses for itself. --keys needs libzmq");
     flag.default_value("direct").default_value_if("keys", ArgPredicate::IsPresent, "libzmq")
+}
+
+/// Does the same as [`prefer_direct`] for a publisher, if it has a flag that only the direct transport obeys.
+pub fn direct_for_latest(flag: Arg) -> Arg {
+    flag.default_value_if("keys", ArgPredicate::IsPresent, None)
+        .default_value_if("retain_latest", ArgPredicate::IsPresent, "direct")
+        .default_value_if("keep_latest", "true", "direct")
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -53,7 +61,7 @@ enum Choice {
 impl ConnectionFlags {
     pub fn builder(&self) -> Result<EngineBuilder, BadFiles> {
         // A node has installed its own logger by now.
-        Logger::Warnings(&[CERTIFICATES]).install();
+        Logger::Warnings(&[CERTIFICATES, HINTS]).install();
         let tls = self.tls.settings()?;
         let needs_direct = tls.is_some()
             || self.source_address.is_some()
@@ -66,7 +74,7 @@ impl ConnectionFlags {
         };
         let builder = Engine::builder(Config::default())
             .transport(transport)
-            .shared_memory_bytes_max(self.shared_memory.unwrap_or(0) << 20)
+            .shared_memory_bytes_max(self.shared_memory.unwrap_or(0))
             .cap_retransmission(!self.uncapped_retransmission);
         let builder = self.source_address.into_iter().fold(builder, EngineBuilder::source_address);
         let builder = self.dscp.into_iter().fold(builder, EngineBuilder::dscp);

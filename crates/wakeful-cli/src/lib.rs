@@ -7,6 +7,7 @@ mod call;
 mod connection;
 mod credentials;
 mod errors;
+mod help;
 mod identity;
 pub mod input;
 mod lines;
@@ -14,6 +15,7 @@ mod logger;
 mod node;
 mod output;
 mod signals;
+mod size;
 mod text;
 mod time;
 mod tls;
@@ -35,25 +37,28 @@ pub use watch::main as watch_main;
 #[command(
     version,
     arg_required_else_help = false,
-    after_help = "A node writes one JSON object per line to standard output. It reads commands from standard input:\n\
-                  prepare, resume, relocate [SECONDS], drain [SECONDS], pause, run, weight CHANNEL N, allow FILE,\n\
-                  keys FILE, secret FILE, reload, close-untrusted, snapshot, stop.\n\
-                  Every time may have a unit, as in 250ms, 5s or 1m30s."
+    after_help = "A node writes one JSON object per line to standard output. It reads commands from standard input: \
+                  prepare, resume, relocate [SECONDS], drain [SECONDS], pause, run, weight CHANNEL N, allow FILE, \
+                  keys FILE, secret FILE, reload, close-untrusted, snapshot, stop.\n\n\
+                  Every time may have a unit, as in 250ms, 5s or 1m30s. So may every size, as in 64K or 1M."
 )]
 enum Task {
     #[command(flatten)]
     Node(Box<node::flags::Role>),
     /// Carry records between plain ZeroMQ sockets and a wakeful channel
     ///
-    /// Requests and messages:
-    /// * With --from req, each reply gets the envelope of its request. With --from dealer, replies from
-    ///   different servers can arrive out of order. A reply without parts becomes one empty part.
-    /// * With --from dealer, the probe of a DEALER with PROBE_ROUTER is an empty request.
-    /// * With --to rep, the bridge discards the replies to one-way messages.
-    /// * With --to router, the bridge sends as a DEALER does, or with --delimiter as REQ does. It opens
-    ///   a connection for each request in flight, so the ROUTER must bind, and must answer each request
-    ///   at most once. A request can overtake messages, and its connection may close after a time-out.
-    /// * With --to pull, the bridge declines requests as NotConfigured.
+    /// With --from req, each reply gets the envelope of its request. With --from dealer, replies from
+    /// different servers can arrive out of order. A reply without parts becomes one empty part.
+    ///
+    /// With --from dealer, the probe of a DEALER with PROBE_ROUTER is an empty request.
+    ///
+    /// With --to rep, the bridge discards the replies to one-way messages.
+    ///
+    /// With --to router, the bridge sends as a DEALER does, or with --delimiter as REQ does. It opens
+    /// a connection for each request in flight, so the ROUTER must bind, and must answer each request
+    /// at most once. A request can overtake messages, and its connection may close after a time-out.
+    ///
+    /// With --to pull, the bridge declines requests as NotConfigured.
     ///
     /// A numbered channel limits its topics, so --numbered does not suit records of one part below
     /// 256 bytes, each of which is a topic. A longer one goes under its first word, which is all that
@@ -65,7 +70,6 @@ enum Task {
     /// When the bridge stops, a record that a PUSH socket has only partly written counts once in
     /// `dropped`. A sender that binds and never falls quiet adds nothing to that count, but the exit
     /// code is 1.
-    #[command(verbatim_doc_comment)]
     Bridge(Box<bridge::Flags>),
     /// Send a request, or one for each line, and print only the replies
     ///
@@ -75,13 +79,11 @@ enum Task {
     /// With --lines, the replies are printed in input order, and each request has its own --timeout. A
     /// request that is declined as ShuttingDown is retried within that time, so later lines may be
     /// handled before it. Any other failure ends the command, and the error names the line.
-    #[command(verbatim_doc_comment)]
     Request(call::request::Flags),
     /// Send a one-way message, or one for each line, and wait until the receiver has confirmed all
     ///
     /// A peer without flow control sends no confirmations. The command then waits until that peer has
     /// answered the next probe, which takes up to 5 s.
-    #[command(verbatim_doc_comment)]
     Send(call::send::Flags),
     /// Wait for subscribers, publish a record or one for each line, and wait until they have read all
     ///
@@ -98,13 +100,11 @@ enum Task {
     /// All this needs the direct transport, which is the default here. On libzmq, which --keys
     /// requires, every subscriber counts whatever its topics, up to 1,000,000 records of input wait in
     /// memory, and the command ends once the kernel has taken the last one.
-    #[command(verbatim_doc_comment)]
     Publish(call::publish::Flags),
     /// Print the round trips of probes, or say why the endpoint does not become ready
     ///
     /// With a registry, one peer that answers is enough. --fanout and --session print no round trip. A
     /// classic (unnumbered) publisher does not state its channel, so it passes --fanout with any name.
-    #[command(verbatim_doc_comment)]
     Ping(call::ping::Flags),
     /// Measure round trips and throughput against a node that runs with --echo --quiet
     ///
@@ -112,14 +112,12 @@ enum Task {
     /// each direction, and the minimum, 50th, 90th, 99th and 99.9th percentile and maximum of the round
     /// trip, to three significant digits. A timed run begins with a warm-up. Ctrl-C prints the results
     /// so far.
-    #[command(verbatim_doc_comment)]
     Bench(call::bench::Flags),
     /// Show a dashboard of the lines that nodes print with --report
     ///
     /// Each source holds the lines of one node. The dashboard lists the node's peers and counts its
     /// sessions. A node that has stopped or fallen silent shows no peers. Long names are shortened so
     /// that they still differ from each other.
-    #[command(verbatim_doc_comment)]
     Watch(watch::Arguments),
     /// Print a new pair of keys for --keys.
     Keys {
@@ -162,7 +160,7 @@ pub fn main(name: &'static str) -> ExitCode {
 }
 
 fn run(name: &'static str) -> Result<(), Box<dyn Error>> {
-    let mut command = Task::command().name(name);
+    let mut command = help::arrange(Task::command().name(name));
     let matches = match command.clone().try_get_matches() {
         Err(help) if !help.use_stderr() => return Ok(output::print(help.to_string().as_bytes())?),
         matches => matches?,
@@ -202,5 +200,5 @@ fn one_line(error: &clap::Error) -> String {
     let text = error.to_string();
     let what = text.split("\n\nUsage:").next().unwrap_or_default();
     let what = what.split("\n\nFor more information").next().unwrap_or_default();
-    what.split_whitespace().collect::<Vec<_>>().join(" ")
+    what.replace("\n\n  tip:", "; tip:").split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -5,6 +5,7 @@ use log::LevelFilter;
 use crate::output::say;
 
 pub const CERTIFICATES: &str = "wakeful::tls";
+pub const HINTS: &str = "wakeful::hint";
 pub const PLAIN_PEERS: &str = "wakeful::plain";
 
 pub enum Logger {

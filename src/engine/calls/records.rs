@@ -125,6 +125,20 @@ calls!(
     /// The caller's engine drops a late answer. This call, [`decline`](Self::decline), [`forget`](Self::forget) and
     /// [`cancel`](Self::cancel) work for the requests of sessions, too.
     ///
+    /// In a handler, the error borrows from the event. Convert it to a [`SendError`] to pass it up:
+    ///
+    /// ```
+    /// use wakeful::{Outbox, SendError, Unclaimed};
+    ///
+    /// fn answer(outbox: &mut Outbox<'_>, token: Unclaimed<'_>) -> Result<(), SendError> {
+    ///     Ok(outbox.reply(token, &[b"done"])?)
+    /// }
+    ///
+    /// fn answer_with_any_error(outbox: &mut Outbox<'_>, token: Unclaimed<'_>) -> Result<(), Box<dyn std::error::Error>> {
+    ///     Ok(outbox.reply(token, &[b"done"]).map_err(SendError::from)?)
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// `WouldBlock`, `TooLarge`, `TooManyParts`, `RouteNotConnected` and `RequestGone` of [`SendError`].

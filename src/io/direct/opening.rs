@@ -102,9 +102,11 @@ impl Direct {
         endpoint: &BindEndpoint,
         Options { owner, frame_bytes_max, mechanism }: Options<'_>,
     ) -> Result<(SocketId, BindEndpoint), IoError> {
+        let may_be_full = matches!(kind, Listen::Pub { subscribers_max: Some(_), .. });
         let (socket_type, identity, publisher) = match kind {
             Listen::Router { identity } => (SocketType::Router, Some(identity), None),
             Listen::Pub {
+                channel,
                 frames,
                 filters_max,
                 subscribers_max,
@@ -113,14 +115,13 @@ impl Direct {
                 source,
                 ..
             } => {
-                let publisher = Publisher::new(frames, filters_max, subscribers_max);
+                let publisher = Publisher::new(channel, frames, filters_max, subscribers_max);
                 let publisher = latest_frames.into_iter().fold(publisher, Publisher::keep_latest);
                 let publisher = retained_bytes.into_iter().fold(publisher, Publisher::retain_latest);
                 let publisher = source.into_iter().fold(publisher, Publisher::numbered);
                 (SocketType::Pub, None, Some(publisher))
             }
         };
-        let may_be_full = matches!(kind, Listen::Pub { subscribers_max: Some(_), .. });
         let may_share = shared.memory_budget.is_on() && endpoint.socket_addr().is_none();
         let defers_ready = may_be_full || may_share;
         let own =

@@ -33,6 +33,8 @@ use super::store::Store;
 use crate::clock::WatchTime;
 use crate::io::error::SendRefused;
 use crate::io::socket::{Contents, SubscriberCounts};
+use crate::logs::{Hint, anonymous};
+use crate::name::ChannelName;
 use crate::wire::RESERVED_TOPIC;
 use crate::wire::numbered::Source;
 use crate::wire::zmtp;
@@ -112,6 +114,8 @@ impl Batch {
 }
 
 pub(super) struct Publisher {
+    channel: ChannelName,
+    overflow: Hint,
     subscribers: Slab<Subscriber>,
     filters: Filters,
     batch: Batch,
@@ -146,8 +150,15 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
-    pub(super) fn new(frames_max: u32, filters_max: u32, subscribers_max: Option<u32>) -> Self {
+    pub(super) fn new(
+        channel: ChannelName,
+        frames_max: u32,
+        filters_max: u32,
+        subscribers_max: Option<u32>,
+    ) -> Self {
         Self {
+            channel,
+            overflow: Hint::default(),
             subscribers: Slab::new(),
             filters: Filters::default(),
             batch: Batch::default(),
@@ -430,6 +441,7 @@ impl Publisher {
     #[cold]
     fn enqueue(&mut self, shared: &mut Shared, number: u32, mut written: usize) {
         let subscriber = &mut self.subscribers[number as usize];
+        let mut has_overflowed = false;
         for message in subscriber.runs.drain(..).flatten() {
             shared.count_work(QUEUEING_BYTES);
             let bytes = self.batch.bytes_of(&(message..message + 1));
@@ -468,6 +480,7 @@ impl Publisher {
                     queue.push_back(stored);
                 }
             } else {
+                has_overflowed |= records > 0;
                 markers.has_dropped = true;
                 if let Some(&Some(version)) = self.batch.versions.get(message as usize) {
                     replay.owed.add(version);
@@ -475,6 +488,13 @@ impl Publisher {
             }
             subscriber.dropped += u64::from(dropped);
             self.dropped += u64::from(dropped);
+        }
+        if has_overflowed {
+            self.overflow.give(anonymous!(
+                "Fanout {}: records are dropped, because the queue to a subscriber is full; raise `queue_records_max` \
+                 for bursts, or wait for room with `try_publish` (`publish_wait` in tokio and Python)",
+                self.channel
+            ));
         }
         self.update_room(number);
     }

@@ -106,7 +106,7 @@ impl Libzmq {
     pub(super) fn listen(
         &mut self,
         registry: &Registry,
-        kind: Listen,
+        kind: &Listen,
         endpoint: &BindEndpoint,
         options: Options<'_>,
     ) -> Result<(SocketId, BindEndpoint), IoError> {

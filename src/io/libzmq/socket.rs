@@ -60,13 +60,13 @@ impl<'k> Plan<'k> {
         Self { socket_type, dialled: true, hwms, subscribers_max: None, identity: None, ipv6, options }
     }
 
-    pub(super) fn listen(kind: Listen, endpoint: &BindEndpoint, options: Options<'k>) -> Self {
-        let (socket_type, identity) = match kind {
+    pub(super) fn listen(kind: &Listen, endpoint: &BindEndpoint, options: Options<'k>) -> Self {
+        let (socket_type, identity) = match *kind {
             Listen::Router { identity } => (zmq::ROUTER, Some(identity)),
             Listen::Pub { .. } => (zmq::PUB, None),
         };
         let ipv6 = endpoint.is_ipv6();
-        let (hwms, subscribers_max) = match kind {
+        let (hwms, subscribers_max) = match *kind {
             Listen::Pub { frames, filters_queued, subscribers_max, .. } => {
                 (Some((frames, filters_queued)), subscribers_max)
             }

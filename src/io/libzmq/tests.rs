@@ -17,15 +17,18 @@ use crate::io::transport::Sockets;
 const LIMITS: Limits = Limits { hwm: 1000 };
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-const PUBLISHER: Listen = Listen::Pub {
-    frames: 1000,
-    filters_queued: 16,
-    filters_max: 16,
-    subscribers_max: None,
-    latest_frames: None,
-    retained_bytes: None,
-    source: None,
-};
+fn publishing() -> Listen {
+    Listen::Pub {
+        channel: "prices".parse().unwrap(),
+        frames: 1000,
+        filters_queued: 16,
+        filters_max: 16,
+        subscribers_max: None,
+        latest_frames: None,
+        retained_bytes: None,
+        source: None,
+    }
+}
 
 impl Io {
     fn libzmq(&self) -> &Libzmq {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::{catching_up, draining, standby};
 use crate::io::{Inbound, Reading, Received, Records, SocketId};
-use crate::protocol::lifecycle;
+use crate::protocol::{hints, lifecycle};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::ending::End;
@@ -19,7 +19,7 @@ use crate::state::topology::Topology;
 use crate::state::topology::TopologyEnd;
 use crate::state::topology::subscribing::Gap;
 use crate::wire::RejectReason;
-use crate::wire::numbered::{self, BATCH_BYTES_MAX, ChangeId, Content, EnvelopeError};
+use crate::wire::numbered::{self, BATCH_BYTES_MAX, ChangeId, Content, EnvelopeError, STATUS_TOPIC};
 use crate::wire::{FanoutRecord, HostState, RESERVED_TOPIC, classify};
 
 /// The most frames that are read from an ended connection. Its publisher may go on sending.
@@ -129,10 +129,13 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
         }
         _ => {}
     }
-    match checked.ok()? {
-        Some(content) => follow(core, index, head, content),
-        None => (record == FanoutRecord::Application).then_some(Published::Record),
+    if let Some(content) = checked.ok()? {
+        return follow(core, index, head, content);
     }
+    if head == STATUS_TOPIC {
+        hints::note_numbered_publisher(core, core.table.get(index)?.topology);
+    }
+    (record == FanoutRecord::Application).then_some(Published::Record)
 }
 
 /// Does the same for a frame that has waited, and opens its batch. Returns whether it has records for the host.

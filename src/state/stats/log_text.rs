@@ -59,7 +59,7 @@ fn place(event: &HostEvent) -> Option<(About, Level)> {
         HostEvent::Subscribers(..) | HostEvent::Admitted(_) => (About::Connection, Level::Debug),
         HostEvent::Ready(_)
         | HostEvent::StateChanged { .. }
-        | HostEvent::PublisherReady(_)
+        | HostEvent::PublisherReady { .. }
         | HostEvent::Disconnected { .. }
         | HostEvent::PublisherDisconnected(_) => (About::Connection, Level::Info),
         HostEvent::Missed { .. } => (About::Connection, Level::Warn),
@@ -107,7 +107,7 @@ fn whom(event: &HostEvent) -> Option<Whom<'_>> {
         | HostEvent::Missed { peer, .. }
         | HostEvent::Disconnected { peer, .. }
         | HostEvent::Lost { peer, .. } => Some(Whom::Peer(peer)),
-        HostEvent::PublisherReady(source)
+        HostEvent::PublisherReady { source, .. }
         | HostEvent::PublisherDisconnected(source)
         | HostEvent::PublisherLost { source, .. } => Some(Whom::At(&source.endpoint)),
         HostEvent::Failed { endpoint, .. } => Some(Whom::At(endpoint)),
@@ -171,7 +171,12 @@ impl LogText<'_> {
             HostEvent::Session(SessionNews::Drained { channel, is_complete }) => {
                 put(anonymous!("sessions {}: {}", channel, drained(*is_complete)))
             }
-            HostEvent::PublisherReady(source) => {
+            HostEvent::PublisherReady { source, has_filter: false } => put(anonymous!(
+                "Fanout {}: a publisher is ready, but no record will arrive until this subscriber has a `filter`; \
+                 an empty prefix takes all topics",
+                source.channel
+            )),
+            HostEvent::PublisherReady { source, has_filter: true } => {
                 put(anonymous!("Fanout {}: a publisher is ready", source.channel))
             }
             HostEvent::PublisherLost { source, reason } => {

@@ -27,6 +27,10 @@ impl Filters {
         self.0.remove(prefix)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Returns every prefix once.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &[u8]> {
         self.0.keys().map(Vec::as_slice)

@@ -32,6 +32,7 @@ use crate::keys::{KeyPair, PublicKey};
 use crate::liveness::CheckKey;
 use crate::name::{ChannelName, MeshName, Registration, TopologyName};
 use crate::secret::Secret;
+use crate::state::hints::RegistrationHints;
 use crate::tls::Tls;
 use crate::wire::{AdmissionBody, Lane, Name, Revision};
 
@@ -70,6 +71,7 @@ pub(crate) struct Topology {
     pub(crate) handovers: BTreeMap<ChannelName, Handover>,
     /// Which symptoms of a plain ZeroMQ peer were logged.
     pub(crate) plain_symptoms: [bool; 3],
+    pub(crate) hints: RegistrationHints,
 }
 
 /// The settings of a topology under TLS.
@@ -143,6 +145,7 @@ impl Topology {
             deferring: 0,
             handovers: BTreeMap::new(),
             plain_symptoms: [false; 3],
+            hints: RegistrationHints::default(),
         }
     }
 

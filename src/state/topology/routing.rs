@@ -104,6 +104,12 @@ impl<'a> From<&'a ChannelName> for Target<'a> {
     }
 }
 
+impl<'a> From<(&'a ChannelName, &'a Rid)> for Target<'a> {
+    fn from((channel, rid): (&'a ChannelName, &'a Rid)) -> Self {
+        Self::Server(channel, rid)
+    }
+}
+
 impl<'a> From<(&'a MeshName, &'a ChannelName)> for Target<'a> {
     fn from((mesh, channel): (&'a MeshName, &'a ChannelName)) -> Self {
         Self::MeshChannel(mesh, channel)

@@ -79,3 +79,16 @@ fn a_retained_copy_makes_up_for_the_last_record_of_a_gap_once() {
     }
     hear(&mut sink, &["t=a", "t missed 2", "t=c", "t=d"]);
 }
+
+#[test]
+fn an_inbox_keeps_the_number_of_each_record() {
+    let (mut source, mut sink) = pair(publisher(true), subscriber(true));
+    publish_together(&mut source, [("t", "a"), ("t", "b")]);
+    let mut inbox = wakeful::Inbox::default();
+    wait_until("both records", || {
+        sink.engine.turn_at(sink.now, &mut inbox).polled().unwrap();
+        inbox.len() == 2
+    });
+    assert_eq!(inbox.pop_with_sequence().unwrap().1.unwrap().number, 1);
+    assert_eq!(inbox.pop_with_sequence().unwrap().1, source.engine.last_sequence(&channel(), b"t"));
+}

@@ -10,6 +10,7 @@ pub mod call;
 mod cluster;
 mod curve;
 mod fanout;
+mod first_steps;
 mod keys;
 mod kills;
 mod mesh;

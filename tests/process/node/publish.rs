@@ -165,15 +165,15 @@ fn a_subscriber_says_which_flag_it_lacks() {
             .complaint()
             .contains("leave out --numbered")
     );
-    for (at, hints) in [(&numbered, 1), (&classic, 0)] {
+    for (at, hints) in [(&numbered, &["add --numbered", "set `numbered` at both ends"][..]), (&classic, &[])]
+    {
         let mut node = Node::subscriber(&[at], "--subscribe t");
         (0..3).for_each(|_| drop(node.next("published")));
+        // The command's own hint and the engine's warning come in either order.
+        let said: String = hints.iter().map(|_| node.complaint()).collect();
+        assert!(hints.iter().all(|hint| said.contains(hint)), "{said}");
         node.command("pause");
-        let said: Vec<_> = (0..=hints).map(|_| node.complaint()).collect();
-        assert!(
-            said[hints].starts_with("pause") && (hints == 0 || said[0].contains("add --numbered")),
-            "{said:?}"
-        );
+        assert!(node.complaint().starts_with("pause"));
     }
 }
 

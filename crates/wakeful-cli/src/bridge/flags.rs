@@ -8,7 +8,6 @@ use wakeful::{BindEndpoint, ChannelName, Endpoint, Generation, MeshName, Rid, We
 
 use crate::connection::prefer_direct;
 use crate::errors::usage;
-use crate::identity::unique_rid;
 use crate::node::flags::{
     AccessFlags, ClientFlags, CommonFlags, Membership, MeshFlags, ObjectRole, PublisherFlags, Role,
     ServerFlags, SubscriberFlags, generation, topic,
@@ -212,7 +211,7 @@ impl Flags {
             common,
             ..
         } = self;
-        let own = self.rid.map_or_else(|| unique_rid("bridge"), Ok)?;
+        let own = self.rid.map_or_else(|| Rid::unique("bridge"), Ok)?;
         let (rid, every, echo, keep_latest) = (Some(own.clone()), Duration::ZERO, false, false);
         Ok(match (self.mesh, self.bind) {
             (Some(mesh), bind) => {

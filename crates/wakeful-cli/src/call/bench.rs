@@ -50,16 +50,8 @@ pub struct Flags {
     dial: DialFlags,
 }
 
-fn size(text: &str) -> Result<u32, &'static str> {
-    let (digits, unit) = text.split_at(text.find(|char: char| !char.is_ascii_digit()).unwrap_or(text.len()));
-    let unit = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => Some(1),
-        "k" | "kib" => Some(1 << 10),
-        "m" | "mib" => Some(1 << 20),
-        _ => None,
-    };
-    let bytes = digits.parse().ok().zip(unit).and_then(|(number, unit)| u32::checked_mul(number, unit));
-    bytes.ok_or("it must be a number of bytes such as 128, 4K or 1M, up to 1024M")
+fn size(text: &str) -> Result<u32, String> {
+    crate::size::within(text, 0..=IN_FLIGHT_BYTES_MAX).map(|bytes| bytes as u32)
 }
 
 fn seconds(text: &str) -> Result<Duration, &'static str> {

@@ -17,7 +17,7 @@ use crate::call::flags::DialFlags;
 use crate::call::records::Record;
 use crate::call::{Outcome, wait};
 use crate::errors::usage;
-use crate::identity::{random_generation, unique_rid};
+use crate::identity::random_generation;
 use crate::node::names::{known, of_sessions};
 use crate::node::registry::{Part, Registry};
 use crate::signals;
@@ -27,6 +27,8 @@ const TROUBLES_MAX: usize = 8;
 /// The time from the beginning of a session to its first ping, whose answer shows that the listener is there.
 const SESSION_PING: Duration = Duration::from_millis(100);
 const SILENT: &str = "no answer in time; the host there may hang, or a firewall may drop the packets";
+/// A shorter time-out is no reason to suspect the peer or the network. Its user has probably meant seconds.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(200);
 const PLAIN: &str = "if it is a plain ZeroMQ socket, see docs/zeromq.md";
 
 #[derive(Clone, Copy)]
@@ -81,6 +83,7 @@ pub struct Caller<'a> {
     pub troubles: BTreeMap<String, String>,
     /// Whether a request has ended with its connection, and the event with the reason is still to come.
     awaits_reason: bool,
+    timeout: Duration,
     /// The first wait takes this off its time-out.
     pub look_up_time: Duration,
 }
@@ -89,15 +92,21 @@ impl<'a> Caller<'a> {
     pub fn dial(remote: Remote<'a>, flags: &DialFlags) -> Outcome<Self> {
         let (texts, begun) = (flags.connect.iter().map(|url| url.name.clone()).collect(), Instant::now());
         let names = match remote {
-            Remote::Sessions(..) => of_sessions(texts, flags.timeout())?,
-            _ => known(texts, false, Some(flags.timeout()))?,
+            Remote::Sessions(..) => of_sessions(texts, flags.timeout()),
+            _ => known(texts, false, Some(flags.timeout())),
         };
+        let names = names.map_err(|error| {
+            if begun.elapsed() < flags.timeout() {
+                error
+            } else {
+                format!("{error}{}", advice(flags.timeout())).into()
+            }
+        })?;
         let (mut endpoints, look_up_time) = (names.endpoints(), begun.elapsed());
         signals::catch()?;
         let (mut engine, own) = (flags.connection.engine()?, &flags.connection.credentials);
-        // Process ids repeat among containers, and a peer takes one connection for each RID.
         let (rid, generation) =
-            (flags.rid.clone().map_or_else(|| unique_rid("cli"), Ok)?, random_generation());
+            (flags.rid.clone().map_or_else(|| Rid::unique("cli"), Ok)?, random_generation());
         let part = match remote {
             Remote::Server(channel) => {
                 let client = own.protect(Client::new(channel.clone(), rid), Client::keys, Client::secret);
@@ -137,7 +146,8 @@ impl<'a> Caller<'a> {
             Remote::Publisher(channel) => Some(Follower::subscriber(&engine, channel.clone(), names)?),
             Remote::Sessions(..) => None,
         };
-        let troubles = endpoints.iter().map(|at| (at.as_str().to_owned(), SILENT.to_owned())).collect();
+        let troubles =
+            endpoints.iter().map(|at| (at.as_str().to_owned(), silence(flags.timeout()))).collect();
         Ok(Self {
             engine,
             route: Route { remote, sessions: Vec::new() },
@@ -145,6 +155,7 @@ impl<'a> Caller<'a> {
             registry: registry.unwrap_or_default(),
             troubles,
             awaits_reason: false,
+            timeout: flags.timeout(),
             look_up_time,
         })
     }
@@ -191,12 +202,13 @@ impl<'a> Caller<'a> {
         let mut troubles = self.troubles.clone();
         for intent in self.engine.snapshot().intents {
             let trouble =
-                troubles.entry(intent.endpoint.as_str().to_owned()).or_insert_with(|| SILENT.to_owned());
+                troubles.entry(intent.endpoint.as_str().to_owned()).or_insert_with(|| silence(self.timeout));
             let is_foreign = matches!(
                 intent.last_failure,
                 Some(LastFailure::Failed(Failure::NotZeroMq | Failure::Protocol))
             );
-            if intent.state == RouteState::Connecting && (intent.is_connected || is_foreign) {
+            let is_mute = intent.is_connected && self.timeout >= SHORT_TIMEOUT;
+            if intent.state == RouteState::Connecting && (is_mute || is_foreign) {
                 *trouble = format!("{trouble} ({PLAIN})");
             }
         }
@@ -210,9 +222,14 @@ impl<'a> Caller<'a> {
         words.join("; ")
     }
 
+    /// Does the same as [`explain`](Self::explain) for a failure that the time-out has caused.
+    pub fn explain_time_out(&self, what: &str) -> String {
+        self.explain(what) + &advice(self.timeout)
+    }
+
     /// Says why a call was refused until its time was over.
     pub fn explain_refusal(&self, what: &str, error: SendError) -> String {
-        self.explain(&match (error, self.route.remote) {
+        self.explain_time_out(&match (error, self.route.remote) {
             (SendError::RouteNotConnected(_), Remote::Sessions(..)) => format!("{what}: no session is open"),
             (SendError::RouteNotConnected(why @ NoRoute::NotFound), _) => {
                 format!("{what}: {why} with a weight above 0")
@@ -228,6 +245,20 @@ impl Drop for Caller<'_> {
     fn drop(&mut self) {
         self.engine.stop(&mut host_fn(|_, _| {}));
     }
+}
+
+/// Describes a peer of which nothing is known at the time-out.
+fn silence(timeout: Duration) -> String {
+    if timeout < SHORT_TIMEOUT { "not connected yet" } else { SILENT }.to_owned()
+}
+
+/// Returns the words that follow an error if its time-out was very short.
+fn advice(timeout: Duration) -> String {
+    if timeout >= SHORT_TIMEOUT {
+        return String::new();
+    }
+    let millis = timeout.div_duration_f64(Duration::from_millis(1));
+    format!("; the command needed an answer within {millis} ms: for seconds, write --timeout {millis}s")
 }
 
 fn dialling_node(rid: Rid, generation: wakeful::Generation) -> NodeDescriptor {
@@ -256,7 +287,14 @@ fn session_dialler(endpoint: &Endpoint, flags: &DialFlags) -> Outcome<SessionDia
 pub enum NoReply {
     /// The peer has said so.
     Refused(String),
+    TimedOut,
     Unanswered(String),
+}
+
+impl From<Unanswered> for NoReply {
+    fn from(why: Unanswered) -> Self {
+        if why == Unanswered::TimedOut { Self::TimedOut } else { Self::Unanswered(why.to_string()) }
+    }
 }
 
 impl NoReply {
@@ -265,6 +303,9 @@ impl NoReply {
     pub fn explain(&self, caller: &mut Caller<'_>) -> String {
         match self {
             Self::Refused(words) => words.clone(),
+            Self::TimedOut => {
+                caller.explain_time_out(&format!("the request got no reply: {}", Unanswered::TimedOut))
+            }
             Self::Unanswered(why) => {
                 while caller.awaits_reason && caller.step(None, |_| {}).is_ok() {}
                 caller.explain(&format!("the request got no reply: {why}"))
@@ -281,7 +322,7 @@ pub fn ended<'a>(event: &Event<'a>) -> Option<(RequestId, Result<Record<'a>, NoR
             Completion::Declined(why) => {
                 (request, Err(NoReply::Refused(format!("the request was declined: {why}"))))
             }
-            Completion::Unanswered(why) => (request, Err(NoReply::Unanswered(why.to_string()))),
+            Completion::Unanswered(why) => (request, Err(why.into())),
             other => (request, Err(NoReply::Unanswered(format!("{other:?}")))),
         },
         Event::Session(SessionEvent::Completed { request, outcome, .. }) => match outcome {
@@ -289,7 +330,7 @@ pub fn ended<'a>(event: &Event<'a>) -> Option<(RequestId, Result<Record<'a>, NoR
             SessionOutcome::Error(packet) => {
                 (request, Err(NoReply::Refused(format!("the request failed: {}", error_text(packet)))))
             }
-            SessionOutcome::Unanswered(why) => (request, Err(NoReply::Unanswered(why.to_string()))),
+            SessionOutcome::Unanswered(why) => (request, Err(why.into())),
             other => (request, Err(NoReply::Unanswered(format!("{other:?}")))),
         },
         _ => return None,

@@ -35,7 +35,7 @@ pub struct DialFlags {
     /// The caller's routing id [default: cli- and a random number].
     #[arg(long)]
     pub rid: Option<Rid>,
-    /// The longest wait for the connection and the answer together, in milliseconds.
+    /// The longest wait for the connection and the answer together, in milliseconds or with a unit, as in 2s.
     #[arg(long, value_name = "MS", default_value = "5000", value_parser = time::millis)]
     timeout: Duration,
     #[command(flatten)]

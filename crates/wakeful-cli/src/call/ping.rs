@@ -45,7 +45,7 @@ pub fn run(flags: &Flags) -> Outcome {
     while answers < flags.count {
         if Instant::now() >= end {
             return Err(caller
-                .explain(if answers == 0 { "not ready" } else { "a probe got no answer" })
+                .explain_time_out(if answers == 0 { "not ready" } else { "a probe got no answer" })
                 .into());
         }
         let mut lines = Vec::new();

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use wakeful::{
-    BindEndpoint, ChannelName, Engine, Event, Publisher, PublisherDescriptor, Registration, Transport,
+    BindEndpoint, ChannelName, Engine, Event, Publisher, PublisherDescriptor, Registration, Rid, Transport,
     host_fn,
 };
 
@@ -16,7 +16,7 @@ use crate::call::records::{Next, PayloadFlags, Records};
 use crate::call::{Outcome, wait};
 use crate::connection::{ConnectionFlags, prefer_direct};
 use crate::errors::usage;
-use crate::identity::{random_generation, unique_rid};
+use crate::identity::random_generation;
 use crate::node::flags::{AccessFlags, topic};
 use crate::node::registry::{Part, Registry, RegistryFlags};
 use crate::node::roles::dialable;
@@ -103,7 +103,7 @@ pub fn run(flags: Flags) -> Outcome {
     }
     let bound = engine.broadcast(door.allowed().fold(publisher, Publisher::allowed_keys))?;
     let registry = Registry::start(&flags.registry, own, || {
-        let (endpoint, rid) = (dialable(&bound, door.advertise, own.public())?, unique_rid("publisher")?);
+        let (endpoint, rid) = (dialable(&bound, door.advertise, own.public())?, Rid::unique("publisher")?);
         Ok(Part::Publisher(
             channel.clone(),
             PublisherDescriptor { endpoint, rid, generation: random_generation() },

@@ -145,7 +145,7 @@ fn deliver(
         {
             return Err(match refusal.filter(|_| pending == 0) {
                 Some(error) => records.at_next(&caller.explain_refusal("the message was not sent", error)),
-                None => caller.explain("no confirmation within --timeout"),
+                None => caller.explain_time_out("no confirmation within --timeout"),
             }
             .into());
         }

@@ -9,11 +9,11 @@ use wakeful::{
     Weight,
 };
 
-use crate::connection::ConnectionFlags;
+use crate::connection::{ConnectionFlags, direct_for_latest};
 use crate::credentials::{FromFile, read_allowed};
 use crate::node::names::name;
 use crate::node::registry::RegistryFlags;
-use crate::time;
+use crate::{size, time};
 
 /// The topic of the liveness beacon. Applications cannot use it.
 const RESERVED_TOPIC: &[u8] = b"\x01ZLF1";
@@ -43,7 +43,7 @@ pub struct ServerFlags {
     /// a path.
     #[arg(long, value_name = "EP")]
     pub bind: BindEndpoint,
-    /// The node's routing id [default: server- and the process id, or a random number with --registry].
+    /// The node's routing id [default: server- and a random number].
     #[arg(long)]
     pub rid: Option<Rid>,
     /// The lifecycle generation, any number except 0. Use a new one for each run [default: random].
@@ -69,7 +69,7 @@ pub struct ClientFlags {
     /// resolved at the start, and again every 5 s.
     #[arg(long, value_name = "EP", value_parser = name, required_unless_present = "registry", conflicts_with = "registry")]
     pub connect: Vec<String>,
-    /// The node's routing id [default: client- and the process id].
+    /// The node's routing id [default: client- and a random number].
     #[arg(long)]
     pub rid: Option<Rid>,
     /// The text of a request to send repeatedly.
@@ -165,6 +165,7 @@ pub struct Addressed {
 }
 
 #[derive(Args)]
+#[command(mut_arg("transport", direct_for_latest))]
 pub struct PublisherFlags {
     /// The name of the channel.
     #[arg(long)]
@@ -179,11 +180,11 @@ pub struct PublisherFlags {
     /// Number the records, so that subscribers with --numbered see what they miss.
     #[arg(long)]
     pub numbered: bool,
-    /// Keep only the newest record of each topic for a slow subscriber. It needs the direct transport.
+    /// Keep only the newest record of each topic for a slow subscriber. It selects the direct transport.
     #[arg(long)]
     pub keep_latest: bool,
-    /// Send late subscribers the newest record of each topic, and keep at most so many bytes for that. It needs the direct transport.
-    #[arg(long, value_name = "BYTES")]
+    /// Send late subscribers the newest record of each topic, and keep at most this much for that, such as 64K. It selects the direct transport.
+    #[arg(long, value_name = "BYTES", value_parser = size::any)]
     pub retain_latest: Option<u64>,
     /// The publisher's name in the registry [default: publisher- and a random number].
     #[arg(long, requires = "registry")]

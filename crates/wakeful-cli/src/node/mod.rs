@@ -24,7 +24,7 @@ use wakeful::Engine;
 use crate::bridge::Bridge;
 use crate::input::{self, Command};
 use crate::lines::Line;
-use crate::logger::{CERTIFICATES, Logger, PLAIN_PEERS};
+use crate::logger::{CERTIFICATES, HINTS, Logger, PLAIN_PEERS};
 use crate::signals;
 use files::Files;
 use flags::{CommonFlags, Role};
@@ -35,8 +35,12 @@ use pace::Pace;
 
 pub fn run(role: Role, mut bridge: Option<Bridge>) -> Result<(), Box<dyn Error>> {
     signals::catch_after_drain(role.common().drain)?;
-    if role.common().verbose { &Logger::Verbose } else { &Logger::Warnings(&[CERTIFICATES, PLAIN_PEERS]) }
-        .install();
+    if role.common().verbose {
+        &Logger::Verbose
+    } else {
+        &Logger::Warnings(&[CERTIFICATES, HINTS, PLAIN_PEERS])
+    }
+    .install();
     let files = Files::of(&role)?;
     let mut engine = role.common().connection.engine()?;
     if bridge.as_ref().is_some_and(|bridge| bridge.awaits_peer) {

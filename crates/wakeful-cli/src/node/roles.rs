@@ -4,13 +4,13 @@ use std::error::Error;
 use std::time::Duration;
 
 use wakeful::{
-    BindEndpoint, Client, Endpoint, Engine, Generation, Lanes, MeshNode, NameError, NodeDescriptor,
-    PublicKey, Publisher, PublisherDescriptor, RegisterError, Rid, SecurityId, Server, ServerDescriptor,
+    BindEndpoint, Client, Endpoint, Engine, Generation, Lanes, MeshNode, NodeDescriptor, PublicKey,
+    Publisher, PublisherDescriptor, RegisterError, Rid, SecurityId, Server, ServerDescriptor,
     SessionListener, Subscriber,
 };
 use wakeful_dns::Follower;
 
-use crate::identity::{random_generation, unique_rid};
+use crate::identity::random_generation;
 use crate::lines::Line;
 use crate::lines::objects::{CLIENT_SERVER, FANOUT, ROUTE_MESH, STREAM};
 use crate::node::flags::{
@@ -46,10 +46,7 @@ pub fn begin(
 fn serve(engine: &mut Engine, flags: ServerFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     let (mut node, own) = (Node::new(CLIENT_SERVER, &flags.common), &flags.common.connection.credentials);
     node.echo = flags.echo;
-    let rid = flags.rid.map_or_else(
-        || if flags.registry.is_given() { unique_rid("server") } else { own_rid("server") },
-        Ok,
-    )?;
+    let rid = flags.rid.map_or_else(|| Rid::unique("server"), Ok)?;
     let generation = flags.generation.unwrap_or_else(random_generation);
     let mut server = Server::new(flags.channel.clone(), rid.clone(), flags.bind).generation(generation);
     server = own.protect(server, Server::keys, Server::secret);
@@ -71,7 +68,7 @@ fn connect(
     is_bridge: bool,
 ) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     let (mut node, own) = (Node::new(CLIENT_SERVER, &flags.common), &flags.common.connection.credentials);
-    let rid = flags.rid.map_or_else(|| own_rid("client"), Ok)?;
+    let rid = flags.rid.map_or_else(|| Rid::unique("client"), Ok)?;
     let mut client = Client::new(flags.channel.clone(), rid);
     client = own.protect(client, Client::keys, Client::secret);
     let targets = known(flags.connect, is_bridge, flags.common.seconds)?;
@@ -159,7 +156,7 @@ fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, Common
     publisher = flags.queue.into_iter().fold(publisher, Publisher::queue_records_max);
     publisher = flags.door.allowed().fold(publisher, Publisher::allowed_keys);
     let (bound, key) = (engine.broadcast(publisher)?, own.public());
-    let (rid, generation) = (flags.rid.map_or_else(|| unique_rid("publisher"), Ok)?, random_generation());
+    let (rid, generation) = (flags.rid.map_or_else(|| Rid::unique("publisher"), Ok)?, random_generation());
     node.registry = Registry::start(&flags.registry, own, || {
         let endpoint = dialable(&bound, flags.door.advertise, key)?;
         Ok(Part::Publisher(
@@ -234,10 +231,6 @@ fn listening(
     let (generation, key) = (generation.map(Generation::get), key.map(|key| key.to_string()));
     let line = Line::Listening { generation, completion: completion.map(BindEndpoint::as_str), key };
     node.lines.endpoint(name, endpoint.as_str(), rid, line);
-}
-
-fn own_rid(role: &str) -> Result<Rid, NameError> {
-    Rid::new(format!("{role}-{}", std::process::id()))
 }
 
 /// Returns the endpoint to register.

@@ -134,7 +134,7 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
         let (shared, mut links, pong) =
             (&mut shared_of(seed), Links::new(&crate::task::Agenda::default()), frame(4, b"\x04PONG"));
         let queue_max = dice.pick(&[2, 5, 1000]);
-        let mut publisher = Publisher::new(queue_max, 9, None);
+        let mut publisher = Publisher::new("prices".parse().unwrap(), queue_max, 9, None);
         let mut subscribers = [&b"t"[..], b"t", b"t1"].map(|prefix| {
             let peer = Peer::new(shared, &mut links, seed);
             let number = publisher.add(peer.link, WatchTime::START);
@@ -195,7 +195,7 @@ fn what_a_subscriber_cannot_read_when_its_link_ends_counts_as_dropped_wherever_t
         let (shared, mut links, mut publisher) = (
             &mut shared_of(seed),
             Links::new(&crate::task::Agenda::default()),
-            Publisher::new(1000, 9, None),
+            Publisher::new("prices".parse().unwrap(), 1000, 9, None),
         );
         let (size, mut records) = (dice.pick(&[8, 200, 3_000, 20_000]), 0);
         let mut peer = Peer::new(shared, &mut links, seed);

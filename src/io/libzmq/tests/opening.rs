@@ -63,7 +63,7 @@ fn listen_fills_in_a_wildcard_port_or_path_and_the_result_can_be_dialled() {
             wait(io, "the directory to go", |_| (!directory.exists()).then_some(()));
         }
     }
-    let (_, bound) = io.listen(PUBLISHER, &text("tcp://*:0"), plain(0, 0)).unwrap();
+    let (_, bound) = io.listen(publishing(), &text("tcp://*:0"), plain(0, 0)).unwrap();
     assert!(bound.is_wildcard() && bound.as_str() != "tcp://0.0.0.0:0");
 }
 
@@ -71,9 +71,9 @@ fn listen_fills_in_a_wildcard_port_or_path_and_the_result_can_be_dialled() {
 fn a_failed_listen_returns_a_typed_error_and_leaves_no_socket() {
     let io = &mut io();
     let kind = Listen::Router { identity: b'A' };
-    let (tcp, bound) = io.listen(kind, &text("tcp://127.0.0.1:0"), plain(0, 0)).unwrap();
+    let (tcp, bound) = io.listen(kind.clone(), &text("tcp://127.0.0.1:0"), plain(0, 0)).unwrap();
     let (used, file) = (Path::new("used"), Path::new("file"));
-    let (ipc, _) = io.listen(kind, &text(&used.endpoint()), plain(0, 0)).unwrap();
+    let (ipc, _) = io.listen(kind.clone(), &text(&used.endpoint()), plain(0, 0)).unwrap();
     std::fs::write(&file.0, b"precious").unwrap();
     for (endpoint, error) in [
         (bound.as_str(), IoError::AddressInUse),
@@ -83,7 +83,7 @@ fn a_failed_listen_returns_a_typed_error_and_leaves_no_socket() {
         ("ipc:///no/such/directory", IoError::NoSuchPath),
         ("tcp://192.0.2.1:0", IoError::AddressUnavailable),
     ] {
-        assert_eq!(io.listen(kind, &text(endpoint), plain(0, 0)), Err(error), "{endpoint}");
+        assert_eq!(io.listen(kind.clone(), &text(endpoint), plain(0, 0)), Err(error), "{endpoint}");
     }
     assert_eq!(std::fs::read(&file.0).unwrap(), b"precious");
 
@@ -103,7 +103,7 @@ fn a_path_left_behind_by_a_dead_process_is_taken_over() {
     let io = &mut io();
     let path = Path::new("left");
     drop(std::os::unix::net::UnixListener::bind(&path.0).unwrap());
-    io.listen(PUBLISHER, &text(&path.endpoint()), plain(0, 0)).unwrap();
+    io.listen(publishing(), &text(&path.endpoint()), plain(0, 0)).unwrap();
 }
 
 #[test]

@@ -1,0 +1,80 @@
+//! Recognises common mistakes of a host by the harm that they do, and names the remedy in a [`Hint`](crate::logs::Hint).
+//!
+//! Nothing here changes what the engine does. Each function is called only where something unusual has happened already, so an ordinary
+//! record does not pay for it. `io` gives the hints about its own queues and memory.
+
+use std::time::Duration;
+
+use crate::logs::anonymous;
+use crate::requests::ReplyToken;
+use crate::state::Core;
+use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::state::topology::TopologyEnd;
+
+/// Fewer late replies can come from one hiccup of a healthy server.
+const LATE_REPLIES_MIN: u64 = 10;
+/// A host that returns sooner from between two turns has not slept.
+const SLEEP_MIN: Duration = Duration::from_micros(250);
+/// One absence counts for no more than this, because a breakpoint says nothing about the loop.
+const SLEEP_MAX: Duration = Duration::from_millis(250);
+/// A loop that catches up within this time has only met a burst.
+const BACKLOG_TIME_MIN: Duration = Duration::from_secs(2);
+
+/// Notes that a classic subscriber has got a status record, which only a numbered publisher sends.
+#[cold]
+pub(crate) fn note_numbered_publisher(core: &Core, topology: TopologyIx) {
+    let topology = core.topologies.get(topology);
+    // Without a filter, no payload reaches the host.
+    if matches!(&topology.end, TopologyEnd::Subscriber(state) if !state.filters.is_empty()) {
+        topology.hints.numbered_publisher.give(anonymous!(
+            "{}: a publisher is numbered and this subscriber is not, so payloads arrive inside envelopes; \
+             set `numbered` at both ends",
+            topology.name
+        ));
+    }
+}
+
+/// Notes a reply to a caller that has given up some of its requests. If this request has timed out, the work for it was wasted.
+#[cold]
+pub(crate) fn note_reply(core: &mut Core, token: &ReplyToken) {
+    let Some((owner, asked)) = core.replies.asked(token) else { return };
+    let Some(connection) = core.table.get(ConnectionIx::of_number(owner)) else { return };
+    let is_late = connection.calls.deadlines.status(&asked, core.watch.moment().now).left == Some(0);
+    let topology = core.topologies.get_mut(connection.topology);
+    // Even a server that sheds load is late now and then.
+    if !is_late || topology.policy.request_wait_max.is_some() {
+        return;
+    }
+    topology.hints.late_replies += 1;
+    if topology.hints.late_replies >= LATE_REPLIES_MIN {
+        topology.hints.overload.give(anonymous!(
+            "{}: {} replies were sent after their callers had timed out; if this server is overloaded, \
+             set `skip_expired_requests` and `request_wait_max`, and bound the requests that it works on at once",
+            topology.name,
+            topology.hints.late_replies
+        ));
+    }
+}
+
+/// Notes that a single turn has left records unhandled. A loop that waits for the engine turns again at once, but one with a fixed step
+/// sleeps. For example, at 60 Hz and 64 records a turn, it falls behind any peer that sends more than 3,840 records a second.
+pub(crate) fn note_records_left(core: &mut Core) {
+    let moment = core.watch.moment();
+    let absence = core.schedule.calls.absence();
+    let hints = &mut core.loop_hints;
+    let last_left_at = hints.records_left_at.replace(moment.now);
+    let was_last_turn = last_left_at.is_some_and(|at| moment.now.nanos_since(at) == moment.gap_nanos);
+    let may_have_fixed_step = !hints.is_run_by_binding && !core.io.shared.poller.is_watched();
+    if !(was_last_turn && absence >= SLEEP_MIN && may_have_fixed_step) {
+        hints.time_away = Duration::ZERO;
+        return;
+    }
+    hints.time_away += absence.min(SLEEP_MAX);
+    if hints.time_away >= BACKLOG_TIME_MIN {
+        hints.single_turns.give(anonymous!(
+            "for {:?}, every turn has left records unhandled, because one `turn` takes only a few from each peer; \
+             in a loop with a fixed step, call `turn_for` instead",
+            BACKLOG_TIME_MIN
+        ));
+    }
+}

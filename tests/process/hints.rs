@@ -1,0 +1,181 @@
+//! Each common mistake gets one warning with its remedy, and the corrected program gets none.
+
+use std::time::Duration;
+
+use log::{Level, LevelFilter};
+use wakeful::{Config, DeclineReason, EngineBuilder, Publisher, Subscriber, Transport};
+use wakeful_testkit::stream::{End, STEP, TCP, Way, pass, ready, run};
+use wakeful_testkit::{Node, any_path, channel, clock, ms, pass_all, s, transport, until};
+
+use crate::logs::{read, texts};
+
+/// Checks that the log has got exactly one hint with these words since the last call, or no hint at all.
+#[track_caller]
+fn assert_hint(words: Option<&str>) {
+    match (words, &texts("wakeful::hint")[..]) {
+        (None, []) => {}
+        (Some(words), [(Level::Warn, text)]) if text.contains(words) => {}
+        (_, hints) => panic!("expected {words:?}, got {hints:?}"),
+    }
+}
+
+fn publisher() -> Publisher {
+    Publisher::new(channel(), any_path())
+}
+
+fn subscriber() -> Subscriber {
+    Subscriber::new(channel())
+}
+
+/// Returns a publisher on `source` and its ready subscriber.
+fn fanout(mut source: Node, publisher: Publisher, subscriber: Subscriber) -> (Node, Node) {
+    let at = source.engine.bind_publisher(publisher).unwrap();
+    let mut sink = Node::new();
+    sink.engine.subscribe(subscriber.publisher((&at).try_into().unwrap())).unwrap();
+    until(&mut [&mut source, &mut sink], "the publisher", |nodes| {
+        nodes[0].now += STEP;
+        nodes[0].engine.send_beacon(&channel()).unwrap();
+        !nodes[1].events().is_empty()
+    });
+    (source, sink)
+}
+
+#[test]
+fn the_line_of_a_ready_publisher_says_if_the_subscriber_has_no_filter() {
+    read(LevelFilter::Info);
+    for (subscriber, lacks_filter) in [(subscriber(), true), (subscriber().filter(b""), false)] {
+        let ends = fanout(Node::new(), publisher(), subscriber);
+        let (level, line) = texts("wakeful::connection").pop().unwrap();
+        assert!(line.starts_with("Fanout orders: a publisher is ready"), "{line}");
+        assert_eq!((level, line.contains("`filter`")), (Level::Info, lacks_filter));
+        drop(ends);
+    }
+}
+
+#[test]
+fn a_classic_subscriber_of_a_numbered_publisher_is_told_once() {
+    read(LevelFilter::Warn);
+    for (publisher, subscriber, hint) in [
+        (publisher().numbered(), subscriber().filter(b"t"), Some("set `numbered` at both ends")),
+        (
+            publisher().numbered(),
+            subscriber().filter(b"t").keep_latest(),
+            Some("set `numbered` at both ends"),
+        ),
+        (publisher().numbered(), subscriber().filter(b"t").numbered(), None),
+        (publisher().numbered(), subscriber(), None),
+        (publisher(), subscriber().filter(b"t"), None),
+    ] {
+        let (mut source, mut sink) = fanout(Node::new(), publisher, subscriber);
+        assert_hint(hint);
+        pass_all(&mut [&mut source, &mut sink], s(11), s(1));
+        assert_hint(None);
+    }
+}
+
+#[test]
+fn a_publisher_is_told_once_of_drops_but_not_of_replaced_or_refused_records() {
+    read(LevelFilter::Warn);
+    for (publisher, may_drop, hint) in [
+        (publisher(), true, Some("Fanout orders: records are dropped")),
+        (publisher().keep_latest(), true, None),
+        (publisher(), false, None),
+    ] {
+        let source = Node::of(transport::builder_on(Transport::Direct, Config::default()).build().unwrap());
+        let subscriber = subscriber().filter(b"").queue_records_max(2);
+        let (mut source, _sink) = fanout(source, publisher.queue_records_max(8), subscriber);
+        let part = vec![0; 1 << 20];
+        for _ in 0..40 {
+            if may_drop {
+                source.engine.publish(&channel(), b"t", &[&part]).unwrap();
+            } else {
+                let _ = source.engine.try_publish(&channel(), b"t", &[&part]);
+            }
+        }
+        let status = &source.engine.snapshot().subscribers[0];
+        assert!(status.dropped > 0 || status.is_full);
+        assert_hint(hint);
+    }
+}
+
+/// Runs a receiver at 60 Hz while its sender floods it. `turn` is what the receiver does in each step.
+fn flood(steps: u32, turn: fn(&mut End)) {
+    let [mut receiver, mut sender] = TCP[0].pair();
+    for _ in 0..steps {
+        sender.fill(sender.sent + 200, 8);
+        sender.engine.turn(&mut sender.host).polled().unwrap();
+        wakeful_testkit::settle_by(|| false);
+        clock::spend(STEP);
+        turn(&mut receiver);
+    }
+}
+
+#[test]
+fn a_fixed_step_that_falls_behind_for_seconds_is_told_of_turn_for() {
+    fn turn(end: &mut End) {
+        end.engine.turn(&mut end.host).polled().unwrap();
+    }
+    read(LevelFilter::Warn);
+    flood(150, turn);
+    assert_hint(Some("call `turn_for`"));
+    flood(60, turn);
+    flood(150, |end| end.engine.turn_for(ms(2), &mut end.host).polled().unwrap());
+    flood(150, |end| {
+        end.engine.wait(Some(Duration::ZERO)).unwrap();
+        turn(end);
+    });
+    assert_hint(None);
+}
+
+/// Lets this many requests time out while the server holds their tokens.
+fn let_time_out(ends: &mut [End; 2], count: usize) {
+    for _ in 0..count {
+        ends[1].request(1, ms(100)).unwrap();
+    }
+    run(ends, |ends| ends[0].host.tokens.len() == count);
+    // Only the caller's time passes, so the server learns of the time-outs from the caller.
+    pass(&mut ends[1..], ms(500));
+    run(ends, |[server, _]| {
+        server.host.tokens.iter().all(|token| server.engine.request_status(token).unwrap().is_expired())
+    });
+}
+
+#[test]
+fn a_server_that_keeps_replying_too_late_is_told_once_to_shed_load() {
+    read(LevelFilter::Warn);
+    for way in TCP {
+        let mut ends = way.pair();
+        let_time_out(&mut ends, 20);
+        while let Some(token) = ends[0].host.tokens.pop() {
+            ends[0].engine.decline(token, DeclineReason::DeadlineExceeded).unwrap();
+        }
+        for (late_replies, hint) in [(9, None), (1, Some("`request_wait_max`")), (20, None)] {
+            let_time_out(&mut ends, late_replies);
+            ends[0].answer(1);
+            assert_hint(hint);
+        }
+    }
+}
+
+#[test]
+fn an_engine_that_cannot_use_its_shared_memory_says_why_once() {
+    read(LevelFilter::Warn);
+    let end = |transport, bytes| {
+        let builder = EngineBuilder::new().transport(transport).shared_memory_bytes_max(bytes);
+        Way { is_mesh: false, is_ipc: true }.end(builder.build().unwrap())
+    };
+    let too_small = "a connection stays on its socket: it needs 8392704 bytes of shared memory, and 256 are left; \
+                     raise `shared_memory_bytes_max`";
+    let on_libzmq = "`shared_memory_bytes_max` has no effect on libzmq; choose the direct transport";
+    for (transport, of_server, of_clients, warning) in [
+        (Transport::Direct, 256, 1 << 30, Some(too_small)),
+        (Transport::Libzmq, 1 << 30, 1 << 30, Some(on_libzmq)),
+        (Transport::Direct, 256, 0, None),
+        (Transport::Direct, 0, 256, None),
+    ] {
+        let (server, at) = end(transport, of_server).listening();
+        let client = || end(Transport::Direct, of_clients).dialling(std::slice::from_ref(&at));
+        let _ends = ready([server, client(), client()]);
+        assert_eq!(texts("wakeful::hint"), warning.map(|it| (Level::Warn, it.to_owned())).as_slice());
+    }
+}

@@ -1,0 +1,23 @@
+//! What the command does about the first mistakes of a new user.
+
+use super::call::Call;
+
+#[test]
+fn a_time_out_of_a_few_milliseconds_says_how_to_write_seconds_and_blames_no_firewall() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let peer = format!("--channel orders --connect tcp://{}", silent.local_addr().unwrap());
+    for command in ["request hello", "send hello", "ping", "bench --quiet"] {
+        let output = Call::start(&format!("{command} {peer} --timeout 2"), b"").end();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(said.ends_with("within 2 ms: for seconds, write --timeout 2s\n"), "{said}");
+        assert!(!said.contains("firewall") && output.status.code() == Some(1), "{said}");
+    }
+}
+
+#[test]
+fn the_default_rid_is_not_the_process_id_which_containers_share() {
+    let output = Call::start("server --channel orders --bind tcp://127.0.0.1:0 --for 1ms", b"").succeeds();
+    let first = output.split(|byte| *byte == b'\n').next().unwrap();
+    let line: serde_json::Value = serde_json::from_slice(first).unwrap();
+    assert_eq!(line["rid"].as_str().unwrap().strip_prefix("server-").unwrap().len(), 16, "{line}");
+}
