@@ -6,11 +6,14 @@ use wakeful::{ChannelName, Client, EngineBuilder, Rid};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("warn"));
     let endpoint = std::env::args().nth(1).unwrap_or("tcp://127.0.0.1:5555".into());
-    let (mut engine, echo) = (EngineBuilder::new().build()?, ChannelName::new("echo")?);
-    engine.connect(Client::new(echo.clone(), Rid::new("client")?).server(endpoint.parse()?))?;
+    let echo = ChannelName::new("echo")?;
+    let mut engine = EngineBuilder::new().build()?;
+    engine.connect(Client::new(echo.clone(), Rid::unique("client")?).server(endpoint.parse()?))?;
     let handle = wakeful_tokio::spawn(engine)?;
-    let reply = handle.request(&echo, &[b"hello"], Duration::from_secs(10)).await?;
-    println!("{reply:?}");
+
+    let result = handle.request(&echo, &[b"hello"], Duration::from_secs(10)).await;
+    println!("{:?}", result.map_err(|error| handle.explain(&echo, error))?);
     Ok(())
 }

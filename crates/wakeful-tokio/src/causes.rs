@@ -5,8 +5,8 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    ConnectionStatus, Endpoint, Engine, HostState, IntentStatus, LastFailure, Peer, Registration,
-    ResolveError, Rid, RouteState, Snapshot, Target, TopologyName,
+    ConnectionStatus, Endpoint, Engine, Failure, HostState, IntentStatus, LastFailure, Peer, Registration,
+    RejectReason, ResolveError, Rid, RouteState, Snapshot, Target, TopologyName,
 };
 use wakeful_dns::{Follower, Name};
 
@@ -95,6 +95,12 @@ impl Cause {
     /// Returns its text without the peer.
     fn reason(&self) -> String {
         match self {
+            Self::NotConnected {
+                failure: failure @ LastFailure::Failed(Failure::Refused(RejectReason::DuplicateConnection)),
+                ..
+            } => {
+                format!("{failure} (another process may have the same RID; `Rid::unique` avoids that)")
+            }
             Self::NotConnected { failure, .. } => failure.to_string(),
             Self::Unresolved { error, .. } => error.to_string(),
             Self::Connecting { .. } => "the handshake is not complete".into(),

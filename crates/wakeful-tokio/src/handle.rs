@@ -19,7 +19,7 @@ use wakeful_dns::{Follower, Names};
 
 use crate::causes::Cause;
 use crate::clock;
-use crate::error::RequestError;
+use crate::error::{ExplainedError, RequestError};
 use crate::incoming::Incoming;
 use crate::lines::{Ticket, Wait};
 use crate::lock::{Lock, Locked};
@@ -303,6 +303,20 @@ impl Handle {
     pub fn causes<'t>(&self, to: impl Into<Target<'t>>) -> Vec<Cause> {
         let State { engine, host } = &*self.lock();
         host.causes.of(to.into(), engine)
+    }
+
+    /// Adds the [`causes`](Self::causes) to the error of a request that has found no peer, so that its text says what to mend.
+    ///
+    /// ```
+    /// # async fn ask(handle: wakeful_tokio::Handle, orders: wakeful::ChannelName) -> Result<(), Box<dyn std::error::Error>> {
+    /// let result = handle.request(&orders, &[b"buy"], std::time::Duration::from_secs(2)).await;
+    /// let reply = result.map_err(|error| handle.explain(&orders, error))?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn explain<'t>(&self, to: impl Into<Target<'t>>, error: RequestError) -> ExplainedError {
+        let lacks_peer = matches!(error, RequestError::NotSentInTime(SendError::RouteNotConnected(_)));
+        ExplainedError { error, causes: if lacks_peer { self.causes(to) } else { Vec::new() } }
     }
 
     /// Lets a client, a subscriber or a mesh node dial host names, in place of all its endpoints. Threads look them up every 5 s.

@@ -8,8 +8,8 @@
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let (mut engine, echo) = (EngineBuilder::new().build()?, ChannelName::new("echo")?);
-//! let bound = engine.serve(Server::new(echo.clone(), Rid::new("server")?, "tcp://127.0.0.1:0".parse()?))?;
-//! engine.connect(Client::new(echo.clone(), Rid::new("client")?).server(Endpoint::try_from(&bound)?))?;
+//! let bound = engine.serve(Server::new(echo.clone(), Rid::unique("server")?, "tcp://127.0.0.1:0".parse()?))?;
+//! engine.connect(Client::new(echo.clone(), Rid::unique("client")?).server(Endpoint::try_from(&bound)?))?;
 //! let handle = wakeful_tokio::spawn(engine)?;
 //!
 //! let mut requests = handle.requests(&echo);
@@ -52,7 +52,7 @@ mod state;
 
 pub use causes::Cause;
 pub use driver::{spawn, spawn_with_sessions};
-pub use error::RequestError;
+pub use error::{ExplainedError, RequestError};
 pub use handle::{Drained, Handle};
 pub use incoming::Incoming;
 pub use parts::OwnedParts;

@@ -72,6 +72,9 @@ async fn a_request_without_a_peer_has_its_cause_in_the_log_and_in_the_handle() {
             for _ in 0..3 {
                 let error = client.request(&name, &[b"?"], Duration::from_millis(1)).await.unwrap_err();
                 assert!(matches!(error, RequestError::NotSentInTime(SendError::RouteNotConnected(_))));
+                let text = client.explain(&name, error).to_string();
+                assert!(text.starts_with(&format!("{error}; {at}: {expected}")), "{text}");
+                assert_eq!(text.contains("Rid::unique"), name.as_str().starts_with("taken"));
             }
             let lines = warnings(name.as_str());
             assert!(lines.len() == 1 && lines[0].contains(&expected.to_string()), "{lines:?}");
