@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
 
-use pyo3::exceptions::{PyOverflowError, PyTypeError};
+use pyo3::exceptions::{PyOverflowError, PyRuntimeWarning, PyTypeError};
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyList, PyMemoryView, PyString, PyTuple};
@@ -65,6 +65,31 @@ pub(crate) fn bytes<'py>(value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyByt
     Ok(PyMemoryView::from(value)?.call_method0(intern!(value.py(), "tobytes"))?.cast_into()?)
 }
 
+/// Reads a topic, a filter or a key. These are names, so text is accepted as UTF-8.
+#[inline]
+pub(crate) fn text_or_bytes<'py>(value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
+    value.cast::<PyString>().map_or_else(|_| bytes(value), PyStringMethods::encode_utf8)
+}
+
+/// Reads the topic of a record to publish. An image or a matrix in that place is a payload whose topic was forgotten.
+#[inline]
+pub(crate) fn topic<'py>(value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
+    let topic = text_or_bytes(value)?;
+    if topic.is(value) || value.is_instance_of::<PyString>() {
+        return Ok(topic);
+    }
+    let py = value.py();
+    if PyMemoryView::from(value)?.getattr(intern!(py, "ndim"))?.extract::<usize>()? > 1 {
+        let text = c"the topic is a multidimensional buffer; pass a topic before the payload: publish(channel, topic, frame)";
+        PyErr::warn(py, &py.get_type::<PyRuntimeWarning>(), text, 1)?;
+    }
+    Ok(topic)
+}
+
+/// An argument that [`text_or_bytes`] reads.
+#[derive(Default)]
+pub(crate) struct TextOrBytes(pub(crate) Box<[u8]>);
+
 pub(crate) struct Parts<'py>(SmallVec<[Bound<'py, PyBytes>; 4]>);
 
 impl<'py> Parts<'py> {
@@ -107,13 +132,11 @@ arguments! {
     bool, u8, u16, u32, u64, usize, String => |_, value| value.extract();
     Duration => |name, value| seconds(name, value.extract()?);
     Box<[u8]> => |_, value| Ok(bytes(value)?.as_bytes().into());
+    TextOrBytes => |_, value| Ok(Self(text_or_bytes(value)?.as_bytes().into()));
     w::Tls => |_, value| Ok(value.cast::<Tls>()?.get().0.clone());
     w::ChannelName, w::BindEndpoint, w::Endpoint, wakeful_dns::Name, std::net::IpAddr => |name, value| parse(name, value.extract()?);
     w::Weight => |name, value| Self::new(value.extract()?).map_err(|error| errors::argument(name, error));
-    w::Rid => |name, value| match value.extract::<&str>() {
-        Ok(text) => Self::new(text),
-        Err(_) => Self::new(bytes(value)?.as_bytes()),
-    }.map_err(|error| errors::argument(name, error));
+    w::Rid => |name, value| Self::new(text_or_bytes(value)?.as_bytes()).map_err(|error| errors::argument(name, error));
     w::Transport => |name, value| {
         choose(name, value.extract()?, &[("direct", Self::Direct), ("libzmq", Self::Libzmq)])
     };

@@ -40,7 +40,7 @@ pub(crate) struct Topic {
 impl Topic {
     #[new]
     pub(crate) fn new(channel: &str, name: &Bound<'_, PyAny>) -> PyResult<Self> {
-        Ok(Self { channel: parse("channel", channel)?, name: arguments::bytes(name)?.as_bytes().into() })
+        Ok(Self { channel: parse("channel", channel)?, name: arguments::topic(name)?.as_bytes().into() })
     }
 }
 

@@ -183,7 +183,7 @@ impl BaseEngine {
     /// Becomes the publisher of a channel. Returns the endpoint, with the actual port.
     ///
     /// Settings: `secret`, `tls`, `numbered`, `keep_latest`, `queue_records_max`, `queue_bytes_max`, `filters_max`,
-    /// `subscribers_max`, `retain_latest`, `report_subscribers`.
+    /// `filters_queued_max`, `subscribers_max`, `retain_latest`, `report_subscribers`.
     #[pyo3(signature = (channel, bind, **options))]
     fn bind_publisher(
         &self,
@@ -323,13 +323,13 @@ impl BaseEngine {
 
     /// Adds a filter to a subscriber. Returns whether it is new.
     fn add_filter(&self, channel: &str, prefix: &Bound<'_, PyAny>) -> PyResult<bool> {
-        let (channel, bytes) = (parse("channel", channel)?, arguments::bytes(prefix)?);
+        let (channel, bytes) = (parse("channel", channel)?, arguments::text_or_bytes(prefix)?);
         self.register(prefix.py(), |engine| engine.add_filter(&channel, bytes.as_bytes()))
     }
 
     /// Removes a filter. Returns whether it existed.
     fn remove_filter(&self, channel: &str, prefix: &Bound<'_, PyAny>) -> PyResult<bool> {
-        let (channel, bytes) = (parse("channel", channel)?, arguments::bytes(prefix)?);
+        let (channel, bytes) = (parse("channel", channel)?, arguments::text_or_bytes(prefix)?);
         self.register(prefix.py(), |engine| engine.remove_filter(&channel, bytes.as_bytes()))
     }
 
@@ -337,7 +337,7 @@ impl BaseEngine {
     #[pyo3(signature = (channel, topic, /, *parts))]
     fn publish(&self, channel: &str, topic: &Bound<'_, PyAny>, parts: &Bound<'_, PyTuple>) -> PyResult<()> {
         self.0.log_earlier(topic.py())?;
-        let (topic, parts) = (arguments::bytes(topic)?, Parts::read(parts)?);
+        let (topic, parts) = (arguments::topic(topic)?, Parts::read(parts)?);
         self.0.with(|state| {
             let (may_wait, channel) =
                 (state.begin_call(true), calls::channel(&mut state.channel, channel)?.clone());
@@ -345,13 +345,15 @@ impl BaseEngine {
                 outbox.publish(&channel, topic.as_bytes(), &parts.slices())
             };
             state.call(may_wait, publish).map_err(errors::send)
-        })?
+        })??;
+        // A program that only publishes may not call again for a long time.
+        self.0.log_earlier(topic.py())
     }
 
     /// Returns the run of a numbered publisher, and the sequence number of its last record on a topic, which is 0 before
     /// the first. Returns `None` if the channel has no such publisher here.
     fn last_sequence(&self, channel: &str, topic: &Bound<'_, PyAny>) -> PyResult<Option<(u64, u64)>> {
-        let (channel, topic) = (parse("channel", channel)?, arguments::bytes(topic)?);
+        let (channel, topic) = (parse("channel", channel)?, arguments::text_or_bytes(topic)?);
         self.0.with(|state| {
             state.engine.last_sequence(&channel, topic.as_bytes()).map(|it| (it.run, it.number))
         })
@@ -359,7 +361,7 @@ impl BaseEngine {
 
     /// Drops the retained record of exactly this topic. Returns whether there was one.
     fn forget_retained(&self, channel: &str, topic: &Bound<'_, PyAny>) -> PyResult<bool> {
-        let (channel, topic) = (parse("channel", channel)?, arguments::bytes(topic)?);
+        let (channel, topic) = (parse("channel", channel)?, arguments::text_or_bytes(topic)?);
         self.0.with(|state| state.engine.forget_retained(&channel, topic.as_bytes()))?.map_err(errors::send)
     }
 

@@ -6,8 +6,9 @@ use std::cell::RefCell;
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use pyo3::prelude::*;
 
-/// The most lines that wait for Python. Later ones are left out.
+/// The most lines that wait for Python. Later ones are left out, except for hints, which never repeat.
 const LINES_MAX: usize = 1024;
+const HINTS: &str = "wakeful.hint";
 
 /// The name of the logger, Python's level, and the text.
 pub(crate) type Line = (String, u8, String);
@@ -50,7 +51,11 @@ pub(crate) fn warning(text: String) -> Line {
 }
 
 fn keep(kept: &mut Vec<Line>, lines: impl IntoIterator<Item = Line>) {
-    kept.extend(lines.into_iter().take(LINES_MAX - kept.len()));
+    for line in lines {
+        if kept.len() < LINES_MAX || line.0 == HINTS {
+            kept.push(line);
+        }
+    }
 }
 
 pub(crate) fn install() {
@@ -58,9 +63,11 @@ pub(crate) fn install() {
     let _ = log::set_logger(&Collector);
 }
 
-/// Moves the lines of this thread to `kept`.
-pub(crate) fn collect(kept: &mut Vec<Line>) {
+/// Moves the lines of this thread to `kept`. Returns whether a hint is among them.
+pub(crate) fn collect(kept: &mut Vec<Line>) -> bool {
+    let before = kept.len();
     let _ = LINES.try_with(|lines| keep(kept, lines.take()));
+    kept[before..].iter().any(|line| line.0 == HINTS)
 }
 
 /// Makes the engine write only what `logging` wants. Other lines would use up its allowance of lines a second.

@@ -7,7 +7,7 @@ use pyo3::prelude::*;
 use wakeful::{self as w, Registration};
 use wakeful_dns::{Follower, Name, Names};
 
-use crate::arguments::{Options, apply, parse};
+use crate::arguments::{Options, TextOrBytes, apply, parse};
 use crate::errors;
 use crate::inbox::Inbox;
 use crate::process::Process;
@@ -41,6 +41,7 @@ pub(crate) fn engine(options: Options<'_>) -> PyResult<(w::Engine, Inbox, bool, 
         w::Engine::builder(config).transport(transport).deferred_flush(!is_strict).strict_budget(is_strict);
     apply!(options, builder: tls, window_bytes_max, window_budget_bytes, spin_time_max, reserve_connections);
     apply!(options, builder: source_address, dscp, cap_retransmission, shared_memory_bytes_max, ring_bytes);
+    apply!(options, builder: share_time_max, share_bytes_max, tls_time_max, pause_records_max, pause_bytes_max);
     let bound = |name| match options.take(name)? {
         Some(0) => Err(errors::argument(name, "it must be at least 1")),
         given => Ok(given),
@@ -48,7 +49,9 @@ pub(crate) fn engine(options: Options<'_>) -> PyResult<(w::Engine, Inbox, bool, 
     let inbox = Inbox::new(bound("inbox_records_max")?, bound("inbox_bytes_max")?);
     let has_thread = options.take("thread")?.unwrap_or(false);
     options.finish()?;
-    Ok((builder.build().map_err(errors::start)?, inbox, has_thread, is_strict))
+    let mut engine = builder.build().map_err(errors::start)?;
+    engine.note_run_by_binding();
+    Ok((engine, inbox, has_thread, is_strict))
 }
 
 /// Returns the given RID, or a random one.
@@ -107,14 +110,14 @@ macro_rules! apply_to_fanout {
 pub(crate) fn publisher(channel: &str, bind: &str, options: Options<'_>) -> PyResult<w::Publisher> {
     let mut end = w::Publisher::new(parse("channel", channel)?, parse("bind", bind)?);
     apply_to_fanout!(options, end);
-    apply!(options, end: filters_max, subscribers_max, retain_latest; report_subscribers);
+    apply!(options, end: filters_max, filters_queued_max, subscribers_max, retain_latest; report_subscribers);
     options.finish().map(|()| end)
 }
 
 pub(crate) fn subscriber(channel: w::ChannelName, options: Options<'_>) -> PyResult<w::Subscriber> {
     let mut end = w::Subscriber::new(channel);
-    for prefix in options.take("filters")?.unwrap_or_else(|| vec![Box::<[u8]>::default()]) {
-        end = end.filter(&prefix);
+    for prefix in options.take("filters")?.unwrap_or_else(|| vec![TextOrBytes::default()]) {
+        end = end.filter(&prefix.0);
     }
     apply_to_fanout!(options, end);
     apply!(options, end: message_bytes_max; report_caught_up);

@@ -78,7 +78,7 @@ pub(crate) struct Shared {
     is_closed: AtomicBool,
     /// The result of every close.
     unconfirmed: OnceLock<u64>,
-    /// Whether the program has not taken the log for long, because it never waits.
+    /// Whether the program has not taken the log for long, because it never waits, or a hint is waiting.
     is_log_overdue: AtomicBool,
     pub(crate) is_woken: AtomicBool,
     /// The threads that sleep beside the leader. It is locked only under the GIL.
@@ -108,10 +108,11 @@ impl Drop for Use<'_> {
 
 impl Shared {
     pub(crate) fn new(
-        state: State,
+        mut state: State,
         abandoned: Sender<w::ReplyToken>,
         has_thread: bool,
     ) -> PyResult<Arc<Self>> {
+        state.watches_absence = !has_thread;
         let shared = Arc::new_cyclic(|this| Self {
             waker: state.engine.waker(),
             state: Mutex::new(Some(Box::new(state))),
@@ -293,6 +294,7 @@ impl Shared {
         let Ok((lines, is_level_old)) = self.with(|state| {
             logs::collect(&mut state.lines);
             state.may_have_logged = false;
+            state.has_hint = false;
             let is_level_old = state.turned_at.saturating_duration_since(state.levelled_at) >= LEVELS_APART;
             if is_level_old {
                 state.levelled_at = state.turned_at;
@@ -309,9 +311,8 @@ impl Shared {
 
     #[inline]
     fn review_log(&self, state: &State) {
-        if self.has_thread {
-            self.is_log_overdue.store(state.turned_at >= state.levelled_at + 2 * LEVELS_APART, Relaxed);
-        }
+        let is_old = self.has_thread && state.turned_at >= state.levelled_at + 2 * LEVELS_APART;
+        self.is_log_overdue.store(is_old || state.has_hint, Relaxed);
     }
 
     /// Hands overdue lines over before a call that sends. Its caller may hold a lock that a handler needs.

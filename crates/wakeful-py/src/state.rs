@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use wakeful as w;
 use wakeful_dns::Follower;
 
+use crate::absence;
 use crate::answers::Unsent;
 use crate::closing::Progress;
 use crate::inbox::Inbox;
@@ -44,6 +45,7 @@ pub(crate) struct Backlog {
     pub(crate) pending: u64,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct State {
     pub(crate) engine: w::Engine,
     pub(crate) inbox: Inbox,
@@ -59,6 +61,10 @@ pub(crate) struct State {
     pub(crate) levelled_at: Instant,
     /// Whether there can be lines, or a reason to read the levels.
     pub(crate) may_have_logged: bool,
+    /// Whether a hint is among the lines. It must reach even a program that never waits.
+    pub(crate) has_hint: bool,
+    /// False if the engine has a thread, or has given the hint about absences already.
+    pub(crate) watches_absence: bool,
     /// Tells an event loop of turns that were not its own.
     pub(crate) bell: Option<UnixStream>,
     pub(crate) has_rung: bool,
@@ -94,6 +100,8 @@ impl State {
             lines: Vec::new(),
             levelled_at: now,
             may_have_logged: false,
+            has_hint: false,
+            watches_absence: false,
             bell: None,
             has_rung: false,
             channel: None,
@@ -116,6 +124,9 @@ impl State {
     pub(crate) fn turn(&mut self, budget: Option<Duration>) -> Result<(), w::IoError> {
         let had_changed = std::mem::take(&mut self.inbox.has_changed);
         let end = budget.map(|budget| now() + budget);
+        if self.watches_absence {
+            self.end_absence();
+        }
         let mut report = self.engine.turn(&mut self.inbox);
         while report.work_left && !self.inbox.is_crowded() && end.is_some_and(|end| now() < end) {
             report = self.engine.turn(&mut self.inbox);
@@ -127,8 +138,19 @@ impl State {
         self.inbox.has_changed |= had_changed;
         self.followers.wake(&self.inbox);
         (self.turned_at, self.burst, self.may_have_logged) = (now(), 0, true);
-        logs::collect(&mut self.lines);
+        self.has_hint |= logs::collect(&mut self.lines);
         report.polled()
+    }
+
+    /// Looks for peers that have given up, if the engine has not run for long.
+    #[inline]
+    fn end_absence(&mut self) {
+        let length = now().saturating_duration_since(self.turned_at);
+        if length >= absence::HARMFUL {
+            let has_event_loop = self.bell.is_some();
+            self.watches_absence =
+                !absence::report_harm(&mut self.engine, &mut self.inbox, length, has_event_loop);
+        }
     }
 
     /// Sends the answers that are owed.

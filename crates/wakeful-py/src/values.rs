@@ -253,7 +253,10 @@ impl Target {
         server: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Self> {
         let mesh = mesh.map(|mesh| parse("mesh", mesh)).transpose()?;
-        let key = key.map(|key| arguments::read("key", key)).transpose()?;
+        let key = key
+            .map(|key| arguments::read::<arguments::TextOrBytes>("key", key))
+            .transpose()?
+            .map(|key| key.0);
         Ok(Self(match (channel, mesh, key, node, server) {
             (Some(channel), mesh, key, None, None) => Place::Channel(mesh, parse("channel", channel)?, key),
             (None, Some(mesh), None, Some(node), None) => Place::Node(mesh, arguments::read("node", node)?),

@@ -1,10 +1,11 @@
-"""The one test that waits for verdicts. Its cases run side by side."""
+"""The tests that wait for verdicts. The cases of each run side by side."""
 
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from pathlib import Path
 
-from kit import ANY, Make, line, program, until
+from kit import ANY, Make, ending, line, program, until
 
 import wakeful as w
 
@@ -65,3 +66,42 @@ def test_only_a_server_that_computes_without_a_thread_is_judged(make: Make) -> N
             assert client.request("orders", b"", timeout=60).data == b"alive"
             assert not any(isinstance(event, w.Lost) for event in client.turn())
         assert jobs.result() == 120
+
+
+PUBLISHER = """
+    import threading
+    engine = w.Engine(transport="direct")
+    print(engine.bind_publisher("poses", "%s", numbered=True))
+    while sys.argv[1] == "joined" and not os.path.exists(sys.argv[2]):
+        engine.wait(0.01)
+    input()
+    engine.publish("poses", "arm", b"1,2")
+    # The hint must come without a further call or a close.
+    for thread in threading.enumerate()[1:]:
+        thread.join()
+    os._exit(0)
+"""
+
+
+def test_a_publisher_that_sleeps_until_its_subscriber_gives_up_is_told_of_the_thread(
+    make: Make, tmp_path: Path
+) -> None:
+    with ExitStack() as stack:
+        sleep = tmp_path / "sleep"
+        joined, dialled, alone = [
+            stack.enter_context(program(PUBLISHER % ANY, case, str(sleep))) for case in ("joined", "dialled", "alone")
+        ]
+        line(alone)
+        early, late = make(thread=True), make(thread=True)
+        early.subscribe("poses", line(joined), numbered=True)
+        late.subscribe("poses", line(dialled), numbered=True)
+        until(early, w.PublisherReady)
+        sleep.touch()
+        until(early, w.PublisherLost)
+        until(late, w.Failed)
+        # This closes the sockets, which may otherwise linger.
+        late.close()
+        for publisher in joined, dialled:
+            print(file=publisher.stdin, flush=True)
+            assert "thread=True" in ending(publisher)[1]
+        assert "thread=True" not in alone.communicate("\n", timeout=30)[0]

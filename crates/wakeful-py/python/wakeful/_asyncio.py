@@ -107,7 +107,7 @@ class AsyncEngine(BaseEngine):
             await self._insist(to, parts, False, result)
 
     async def publish_wait(
-        self, channel: str, topic: Buffer, /, *parts: _Payload, timeout: float | None = None
+        self, channel: str, topic: str | Buffer, /, *parts: _Payload, timeout: float | None = None
     ) -> None:
         """Publishes once every subscriber of the topic has room. If it raises or is cancelled, nothing was sent."""
         to: Any = Topic(channel, topic)

@@ -7,7 +7,7 @@ from .errors import ClosedError
 
 _ROOT = logging.getLogger("wakeful")
 _CHILDREN = [
-    _ROOT.getChild(name) for name in ["connection", "host", "intent", "names", "record", "session", "topology"]
+    _ROOT.getChild(name) for name in ["connection", "hint", "host", "intent", "names", "record", "session", "topology"]
 ]
 
 
