@@ -104,18 +104,20 @@ impl<'a> From<&'a ChannelName> for Target<'a> {
     }
 }
 
-impl<'a> From<(&'a ChannelName, &'a Rid)> for Target<'a> {
-    fn from((channel, rid): (&'a ChannelName, &'a Rid)) -> Self {
-        Self::Server(channel, rid)
-    }
-}
-
 impl<'a> From<(&'a MeshName, &'a ChannelName)> for Target<'a> {
     fn from((mesh, channel): (&'a MeshName, &'a ChannelName)) -> Self {
         Self::MeshChannel(mesh, channel)
     }
 }
 
+/// A server has no such short form: write [`Target::Server`]. A second pair with an RID would make this call ambiguous:
+///
+/// ```
+/// # fn call(engine: &mut wakeful::Engine, rid: wakeful::Rid) -> Result<(), Box<dyn std::error::Error>> {
+/// engine.send((&"lobby".parse()?, &rid), &[b"hello"])?;
+/// # Ok(())
+/// # }
+/// ```
 impl<'a> From<(&'a MeshName, &'a Rid)> for Target<'a> {
     fn from((mesh, rid): (&'a MeshName, &'a Rid)) -> Self {
         Self::Node(mesh, rid)

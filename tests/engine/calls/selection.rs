@@ -243,7 +243,8 @@ fn unconfirmed_messages_count_as_pending_where_the_peer_confirms() {
 fn a_call_to_a_server_by_its_rid_fails_while_it_is_away_and_follows_it_to_its_next_run() {
     let (kind, channel, name) = (Kind::ClientServer, channel(), wakeful_testkit::rid("s1"));
     let (mut servers, mut at) = kind.servers(&[100, 0]);
-    let (mut caller, to) = (kind.dial(Node::new(), "caller", &at, Balancing::default()), (&channel, &name));
+    let (mut caller, to) =
+        (kind.dial(Node::new(), "caller", &at, Balancing::default()), Target::Server(&channel, &name));
     assert_eq!(servers[0].engine.send(to, &[b"?"]), Err(SendError::UnknownChannel));
     for _ in 0..2 {
         assert_eq!(caller.engine.send(to, &[b"?"]), Err(SendError::RouteNotConnected(NoRoute::Unavailable)));
