@@ -119,7 +119,7 @@ enum Task {
     /// sessions. A node that has stopped or fallen silent shows no peers. Long names are shortened so
     /// that they still differ from each other.
     Watch(watch::Arguments),
-    /// Print a new pair of keys for --keys.
+    /// Print a new pair of keys for --keys. That needs a libzmq with CURVE: see docs/cli.md.
     Keys {
         /// Write the pair to a new file of mode 0600, and print only the public key.
         #[arg(long, short, visible_alias = "out", value_name = "FILE")]

@@ -6,8 +6,12 @@ use super::call::Call;
 fn a_time_out_of_a_few_milliseconds_says_how_to_write_seconds_and_blames_no_firewall() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let peer = format!("--channel orders --connect tcp://{}", silent.local_addr().unwrap());
-    for command in ["request hello", "send hello", "ping", "bench --quiet"] {
-        let output = Call::start(&format!("{command} {peer} --timeout 2"), b"").end();
+    let calls = ["request hello", "send hello", "ping", "bench --quiet"].map(|call| format!("{call} {peer}"));
+    let publish = "publish --channel ticks --bind tcp://127.0.0.1:0 --topic t hello".to_owned();
+    for command in calls.into_iter().chain([publish]) {
+        let with_unit = Call::start(&format!("{command} --timeout 2ms"), b"").end();
+        assert!(!String::from_utf8(with_unit.stderr).unwrap().contains("for seconds"));
+        let output = Call::start(&format!("{command} --timeout 2"), b"").end();
         let said = String::from_utf8(output.stderr).unwrap();
         assert!(said.ends_with("within 2 ms: for seconds, write --timeout 2s\n"), "{said}");
         assert!(!said.contains("firewall") && output.status.code() == Some(1), "{said}");

@@ -15,6 +15,7 @@ use wakeful_dns::Follower;
 
 use crate::call::flags::DialFlags;
 use crate::call::records::Record;
+use crate::call::timeout::Timeout;
 use crate::call::{Outcome, wait};
 use crate::errors::usage;
 use crate::identity::random_generation;
@@ -27,8 +28,6 @@ const TROUBLES_MAX: usize = 8;
 /// The time from the beginning of a session to its first ping, whose answer shows that the listener is there.
 const SESSION_PING: Duration = Duration::from_millis(100);
 const SILENT: &str = "no answer in time; the host there may hang, or a firewall may drop the packets";
-/// A shorter time-out is no reason to suspect the peer or the network. Its user has probably meant seconds.
-const SHORT_TIMEOUT: Duration = Duration::from_millis(200);
 const PLAIN: &str = "if it is a plain ZeroMQ socket, see docs/zeromq.md";
 
 #[derive(Clone, Copy)]
@@ -83,7 +82,7 @@ pub struct Caller<'a> {
     pub troubles: BTreeMap<String, String>,
     /// Whether a request has ended with its connection, and the event with the reason is still to come.
     awaits_reason: bool,
-    timeout: Duration,
+    timeout: Timeout,
     /// The first wait takes this off its time-out.
     pub look_up_time: Duration,
 }
@@ -99,7 +98,7 @@ impl<'a> Caller<'a> {
             if begun.elapsed() < flags.timeout() {
                 error
             } else {
-                format!("{error}{}", advice(flags.timeout())).into()
+                format!("{error}{}", flags.timeout.advice()).into()
             }
         })?;
         let (mut endpoints, look_up_time) = (names.endpoints(), begun.elapsed());
@@ -146,8 +145,7 @@ impl<'a> Caller<'a> {
             Remote::Publisher(channel) => Some(Follower::subscriber(&engine, channel.clone(), names)?),
             Remote::Sessions(..) => None,
         };
-        let troubles =
-            endpoints.iter().map(|at| (at.as_str().to_owned(), silence(flags.timeout()))).collect();
+        let troubles = endpoints.iter().map(|at| (at.as_str().to_owned(), silence(flags.timeout))).collect();
         Ok(Self {
             engine,
             route: Route { remote, sessions: Vec::new() },
@@ -155,7 +153,7 @@ impl<'a> Caller<'a> {
             registry: registry.unwrap_or_default(),
             troubles,
             awaits_reason: false,
-            timeout: flags.timeout(),
+            timeout: flags.timeout,
             look_up_time,
         })
     }
@@ -207,7 +205,7 @@ impl<'a> Caller<'a> {
                 intent.last_failure,
                 Some(LastFailure::Failed(Failure::NotZeroMq | Failure::Protocol))
             );
-            let is_mute = intent.is_connected && self.timeout >= SHORT_TIMEOUT;
+            let is_mute = intent.is_connected && !self.timeout.is_short();
             if intent.state == RouteState::Connecting && (is_mute || is_foreign) {
                 *trouble = format!("{trouble} ({PLAIN})");
             }
@@ -224,7 +222,7 @@ impl<'a> Caller<'a> {
 
     /// Does the same as [`explain`](Self::explain) for a failure that the time-out has caused.
     pub fn explain_time_out(&self, what: &str) -> String {
-        self.explain(what) + &advice(self.timeout)
+        self.explain(what) + &self.timeout.advice()
     }
 
     /// Says why a call was refused until its time was over.
@@ -248,17 +246,8 @@ impl Drop for Caller<'_> {
 }
 
 /// Describes a peer of which nothing is known at the time-out.
-fn silence(timeout: Duration) -> String {
-    if timeout < SHORT_TIMEOUT { "not connected yet" } else { SILENT }.to_owned()
-}
-
-/// Returns the words that follow an error if its time-out was very short.
-fn advice(timeout: Duration) -> String {
-    if timeout >= SHORT_TIMEOUT {
-        return String::new();
-    }
-    let millis = timeout.div_duration_f64(Duration::from_millis(1));
-    format!("; the command needed an answer within {millis} ms: for seconds, write --timeout {millis}s")
+fn silence(timeout: Timeout) -> String {
+    if timeout.is_short() { "not connected yet" } else { SILENT }.to_owned()
 }
 
 fn dialling_node(rid: Rid, generation: wakeful::Generation) -> NodeDescriptor {

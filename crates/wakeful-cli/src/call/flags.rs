@@ -6,12 +6,12 @@ use clap::{ArgGroup, Args, ValueEnum};
 use wakeful::{ChannelName, Codec, MeshName, Rid, ServerDescriptor};
 
 use crate::call::caller::Remote;
+use crate::call::timeout::Timeout;
 use crate::connection::ConnectionFlags;
 use crate::input;
 use crate::node::names::name;
 use crate::node::registry::RegistryFlags;
 use crate::output::say;
-use crate::time;
 
 /// Where the peers are, and how to meet them.
 #[derive(Args)]
@@ -36,15 +36,15 @@ pub struct DialFlags {
     #[arg(long)]
     pub rid: Option<Rid>,
     /// The longest wait for the connection and the answer together, in milliseconds or with a unit, as in 2s.
-    #[arg(long, value_name = "MS", default_value = "5000", value_parser = time::millis)]
-    timeout: Duration,
+    #[arg(long, value_name = "MS", default_value = "5000")]
+    pub timeout: Timeout,
     #[command(flatten)]
     pub connection: ConnectionFlags,
 }
 
 impl DialFlags {
     pub fn timeout(&self) -> Duration {
-        self.timeout
+        self.timeout.time
     }
 }
 

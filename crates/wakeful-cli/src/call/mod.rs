@@ -8,6 +8,7 @@ pub mod publish;
 mod records;
 pub mod request;
 pub mod send;
+mod timeout;
 
 use std::error::Error;
 use std::os::fd::BorrowedFd;

@@ -13,6 +13,7 @@ use wakeful::{
 };
 
 use crate::call::records::{Next, PayloadFlags, Records};
+use crate::call::timeout::Timeout;
 use crate::call::{Outcome, wait};
 use crate::connection::{ConnectionFlags, prefer_direct};
 use crate::errors::usage;
@@ -56,8 +57,8 @@ pub struct Flags {
     #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u16).range(1..))]
     subscribers: u16,
     /// The longest wait for them, in milliseconds. A subscriber that has waited long dials only every 5 s.
-    #[arg(long, value_name = "MS", default_value = "10000", value_parser = time::millis)]
-    timeout: Duration,
+    #[arg(long, value_name = "MS", default_value = "10000")]
+    timeout: Timeout,
     /// How long they must stay before the first record, in milliseconds. Make it longer than a round trip.
     #[arg(long, value_name = "MS", default_value = "250", value_parser = time::millis)]
     settle: Duration,
@@ -157,8 +158,8 @@ impl Broadcast {
 
     /// Waits until enough subscribers have stayed for a while. One that refuses this publisher hangs up in that time,
     /// and the filters of the others arrive, which libzmq does not report.
-    fn gather(&mut self, wanted: usize, time: Duration, bound: &BindEndpoint) -> Outcome {
-        let (end, mut since, mut has_hung_up) = (Instant::now() + time, None, false);
+    fn gather(&mut self, wanted: usize, timeout: Timeout, bound: &BindEndpoint) -> Outcome {
+        let (end, mut since, mut has_hung_up) = (Instant::now() + timeout.time, None, false);
         loop {
             let (found, now) = (self.reach().0, Instant::now());
             if found >= wanted {
@@ -184,8 +185,9 @@ impl Broadcast {
                 };
                 let notice =
                     self.notice.as_ref().map(|text| format!("; registry: {text}")).unwrap_or_default();
+                let advice = timeout.advice();
                 let came = format!("{found} of {wanted} subscribers came to {}", bound.as_str());
-                return Err(format!("nothing was published: {came}{others}{refusal}{notice}").into());
+                return Err(format!("nothing was published: {came}{others}{refusal}{notice}{advice}").into());
             }
             self.step(None)?;
         }
