@@ -4,7 +4,6 @@
 //! can run it, with or without the GIL. The program takes the events out between turns.
 #![allow(clippy::needless_pass_by_value, reason = "PyO3 hands arguments over by value")]
 
-mod absence;
 mod answers;
 mod arguments;
 mod blocking;

@@ -63,6 +63,12 @@ pub(crate) fn install() {
     let _ = log::set_logger(&Collector);
 }
 
+/// Returns whether this thread has written lines that were not collected.
+#[inline]
+pub(crate) fn are_waiting() -> bool {
+    LINES.try_with(|lines| !lines.borrow().is_empty()).unwrap_or(false)
+}
+
 /// Moves the lines of this thread to `kept`. Returns whether a hint is among them.
 pub(crate) fn collect(kept: &mut Vec<Line>) -> bool {
     let before = kept.len();

@@ -228,6 +228,7 @@ impl Shared {
         logs::follow_level(py)?;
         let result = self.with(|state| {
             state.may_have_logged = true;
+            state.managed_at = state::now();
             work(state)
         })?;
         self.log(py)?;
@@ -310,7 +311,9 @@ impl Shared {
     }
 
     #[inline]
-    fn review_log(&self, state: &State) {
+    fn review_log(&self, state: &mut State) {
+        // A call or a flush can give a hint outside any turn, on a thread that never turns.
+        state.has_hint |= logs::are_waiting() && logs::collect(&mut state.lines);
         let is_old = self.has_thread && state.turned_at >= state.levelled_at + 2 * LEVELS_APART;
         self.is_log_overdue.store(is_old || state.has_hint, Relaxed);
     }
@@ -431,12 +434,13 @@ impl Shared {
         let Some(state) = guard.as_deref_mut() else { return };
         while self.usage.load(SeqCst) == 0 && !self.is_closed() {
             if !self.has_thread && watch.is_over(state) {
-                return self.may_have_backlog.store(false, SeqCst);
+                self.may_have_backlog.store(false, SeqCst);
+                break;
             }
             let is_resting = state.inbox.wants_rest();
             if is_resting && state::now().saturating_duration_since(state.turned_at) < REST {
                 state.engine.flush();
-                return;
+                break;
             }
             if state.step((!self.has_thread).then_some(BACKLOGS_APART)).is_err() {
                 return;
@@ -447,6 +451,7 @@ impl Shared {
                 state.ring();
             }
         }
+        self.review_log(state);
     }
 }
 

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use wakeful as w;
 use wakeful_dns::Follower;
 
-use crate::absence;
 use crate::answers::Unsent;
 use crate::closing::Progress;
 use crate::inbox::Inbox;
@@ -29,6 +28,8 @@ pub(crate) const REST: Duration = Duration::from_millis(100);
 pub(crate) const BUDGET: Duration = Duration::from_millis(1);
 /// The same, if the program would otherwise take a record that a newer one should replace.
 const CATCH_UP: Duration = Duration::from_millis(20);
+/// Peers give up on an engine whose probes or beacons are this late.
+const ABSENCE_MAX: Duration = Duration::from_secs(10);
 
 #[expect(clippy::disallowed_methods, reason = "the one place where this crate reads the clock")]
 #[inline]
@@ -73,6 +74,8 @@ pub(crate) struct State {
     /// Whether the last call may have left something that only a turn sends.
     pub(crate) may_have_backlog: bool,
     pub(crate) turned_at: Instant,
+    /// When the program last changed a registration or the state. The work of that change is not older.
+    pub(crate) managed_at: Instant,
     called_at: Instant,
     burst: u32,
     /// How many calls have sent a record, or have tried to.
@@ -107,6 +110,7 @@ impl State {
             channel: None,
             may_have_backlog: false,
             turned_at: now,
+            managed_at: now,
             called_at: now,
             burst: 0,
             calls: 0,
@@ -125,7 +129,7 @@ impl State {
         let had_changed = std::mem::take(&mut self.inbox.has_changed);
         let end = budget.map(|budget| now() + budget);
         if self.watches_absence {
-            self.end_absence();
+            self.report_absence();
         }
         let mut report = self.engine.turn(&mut self.inbox);
         while report.work_left && !self.inbox.is_crowded() && end.is_some_and(|end| now() < end) {
@@ -142,14 +146,18 @@ impl State {
         report.polled()
     }
 
-    /// Looks for peers that have given up, if the engine has not run for long.
+    /// Gives the hint about `thread=True` if the program has left due work undone for so long that peers give up.
     #[inline]
-    fn end_absence(&mut self) {
-        let length = now().saturating_duration_since(self.turned_at);
-        if length >= absence::HARMFUL {
-            let has_event_loop = self.bell.is_some();
-            self.watches_absence =
-                !absence::report_harm(&mut self.engine, &mut self.inbox, length, has_event_loop);
+    fn report_absence(&mut self) {
+        let now = now();
+        let absence = now.saturating_duration_since(self.turned_at.max(self.managed_at));
+        if absence >= ABSENCE_MAX && self.engine.next_due().is_some_and(|due| due.at + ABSENCE_MAX <= now) {
+            self.watches_absence = false;
+            log::warn!(
+                target: "wakeful::hint",
+                "the program did not run the engine for {absence:.0?}, and peers give up after 10 to 15 s; create the \
+                 engine with `thread=True` if the program sleeps or computes between its calls"
+            );
         }
     }
 

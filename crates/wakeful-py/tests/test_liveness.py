@@ -3,7 +3,6 @@
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from pathlib import Path
 
 from kit import ANY, Make, ending, line, program, until
 
@@ -68,13 +67,15 @@ def test_only_a_server_that_computes_without_a_thread_is_judged(make: Make) -> N
         assert jobs.result() == 120
 
 
-PUBLISHER = """
-    import threading
-    engine = w.Engine(transport="direct")
-    print(engine.bind_publisher("poses", "%s", numbered=True))
-    while sys.argv[1] == "joined" and not os.path.exists(sys.argv[2]):
-        engine.wait(0.01)
-    input()
+SLEEPER = """
+    import threading, time
+    case = sys.argv[1]
+    engine = w.Engine(transport="libzmq" if case == "libzmq" else "direct", thread=case == "thread")
+    if case != "binds late":
+        engine.bind_publisher("poses", "%s")
+    time.sleep(15.5)
+    if case == "binds late":
+        engine.bind_publisher("poses", "%s")
     engine.publish("poses", "arm", b"1,2")
     # The hint must come without a further call or a close.
     for thread in threading.enumerate()[1:]:
@@ -83,25 +84,10 @@ PUBLISHER = """
 """
 
 
-def test_a_publisher_that_sleeps_until_its_subscriber_gives_up_is_told_of_the_thread(
-    make: Make, tmp_path: Path
-) -> None:
+def test_a_publisher_that_sleeps_until_subscribers_would_give_up_is_told_of_the_thread() -> None:
+    hints = {"direct": 1, "libzmq": 1, "thread": 0, "binds late": 0}
     with ExitStack() as stack:
-        sleep = tmp_path / "sleep"
-        joined, dialled, alone = [
-            stack.enter_context(program(PUBLISHER % ANY, case, str(sleep))) for case in ("joined", "dialled", "alone")
-        ]
-        line(alone)
-        early, late = make(thread=True), make(thread=True)
-        early.subscribe("poses", line(joined), numbered=True)
-        late.subscribe("poses", line(dialled), numbered=True)
-        until(early, w.PublisherReady)
-        sleep.touch()
-        until(early, w.PublisherLost)
-        until(late, w.Failed)
-        # This closes the sockets, which may otherwise linger.
-        late.close()
-        for publisher in joined, dialled:
-            print(file=publisher.stdin, flush=True)
-            assert "thread=True" in ending(publisher)[1]
-        assert "thread=True" not in alone.communicate("\n", timeout=30)[0]
+        sleepers = {case: stack.enter_context(program(SLEEPER % (ANY, ANY), case)) for case in hints}
+        for case, sleeper in sleepers.items():
+            status, log = ending(sleeper)
+            assert (status, log.count("thread=True")) == (0, hints[case]), (case, log)
