@@ -136,7 +136,9 @@ impl Engine {
     /// after the engine has sent on that socket.
     pub fn wait(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
         let mut begun = self.check_process();
-        self.core.loop_hints.records_left_at = None;
+        if timeout != Some(Duration::ZERO) {
+            self.core.loop_hints.records_left_at = None;
+        }
         if self.core.sending.is_deferred {
             flushing::flush_open(&mut self.core);
             begun = self.core.clock.now();

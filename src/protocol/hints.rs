@@ -9,9 +9,11 @@ use crate::logs::anonymous;
 use crate::requests::ReplyToken;
 use crate::state::Core;
 use crate::state::ids::{ConnectionIx, TopologyIx};
-use crate::state::topology::TopologyEnd;
+use crate::state::topology::{Topology, TopologyEnd};
 
-/// Fewer late replies can come from one hiccup of a healthy server.
+/// A server counts as overloaded once its late replies have outnumbered the timely ones for this long, and by this many. A few slow
+/// requests do not reach the number, and the replies after one hiccup do not reach the time.
+const LATE_TIME_MIN: Duration = Duration::from_secs(1);
 const LATE_REPLIES_MIN: u64 = 10;
 /// A host that returns sooner from between two turns has not slept.
 const SLEEP_MIN: Duration = Duration::from_micros(250);
@@ -39,19 +41,27 @@ pub(crate) fn note_numbered_publisher(core: &Core, topology: TopologyIx) {
 pub(crate) fn note_reply(core: &mut Core, token: &ReplyToken) {
     let Some((owner, asked)) = core.replies.asked(token) else { return };
     let Some(connection) = core.table.get(ConnectionIx::of_number(owner)) else { return };
-    let is_late = connection.calls.deadlines.status(&asked, core.watch.moment().now).left == Some(0);
-    let topology = core.topologies.get_mut(connection.topology);
-    // Even a server that sheds load is late now and then.
-    if !is_late || topology.policy.request_wait_max.is_some() {
+    if !core.topologies.get(connection.topology).hints.overload.is_pending() {
         return;
     }
-    topology.hints.late_replies += 1;
-    if topology.hints.late_replies >= LATE_REPLIES_MIN {
-        topology.hints.overload.give(anonymous!(
-            "{}: {} replies were sent after their callers had timed out; if this server is overloaded, \
-             set `skip_expired_requests` and `request_wait_max`, and bound the requests that it works on at once",
-            topology.name,
-            topology.hints.late_replies
+    // The time of the turn would miss a request that has expired within its handler.
+    let now = core.clock_now();
+    let is_late = connection.calls.deadlines.status(&asked, now).left == Some(0);
+    let Topology { name, hints, .. } = core.topologies.get_mut(connection.topology);
+    if !is_late {
+        hints.late_replies = hints.late_replies.saturating_sub(1);
+        return;
+    }
+    if hints.late_replies == 0 {
+        hints.late_since = now;
+    }
+    hints.late_replies += 1;
+    if hints.late_replies >= LATE_REPLIES_MIN && now.since(hints.late_since) >= LATE_TIME_MIN {
+        hints.overload.give(anonymous!(
+            "{}: replies keep leaving after their callers have timed out; if this server is overloaded, set \
+             `skip_expired_requests`, set `request_wait_max` to a quarter of the callers' time-out, and bound the \
+             requests that it works on at once",
+            name
         ));
     }
 }
@@ -73,7 +83,7 @@ pub(crate) fn note_records_left(core: &mut Core) {
     if hints.time_away >= BACKLOG_TIME_MIN {
         hints.single_turns.give(anonymous!(
             "for {:?}, every turn has left records unhandled, because one `turn` takes only a few from each peer; \
-             in a loop with a fixed step, call `turn_for` instead",
+             in a loop with a fixed step, call `turn_for` with enough time; any other loop is slower than its senders",
             BACKLOG_TIME_MIN
         ));
     }

@@ -9,14 +9,15 @@ use crate::logs::Hint;
 pub(crate) struct RegistrationHints {
     pub(crate) numbered_publisher: Hint,
     pub(crate) overload: Hint,
-    /// The replies that were sent after their caller had reported a time-out.
+    /// By how many the late replies outnumber the timely ones, and since when they do.
     pub(crate) late_replies: u64,
+    pub(crate) late_since: ClockTime,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct LoopHints {
     pub(crate) single_turns: Hint,
-    /// The time of the last single turn that left records unhandled. A call of `wait` clears it.
+    /// The time of the last single turn that left records unhandled. A `wait` that may sleep clears it.
     pub(crate) records_left_at: Option<ClockTime>,
     /// How long the host has been away between the latest unbroken series of such turns.
     pub(crate) time_away: Duration,

@@ -118,10 +118,15 @@ fn a_fixed_step_that_falls_behind_for_seconds_is_told_of_turn_for() {
     read(LevelFilter::Warn);
     flood(150, turn);
     assert_hint(Some("call `turn_for`"));
+    flood(150, |end| {
+        end.engine.wait(Some(Duration::ZERO)).unwrap();
+        turn(end);
+    });
+    assert_hint(Some("call `turn_for`"));
     flood(60, turn);
     flood(150, |end| end.engine.turn_for(ms(2), &mut end.host).polled().unwrap());
     flood(150, |end| {
-        end.engine.wait(Some(Duration::ZERO)).unwrap();
+        end.engine.wait(Some(ms(1))).unwrap();
         turn(end);
     });
     assert_hint(None);
@@ -129,6 +134,7 @@ fn a_fixed_step_that_falls_behind_for_seconds_is_told_of_turn_for() {
 
 /// Lets this many requests time out while the server holds their tokens.
 fn let_time_out(ends: &mut [End; 2], count: usize) {
+    ends[1].turn();
     for _ in 0..count {
         ends[1].request(1, ms(100)).unwrap();
     }
@@ -149,7 +155,17 @@ fn a_server_that_keeps_replying_too_late_is_told_once_to_shed_load() {
         while let Some(token) = ends[0].host.tokens.pop() {
             ends[0].engine.decline(token, DeclineReason::DeadlineExceeded).unwrap();
         }
-        for (late_replies, hint) in [(9, None), (1, Some("`request_wait_max`")), (20, None)] {
+        // Hiccups, with timely replies between them.
+        for _ in 0..2 {
+            let_time_out(&mut ends, 20);
+            ends[0].answer(1);
+            ends[1].ask(20);
+            run(&mut ends, |ends| ends[0].host.tokens.len() == 20);
+            ends[0].answer(1);
+            pass(&mut ends, s(2));
+        }
+        for (late_replies, hint) in [(5, None), (4, None), (1, Some("`request_wait_max`")), (20, None)] {
+            pass(&mut ends, s(1));
             let_time_out(&mut ends, late_replies);
             ends[0].answer(1);
             assert_hint(hint);

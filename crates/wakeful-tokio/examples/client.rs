@@ -6,7 +6,7 @@ use wakeful::{ChannelName, Client, EngineBuilder, Rid};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    env_logger::init_from_env(env_logger::Env::new().default_filter_or("warn"));
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful=info"));
     let endpoint = std::env::args().nth(1).unwrap_or("tcp://127.0.0.1:5555".into());
     let echo = ChannelName::new("echo")?;
     let mut engine = EngineBuilder::new().build()?;

@@ -56,7 +56,7 @@ async fn subscribe(reader: Handle, prices: &ChannelName) -> Result<(), Box<dyn E
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    env_logger::init_from_env(env_logger::Env::new().default_filter_or("warn"));
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful=info"));
     let prices = ChannelName::new("prices")?;
 
     // Only the direct transport can wait for room. Both ends are numbered, so any loss shows as a `Gap`.

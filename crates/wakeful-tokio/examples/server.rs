@@ -8,7 +8,7 @@ use wakeful::{ChannelName, EngineBuilder, Rid, Server};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    env_logger::init_from_env(env_logger::Env::new().default_filter_or("warn"));
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful=info"));
     let endpoint = std::env::args().nth(1).unwrap_or("tcp://127.0.0.1:5555".into());
     let echo = ChannelName::new("echo")?;
     // In overload, decline the requests that have waited too long. This suits callers with a time-out of 2 s or more.

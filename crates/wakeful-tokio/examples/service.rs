@@ -67,7 +67,7 @@ async fn ask(client: &Handle, stock: &ChannelName, call: &Call) -> Result<Answer
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    env_logger::init_from_env(env_logger::Env::new().default_filter_or("warn"));
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful=info"));
     let stock = ChannelName::new("stock")?;
 
     let mut engine = EngineBuilder::new().build()?;
