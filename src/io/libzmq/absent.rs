@@ -37,7 +37,7 @@ impl Libzmq {
 
     absent! {
         fn dial(&Registry, Dial, &Endpoint, Options<'_>) -> Result<SocketId, IoError>;
-        fn listen(&Registry, Listen, &BindEndpoint, Options<'_>) -> Result<(SocketId, BindEndpoint), IoError>;
+        fn listen(&Registry, &Listen, &BindEndpoint, Options<'_>) -> Result<(SocketId, BindEndpoint), IoError>;
         fn woken(Token);
         fn polled();
         fn has_unheard() -> bool;
