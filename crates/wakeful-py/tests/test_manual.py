@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import runpy
 from collections import Counter
 from pathlib import Path
 from typing import Any
@@ -84,10 +85,11 @@ def test_a_program_that_only_publishes_sees_the_hint_about_a_full_queue() -> Non
         assert "raise `queue_records_max`" in line(process)
 
 
-def test_at_twice_its_capacity_the_asyncio_server_answers_or_declines_every_request_in_time() -> None:
+def test_at_twice_its_capacity_the_asyncio_server_answers_or_declines_every_request_in_time(tmp_path: Path) -> None:
     """The server can answer 200 requests a second, and gets 400. Without shedding, the last would wait for 3 s."""
-    printed: dict[str, Any] = {"__name__": "manual"}
-    exec(MANUAL.split("## asyncio")[1].split("```")[1].removeprefix("python"), printed)
+    file = tmp_path / "printed.py"
+    file.write_text(MANUAL.split("## asyncio")[1].split("```")[1].removeprefix("python"))
+    printed = runpy.run_path(str(file))
 
     async def ask(client: w.AsyncEngine, delay: float) -> str:
         await asyncio.sleep(delay)
