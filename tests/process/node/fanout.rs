@@ -203,7 +203,7 @@ fn a_subscriber_that_keeps_the_latest_skips_what_the_reader_of_its_pipe_has_no_t
 
 #[test]
 fn a_late_subscriber_prints_the_retained_record_with_its_number() {
-    let flags = "--publish EUR=1.1 --every 2s --numbered --retain-latest 4K";
+    let flags = "--publish EUR=1.1 --every 2s --numbered --retain-latest 4096 --transport direct";
     let (_publisher, endpoint) = Node::publisher(flags);
     let first_number = || {
         let heard = Node::subscriber(&[&endpoint], "--subscribe EUR --numbered").next("published");

@@ -25,3 +25,10 @@ fn the_default_rid_is_not_the_process_id_which_containers_share() {
     let line: serde_json::Value = serde_json::from_slice(first).unwrap();
     assert_eq!(line["rid"].as_str().unwrap().strip_prefix("server-").unwrap().len(), 16, "{line}");
 }
+
+#[test]
+fn retain_latest_takes_a_unit_and_selects_the_transport_unless_a_flag_names_one() {
+    let flags = "publisher --channel ticks --bind tcp://127.0.0.1:0 --retain-latest 64K --for 1ms";
+    Call::start(flags, b"").succeeds();
+    Call::start(&format!("{flags} --transport libzmq"), b"").fails(2, "libzmq cannot retain");
+}
