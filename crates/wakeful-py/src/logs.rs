@@ -76,6 +76,12 @@ pub(crate) fn collect(kept: &mut Vec<Line>) -> bool {
     kept[before..].iter().any(|line| line.0 == HINTS)
 }
 
+pub(crate) fn take_hints(kept: &mut Vec<Line>) -> Vec<Line> {
+    let (hints, others) = std::mem::take(kept).into_iter().partition(|line| line.0 == HINTS);
+    *kept = others;
+    hints
+}
+
 /// Makes the engine write only what `logging` wants. Other lines would use up its allowance of lines a second.
 pub(crate) fn follow_level(py: Python<'_>) -> PyResult<()> {
     let least: i64 = py.import("wakeful._logs")?.call_method0("least_level")?.extract()?;

@@ -228,6 +228,7 @@ impl Shared {
         logs::follow_level(py)?;
         let result = self.with(|state| {
             state.may_have_logged = true;
+            state.report_absence();
             state.managed_at = state::now();
             work(state)
         })?;
@@ -315,13 +316,26 @@ impl Shared {
         // A call or a flush can give a hint outside any turn, on a thread that never turns.
         state.has_hint |= logs::are_waiting() && logs::collect(&mut state.lines);
         let is_old = self.has_thread && state.turned_at >= state.levelled_at + 2 * LEVELS_APART;
-        self.is_log_overdue.store(is_old || state.has_hint, Relaxed);
+        // An event loop takes the log soon by itself.
+        self.is_log_overdue.store(is_old || state.has_hint && state.bell.is_none(), Relaxed);
     }
 
     /// Hands overdue lines over before a call that sends. Its caller may hold a lock that a handler needs.
     #[inline]
     pub(crate) fn log_earlier(&self, py: Python<'_>) -> PyResult<()> {
-        if self.is_log_overdue.load(Relaxed) { self.log_by(py, logs::emit_aside) } else { Ok(()) }
+        if self.is_log_overdue.load(Relaxed) { self.log_aside(py) } else { Ok(()) }
+    }
+
+    #[cold]
+    fn log_aside(&self, py: Python<'_>) -> PyResult<()> {
+        // A handler may work only on the program's own thread. So a hint goes alone, and the other lines keep their usual way.
+        match self
+            .with(|state| std::mem::take(&mut state.has_hint).then(|| logs::take_hints(&mut state.lines)))
+        {
+            Ok(Some(hints)) => logs::emit_aside(py, hints),
+            _ if self.has_thread => self.log_by(py, logs::emit_aside),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn wake(&self) -> PyResult<()> {

@@ -128,9 +128,7 @@ impl State {
     pub(crate) fn turn(&mut self, budget: Option<Duration>) -> Result<(), w::IoError> {
         let had_changed = std::mem::take(&mut self.inbox.has_changed);
         let end = budget.map(|budget| now() + budget);
-        if self.watches_absence {
-            self.report_absence();
-        }
+        self.report_absence();
         let mut report = self.engine.turn(&mut self.inbox);
         while report.work_left && !self.inbox.is_crowded() && end.is_some_and(|end| now() < end) {
             report = self.engine.turn(&mut self.inbox);
@@ -148,7 +146,10 @@ impl State {
 
     /// Gives the hint about `thread=True` if the program has left due work undone for so long that peers give up.
     #[inline]
-    fn report_absence(&mut self) {
+    pub(crate) fn report_absence(&mut self) {
+        if !self.watches_absence {
+            return;
+        }
         let now = now();
         let absence = now.saturating_duration_since(self.turned_at.max(self.managed_at));
         if absence >= ABSENCE_MAX && self.engine.next_due().is_some_and(|due| due.at + ABSENCE_MAX <= now) {

@@ -73,6 +73,7 @@ SLEEPER = """
     engine = w.Engine(transport="libzmq" if case == "libzmq" else "direct", thread=case == "thread")
     if case != "binds late":
         engine.bind_publisher("poses", "%s")
+    engine.wait(0.01)
     time.sleep(15.5)
     if case == "binds late":
         engine.bind_publisher("poses", "%s")
@@ -91,3 +92,4 @@ def test_a_publisher_that_sleeps_until_subscribers_would_give_up_is_told_of_the_
         for case, sleeper in sleepers.items():
             status, log = ending(sleeper)
             assert (status, log.count("thread=True")) == (0, hints[case]), (case, log)
+            assert "too late" not in log or case == "thread", "only a hint may take another thread"
