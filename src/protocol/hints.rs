@@ -1,7 +1,7 @@
 //! Recognises common mistakes of a host by the harm that they do, and names the remedy in a [`Hint`](crate::logs::Hint).
 //!
-//! Nothing here changes what the engine does. Each function is called only where something unusual has happened already, so an ordinary
-//! record does not pay for it. `io` gives the hints about its own queues and memory.
+//! Nothing here changes what the engine does. Each function is called only after a cheap check has found something unusual, such as
+//! a caller that has given up a request. `io` gives the hints about its own queues and memory.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use crate::state::Core;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::topology::{Topology, TopologyEnd};
 
-/// A server counts as overloaded once its late replies have outnumbered the timely ones for this long, and by this many. A few slow
-/// requests do not reach the number, and the replies after one hiccup do not reach the time.
+/// A server counts as overloaded once its late replies have outnumbered the timely ones for this long, and by this many. The time
+/// rules out the burst of late replies after one hiccup. Only replies to callers that have given up a request are counted.
 const LATE_TIME_MIN: Duration = Duration::from_secs(1);
 const LATE_REPLIES_MIN: u64 = 10;
-/// A host that returns sooner from between two turns has not slept.
+/// A shorter gap between two turns is not a sleep.
 const SLEEP_MIN: Duration = Duration::from_micros(250);
 /// One absence counts for no more than this, because a breakpoint says nothing about the loop.
 const SLEEP_MAX: Duration = Duration::from_millis(250);
@@ -73,9 +73,10 @@ pub(crate) fn note_records_left(core: &mut Core) {
     let absence = core.schedule.calls.absence();
     let hints = &mut core.loop_hints;
     let last_left_at = hints.records_left_at.replace(moment.now);
-    let was_last_turn = last_left_at.is_some_and(|at| moment.now.nanos_since(at) == moment.gap_nanos);
+    let previous_turn_left_records =
+        last_left_at.is_some_and(|at| moment.now.nanos_since(at) == moment.gap_nanos);
     let may_have_fixed_step = !hints.is_run_by_binding && !core.io.shared.poller.is_watched();
-    if !(was_last_turn && absence >= SLEEP_MIN && may_have_fixed_step) {
+    if !(previous_turn_left_records && absence >= SLEEP_MIN && may_have_fixed_step) {
         hints.time_away = Duration::ZERO;
         return;
     }

@@ -9,8 +9,9 @@ use crate::logs::Hint;
 pub(crate) struct RegistrationHints {
     pub(crate) numbered_publisher: Hint,
     pub(crate) overload: Hint,
-    /// By how many the late replies outnumber the timely ones, and since when they do.
+    /// Each late reply adds one, and each timely reply takes one away.
     pub(crate) late_replies: u64,
+    /// When `late_replies` last rose from zero.
     pub(crate) late_since: ClockTime,
 }
 
@@ -19,7 +20,7 @@ pub(crate) struct LoopHints {
     pub(crate) single_turns: Hint,
     /// The time of the last single turn that left records unhandled. A `wait` that may sleep clears it.
     pub(crate) records_left_at: Option<ClockTime>,
-    /// How long the host has been away between the latest unbroken series of such turns.
+    /// The sum of the gaps between consecutive turns that have left records.
     pub(crate) time_away: Duration,
     /// True if a binding runs the loop, so that its user cannot choose how to turn.
     pub(crate) is_run_by_binding: bool,

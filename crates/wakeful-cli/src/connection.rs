@@ -43,7 +43,7 @@ pub fn prefer_direct(flag: Arg) -> Arg {
     flag.default_value("direct").default_value_if("keys", ArgPredicate::IsPresent, "libzmq")
 }
 
-/// Does the same as [`prefer_direct`] for a publisher, if it has a flag that only the direct transport obeys.
+/// Makes the direct transport the default of a publisher with `--retain-latest` or `--keep-latest`, except under keys.
 pub fn direct_for_latest(flag: Arg) -> Arg {
     flag.default_value_if("keys", ArgPredicate::IsPresent, None)
         .default_value_if("retain_latest", ArgPredicate::IsPresent, "direct")
