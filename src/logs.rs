@@ -176,15 +176,10 @@ pub(crate) struct Hint {
 }
 
 impl Hint {
-    /// Returns false if gathering evidence for this hint would be in vain.
-    pub(crate) fn is_pending(&self) -> bool {
-        !self.is_given.load(Ordering::Relaxed) && Level::Warn <= log::max_level()
-    }
-
     /// Writes the line, unless this hint was given before. A hint that no logger reads stays pending, for a logger that comes later.
     #[cold]
     pub(crate) fn give(&self, line: Line<'_>) {
-        if self.is_pending() && is_read(About::Hint, Level::Warn) {
+        if !self.is_given.load(Ordering::Relaxed) && is_read(About::Hint, Level::Warn) {
             self.is_given.store(true, Ordering::Relaxed);
             write(About::Hint, Level::Warn, line);
         }

@@ -229,10 +229,10 @@ pub(crate) fn send_reply(
     let index = ConnectionIx::of_number(owner);
     let connection = core.table.get(index).filter(|it| it.is_live()).ok_or(LOST)?;
     let lane = connection.partner.unwrap_or(index);
-    let may_be_late = connection.calls.deadlines.has_given_up();
+    let is_counted = super::hints::counts_replies(core, connection);
     let record = Record::Reply { correlation, outcome };
     send_answer(core, lane, &record, parts, core.replies.is_in_handler(token))?;
-    if may_be_late && outcome == Outcome::Reply {
+    if is_counted && outcome == Outcome::Reply {
         super::hints::note_reply(core, token);
     }
     forget(core, token);

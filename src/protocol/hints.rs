@@ -8,11 +8,12 @@ use std::time::Duration;
 use crate::logs::anonymous;
 use crate::requests::ReplyToken;
 use crate::state::Core;
+use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::topology::{Topology, TopologyEnd};
 
 /// A server counts as overloaded once its late replies have outnumbered the timely ones for this long, and by this many. The time
-/// rules out the burst of late replies after one hiccup. Only replies to callers that have given up a request are counted.
+/// rules out the burst of late replies after one hiccup.
 const LATE_TIME_MIN: Duration = Duration::from_secs(1);
 const LATE_REPLIES_MIN: u64 = 10;
 /// A shorter gap between two turns is not a sleep.
@@ -36,16 +37,19 @@ pub(crate) fn note_numbered_publisher(core: &Core, topology: TopologyIx) {
     }
 }
 
-/// Notes a reply to a caller that has given up some of its requests. If this request has timed out, the work for it was wasted.
+/// Returns false if a reply on this connection can neither raise nor lower the count of late replies.
+#[inline]
+pub(crate) fn counts_replies(core: &Core, connection: &Connection) -> bool {
+    connection.calls.deadlines.has_given_up()
+        || core.topologies.get(connection.topology).hints.late_replies > 0
+}
+
+/// Counts a reply as late or as timely. The work for a late one was wasted, because its caller has timed out.
 #[cold]
 pub(crate) fn note_reply(core: &mut Core, token: &ReplyToken) {
     let Some((owner, asked)) = core.replies.asked(token) else { return };
     let Some(connection) = core.table.get(ConnectionIx::of_number(owner)) else { return };
-    if !core.topologies.get(connection.topology).hints.overload.is_pending() {
-        return;
-    }
-    // The time of the turn would miss a request that has expired within its handler.
-    let now = core.clock_now();
+    let now = core.watch.moment().now;
     let is_late = connection.calls.deadlines.status(&asked, now).left == Some(0);
     let Topology { name, hints, .. } = core.topologies.get_mut(connection.topology);
     if !is_late {

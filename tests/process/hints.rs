@@ -174,6 +174,23 @@ fn a_server_that_keeps_replying_too_late_is_told_once_to_shed_load() {
 }
 
 #[test]
+fn one_impatient_caller_among_satisfied_ones_brings_no_hint() {
+    read(LevelFilter::Warn);
+    let end = || TCP[0].end(transport::builder(Config::default()).build().unwrap());
+    let (server, at) = end().listening();
+    let client = || end().dialling(std::slice::from_ref(&at));
+    let mut ends = ready([server, client(), client()]);
+    for _ in 0..12 {
+        let_time_out(ends.first_chunk_mut().unwrap(), 1);
+        ends[2].ask(2);
+        run(&mut ends, |ends| ends[0].host.tokens.len() == 3);
+        ends[0].answer(1);
+        pass(&mut ends, ms(200));
+    }
+    assert_hint(None);
+}
+
+#[test]
 fn an_engine_that_cannot_use_its_shared_memory_says_why_once() {
     read(LevelFilter::Warn);
     let end = |transport, bytes| {
