@@ -43,11 +43,13 @@ pub fn prefer_direct(flag: Arg) -> Arg {
     flag.default_value("direct").default_value_if("keys", ArgPredicate::IsPresent, "libzmq")
 }
 
-/// Makes the direct transport the default of a publisher with `--retain-latest` or `--keep-latest`, except under keys.
+/// Makes the direct transport the default of a publisher with `--retain-latest`, except under keys.
 pub fn direct_for_latest(flag: Arg) -> Arg {
-    flag.default_value_if("keys", ArgPredicate::IsPresent, None)
-        .default_value_if("retain_latest", ArgPredicate::IsPresent, "direct")
-        .default_value_if("keep_latest", "true", "direct")
+    flag.default_value_if("keys", ArgPredicate::IsPresent, None).default_value_if(
+        "retain_latest",
+        ArgPredicate::IsPresent,
+        "direct",
+    )
 }
 
 #[derive(Clone, Copy, ValueEnum)]
