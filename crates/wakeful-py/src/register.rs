@@ -1,6 +1,5 @@
 //! Builds an engine and its registrations from keyword arguments.
 
-use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use pyo3::prelude::*;
@@ -56,9 +55,8 @@ pub(crate) fn engine(options: Options<'_>) -> PyResult<(w::Engine, Inbox, bool, 
 
 /// Returns the given RID, or a random one.
 fn rid(options: &Options<'_>) -> PyResult<w::Rid> {
-    let random =
-        || format!("py-{:016x}", RandomState::new().hash_one((std::process::id(), crate::state::now())));
-    options.take("rid")?.map_or_else(|| parse("rid", &random()), Ok)
+    let random = || w::Rid::unique("py").map_err(|error| errors::argument("rid", error));
+    options.take("rid")?.map_or_else(random, Ok)
 }
 
 /// Applies what servers, clients and nodes have in common, and what the two that take requests have.

@@ -228,8 +228,6 @@ impl Shared {
         logs::follow_level(py)?;
         let result = self.with(|state| {
             state.may_have_logged = true;
-            state.report_absence();
-            state.managed_at = state::now();
             work(state)
         })?;
         self.log(py)?;

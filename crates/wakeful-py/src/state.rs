@@ -28,8 +28,10 @@ pub(crate) const REST: Duration = Duration::from_millis(100);
 pub(crate) const BUDGET: Duration = Duration::from_millis(1);
 /// The same, if the program would otherwise take a record that a newer one should replace.
 const CATCH_UP: Duration = Duration::from_millis(20);
-/// Peers give up on an engine whose probes or beacons are this late.
-const ABSENCE_MAX: Duration = Duration::from_secs(10);
+/// All peers give up on an engine that has been silent for this long.
+const ABSENCE_MAX: Duration = Duration::from_secs(15);
+/// Its next probe or beacon is then at least this late. An engine with nothing due may rest for ever.
+const OVERDUE_MIN: Duration = Duration::from_secs(10);
 
 #[expect(clippy::disallowed_methods, reason = "the one place where this crate reads the clock")]
 #[inline]
@@ -74,8 +76,6 @@ pub(crate) struct State {
     /// Whether the last call may have left something that only a turn sends.
     pub(crate) may_have_backlog: bool,
     pub(crate) turned_at: Instant,
-    /// When the program last changed a registration or the state. The work of that change is not older.
-    pub(crate) managed_at: Instant,
     called_at: Instant,
     burst: u32,
     /// How many calls have sent a record, or have tried to.
@@ -110,7 +110,6 @@ impl State {
             channel: None,
             may_have_backlog: false,
             turned_at: now,
-            managed_at: now,
             called_at: now,
             burst: 0,
             calls: 0,
@@ -146,13 +145,14 @@ impl State {
 
     /// Gives the hint about `thread=True` if the program has left due work undone for so long that peers give up.
     #[inline]
-    pub(crate) fn report_absence(&mut self) {
-        if !self.watches_absence {
+    fn report_absence(&mut self) {
+        // A program that has sent nothing yet may still be starting, and has nothing to lose.
+        if !self.watches_absence || self.calls == 0 {
             return;
         }
         let now = now();
-        let absence = now.saturating_duration_since(self.turned_at.max(self.managed_at));
-        if absence >= ABSENCE_MAX && self.engine.next_due().is_some_and(|due| due.at + ABSENCE_MAX <= now) {
+        let absence = now.saturating_duration_since(self.turned_at);
+        if absence >= ABSENCE_MAX && self.engine.next_due().is_some_and(|due| due.at + OVERDUE_MIN <= now) {
             self.watches_absence = false;
             log::warn!(
                 target: "wakeful::hint",
