@@ -97,7 +97,7 @@ fn idle_pair_with(trigger: Trigger, has_credit: bool) -> Vec<Follower<Log>> {
     let mut nodes: Vec<_> =
         (0..2).map(|_| Follower::of(engine(seeded(), has_credit), trigger, Log::default())).collect();
     // Without credit the tests fill the kernel's buffers. TCP's timers can make room in them much later.
-    let at = if has_credit { any() } else { "ipc://*".parse().unwrap() };
+    let at = if has_credit { any() } else { any_path() };
     let bound = nodes[0].engine.serve(wakeful::Server::new(channel(), rid("server"), at)).unwrap();
     nodes[1].connect("client", &[(&bound).try_into().unwrap()]);
     let is_ready =
