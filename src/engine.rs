@@ -49,7 +49,7 @@ pub struct Engine {
     /// The process that made the engine, and the last time at which this was known to be it.
     process: (u32, RealTime),
     /// Whether the last poll failed.
-    is_blind: bool,
+    has_poll_failed: bool,
     /// When the last poll returned, and whether it was a wait that no turn has followed.
     polled: (RealTime, bool),
 }
@@ -104,7 +104,7 @@ impl Engine {
         Ok(Self {
             core,
             process: (process::id(), RealTime::START),
-            is_blind: false,
+            has_poll_failed: false,
             polled: (RealTime::START, false),
         })
     }

@@ -46,7 +46,7 @@ pub(crate) enum Task {
     RetransmissionCaps,
     Pings,
     SessionLimits,
-    LateResponses,
+    SessionLateReplies,
     SessionTimeOuts,
     SessionScan,
     LeavingSessions,
@@ -133,9 +133,9 @@ impl Iterator for Tasks {
 ///
 /// Only the engine's thread uses it, so a plain load and a store suffice. With `Rc` and `Cell`, the engine would not be `Send`.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct Agenda(Arc<AtomicU64>);
+pub(crate) struct PendingSet(Arc<AtomicU64>);
 
-impl Agenda {
+impl PendingSet {
     #[inline]
     pub(crate) fn tasks(&self) -> Tasks {
         Tasks(self.0.load(Relaxed))
@@ -153,7 +153,7 @@ impl Agenda {
     /// Returns a container that announces these tasks now, and with each write.
     pub(crate) fn track<T>(&self, tasks: &[Task], content: T) -> Tracked<T> {
         self.announce(Tasks::of(tasks));
-        Tracked { content, agenda: self.clone(), tasks: Tasks::of(tasks) }
+        Tracked { content, pending_set: self.clone(), tasks: Tasks::of(tasks) }
     }
 
     /// Does the same for one that begins empty.
@@ -166,14 +166,14 @@ impl Agenda {
 #[derive(Debug, Default)]
 pub(crate) struct Tracked<T> {
     content: T,
-    agenda: Agenda,
+    pending_set: PendingSet,
     tasks: Tasks,
 }
 
 impl<T> Tracked<T> {
     /// Announces its tasks, for a change that its owner keeps elsewhere.
     pub(crate) fn announce(&self) {
-        self.agenda.announce(self.tasks);
+        self.pending_set.announce(self.tasks);
     }
 }
 

@@ -4,7 +4,7 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use crate::task::{Agenda, Task, Tracked};
+use crate::task::{PendingSet, Task, Tracked};
 
 /// glibc maps a block of this size by itself.
 pub(crate) const MAPPED_BYTES: usize = 128 << 10;
@@ -134,8 +134,8 @@ fn read_class_of(bytes: usize) -> Option<(usize, usize)> {
 }
 
 impl Pool {
-    pub(crate) fn new(agenda: &Agenda) -> Self {
-        Self { discarded: agenda.list(&[Task::Buffers]), ..Self::default() }
+    pub(crate) fn new(pending_set: &PendingSet) -> Self {
+        Self { discarded: pending_set.list(&[Task::Buffers]), ..Self::default() }
     }
 
     /// Returns an empty buffer for content of unknown size: the largest of the small ones.

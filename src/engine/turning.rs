@@ -118,7 +118,7 @@ impl Engine {
         (was_wait || self.core.rotation.work_left())
             && now == begun.as_clock()
             && begun.is_within(POLL_INTERVAL, at)
-            && !self.is_blind
+            && !self.has_poll_failed
             && (!self.core.io.shared.poller.is_watched() || is_repeated)
     }
 
@@ -144,7 +144,9 @@ impl Engine {
             begun = self.core.clock.now();
         }
         let due = match turn::next_due_between_turns(&mut self.core, begun) {
-            Some((_, DueReason::WorkLeft)) if !self.is_blind && !self.core.io.shared.poller.is_watched() => {
+            Some((_, DueReason::WorkLeft))
+                if !self.has_poll_failed && !self.core.io.shared.poller.is_watched() =>
+            {
                 self.core.io.shared.poller.deliver_wakeup();
                 return Ok(());
             }
@@ -196,7 +198,7 @@ impl Engine {
         let end = begun.plus_nanos(nanos(self.core.tuning.spin_time_max).min(*limit));
         let mut now = begun;
         // A poll takes about as long as a peer needs to answer through a ring. So with hot rings, a recent poll still counts.
-        let mut polled_at = (self.core.io.has_hot_rings() && !self.is_blind).then_some(self.polled.0);
+        let mut polled_at = (self.core.io.has_hot_rings() && !self.has_poll_failed).then_some(self.polled.0);
         while now < end {
             // A read finds its input one system call sooner. The turn should not have to poll again, so it gets half the interval.
             let is_polled = polled_at.is_some_and(|at| now.is_within(POLL_INTERVAL / 2, at));
@@ -253,9 +255,9 @@ impl Engine {
     pub(super) fn poll(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
         self.core.clock.before_poll(timeout);
         let polled = self.core.io.wait(timeout);
-        let was_blind = std::mem::replace(&mut self.is_blind, polled.is_err());
+        let had_failed = std::mem::replace(&mut self.has_poll_failed, polled.is_err());
         polled.inspect_err(|error| {
-            if !was_blind {
+            if !had_failed {
                 self.log_blindness(*error);
             }
         })

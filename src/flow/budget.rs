@@ -1,6 +1,6 @@
 //! The memory that all receive windows of an engine may promise beyond their smallest size.
 
-use crate::task::{Agenda, Task, Tracked};
+use crate::task::{PendingSet, Task, Tracked};
 
 /// One step of growth takes at most this part of what is left, so that later connections can grow, too.
 const STEP_PARTS: u64 = 16;
@@ -31,10 +31,10 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    pub(crate) fn new(bytes: u64, agenda: &Agenda) -> Self {
+    pub(crate) fn new(bytes: u64, pending_set: &PendingSet) -> Self {
         Self {
             total: bytes,
-            free: agenda.track(&[Task::Credit], bytes),
+            free: pending_set.track(&[Task::Credit], bytes),
             lasting: 0,
             is_reading_behind: false,
         }

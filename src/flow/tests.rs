@@ -7,7 +7,7 @@ use super::*;
 use crate::clock::{ClockTime, Watch};
 use crate::collections::pool::Pool;
 use crate::model::with_seeds;
-use crate::task::Agenda;
+use crate::task::PendingSet;
 use crate::wire::credit::{self, CLOSING_ALLOWANCE, FRAME_CHARGE, Grant, PIECE_HEAD, Terms, WINDOW_MIN};
 use crate::wire::{Correlation, pack};
 
@@ -76,7 +76,7 @@ impl Link {
             queue,
             pool: Pool::default(),
             window: window(crate::config::WINDOW_TCP_DEFAULT),
-            budget: Budget::new(BUDGET, &Agenda::default()),
+            budget: Budget::new(BUDGET, &PendingSet::default()),
             watch: Watch::start(ClockTime::START),
             assembly: None,
             expected: VecDeque::new(),
@@ -376,7 +376,7 @@ fn a_probe_passes_the_largest_window_in_time_if_a_fast_link_falls_to_100_kb() {
 
 #[test]
 fn all_windows_together_stay_within_the_budget() {
-    let mut budget = Budget::new(8 << 20, &Agenda::default());
+    let mut budget = Budget::new(8 << 20, &PendingSet::default());
     let mut windows: Vec<_> = (0..1_000).map(|_| window(4 << 20)).collect();
     for window in &mut windows {
         (0..8).for_each(|_| use_up(window, &mut budget));
@@ -387,7 +387,7 @@ fn all_windows_together_stay_within_the_budget() {
 
 #[test]
 fn only_a_closing_peer_may_exceed_its_limit_and_only_within_the_budget() {
-    let (mut window, mut budget) = (Window::new(), Budget::new(1 << 20, &Agenda::default()));
+    let (mut window, mut budget) = (Window::new(), Budget::new(1 << 20, &PendingSet::default()));
     assert_eq!(window.receive(1, &mut budget), Err(Overrun::Limit));
     window.is_closing = true;
     assert_eq!(window.receive(CLOSING_ALLOWANCE + 1, &mut budget), Err(Overrun::Limit));
@@ -399,7 +399,7 @@ fn only_a_closing_peer_may_exceed_its_limit_and_only_within_the_budget() {
 #[test]
 fn a_window_of_any_size_has_news_only_between_a_record_and_the_next_grant() {
     let (mut budget, moment) =
-        (Budget::new(BUDGET, &Agenda::default()), Watch::start(ClockTime::START).moment());
+        (Budget::new(BUDGET, &PendingSet::default()), Watch::start(ClockTime::START).moment());
     let mut window = window(4 << 20);
     for _ in 0..8 {
         assert!(!window.has_news(), "{window:?}");
@@ -415,7 +415,7 @@ fn a_window_of_any_size_has_news_only_between_a_record_and_the_next_grant() {
 
 #[test]
 fn busy_windows_shrink_until_a_newcomer_has_as_much() {
-    let mut budget = Budget::new(BUDGET, &Agenda::default());
+    let mut budget = Budget::new(BUDGET, &PendingSet::default());
     let mut windows: Vec<_> = (0..31).map(|_| window(16 << 20)).collect();
     for busy in [30, 31] {
         for _ in 0..300 {
@@ -428,7 +428,7 @@ fn busy_windows_shrink_until_a_newcomer_has_as_much() {
 
 #[test]
 fn windows_that_cannot_be_reclaimed_leave_half_of_the_budget() {
-    let mut budget = Budget::new(BUDGET, &Agenda::default());
+    let mut budget = Budget::new(BUDGET, &PendingSet::default());
     for _ in 0..1_000 {
         let mut lasting = window(896 << 10);
         lasting.credit_kind = CreditKind::Lasting;

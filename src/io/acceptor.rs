@@ -18,7 +18,7 @@ use crate::clock::ClockTime;
 use crate::collections::slots::{Key, Slots};
 use crate::collections::timer_heap::TimerHeap;
 use crate::config::Network;
-use crate::task::{Agenda, Task, Tracked};
+use crate::task::{PendingSet, Task, Tracked};
 
 /// How long a listener rests when it cannot accept.
 pub(crate) const REST: Duration = Duration::from_millis(100);
@@ -67,13 +67,13 @@ pub(crate) struct Acceptors {
 }
 
 impl Acceptors {
-    pub(super) fn new(agenda: &Agenda) -> Self {
+    pub(super) fn new(pending_set: &PendingSet) -> Self {
         Self {
             all: Slots::new(),
-            ready: agenda.list(&[Task::Accepts]),
-            handshakes: agenda.list(&[Task::Tls]),
-            rests: agenda.track(&[Task::Accepts], TimerHeap::new()),
-            newcomers: agenda.track(&[Task::Openings], TimerHeap::new()),
+            ready: pending_set.list(&[Task::Accepts]),
+            handshakes: pending_set.list(&[Task::Tls]),
+            rests: pending_set.track(&[Task::Accepts], TimerHeap::new()),
+            newcomers: pending_set.track(&[Task::Openings], TimerHeap::new()),
         }
     }
 

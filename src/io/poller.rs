@@ -13,7 +13,7 @@ use super::error::IoError;
 use super::platform::Census;
 use super::retries::WriteRetries;
 use crate::logs::{self, About, Level, anonymous};
-use crate::task::Agenda;
+use crate::task::PendingSet;
 
 /// File descriptors that must stay free for the host when a socket is opened.
 pub(super) const DESCRIPTORS_SPARED: usize = 2;
@@ -80,14 +80,14 @@ pub(crate) struct Poller {
 }
 
 impl Poller {
-    pub(super) fn new(is_strict: bool, agenda: &Agenda) -> Result<Self, IoError> {
+    pub(super) fn new(is_strict: bool, pending_set: &PendingSet) -> Result<Self, IoError> {
         let poll = mio::Poll::new()?;
         let waker = mio::Waker::new(poll.registry(), WAKER)?;
         Ok(Self {
             poll,
             wakeups: mio::Events::with_capacity(EVENTS_PER_POLL[usize::from(is_strict)]),
             census: Census::default(),
-            write_retries: WriteRetries::new(agenda),
+            write_retries: WriteRetries::new(pending_set),
             has_more: false,
             signal: Arc::new(Signal { waker, is_raised: AtomicBool::new(false) }),
             wakeup: Wakeup::Delivered,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use mio::Token;
 
-use crate::task::{Agenda, Task, Tracked};
+use crate::task::{PendingSet, Task, Tracked};
 
 /// The time between two attempts.
 pub(crate) const WRITE_RETRY_INTERVAL: Duration = Duration::from_millis(10);
@@ -20,8 +20,8 @@ pub(crate) const WRITE_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) struct WriteRetries(Arc<Mutex<Tracked<BTreeSet<Token>>>>);
 
 impl WriteRetries {
-    pub(super) fn new(agenda: &Agenda) -> Self {
-        Self(Arc::new(Mutex::new(agenda.list(&[Task::WriteRetries]))))
+    pub(super) fn new(pending_set: &PendingSet) -> Self {
+        Self(Arc::new(Mutex::new(pending_set.list(&[Task::WriteRetries]))))
     }
 
     pub(super) fn add(&self, socket: Token) {

@@ -10,7 +10,7 @@ use super::memory_budget::MemoryBudget;
 use super::poller::Poller;
 use crate::collections::pool::Pool;
 use crate::config::Network;
-use crate::task::{Agenda, Task, Tracked};
+use crate::task::{PendingSet, Task, Tracked};
 
 /// Under a strict budget, one step reads or writes about this much.
 pub(crate) const STEP_BYTES: usize = 64 << 10;
@@ -33,7 +33,7 @@ pub(crate) struct Shared {
     pub(crate) acceptors: Acceptors,
     pub(crate) network: Network,
     pub(crate) memory_budget: MemoryBudget,
-    pub(crate) agenda: Agenda,
+    pub(crate) pending_set: PendingSet,
     pub(crate) pool: Pool,
     pub(crate) anchors: Tracked<Anchors>,
     /// [`STEP_BYTES`], or `usize::MAX` while writing is not under the budget.
@@ -49,15 +49,15 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(super) fn new(is_strict: bool) -> Result<Self, IoError> {
-        let agenda = Agenda::default();
+        let pending_set = PendingSet::default();
         Ok(Self {
-            poller: Poller::new(is_strict, &agenda)?,
-            acceptors: Acceptors::new(&agenda),
+            poller: Poller::new(is_strict, &pending_set)?,
+            acceptors: Acceptors::new(&pending_set),
             network: Network::default(),
             memory_budget: MemoryBudget::default(),
-            pool: Pool::new(&agenda),
-            anchors: agenda.list(&[Task::Buffers]),
-            agenda,
+            pool: Pool::new(&pending_set),
+            anchors: pending_set.list(&[Task::Buffers]),
+            pending_set,
             step_bytes: if is_strict { STEP_BYTES } else { usize::MAX },
             replaced: 0,
             has_beacon: false,
@@ -83,7 +83,7 @@ impl Shared {
 
     /// Frees all spare memory at once.
     pub(crate) fn free_spares(&mut self) {
-        (self.pool, *self.anchors) = (Pool::new(&self.agenda), Anchors::default());
+        (self.pool, *self.anchors) = (Pool::new(&self.pending_set), Anchors::default());
     }
 
     /// Returns whether writing is under the budget.

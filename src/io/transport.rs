@@ -11,7 +11,7 @@ use crate::clock::{Clock, Moment};
 use crate::collections::pool::Pool;
 use crate::collections::worklist::Worklist;
 use crate::endpoint::{BindEndpoint, Endpoint};
-use crate::task::Agenda;
+use crate::task::PendingSet;
 use crate::tls::{PeerCertificate, Side, Tls};
 
 use super::error::{IoError, SendRefused};
@@ -62,7 +62,7 @@ macro_rules! either {
 impl Io {
     /// Creates a poller without sockets, for the libzmq transport.
     pub(crate) fn new(limits: Limits, is_strict: bool) -> Result<Self, IoError> {
-        Self::of(is_strict, |agenda| Sockets::Libzmq(Libzmq::new(limits, agenda)))
+        Self::of(is_strict, |pending_set| Sockets::Libzmq(Libzmq::new(limits, pending_set)))
     }
 
     /// Creates a poller without sockets, for the direct transport.
@@ -72,12 +72,12 @@ impl Io {
         clock: Clock,
         moment: Moment,
     ) -> Result<Self, IoError> {
-        Self::of(is_strict, |agenda| Sockets::Direct(Direct::new(limits, clock, moment, agenda)))
+        Self::of(is_strict, |pending_set| Sockets::Direct(Direct::new(limits, clock, moment, pending_set)))
     }
 
-    fn of(is_strict: bool, sockets: impl FnOnce(&Agenda) -> Sockets) -> Result<Self, IoError> {
+    fn of(is_strict: bool, sockets: impl FnOnce(&PendingSet) -> Sockets) -> Result<Self, IoError> {
         let shared = Shared::new(is_strict)?;
-        Ok(Self { sockets: sockets(&shared.agenda), shared, tcp_wakeups: Worklist::default() })
+        Ok(Self { sockets: sockets(&shared.pending_set), shared, tcp_wakeups: Worklist::default() })
     }
 
     /// Opens a new socket and starts to connect it. A [`SocketEvent`] reports the result.
@@ -140,7 +140,7 @@ impl Io {
         match sockets {
             Sockets::Libzmq(sockets) => sockets.polled(),
             Sockets::Direct(sockets) => {
-                sockets.is_blind = polled.is_err();
+                sockets.has_poll_failed = polled.is_err();
                 if sockets.has_hot_rings() {
                     sockets.complete_poll(poller);
                 }
@@ -383,7 +383,7 @@ impl Io {
     /// Stops waiting for the sockets of an engine that is being dropped. Afterwards there is no socket.
     pub(crate) fn leave(&mut self) {
         if let Sockets::Libzmq(sockets) = &mut self.sockets {
-            sockets.leave(&self.shared.agenda);
+            sockets.leave(&self.shared.pending_set);
         }
         self.give_up_sockets();
     }
@@ -396,9 +396,9 @@ impl Io {
     }
 
     fn give_up_sockets(&mut self) {
-        either!(&mut self.sockets, sockets => sockets.abandon(&self.shared.agenda));
+        either!(&mut self.sockets, sockets => sockets.abandon(&self.shared.pending_set));
         self.shared.poller.abandon();
-        self.shared.acceptors = acceptor::Acceptors::new(&self.shared.agenda);
+        self.shared.acceptors = acceptor::Acceptors::new(&self.shared.pending_set);
         self.tcp_wakeups = Worklist::default();
     }
 

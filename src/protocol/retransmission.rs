@@ -26,7 +26,7 @@ const REVIEWS_PER_STEP: usize = 8;
 pub(super) fn need(core: &Core) -> Need {
     let is_wanted = core.tuning.network.caps_retransmission
         && (core.tuning.transport == Transport::Direct || core.cap_scan.has_sessions);
-    Need::some_time(is_wanted.then_some(core.cap_scan.at))
+    Need::without_wakeup(is_wanted.then_some(core.cap_scan.at))
 }
 
 /// Reviews the next links of the direct transport and of sessions.

@@ -35,7 +35,7 @@ pub(crate) const WRITES: Tasks = Tasks::of(&[
 pub(crate) const LIVENESS: Tasks =
     Tasks::of(&[Task::Polling, Task::ReadingAhead, Task::Probes, Task::Beacons, Task::Verdicts, Task::Pings]);
 /// These open and close connections. They may use the allowance unless the budget is strict.
-pub(crate) const TURNOVER: Tasks = Tasks::of(&[
+pub(crate) const CHURN: Tasks = Tasks::of(&[
     Task::Links,
     Task::ClosedLinks,
     Task::Openings,
@@ -66,7 +66,11 @@ const fn of_turn(task: Task, need: fn(&Core) -> Need) -> Row {
 }
 
 pub(crate) static TABLE: [Row; Task::COUNT] = [
-    row(Task::Polling, |core| Need::work(core.io.has_news() || core.rotation.is_blind()), intake::poll_on),
+    row(
+        Task::Polling,
+        |core| Need::work(core.io.has_news() || core.rotation.is_poll_incomplete()),
+        intake::poll_on,
+    ),
     row(Task::WriteRetries, write_retries, retry_writes),
     row(Task::Writes, |core| Need::work(flushing::has_waiting(core)), write),
     row(Task::Links, links, |core| in_io(core, Io::step)),
@@ -95,8 +99,8 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::Cancels, |core| Need::work(!core.sending.cancelling.is_empty()), deadlines::send_cancels),
     row(Task::Subscribers, subscribers, publishing::settle),
     row(Task::Handshakes, timers::need_of_handshakes, timers::end_handshake),
-    row(Task::Reminders, |core| Need::some_time(core.timers.reminder_at()), timers::remind),
-    row(Task::Certificates, |core| Need::some_time(core.timers.review_at), certificates::review_all),
+    row(Task::Reminders, |core| Need::without_wakeup(core.timers.reminder_at()), timers::remind),
+    row(Task::Certificates, |core| Need::without_wakeup(core.timers.review_at), certificates::review_all),
     row(Task::Dials, dials, timers::dial),
     row(Task::Confirmations, confirmation::need, confirmation::send_due),
     row(Task::Credit, reclaim::need_of_credit, reclaim::ask_idle_senders),
@@ -105,7 +109,7 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::Pings, session::timers::need_of_pings, session::timers::beat),
     row(Task::SessionLimits, session::timers::need_of_limits, session::timers::check_limit),
     row(
-        Task::LateResponses,
+        Task::SessionLateReplies,
         |core| Asked::Sessions.need_of_late(core),
         |core| Asked::Sessions.end_late(core),
     ),
@@ -124,8 +128,8 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
 /// Returns the tasks that may have work. Those of the rotation need no announcement, because each has one word that tells.
 #[inline]
 pub(crate) fn pending(Core { rotation, schedule, .. }: &Core) -> Tasks {
-    (schedule.agenda.tasks())
-        .with(Task::Polling, rotation.is_blind())
+    (schedule.pending_set.tasks())
+        .with(Task::Polling, rotation.is_poll_incomplete())
         .with(Task::Receiving, rotation.work_left())
         .with(Task::ReadingAhead, rotation.has_unread())
 }
@@ -133,8 +137,8 @@ pub(crate) fn pending(Core { rotation, schedule, .. }: &Core) -> Tasks {
 /// Returns whether there is none. That costs less than the set.
 #[inline]
 pub(crate) fn is_idle(Core { rotation, schedule, .. }: &Core) -> bool {
-    schedule.agenda.tasks().is_empty()
-        && !(rotation.is_blind() || rotation.work_left() || rotation.has_unread())
+    schedule.pending_set.tasks().is_empty()
+        && !(rotation.is_poll_incomplete() || rotation.work_left() || rotation.has_unread())
 }
 
 /// Asks a task what it needs, and notes that.
@@ -214,7 +218,7 @@ fn write_retries(core: &Core) -> Need {
         now(core).plus(core.sending.retried_at.plus(WRITE_RETRY_INTERVAL).since(core.schedule.polled_at));
     Need::timer(DueReason::QueueFull, Some(at))
         .or_work(!is_running(core) && core.host.undone.is_none())
-        .watching(true)
+        .rechecked_if(true)
 }
 
 fn retry_writes(core: &mut Core) {
@@ -223,18 +227,18 @@ fn retry_writes(core: &mut Core) {
 }
 
 fn links(core: &Core) -> Need {
-    Need::NONE.passing(core.io.has_discarded(), false).or_work(core.io.has_steps())
+    Need::NONE.in_passes(core.io.has_discarded(), false).or_work(core.io.has_steps())
 }
 
 /// The time of a closed link is real, so it is converted anew in each turn.
 fn closed_links(core: &Core) -> Need {
     let at = core.io.closes_at().map(|at| now(core).plus(at.since(core.schedule.polled_at)));
-    Need::timer(DueReason::Closing, at).watching(at.is_some())
+    Need::timer(DueReason::Closing, at).rechecked_if(at.is_some())
 }
 
 fn ports(core: &Core) -> Need {
     let at = core.sessions.wakes.first().map(|((at, _), _)| at);
-    Need::timer(DueReason::Session, at).unless(core.events.holds_back(Source::Dials))
+    Need::timer(DueReason::Session, at).blocked_if(core.events.holds_back(Source::Dials))
 }
 
 fn publishers(core: &Core) -> Need {
@@ -250,7 +254,7 @@ fn authenticate(core: &mut Core) {
 
 fn descriptors(core: &Core) -> Need {
     let at = Some(core.file_descriptors.check_at()).filter(|_| is_running(core));
-    Need::timer(DueReason::Descriptors, at).due_only_if(core.file_descriptors.is_in_doubt(now(core)))
+    Need::timer(DueReason::Descriptors, at).wakes_only_if(core.file_descriptors.is_in_doubt(now(core)))
 }
 
 fn scan(core: &Core) -> Need {
@@ -266,7 +270,7 @@ fn accepts(core: &Core) -> Need {
     let acceptors = &core.io.shared.acceptors;
     Need::timer(DueReason::Watch, acceptors.rested_at())
         .or_work(acceptors.has_ready())
-        .unless(has_many_newcomers(core))
+        .blocked_if(has_many_newcomers(core))
 }
 
 fn accept(core: &mut Core) {
@@ -283,7 +287,7 @@ fn time_out_newcomer(core: &mut Core) {
 
 /// A listener under TLS accepts among these steps.
 fn tls(core: &Core) -> Need {
-    Need::work(core.io.shared.acceptors.has_handshakes()).unless(has_many_newcomers(core))
+    Need::work(core.io.shared.acceptors.has_handshakes()).blocked_if(has_many_newcomers(core))
 }
 
 fn step_tls(core: &mut Core) {
@@ -297,12 +301,12 @@ fn step_tls(core: &mut Core) {
 }
 
 fn subscribers(core: &Core) -> Need {
-    Need::timer(DueReason::Probe, publishing::settles_at(core)).watching(!core.sending.changed.is_empty())
+    Need::timer(DueReason::Probe, publishing::settles_at(core)).rechecked_if(!core.sending.changed.is_empty())
 }
 
 fn dials(core: &Core) -> Need {
     let at = core.timers.retry_at().map(|at| at.max(now(core)));
-    Need::timer(DueReason::Retry, at).unless(core.events.holds_back(Source::Dials))
+    Need::timer(DueReason::Retry, at).blocked_if(core.events.holds_back(Source::Dials))
 }
 
 fn stop(core: &mut Core) {

@@ -62,7 +62,7 @@ impl Asked {
 
     pub(super) fn need(self, core: &Core) -> Need {
         let reason = if let Self::Peers = self { DueReason::TimeOut } else { DueReason::Session };
-        Need::timer(reason, self.requests(core).earliest()).unless(core.events.holds_back(self.source()))
+        Need::timer(reason, self.requests(core).earliest()).blocked_if(core.events.holds_back(self.source()))
     }
 
     fn source(self) -> Source {
@@ -76,7 +76,7 @@ impl Asked {
             Duration::ZERO,
             &core.watch.moment(),
         )
-        .unless(core.events.holds_back(self.source()))
+        .blocked_if(core.events.holds_back(self.source()))
     }
 
     /// Queues some requests whose time is over. With each, the first of its connection times out if that waits for nothing.

@@ -99,7 +99,7 @@ pub(super) fn judge(core: &mut Core) {
 pub(super) fn need_of_handshakes(core: &Core) -> Need {
     Need::deadlines(DueReason::Watch, &core.timers.handshakes, SECOND_LOOK, &core.watch.moment())
         .or_work(completed_handshake(core).is_some())
-        .watching(core.timers.handshakes.first(core.watch.moment().watched).is_some())
+        .rechecked_if(core.timers.handshakes.first(core.watch.moment().watched).is_some())
 }
 
 fn completed_handshake(Core { table, timers, watch, .. }: &Core) -> Option<u32> {

@@ -128,7 +128,7 @@ impl<R> Rotation<R> {
 
     /// Returns whether the last poll has shown that a peer's socket has no input.
     pub(crate) fn is_empty(&self, key: AccountKey) -> bool {
-        !self.is_readable(key) && !self.is_blind
+        !self.is_readable(key) && !self.is_poll_incomplete
     }
 
     /// Marks what has arrived of a peer. That costs nothing if its socket is empty.

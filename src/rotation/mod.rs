@@ -128,7 +128,7 @@ pub(crate) struct Rotation<R> {
     /// Since when the input that is noted now may have waited for a turn's budget.
     polled_at: ClockTime,
     /// Whether sockets may have input that is not noted yet.
-    is_blind: bool,
+    is_poll_incomplete: bool,
 }
 
 impl<R> Rotation<R> {
@@ -149,7 +149,7 @@ impl<R> Rotation<R> {
             unread: Ring::EMPTY,
             ahead: 0,
             polled_at: ClockTime::START,
-            is_blind: false,
+            is_poll_incomplete: false,
         }
     }
 
@@ -264,14 +264,14 @@ impl<R> Rotation<R> {
     /// Notes a poll, before its sockets are noted as readable. If it completes an earlier one, they have waited since that one.
     #[inline]
     pub(crate) fn begin_poll(&mut self, now: ClockTime) {
-        if !self.is_blind {
+        if !self.is_poll_incomplete {
             self.polled_at = now;
         }
     }
 
     /// Returns whether the last poll is not complete.
-    pub(crate) fn is_blind(&self) -> bool {
-        self.is_blind
+    pub(crate) fn is_poll_incomplete(&self) -> bool {
+        self.is_poll_incomplete
     }
 
     /// Notes the number of an event that the host must get before the next record of this peer.
@@ -287,7 +287,7 @@ impl<R> Rotation<R> {
 
     /// Notes whether the poll has found all sockets with input.
     pub(crate) fn polled(&mut self, is_complete: bool) {
-        self.is_blind = !is_complete;
+        self.is_poll_incomplete = !is_complete;
     }
 
     pub(crate) fn reserve(&mut self, count: usize) {

@@ -11,7 +11,7 @@ use super::peer::LostReason;
 use crate::clock::{ClockTime, WatchTime};
 use crate::collections::worklist::{Scan, ScanEnd, Worklist};
 use crate::io::SocketId;
-use crate::task::{Agenda, Task, Tracked};
+use crate::task::{PendingSet, Task, Tracked};
 
 #[derive(Debug, Default)]
 pub(crate) struct Ends {
@@ -58,18 +58,18 @@ pub(crate) struct Stopping {
 }
 
 impl Ends {
-    pub(super) fn new(agenda: &Agenda) -> Self {
+    pub(super) fn new(pending_set: &PendingSet) -> Self {
         Self {
-            confirming: agenda.list(&[Task::Closes]),
-            last_calls: agenda.list(&[Task::Closes]),
-            touched: agenda.list(&[Task::Closes]),
-            streams: agenda.list(&[Task::SubscriberDrains]),
-            half_closed: agenda.list(&[Task::HalfClosed]),
-            scan: agenda.list(&[Task::Scan]),
-            closing: agenda.list(&[Task::Sweep]),
-            draining: agenda.list(&[Task::Drains]),
-            stopping: agenda.list(&[Task::Stop]),
-            publishers: agenda.list(&[Task::Stop]),
+            confirming: pending_set.list(&[Task::Closes]),
+            last_calls: pending_set.list(&[Task::Closes]),
+            touched: pending_set.list(&[Task::Closes]),
+            streams: pending_set.list(&[Task::SubscriberDrains]),
+            half_closed: pending_set.list(&[Task::HalfClosed]),
+            scan: pending_set.list(&[Task::Scan]),
+            closing: pending_set.list(&[Task::Sweep]),
+            draining: pending_set.list(&[Task::Drains]),
+            stopping: pending_set.list(&[Task::Stop]),
+            publishers: pending_set.list(&[Task::Stop]),
             ..Self::default()
         }
     }

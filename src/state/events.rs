@@ -13,7 +13,7 @@ use crate::collections::slots::Key;
 use crate::endpoint::Endpoint;
 use crate::name::{ChannelName, Registration, TopologyName};
 use crate::requests::outgoing::RequestId;
-use crate::task::{Agenda, Task, Tracked};
+use crate::task::{PendingSet, Task, Tracked};
 use crate::wire::HostState;
 
 /// Whether the host takes application records now (contract §9).
@@ -143,8 +143,8 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    pub(super) fn new(agenda: &Agenda) -> Self {
-        Self { queue: agenda.list(&[Task::Events]), delivered: 0, backlogs: [0; 4] }
+    pub(super) fn new(pending_set: &PendingSet) -> Self {
+        Self { queue: pending_set.list(&[Task::Events]), delivered: 0, backlogs: [0; 4] }
     }
 
     pub(super) fn reserve(&mut self, count: usize) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::clock::{ClockTime, Moment, RealTime, WATCH_AGAIN, WATCH_STEP, nanos};
 use crate::collections::deadline_queue::DeadlineQueue;
-use crate::task::{Agenda, Task, Tasks};
+use crate::task::{PendingSet, Task, Tasks};
 
 /// One step takes so many items that need no system call, such as requests that end.
 pub(crate) const ITEMS_PER_STEP: usize = 16;
@@ -13,7 +13,7 @@ pub(crate) const ITEMS_PER_STEP: usize = 16;
 const WAIT_MIN: Duration = Duration::from_millis(100);
 pub(crate) const WAIT_MAX: Duration = Duration::from_millis(450);
 /// The most that one turn adds to its budget for opening and closing connections, and for events.
-const TURNOVER_TIME_MAX: Duration = Duration::from_millis(500);
+const CHURN_TIME_MAX: Duration = Duration::from_millis(500);
 const EVENT_TIME_MAX: Duration = Duration::from_millis(25);
 
 /// Why a turn is due.
@@ -60,12 +60,12 @@ pub(crate) struct Need {
     pub(crate) at: ClockTime,
     /// Why that makes a turn due. `None` if it waits for a turn that comes anyway.
     reason: Option<DueReason>,
-    pub(crate) asking: Asking,
+    pub(crate) recheck: Recheck,
 }
 
 /// When the scheduler asks a task again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Asking {
+pub(crate) enum Recheck {
     /// When it is announced, or its time has come.
     Announced,
     /// Whenever the next turn is planned, because it depends on state that is not tracked.
@@ -77,14 +77,14 @@ pub(crate) enum Asking {
 }
 
 impl Need {
-    pub(crate) const NONE: Self = Self::some_time(None);
+    pub(crate) const NONE: Self = Self::without_wakeup(None);
 
     pub(crate) const fn work(has_work: bool) -> Self {
         if has_work { Self::timer(DueReason::WorkLeft, Some(ClockTime::START)) } else { Self::NONE }
     }
 
     pub(crate) const fn timer(reason: DueReason, at: Option<ClockTime>) -> Self {
-        if at.is_some() { Self { reason: Some(reason), ..Self::some_time(at) } } else { Self::NONE }
+        if at.is_some() { Self { reason: Some(reason), ..Self::without_wakeup(at) } } else { Self::NONE }
     }
 
     pub(crate) fn due(due: Due) -> Self {
@@ -101,53 +101,53 @@ impl Need {
         let Some(until) = queue.due_at(moment.watched, again) else { return Self::NONE };
         let reason = if until.since(moment.watched) > WATCH_AGAIN { DueReason::Watch } else { reason };
         let is_over = queue.first(moment.watched).is_some_and(|(_, is_over)| is_over);
-        Self::timer(reason, Some(moment.watches(until))).passing(is_over, queue.is_in_pass(moment.watched))
+        Self::timer(reason, Some(moment.watches(until))).in_passes(is_over, queue.is_in_pass(moment.watched))
     }
 
     /// Work for any turn from this time on.
-    pub(crate) const fn some_time(at: Option<ClockTime>) -> Self {
+    pub(crate) const fn without_wakeup(at: Option<ClockTime>) -> Self {
         let at = if let Some(at) = at { at } else { ClockTime::END };
-        Self { at, reason: None, asking: Asking::Announced }
+        Self { at, reason: None, recheck: Recheck::Announced }
     }
 
     pub(crate) const fn or_work(self, has_work: bool) -> Self {
         if has_work { Self::work(true) } else { self }
     }
 
-    pub(crate) const fn due_only_if(self, is_due: bool) -> Self {
+    pub(crate) const fn wakes_only_if(self, is_due: bool) -> Self {
         if is_due { self } else { Self { reason: None, ..self } }
     }
 
     /// Lets the task wait, for as long as it `must`.
-    pub(crate) const fn unless(self, must: bool) -> Self {
-        if must { Self::NONE.watching(true) } else { self }
+    pub(crate) const fn blocked_if(self, must: bool) -> Self {
+        if must { Self::NONE.rechecked_if(true) } else { self }
     }
 
-    pub(crate) const fn watching(self, has_entries: bool) -> Self {
-        if has_entries && !self.has_passes() { Self { asking: Asking::Always, ..self } } else { self }
+    pub(crate) const fn rechecked_if(self, has_entries: bool) -> Self {
+        if has_entries && !self.has_passes() { Self { recheck: Recheck::Always, ..self } } else { self }
     }
 
-    pub(crate) const fn passing(self, has_entries: bool, is_in_pass: bool) -> Self {
+    pub(crate) const fn in_passes(self, has_entries: bool, is_in_pass: bool) -> Self {
         match (has_entries, is_in_pass) {
-            (_, true) => Self { asking: Asking::InPass, ..self },
-            (true, false) => Self { asking: Asking::BetweenPasses, ..self },
+            (_, true) => Self { recheck: Recheck::InPass, ..self },
+            (true, false) => Self { recheck: Recheck::BetweenPasses, ..self },
             (false, false) => self,
         }
     }
 
     /// Returns the need of a task whose pass is complete. Its new time counts, also if it is later.
     pub(crate) const fn after_pass(self) -> Self {
-        if self.has_passes() { Self { asking: Asking::Always, ..self } } else { self }
+        if self.has_passes() { Self { recheck: Recheck::Always, ..self } } else { self }
     }
 
     pub(crate) const fn has_passes(self) -> bool {
-        matches!(self.asking, Asking::BetweenPasses | Asking::InPass)
+        matches!(self.recheck, Recheck::BetweenPasses | Recheck::InPass)
     }
 }
 
 #[derive(Debug)]
 pub(crate) struct Schedule {
-    pub(crate) agenda: Agenda,
+    pub(crate) pending_set: PendingSet,
     /// The tasks that have a time, and those times. That of work which is left lies in the past.
     armed: Tasks,
     times: [(ClockTime, Option<DueReason>); Task::COUNT],
@@ -191,9 +191,9 @@ impl Calls {
 }
 
 impl Schedule {
-    pub(crate) fn new(agenda: Agenda) -> Self {
+    pub(crate) fn new(pending_set: PendingSet) -> Self {
         Self {
-            agenda,
+            pending_set,
             armed: Tasks::NONE,
             times: [(ClockTime::END, None); Task::COUNT],
             first: ClockTime::END,
@@ -212,7 +212,7 @@ impl Schedule {
     pub(crate) fn expire(&self, now: ClockTime) {
         if self.first <= now {
             for number in self.armed.filter(|number| self.times[*number].0 <= now) {
-                self.agenda.announce(Tasks::of_number(number));
+                self.pending_set.announce(Tasks::of_number(number));
             }
         }
     }
@@ -220,9 +220,9 @@ impl Schedule {
     /// Takes the answer of a task. It stays on the agenda for as long as it must be asked again.
     #[inline]
     pub(crate) fn note(&mut self, task: Task, need: Need, now: ClockTime) {
-        let mut agenda = self.agenda.tasks();
-        agenda.set(task, need.at <= now || need.asking != Asking::Announced);
-        self.agenda.replace(agenda);
+        let mut pending_set = self.pending_set.tasks();
+        pending_set.set(task, need.at <= now || need.recheck != Recheck::Announced);
+        self.pending_set.replace(pending_set);
         if self.times[task as usize] != (need.at, need.reason) {
             self.arm(task, need, now);
         }
@@ -256,7 +256,7 @@ impl Schedule {
     /// Returns whether the schedule would let a task with this need wait too long.
     pub(crate) fn misses(&self, task: Task, need: Need) -> bool {
         let (at, reason) = self.times[task as usize];
-        !self.agenda.tasks().contains(task)
+        !self.pending_set.tasks().contains(task)
             && (need.has_passes()
                 || need.at < at
                 || need.at < ClockTime::END && need.reason.is_some() && reason.is_none())
@@ -305,7 +305,7 @@ impl Schedule {
 
     /// Returns the nanoseconds that events may take on top of the default budget: as long as the host was away.
     #[inline]
-    pub(crate) fn event_allowance(&self) -> u64 {
+    pub(crate) fn event_overrun_budget(&self) -> u64 {
         self.calls.absence.min(nanos(EVENT_TIME_MAX))
     }
 
@@ -313,16 +313,16 @@ impl Schedule {
     ///
     /// That is half of the time which the host has just taken for itself, between its calls or by the `overrun` of a slow handler.
     /// Unused time is not saved up, or a host with frames of 1 ms would get one very long turn when a crowd arrives.
-    pub(crate) fn turnover_allowance(&self, task: Task, now: ClockTime, overrun: u64) -> u64 {
+    pub(crate) fn churn_overrun_budget(&self, task: Task, now: ClockTime, overrun: u64) -> u64 {
         let host_time = self.calls.neglect.saturating_add(overrun);
         if nanos(self.waited(task, now)).saturating_add(host_time) <= nanos(WAIT_MIN) {
             return 0;
         }
-        (host_time / 2).min(nanos(TURNOVER_TIME_MAX))
+        (host_time / 2).min(nanos(CHURN_TIME_MAX))
     }
 
     /// Returns the nanoseconds beyond the budget for a task that keeps peers alive. What it leaves waits for one more gap.
-    pub(crate) fn liveness_allowance(&self, task: Task, now: ClockTime) -> u64 {
+    pub(crate) fn liveness_overrun_budget(&self, task: Task, now: ClockTime) -> u64 {
         let wait = nanos(self.waited(task, now)).saturating_add(self.calls.gap);
         if wait >= nanos(WAIT_MAX) {
             return u64::MAX;

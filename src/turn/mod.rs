@@ -1,11 +1,11 @@
 //! A turn of the engine: it takes what the poll has found, runs the tasks, and plans the next turn.
 
 mod events;
-mod lap;
 mod pack;
 mod panics;
 mod published;
 mod receive;
+mod scheduler;
 mod sessions;
 
 use std::time::{Duration, Instant};
@@ -22,8 +22,8 @@ use crate::state::schedule::Due;
 pub use crate::state::schedule::DueReason;
 use crate::wire::HostState;
 pub(crate) use events::{AnyHost, deliver_to_the_last};
-pub(crate) use lap::Budget;
-use lap::Done;
+pub(crate) use scheduler::Budget;
+use scheduler::Done;
 
 /// After a gap of this length, the engine reads before it handles: a cancellation may lie behind its request, or a newer
 /// record behind a published one.
@@ -124,7 +124,7 @@ pub(crate) fn run(
     let (done, next) = if tasks::is_idle(core) {
         (Done::default(), tasks::first_due(core))
     } else {
-        (lap::run(core, budget, host), tasks::next_due(core))
+        (scheduler::run(core, budget, host), tasks::next_due(core))
     };
     if cfg!(debug_assertions) {
         core.table.verify();

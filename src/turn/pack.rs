@@ -42,7 +42,7 @@ impl Run<'_, '_> {
         walk.take_run(head.len(), (most.records, most.bytes), |next, parts| {
             let is_alike =
                 is_same_head(head, next) && parts.get(0).is_some_and(|part| part.len() <= part_bytes_max);
-            if !(is_alike && (outbox.core.schedule.agenda.tasks() & CHANGES).is_empty()) {
+            if !(is_alike && (outbox.core.schedule.pending_set.tasks() & CHANGES).is_empty()) {
                 return false;
             }
             records::count_usual(outbox.core, index, std::mem::take(&mut is_first));
@@ -75,8 +75,8 @@ pub(super) fn serve_like_messages(
     let channel = channel_name(&peer, Record::channel_of(head));
     let part_bytes_max = records::bytes_max(core, index).saturating_sub(head.len());
     // Only the announcements from now on tell of a change.
-    let earlier = core.schedule.agenda.tasks() & CHANGES;
-    core.schedule.agenda.replace(core.schedule.agenda.tasks().without(CHANGES));
+    let earlier = core.schedule.pending_set.tasks() & CHANGES;
+    core.schedule.pending_set.replace(core.schedule.pending_set.tasks().without(CHANGES));
     let has_more = loop {
         let most = core.rotation.run_max(account);
         core.handler.message_from = Some(index);
@@ -92,7 +92,7 @@ pub(super) fn serve_like_messages(
         }
         step_done(core);
     };
-    core.schedule.agenda.announce(earlier);
+    core.schedule.pending_set.announce(earlier);
     core.receiving.last_peer = Some(peer);
     has_more
 }

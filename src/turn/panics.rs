@@ -36,7 +36,7 @@ fn keep(core: &mut Core, payload: Box<dyn Any + Send>) {
     core.note_cut();
     core.rotation.interrupt();
     // The loop over a batch of messages watches only the pending tasks.
-    core.schedule.agenda.announce(Tasks::of(&[Task::Events]));
+    core.schedule.pending_set.announce(Tasks::of(&[Task::Events]));
     let Some(connection) = core.handler.message_from.and_then(|index| core.table.get(index)) else { return };
     let id = connection.id;
     let has_credit = connection.has_credit();

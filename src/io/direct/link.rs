@@ -16,7 +16,7 @@ use crate::collections::slots::{Key, Slots};
 use crate::collections::worklist::Worklist;
 use crate::io::error::SendRefused;
 use crate::io::stream::Stream;
-use crate::task::{Agenda, Task, Tracked};
+use crate::task::{PendingSet, Task, Tracked};
 use crate::tls::PeerCertificate;
 use crate::wire::zmtp;
 
@@ -234,14 +234,14 @@ const fn token(index: u32) -> Token {
 }
 
 impl Links {
-    pub(super) fn new(agenda: &Agenda) -> Self {
+    pub(super) fn new(pending_set: &PendingSet) -> Self {
         Self {
             all: Slots::new(),
 
             out: Vec::new(),
             listed: Vec::new(),
-            busy: agenda.list(&[Task::Links]),
-            writers: agenda.list(&[Task::Writes]),
+            busy: pending_set.list(&[Task::Links]),
+            writers: pending_set.list(&[Task::Writes]),
             last_reader: 0,
             is_reader_repeated: false,
             resets: 0,

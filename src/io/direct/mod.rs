@@ -42,7 +42,7 @@ use crate::clock::{Clock, Moment, RealTime, nanos};
 use crate::collections::deadline_queue::DeadlineQueue;
 use crate::collections::slots::{Key, Slots};
 use crate::liveness::PEER_DEADLINE;
-use crate::task::{Agenda, Task, Tracked};
+use crate::task::{PendingSet, Task, Tracked};
 
 /// The size of the buffer for a link that brings no records.
 const SMALL_READ_BYTES: usize = 8 << 10;
@@ -91,33 +91,33 @@ pub(super) struct Direct {
     /// A link has written its rest, so it takes messages again.
     pub(super) has_new_room: bool,
     /// The last poll failed.
-    pub(super) is_blind: bool,
+    pub(super) has_poll_failed: bool,
     /// The links whose rings may not be armed, the oldest first. An index may be out of date.
     hot_rings: Vec<u32>,
 }
 
 impl Direct {
-    pub(super) fn new(limits: Limits, clock: Clock, moment: Moment, agenda: &Agenda) -> Self {
+    pub(super) fn new(limits: Limits, clock: Clock, moment: Moment, pending_set: &PendingSet) -> Self {
         Self {
-            links: Links::new(agenda),
+            links: Links::new(pending_set),
             listeners: Slots::new(),
             limits,
             clock,
             moment,
             turn_begun: RealTime::START,
             gaps: 0,
-            scheduled: agenda.list(&[Task::Publishers]),
-            scan: agenda.list(&[Task::Stop]),
-            heard: agenda.list(&[Task::Polling]),
-            arrivals: agenda.list(&[Task::Polling]),
-            undecided: agenda.list(&[Task::Authentication]),
-            closing: agenda.track(&[Task::ClosedLinks], TimerHeap::new()),
+            scheduled: pending_set.list(&[Task::Publishers]),
+            scan: pending_set.list(&[Task::Stop]),
+            heard: pending_set.list(&[Task::Polling]),
+            arrivals: pending_set.list(&[Task::Polling]),
+            undecided: pending_set.list(&[Task::Authentication]),
+            closing: pending_set.track(&[Task::ClosedLinks], TimerHeap::new()),
             refused: 0,
             dropped: 0,
-            unflushed: agenda.list(&[Task::Writes]),
+            unflushed: pending_set.list(&[Task::Writes]),
             served: 0,
             has_new_room: false,
-            is_blind: false,
+            has_poll_failed: false,
             hot_rings: Vec::new(),
         }
     }
@@ -421,11 +421,11 @@ impl Direct {
     }
 
     /// Closes this process's copies of the sockets, and does nothing else to them: another process may use them.
-    pub(super) fn abandon(&mut self, agenda: &Agenda) {
+    pub(super) fn abandon(&mut self, pending_set: &PendingSet) {
         let keys: Vec<Key> = self.listeners.iter().map(|(key, _)| key).collect();
         for key in keys {
             mem::forget(self.listeners[key.index()].path.take());
         }
-        *self = Self::new(self.limits, self.clock, self.moment, agenda);
+        *self = Self::new(self.limits, self.clock, self.moment, pending_set);
     }
 }

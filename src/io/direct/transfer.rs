@@ -283,7 +283,7 @@ impl Direct {
             (Stage::Ended, _) => return Err(SendRefused::NoRoute),
             _ => return Err(SendRefused::NoSocket),
         }
-        if self.is_blind {
+        if self.has_poll_failed {
             link.input.unread = link.input.unread.max(Unread::Maybe);
             self.links.schedule(socket.0.index());
         }

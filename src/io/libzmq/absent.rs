@@ -10,7 +10,7 @@ use crate::io::error::{IoError, SendRefused};
 use crate::io::inbound::{Inbound, Reading};
 use crate::io::socket::{Answered, Credential, Dial, Limits, Linger, Listen, Options, SocketEvent, SocketId};
 use crate::keys::KeyPair;
-use crate::task::Agenda;
+use crate::task::PendingSet;
 
 pub(crate) fn has_curve() -> bool {
     false
@@ -31,7 +31,7 @@ macro_rules! absent {
 }
 
 impl Libzmq {
-    pub(super) fn new(_: Limits, _: &Agenda) -> Self {
+    pub(super) fn new(_: Limits, _: &PendingSet) -> Self {
         unreachable!("the engine has refused this transport")
     }
 
@@ -58,8 +58,8 @@ impl Libzmq {
         fn next_event() -> Option<(SocketId, SocketEvent)>;
         fn drain_monitor(&Registry, SocketId) -> bool;
         fn close(&Registry, SocketId, Linger);
-        fn abandon(&Agenda);
-        fn leave(&Agenda);
+        fn abandon(&PendingSet);
+        fn leave(&PendingSet);
         fn owner(SocketId) -> Option<u32>;
         fn sockets() -> usize;
         fn contexts() -> usize;

@@ -37,7 +37,7 @@ use super::socket::{
 use crate::collections::slots::{Key, Slots};
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::anchor::Anchor;
-use crate::task::{Agenda, Task, Tracked};
+use crate::task::{PendingSet, Task, Tracked};
 
 pub(crate) use self::curve::{generate_keys, has_curve};
 
@@ -77,17 +77,17 @@ pub(super) struct Libzmq {
 }
 
 impl Libzmq {
-    pub(super) fn new(limits: Limits, agenda: &Agenda) -> Self {
+    pub(super) fn new(limits: Limits, pending_set: &PendingSet) -> Self {
         Self {
             fresh: None,
             limits,
             sockets: Slots::new(),
             opened: 0,
-            contexts: agenda.list(&[Task::Authentication]),
+            contexts: pending_set.list(&[Task::Authentication]),
             listed: VecDeque::new(),
-            heard: agenda.list(&[Task::Polling]),
-            unheard: agenda.list(&[Task::Links]),
-            discarded: agenda.list(&[Task::Links]),
+            heard: pending_set.list(&[Task::Polling]),
+            unheard: pending_set.list(&[Task::Links]),
+            discarded: pending_set.list(&[Task::Links]),
         }
     }
 
@@ -278,13 +278,13 @@ impl Libzmq {
     }
 
     /// Leaks every socket and context, and makes no call on them.
-    pub(super) fn abandon(&mut self, agenda: &Agenda) {
-        mem::forget(mem::replace(self, Self::new(self.limits, agenda)));
+    pub(super) fn abandon(&mut self, pending_set: &PendingSet) {
+        mem::forget(mem::replace(self, Self::new(self.limits, pending_set)));
     }
 
     /// Leaves the sockets to end by themselves.
-    pub(super) fn leave(&mut self, agenda: &Agenda) {
-        let Self { sockets, mut contexts, .. } = mem::replace(self, Self::new(self.limits, agenda));
+    pub(super) fn leave(&mut self, pending_set: &PendingSet) {
+        let Self { sockets, mut contexts, .. } = mem::replace(self, Self::new(self.limits, pending_set));
         leftovers::free_later(sockets, mem::take(&mut *contexts));
     }
 

@@ -134,7 +134,7 @@ pub(crate) fn need(core: &Core) -> Need {
     let reviews = last_calls.earliest().map(|until| (moment.watches(until), DueReason::Watch));
     Need::due(closes.into_iter().chain(reviews).min())
         .or_work(!touched.is_empty())
-        .watching(reviews.is_some())
+        .rechecked_if(reviews.is_some())
 }
 
 pub(crate) fn step(core: &mut Core) {

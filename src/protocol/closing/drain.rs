@@ -60,7 +60,7 @@ pub(crate) fn report(core: &mut Core) {
 /// Returns when the first drain is reported, as things stand now.
 pub(crate) fn need(core: &Core) -> Need {
     let at = core.ends.draining.iter().filter_map(|index| ends_at(core, *index)).min();
-    Need::timer(DueReason::Leaving, at).watching(!core.ends.draining.is_empty())
+    Need::timer(DueReason::Leaving, at).rechecked_if(!core.ends.draining.is_empty())
 }
 
 fn ends_at(core: &Core, index: TopologyIx) -> Option<ClockTime> {

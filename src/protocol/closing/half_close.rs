@@ -46,7 +46,7 @@ pub(crate) fn need(Core { ends, .. }: &Core) -> Need {
     }
     let reviews = ends.half_closed_at.map(|at| (at, DueReason::HalfClosed));
     let due = reviews.into_iter().chain(ends.held_back_at.map(|at| (at, DueReason::Watch))).min();
-    Need::due(due).passing(true, ends.half_closed.is_in_pass())
+    Need::due(due).in_passes(true, ends.half_closed.is_in_pass())
 }
 
 /// Reviews the next connections of a pass over the half-closed ones.

@@ -34,7 +34,8 @@ use crate::wire::HostState;
 pub(crate) fn abandon(core: &mut Core) {
     core.io.abandon();
     // Dropping closes only this process's copies of the descriptors.
-    let sessions = std::mem::replace(&mut core.sessions, Sessions::new(&core.config, &core.schedule.agenda));
+    let sessions =
+        std::mem::replace(&mut core.sessions, Sessions::new(&core.config, &core.schedule.pending_set));
     for (_, link) in sessions.links.iter() {
         core.rotation.remove_socket(link.socket);
     }
@@ -191,7 +192,7 @@ pub(crate) fn need(core: &Core) -> Need {
         next_step(core, core.watch.moment().now).is_some_and(|step| !matches!(step, Step::Stop(_)));
     let publishers = publishing::ends_at(core).map(|at| (at, DueReason::Closing));
     let due = leaves_at(core).map(|at| (at, DueReason::Leaving)).into_iter().chain(publishers).min();
-    Need::due(due).or_work(has_step).watching(is_ending(core))
+    Need::due(due).or_work(has_step).rechecked_if(is_ending(core))
 }
 
 /// Returns the deadline of a host that leaves, until it has got its last event.
@@ -239,7 +240,7 @@ pub(crate) fn finish_stops(core: &mut Core, now: ClockTime) {
 fn finish(core: &mut Core) {
     // Clear the timers only now, because the sweep adds reminders and retries.
     *core.timers = Timers::default();
-    core.sending = Sending::new(&core.schedule.agenda);
+    core.sending = Sending::new(&core.schedule.pending_set);
     core.io.shared.free_spares();
     core.receiving.records = None;
     core.ends.forget_all();

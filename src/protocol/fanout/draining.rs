@@ -127,7 +127,7 @@ fn resume_stream(core: &mut Core, index: ConnectionIx) {
 /// Returns when the next stream needs a review.
 pub(crate) fn need(core: &Core) -> Need {
     let at = core.ends.streams.earliest().map(|at| core.watch.moment().watches(at));
-    Need::timer(DueReason::Watch, at).watching(at.is_some())
+    Need::timer(DueReason::Watch, at).rechecked_if(at.is_some())
 }
 
 /// Reviews one stream whose time has come.

@@ -34,7 +34,7 @@ pub(crate) fn need(core: &Core) -> Need {
         && since.is_some_and(|since| core.watch.moment().now < since.plus(RING_DELAY))
         && is_ring_next(core);
     // The wait needs no timer, because the work that is left makes the next turn due.
-    Need::timer(DueReason::WorkLeft, since).unless(may_wait)
+    Need::timer(DueReason::WorkLeft, since).blocked_if(may_wait)
 }
 
 fn is_ring_next(core: &Core) -> bool {

@@ -39,7 +39,7 @@ pub(super) fn end_if_read(core: &mut Core, key: Key) {
 /// Returns when the first drain of a listener is reported.
 pub(crate) fn need(Core { sessions, watch, .. }: &Core) -> Need {
     Need::timer(DueReason::Session, ends(sessions, watch).flatten().min())
-        .watching(!sessions.drains.is_empty())
+        .rechecked_if(!sessions.drains.is_empty())
 }
 
 /// Sends the notice to an accepted session of a leaving host or listener, unless it has an open request.

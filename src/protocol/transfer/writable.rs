@@ -64,7 +64,7 @@ pub(crate) fn need(core: &Core) -> Need {
         let digest = OnceCell::new();
         obstacles.iter().any(|obstacle| !still_stands(core, *topology, channel, &digest, *obstacle))
     });
-    Need::work(is_free).watching(!core.sending.refused.is_empty())
+    Need::work(is_free).rechecked_if(!core.sending.refused.is_empty())
 }
 
 /// Notifies the host of each such channel.

@@ -10,7 +10,7 @@ use crate::flow::Steps;
 use crate::name::ChannelName;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::ConnectionId;
-use crate::task::{Agenda, Task, Tracked};
+use crate::task::{PendingSet, Task, Tracked};
 
 /// Why a call to a channel met `WouldBlock`. `members` is a digest of the members that took calls then: with
 /// other members, a key may have another owner.
@@ -86,17 +86,17 @@ pub(crate) struct Sending {
 }
 
 impl Sending {
-    pub(crate) fn new(agenda: &Agenda) -> Self {
+    pub(crate) fn new(pending_set: &PendingSet) -> Self {
         Self {
-            open: agenda.list(&[Task::Writes]),
-            full: agenda.list(&[Task::FullQueues]),
-            grown: agenda.list(&[Task::Credit]),
-            confirmations: agenda.list(&[Task::Confirmations]),
-            refused: agenda.list(&[Task::Refusals]),
-            cancelling: agenda.list(&[Task::Cancels]),
-            batches: agenda.list(&[Task::Writes]),
-            changed: agenda.list(&[Task::Subscribers]),
-            beacon: agenda.list(&[Task::Beacons]),
+            open: pending_set.list(&[Task::Writes]),
+            full: pending_set.list(&[Task::FullQueues]),
+            grown: pending_set.list(&[Task::Credit]),
+            confirmations: pending_set.list(&[Task::Confirmations]),
+            refused: pending_set.list(&[Task::Refusals]),
+            cancelling: pending_set.list(&[Task::Cancels]),
+            batches: pending_set.list(&[Task::Writes]),
+            changed: pending_set.list(&[Task::Subscribers]),
+            beacon: pending_set.list(&[Task::Beacons]),
             ..Self::default()
         }
     }

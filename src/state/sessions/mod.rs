@@ -24,7 +24,7 @@ use crate::config::Config;
 
 use crate::requests::incoming::Replies;
 use crate::requests::outgoing::Requests;
-use crate::task::{Agenda, Task, Tracked};
+use crate::task::{PendingSet, Task, Tracked};
 use crate::wire::HostState;
 
 /// The rotation knows a session by its index plus this number, and a socket of the table by a lower one.
@@ -70,26 +70,26 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    pub(crate) fn new(config: &Config, agenda: &Agenda) -> Self {
+    pub(crate) fn new(config: &Config, pending_set: &PendingSet) -> Self {
         let engine = EngineNumber::next();
         Self {
             groups: Slots::new(),
             links: Slots::new(),
             closing: 0,
             engine,
-            requests: agenda.track(
+            requests: pending_set.track(
                 &[Task::SessionTimeOuts],
-                Requests::new(config.requests_max, engine, agenda.list(&[Task::LateResponses])),
+                Requests::new(config.requests_max, engine, pending_set.list(&[Task::SessionLateReplies])),
             ),
             replies: Replies::new(config.replies_max, engine),
-            pings: agenda.track(&[Task::Pings], TimerHeap::new()),
-            limits: agenda.track(&[Task::Pings, Task::SessionLimits], TimerHeap::new()),
-            wakes: agenda.track(&[Task::Ports], TimerHeap::new()),
+            pings: pending_set.track(&[Task::Pings], TimerHeap::new()),
+            limits: pending_set.track(&[Task::Pings, Task::SessionLimits], TimerHeap::new()),
+            wakes: pending_set.track(&[Task::Ports], TimerHeap::new()),
             closes_at: None,
-            scan: agenda.list(&[Task::SessionScan]),
-            unflushed: agenda.list(&[Task::Writes]),
-            draining: agenda.list(&[Task::LeavingSessions]),
-            drains: agenda.list(&[Task::SessionDrains]),
+            scan: pending_set.list(&[Task::SessionScan]),
+            unflushed: pending_set.list(&[Task::Writes]),
+            draining: pending_set.list(&[Task::LeavingSessions]),
+            drains: pending_set.list(&[Task::SessionDrains]),
             has_drained: false,
 
             scratch: None,

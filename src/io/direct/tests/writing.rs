@@ -59,7 +59,7 @@ impl Peer {
 #[test]
 fn a_link_writes_what_it_has_accepted_wherever_the_socket_cuts_it() {
     with_seeds(40, |dice, seed| {
-        let (shared, mut links) = (&mut shared_of(seed), Links::new(&crate::task::Agenda::default()));
+        let (shared, mut links) = (&mut shared_of(seed), Links::new(&crate::task::PendingSet::default()));
         // The links share their spare buffers.
         let mut peers = [(); 2].map(|()| (Peer::new(shared, &mut links, seed), Vec::new()));
         for step in 0..102 {
@@ -132,7 +132,7 @@ fn missing(mut bytes: &[u8], wanted: &VecDeque<Vec<u8>>, pong: &[u8]) -> u64 {
 fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_socket_cuts_it() {
     with_seeds(24, |dice, seed| {
         let (shared, mut links, pong) =
-            (&mut shared_of(seed), Links::new(&crate::task::Agenda::default()), frame(4, b"\x04PONG"));
+            (&mut shared_of(seed), Links::new(&crate::task::PendingSet::default()), frame(4, b"\x04PONG"));
         let queue_max = dice.pick(&[2, 5, 1000]);
         let mut publisher = Publisher::new("prices".parse().unwrap(), queue_max, 9, None);
         let mut subscribers = [&b"t"[..], b"t", b"t1"].map(|prefix| {
@@ -194,7 +194,7 @@ fn what_a_subscriber_cannot_read_when_its_link_ends_counts_as_dropped_wherever_t
     with_seeds(40, |dice, seed| {
         let (shared, mut links, mut publisher) = (
             &mut shared_of(seed),
-            Links::new(&crate::task::Agenda::default()),
+            Links::new(&crate::task::PendingSet::default()),
             Publisher::new("prices".parse().unwrap(), 1000, 9, None),
         );
         let (size, mut records) = (dice.pick(&[8, 200, 3_000, 20_000]), 0);

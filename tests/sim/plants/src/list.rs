@@ -313,23 +313,23 @@ pub const PLANTS: &[Plant] = &[
     // Not bounded: the engine's own steps take no notice of the budget.
     Plant {
         name: "direct-endless-steps",
-        file: "turn/lap.rs",
+        file: "turn/scheduler.rs",
         text: "if !self.owed.contains(task) &&",
         by: "if !(PLANTED && task != Task::Events) && !self.owed.contains(task) &&",
     },
     // Not bounded: events take no notice of the budget.
     Plant {
         name: "endless-events",
-        file: "turn/lap.rs",
+        file: "turn/scheduler.rs",
         text: "self.time() >= end {",
         by: "!(PLANTED && task == Task::Events) && self.time() >= end {",
     },
     // Not fair: each turn begins with the first task.
     Plant {
         name: "session-fixed-lap",
-        file: "turn/lap.rs",
-        text: "lap.cursor.unwrap_or_default()",
-        by: "lap.cursor.filter(|_| !PLANTED).unwrap_or_default()",
+        file: "turn/scheduler.rs",
+        text: "pass.cursor.unwrap_or_default()",
+        by: "pass.cursor.filter(|_| !PLANTED).unwrap_or_default()",
     },
     // Not ordered: a record does not wait for the event that explains it.
     Plant {
@@ -341,16 +341,16 @@ pub const PLANTS: &[Plant] = &[
     // Not alive: work for peers gets no allowance.
     Plant {
         name: "session-no-allowance",
-        file: "turn/lap.rs",
-        text: "lap.use_allowance();",
-        by: "if !PLANTED { lap.use_allowance(); }",
+        file: "turn/scheduler.rs",
+        text: "pass.overrun();",
+        by: "if !PLANTED { pass.overrun(); }",
     },
     // Not quiet: a time-out makes no turn due.
     Plant {
         name: "silent-time-out",
         file: "protocol/time_outs.rs",
         text: "self.requests(core).earliest())",
-        by: "self.requests(core).earliest()).due_only_if(!PLANTED)",
+        by: "self.requests(core).earliest()).wakes_only_if(!PLANTED)",
     },
     // A push overtakes the bytes that wait for the socket.
     Plant {

@@ -5,10 +5,10 @@ use super::receive;
 use crate::clock::{ClockTime, RealTime};
 use crate::protocol::closing::host_state;
 use crate::protocol::receiving::{ahead, intake};
-use crate::protocol::tasks::{self, LIVENESS, Row, TABLE, TURNOVER, WRITES};
+use crate::protocol::tasks::{self, CHURN, LIVENESS, Row, TABLE, WRITES};
 use crate::rotation::RotationEnd;
 use crate::state::Core;
-use crate::state::schedule::{Asking, Schedule, WAIT_MAX};
+use crate::state::schedule::{Recheck, Schedule, WAIT_MAX};
 use crate::task::{Task, Tasks};
 
 /// These run again after the lap, so that what a turn has caused needs no further turn.
@@ -45,7 +45,7 @@ pub(super) struct Done {
     pub(super) at: Option<RealTime>,
 }
 
-struct Lap<'a> {
+struct SchedulerPass<'a> {
     core: &'a mut Core,
     host: &'a mut dyn AnyHost,
     budget: &'a Budget,
@@ -66,7 +66,7 @@ struct Lap<'a> {
 #[inline]
 pub(super) fn run(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> Done {
     match host_state::deadline(core).filter(|until| is_last_turn(core, *until)) {
-        None => run_lap(core, budget, host),
+        None => run_pass(core, budget, host),
         Some(until) => core.unbudgeted(|core| run_last(core, budget, until, host)),
     }
 }
@@ -83,7 +83,7 @@ fn is_last_turn(core: &Core, until: ClockTime) -> bool {
 /// Runs a lap, and completes the stop up to its last event: the host's process may be ended soon.
 #[cold]
 fn run_last(core: &mut Core, budget: &Budget, until: ClockTime, host: &mut dyn AnyHost) -> Done {
-    let done = run_lap(core, budget, host);
+    let done = run_pass(core, budget, host);
     // A handler may have taken the drain back.
     if !done.is_cut || host_state::deadline(core) != Some(until) {
         return done;
@@ -95,10 +95,10 @@ fn run_last(core: &mut Core, budget: &Budget, until: ClockTime, host: &mut dyn A
     Done { was_overdue: true, at: None, ..done }
 }
 
-fn run_lap(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> Done {
+fn run_pass(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> Done {
     let (now, first) = (core.watch.moment().now, core.schedule.first_tasks);
     let end = budget.end.unwrap_or_else(|| budget.begun.plus_nanos(core.rotation.turn_nanos()));
-    let mut lap = Lap {
+    let mut pass = SchedulerPass {
         core,
         host,
         budget,
@@ -111,14 +111,14 @@ fn run_lap(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> Done {
         cursor: None,
         done: Done { at: budget.is_fresh.then_some(budget.begun), ..Done::default() },
     };
-    let mut pending = tasks::pending(lap.core);
+    let mut pending = tasks::pending(pass.core);
     // The lap begins where the last one was cut short, and wraps around.
     for mut rest in [first, Tasks::ALL.without(first), TAIL[0], TAIL[1], TAIL[2]] {
         while let Some(number) = (pending & rest).next() {
             rest = rest & Tasks::from_number(number + 1);
             // A step can give work to other tasks.
-            if lap.visit(&TABLE[number]) {
-                pending = tasks::pending(lap.core);
+            if pass.visit(&TABLE[number]) {
+                pending = tasks::pending(pass.core);
             } else {
                 pending = pending.without(Tasks::of_number(number));
             }
@@ -127,18 +127,18 @@ fn run_lap(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> Done {
             break;
         }
     }
-    lap.core.schedule.first_tasks = Tasks::ALL;
-    if lap.done.is_cut {
+    pass.core.schedule.first_tasks = Tasks::ALL;
+    if pass.done.is_cut {
         // A lap can take many turns, and the host must not learn of a verdict only at its end. So events go first in
         // every other turn.
-        lap.core.schedule.first_tasks = Tasks::from_number(lap.cursor.unwrap_or_default() as usize)
+        pass.core.schedule.first_tasks = Tasks::from_number(pass.cursor.unwrap_or_default() as usize)
             .with(Task::Events, !first.contains(Task::Events));
-        lap.use_allowance();
+        pass.overrun();
     }
-    lap.done
+    pass.done
 }
 
-impl Lap<'_> {
+impl SchedulerPass<'_> {
     /// Asks a task, and gives it its part of the lap if it has a step to take. Returns whether it had.
     fn visit(&mut self, row: &Row) -> bool {
         let need = (row.need)(self.core);
@@ -190,11 +190,11 @@ impl Lap<'_> {
     /// Takes the steps of a task that runs no handler, until `end`. Returns whether it is done for this turn.
     fn take_steps(&mut self, row: &Row, end: RealTime) -> bool {
         let Some(step) = row.step else { return self.read_ahead(end) };
-        self.repeat(row.task, end, |lap| {
-            step(lap.core);
-            let need = (row.need)(lap.core);
+        self.repeat(row.task, end, |pass| {
+            step(pass.core);
+            let need = (row.need)(pass.core);
             // A task with passes gets only one in a turn, even if it is still due.
-            need.asking == Asking::InPass || need.at <= lap.now && !need.has_passes()
+            need.recheck == Recheck::InPass || need.at <= pass.now && !need.has_passes()
         })
     }
 
@@ -216,10 +216,10 @@ impl Lap<'_> {
         if self.budget.end.is_some() || self.core.tuning.has_chosen_budget || self.core.tuning.strict_budget {
             return self.deliver_events_until(self.end);
         }
-        let allowance = self.core.schedule.event_allowance() - self.event_nanos;
+        let overrun_budget = self.core.schedule.event_overrun_budget() - self.event_nanos;
         let begun = self.time();
-        let is_done = self.deliver_events_until(self.end.max(begun).plus_nanos(allowance));
-        let used = self.time().nanos_since(begun).min(allowance);
+        let is_done = self.deliver_events_until(self.end.max(begun).plus_nanos(overrun_budget));
+        let used = self.time().nanos_since(begun).min(overrun_budget);
         self.event_nanos += used;
         self.end = self.end.plus_nanos(used);
         is_done
@@ -228,9 +228,9 @@ impl Lap<'_> {
     /// The events that the handlers cause meanwhile wait for the other tasks.
     fn deliver_events_until(&mut self, end: RealTime) -> bool {
         let last = self.core.events.last();
-        self.repeat(Task::Events, end, |lap| {
-            events::deliver_next(lap.core, lap.host);
-            !lap.core.events.is_delivered(last) && !lap.core.handler.has_panicked()
+        self.repeat(Task::Events, end, |pass| {
+            events::deliver_next(pass.core, pass.host);
+            !pass.core.events.is_delivered(last) && !pass.core.handler.has_panicked()
         })
     }
 
@@ -283,34 +283,32 @@ impl Lap<'_> {
 
     /// Lets work for peers go beyond the budget, as far as its wait allows.
     #[cold]
-    fn use_allowance(&mut self) {
+    fn overrun(&mut self) {
         let is_late = host_state::deadline(self.core).is_some_and(|until| until <= self.now);
         let (urgent, begun) = (LIVENESS.with(Task::Stop, is_late), self.time());
         self.owed = Tasks::NONE;
         self.is_beyond_budget = true;
-        self.done.was_overdue = self.spend(urgent, begun, Schedule::liveness_allowance);
+        self.done.was_overdue = self.spend(urgent, begun, Schedule::liveness_overrun_budget);
         if !self.core.tuning.strict_budget {
             let overrun = begun.nanos_since(self.end);
-            self.spend(TURNOVER, begun, |schedule, task, now| {
-                schedule.turnover_allowance(task, now, overrun)
-            });
+            self.spend(CHURN, begun, |schedule, task, now| schedule.churn_overrun_budget(task, now, overrun));
         }
     }
 
-    /// Runs those of `tasks` that are due, each until its `allowance` is over, counted from `begun`. Returns whether any took a step.
+    /// Runs those of `tasks` that are due, each until its `overrun_budget` is over, counted from `begun`. Returns whether any took a step.
     fn spend(
         &mut self,
         tasks: Tasks,
         begun: RealTime,
-        allowance: impl Fn(&Schedule, Task, ClockTime) -> u64,
+        overrun_budget: impl Fn(&Schedule, Task, ClockTime) -> u64,
     ) -> bool {
         self.has_stepped = false;
         for row in tasks.map(|number| &TABLE[number]) {
-            let allowance = allowance(&self.core.schedule, row.task, self.now);
-            if allowance > 0 {
+            let overrun_budget = overrun_budget(&self.core.schedule, row.task, self.now);
+            if overrun_budget > 0 {
                 tasks::ask(self.core, row);
                 if self.core.schedule.is_due(row.task, self.now) {
-                    let is_done = self.take_steps(row, begun.plus_nanos(allowance));
+                    let is_done = self.take_steps(row, begun.plus_nanos(overrun_budget));
                     self.note(row, is_done);
                 }
             }
