@@ -1,4 +1,4 @@
-//! Deadlines that may not take effect at once, because they wait for a mark or for the host.
+//! Deadlines that may not take effect at once, because they wait for a watermark or for the host.
 
 use std::time::Duration;
 

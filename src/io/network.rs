@@ -27,7 +27,7 @@ pub(super) const RETRANSMISSION_TIME: Duration = Duration::from_secs(924);
 pub(super) fn listen(at: SocketAddr, network: &Network) -> io::Result<TcpListener> {
     // mio listens with a short backlog, and Windows keeps the first one.
     let listener = if at.is_ipv6() || cfg!(windows) { bind(at) } else { TcpListener::bind(at) }?;
-    // This marks the answer to a SYN.
+    // This watermarks the answer to a SYN.
     set_class(&SockRef::from(&listener), at, network)?;
     SockRef::from(&listener).listen(BACKLOG)?;
     Ok(listener)

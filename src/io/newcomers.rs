@@ -34,7 +34,7 @@ pub(crate) struct Entry {
     pub(crate) until: WatchTime,
     pub(crate) who: Newcomer,
     /// The position in its input up to which it is read before it ends.
-    pub(crate) mark: Option<u64>,
+    pub(crate) watermark: Option<u64>,
     acceptor: Key,
 }
 
@@ -71,7 +71,7 @@ impl Acceptors {
     pub(crate) fn set_time(&mut self, who: Newcomer, acceptor: Option<Key>, until: WatchTime) {
         let known = self.newcomer(who);
         let acceptor = known.map(|it| it.acceptor).or(acceptor).unwrap_or(Key::NOTHING);
-        self.newcomers.set(who.index(), Entry { until, who, mark: None, acceptor });
+        self.newcomers.set(who.index(), Entry { until, who, watermark: None, acceptor });
         if let Some(places) = self.places(acceptor) {
             places.taken += usize::from(known.is_none());
         }
@@ -86,9 +86,9 @@ impl Acceptors {
         self.newcomers.first().map(|(first, _)| first)
     }
 
-    pub(crate) fn set_mark(&mut self, who: Newcomer, mark: Option<u64>) {
+    pub(crate) fn set_watermark(&mut self, who: Newcomer, watermark: Option<u64>) {
         if let Some(entry) = self.newcomer(who) {
-            self.newcomers.set(who.index(), Entry { mark, ..entry });
+            self.newcomers.set(who.index(), Entry { watermark, ..entry });
         }
     }
 

@@ -37,7 +37,7 @@ use crate::tls::{Layer, PeerCertificate, Side, Tls, TlsFailure, Wire};
 /// takes the memory only while bytes wait.
 const UNIX_BUFFER_BYTES: usize = 2 << 20;
 
-const NO_MARK: u64 = u64::MAX;
+const NO_WATERMARK: u64 = u64::MAX;
 
 #[derive(Debug)]
 pub(crate) enum ListeningSocket {
@@ -80,7 +80,7 @@ struct Socket {
     retries: Option<(WriteRetries, Token)>,
     /// How many bytes were read, and behind how many the socket seems empty.
     position: u64,
-    mark: u64,
+    watermark: u64,
     is_reset: bool,
     /// What TCP last said of the output, or `Pending` after a write.
     written: Written,
@@ -107,7 +107,7 @@ impl From<Family> for Stream {
             counted: None,
             retries: None,
             position: 0,
-            mark: NO_MARK,
+            watermark: NO_WATERMARK,
             is_reset: false,
             written: Written::Acknowledged,
             is_capped: false,
@@ -317,9 +317,9 @@ impl Stream {
     }
 
     /// Returns the position behind all that has arrived.
-    pub(crate) fn mark(&self) -> u64 {
-        if let Some(mark) = self.socket.ring_mark() {
-            return mark;
+    pub(crate) fn watermark(&self) -> u64 {
+        if let Some(watermark) = self.socket.ring_watermark() {
+            return watermark;
         }
         let unread = match &self.socket.family {
             Family::Tcp(stream) => system::unread_bytes(stream),
@@ -338,18 +338,18 @@ impl Stream {
     }
 
     /// Lets the stream seem empty so many `more` bytes behind all that has arrived. It [holds input](Self::holds_input) until the
-    /// mark is cleared.
-    pub(crate) fn set_mark(&mut self, more: usize) {
+    /// watermark is cleared.
+    pub(crate) fn set_watermark(&mut self, more: usize) {
         // One more byte shows the end of the input, or what follows TCP's urgent byte.
-        self.socket.mark = self.mark() + 1 + more as u64;
+        self.socket.watermark = self.watermark() + 1 + more as u64;
     }
 
-    pub(crate) fn clear_mark(&mut self) {
-        self.socket.mark = NO_MARK;
+    pub(crate) fn clear_watermark(&mut self) {
+        self.socket.watermark = NO_WATERMARK;
     }
 
-    pub(super) fn is_marked(&self) -> bool {
-        self.socket.mark != NO_MARK
+    pub(super) fn has_watermark(&self) -> bool {
+        self.socket.watermark != NO_WATERMARK
     }
 
     /// Lets the kernel take no more while about this many bytes wait unsent. Only Linux has the option.
@@ -453,7 +453,7 @@ impl Stream {
     /// Returns whether there may be input that the poller will not report.
     #[inline]
     pub(crate) fn holds_input(&self) -> bool {
-        self.is_marked() || self.tls.as_ref().is_some_and(|tls| tls.holds_input())
+        self.has_watermark() || self.tls.as_ref().is_some_and(|tls| tls.holds_input())
     }
 
     /// Returns the failure of TLS that has ended the input.
@@ -536,7 +536,7 @@ impl Wire for Socket {
         if let Some(memory) = &mut self.memory {
             return memory.read(into);
         }
-        let most = (self.mark - self.position).min(into.len() as u64) as usize;
+        let most = (self.watermark - self.position).min(into.len() as u64) as usize;
         let into @ [_, ..] = &mut into[..most] else { return Some(0) };
         let bytes =
             if let Sharing::Off = self.sharing { self.read_plain(into) } else { self.read_shared(into) }?;
@@ -609,7 +609,7 @@ mod tests {
             sender.set_nodelay(true).unwrap();
             let stream = Stream::from(Family::Tcp(TcpStream::from_std(listener.accept().unwrap().0)));
             assert!((0..100_000).any(|_| io::Write::write(&mut sender, &vec![0; piece]).is_err()));
-            let (waiting, full) = (stream.mark(), stream.full_bytes() as u64);
+            let (waiting, full) = (stream.watermark(), stream.full_bytes() as u64);
             assert!((1..=waiting).contains(&full), "{waiting} of {full} bytes, in a buffer of {buffer}");
         }
     }

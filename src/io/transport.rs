@@ -539,14 +539,14 @@ impl Io {
         sockets.forget_retained(&mut self.shared, socket, topic)
     }
 
-    /// Lets a socket seem empty behind the bytes that have arrived, until [`Io::clear_mark`]. Returns whether it can count them.
-    pub(crate) fn set_mark(&mut self, socket: SocketId) -> bool {
-        self.own_mut().map(|sockets| sockets.set_mark(socket)).is_some()
+    /// Lets a socket seem empty behind the bytes that have arrived, until [`Io::clear_watermark`]. Returns whether it can count them.
+    pub(crate) fn set_watermark(&mut self, socket: SocketId) -> bool {
+        self.own_mut().map(|sockets| sockets.set_watermark(socket)).is_some()
     }
 
-    pub(crate) fn clear_mark(&mut self, socket: SocketId) {
+    pub(crate) fn clear_watermark(&mut self, socket: SocketId) {
         if let Some(sockets) = self.own_mut() {
-            sockets.clear_mark(socket);
+            sockets.clear_watermark(socket);
         }
     }
 

@@ -53,11 +53,11 @@ pub(super) fn time_out(core: &mut Core) {
 }
 
 /// Takes a step with the input of a newcomer that is about to end, whether or not a poll has reported it. Returns whether that
-/// input is read up to its mark, or is of no use.
+/// input is read up to its watermark, or is of no use.
 fn has_read(core: &mut Core, who: Newcomer, is_late: bool) -> bool {
-    let Some((before, mark)) = stream(core, who).map(|stream| {
-        let mark = core.io.shared.acceptors.newcomer(who).and_then(|it| it.mark);
-        (stream.position(), mark.unwrap_or_else(|| stream.mark()))
+    let Some((before, watermark)) = stream(core, who).map(|stream| {
+        let watermark = core.io.shared.acceptors.newcomer(who).and_then(|it| it.watermark);
+        (stream.position(), watermark.unwrap_or_else(|| stream.watermark()))
     }) else {
         return true;
     };
@@ -65,8 +65,9 @@ fn has_read(core: &mut Core, who: Newcomer, is_late: bool) -> bool {
         Newcomer::Link(key) => core.io.step_newcomer(key, is_late),
         Newcomer::Session(key) => session::accepting::step_newcomer(core, key),
     }
-    let is_left = stream(core, who).is_some_and(|stream| (before + 1..mark).contains(&stream.position()));
-    core.io.shared.acceptors.set_mark(who, is_left.then_some(mark));
+    let is_left =
+        stream(core, who).is_some_and(|stream| (before + 1..watermark).contains(&stream.position()));
+    core.io.shared.acceptors.set_watermark(who, is_left.then_some(watermark));
     !is_left
 }
 

@@ -157,14 +157,14 @@ fn time_out(core: &mut Core, index: ConnectionIx, now: WatchTime) -> bool {
     let ledger = &connection.ledger;
 
     if wait.stage == LastCallStage::Waiting {
-        wait.stage = LastCallStage::Reading(rotation.mark(account));
+        wait.stage = LastCallStage::Reading(rotation.watermark(account));
     }
-    if let LastCallStage::Reading(mark) = wait.stage {
+    if let LastCallStage::Reading(watermark) = wait.stage {
         // Without credit, a large record comes in one piece. Its sender is not quiet, and a verdict bounds the wait for it.
         let is_within_record = !has_credit
-            && rotation.read_since(account, mark).records == 0
+            && rotation.read_since(account, watermark).records == 0
             && socket.is_some_and(|id| io.is_within_record(id));
-        if rotation.has_reached(account, mark) && !is_within_record {
+        if rotation.has_reached(account, watermark) && !is_within_record {
             wait.stage = LastCallStage::Delivering { last: ledger.read.max(ledger.taken + held) };
         }
     }

@@ -418,7 +418,7 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
             is_over: false,
             is_reported: false,
         };
-        connection.mark = None;
+        connection.watermark = None;
         enter_end(&mut core.topologies, connection, Ending::HalfClosed(half_closed));
         core.ends.half_closed.push(each);
         core.ends.half_closed_at = Some(soon.min(core.ends.half_closed_at.unwrap_or(soon)));

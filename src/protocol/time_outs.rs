@@ -9,7 +9,7 @@ use crate::io::Inbound;
 use crate::requests::RequestId;
 use crate::requests::outgoing::Requests;
 use crate::requests::overdue::Replies;
-use crate::rotation::{AccountKey, Mark, Rotation};
+use crate::rotation::{AccountKey, Rotation, Watermark};
 use crate::state::Core;
 use crate::state::connection::Side;
 use crate::state::events::{Source, Unanswered};
@@ -40,8 +40,8 @@ impl Input {
         Self { account: AccountKey::NONE, replies: Replies { taken: 0, last: 0 }, is_full: false };
 
     /// No time-out waits for messages alone.
-    fn is_read(self, rotation: &Rotation<Inbound>, mark: Mark) -> bool {
-        rotation.has_reached(self.account, mark) || self.is_full && self.replies.are_taken()
+    fn is_read(self, rotation: &Rotation<Inbound>, watermark: Watermark) -> bool {
+        rotation.has_reached(self.account, watermark) || self.is_full && self.replies.are_taken()
     }
 }
 
@@ -86,8 +86,8 @@ impl Asked {
             let Some((request, owner)) = self.requests(core).expired(now) else { return };
             let input = self.input(core, owner).unwrap_or(Input::NONE);
             let (requests, rotation) = self.requests_mut(core);
-            let mark = rotation.mark_replies(input.account, requests.count(owner));
-            requests.put_off(request, mark, watched);
+            let watermark = rotation.reply_watermark(input.account, requests.count(owner));
+            requests.put_off(request, watermark, watched);
             if let Some(first) = requests.next_overdue(owner, input.replies, |it| input.is_read(rotation, it))
             {
                 self.time_out(core, first);
@@ -102,7 +102,8 @@ impl Asked {
         let input = self.input(core, owner).unwrap_or(Input::NONE);
         let is_done = (0..TIME_OUTS_PER_STEP).any(|_| {
             let (requests, rotation) = self.requests_mut(core);
-            let request = requests.next_overdue(owner, input.replies, |mark| input.is_read(rotation, mark));
+            let request =
+                requests.next_overdue(owner, input.replies, |watermark| input.is_read(rotation, watermark));
             request.map(|request| self.time_out(core, request)).is_none()
         });
         if !is_done {

@@ -67,12 +67,12 @@ pub(super) fn judge(core: &mut Core) {
     let Core { liveness, table, rotation, watch, .. } = core;
     let mut late_ack = None;
     let due = liveness.judge(&watch.moment(), |owner, has_begun| {
-        let Some(Connection { account, mark, source, held_ack, .. }) =
+        let Some(Connection { account, watermark, source, held_ack, .. }) =
             table.get_mut(ConnectionIx::of_number(owner))
         else {
             return Look::Begun;
         };
-        *mark = mark.filter(|_| has_begun);
+        *watermark = watermark.filter(|_| has_begun);
         if rotation.hides_answers(*account) {
             Look::Paused
         } else if let Some(id) = held_ack.take() {
@@ -81,7 +81,7 @@ pub(super) fn judge(core: &mut Core) {
         } else if source.is_some() && rotation.has_held(*account) {
             // The held records of a publisher will show that it lives.
             Look::Begun
-        } else if rotation.has_read(*account, mark) {
+        } else if rotation.has_read(*account, watermark) {
             Look::Empty
         } else if rotation.is_full(*account) {
             Look::Unread
@@ -109,27 +109,27 @@ fn completed_handshake(Core { table, timers, watch, .. }: &Core) -> Option<u32> 
     connection.is_none_or(|it| !it.is_opening() || it.check.is_some()).then_some(number)
 }
 
-/// Ends a handshake whose time is over, once its input is read up to a mark: the last step may lie unread.
+/// Ends a handshake whose time is over, once its input is read up to a watermark: the last step may lie unread.
 pub(super) fn end_handshake(core: &mut Core) {
     if let Some(number) = completed_handshake(core) {
         return core.timers.handshakes.remove(number);
     }
     let Core { table, rotation, timers, watch, .. } = core;
-    let Some((number, is_marked)) = timers.handshakes.next(watch.moment().watched) else { return };
+    let Some((number, has_watermark)) = timers.handshakes.next(watch.moment().watched) else { return };
     let index = ConnectionIx::of_number(number);
     let completion_lane =
         table.get(index).and_then(|it| it.partner.filter(|_| it.phase() == Phase::AwaitingCompletion));
-    let Some(Connection { account, mark, .. }) = table.get_mut(completion_lane.unwrap_or(index)) else {
+    let Some(Connection { account, watermark, .. }) = table.get_mut(completion_lane.unwrap_or(index)) else {
         return;
     };
-    *mark = mark.filter(|_| is_marked);
+    *watermark = watermark.filter(|_| has_watermark);
     // No valid step follows a record for the host, so of the held records only a probe is an excuse.
     let first = rotation.first_held(*account).map(|held| Command::of_head(held.content().head));
     if first.is_some_and(|command| command != Some(Command::LivenessProbe)) {
         teardown::handshake_over(core, index);
     } else if rotation.is_held_back(*account) {
         timers.handshake(&watch.moment(), index);
-    } else if first.is_none() && rotation.has_read(*account, mark) {
+    } else if first.is_none() && rotation.has_read(*account, watermark) {
         teardown::handshake_over(core, index);
     }
 }

@@ -11,7 +11,7 @@ use crate::clock::{ClockTime, WatchTime};
 use crate::collections::deadline_queue::DeadlineQueue;
 use crate::collections::slots::{EngineNumber, Key};
 use crate::collections::timer_heap::TimerHeap;
-use crate::rotation::Mark;
+use crate::rotation::Watermark;
 use crate::task::Tracked;
 
 /// The id of one request of this engine. It stays valid after the request has completed.
@@ -42,7 +42,7 @@ pub(crate) struct Place {
     /// Without the withdrawn ones, as far as they were applied.
     pub(crate) number: u64,
     pub(crate) is_keyed: bool,
-    /// Whether the mark of its time-out is read, so that a reply which is read now comes too late.
+    /// Whether the watermark of its time-out is read, so that a reply which is read now comes too late.
     pub(crate) is_late: bool,
 }
 
@@ -193,11 +193,11 @@ impl Requests {
             .is_some_and(|(_, (place, _))| !place.is_late)
     }
 
-    /// Lets an expired request [wait](super::overdue) for the input before a mark.
-    pub(crate) fn put_off(&mut self, RequestId { key, .. }: RequestId, mark: Mark, now: WatchTime) {
+    /// Lets an expired request [wait](super::overdue) for the input before a watermark.
+    pub(crate) fn put_off(&mut self, RequestId { key, .. }: RequestId, watermark: Watermark, now: WatchTime) {
         if let Some((owner, _)) = self.pending.get(key) {
             self.deadlines.set(key.index(), (ClockTime::END, key));
-            self.overdue.add(owner, key, mark, now);
+            self.overdue.add(owner, key, watermark, now);
         }
     }
 
@@ -206,7 +206,7 @@ impl Requests {
         &mut self,
         owner: u32,
         replies: Replies,
-        is_read: impl Fn(Mark) -> bool,
+        is_read: impl Fn(Watermark) -> bool,
     ) -> Option<RequestId> {
         self.overdue.next(owner, replies, is_read, &mut self.pending).map(|key| self.id(key))
     }

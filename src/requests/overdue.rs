@@ -1,4 +1,4 @@
-//! Requests whose time is over. Their replies may be among the input of their connection, so each waits until its mark is
+//! Requests whose time is over. Their replies may be among the input of their connection, so each waits until its watermark is
 //! read, and then for the replies that this has brought. This module sees only the places of these replies.
 
 use std::collections::VecDeque;
@@ -8,7 +8,7 @@ use super::pending::Pending;
 use crate::clock::{ClockTime, WatchTime};
 use crate::collections::deadline_queue::DeadlineQueue;
 use crate::collections::slots::Key;
-use crate::rotation::Mark;
+use crate::rotation::Watermark;
 use crate::task::Tracked;
 
 /// A connection without overdue requests keeps room for so many.
@@ -30,9 +30,9 @@ impl Replies {
 /// The overdue requests of one connection.
 #[derive(Debug, Default)]
 struct Queue {
-    /// Some may have ended since. Each has its mark, and once that is read, the last reply of that moment.
-    requests: VecDeque<(Key, Mark, u64)>,
-    /// The marks of so many are read.
+    /// Some may have ended since. Each has its watermark, and once that is read, the last reply of that moment.
+    requests: VecDeque<(Key, Watermark, u64)>,
+    /// The watermarks of so many are read.
     read: usize,
 }
 
@@ -49,11 +49,11 @@ impl Overdue {
         Self { queues: Vec::new(), owners }
     }
 
-    pub(super) fn add(&mut self, owner: u32, key: Key, mark: Mark, now: WatchTime) {
+    pub(super) fn add(&mut self, owner: u32, key: Key, watermark: Watermark, now: WatchTime) {
         if self.queues.len() <= owner as usize {
             self.queues.resize_with(owner as usize + 1, Queue::default);
         }
-        self.queues[owner as usize].requests.push_back((key, mark, u64::MAX));
+        self.queues[owner as usize].requests.push_back((key, watermark, u64::MAX));
         self.owners.set(owner, now);
     }
 
@@ -62,12 +62,13 @@ impl Overdue {
         &mut self,
         owner: u32,
         replies: Replies,
-        is_read: impl Fn(Mark) -> bool,
+        is_read: impl Fn(Watermark) -> bool,
         pending: &mut Pending<(Place, ClockTime)>,
     ) -> Option<Key> {
         let queue = &mut self.queues[owner as usize];
-        let read =
-            queue.requests.partition_point(|&(_, mark, last_reply)| last_reply < u64::MAX || is_read(mark));
+        let read = queue
+            .requests
+            .partition_point(|&(_, watermark, last_reply)| last_reply < u64::MAX || is_read(watermark));
         for (key, _, last_reply) in queue.requests.range_mut(queue.read..read) {
             *last_reply = replies.last;
             pending.get_mut(*key).into_iter().for_each(|(place, _)| place.is_late = true);

@@ -1,4 +1,4 @@
-//! Reading ahead: a pass over the sockets that have a mark, a handshake or peers with credit, and are still readable. It runs no
+//! Reading ahead: a pass over the sockets that have a watermark, a handshake or peers with credit, and are still readable. It runs no
 //! handler. Records for the host go into the holds, so that the probes, ACKs and grants behind them are reached
 //! however slow the handlers are.
 
@@ -22,7 +22,8 @@ pub(crate) struct Pass {
 
 impl SocketAccount {
     fn has_had_its_readings(&self) -> bool {
-        self.ahead_readings >= READINGS_MAX.0 + READINGS_MAX.1 * self.credited && !self.marks.bound_reading()
+        self.ahead_readings >= READINGS_MAX.0 + READINGS_MAX.1 * self.credited
+            && !self.watermarks.bound_reading()
     }
 }
 
@@ -105,7 +106,7 @@ impl<R> Rotation<R> {
             if was_taken {
                 return None;
             }
-            let has_work = socket.must_not_read().is_none() || socket.marks.are_unset();
+            let has_work = socket.must_not_read().is_none() || socket.watermarks.are_unset();
             if has_work && !(pass.is_urgent && socket.is_ending) {
                 socket.was_too_late = false;
                 self.turn_end = pass.end;

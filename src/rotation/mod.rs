@@ -20,7 +20,7 @@
 //! one piece.
 //!
 //! A peer with credit can send only what the engine has promised to hold. So its hold is never full, and after
-//! the rotation the caller [reads ahead](ahead) on its socket. So it does before a deadline, up to a [mark](mark).
+//! the rotation the caller [reads ahead](ahead) on its socket. So it does before a deadline, up to a [watermark](watermark).
 //!
 //! The caller runs the loop, because a handler needs the whole engine: it may add, pause and remove any socket or peer,
 //! including those being served. So nothing here can stay borrowed while a record is handled. Tokens keep the order instead:
@@ -39,7 +39,6 @@
 mod ahead;
 mod caps;
 mod charges;
-mod mark;
 mod meter;
 mod peer;
 mod ready;
@@ -49,16 +48,17 @@ mod serve;
 mod socket;
 #[cfg(test)]
 mod tests;
+mod watermark;
 
 pub(crate) use self::{
     caps::{
         BYTES_DEFAULT, BYTES_MAX, BYTES_MIN, COUNT_CAP, Caps, HoldLimits, Load, TIME_DEFAULT, TIME_MAX,
         TIME_MIN, TURN_TIME_DEFAULT, TURN_TIME_MAX, TURN_TIME_MIN,
     },
-    mark::Mark,
     peer::AccountCounters,
     report::RotationEnd,
     serve::{Held, Offer, Offered, ServedSocket},
+    watermark::Watermark,
 };
 #[cfg(test)]
 pub(crate) use self::{meter::STRIDE_MAX, peer::Cap, serve::Loan, socket::Stop};

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use super::mark::Reads;
 use super::ring::{Linked, Neighbours};
+use super::watermark::Reads;
 use super::{COUNT_CAP, Caps, Load};
 
 /// The cap that ended a peer's share.

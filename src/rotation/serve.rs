@@ -29,7 +29,7 @@ pub(crate) struct ServedSocket {
     pub(crate) owner: u32,
 }
 
-/// A held piece that the caller has taken out. It still counts as held, so that a pause or a mark in its handler finds the
+/// A held piece that the caller has taken out. It still counts as held, so that a pause or a watermark in its handler finds the
 /// peer's records in their order.
 #[derive(Debug)]
 #[must_use = "the piece blocks its hold until it is finished or given back"]
@@ -142,7 +142,7 @@ impl Serving {
 
     /// Returns whether this peer alone has input behind the socket. libzmq's fair queue alternates between
     /// connections with input, so two records in a row show this. There is one exception: libzmq has just
-    /// found a connection empty (see `Marks::note_read`). The other peers may then wait for the next
+    /// found a connection empty (see `Watermarks::note_read`). The other peers may then wait for the next
     /// rotation.
     fn reads_only(&self, index: u32) -> bool {
         self.first_reader == index && self.reads >= 2 && !self.has_several_readers
@@ -313,18 +313,18 @@ impl<R> Rotation<R> {
         self.serving.as_ref().is_some_and(|serving| serving.reading && serving.stop.is_none())
     }
 
-    /// Notes that the socket being served has nothing more to read. Returns whether the caller must clear its mark.
+    /// Notes that the socket being served has nothing more to read. Returns whether the caller must clear its watermark.
     #[inline(always)]
     pub(crate) fn emptied(&mut self) -> bool {
-        let mut has_marks = false;
+        let mut has_watermarks = false;
         if let Some(Serving { socket: index, .. }) = self.serving {
             self.stop(Stop::Empty);
             self.change(index, |socket| {
-                has_marks = socket.marks.reach();
-                socket.readable = has_marks;
+                has_watermarks = socket.watermarks.reach();
+                socket.readable = has_watermarks;
             });
         }
-        has_marks
+        has_watermarks
     }
 
     /// Decides what to do with a record of `bytes`, just read for this peer from the socket being served.
@@ -372,7 +372,7 @@ impl<R> Rotation<R> {
         if serving.is_shared {
             serving.note_reader(key.index());
             let socket = &mut self.sockets[serving.socket];
-            socket.marks.note_read(Some(&mut peer.reads));
+            socket.watermarks.note_read(Some(&mut peer.reads));
             serving.before = std::mem::replace(&mut socket.last_read, key.index());
             if serving.last_reader == Some(key.index()) {
                 self.stop(Stop::HoldFull);
@@ -419,7 +419,7 @@ impl<R> Rotation<R> {
     #[inline(never)]
     pub(crate) fn note_unknown_sender(&mut self) {
         if let Some(serving) = &self.serving {
-            self.sockets[serving.socket].marks.note_read(None);
+            self.sockets[serving.socket].watermarks.note_read(None);
             self.metered = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
         }
     }
@@ -502,10 +502,11 @@ impl<R> Rotation<R> {
     }
 
     /// Ends the socket's service, because the engine is discarding a record with too many frames, or has read only
-    /// ZMTP commands. Reading ahead goes on if a mark bounds it.
+    /// ZMTP commands. Reading ahead goes on if a watermark bounds it.
     pub(crate) fn passed_over(&mut self) {
-        let ends_at_mark = |it: &Serving| it.is_ahead && self.sockets[it.socket].marks.bound_reading();
-        if self.serving.as_ref().is_some_and(ends_at_mark) {
+        let ends_at_watermark =
+            |it: &Serving| it.is_ahead && self.sockets[it.socket].watermarks.bound_reading();
+        if self.serving.as_ref().is_some_and(ends_at_watermark) {
             self.metered = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
         } else {
             self.stop(Stop::PassedOver);

@@ -1,9 +1,9 @@
 //! A socket's account: whether it has work, what it holds, and why its last service ended. A hold is the queue
 //! of one peer's records that were read but must wait.
 
-use super::mark::Marks;
 use super::peer::Cap;
 use super::ring::{Linked, NONE, Neighbours, Ring};
+use super::watermark::Watermarks;
 use super::{HoldLimits, Load};
 use crate::clock::ClockTime;
 
@@ -93,7 +93,7 @@ pub(super) struct SocketAccount {
     pub(super) full: u32,
     /// The peer whose record was read last.
     pub(super) last_read: u32,
-    pub(super) marks: Marks,
+    pub(super) watermarks: Watermarks,
 }
 
 impl SocketAccount {
@@ -122,7 +122,7 @@ impl SocketAccount {
             credited: 0,
             full: 0,
             last_read: NONE,
-            marks: Marks::NONE,
+            watermarks: Watermarks::NONE,
         }
     }
 
@@ -144,11 +144,11 @@ impl SocketAccount {
         }
     }
 
-    /// Returns whether reading ahead may find control records or a mark here.
+    /// Returns whether reading ahead may find control records or a watermark here.
     #[inline]
     pub(super) fn wants_reading_ahead(&self) -> bool {
         self.readable
-            && (self.credited > 0 || self.is_read_ahead || self.marks.need_pass)
+            && (self.credited > 0 || self.is_read_ahead || self.watermarks.need_pass)
             && !self.is_pause_full()
     }
 

@@ -1,8 +1,8 @@
 //! Tests the rules of the rotation one by one.
 
 mod accounts;
-mod marks;
 mod properties;
+mod watermarks;
 mod world;
 
 use std::collections::VecDeque;
@@ -248,10 +248,10 @@ fn a_quiet_peer_gets_its_full_64_records_while_another_floods() {
         );
         assert!(!world.has_read(quiet, &mut None), "a mark after the rotation is not reached");
     }
-    let mut mark = None;
-    assert!(!world.has_read(quiet, &mut mark));
+    let mut watermark = None;
+    assert!(!world.has_read(quiet, &mut watermark));
     world.turn();
-    assert!(world.has_read(quiet, &mut mark), "the turn read more than three records of the flooder");
+    assert!(world.has_read(quiet, &mut watermark), "the turn read more than three records of the flooder");
     for _ in 0..20 {
         world.send(quiet, 64, 10, 100);
         assert_eq!(total(&world.turn(), quiet), 64);
@@ -352,8 +352,8 @@ fn a_round_goes_on_if_the_fair_queue_serves_one_peer_twice_before_another() {
     // The turn ends after the only records of the first two peers were read. Both keep their places in the
     // fair queue until libzmq finds them empty.
     assert_eq!((total(&world.turn(), quiet), world.unread(last)), (1, 3));
-    let mut mark = None;
-    assert!(!world.has_read(quiet, &mut mark));
+    let mut watermark = None;
+    assert!(!world.has_read(quiet, &mut watermark));
     world.send(quiet, 1, 10, 100);
     for peer in [third, last, last] {
         assert_eq!(
@@ -361,7 +361,7 @@ fn a_round_goes_on_if_the_fair_queue_serves_one_peer_twice_before_another() {
             1,
             "the last peer takes the place of the empty one, out of turn"
         );
-        assert!(!world.has_read(quiet, &mut mark));
+        assert!(!world.has_read(quiet, &mut watermark));
     }
     assert_eq!(total(&world.turn(), quiet), 1);
 }

@@ -1,5 +1,5 @@
 //! A publisher's share of the rotation. Each publisher has its own socket here, so records beyond its share stay
-//! unread in that socket. Only the rest of a batch is held, a record that waits for its event, or what lies before a mark.
+//! unread in that socket. Only the rest of a batch is held, a record that waits for its event, or what lies before a watermark.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
@@ -113,13 +113,13 @@ fn serve_latest(
             match core.io.receive(socket, &mut records.inbound) {
                 Reading::Record => keep(core, index, records),
                 Reading::Nothing if subscribing::expects_more(core, index, socket) => {
-                    reach_mark(core, socket);
+                    reach_watermark(core, socket);
                     core.rotation.passed_over();
                 }
                 // The least turn has one step, so that must also deliver.
                 Reading::Nothing if core.table.get(index).is_some_and(Connection::has_latest) => {
                     is_emptied = true;
-                    reach_mark(core, socket);
+                    reach_watermark(core, socket);
                     deliver_latest(core, index, records, host);
                 }
                 other => intake::note_no_record(core, socket, other),
@@ -129,9 +129,9 @@ fn serve_latest(
     }
 }
 
-fn reach_mark(core: &mut Core, socket: SocketId) {
-    if core.rotation.reach_mark() {
-        core.io.clear_mark(socket);
+fn reach_watermark(core: &mut Core, socket: SocketId) {
+    if core.rotation.reach_watermark() {
+        core.io.clear_watermark(socket);
     }
 }
 

@@ -172,7 +172,7 @@ fn emptied(core: &mut Core, key: Key, has_rest: bool) {
         core.sessions.draining.insert(key);
     }
     if core.rotation.emptied() {
-        core.sessions.links.get_mut(key).into_iter().for_each(|link| link.stream.clear_mark());
+        core.sessions.links.get_mut(key).into_iter().for_each(|link| link.stream.clear_watermark());
     }
 }
 

@@ -226,7 +226,7 @@ impl Direct {
         (link.stage, link.listing) = (Stage::Closing { writing, is_confirmed }, Listing::Quiet);
         link.owner = link.owner.filter(|_| link.listener.is_none());
         link.input.unread = link.input.unread.max(Unread::Maybe);
-        link.stream_mut().map(Stream::clear_mark);
+        link.stream_mut().map(Stream::clear_watermark);
         self.closing.set(index, until);
         self.go_on_closing(shared, index);
     }

@@ -142,7 +142,7 @@ impl Input {
         }
         self.consume(0, pool);
         match read {
-            Some(0) if self.unread == Unread::Nothing || stream.is_marked() => Filled::Empty,
+            Some(0) if self.unread == Unread::Nothing || stream.has_watermark() => Filled::Empty,
             None | Some(0) => Filled::Ended,
             Some(_) if is_cut_short => Filled::Bytes(size_min.min(most)),
             Some(bytes) => Filled::Bytes(bytes),

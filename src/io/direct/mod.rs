@@ -363,7 +363,7 @@ impl Direct {
     }
 
     /// The poll may not have reported the input yet.
-    pub(super) fn set_mark(&mut self, socket: SocketId) {
+    pub(super) fn set_watermark(&mut self, socket: SocketId) {
         let Some(link) = self.links.all.get_mut(socket.0).filter(|it| matches!(it.stage, Stage::Open(_)))
         else {
             return;
@@ -371,14 +371,14 @@ impl Direct {
         link.input.unread = link.input.unread.max(Unread::Maybe);
         let (is_after_gap, prefetch_bytes) = (link.gap != self.gaps, link.prefetch_bytes as usize);
         let Some(stream) = link.stream_mut() else { return };
-        // The mark must not cut a prefetch short.
-        let will_prefetch = is_after_gap && stream.mark() - stream.position() >= FULL_BYTES as u64;
-        stream.set_mark(if will_prefetch { transfer::PREFETCH_BYTES } else { prefetch_bytes });
+        // The watermark must not cut a prefetch short.
+        let will_prefetch = is_after_gap && stream.watermark() - stream.position() >= FULL_BYTES as u64;
+        stream.set_watermark(if will_prefetch { transfer::PREFETCH_BYTES } else { prefetch_bytes });
     }
 
     #[cold]
-    pub(super) fn clear_mark(&mut self, socket: SocketId) {
-        self.links.all.get_mut(socket.0).and_then(link::Link::stream_mut).map(Stream::clear_mark);
+    pub(super) fn clear_watermark(&mut self, socket: SocketId) {
+        self.links.all.get_mut(socket.0).and_then(link::Link::stream_mut).map(Stream::clear_watermark);
     }
 
     pub(super) fn is_full(&self, socket: SocketId) -> bool {

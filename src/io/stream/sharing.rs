@@ -144,7 +144,7 @@ impl Socket {
     }
 
     /// Returns the position behind all that has arrived, if the peer writes to a ring. Doorbells do not count.
-    pub(super) fn ring_mark(&self) -> Option<u64> {
+    pub(super) fn ring_watermark(&self) -> Option<u64> {
         let rings = match &self.sharing {
             Sharing::On(mapped) => &mapped.rings,
             Sharing::Offered(mapped) if mapped.rings.is_accepted() => &mapped.rings,

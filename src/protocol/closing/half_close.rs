@@ -3,7 +3,7 @@
 //!
 //! The hard part is to know the last record. A socket of the direct transport shows it by the end of its input. libzmq reports
 //! a disconnect on another path than the records, often ahead of them, and never says that none is left. There the engine
-//! must wait until a mark has brought nothing.
+//! must wait until a watermark has brought nothing.
 //!
 //! A mesh node says `stopped` on its completion lane, so that notice can overtake any number of records on the application
 //! lane. A node with credit waits for their confirmation first, and tells its host if that does not come. A node without
@@ -70,7 +70,8 @@ pub(crate) fn step(core: &mut Core) {
             let Some(until) = until else { continue };
             (&mut core.ends.held_back_at, moment.watches(until))
         } else {
-            let last = last_mark_at(half_closed).map(RealTime::as_clock).filter(|&last| last > moment.now);
+            let last =
+                last_watermark_at(half_closed).map(RealTime::as_clock).filter(|&last| last > moment.now);
             let again = moment.now.plus(HALF_CLOSED_PAUSE);
             (&mut core.ends.half_closed_at, last.map_or(again, |last| last.min(again)))
         };
@@ -80,11 +81,11 @@ pub(crate) fn step(core: &mut Core) {
 
 /// Ends a half-closed connection that has nothing more to deliver. Returns whether it needs another review.
 ///
-/// A connection is quiet when its input is read up to a mark, and none of it waits. Any later
+/// A connection is quiet when its input is read up to a watermark, and none of it waits. Any later
 /// record of the connection ends the quiet. If the transport is lost, the connection must stay quiet for
 /// [`HALF_CLOSED_PAUSE`]. If the transport is still up, [`LAST_READ_TIME_MIN`] must have passed since the
-/// half-close. Then the engine reads up to a last mark, and ends the connection if it is still quiet. The engine
-/// must poll between the wait and this mark, because a slow host can use up the whole wait without a poll.
+/// half-close. Then the engine reads up to a last watermark, and ends the connection if it is still quiet. The engine
+/// must poll between the wait and this watermark, because a slow host can use up the whole wait without a poll.
 ///
 /// The application lane of a mesh node that has stopped without credit also waits for the end of its transport, or for the ACK
 /// of [the last probe](probe_last). If neither comes in [`LAST_READ_TIMEOUT`], the close was not graceful.
@@ -115,7 +116,7 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     if keeps_records(&core.rotation, connection) {
         return true;
     }
-    let (has_latest, mut mark) = (connection.has_latest(), connection.mark.take());
+    let (has_latest, mut watermark) = (connection.has_latest(), connection.watermark.take());
     // A peer with credit waits for the confirmation of its records before it closes, for as long as its host allows.
     let may_be_last = transport_is_lost || !connection.has_credit();
     let Some(half_closed) = connection.half_closed_mut() else { return false };
@@ -136,21 +137,21 @@ fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     // A lane is not quiet while it has held records, or has input that may be its last.
     let has_more =
         core.rotation.has_held(account) || may_be_last && socket.is_some_and(|id| core.io.has_input_left(id));
-    let last_mark_at = last_mark_at(half_closed);
+    let last_watermark_at = last_watermark_at(half_closed);
     if may_wait && has_more {
         half_closed.quiet_since = None;
         return true;
-    } else if may_wait && last_mark_at.is_some_and(|last| polled_at < last) {
+    } else if may_wait && last_watermark_at.is_some_and(|last| polled_at < last) {
         // It is quiet, but not yet for long enough.
         if !transport_is_lost || !has_nothing_left(core, index) {
             return true;
         }
-    } else if !core.rotation.has_read(account, &mut mark) && !core.rotation.is_full(account) {
-        // Its first or its last mark is still being read.
-        connection.mark = mark;
+    } else if !core.rotation.has_read(account, &mut watermark) && !core.rotation.is_full(account) {
+        // Its first or its last watermark is still being read.
+        connection.watermark = watermark;
         return true;
-    } else if may_wait && last_mark_at.is_none() {
-        // Its first mark has brought nothing.
+    } else if may_wait && last_watermark_at.is_none() {
+        // Its first watermark has brought nothing.
         half_closed.quiet_since = Some(now);
         return true;
     }
@@ -282,11 +283,11 @@ fn has_nothing_left(core: &mut Core, index: ConnectionIx) -> bool {
         && !socket.is_some_and(|socket| core.io.refresh(socket))
 }
 
-/// Returns when the last mark of a connection may be taken, or `None` if the connection is not quiet.
+/// Returns when the last watermark of a connection may be taken, or `None` if the connection is not quiet.
 ///
 /// In a pair, the transport of one lane can end while the transport of the other lane is still up. Then the
 /// engine reads the lane that is still up for the time that an orderly close gives to the last records.
-fn last_mark_at(half_closed: &HalfClosed) -> Option<RealTime> {
+fn last_watermark_at(half_closed: &HalfClosed) -> Option<RealTime> {
     let after_quiet = half_closed.quiet_since?.plus(HALF_CLOSED_PAUSE);
     Some(if half_closed.remains.transport_is_lost {
         after_quiet

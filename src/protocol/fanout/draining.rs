@@ -90,7 +90,7 @@ fn begin_stream(core: &mut Core, index: ConnectionIx) {
     connection.subscription.drain = Some(Box::new(StreamDrain {
         stage: DrainStage::ReadingAhead { until },
         review_at,
-        mark: None,
+        watermark: None,
         quiet_since: now,
     }));
     core.ends.streams.insert(connection, review_at);
@@ -138,7 +138,7 @@ pub(crate) fn step(core: &mut Core) {
     while let Some(stage) = advance(core, index, now) {
         if let Some(drain) = core.table.get_mut(index).and_then(|it| it.subscription.drain.as_mut()) {
             drain.stage = stage;
-            drain.mark = None;
+            drain.watermark = None;
         }
     }
     review_at(core, index, now.plus(REVIEW_INTERVAL));
@@ -169,9 +169,9 @@ fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<Drain
     // A stage ends only when the engine has read what had arrived at the moment at which that end became due.
     let mut has_ended = |is_due: bool| {
         if !is_due {
-            drain.mark = None;
+            drain.watermark = None;
         }
-        is_due && core.rotation.has_read(account, &mut drain.mark)
+        is_due && core.rotation.has_read(account, &mut drain.watermark)
     };
     match drain.stage {
         DrainStage::ReadingAhead { until } if has_ended(seems_quiet || now >= until) => {
@@ -207,7 +207,7 @@ pub(super) fn note_frame(drain: &mut StreamDrain, topic: &[u8], now: WatchTime) 
     if topic != RESERVED_TOPIC && topic != STATUS_TOPIC {
         drain.quiet_since = now;
         if drain.stage == DrainStage::AwaitingQuiet {
-            drain.mark = None;
+            drain.watermark = None;
         }
     }
 }

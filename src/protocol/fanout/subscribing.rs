@@ -244,8 +244,9 @@ pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8],
 /// Begins a share under `keep_latest`. A publisher that the host's absence has held up may catch up first, which needs no rule on
 /// libzmq: its thread has read on meanwhile.
 pub(crate) fn begin_latest(core: &mut Core, index: ConnectionIx, socket: SocketId) {
-    let is_full =
-        || core.io.stream(socket.0).is_some_and(|it| it.mark() - it.position() >= it.full_bytes() as u64);
+    let is_full = || {
+        core.io.stream(socket.0).is_some_and(|it| it.watermark() - it.position() >= it.full_bytes() as u64)
+    };
     let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
     if let Some(latest) = latest {
         latest.follow(core.receiving.catch_up, core.rotation.now(), is_full);

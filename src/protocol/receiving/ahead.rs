@@ -1,4 +1,4 @@
-//! Reading ahead: what the engine reads without running a handler. It sets the marks that deadlines wait for, acts on control
+//! Reading ahead: what the engine reads without running a handler. It sets the watermarks that deadlines wait for, acts on control
 //! records, and holds all others.
 
 use std::time::Duration;
@@ -52,7 +52,7 @@ impl Handler for ControlOnly {
     }
 }
 
-/// Reads the sockets that have marks or peers with credit, from `now` until `end`. If that `is_urgent`, it leaves out the
+/// Reads the sockets that have watermarks or peers with credit, from `now` until `end`. If that `is_urgent`, it leaves out the
 /// connections that have ended.
 pub(crate) fn read(core: &mut Core, (now, end): (RealTime, RealTime), is_urgent: bool) {
     let pass = &core.rotation.begin_ahead(now, end, is_urgent);
@@ -70,8 +70,8 @@ pub(crate) fn read(core: &mut Core, (now, end): (RealTime, RealTime), is_urgent:
 fn read_socket(core: &mut Core, index: SocketIx, records: &mut Records) {
     let Some(entry) = core.table.socket(index) else { return };
     let (id, publisher) = (entry.id, entry.publisher());
-    if core.rotation.wants_mark() {
-        core.rotation.note_mark(core.io.set_mark(id));
+    if core.rotation.wants_watermark() {
+        core.rotation.note_watermark(core.io.set_watermark(id));
         core.rotation.note_time(core.clock.now());
     }
     match publisher {
@@ -105,9 +105,9 @@ fn read_published(core: &mut Core, socket: SocketId, index: ConnectionIx, record
 }
 
 fn read_session(core: &mut Core, index: u32) {
-    if core.rotation.wants_mark() {
-        core.sessions.links[index].stream.set_mark(0);
-        core.rotation.note_mark(true);
+    if core.rotation.wants_watermark() {
+        core.sessions.links[index].stream.set_watermark(0);
+        core.rotation.note_watermark(true);
         core.rotation.note_time(core.clock.now());
     }
     while core.rotation.may_read() {

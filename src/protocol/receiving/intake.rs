@@ -167,7 +167,7 @@ pub(crate) fn note_no_record(core: &mut Core, socket: SocketId, reading: Reading
     match reading {
         Reading::PassedOver => core.rotation.passed_over(),
         Reading::Unfinished => core.rotation.note_part(),
-        _ if core.rotation.emptied() => core.io.clear_mark(socket),
+        _ if core.rotation.emptied() => core.io.clear_watermark(socket),
         _ => {}
     }
 }

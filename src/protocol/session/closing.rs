@@ -188,7 +188,7 @@ pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) -> Linger {
     let (until, moment) = (core.watched_now().plus(time), core.watch.moment());
     core.sessions.set_limit(key, core.clock_now().plus(LINGER));
     let link = &mut core.sessions.links[key.index()];
-    link.reading.mark = None;
+    link.reading.watermark = None;
     if core.rotation.is_empty(link.account) && !link.reading.is_stopped {
         link.reading.reached = [link.stream.position(); 2];
     }
@@ -248,7 +248,7 @@ pub(super) fn check_linger(core: &mut Core, key: Key) {
     }
     let has_stopped_reading = link.has_stopped_reading(link.limits.write_time().max(LINGER), moment.watched);
     if moment.watched < until && !has_stopped_reading {
-        link.reading.mark = None;
+        link.reading.watermark = None;
         core.sessions.set_limit(key, moment.watches(until).min(moment.now.plus(WATCH_STEP)));
     } else if takes_backlog && !input::has_handled_all(link, &mut core.rotation, WatchTime::START) {
         // A full socket needs a round trip or more to refill.
@@ -348,7 +348,7 @@ pub(super) fn remove(core: &mut Core, key: Key) {
 fn count_unread(link: &mut SessionLink, most: u64, pool: &mut Pool) -> (u64, Option<u32>) {
     let before = if let Stage::Counting(bytes) = link.stage { bytes } else { 0 };
     let (mut scratch, mut packets, mut counted) = ([0; 4 << 10], 0, before);
-    link.stream.clear_mark();
+    link.stream.clear_watermark();
     loop {
         let (whole, is_valid) = count_whole(link, pool);
         packets += whole;

@@ -47,8 +47,8 @@ pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
     }
     link.reading.is_rationed = is_holding || link.is_closing() || link.limits.input_budget_bytes.is_some();
     link.reading.is_stopped = bytes == 0;
-    // The socket will seem empty, but a stopped read reaches no mark.
-    link.reading.mark.take_if(|_| bytes == 0);
+    // The socket will seem empty, but a stopped read reaches no watermark.
+    link.reading.watermark.take_if(|_| bytes == 0);
     bytes.min(READ_BYTES)
 }
 
@@ -109,15 +109,15 @@ pub(super) fn has_handled(
     rotation: &mut Rotation<Inbound>,
     deadline: WatchTime,
 ) -> bool {
-    let Reading { mark, marked_for, is_stopped, .. } = &mut link.reading;
-    mark.take_if(|_| *marked_for != deadline);
-    *marked_for = deadline;
-    let is_handled = !*is_stopped && rotation.has_read(link.account, mark);
-    mark.take_if(|_| is_handled).is_some()
+    let Reading { watermark, watermark_for, is_stopped, .. } = &mut link.reading;
+    watermark.take_if(|_| *watermark_for != deadline);
+    *watermark_for = deadline;
+    let is_handled = !*is_stopped && rotation.has_read(link.account, watermark);
+    watermark.take_if(|_| is_handled).is_some()
 }
 
-/// Returns the same, unless the last two marks have brought so much that the socket may have been full. Then another follows.
-/// One small mark shows nothing: a kernel frees its memory in large pieces, so the last bytes of one can keep a socket full.
+/// Returns the same, unless the last two watermarks have brought so much that the socket may have been full. Then another follows.
+/// One small watermark shows nothing: a kernel frees its memory in large pieces, so the last bytes of one can keep a socket full.
 pub(super) fn has_handled_all(
     link: &mut SessionLink,
     rotation: &mut Rotation<Inbound>,
@@ -131,7 +131,7 @@ pub(super) fn has_handled_all(
     position - before < link.stream.full_bytes() as u64
 }
 
-/// Reads once towards a mark, if the link has requests that may time out. Of any other link it reads only a first byte, which
+/// Reads once towards a watermark, if the link has requests that may time out. Of any other link it reads only a first byte, which
 /// shows whether its input needs the handler.
 pub(crate) fn read_ahead(core: &mut Core, index: u32) {
     let link = &mut core.sessions.links[index];
@@ -148,7 +148,7 @@ pub(crate) fn read_ahead(core: &mut Core, index: u32) {
         link.scan(&core.sessions.requests);
         core.rotation.note_unknown_sender();
     } else if core.rotation.emptied() {
-        link.stream.clear_mark();
+        link.stream.clear_watermark();
     }
 }
 

@@ -80,7 +80,7 @@ pub(crate) fn beat(core: &mut Core) {
     link.count_progress(moment.watched);
     let limit = first_limit(link, moment.watched);
     if limit.is_none() {
-        link.reading.mark = None;
+        link.reading.watermark = None;
     }
     if link.has_stopped_reading(link.limits.write_time(), moment.watched) {
         closing::close(core, key, SessionEnd::NotReading, "".into());
@@ -128,7 +128,7 @@ fn excuse(Core { sessions, rotation, watch, .. }: &mut Core, index: u32, awaits_
         open.pings = 0;
     }
     // In a rush, a login can wait long for its first share, or for memory. But it is the first packet.
-    let is_unserved = link.stream.position() == open.position && link.reading.mark.is_none();
+    let is_unserved = link.stream.position() == open.position && link.reading.watermark.is_none();
     if is_unused && (is_unread || is_unserved && rotation.is_readable(link.account)) {
         open.anonymous_since = open.anonymous_since.map(|_| now);
     }

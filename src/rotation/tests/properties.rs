@@ -375,10 +375,10 @@ proptest! {
         }
     }
 
-    /// Checks that a mark is reached only behind the record that waited before it, whatever other peers send. Every mark must be
+    /// Checks that a watermark is reached only behind the record that waited before it, whatever other peers send. Every watermark must be
     /// reached.
     #[test]
-    fn a_mark_is_reached_behind_the_record_that_waited_before_it(
+    fn a_watermark_is_reached_behind_the_record_that_waited_before_it(
         flooders in 1usize..6,
         bytes in prop_oneof![Just(10u64), Just(4_000), Just(4_096), Just(4_200), Just(6_000), 10u64..6_000],
         cost in prop_oneof![Just(100u64), 100u64..20_000, 100_000u64..COST_MAX],
@@ -393,9 +393,9 @@ proptest! {
             let unknown = flooders[0];
             world.act(Deed::RemovePeer(unknown));
         }
-        let mut mark = None;
+        let mut watermark = None;
         let mut pending = 0;
-        // First random bursts, some of which leave pipes empty. Then a steady flood that lasts until the mark
+        // First random bursts, some of which leave pipes empty. Then a steady flood that lasts until the watermark
         // is reached.
         let steady = (vec![79; 6], false);
         for (bursts, peeks) in turns.iter().chain(std::iter::repeat_n(&steady, 2_000)) {
@@ -405,7 +405,7 @@ proptest! {
             }
             // A peer whose last record was read keeps its place in the fair queue until libzmq finds it
             // empty. This covers that case.
-            if mark.is_none() && bursts[5] < 40 {
+            if watermark.is_none() && bursts[5] < 40 {
                 world.send(quiet, 1, 10, 100);
             }
             world.turn();
@@ -413,10 +413,10 @@ proptest! {
                 world.sockets[socket].queue.refresh();
             }
             let is_read = world.unread(quiet) == 0;
-            let was_marked = mark.is_some();
-            match world.has_read(quiet, &mut mark) {
-                false if !was_marked && !is_read => mark = None,
-                false if !was_marked => {
+            let had_watermark = watermark.is_some();
+            match world.has_read(quiet, &mut watermark) {
+                false if !had_watermark && !is_read => watermark = None,
+                false if !had_watermark => {
                     pending = 0;
                     world.send(quiet, 1, 10, 100);
                 }
@@ -426,7 +426,7 @@ proptest! {
                 }
                 true => {
                     prop_assert!(is_read, "the mark is reached, but the record is unread");
-                    mark = None;
+                    watermark = None;
                     if bursts == &steady.0 && is_read {
                         break;
                     }

@@ -255,14 +255,14 @@ impl World {
         self.rotation.holding(self.peers[peer].key).unwrap()
     }
 
-    /// Asks for a mark, and sets it as libzmq would. Only turns read.
-    pub(super) fn has_read(&mut self, peer: usize, mark: &mut Option<Mark>) -> bool {
+    /// Asks for a watermark, and sets it as libzmq would. Only turns read.
+    pub(super) fn has_read(&mut self, peer: usize, watermark: &mut Option<Watermark>) -> bool {
         let (rotation, key) = (&mut self.rotation, self.peers[peer].key);
-        let has_read = rotation.has_read(key, mark);
+        let has_read = rotation.has_read(key, watermark);
         let pass = rotation.begin_ahead(rotation.now(), rotation.now(), false);
         while rotation.next_ahead(&pass).is_some() {
-            if rotation.wants_mark() {
-                rotation.note_mark(false);
+            if rotation.wants_watermark() {
+                rotation.note_watermark(false);
             }
             rotation.leave_to_shares();
         }

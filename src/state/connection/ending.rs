@@ -55,7 +55,7 @@ pub(crate) struct HalfClosed {
     /// ends then. `None` while nothing is held back. Handling a record of this connection also clears this,
     /// unless a new run of the peer waits for the connection to end.
     pub(crate) held_back_until: Option<WatchTime>,
-    /// When the engine first read up to a mark after the connection's last record. Any
+    /// When the engine first read up to a watermark after the connection's last record. Any
     /// new record of the connection clears this.
     pub(crate) quiet_since: Option<RealTime>,
     pub(crate) last_probe: LastProbe,

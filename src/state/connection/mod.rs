@@ -29,7 +29,7 @@ use crate::io::Received;
 use crate::keys::PublicKey;
 use crate::liveness::CheckKey;
 use crate::requests::deadlines::Deadlines;
-use crate::rotation::{AccountKey, Mark};
+use crate::rotation::{AccountKey, Watermark};
 use crate::wire::calls::CANCELS_MAX;
 use crate::wire::credit::PIECE_HEAD;
 use crate::wire::{HostState, KeptAdmission, Lane, Pair, ProbeId, Record, pack};
@@ -119,7 +119,7 @@ pub(crate) enum LastCallStage {
     #[default]
     Waiting,
     /// The time is over, and the engine reads what had arrived by then.
-    Reading(Mark),
+    Reading(Watermark),
     /// The host is getting the records up to this number.
     Delivering { last: u64 },
 }
@@ -161,7 +161,7 @@ pub(crate) struct Connection {
     pub(crate) account: AccountKey,
     pub(crate) check: Option<CheckKey>,
     /// What had arrived at the deadline of its phase: for the handshake, for an answer, or for its last records.
-    pub(crate) mark: Option<Mark>,
+    pub(crate) watermark: Option<Watermark>,
     pub(crate) pair: Pair,
     /// The peer's public key; `None` if the topology has no keys. ZeroMQ's handshake proves that the peer has
     /// the secret key.
@@ -254,7 +254,7 @@ impl Connection {
             phase,
             account,
             check: None,
-            mark: None,
+            watermark: None,
             pair: Pair::FIRST,
             key: None,
             peer: None,

@@ -2,7 +2,7 @@
 //! `protocol/fanout/catching_up.rs` and `protocol/fanout/draining.rs` have the rules.
 
 use crate::clock::WatchTime;
-use crate::rotation::Mark;
+use crate::rotation::Watermark;
 use crate::wire::numbered::ChangeId;
 
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ pub(crate) struct StreamDrain {
     /// Its place among the due reviews.
     pub(crate) review_at: WatchTime,
     /// The input that the present stage must read before it can end.
-    pub(crate) mark: Option<Mark>,
+    pub(crate) watermark: Option<Watermark>,
     /// When the last record came, or the drain began.
     pub(crate) quiet_since: WatchTime,
 }

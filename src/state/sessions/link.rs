@@ -12,7 +12,7 @@ use crate::clock::{ClockTime, WatchTime};
 use crate::collections::slots::Key;
 use crate::io::tcp::Stream;
 use crate::requests::outgoing::Requests;
-use crate::rotation::{AccountKey, Mark, SocketKey};
+use crate::rotation::{AccountKey, SocketKey, Watermark};
 use crate::state::session_view::Session;
 use crate::wire::session::websocket::WebSocket;
 use crate::wire::session::{self, Frame, Kind};
@@ -125,9 +125,9 @@ pub(crate) struct Reading {
     pub(crate) taken: u64,
     pub(crate) last_response: u64,
     /// What had arrived at a deadline, and that deadline.
-    pub(crate) mark: Option<Mark>,
-    pub(crate) marked_for: WatchTime,
-    /// The position of the stream at the last two marks that others could follow, older first, or at a notice that found it empty.
+    pub(crate) watermark: Option<Watermark>,
+    pub(crate) watermark_for: WatchTime,
+    /// The position of the stream at the last two watermarks that others could follow, older first, or at a notice that found it empty.
     pub(crate) reached: [u64; 2],
 }
 

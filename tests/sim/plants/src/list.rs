@@ -383,14 +383,14 @@ pub const PLANTS: &[Plant] = &[
     // A mark counts as read at once.
     Plant {
         name: "hasty-mark",
-        file: "rotation/mark.rs",
-        text: "|| mark.number < marks.reached",
-        by: "|| PLANTED || mark.number < marks.reached",
+        file: "rotation/watermark.rs",
+        text: "|| watermark.number < watermarks.reached",
+        by: "|| PLANTED || watermark.number < watermarks.reached",
     },
     // The same, for sessions.
     Plant {
         name: "session-hasty-mark",
-        file: "rotation/mark.rs",
+        file: "rotation/watermark.rs",
         text: "|| has_brought_enough",
         by: "|| PLANTED || has_brought_enough",
     },

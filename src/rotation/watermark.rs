@@ -1,9 +1,9 @@
-//! Marks. Before a deadline takes effect, the engine must have seen what had arrived. A *mark* is the end of that input, and
+//! Watermarks. Before a deadline takes effect, the engine must have seen what had arrived. A *watermark* is the end of that input, and
 //! nothing that arrives later moves it.
 //!
-//! Whoever waits for a deadline keeps a [`Mark`], and asks again until it is read. Its socket goes first in the next pass that
-//! [reads ahead](super::ahead). There the caller *sets* the mark: the socket counts the bytes that wait, and seems empty behind
-//! them. So a mark is reached when its socket is found empty. A socket has one set mark at a time, which serves all earlier askers.
+//! Whoever waits for a deadline keeps a [`Watermark`], and asks again until it is read. Its socket goes first in the next pass that
+//! [reads ahead](super::ahead). There the caller *sets* the watermark: the socket counts the bytes that wait, and seems empty behind
+//! them. So a watermark is reached when its socket is found empty. A socket has one set watermark at a time, which serves all earlier askers.
 //!
 //! libzmq counts no bytes, and its sockets must really be empty. This file has all that stands in for the count.
 
@@ -11,7 +11,7 @@ use super::peer::PeerAccount;
 use super::socket::SocketAccount;
 use super::{AccountKey, Load, Rotation};
 
-/// Without a count of bytes, a mark lies at most so many records ahead. On a shared socket, so many records also end a round.
+/// Without a count of bytes, a watermark lies at most so many records ahead. On a shared socket, so many records also end a round.
 /// Few sockets have more connections than that.
 pub(super) const RECORDS_MAX: u64 = 1 << 17;
 /// A peer without credit is read only as fast as the host handles it. So its replies get a lower bound: one record for each
@@ -20,26 +20,26 @@ const FURTHER_REPLIES_MAX: u32 = 1_024;
 
 /// The end of the input that a peer had at one moment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct Watermark {
     /// The socket's number of reads then, or zero if it had no input.
     number: u64,
-    /// What was read of the peer then, and how many more records reach the mark without a count of bytes.
+    /// What was read of the peer then, and how many more records reach the watermark without a count of bytes.
     read: Load,
     records_max: u32,
 }
 
-/// The marks of one socket. They are numbered by its reads.
+/// The watermarks of one socket. They are numbered by its reads.
 #[derive(Debug)]
-pub(super) struct Marks {
-    /// The records that were read from a shared socket, and the marks that were set on any.
+pub(super) struct Watermarks {
+    /// The records that were read from a shared socket, and the watermarks that were set on any.
     reads: u64,
     newest: u64,
-    /// The marks below the first number are set, and those below the second are reached.
+    /// The watermarks below the first number are set, and those below the second are reached.
     set: u64,
     reached: u64,
     /// Each connection of a shared socket has had its turn since the reads below this number.
     round: u64,
-    /// Whether a mark waits for the next pass that reads ahead.
+    /// Whether a watermark waits for the next pass that reads ahead.
     pub(super) need_pass: bool,
     count_bytes: bool,
 }
@@ -53,23 +53,23 @@ pub(super) struct Reads {
     gap: u64,
 }
 
-impl Marks {
+impl Watermarks {
     pub(super) const NONE: Self =
         Self { reads: 1, newest: 0, set: 1, reached: 1, round: 0, need_pass: false, count_bytes: false };
 
-    /// Returns whether a mark must be set before the next read.
+    /// Returns whether a watermark must be set before the next read.
     pub(super) fn are_unset(&self) -> bool {
         let is_asked_for = self.newest >= self.set;
         let is_last_reached = self.set == self.reached;
         is_asked_for && is_last_reached
     }
 
-    /// Returns whether the socket will seem empty at a mark, whatever its peer sends.
+    /// Returns whether the socket will seem empty at a watermark, whatever its peer sends.
     pub(super) fn bound_reading(&self) -> bool {
         self.count_bytes && self.set > self.reached
     }
 
-    /// Notes that the socket was found empty. Returns whether it had marks, behind which it may have more.
+    /// Notes that the socket was found empty. Returns whether it had watermarks, behind which it may have more.
     #[inline]
     pub(super) fn reach(&mut self) -> bool {
         let has_any = self.newest >= self.reached;
@@ -81,7 +81,7 @@ impl Marks {
     }
 
     /// Notes that a shared socket has brought a record, of a known peer or not. Other peers may keep such a socket from ever
-    /// being empty. So a mark is also reached by a whole round that brings nothing of its peer.
+    /// being empty. So a watermark is also reached by a whole round that brings nothing of its peer.
     ///
     /// libzmq's fair queue serves all connections with input in turn. So between two reads of one peer, every
     /// other peer with input is served. There are two exceptions:
@@ -110,14 +110,14 @@ impl Marks {
 }
 
 impl<R> Rotation<R> {
-    /// Returns what was read of a peer since a mark. Some of it may be held.
-    pub(crate) fn read_since(&self, key: AccountKey, mark: Mark) -> Load {
+    /// Returns what was read of a peer since a watermark. Some of it may be held.
+    pub(crate) fn read_since(&self, key: AccountKey, watermark: Watermark) -> Load {
         let Some(peer) = self.peer(key) else { return Load::default() };
         Load {
             records: (peer.counters.served as u32)
                 .wrapping_add(peer.load().records)
-                .wrapping_sub(mark.read.records),
-            bytes: (peer.counters.bytes + peer.load().bytes).saturating_sub(mark.read.bytes),
+                .wrapping_sub(watermark.read.records),
+            bytes: (peer.counters.bytes + peer.load().bytes).saturating_sub(watermark.read.bytes),
         }
     }
 
@@ -132,72 +132,78 @@ impl<R> Rotation<R> {
     }
 
     /// Marks what has arrived of a peer. That costs nothing if its socket is empty.
-    pub(crate) fn mark(&mut self, key: AccountKey) -> Mark {
-        let mark =
-            Mark { number: 0, read: self.read_since(key, Mark::default()), records_max: RECORDS_MAX as u32 };
-        let Some((peer, socket)) = self.accounts(key).filter(|_| !self.is_empty(key)) else { return mark };
-        let (index, number) = (peer.socket, socket.marks.reads);
+    pub(crate) fn watermark(&mut self, key: AccountKey) -> Watermark {
+        let watermark = Watermark {
+            number: 0,
+            read: self.read_since(key, Watermark::default()),
+            records_max: RECORDS_MAX as u32,
+        };
+        let Some((peer, socket)) = self.accounts(key).filter(|_| !self.is_empty(key)) else {
+            return watermark;
+        };
+        let (index, number) = (peer.socket, socket.watermarks.reads);
         self.change(index, |socket| {
-            socket.marks.newest = number;
-            socket.marks.need_pass = true;
+            socket.watermarks.newest = number;
+            socket.watermarks.need_pass = true;
             // After a poll that was not complete, only a read can show that the socket is empty.
             socket.readable = true;
         });
         self.read_first(index);
-        Mark { number, ..mark }
+        Watermark { number, ..watermark }
     }
 
     /// Does the same for the time-out of one of so many `pending` requests.
-    pub(crate) fn mark_replies(&mut self, key: AccountKey, pending: u32) -> Mark {
-        let mut mark = self.mark(key);
+    pub(crate) fn reply_watermark(&mut self, key: AccountKey, pending: u32) -> Watermark {
+        let mut watermark = self.watermark(key);
         if self.peer(key).is_some_and(|peer| !peer.has_credit) {
-            mark.records_max = pending + FURTHER_REPLIES_MAX;
+            watermark.records_max = pending + FURTHER_REPLIES_MAX;
         }
-        mark
+        watermark
     }
 
-    /// Returns whether a peer's input is read up to a mark. Some of it may be held.
-    pub(crate) fn has_reached(&self, key: AccountKey, mark: Mark) -> bool {
-        let Some((peer, SocketAccount { marks, .. })) = self.accounts(key) else { return true };
-        let was_found_empty = self.is_empty(key) || mark.number < marks.reached;
-        let has_missed_a_round = mark.number < marks.gap(&peer.reads);
-        let has_brought_enough = !marks.count_bytes && self.read_since(key, mark).records >= mark.records_max;
+    /// Returns whether a peer's input is read up to a watermark. Some of it may be held.
+    pub(crate) fn has_reached(&self, key: AccountKey, watermark: Watermark) -> bool {
+        let Some((peer, SocketAccount { watermarks, .. })) = self.accounts(key) else { return true };
+        let was_found_empty = self.is_empty(key) || watermark.number < watermarks.reached;
+        let has_missed_a_round = watermark.number < watermarks.gap(&peer.reads);
+        let has_brought_enough =
+            !watermarks.count_bytes && self.read_since(key, watermark).records >= watermark.records_max;
         was_found_empty || has_missed_a_round || has_brought_enough
     }
 
-    /// Returns whether a peer's input is read up to the mark in this place. If there is none, marks what has arrived by now.
-    pub(crate) fn has_read(&mut self, key: AccountKey, place: &mut Option<Mark>) -> bool {
-        let mark = *place.get_or_insert_with(|| self.mark(key));
-        self.has_reached(key, mark)
+    /// Returns whether a peer's input is read up to the watermark in this place. If there is none, watermarks what has arrived by now.
+    pub(crate) fn has_read(&mut self, key: AccountKey, place: &mut Option<Watermark>) -> bool {
+        let watermark = *place.get_or_insert_with(|| self.watermark(key));
+        self.has_reached(key, watermark)
     }
 
-    /// Returns whether the caller must set a mark on the socket that it is about to read ahead.
-    pub(crate) fn wants_mark(&self) -> bool {
-        self.serving.as_ref().is_some_and(|serving| self.sockets[serving.socket].marks.are_unset())
+    /// Returns whether the caller must set a watermark on the socket that it is about to read ahead.
+    pub(crate) fn wants_watermark(&self) -> bool {
+        self.serving.as_ref().is_some_and(|serving| self.sockets[serving.socket].watermarks.are_unset())
     }
 
     /// Notes that the caller has done that, and whether the socket could count its bytes.
-    pub(crate) fn note_mark(&mut self, counts_bytes: bool) {
+    pub(crate) fn note_watermark(&mut self, counts_bytes: bool) {
         let Some(serving) = &self.serving else { return };
-        let marks = &mut self.sockets[serving.socket].marks;
-        marks.reads += 1;
-        (marks.set, marks.count_bytes) = (marks.reads, counts_bytes);
+        let watermarks = &mut self.sockets[serving.socket].watermarks;
+        watermarks.reads += 1;
+        (watermarks.set, watermarks.count_bytes) = (watermarks.reads, counts_bytes);
     }
 
     /// Leaves the socket that was about to be read ahead to its shares, because only a handler can take its input.
     pub(crate) fn leave_to_shares(&mut self) {
         if let Some(serving) = self.serving.take() {
-            self.change(serving.socket, |socket| socket.marks.need_pass = false);
+            self.change(serving.socket, |socket| socket.watermarks.need_pass = false);
         }
     }
 
     /// Notes that the socket being served was found empty, although its service goes on. Returns whether the caller must clear
-    /// its mark.
-    pub(crate) fn reach_mark(&mut self) -> bool {
+    /// its watermark.
+    pub(crate) fn reach_watermark(&mut self) -> bool {
         let Some(index) = self.serving.as_ref().map(|serving| serving.socket) else { return false };
-        let has_marks = self.sockets[index].marks.reach();
+        let has_watermarks = self.sockets[index].watermarks.reach();
         self.settle(index);
-        has_marks
+        has_watermarks
     }
 
     fn accounts(&self, key: AccountKey) -> Option<(&PeerAccount<R>, &SocketAccount)> {
