@@ -10,7 +10,7 @@ use crate::task::{PendingSet, Task, Tracked};
 pub(crate) const MAPPED_BYTES: usize = 128 << 10;
 /// Buffers are kept by the power of two of their size, up to 128 MiB.
 const CLASSES: usize = 28;
-/// The class of the largest pack. Larger buffers are kept apart, so that a pack occupies none of them.
+/// The class of the largest batch. Larger buffers are kept apart, so that a batch occupies none of them.
 const SMALL_CLASS_MAX: usize = 18;
 const SMALL_CLASSES: u32 = (2 << SMALL_CLASS_MAX) - 1;
 /// The most bytes that are kept in small buffers, in large ones, and in read buffers.
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pack_gets_no_large_buffer_and_a_queued_message_none_of_twice_its_size() {
+    fn a_batch_gets_no_large_buffer_and_a_queued_message_none_of_twice_its_size() {
         let mut pool = Pool::default();
         for bytes in [200, 4_000, 1 << 20] {
             pool.give_back(Vec::with_capacity(bytes));

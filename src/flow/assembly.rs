@@ -5,7 +5,7 @@ use crate::collections::pool::Pool;
 /// So few bytes may move at once when their buffer grows.
 const MOVED_AT_ONCE_MAX: usize = 128 << 10;
 
-/// A record of which some pieces have arrived, in its packed form.
+/// A record of which some pieces have arrived, in its batched form.
 #[derive(Debug)]
 pub(crate) struct Assembly {
     bytes: Vec<u8>,

@@ -1,11 +1,11 @@
-//! An entry of a send queue: a pack or one large record, and how it leaves in frames that fit the credit.
+//! An entry of a send queue: a batch or one large record, and how it leaves in frames that fit the credit.
 
 use smallvec::SmallVec;
 
 use super::control::Control;
 use super::credit::Credit;
+use crate::wire::batch::{self, FIRST_AT, SENT_BYTES_MAX, SENT_RECORDS_MAX};
 use crate::wire::credit::{self, FRAME_CHARGE, PIECE_HEAD, WINDOW_MIN};
-use crate::wire::pack::{self, FIRST_AT, SENT_BYTES_MAX, SENT_RECORDS_MAX};
 use crate::wire::{Correlation, Record};
 
 /// What a queue gives to the transport.
@@ -14,7 +14,7 @@ pub(crate) enum Outgoing<'a> {
     Control(Control),
     /// The record that gives this much credit back.
     Release(u64),
-    /// The head and the parts of a plain record or a piece, or a pack without parts.
+    /// The head and the parts of a plain record or a piece, or a batch without parts.
     Payload(&'a [u8], &'a [&'a [u8]]),
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Load {
     pub(super) large: u32,
 }
 
-/// Records in the layout of a pack. A record that may not be packed is alone in its entry.
+/// Records in the layout of a batch. A record that may not be batched is alone in its entry.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) bytes: Vec<u8>,
@@ -58,19 +58,23 @@ pub(super) struct Entry {
     /// How many records the connection had accepted with the first one of this entry.
     pub(super) serial: u64,
     pub(super) load: Load,
-    pub(super) is_pack: bool,
+    pub(super) is_batch: bool,
 }
 
 impl Load {
-    pub(super) fn of_packs(packs: usize, large: u32) -> Self {
-        Self { small: packs as u32 * SENT_RECORDS_MAX, small_bytes: (packs * SENT_BYTES_MAX) as u32, large }
+    pub(super) fn of_batches(batches: usize, large: u32) -> Self {
+        Self {
+            small: batches as u32 * SENT_RECORDS_MAX,
+            small_bytes: (batches * SENT_BYTES_MAX) as u32,
+            large,
+        }
     }
 
     #[inline]
-    pub(super) fn add(&mut self, packed: usize, is_small: bool) {
+    pub(super) fn add(&mut self, batched: usize, is_small: bool) {
         if is_small {
             self.small += 1;
-            self.small_bytes += packed as u32;
+            self.small_bytes += batched as u32;
         } else {
             self.large += 1;
         }
@@ -86,22 +90,22 @@ impl Load {
 
 impl Entry {
     #[inline]
-    pub(super) fn new(bytes: Vec<u8>, serial: u64, is_pack: bool) -> Self {
-        Self { bytes, at: FIRST_AT, records: 0, serial, load: Load::default(), is_pack }
+    pub(super) fn new(bytes: Vec<u8>, serial: u64, is_batch: bool) -> Self {
+        Self { bytes, at: FIRST_AT, records: 0, serial, load: Load::default(), is_batch }
     }
 
     /// Counts a record that was written.
     #[inline]
-    pub(super) fn count(&mut self, packed: usize, is_small: bool) {
+    pub(super) fn count(&mut self, batched: usize, is_small: bool) {
         self.records += 1;
-        self.load.add(packed, is_small);
+        self.load.add(batched, is_small);
     }
 
-    /// Removes the request with this correlation, unless it has begun to leave. Returns its packed size.
+    /// Removes the request with this correlation, unless it has begun to leave. Returns its batched size.
     pub(super) fn withdraw(&mut self, correlation: Correlation) -> Option<usize> {
-        let mut at = Some(self.at).filter(|at| self.is_pack || *at == FIRST_AT)?;
+        let mut at = Some(self.at).filter(|at| self.is_batch || *at == FIRST_AT)?;
         loop {
-            let record = pack::cut(&self.bytes, at)?;
+            let record = batch::cut(&self.bytes, at)?;
             let end = record.end;
             if Record::is_request_with(record.head, correlation) {
                 self.bytes.drain(at..end);
@@ -125,29 +129,30 @@ impl Entry {
         transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<Option<u64>, Refusal> {
         let (end, records) = (self.bytes.len(), self.records);
-        if self.is_pack && credit.is_none_or(|credit| credit.pays_at_once(frame_cost(end - self.at, records)))
+        if self.is_batch
+            && credit.is_none_or(|credit| credit.pays_at_once(frame_cost(end - self.at, records)))
         {
-            return self.send_pack(end, records, transmit);
+            return self.send_batch(end, records, transmit);
         }
         self.send_other(credit, limits, transmit)
     }
 
-    /// Sends the next records of a pack, up to `end`.
+    /// Sends the next records of a batch, up to `end`.
     #[inline]
-    fn send_pack(
+    fn send_batch(
         &mut self,
         end: usize,
         records: u32,
         transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<Option<u64>, Refusal> {
-        // The bytes before `at` have left, so the beginning of a pack can take their place.
+        // The bytes before `at` have left, so the beginning of a batch can take their place.
         let frame = &mut self.bytes[self.at - FIRST_AT..end];
-        frame[..FIRST_AT].copy_from_slice(&pack::BEGINNING);
+        frame[..FIRST_AT].copy_from_slice(&batch::BEGINNING);
         transmit(Outgoing::Payload(frame, &[]))?;
         Ok(Some(self.advance(end, records)))
     }
 
-    /// Does the same as [`Entry::send`] for a large record, and for a pack that the credit does not pay for.
+    /// Does the same as [`Entry::send`] for a large record, and for a batch that the credit does not pay for.
     #[inline(never)]
     fn send_other(
         &mut self,
@@ -158,18 +163,18 @@ impl Entry {
         if let Some(credit) = credit {
             let cost = frame_cost(self.rest().len(), self.records);
             let is_in_pieces =
-                !self.is_pack && (self.at > FIRST_AT || self.rest().len() > limits.whole_bytes as usize);
+                !self.is_batch && (self.at > FIRST_AT || self.rest().len() > limits.whole_bytes as usize);
             if is_in_pieces || cost > credit.frame_cost_max() {
                 // A large part leaves at once, because unused credit is missing on a long link.
                 let splits = credit.available() >= WINDOW_MIN.into();
                 if !is_in_pieces && !splits && credit.is_worth_waiting(cost) {
                     return Ok(None);
                 }
-                if !self.is_pack {
+                if !self.is_batch {
                     return self.send_piece(credit, limits.piece_bytes as usize, transmit);
                 }
                 let (end, records) = self.fitting(credit.frame_cost_max());
-                return if records == 0 { Ok(None) } else { self.send_pack(end, records, transmit) };
+                return if records == 0 { Ok(None) } else { self.send_batch(end, records, transmit) };
             }
         }
         let record = self.record_at(self.at);
@@ -212,15 +217,15 @@ impl Entry {
     /// Returns the end and the number of the next records that this much credit pays for.
     fn fitting(&self, available: u64) -> (usize, u32) {
         let room = usize::try_from(available.saturating_sub(FRAME_CHARGE)).unwrap_or(usize::MAX);
-        let (bytes, records) = pack::fitting(self.rest(), room, credit::RECORD_CHARGE as usize);
+        let (bytes, records) = batch::fitting(self.rest(), room, credit::RECORD_CHARGE as usize);
         (self.at + bytes, records)
     }
 
-    fn record_at(&self, at: usize) -> pack::Packed<'_> {
-        pack::cut(&self.bytes, at).expect("`push` wrote a whole record here")
+    fn record_at(&self, at: usize) -> batch::Batched<'_> {
+        batch::cut(&self.bytes, at).expect("`push` wrote a whole record here")
     }
 }
 
-pub(super) fn frame_cost(packed: usize, records: u32) -> u64 {
-    credit::cost_of_packed(packed as u64, records) + FRAME_CHARGE
+pub(super) fn frame_cost(batched: usize, records: u32) -> u64 {
+    credit::cost_of_batched(batched as u64, records) + FRAME_CHARGE
 }

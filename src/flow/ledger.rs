@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::dispositions::Dispositions;
 use crate::wire::credit::Grant;
-use crate::wire::{Record, pack};
+use crate::wire::{Record, batch};
 
 /// What is known of the one-way messages that this host has sent. Requests are not counted, because each ends
 /// with an event of its own.
@@ -139,7 +139,7 @@ impl Ledger {
     pub(crate) fn read_piece(&mut self, bytes: &[u8], is_awaited: impl FnOnce(&[u8]) -> bool) {
         if self.pieces_missing == 0 {
             self.read += 1;
-            let (head, _, size) = pack::read_preamble(bytes).unwrap_or_default();
+            let (head, _, size) = batch::read_preamble(bytes).unwrap_or_default();
             self.pieces_missing = size;
             if is_awaited(head) {
                 self.last_reply = self.read;

@@ -11,18 +11,18 @@ use super::credit::Credit;
 use super::entry::{Entry, FrameLimits, Load, Outgoing, Refusal, frame_cost};
 use crate::collections::pool::Pool;
 use crate::wire::Correlation;
+use crate::wire::batch::{self, FIRST_AT, SENT_BYTES_MAX, SENT_RECORDS_MAX};
 use crate::wire::credit::{FRAME_CHARGE, Grant, Terms, WINDOW_MIN};
-use crate::wire::pack::{self, FIRST_AT, SENT_BYTES_MAX, SENT_RECORDS_MAX};
 
-/// The largest packed size of a small record. A queue counts small records and large ones apart.
+/// The largest batched size of a small record. A queue counts small records and large ones apart.
 const SMALL_BYTES_MAX: usize = 4 << 10;
-/// A queue takes this many packs of [`SENT_RECORDS_MAX`] and [`SENT_BYTES_MAX`], besides the transport's frames.
-const PACKS_MAX: usize = 33;
-/// The largest pack for a peer with credit, and the largest record in it. That record fits the credit that
+/// A queue takes this many batches of [`SENT_RECORDS_MAX`] and [`SENT_BYTES_MAX`], besides the transport's frames.
+const BATCHES_MAX: usize = 33;
+/// The largest batch for a peer with credit, and the largest record in it. That record fits the credit that
 /// every receiver grants in the end.
-const PACK_BYTES_MAX: usize = 120 << 10;
-const PACKED_BYTES_MAX: usize = 24 << 10;
-const _: () = assert!(PACKED_BYTES_MAX as u64 + 2 * FRAME_CHARGE <= WINDOW_MIN as u64 / 2);
+const BATCH_BYTES_MAX: usize = 120 << 10;
+const BATCHED_BYTES_MAX: usize = 24 << 10;
+const _: () = assert!(BATCHED_BYTES_MAX as u64 + 2 * FRAME_CHARGE <= WINDOW_MIN as u64 / 2);
 /// Requests wait while their replies find no room, so a queue takes this many times more small replies.
 const REPLY_RECORDS_FACTOR: usize = 16;
 const REPLY_BYTES_FACTOR: usize = 4;
@@ -38,13 +38,13 @@ pub(crate) struct SendQueue {
     entries: VecDeque<Entry>,
     load: Load,
     capacity: Load,
-    /// The packed size of all that has not left, and the size from which no large record is taken.
+    /// The batched size of all that has not left, and the size from which no large record is taken.
     bytes: u64,
     bytes_max: u64,
-    /// The largest pack to send; 0 if the peer takes none.
-    pack_bytes_max: u32,
-    /// The smallest packed size that joins no pack, and the smallest that is not small.
-    packed_end: usize,
+    /// The largest batch to send; 0 if the peer takes none.
+    batch_bytes_max: u32,
+    /// The smallest batched size that joins no batch, and the smallest that is not small.
+    batched_end: usize,
     small_end: usize,
     frame_limits: FrameLimits,
     credit: Option<Credit>,
@@ -59,11 +59,11 @@ impl Default for SendQueue {
             controls: Controls::default(),
             entries: VecDeque::new(),
             load: Load::default(),
-            capacity: Load::of_packs(PACKS_MAX, 1),
+            capacity: Load::of_batches(BATCHES_MAX, 1),
             bytes: 0,
             bytes_max: u64::MAX,
-            pack_bytes_max: 0,
-            packed_end: 0,
+            batch_bytes_max: 0,
+            batched_end: 0,
             small_end: 0,
             frame_limits: FrameLimits::NONE,
             credit: None,
@@ -73,39 +73,39 @@ impl Default for SendQueue {
 }
 
 impl SendQueue {
-    /// Sets the largest pack of a peer without credit.
-    pub(crate) fn allow_packs(&mut self, bytes_max: u32) {
+    /// Sets the largest batch of a peer without credit.
+    pub(crate) fn allow_batches(&mut self, bytes_max: u32) {
         if self.credit.is_none() {
-            self.limit_packs(bytes_max.min(SENT_BYTES_MAX as u32));
+            self.limit_batches(bytes_max.min(SENT_BYTES_MAX as u32));
         }
     }
 
     /// Lets the queue take the `frames` that its transport has no queue for.
     pub(crate) fn widen(&mut self, frames: u16) {
-        self.capacity = Load::of_packs(PACKS_MAX + usize::from(frames), 1 + u32::from(frames));
+        self.capacity = Load::of_batches(BATCHES_MAX + usize::from(frames), 1 + u32::from(frames));
     }
 
     /// Puts the queue under credit. Records then wait here, so it also takes the transport's `frames`.
     pub(crate) fn use_credit(&mut self, terms: Terms, frames: u16, carries_replies: bool) {
         self.credit = Some(Credit::new(terms.limit));
-        self.limit_packs(terms.pack_bytes_max.min(PACK_BYTES_MAX as u32));
-        self.capacity = Load::of_packs(PACKS_MAX + usize::from(frames), frames.into());
+        self.limit_batches(terms.batch_bytes_max.min(BATCH_BYTES_MAX as u32));
+        self.capacity = Load::of_batches(BATCHES_MAX + usize::from(frames), frames.into());
         if carries_replies {
             self.capacity.small *= REPLY_RECORDS_FACTOR as u32;
             self.capacity.small_bytes *= REPLY_BYTES_FACTOR as u32;
         }
     }
 
-    /// Cuts the payload of a queue under credit into smaller frames. A pack gets at most the size of a piece.
+    /// Cuts the payload of a queue under credit into smaller frames. A batch gets at most the size of a piece.
     pub(crate) fn limit_frames(&mut self, limits: FrameLimits) {
         self.frame_limits = limits;
-        self.limit_packs(self.pack_bytes_max.min(limits.piece_bytes));
+        self.limit_batches(self.batch_bytes_max.min(limits.piece_bytes));
     }
 
-    fn limit_packs(&mut self, bytes_max: u32) {
-        let most = if self.credit.is_some() { PACKED_BYTES_MAX } else { SMALL_BYTES_MAX };
+    fn limit_batches(&mut self, bytes_max: u32) {
+        let most = if self.credit.is_some() { BATCHED_BYTES_MAX } else { SMALL_BYTES_MAX };
         let end = (bytes_max as usize).saturating_sub(FIRST_AT - 1);
-        (self.pack_bytes_max, self.packed_end, self.small_end) =
+        (self.batch_bytes_max, self.batched_end, self.small_end) =
             (bytes_max, end.min(most + 1), end.min(SMALL_BYTES_MAX + 1));
     }
 
@@ -132,10 +132,10 @@ impl SendQueue {
         }
     }
 
-    /// Returns whether the queue takes a record of this packed size.
+    /// Returns whether the queue takes a record of this batched size.
     #[inline]
-    pub(crate) fn has_room(&self, packed: usize) -> bool {
-        if self.is_small(packed) { self.takes_small() } else { self.takes_large() }
+    pub(crate) fn has_room(&self, batched: usize) -> bool {
+        if self.is_small(batched) { self.takes_small() } else { self.takes_large() }
     }
 
     /// Returns whether the queue would refuse a record of some size.
@@ -149,9 +149,9 @@ impl SendQueue {
         self.bytes >= self.bytes_max && !self.is_socket_full
     }
 
-    /// Returns whether the payload is still below that bound with a record of this packed size.
-    pub(crate) fn stays_below_bound(&self, packed: usize) -> bool {
-        self.bytes + (packed as u64) < self.bytes_max
+    /// Returns whether the payload is still below that bound with a record of this batched size.
+    pub(crate) fn stays_below_bound(&self, batched: usize) -> bool {
+        self.bytes + (batched as u64) < self.bytes_max
     }
 
     fn takes_small(&self) -> bool {
@@ -167,13 +167,13 @@ impl SendQueue {
         self.is_half_empty_for(usize::MAX)
     }
 
-    /// Returns the same for one record of this packed size. The bound in bytes does not apply to a small one.
-    pub(crate) fn is_half_empty_for(&self, packed: usize) -> bool {
+    /// Returns the same for one record of this batched size. The bound in bytes does not apply to a small one.
+    pub(crate) fn is_half_empty_for(&self, batched: usize) -> bool {
         let Self { load, capacity, .. } = self;
         let has_small = load.small <= capacity.small / 2 && load.small_bytes <= capacity.small_bytes / 2;
         has_small
             && load.large <= capacity.large / 2
-            && (self.is_small(packed) || self.bytes <= self.bytes_max / 2)
+            && (self.is_small(batched) || self.bytes <= self.bytes_max / 2)
     }
 
     pub(crate) fn has_payload(&self) -> bool {
@@ -196,63 +196,70 @@ impl SendQueue {
         self.bytes
     }
 
-    /// Returns whether a record of this packed size joins a pack.
-    pub(crate) fn packs(&self, packed: usize) -> bool {
-        packed < self.packed_end
+    /// Returns whether a record of this batched size joins a batch.
+    pub(crate) fn batches(&self, batched: usize) -> bool {
+        batched < self.batched_end
     }
 
-    fn is_small(&self, packed: usize) -> bool {
-        packed < self.small_end
+    fn is_small(&self, batched: usize) -> bool {
+        batched < self.small_end
     }
 
-    /// Counts a record of this packed size as part of the last pack, if it joins that. Returns the pack, to which the caller
+    /// Counts a record of this batched size as part of the last batch, if it joins that. Returns the batch, to which the caller
     /// must append it. Otherwise the caller should flush first.
     #[inline]
-    pub(crate) fn join(&mut self, packed: usize) -> Option<&mut Vec<u8>> {
-        let (packs, is_small) = (self.packs(packed), self.is_small(packed));
+    pub(crate) fn join(&mut self, batched: usize) -> Option<&mut Vec<u8>> {
+        let (batches, is_small) = (self.batches(batched), self.is_small(batched));
         let last = self.entries.back_mut()?;
-        let joins = last.is_pack
-            && packs
-            && last.bytes.len() + packed <= self.pack_bytes_max as usize
+        let joins = last.is_batch
+            && batches
+            && last.bytes.len() + batched <= self.batch_bytes_max as usize
             && (self.credit.is_some() || last.records < SENT_RECORDS_MAX);
         if !joins {
             return None;
         }
-        last.count(packed, is_small);
-        self.load.add(packed, is_small);
-        self.bytes += packed as u64;
+        last.count(batched, is_small);
+        self.load.add(batched, is_small);
+        self.bytes += batched as u64;
         Some(&mut last.bytes)
     }
 
-    /// Does the same, and also begins a pack in an empty queue. `serial` counts the records of the connection.
+    /// Does the same, and also begins a batch in an empty queue. `serial` counts the records of the connection.
     #[inline(always)]
-    pub(crate) fn pack(&mut self, serial: u64, packed: usize, pool: &mut Pool) -> Option<&mut Vec<u8>> {
-        if self.has_payload() || !self.packs(packed) {
-            return self.join(packed);
+    pub(crate) fn batch(&mut self, serial: u64, batched: usize, pool: &mut Pool) -> Option<&mut Vec<u8>> {
+        if self.has_payload() || !self.batches(batched) {
+            return self.join(batched);
         }
-        self.add_entry(serial, packed, pool)
+        self.add_entry(serial, batched, pool)
     }
 
-    /// Copies any record of this packed size into the queue.
-    pub(crate) fn push(&mut self, serial: u64, head: &[u8], parts: &[&[u8]], packed: usize, pool: &mut Pool) {
-        let write = |pack: &mut Vec<u8>| pack::put(pack, head, parts);
-        if self.join(packed).map(write).is_none() {
-            self.add_entry(serial, packed, pool).map(write);
+    /// Copies any record of this batched size into the queue.
+    pub(crate) fn push(
+        &mut self,
+        serial: u64,
+        head: &[u8],
+        parts: &[&[u8]],
+        batched: usize,
+        pool: &mut Pool,
+    ) {
+        let write = |batch: &mut Vec<u8>| batch::put(batch, head, parts);
+        if self.join(batched).map(write).is_none() {
+            self.add_entry(serial, batched, pool).map(write);
         }
     }
 
     #[inline(always)]
-    fn add_entry(&mut self, serial: u64, packed: usize, pool: &mut Pool) -> Option<&mut Vec<u8>> {
-        let (mut bytes, is_small) = (pool.take_for(FIRST_AT + packed), self.is_small(packed));
-        if bytes.capacity() < FIRST_AT + packed {
-            bytes.reserve_exact(FIRST_AT + packed);
+    fn add_entry(&mut self, serial: u64, batched: usize, pool: &mut Pool) -> Option<&mut Vec<u8>> {
+        let (mut bytes, is_small) = (pool.take_for(FIRST_AT + batched), self.is_small(batched));
+        if bytes.capacity() < FIRST_AT + batched {
+            bytes.reserve_exact(FIRST_AT + batched);
         }
-        bytes.extend_from_slice(&pack::BEGINNING);
-        let mut entry = Entry::new(bytes, serial, self.packs(packed));
-        entry.count(packed, is_small);
+        bytes.extend_from_slice(&batch::BEGINNING);
+        let mut entry = Entry::new(bytes, serial, self.batches(batched));
+        entry.count(batched, is_small);
         self.entries.push_back(entry);
-        self.load.add(packed, is_small);
-        self.bytes += packed as u64;
+        self.load.add(batched, is_small);
+        self.bytes += batched as u64;
         self.entries.back_mut().map(|entry| &mut entry.bytes)
     }
 
@@ -261,12 +268,12 @@ impl SendQueue {
         let Some(at) = self.entries.partition_point(|entry| entry.serial <= serial).checked_sub(1) else {
             return false;
         };
-        let Some(packed) = self.entries[at].withdraw(correlation) else { return false };
+        let Some(batched) = self.entries[at].withdraw(correlation) else { return false };
         let mut load = Load::default();
-        load.add(packed, self.is_small(packed));
+        load.add(batched, self.is_small(batched));
         self.entries[at].load.take(load);
         self.load.take(load);
-        self.bytes -= packed as u64;
+        self.bytes -= batched as u64;
         if let Some(entry) = self.entries[at].rest().is_empty().then(|| self.entries.remove(at)).flatten() {
             self.free(entry, pool);
         }
@@ -277,14 +284,14 @@ impl SendQueue {
     /// the record has left.
     pub(crate) fn pass(
         &mut self,
-        packed: usize,
+        batched: usize,
         transmit: impl FnOnce() -> Result<(), Refusal>,
     ) -> Result<bool, TransportLost> {
-        let cost = frame_cost(packed, 1);
+        let cost = frame_cost(batched, 1);
         let is_next =
             !self.has_payload() && !self.is_socket_full && !self.controls.contains(Control::Closing);
         if !is_next
-            || packed > self.frame_limits.whole_bytes as usize
+            || batched > self.frame_limits.whole_bytes as usize
             || self.credit.is_some_and(|credit| cost > credit.frame_cost_max())
         {
             return Ok(false);

@@ -9,7 +9,7 @@ use crate::collections::pool::Pool;
 use crate::model::with_seeds;
 use crate::task::PendingSet;
 use crate::wire::credit::{self, CLOSING_ALLOWANCE, FRAME_CHARGE, Grant, PIECE_HEAD, Terms, WINDOW_MIN};
-use crate::wire::{Correlation, pack};
+use crate::wire::{Correlation, batch};
 
 const HEAD: [u8; 5] = [0x5A, 0x4D, 1, 16, 0];
 const BUDGET: u64 = 256 << 20;
@@ -24,11 +24,11 @@ fn cost((head, parts): &(Vec<u8>, Parts)) -> u64 {
 }
 
 fn decode(head: &[u8], parts: &[&[u8]]) -> Frame {
-    if !pack::is_pack(head) {
+    if !batch::is_batch(head) {
         return vec![(head.to_vec(), parts.iter().map(|part| part.to_vec()).collect())];
     }
-    pack::open(head, 256 << 10, u32::MAX).unwrap();
-    let records = std::iter::successors(pack::cut(head, pack::FIRST_AT), |last| pack::cut(head, last.end));
+    batch::open(head, 256 << 10, u32::MAX).unwrap();
+    let records = std::iter::successors(batch::cut(head, batch::FIRST_AT), |last| batch::cut(head, last.end));
     records.map(|record| (record.head.to_vec(), record.each_part().map(<[u8]>::to_vec).collect())).collect()
 }
 
@@ -68,7 +68,7 @@ struct Link {
 impl Link {
     fn new(has_credit: bool) -> Self {
         let mut queue = SendQueue::default();
-        queue.allow_packs(16 << 10);
+        queue.allow_batches(16 << 10);
         if has_credit {
             queue.use_credit(Terms::own(WINDOW_MIN, 0), 128, false);
         }
@@ -94,8 +94,9 @@ impl Link {
 
     fn call(&mut self, head: &[u8], parts: Parts) {
         let slices: Vec<&[u8]> = parts.iter().map(Vec::as_slice).collect();
-        let packed = pack::packed_bytes(head.len() + parts.iter().map(Vec::len).sum::<usize>(), parts.len());
-        if !self.queue.has_room(packed) {
+        let batched =
+            batch::batched_bytes(head.len() + parts.iter().map(Vec::len).sum::<usize>(), parts.len());
+        if !self.queue.has_room(batched) {
             return;
         }
         self.accepted += 1;
@@ -104,8 +105,8 @@ impl Link {
             self.wire.push_back(decode(head, &slices));
             Ok(())
         };
-        if self.queue.packs(packed) || !self.queue.pass(packed, transmit).unwrap() {
-            self.queue.push(self.accepted, head, &slices, packed, &mut self.pool);
+        if self.queue.batches(batched) || !self.queue.pass(batched, transmit).unwrap() {
+            self.queue.push(self.accepted, head, &slices, batched, &mut self.pool);
         }
         self.expected.push_back((head.to_vec(), parts));
     }
@@ -156,7 +157,7 @@ impl Link {
             assert_eq!(self.window.receive(cost, &mut self.budget), Ok(()));
             self.is_grant_due |= self.window.consume(cost);
         } else {
-            assert!(frame.len() <= pack::SENT_RECORDS_MAX as usize);
+            assert!(frame.len() <= batch::SENT_RECORDS_MAX as usize);
         }
         for (mut head, mut parts) in frame {
             if head == PIECE_HEAD {
@@ -165,7 +166,7 @@ impl Link {
                     None => {
                         self.assembly = Some(Assembly::begin(
                             &parts[0],
-                            pack::read_preamble(&parts[0]).unwrap().2,
+                            batch::read_preamble(&parts[0]).unwrap().2,
                             false,
                             &mut self.pool,
                         ));
@@ -173,7 +174,7 @@ impl Link {
                 }
                 let Some(whole) = self.assembly.take_if(|it| it.is_complete()) else { continue };
                 let bytes = whole.into_bytes(&mut self.pool);
-                let record = pack::cut(&bytes, 0).unwrap();
+                let record = batch::cut(&bytes, 0).unwrap();
                 (head, parts) = (record.head.to_vec(), record.each_part().map(<[u8]>::to_vec).collect());
             }
             assert!(
@@ -257,7 +258,7 @@ impl Link {
 
 #[test]
 fn every_accepted_record_arrives_once_in_order_and_within_its_credit() {
-    // The largest small record, pack without credit, packed record, window and pack, and the size of a piece.
+    // The largest small record, batch without credit, batched record, window and batch, and the size of a piece.
     const SIZES: [usize; 12] =
         [0, 20, 20, 20, 300, 4 << 10, 8 << 10, 16 << 10, 24 << 10, 64 << 10, 120 << 10, 150_000];
     with_seeds(120, |dice, seed| {

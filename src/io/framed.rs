@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use super::parts::{Frames, Parts};
 use crate::collections::pool::{Pool, ReadBuffer};
-use crate::wire::credit::PACK_BYTES_MAX;
+use crate::wire::credit::BATCH_BYTES_MAX;
 use crate::wire::zmtp::{self, Message};
 
 /// Bytes that fill less than this part of a buffer are copied before they wait, so that they keep no large buffer
-/// alive. So is every frame up to the size of a pack, so that a window bounds its memory closely.
+/// alive. So is every frame up to the size of a batch, so that a window bounds its memory closely.
 pub(super) const BUFFER_PARTS: usize = 4;
 
 /// Fewer bytes are always copied, because that costs less than another buffer for the next read.
@@ -74,7 +74,7 @@ impl Framed {
     pub(super) fn set_aside(&mut self, pool: &mut Pool) {
         let Self { buffer, at, own, message, .. } = self;
         if let Some(buffer) = buffer.take_if(|buffer| {
-            message.encoded < (buffer.len() / BUFFER_PARTS).max(PACK_BYTES_MAX as usize)
+            message.encoded < (buffer.len() / BUFFER_PARTS).max(BATCH_BYTES_MAX as usize)
                 && !(message.encoded >= KEPT_BYTES_MIN && pool.lets_wait(buffer))
         }) {
             *own = pool.take_exact(message.encoded);

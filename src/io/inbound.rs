@@ -1,4 +1,4 @@
-//! A received record, frame by frame, as its transport delivered it. This module knows frames and packs, and
+//! A received record, frame by frame, as its transport delivered it. This module knows frames and batches, and
 //! must not know what a head means.
 
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use super::framed::Framed;
 use super::parts::{Frames, Parts};
 use crate::collections::pool::Pool;
 use crate::keys::PublicKey;
-use crate::wire::pack::{self, Packed};
+use crate::wire::batch::{self, Batched};
 use crate::wire::zmtp;
 
 /// The most frames of a record that are kept: the head and 255 payload parts (WIRE.md).
@@ -33,17 +33,17 @@ pub(crate) struct Inbound {
     len: usize,
     routed: bool,
     truncated: bool,
-    /// The records that are left, if the record is an opened pack.
+    /// The records that are left, if the record is an opened batch.
     rest: Option<Rest>,
     /// The sequence number of the last of them, if it is a batch.
     last_number: u64,
-    /// Copies of small records in the layout of a pack. If there are any, they are the content.
+    /// Copies of small records in the layout of a batch. If there are any, they are the content.
     copies: Vec<u8>,
     /// The record, if the direct transport has read it. There are no `messages` then.
     framed: Option<Box<Framed>>,
 }
 
-/// The remainder of a pack.
+/// The remainder of a batch.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Rest {
     /// The byte at which its first record begins.
@@ -54,12 +54,12 @@ pub(crate) struct Rest {
     pub(crate) bytes: u64,
 }
 
-/// Walks through the records of a pack. A plain record counts as a pack of one record.
+/// Walks through the records of a batch. A plain record counts as a batch of one record.
 pub(crate) struct Walk<'a> {
     record: Received<'a>,
-    /// The frame of the pack; empty for a plain record.
-    pack: &'a [u8],
-    /// The bytes of the pack at which the current record begins and ends.
+    /// The frame of the batch; empty for a plain record.
+    batch: &'a [u8],
+    /// The bytes of the batch at which the current record begins and ends.
     at: usize,
     end: usize,
     /// How many records are left, including the current one.
@@ -69,18 +69,24 @@ pub(crate) struct Walk<'a> {
 impl<'a> Walk<'a> {
     #[inline]
     pub(crate) fn of_one(record: Received<'a>) -> Self {
-        Self { record, pack: &[], at: 0, end: 0, left: 1 }
+        Self { record, batch: &[], at: 0, end: 0, left: 1 }
     }
 
-    /// Checks a frame that begins like a pack, and stands at its first record. Returns `None` unless it is valid.
+    /// Checks a frame that begins like a batch, and stands at its first record. Returns `None` unless it is valid.
     #[inline]
-    pub(crate) fn of_pack(frame: &'a [u8], bytes_max: usize, records_max: u32) -> Option<Self> {
-        let (first, left) = pack::open(frame, bytes_max, records_max).ok()?;
-        Some(Self { record: Received::packed(first), pack: frame, at: pack::FIRST_AT, end: first.end, left })
+    pub(crate) fn of_batch(frame: &'a [u8], bytes_max: usize, records_max: u32) -> Option<Self> {
+        let (first, left) = batch::open(frame, bytes_max, records_max).ok()?;
+        Some(Self {
+            record: Received::batched(first),
+            batch: frame,
+            at: batch::FIRST_AT,
+            end: first.end,
+            left,
+        })
     }
 
-    pub(crate) fn is_pack(&self) -> bool {
-        !self.pack.is_empty()
+    pub(crate) fn is_batch(&self) -> bool {
+        !self.batch.is_empty()
     }
 
     /// Returns the current record.
@@ -94,11 +100,11 @@ impl<'a> Walk<'a> {
         if self.left <= 1 {
             return false;
         }
-        let Some(packed) = pack::cut(self.pack, self.end) else { return false };
+        let Some(batched) = batch::cut(self.batch, self.end) else { return false };
         self.at = self.end;
-        self.end = packed.end;
+        self.end = batched.end;
         self.left -= 1;
-        self.record = Received::packed(packed);
+        self.record = Received::batched(batched);
         true
     }
 
@@ -112,32 +118,36 @@ impl<'a> Walk<'a> {
         most: (u32, u64),
         mut take: impl FnMut(&'a [u8], Parts<'a>) -> bool,
     ) -> (u32, u64, bool) {
-        let all = self.pack.get(self.at..).unwrap_or_default();
+        let all = self.batch.get(self.at..).unwrap_or_default();
         let (mut rest, mut allowed, least) = (all, most.0, (all.len() as u64).saturating_sub(most.1));
         // No record is so short, and the compiler can then drop its own check.
-        let least = least.max(pack::packed_bytes(0, 1) as u64);
+        let least = least.max(batch::batched_bytes(0, 1) as u64);
         while allowed > 0 && rest.len() as u64 > least {
-            let Some((Packed { head, lengths, parts, .. }, next)) = pack::cut_single(rest, head_length)
+            let Some((Batched { head, lengths, parts, .. }, next)) = batch::cut_single(rest, head_length)
             else {
                 break;
             };
-            if !take(head, Parts { first: parts, count: 1, frames: Frames::Packed { lengths, parts } }) {
+            if !take(head, Parts { first: parts, count: 1, frames: Frames::Batched { lengths, parts } }) {
                 break;
             }
             (rest, allowed) = (next, allowed - 1);
         }
         let records = most.0 - allowed;
-        (self.end, self.left) = (self.pack.len() - rest.len(), self.left - records + 1);
-        (records, (all.len() - rest.len() - records as usize * pack::packed_bytes(0, 1)) as u64, self.go_on())
+        (self.end, self.left) = (self.batch.len() - rest.len(), self.left - records + 1);
+        (
+            records,
+            (all.len() - rest.len() - records as usize * batch::batched_bytes(0, 1)) as u64,
+            self.go_on(),
+        )
     }
 
-    /// Returns the remainder of the pack, including the current record.
+    /// Returns the remainder of the batch, including the current record.
     #[inline]
     pub(crate) fn rest(&self) -> Rest {
-        let bytes = if self.is_pack() {
-            self.pack.len() - self.at
+        let bytes = if self.is_batch() {
+            self.batch.len() - self.at
         } else {
-            pack::packed_bytes(self.record.bytes, self.record.parts.len())
+            batch::batched_bytes(self.record.bytes, self.record.parts.len())
         };
         Rest { at: self.at, records: self.left, bytes: bytes as u64 }
     }
@@ -173,17 +183,17 @@ pub(crate) struct Received<'a> {
 
 impl<'a> Received<'a> {
     #[inline]
-    pub(crate) fn packed(record: Packed<'a>) -> Self {
-        let Packed { head, lengths, parts, .. } = record;
-        let first = match pack::split_length(lengths) {
+    pub(crate) fn batched(record: Batched<'a>) -> Self {
+        let Batched { head, lengths, parts, .. } = record;
+        let first = match batch::split_length(lengths) {
             Some((length, [_, ..])) => &parts[..length],
             _ => parts,
         };
         let bytes = head.len() + parts.len();
         let parts = Parts {
             first,
-            count: pack::each_length(lengths).len(),
-            frames: Frames::Packed { lengths, parts },
+            count: batch::each_length(lengths).len(),
+            frames: Frames::Batched { lengths, parts },
         };
         Self { head, parts, bytes, is_truncated: false }
     }
@@ -223,20 +233,20 @@ impl Inbound {
         Received { head, parts, bytes, is_truncated: self.truncated }
     }
 
-    /// Returns the record if it is a single frame that begins like a pack.
+    /// Returns the record if it is a single frame that begins like a batch.
     #[inline]
-    pub(crate) fn as_pack(&self) -> Option<&[u8]> {
+    pub(crate) fn as_batch(&self) -> Option<&[u8]> {
         let frame = match &self.framed {
             Some(framed) => (framed.message.parts == 0).then(|| framed.last())?,
             None => self.messages[..self.len].last().filter(|_| self.len == usize::from(self.routed) + 1)?,
         };
-        pack::is_pack(frame).then_some(frame)
+        batch::is_batch(frame).then_some(frame)
     }
 
     /// Lets [`walk`](Self::walk) go through the records that lie in the last frame from the byte `at` on. The caller
     /// has checked them.
-    pub(crate) fn open_batch(&mut self, at: usize, records: u32, last_number: u64) {
-        self.rest = Some(Rest { at, records, bytes: (self.pack().len() - at) as u64 });
+    pub(crate) fn open_envelope(&mut self, at: usize, records: u32, last_number: u64) {
+        self.rest = Some(Rest { at, records, bytes: (self.batch().len() - at) as u64 });
         self.last_number = last_number;
     }
 
@@ -256,29 +266,35 @@ impl Inbound {
         self.rest.is_some()
     }
 
-    /// Walks through the remainder of an opened pack, or through the single plain record.
+    /// Walks through the remainder of an opened batch, or through the single plain record.
     #[inline]
     pub(crate) fn walk(&self) -> Walk<'_> {
         if let Some(Rest { at, records, .. }) = self.rest {
-            let pack = self.pack();
-            if let Some(packed) = pack::cut(pack, at) {
-                return Walk { record: Received::packed(packed), pack, at, end: packed.end, left: records };
+            let batch = self.batch();
+            if let Some(batched) = batch::cut(batch, at) {
+                return Walk {
+                    record: Received::batched(batched),
+                    batch,
+                    at,
+                    end: batched.end,
+                    left: records,
+                };
             }
         }
         Walk::of_one(self.content())
     }
 
-    /// Drops the records of an opened pack that come before `rest`.
+    /// Drops the records of an opened batch that come before `rest`.
     pub(crate) fn keep(&mut self, rest: Rest) {
         self.rest = Some(rest);
     }
 
-    /// Returns the records that are left, and their packed size. A plain record counts as a pack of one.
+    /// Returns the records that are left, and their batched size. A plain record counts as a batch of one.
     pub(crate) fn left(&self) -> Rest {
         self.rest.unwrap_or_else(|| Walk::of_one(self.content()).rest())
     }
 
-    /// Returns whether copies take much less memory. A small frame keeps a whole read buffer alive. And the packs of the direct transport
+    /// Returns whether copies take much less memory. A small frame keeps a whole read buffer alive. And the batches of the direct transport
     /// have all sizes, so spare buffers would fit them badly. A frame that `is_alone` in its hold is mostly handled soon, so it stays
     /// whole unless that needs such a buffer.
     pub(crate) fn is_worth_copying(&self, is_alone: bool, pool: &mut Pool) -> bool {
@@ -291,12 +307,12 @@ impl Inbound {
             || self.framed.is_some() && self.is_opened()
     }
 
-    /// Replaces the content by an empty buffer for copies. Records of so many packed `bytes` fill it.
+    /// Replaces the content by an empty buffer for copies. Records of so many batched `bytes` fill it.
     pub(super) fn begin_copies(&mut self, bytes: usize, pool: &mut Pool) {
         self.clear();
-        self.copies = pool.take_exact(pack::FIRST_AT + COPIES_BYTES.next_multiple_of(bytes));
-        self.copies.extend_from_slice(&pack::BEGINNING);
-        self.rest = Some(Rest { at: pack::FIRST_AT, records: 0, bytes: 0 });
+        self.copies = pool.take_exact(batch::FIRST_AT + COPIES_BYTES.next_multiple_of(bytes));
+        self.copies.extend_from_slice(&batch::BEGINNING);
+        self.rest = Some(Rest { at: batch::FIRST_AT, records: 0, bytes: 0 });
     }
 
     /// Moves as many of the records that are left in `other` as fit behind the copies here. Returns them. If none fits, these
@@ -305,7 +321,7 @@ impl Inbound {
         let (room, mut moved) = (self.copies.capacity() - self.copies.len(), other.left());
         if moved.bytes > room as u64 {
             let (bytes, records) =
-                other.rest.map_or((0, 0), |_| pack::fitting(&other.pack()[moved.at..], room, 0));
+                other.rest.map_or((0, 0), |_| batch::fitting(&other.batch()[moved.at..], room, 0));
             let (end, bytes) = (moved.at + bytes, bytes as u64);
             other.rest = other.rest.and(Some(Rest {
                 at: end,
@@ -321,10 +337,10 @@ impl Inbound {
         }
         let Some(rest) = self.rest.as_mut().filter(|_| moved.records > 0) else { return Rest::default() };
         if other.is_opened() {
-            self.copies.extend_from_slice(&other.pack()[moved.at..][..moved.bytes as usize]);
+            self.copies.extend_from_slice(&other.batch()[moved.at..][..moved.bytes as usize]);
         } else {
             let record = other.content();
-            pack::put(&mut self.copies, record.head, &record.parts.slices());
+            batch::put(&mut self.copies, record.head, &record.parts.slices());
         }
         (rest.records, rest.bytes) = (rest.records + moved.records, rest.bytes + moved.bytes);
         moved
@@ -377,8 +393,8 @@ impl Inbound {
         }
     }
 
-    /// Returns the frame that may be a pack.
-    fn pack(&self) -> &[u8] {
+    /// Returns the frame that may be a batch.
+    fn batch(&self) -> &[u8] {
         if !self.copies.is_empty() {
             return &self.copies;
         }

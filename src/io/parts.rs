@@ -8,7 +8,7 @@ use std::slice;
 use smallvec::SmallVec;
 
 use super::frame::Frame;
-use crate::wire::{pack, zmtp};
+use crate::wire::{batch, zmtp};
 
 /// The payload parts of a received record. They are borrowed, not copied, and have no alignment.
 #[derive(Clone, Copy)]
@@ -24,8 +24,8 @@ pub struct Parts<'a> {
 pub(super) enum Frames<'a> {
     /// Each part is a separate frame.
     Own(&'a [Frame]),
-    /// The parts lie one after the other in a pack. Each length takes four bytes.
-    Packed { lengths: &'a [u8], parts: &'a [u8] },
+    /// The parts lie one after the other in a batch. Each length takes four bytes.
+    Batched { lengths: &'a [u8], parts: &'a [u8] },
     /// The parts lie as they came over the wire, each behind its ZMTP header.
     Encoded(&'a [u8]),
 }
@@ -51,7 +51,7 @@ impl<'a> Parts<'a> {
         }
         match self.frames {
             Frames::Own(messages) => messages.get(index).map(|part| &**part),
-            Frames::Packed { .. } | Frames::Encoded(_) => self.iter().nth(index),
+            Frames::Batched { .. } | Frames::Encoded(_) => self.iter().nth(index),
         }
     }
 
@@ -71,7 +71,7 @@ impl<'a> Parts<'a> {
     pub fn iter(&self) -> PartsIter<'a> {
         PartsIter(match self.frames {
             Frames::Own(messages) => Cursor::Own(messages.iter()),
-            Frames::Packed { lengths, parts } => Cursor::Packed { lengths, parts },
+            Frames::Batched { lengths, parts } => Cursor::Batched { lengths, parts },
             Frames::Encoded(frames) => Cursor::Encoded { frames, count: self.count as u8 },
         })
     }
@@ -153,7 +153,7 @@ pub struct PartsIter<'a>(Cursor<'a>);
 #[derive(Debug, Clone)]
 enum Cursor<'a> {
     Own(slice::Iter<'a, Frame>),
-    Packed { lengths: &'a [u8], parts: &'a [u8] },
+    Batched { lengths: &'a [u8], parts: &'a [u8] },
     Encoded { frames: &'a [u8], count: u8 },
 }
 
@@ -163,8 +163,8 @@ impl<'a> Iterator for PartsIter<'a> {
     fn next(&mut self) -> Option<&'a [u8]> {
         match &mut self.0 {
             Cursor::Own(messages) => messages.next().map(|part| &**part),
-            Cursor::Packed { lengths, parts } => {
-                let (length, others) = pack::split_length(lengths)?;
+            Cursor::Batched { lengths, parts } => {
+                let (length, others) = batch::split_length(lengths)?;
                 let (part, rest) = parts.split_at_checked(length)?;
                 (*lengths, *parts) = (others, rest);
                 Some(part)
@@ -180,7 +180,7 @@ impl<'a> Iterator for PartsIter<'a> {
     fn size_hint(&self) -> (usize, Option<usize>) {
         let left = match &self.0 {
             Cursor::Own(messages) => messages.len(),
-            Cursor::Packed { lengths, .. } => pack::each_length(lengths).len(),
+            Cursor::Batched { lengths, .. } => batch::each_length(lengths).len(),
             Cursor::Encoded { count, .. } => usize::from(*count),
         };
         (left, Some(left))
@@ -196,7 +196,7 @@ mod tests {
     const TWO: Parts<'_> = Parts {
         first: b"a",
         count: 2,
-        frames: Frames::Packed { lengths: &[0, 0, 0, 1, 0, 0, 0, 2], parts: b"abc" },
+        frames: Frames::Batched { lengths: &[0, 0, 0, 1, 0, 0, 0, 2], parts: b"abc" },
     };
 
     #[test]

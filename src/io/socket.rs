@@ -37,7 +37,7 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(7_500);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct SocketId(pub(crate) Key);
 
-/// High-water marks: how many records each connection of a socket may queue in each direction. A pack counts as
+/// High-water marks: how many records each connection of a socket may queue in each direction. A batch counts as
 /// one record. ZeroMQ frees the slots of a queue in batches of half this number. Zero would mean no bound.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {

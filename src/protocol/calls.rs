@@ -21,11 +21,11 @@ use crate::state::table::Table;
 use crate::state::topology::routing::{Destination, Target};
 use crate::state::topology::{Topology, handover, selection};
 use crate::wire::calls::{TIME_BYTES, millis};
-use crate::wire::{Correlation, DeclineReason, HostState, Name, Outcome, PARTS_MAX, Record, pack};
+use crate::wire::{Correlation, DeclineReason, HostState, Name, Outcome, PARTS_MAX, Record, batch};
 
 const LOST: SendError = SendError::RouteNotConnected(NoRoute::Lost);
 
-/// Accepts a message of a client with one server, if it joins an open pack. Returns whether it has. This is all that most
+/// Accepts a message of a client with one server, if it joins an open batch. Returns whether it has. This is all that most
 /// messages of a burst need.
 #[inline]
 pub(crate) fn join_only_server(core: &mut Core, channel: &ChannelName, parts: &[&[u8]]) -> bool {
@@ -43,20 +43,20 @@ fn only_server(core: &mut Core, channel: &ChannelName) -> Option<ConnectionIx> {
     may_call.then(|| selection::only_server(&mut core.topologies, &core.table, channel))?
 }
 
-/// Accepts a message if it joins the open pack of a connection. Returns whether it has.
+/// Accepts a message if it joins the open batch of a connection. Returns whether it has.
 #[inline]
 fn join(sending: &mut Sending, connection: &mut Connection, record: &Record<'_>, parts: &[&[u8]]) -> bool {
     let bytes = size(record, parts);
-    let packed = pack::packed_bytes(bytes, parts.len());
+    let batched = batch::batched_bytes(bytes, parts.len());
 
-    let has_room = connection.queue.has_room(packed) && connection.queue.stays_below_bound(packed);
+    let has_room = connection.queue.has_room(batched) && connection.queue.stays_below_bound(batched);
     if !(has_room && check_size(connection, bytes).is_ok()) {
         return false;
     }
-    let Some(open) = connection.queue.join(packed) else { return false };
+    let Some(open) = connection.queue.join(batched) else { return false };
     connection.sent.count(bytes);
     connection.ledger.accept(record);
-    pack::put_record(open, record, parts);
+    batch::put_record(open, record, parts);
     egress::flush_soon(sending, connection);
     true
 }
@@ -77,7 +77,7 @@ pub(crate) fn send_message(
     Ok(connection)
 }
 
-/// Accepts a message if it joins an open pack, which touches no socket. Otherwise returns the connection that was picked
+/// Accepts a message if it joins an open batch, which touches no socket. Otherwise returns the connection that was picked
 /// for it.
 #[inline(never)]
 pub(crate) fn join_message(
@@ -201,8 +201,8 @@ fn peer_channel(
             return Err(SendError::Unsupported);
         }
         let bytes = size(&Record::ChannelSend { channel: Name::from(channel) }, parts);
-        let packed = pack::packed_bytes(bytes, parts.len());
-        if !connection.queue.is_half_empty_for(packed) && may_call(core.host.state, to) {
+        let batched = batch::batched_bytes(bytes, parts.len());
+        if !connection.queue.is_half_empty_for(batched) && may_call(core.host.state, to) {
             return Err(would_block(connection));
         }
     }
@@ -287,7 +287,7 @@ pub(super) fn decline(core: &mut Core, index: ConnectionIx, correlation: Correla
         !each.has_ended() && each.confirmed_close().is_none_or(|it| !it.says_stopped)
     };
     let Some(connection) = core.table.get_mut(lane).filter(is_open) else { return };
-    if connection.has_credit() || connection.queue.has_room(pack::packed_bytes(record.head_bytes(), 0)) {
+    if connection.has_credit() || connection.queue.has_room(batch::batched_bytes(record.head_bytes(), 0)) {
         let _ = send_answer(core, lane, &record, &[], true);
     } else {
         connection.sent.queue_full += 1;
@@ -324,12 +324,12 @@ fn pick(
     if !may_call(core.host.state, to) {
         return Err(SendError::ShuttingDown);
     }
-    let packed = pack::packed_bytes(bytes, parts.len());
-    let packed_for = move |member: &Connection| packed + time_bytes * usize::from(member.calls.is_extended);
+    let batched = batch::batched_bytes(bytes, parts.len());
+    let batched_for = move |member: &Connection| batched + time_bytes * usize::from(member.calls.is_extended);
     let only = if let Target::Channel(channel) = to { only_server(core, channel) } else { None };
     match only.and_then(|index| core.table.get(index)) {
-        Some(only) if only.takes_work() && only.queue.has_room(packed_for(only)) => Ok(only.id.index()),
-        _ => select(core, (to, time_bytes > 0), bytes, packed_for),
+        Some(only) if only.takes_work() && only.queue.has_room(batched_for(only)) => Ok(only.id.index()),
+        _ => select(core, (to, time_bytes > 0), bytes, batched_for),
     }
 }
 
@@ -342,17 +342,17 @@ fn may_call(host: HostState, to: Target<'_>) -> bool {
             && matches!(to, Target::Node(..) | Target::Server(..) | Target::Peer(_))
 }
 
-/// Selects among several members. `packed_for` returns the packed size of the call for one of them.
+/// Selects among several members. `batched_for` returns the batched size of the call for one of them.
 #[inline(never)]
 fn select(
     core: &mut Core,
     (to, is_request): (Target<'_>, bool),
     bytes: usize,
-    packed_for: impl Fn(&Connection) -> usize,
+    batched_for: impl Fn(&Connection) -> usize,
 ) -> Result<ConnectionIx, SendError> {
     let Core { topologies, table, loopback, config, requests, .. } = core;
     match selection::select(topologies, table, requests, (to, is_request), |member| {
-        has_room(member, packed_for(member), loopback, config)
+        has_room(member, batched_for(member), loopback, config)
     })? {
         Destination::Connection(connection) => {
             to.keyed().map_or(Ok(()), |(channel, key)| keep_key_order(core, connection, channel, key))?;
@@ -438,8 +438,8 @@ fn send_payload(
     }
     let mut connection = core.table.get_mut(index).ok_or(LOST)?;
     check_size(connection, bytes)?;
-    let packed = pack::packed_bytes(bytes, parts.len());
-    if !has_room(connection, packed, &core.loopback, &core.config) {
+    let batched = batch::batched_bytes(bytes, parts.len());
+    if !has_room(connection, batched, &core.loopback, &core.config) {
         // A node's reply to itself always has room, because the number of open requests is bounded.
         let is_own_reply = matches!(connection.side, Side::Loopback) && !record.carries_new_work();
         // Only credit on both lanes lets the next request wait, which bounds the replies of handlers.
@@ -451,10 +451,10 @@ fn send_payload(
         }
     }
     let (serial, pool) = (connection.ledger.accepted + 1, core.io.pool());
-    if let Some(open) = connection.queue.pack(serial, packed, pool) {
-        pack::put_record(open, record, parts);
+    if let Some(open) = connection.queue.batch(serial, batched, pool) {
+        batch::put_record(open, record, parts);
         egress::flush_soon(&mut core.sending, connection);
-    } else if egress::accept(core, index, *record, parts, packed).is_ok() {
+    } else if egress::accept(core, index, *record, parts, batched).is_ok() {
         connection = core.table.get_mut(index).ok_or(LOST)?;
     } else {
         lifecycle::transport_lost(core, index);
@@ -464,7 +464,7 @@ fn send_payload(
     if connection.numbers(record) {
         connection.ledger.accept(record);
     }
-    // Otherwise an open pack would refuse the rest of a burst, although it could leave.
+    // Otherwise an open batch would refuse the rest of a burst, although it could leave.
     if connection.queue.is_at_bound() {
         lifecycle::flush(core, index);
     }

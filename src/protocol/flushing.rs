@@ -55,7 +55,7 @@ fn flush_listed(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.listed.open = false;
     if connection.listed.full && connection.queue.is_socket_full() && connection.queue.controls.is_empty() {
-        // A refused send costs a copy of the whole pack. `retry_full` tries again, once for many calls.
+        // A refused send costs a copy of the whole batch. `retry_full` tries again, once for many calls.
         core.sending.is_blocked = true;
     } else {
         lifecycle::flush(core, index);

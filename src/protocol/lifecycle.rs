@@ -24,7 +24,7 @@ use crate::state::ids::ConnectionIx;
 use crate::state::peer::{Failure, LostReason, PeerFacts, PublisherInfo};
 use crate::state::table::Table;
 use crate::state::topology::{Topologies, TopologyEnd};
-use crate::wire::pack;
+use crate::wire::batch;
 use crate::wire::{Admission, HostState, KeptAdmission, Lane, ProbeId, Record, RejectReason};
 
 /// The longest watched time for which the engine reads a half-closed connection whose transport is still up.
@@ -154,16 +154,16 @@ pub(crate) fn identify(core: &mut Core, index: ConnectionIx, admission: &Admissi
     credit::agree(core, index, admission);
 }
 
-/// Stores the largest record and pack that the peer accepts on a lane. A pack is one frame with several
+/// Stores the largest record and batch that the peer accepts on a lane. A batch is one frame with several
 /// records.
-pub(crate) fn note_packs(connection: &mut Connection, admission: &Admission<'_>) {
+pub(crate) fn note_batches(connection: &mut Connection, admission: &Admission<'_>) {
     connection.set_peer_limit(admission.max_message());
-    connection.queue.allow_packs(pack::announced(admission.extensions()).unwrap_or_default());
+    connection.queue.allow_batches(batch::announced(admission.extensions()).unwrap_or_default());
 }
 
 /// Stores the peer's newest admission.
 pub(crate) fn remember(connection: &mut Connection, admission: &Admission<'_>) {
-    note_packs(connection, admission);
+    note_batches(connection, admission);
     let has_waited = connection.waits_for_peer();
     connection.admission = Some(KeptAdmission::new(admission));
     connection.peer_state = admission.state();

@@ -16,7 +16,7 @@ use crate::state::events::{Source, Unanswered};
 use crate::state::ids::ConnectionIx;
 use crate::state::schedule::{DueReason, ITEMS_PER_STEP, Need};
 
-/// A request that times out may have to be cut out of a full pack.
+/// A request that times out may have to be cut out of a full batch.
 const TIME_OUTS_PER_STEP: usize = ITEMS_PER_STEP / 2;
 
 /// Who was asked.

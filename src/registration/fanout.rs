@@ -29,7 +29,7 @@ use crate::state::topology::registry::{Descriptors, Registry};
 use crate::state::topology::subscribing::Subscribing;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::RESERVED_TOPIC;
-use crate::wire::numbered::{BATCH_BYTES_MAX, Source, TOPICS_MAX, channel_id};
+use crate::wire::numbered::{ENVELOPE_BYTES_MAX, Source, TOPICS_MAX, channel_id};
 
 /// The largest frame that a publisher's socket accepts. Subscribers send only filters. Each filter comes in
 /// one frame, after the name of a ZeroMQ command such as `SUBSCRIBE`.
@@ -325,8 +325,11 @@ impl Queue {
     fn within_bytes(self, frames: u32) -> Result<u32, RegisterError> {
         let Some(bytes) = self.bytes_max else { return Ok(frames) };
         bound("record_bytes_max", self.record_bytes_max.into(), MESSAGE_BYTES_MIN.into()..=u32::MAX.into())?;
-        let frame =
-            u64::from(self.record_bytes_max).max(if self.is_numbered { BATCH_BYTES_MAX as u64 } else { 0 });
+        let frame = u64::from(self.record_bytes_max).max(if self.is_numbered {
+            ENVELOPE_BYTES_MAX as u64
+        } else {
+            0
+        });
         bound("queue_bytes_max", bytes, 4 * frame..=u64::MAX)?;
         Ok((bytes / frame).min(frames.into()) as u32)
     }

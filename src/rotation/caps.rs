@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::wire::pack::PACK_RECORDS_MAX;
+use crate::wire::batch::BATCH_RECORDS_MAX;
 
 /// The most records that one rotation serves to one peer. Fixed by contract §4; no setting changes it.
 pub(crate) const COUNT_CAP: u16 = 64;
-const _: () = assert!(PACK_RECORDS_MAX as u16 == COUNT_CAP);
+const _: () = assert!(BATCH_RECORDS_MAX as u16 == COUNT_CAP);
 
 /// Bounds and default of [`Caps::bytes`].
 pub(crate) const BYTES_MIN: u64 = 4 << 10;
@@ -39,7 +39,7 @@ pub(crate) struct Caps {
     ///
     /// The cap also bounds the bytes in one peer's hold. A larger cap moves large records in fewer rotations.
     /// A smaller cap needs less memory for holds. Unless the host pauses, the hold of each peer on a shared
-    /// socket contains at most this many bytes plus two records or packs. After a pause it can contain more,
+    /// socket contains at most this many bytes plus two records or batches. After a pause it can contain more,
     /// until the backlog is served.
     pub(crate) bytes: u64,
     /// Time that one rotation spends on one peer's records. It includes the time in which the host handles

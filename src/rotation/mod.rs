@@ -16,7 +16,7 @@
 //! go into its hold, in order. The next rotation serves them first. So one peer's volume does not affect when
 //! the others are served. If only one peer has input, the socket stops when that peer has had its share.
 //!
-//! A frame can contain many records (a pack). If the peer's share ends within a pack, the rest of it waits in the hold as
+//! A frame can contain many records (a batch). If the peer's share ends within a batch, the rest of it waits in the hold as
 //! one piece.
 //!
 //! A peer with credit can send only what the engine has promised to hold. So its hold is never full, and after

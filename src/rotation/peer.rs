@@ -92,7 +92,7 @@ pub(super) enum Cost {
     },
 }
 
-/// An entry of a hold: a record, or the rest of a pack.
+/// An entry of a hold: a record, or the rest of a batch.
 #[derive(Debug)]
 struct Piece<R> {
     /// `None` while it is being handled.

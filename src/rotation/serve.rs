@@ -2,7 +2,7 @@
 //! which record is next, and when to stop.
 //!
 //! A hold is the queue of a peer's records that were read but must wait. Each entry is a piece: one record,
-//! or the rest of a pack.
+//! or the rest of a batch.
 
 use super::peer::{Cap, Cost, PeerAccount};
 use super::socket::{Holding, SocketAccount, Stop};
@@ -272,7 +272,7 @@ impl<R> Rotation<R> {
         may
     }
 
-    /// Returns how much more of the held piece or the offered pack of this peer may be handled in one run, before the caps
+    /// Returns how much more of the held piece or the offered batch of this peer may be handled in one run, before the caps
     /// must be checked again. The caller then [charges](Self::charge_run) what it has handled.
     #[inline]
     pub(crate) fn run_max(&self, key: AccountKey) -> Load {
@@ -281,7 +281,7 @@ impl<R> Rotation<R> {
         Load { records: left.records.min(records.into()), bytes: left.bytes.min(bytes) }
     }
 
-    /// Returns the peer of the record that was just handled, if more of its piece or pack may be handled now.
+    /// Returns the peer of the record that was just handled, if more of its piece or batch may be handled now.
     #[inline]
     fn going_on(&self, key: AccountKey) -> Option<&PeerAccount<R>> {
         let serving = self.serving.as_ref()?;
@@ -381,7 +381,7 @@ impl<R> Rotation<R> {
         true
     }
 
-    /// Decides what to do with a further record of the pack that was read last. The whole pack counts as one
+    /// Decides what to do with a further record of the batch that was read last. The whole batch counts as one
     /// read. So a further record does not advance a round of the socket.
     pub(crate) fn offer_more(&mut self, key: AccountKey, bytes: u64, can_take: bool) -> Offer {
         let can_take = can_take && self.is_serving();

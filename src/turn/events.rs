@@ -7,7 +7,7 @@ use crate::rotation::AccountKey;
 use crate::state::Core;
 use crate::state::events::{BACKLOG_MAX, HostEvent, SessionNews};
 
-use super::pack::Run;
+use super::batch::Run;
 use super::panics;
 
 /// A host of any type. Only these two functions are compiled for each.

@@ -1,7 +1,7 @@
 //! A turn of the engine: it takes what the poll has found, runs the tasks, and plans the next turn.
 
+mod batch;
 mod events;
-mod pack;
 mod panics;
 mod published;
 mod receive;

@@ -19,8 +19,8 @@ use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::PublisherInfo;
+use crate::wire::batch;
 use crate::wire::numbered::RECORDS_AT;
-use crate::wire::pack;
 
 #[inline(never)]
 pub(super) fn serve(
@@ -141,7 +141,7 @@ fn keep(core: &mut Core, index: ConnectionIx, records: &mut Records) {
     match subscribing::take(core, index, &records.inbound.content()) {
         Some(Published::Record) => subscribing::keep_latest(core, index, records, 1),
         Some(Published::Batch { records: count, last }) => {
-            records.inbound.open_batch(RECORDS_AT, count, last);
+            records.inbound.open_envelope(RECORDS_AT, count, last);
             let mut walk = records.inbound.walk();
             while walk.go_on() {}
             let last = walk.rest();
@@ -177,13 +177,13 @@ fn handle(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mu
         Some(Published::Record) => (!core.is_in_the_way()).then_some((received, 0)),
         // With many topics, most batches have one record. That needs no walk.
         Some(Published::Batch { records: 1, last }) if !core.is_in_the_way() => {
-            let Some(only) = received.parts.get(0).and_then(|batch| pack::cut(batch, RECORDS_AT)) else {
+            let Some(only) = received.parts.get(0).and_then(|batch| batch::cut(batch, RECORDS_AT)) else {
                 return;
             };
-            Some((Received { head: received.head, ..Received::packed(only) }, last))
+            Some((Received { head: received.head, ..Received::batched(only) }, last))
         }
         Some(Published::Batch { records: count, last }) => {
-            records.inbound.open_batch(RECORDS_AT, count, last);
+            records.inbound.open_envelope(RECORDS_AT, count, last);
             None
         }
     };

@@ -1,8 +1,8 @@
 //! The receive phase of a turn: one rotation over the sockets with input. Here a record reaches the host.
 
 use super::LONG_GAP;
+use super::batch::{channel_name, serve_like_messages};
 use super::events::{AnyHost, ToHost};
-use super::pack::{channel_name, serve_like_messages};
 use crate::clock::{RealTime, nanos};
 use crate::host::{Completion, Event, Slot, Unclaimed};
 use crate::io::{Inbound, Received, Records, Walk};
@@ -17,7 +17,7 @@ use crate::state::Core;
 use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::sessions::FIRST_OWNER;
 use crate::state::table::{Attached, SocketEntry, Traffic};
-use crate::wire::{Outcome, pack};
+use crate::wire::{Outcome, batch};
 
 impl Handler for ToHost<'_> {
     fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
@@ -174,7 +174,7 @@ fn serve_holder(
     }
 }
 
-/// Handles one held piece: a record, or the rest of a pack. If the peer's share ends within the pack, the
+/// Handles one held piece: a record, or the rest of a batch. If the peer's share ends within the batch, the
 /// remaining records stay held.
 fn serve_held(core: &mut Core, held: Held<Inbound>, records: &mut Records, host: &mut ToHost<'_>) {
     let (index, loan, mut piece) = (ConnectionIx::of_number(held.owner), held.loan, held.record);
@@ -223,7 +223,7 @@ fn handle_assembled(core: &mut Core, index: ConnectionIx, host: &mut ToHost<'_>)
     let Some(connection) = core.table.get_mut(index) else { return };
     let Some(bytes) = connection.assembly.take().map(|it| it.into_bytes(core.io.pool())) else { return };
     core.rotation.charge_assembled(connection.account, bytes.len() as u64);
-    if let Some(received) = pack::cut(&bytes, 0).map(Received::packed) {
+    if let Some(received) = batch::cut(&bytes, 0).map(Received::batched) {
         dispatch(core, index, &received, host);
     }
     core.io.pool().give_back(bytes);

@@ -1,7 +1,7 @@
 //! The numbers of flow control that both ends must agree on (WIRE.md): the admission extension, and what a
 //! record costs.
 
-use super::pack::{self, PACK_BYTES_MIN};
+use super::batch::{self, BATCH_BYTES_MIN};
 use super::values::Command;
 
 pub(crate) use super::grant::Grant;
@@ -15,7 +15,7 @@ pub(crate) const RECLAIM_EXTENSION: u8 = 5;
 pub(crate) const WATCHED_LANE_EXTENSION: u8 = 6;
 /// The id of the admission extension by which a mesh node asks for small frames on the completion lane. It has no content.
 pub(crate) const SMALL_FRAMES_EXTENSION: u8 = 7;
-/// What each record costs besides its packed size.
+/// What each record costs besides its batched size.
 pub(crate) const RECORD_CHARGE: u64 = 32;
 /// What each ZeroMQ message with payload costs besides its records. It bounds the number of reads between a
 /// receiver and the next probe. The frames of the smallest window fit libzmq's default receive queue.
@@ -24,39 +24,39 @@ pub(crate) const FRAME_CHARGE: u64 = 512;
 pub(crate) const WINDOW_MIN: u32 = 64 << 10;
 /// How far a sender may exceed its limit after it has said that it closes.
 pub(crate) const CLOSING_ALLOWANCE: u64 = 64 << 20;
-/// The largest pack that this node takes from a peer with credit.
-pub(crate) const PACK_BYTES_MAX: u32 = 256 << 10;
+/// The largest batch that this node takes from a peer with credit.
+pub(crate) const BATCH_BYTES_MAX: u32 = 256 << 10;
 
 /// The content of the admission extension.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Terms {
     /// The first limit of the lane that the admission opens.
     pub(crate) limit: u32,
-    /// The largest pack that the node takes, with any number of records.
-    pub(crate) pack_bytes_max: u32,
+    /// The largest batch that the node takes, with any number of records.
+    pub(crate) batch_bytes_max: u32,
 }
 
 impl Terms {
     /// Returns this node's terms. `record_bytes_max` is the topology's limit on records (0: no limit).
     #[inline]
     pub(crate) fn own(limit: u32, record_bytes_max: u32) -> Self {
-        let pack_bytes_max = match record_bytes_max {
-            0 => PACK_BYTES_MAX,
-            bytes => bytes.min(PACK_BYTES_MAX),
+        let batch_bytes_max = match record_bytes_max {
+            0 => BATCH_BYTES_MAX,
+            bytes => bytes.min(BATCH_BYTES_MAX),
         };
-        Self { limit, pack_bytes_max }
+        Self { limit, batch_bytes_max }
     }
 
     /// Finds valid terms among the extensions of an admission.
     pub(crate) fn announced<'a>(mut extensions: impl Iterator<Item = (u8, &'a [u8])>) -> Option<Self> {
         let (_, bytes) = extensions.find(|(id, _)| *id == CREDIT_EXTENSION)?;
         let both = u64::from_be_bytes(bytes.try_into().ok()?);
-        let terms = Self { limit: (both >> 32) as u32, pack_bytes_max: both as u32 };
-        (terms.pack_bytes_max >= PACK_BYTES_MIN).then_some(terms)
+        let terms = Self { limit: (both >> 32) as u32, batch_bytes_max: both as u32 };
+        (terms.batch_bytes_max >= BATCH_BYTES_MIN).then_some(terms)
     }
 
     pub(crate) fn to_bytes(self) -> [u8; 8] {
-        (u64::from(self.limit) << 32 | u64::from(self.pack_bytes_max)).to_be_bytes()
+        (u64::from(self.limit) << 32 | u64::from(self.batch_bytes_max)).to_be_bytes()
     }
 }
 
@@ -65,15 +65,15 @@ pub(crate) const PIECE_HEAD: [u8; 5] = [0x5A, 0x4D, 1, Command::Piece.number(), 
 
 /// Returns what a record costs. `bytes` is the size of its head and parts together.
 pub(crate) const fn cost(bytes: usize, parts: usize) -> u64 {
-    pack::packed_bytes(bytes, parts) as u64 + RECORD_CHARGE
+    batch::batched_bytes(bytes, parts) as u64 + RECORD_CHARGE
 }
 
-/// Returns what records cost that take `bytes` in a pack.
-pub(crate) const fn cost_of_packed(bytes: u64, records: u32) -> u64 {
+/// Returns what records cost that take `bytes` in a batch.
+pub(crate) const fn cost_of_batched(bytes: u64, records: u32) -> u64 {
     bytes + records as u64 * RECORD_CHARGE
 }
 
 /// Returns whether a record with this head costs credit: an application record, or a piece of one.
 pub(crate) fn is_charged(head: &[u8]) -> bool {
-    pack::is_application(head) || head == PIECE_HEAD
+    batch::is_application(head) || head == PIECE_HEAD
 }

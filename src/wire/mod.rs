@@ -7,6 +7,7 @@
 //! an emitted record parses to the same value.
 
 mod admission;
+pub(crate) mod batch;
 mod beacon;
 mod body;
 mod bytes;
@@ -16,7 +17,6 @@ mod grant;
 pub(crate) mod limit;
 pub(crate) mod numbered;
 mod outcome;
-pub(crate) mod pack;
 mod record;
 mod reject;
 pub(crate) mod session;

@@ -2,8 +2,8 @@
 
 use std::num::NonZeroU16;
 
+use super::batch;
 use super::beacon::RESERVED_TOPIC;
-use super::pack;
 use crate::name::ChannelName;
 use crate::rng::fnv1a;
 
@@ -17,11 +17,11 @@ pub const TOPICS_MAX: usize = 1 << 18;
 /// The longest topic of a numbered channel, in bytes.
 pub const TOPIC_BYTES_MAX: usize = 255;
 /// The largest envelope with more than one record.
-pub(crate) const BATCH_BYTES_MAX: usize = 32 << 10;
+pub(crate) const ENVELOPE_BYTES_MAX: usize = 32 << 10;
 /// The position of the first record in an envelope.
 pub(crate) const RECORDS_AT: usize = 27;
 /// How many counts a publisher puts into each envelope but the last.
-pub(crate) const COUNTS_MAX: usize = (BATCH_BYTES_MAX - RECORDS_AT) / 8;
+pub(crate) const COUNTS_MAX: usize = (ENVELOPE_BYTES_MAX - RECORDS_AT) / 8;
 
 const MAGIC: [u8; 2] = [0x5A, 0x4E];
 const RECORDS: u8 = 1;
@@ -143,16 +143,16 @@ pub(crate) fn parse<'a>(
                     Some(u64::from_be_bytes(*rest.first_chunk()?)).filter(|first| *first < 1 << 63)?;
                 let (mut at, mut count) = (RECORDS_AT, 0);
                 while at < envelope.len() || count == 0 {
-                    let fits = |record: &pack::Packed<'_>| {
+                    let fits = |record: &batch::Batched<'_>| {
                         record.head.is_empty()
                             && (bytes_max == 0 || topic.len() + record.parts.len() <= bytes_max)
-                            && (count == 0 || envelope.len() <= BATCH_BYTES_MAX)
+                            && (count == 0 || envelope.len() <= ENVELOPE_BYTES_MAX)
                     };
-                    (at, count) = (pack::cut(envelope, at).filter(fits)?.end, count + 1);
+                    (at, count) = (batch::cut(envelope, at).filter(fits)?.end, count + 1);
                 }
                 Content::Records { topic: index, first, count }
             }
-            (COUNTS, true) if rest.len() % 8 == 0 && envelope.len() <= BATCH_BYTES_MAX => {
+            (COUNTS, true) if rest.len() % 8 == 0 && envelope.len() <= ENVELOPE_BYTES_MAX => {
                 match Marker::of_index(index) {
                     Some(marker) if rest.is_empty() => Content::Marker(marker),
                     _ => Content::Counts { topic: index, counts: rest },
@@ -167,7 +167,7 @@ pub(crate) fn parse<'a>(
 }
 
 impl Source {
-    /// Begins an envelope. [`pack::put`] with an empty head adds each record.
+    /// Begins an envelope. [`batch::put`] with an empty head adds each record.
     #[inline]
     pub(crate) fn begin_records(self, topic: u32, first: u64, out: &mut Vec<u8>) {
         self.begin(RECORDS, topic, out);

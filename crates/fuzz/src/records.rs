@@ -1,4 +1,4 @@
-//! The frames of ClientServer and RouteMesh: records, admissions, packs and pieces. What parses must emit the same
+//! The frames of ClientServer and RouteMesh: records, admissions, batches and pieces. What parses must emit the same
 //! bytes again.
 
 use std::time::Duration;
@@ -7,7 +7,7 @@ use crate::assembly::Assembly;
 use crate::collections::pool::Pool;
 use crate::wire::calls::{self, GivenUp};
 use crate::wire::credit::{self, Terms};
-use crate::wire::{Admission, AdmissionChange, KeptAdmission, Record, RejectReason, limit, pack};
+use crate::wire::{Admission, AdmissionChange, KeptAdmission, Record, RejectReason, batch, limit};
 use crate::{accepted, emitted};
 
 const HELLO: &[u8] =
@@ -17,17 +17,17 @@ const HELLO: &[u8] =
 
 pub fn seeds() -> Vec<Vec<u8>> {
     let head = |command, body| [&[b'Z', b'M', 1, command, 0], &[1; 32][..body]].concat();
-    let packed = emitted(|out| (0..2).for_each(|_| pack::put(out, &head(16, 0), &[b"one", b""])));
+    let batched = emitted(|out| (0..2).for_each(|_| batch::put(out, &head(16, 0), &[b"one", b""])));
     let heads = (0..32).flat_map(|command| [0, 2, 4, 8, 9, 10, 14, 16, 32].map(|body| head(command, body)));
-    heads.chain([HELLO.into(), packed[pack::FIRST_AT..].into(), packed]).collect()
+    heads.chain([HELLO.into(), batched[batch::FIRST_AT..].into(), batched]).collect()
 }
 
 pub fn check(frame: &[u8]) {
     for parts in [0, 1, 256] {
         record(frame, parts);
     }
-    if pack::is_pack(frame) {
-        packed(frame);
+    if batch::is_batch(frame) {
+        batched(frame);
     }
     pieces(frame);
 }
@@ -65,7 +65,7 @@ fn admission(read: Admission<'_>) {
     {
         assert!(read.extensions().any(|each| each == (id, &bytes)));
     }
-    assert!(pack::announced(read.extensions()).is_none_or(|bytes| bytes >= pack::PACK_BYTES_MIN));
+    assert!(batch::announced(read.extensions()).is_none_or(|bytes| bytes >= batch::BATCH_BYTES_MIN));
     if let Some(terms) = Terms::announced(read.extensions()) {
         assert!(read.extensions().any(|(_, bytes)| bytes == terms.to_bytes()));
     }
@@ -75,14 +75,14 @@ fn admission(read: Admission<'_>) {
     }
 }
 
-fn packed(frame: &[u8]) {
-    let Some((_, left)) = accepted(pack::open(frame, 4096, pack::PACK_RECORDS_MAX)) else { return };
-    let mut again = pack::BEGINNING.to_vec();
+fn batched(frame: &[u8]) {
+    let Some((_, left)) = accepted(batch::open(frame, 4096, batch::BATCH_RECORDS_MAX)) else { return };
+    let mut again = batch::BEGINNING.to_vec();
     for _ in 0..left {
-        let one = pack::cut(frame, again.len()).unwrap();
+        let one = batch::cut(frame, again.len()).unwrap();
         let parts: Vec<_> = one.each_part().collect();
         record(one.head, parts.len());
-        pack::put(&mut again, one.head, &parts);
+        batch::put(&mut again, one.head, &parts);
     }
     assert_eq!(again, frame);
 }
@@ -90,14 +90,14 @@ fn packed(frame: &[u8]) {
 /// Sends the bytes as a preamble and pieces. The assembly must be complete exactly when it holds one record.
 fn pieces(bytes: &[u8]) -> Option<()> {
     let &[high, low, parts] = bytes.first_chunk()?;
-    let length = pack::packed_bytes(u16::from_be_bytes([high, low]).into(), parts.into());
-    assert_eq!(pack::read_preamble(bytes).is_some(), length == bytes.len());
+    let length = batch::batched_bytes(u16::from_be_bytes([high, low]).into(), parts.into());
+    assert_eq!(batch::read_preamble(bytes).is_some(), length == bytes.len());
     let (preamble, rest) = bytes.split_at_checked(length)?;
     let pool = &mut Pool::default();
-    let mut assembly = Assembly::begin(preamble, pack::read_preamble(preamble).unwrap().2, false, pool);
+    let mut assembly = Assembly::begin(preamble, batch::read_preamble(preamble).unwrap().2, false, pool);
     let is_whole = rest.split_inclusive(|byte| *byte == 0).all(|piece| assembly.add(piece, pool))
         && assembly.is_complete();
-    assert_eq!(is_whole, pack::cut(bytes, 0).is_some_and(|one| one.end == bytes.len()));
+    assert_eq!(is_whole, batch::cut(bytes, 0).is_some_and(|one| one.end == bytes.len()));
     assert!(!is_whole || assembly.into_bytes(pool) == bytes);
     Some(())
 }

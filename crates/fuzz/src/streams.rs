@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use crate::emitted;
 use crate::wire::numbered::{self, Content, STATUS_TOPIC, Source};
 use crate::wire::session::{self, CloseReason, Kind, OwnedPacket, Packet};
-use crate::wire::{BEACON_PAYLOAD, FanoutRecord, RESERVED_TOPIC, classify, pack};
+use crate::wire::{BEACON_PAYLOAD, FanoutRecord, RESERVED_TOPIC, batch, classify};
 
 const BYTES_MAX: u32 = 1024;
 
@@ -23,7 +23,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         emitted(|out| source.emit_stopped(out)),
         emitted(|out| {
             source.begin_records(0, 1, out);
-            pack::put(out, b"", &[b"one", b"two"]);
+            batch::put(out, b"", &[b"one", b"two"]);
         }),
     ]
 }
@@ -68,8 +68,8 @@ fn envelope(topic: &[u8], bytes: &[u8]) {
             assert!(first.checked_add(count.into()).is_some());
             source.begin_records(topic, first, &mut again);
             for _ in 0..count {
-                let parts: Vec<_> = pack::cut(bytes, again.len()).unwrap().each_part().collect();
-                pack::put(&mut again, b"", &parts);
+                let parts: Vec<_> = batch::cut(bytes, again.len()).unwrap().each_part().collect();
+                batch::put(&mut again, b"", &parts);
             }
         }
         Content::Counts { topic, counts } => {

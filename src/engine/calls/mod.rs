@@ -39,7 +39,7 @@ impl Engine {
         Outbox::between_turns(&mut self.core, Some(now))
     }
 
-    /// While a turn is due for earlier calls, a message that only joins a pack needs no outbox, and no system call to
+    /// While a turn is due for earlier calls, a message that only joins a batch needs no outbox, and no system call to
     /// check for a fork.
     #[inline]
     fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
@@ -53,7 +53,7 @@ impl Engine {
 
     fn send_any_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
         if !self.core.sending.is_deferred {
-            // `Outbox::send_message` would first try to join an open pack, which a single call seldom finds.
+            // `Outbox::send_message` would first try to join an open batch, which a single call seldom finds.
             let mut outbox = self.outbox();
             return calls::send_message(outbox.core, to, parts)
                 .map(drop)

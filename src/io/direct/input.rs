@@ -74,7 +74,7 @@ impl Input {
         }
     }
 
-    /// Passes on the next message if it is a single frame that has come whole, as a pack is. Returns whether it has.
+    /// Passes on the next message if it is a single frame that has come whole, as a batch is. Returns whether it has.
     #[inline]
     pub(super) fn hand_over_whole(&mut self, frame_bytes_max: u32, to: &mut Framed, pool: &mut Pool) -> bool {
         let message = self.decoder.single(self.bytes(), frame_bytes_max);

@@ -468,7 +468,7 @@ impl Links {
         slices: impl Iterator<Item = &'a [u8]>,
     ) -> usize {
         let (mut slices, mut total, quota) = (slices.filter(|slice| !slice.is_empty()), 0, shared.quota());
-        // A little more than a step goes along, so that the head of a full pack takes no write of its own.
+        // A little more than a step goes along, so that the head of a full batch takes no write of its own.
         let most = shared.step_bytes.saturating_add(COPIED_BYTES_MAX);
         loop {
             let mut some = [IoSlice::new(&[]); SLICES_MAX];

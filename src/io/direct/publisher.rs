@@ -85,7 +85,7 @@ impl Subscriber {
 }
 
 #[derive(Clone, Copy)]
-struct Batched {
+struct StagedRecord {
     /// Where it begins in the bytes of the batch.
     at: usize,
     contents: Contents,
@@ -94,9 +94,9 @@ struct Batched {
 }
 
 #[derive(Default)]
-struct Batch {
+struct Staging {
     bytes: Vec<u8>,
-    messages: Vec<Batched>,
+    messages: Vec<StagedRecord>,
     /// For each message, its version among the retained ones. It is empty unless the publisher retains.
     versions: Vec<Option<Version>>,
     has_stored: bool,
@@ -106,7 +106,7 @@ struct Batch {
     readers: VecDeque<u32>,
 }
 
-impl Batch {
+impl Staging {
     fn bytes_of(&self, run: &Range<u32>) -> &[u8] {
         let end = self.messages.get(run.end as usize).map_or(self.bytes.len(), |next| next.at);
         &self.bytes[self.messages[run.start as usize].at..end]
@@ -118,7 +118,7 @@ pub(super) struct Publisher {
     overflow: Hint,
     subscribers: Slab<Subscriber>,
     filters: Filters,
-    batch: Batch,
+    staging: Staging,
     store: Store,
     retained: Option<Retained>,
     /// The channel and the run that its markers name. Only a numbered publisher has markers.
@@ -161,7 +161,7 @@ impl Publisher {
             overflow: Hint::default(),
             subscribers: Slab::new(),
             filters: Filters::default(),
-            batch: Batch::default(),
+            staging: Staging::default(),
             store: Store::default(),
             retained: None,
             source: None,
@@ -302,7 +302,7 @@ impl Publisher {
 
     /// Returns how many subscribers wait for their part of the batch.
     pub(super) fn readers(&self) -> usize {
-        self.batch.readers.len()
+        self.staging.readers.len()
     }
 
     /// Adds a message to the batch, if a subscriber wants it. Returns whether the batch is full. Refuses one that it cannot retain.
@@ -320,7 +320,7 @@ impl Publisher {
             let put = retained.put(topic, parts, self.serial, &mut self.store, pool);
             version = Some(put.ok_or(SendRefused::WouldBlock)?);
         }
-        let (number, mut is_wanted) = (self.batch.messages.len() as u32, false);
+        let (number, mut is_wanted) = (self.staging.messages.len() as u32, false);
         self.filters.find(topic, |reader| {
             // The filters of a subscriber that has gone are removed in steps.
             let Subscriber { link: Some(_), runs, .. } = &mut self.subscribers[reader as usize] else {
@@ -332,47 +332,47 @@ impl Publisher {
                 Some(_) => runs.push(number..number + 1),
                 None => {
                     runs.push(number..number + 1);
-                    self.batch.readers.push_back(reader);
+                    self.staging.readers.push_back(reader);
                 }
             }
         });
         if is_wanted {
             if number == 0 {
-                self.batch.bytes = pool.take_for(parts.iter().map(|part| part.len()).sum());
+                self.staging.bytes = pool.take_for(parts.iter().map(|part| part.len()).sum());
             }
-            self.batch.messages.push(Batched { at: self.batch.bytes.len(), contents, stored: None });
+            self.staging.messages.push(StagedRecord { at: self.staging.bytes.len(), contents, stored: None });
             if self.retained.is_some() {
-                self.batch.versions.push(version);
+                self.staging.versions.push(version);
             }
-            self.batch.has_beacon |= contents.records == 0 && topic == RESERVED_TOPIC;
-            zmtp::put_message(&mut self.batch.bytes, topic, parts);
+            self.staging.has_beacon |= contents.records == 0 && topic == RESERVED_TOPIC;
+            zmtp::put_message(&mut self.staging.bytes, topic, parts);
         }
         // Half of a queue is sure to be free for a burst. So the batch must fit into the other half.
-        Ok(self.batch.bytes.len() >= BATCH_BYTES || self.batch.messages.len() >= self.controls_max / 2)
+        Ok(self.staging.bytes.len() >= BATCH_BYTES || self.staging.messages.len() >= self.controls_max / 2)
     }
 
     /// Writes the batch to its subscribers, as far as `quota` allows.
     pub(super) fn flush(&mut self, shared: &mut Shared, links: &mut Links, quota: Quota) {
-        while let Some(number) = shared.allows(quota).then(|| self.batch.readers.pop_front()).flatten() {
+        while let Some(number) = shared.allows(quota).then(|| self.staging.readers.pop_front()).flatten() {
             self.serve(shared, links, number, true);
         }
-        if self.batch.readers.is_empty() {
-            if mem::take(&mut self.batch.has_stored) {
-                for stored in self.batch.messages.iter().filter_map(|message| message.stored) {
+        if self.staging.readers.is_empty() {
+            if mem::take(&mut self.staging.has_stored) {
+                for stored in self.staging.messages.iter().filter_map(|message| message.stored) {
                     self.store.release(stored, &mut shared.pool);
                 }
             }
-            self.batch.messages.clear();
-            self.batch.versions.clear();
-            self.batch.has_beacon = false;
-            shared.pool.give_back(mem::take(&mut self.batch.bytes));
+            self.staging.messages.clear();
+            self.staging.versions.clear();
+            self.staging.has_beacon = false;
+            shared.pool.give_back(mem::take(&mut self.staging.bytes));
         }
     }
 
     /// Writes a full batch for one step, and queues the rest.
     pub(super) fn empty_batch(&mut self, shared: &mut Shared, links: &mut Links) {
         let quota = shared.quota();
-        while let Some(number) = self.batch.readers.pop_front() {
+        while let Some(number) = self.staging.readers.pop_front() {
             self.serve(shared, links, number, shared.allows(quota));
         }
         self.flush(shared, links, quota);
@@ -407,11 +407,12 @@ impl Publisher {
         if subscriber.waiting() > self.frames_max && (may_write || !links.all[link].is_full()) {
             self.make_room(shared, links, number);
         }
-        if self.batch.has_beacon {
+        if self.staging.has_beacon {
             self.subscribers[number as usize].markers.has_dropped = false;
         }
         if let Some(latest) = &mut self.subscribers[number as usize].latest {
-            let bytes = self.batch.bytes.len().clamp(LATEST_UNSENT_BYTES, 1 << 30).next_power_of_two() as u32;
+            let bytes =
+                self.staging.bytes.len().clamp(LATEST_UNSENT_BYTES, 1 << 30).next_power_of_two() as u32;
             if let Some(stream) = links.all[link].stream().filter(|_| bytes > latest.unsent_max) {
                 stream.limit_unsent(bytes);
                 latest.unsent_max = bytes;
@@ -419,7 +420,7 @@ impl Publisher {
         }
         let holds_back = self.is_closing() && !self.subscribers[number as usize].replay.owed.is_empty();
         let is_clear = may_write && !holds_back && !self.has_queue(number) && !links.all[link].has_rest();
-        let slices = self.subscribers[number as usize].runs.iter().map(|run| self.batch.bytes_of(run));
+        let slices = self.subscribers[number as usize].runs.iter().map(|run| self.staging.bytes_of(run));
         let written = if is_clear { links.write(shared, link, slices.clone()) } else { 0 };
         if written == BROKEN {
             return self.drop_runs(number);
@@ -444,9 +445,9 @@ impl Publisher {
         let mut has_overflowed = false;
         for message in subscriber.runs.drain(..).flatten() {
             shared.count_work(QUEUEING_BYTES);
-            let bytes = self.batch.bytes_of(&(message..message + 1));
-            let Batched { contents: Contents { records, is_lossless, is_stop }, stored, .. } =
-                self.batch.messages[message as usize];
+            let bytes = self.staging.bytes_of(&(message..message + 1));
+            let StagedRecord { contents: Contents { records, is_lossless, is_stop }, stored, .. } =
+                self.staging.messages[message as usize];
             if written >= bytes.len() {
                 written -= bytes.len();
                 continue;
@@ -463,7 +464,8 @@ impl Publisher {
                 || queue.len() < self.frames_max && (records > 0 || *controls < self.controls_max)
             {
                 let stored = stored.unwrap_or_else(|| self.store.insert(bytes, records, &mut shared.pool));
-                (self.batch.messages[message as usize].stored, self.batch.has_stored) = (Some(stored), true);
+                (self.staging.messages[message as usize].stored, self.staging.has_stored) =
+                    (Some(stored), true);
                 self.store.retain(stored);
                 if let Some(place) = place {
                     let old = mem::replace(&mut queue[place], stored);
@@ -482,7 +484,7 @@ impl Publisher {
             } else {
                 has_overflowed |= records > 0;
                 markers.has_dropped = true;
-                if let Some(&Some(version)) = self.batch.versions.get(message as usize) {
+                if let Some(&Some(version)) = self.staging.versions.get(message as usize) {
                     replay.owed.add(version);
                 }
             }
@@ -504,7 +506,7 @@ impl Publisher {
     fn drop_runs(&mut self, number: u32) {
         let subscriber = &mut self.subscribers[number as usize];
         let messages =
-            subscriber.runs.drain(..).flatten().map(|message| self.batch.messages[message as usize]);
+            subscriber.runs.drain(..).flatten().map(|message| self.staging.messages[message as usize]);
         let records: u64 = messages.map(|message| u64::from(message.contents.records)).sum();
         subscriber.dropped += records;
         self.dropped += records;

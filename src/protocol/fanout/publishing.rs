@@ -16,8 +16,8 @@ use crate::state::table::Table;
 use crate::state::topology::Topologies;
 use crate::state::topology::TopologyEnd;
 use crate::state::topology::publishing::{Numbers, Publishing};
-use crate::wire::numbered::{BATCH_BYTES_MAX, COUNTS_MAX, STATUS_TOPIC, Sequence, TOPICS_MAX};
-use crate::wire::{BEACON_PAYLOAD, HostState, PARTS_MAX, RESERVED_TOPIC, pack};
+use crate::wire::numbered::{COUNTS_MAX, ENVELOPE_BYTES_MAX, STATUS_TOPIC, Sequence, TOPICS_MAX};
+use crate::wire::{BEACON_PAYLOAD, HostState, PARTS_MAX, RESERVED_TOPIC, batch};
 
 /// The most parts of a published record, without its topic.
 pub(crate) const PUBLISHED_PARTS_MAX: usize = PARTS_MAX - 1;
@@ -81,7 +81,7 @@ pub(crate) fn publish(
             let size = numbers.batch.len();
             if size == 0
                 || numbers.topic != topic
-                || size + pack::packed_bytes(bytes, parts.len()) > BATCH_BYTES_MAX
+                || size + batch::batched_bytes(bytes, parts.len()) > ENVELOPE_BYTES_MAX
             {
                 if topic == STATUS_TOPIC {
                     return Err(SendError::ReservedTopic);
@@ -94,7 +94,7 @@ pub(crate) fn publish(
                     sending.batches.push(index);
                 }
             }
-            pack::put(&mut numbers.batch, &[], parts);
+            batch::put(&mut numbers.batch, &[], parts);
             if numbers.shares_frames {
                 numbers.batched.records += 1;
                 numbers.batched.is_lossless |= contents.is_lossless;
@@ -165,7 +165,7 @@ pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
     if let Some(numbers) = numbers {
         sender.send_counts(numbers);
         // A large record has had a batch of its own. Its buffer serves others until now, and not for ever.
-        numbers.batch.shrink_to(2 * BATCH_BYTES_MAX);
+        numbers.batch.shrink_to(2 * ENVELOPE_BYTES_MAX);
     }
     let sent = sender.send(&RESERVED_TOPIC, &[&BEACON_PAYLOAD], Contents::default());
     sender.finish();

@@ -19,7 +19,7 @@ use crate::state::topology::Topology;
 use crate::state::topology::TopologyEnd;
 use crate::state::topology::subscribing::Gap;
 use crate::wire::RejectReason;
-use crate::wire::numbered::{self, BATCH_BYTES_MAX, ChangeId, Content, EnvelopeError, STATUS_TOPIC};
+use crate::wire::numbered::{self, ChangeId, Content, ENVELOPE_BYTES_MAX, EnvelopeError, STATUS_TOPIC};
 use crate::wire::{FanoutRecord, HostState, RESERVED_TOPIC, classify};
 
 /// The most frames that are read from an ended connection. Its publisher may go on sending.
@@ -31,7 +31,7 @@ const UNREAD_FRAMES_MAX: usize = 4_096;
 pub(crate) fn frame_bytes_max(topology: &Topology) -> u32 {
     let has_batches = topology.bytes_max > 0
         && matches!(&topology.end, TopologyEnd::Subscriber(state) if state.channel.is_some());
-    topology.bytes_max.saturating_mul(2).max(if has_batches { BATCH_BYTES_MAX as u32 } else { 0 })
+    topology.bytes_max.saturating_mul(2).max(if has_batches { ENVELOPE_BYTES_MAX as u32 } else { 0 })
 }
 
 /// Subscribes a fresh socket to the application's filters, and then to the beacon's topic. Because of this
@@ -142,7 +142,7 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
 pub(crate) fn open_frame(core: &mut Core, index: ConnectionIx, frame: &mut Inbound) -> bool {
     let taken = take(core, index, &frame.content());
     if let Some(Published::Batch { records, last }) = taken {
-        frame.open_batch(numbered::RECORDS_AT, records, last);
+        frame.open_envelope(numbered::RECORDS_AT, records, last);
     }
     taken.is_some()
 }

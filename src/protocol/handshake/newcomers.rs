@@ -10,7 +10,7 @@ use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, Side};
 use crate::state::ids::{SocketIx, TopologyIx};
 use crate::state::table::{Attached, SocketEntry, Table, Traffic};
-use crate::wire::{Lane, Record, RejectReason, pack};
+use crate::wire::{Lane, Record, RejectReason, batch};
 
 /// The most rejects sent in one `REJECT_INTERVAL` to peers without a place. Any further peer waits until its
 /// own handshake times out.
@@ -75,7 +75,7 @@ pub(crate) fn reject_without_place(
     route: Option<&[u8]>,
     received: &Received<'_>,
 ) {
-    core.stats.counters.unadmitted += u64::from(pack::records_in(received.head));
+    core.stats.counters.unadmitted += u64::from(batch::records_in(received.head));
     let reason = refuse_without_place(core, socket, is_hello(received));
     if let Some((reason, id)) = reason.zip(core.table.socket(socket).map(|entry| entry.id)) {
         egress::send_reject_on(core, id, route, reason);

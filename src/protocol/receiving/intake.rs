@@ -22,8 +22,8 @@ use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::table::{Attached, Traffic};
 use crate::state::topology::Topologies;
-use crate::wire::credit::{PIECE_HEAD, Terms, cost_of_packed, is_charged};
-use crate::wire::{Command, Record, RejectReason, pack};
+use crate::wire::credit::{PIECE_HEAD, Terms, cost_of_batched, is_charged};
+use crate::wire::{Command, Record, RejectReason, batch};
 
 /// Takes the records that need not be held.
 pub(crate) trait Handler {
@@ -32,7 +32,7 @@ pub(crate) trait Handler {
     /// Does what must come before a record for the host, or ends the share of its peer.
     fn make_way(&mut self, _: &mut Core, _: ConnectionIx) {}
 
-    /// Handles the next records of a pack for as long as they are like the last one. Returns whether any are left.
+    /// Handles the next records of a batch for as long as they are like the last one. Returns whether any are left.
     fn handle_alike(&mut self, _: &mut Core, _: ConnectionIx, _: &mut Walk<'_>) -> bool {
         true
     }
@@ -172,7 +172,7 @@ pub(crate) fn note_no_record(core: &mut Core, socket: SocketId, reading: Reading
     }
 }
 
-/// Tells the rotation that one step of the socket's service is done. Then sends the unfinished packs that have
+/// Tells the rotation that one step of the socket's service is done. Then sends the unfinished batches that have
 /// waited long enough for more records.
 #[inline(always)]
 pub(crate) fn step_done(core: &mut Core) {
@@ -185,7 +185,7 @@ pub(crate) fn step_done(core: &mut Core) {
     }
 }
 
-/// Returns how many records and bytes the rest of a pack adds to the held records of its peer.
+/// Returns how many records and bytes the rest of a batch adds to the held records of its peer.
 pub(crate) fn load_of(rest: Rest) -> Load {
     Load { records: rest.records, bytes: rest.bytes }
 }
@@ -211,15 +211,15 @@ fn offer(
     if let (true, Some(key)) = (connection.is_watched_lane, connection.check) {
         core.liveness.heard(key, &core.watch.moment());
     }
-    let mut pack = open_pack(&core.topologies, connection, &records.inbound);
+    let mut batch = open_batch(&core.topologies, connection, &records.inbound);
     let has_credit = connection.has_credit() && !connection.is_fenced();
-    let walk = match &mut pack {
+    let walk = match &mut batch {
         Some(walk) => walk,
-        None if has_credit => pack.insert(Walk::of_one(records.inbound.content())),
+        None if has_credit => batch.insert(Walk::of_one(records.inbound.content())),
         None => return offer_plain(core, socket, index, records, handler),
     };
     let (account, left) = (connection.account, walk.rest());
-    if walk.is_pack() {
+    if walk.is_batch() {
         connection.ledger.read += u64::from(left.records);
     } else if !note_plain(connection, &core.requests, walk.record()) {
         // Under credit, a control record acts at once, even behind held records.
@@ -228,21 +228,21 @@ fn offer(
     }
     // The whole frame is charged now, because it takes memory whether it is handled or held. Each record refunds its part.
     if has_credit {
-        let cost = cost_of_packed(left.bytes, left.records);
+        let cost = cost_of_batched(left.bytes, left.records);
         if let Err(overrun) = credit::charge(&mut core.sending, &mut core.receiving.budget, connection, cost)
         {
             return refuse(core, index, left, overrun);
         }
     }
     if let Some(offered) = handle_share(core, index, walk, handler) {
-        if let Some(rest) = walk.is_pack().then(|| walk.rest()) {
+        if let Some(rest) = walk.is_batch().then(|| walk.rest()) {
             records.inbound.keep(rest);
         }
         hold(core, index, offered, records);
     }
 }
 
-/// Does the same for a frame that is no pack, from a peer without credit.
+/// Does the same for a frame that is no batch, from a peer without credit.
 #[inline(never)]
 fn offer_plain(
     core: &mut Core,
@@ -252,13 +252,13 @@ fn offer_plain(
     handler: &mut dyn Handler,
 ) {
     let received = records.inbound.content();
-    if core.is_in_the_way() && pack::is_application(received.head) {
+    if core.is_in_the_way() && batch::is_application(received.head) {
         handler.make_way(core, index);
     }
     let Some(connection) = core.table.get_mut(index) else { return };
     let (account, may_bring_work, has_ended) =
         (connection.account, connection.may_bring_work(), connection.has_ended());
-    connection.ledger.read += u64::from(may_bring_work && pack::is_application(received.head));
+    connection.ledger.read += u64::from(may_bring_work && batch::is_application(received.head));
     let (command, is_probed) = (Command::of_head(received.head), connection.check.is_some());
     if command == Some(Command::Reply) && is_awaited(&core.requests, received.head) {
         connection.ledger.last_reply = connection.ledger.read;
@@ -290,7 +290,7 @@ fn offer_plain(
     }
 }
 
-/// Counts a frame that is no pack, from a peer with credit. Returns whether it costs credit.
+/// Counts a frame that is no batch, from a peer with credit. Returns whether it costs credit.
 fn note_plain(connection: &mut Connection, requests: &Requests, received: &Received<'_>) -> bool {
     if !connection.may_bring_work() || !is_charged(received.head) || received.is_truncated {
         return false;
@@ -407,17 +407,21 @@ fn behind_last_reply(requests: &Requests, mut walk: Walk<'_>) -> Option<u64> {
     }
 }
 
-/// Returns the records of a frame, if it is a valid pack by what this host has announced.
+/// Returns the records of a frame, if it is a valid batch by what this host has announced.
 #[inline]
-fn open_pack<'a>(topologies: &Topologies, connection: &Connection, inbound: &'a Inbound) -> Option<Walk<'a>> {
-    let frame = inbound.as_pack().filter(|_| connection.may_bring_work())?;
+fn open_batch<'a>(
+    topologies: &Topologies,
+    connection: &Connection,
+    inbound: &'a Inbound,
+) -> Option<Walk<'a>> {
+    let frame = inbound.as_batch().filter(|_| connection.may_bring_work())?;
     let bytes_max = topologies.get(connection.topology).bytes_max;
     let (bytes_max, records_max) = if connection.has_credit() {
-        (Terms::own(0, bytes_max).pack_bytes_max, u32::MAX)
+        (Terms::own(0, bytes_max).batch_bytes_max, u32::MAX)
     } else {
-        (pack::taken(bytes_max), pack::PACK_RECORDS_MAX)
+        (batch::taken(bytes_max), batch::BATCH_RECORDS_MAX)
     };
-    Walk::of_pack(frame, bytes_max as usize, records_max)
+    Walk::of_batch(frame, bytes_max as usize, records_max)
 }
 
 /// Returns whether a record carries a payload for the host.

@@ -23,8 +23,8 @@ use crate::state::ids::ConnectionIx;
 use crate::state::peer::{Failure, LostReason};
 use crate::state::stats::totals::{DECLINED, REPLIED};
 use crate::state::topology::Topologies;
+use crate::wire::batch;
 use crate::wire::credit::{cost, is_charged};
-use crate::wire::pack;
 use crate::wire::{
     Admission, AdmissionChange, Allowed, Command, DeclineReason, HostState, Lane, MAGIC, Name, Outcome,
     Record, RejectReason, Sender, TopologyKind,
@@ -164,9 +164,10 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         return ForHost::Nothing;
     }
     // libzmq can bring the last calls of a connection after its end, as those of an unknown route.
-    if phase == Phase::AwaitingHello && (pack::is_pack(received.head) || pack::is_application(received.head))
+    if phase == Phase::AwaitingHello
+        && (batch::is_batch(received.head) || batch::is_application(received.head))
     {
-        core.stats.counters.unadmitted += u64::from(pack::records_in(received.head));
+        core.stats.counters.unadmitted += u64::from(batch::records_in(received.head));
     }
     if is_of_plain_socket(phase, received.head) {
         plain::suspect(core, topology, Symptom::NoGreeting);
@@ -216,7 +217,7 @@ fn is_of_plain_socket(phase: Phase, head: &[u8]) -> bool {
 
 /// Counts the records of a frame that is dropped unopened.
 pub(super) fn count_unadmitted(core: &mut Core, head: &[u8]) {
-    core.stats.counters.unadmitted += u64::from(pack::records_in(head));
+    core.stats.counters.unadmitted += u64::from(batch::records_in(head));
 }
 
 /// Returns whether this record may arrive on a connection in use, or on a half-closed one.
@@ -348,7 +349,7 @@ fn piece<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes_max: usiz
         core.table.get(index).filter(|each| each.has_credit() && each.may_bring_work()).ok_or(Violation)?;
     let mut begun = None;
     if connection.assembly.is_none() {
-        let (head, parts, size) = pack::read_preamble(bytes).ok_or(Violation)?;
+        let (head, parts, size) = batch::read_preamble(bytes).ok_or(Violation)?;
         let record = Record::parse(head, parts).map_err(|_| Violation)?;
         let fits =
             size.saturating_add(head.len()) <= if bytes_max == 0 { u32::MAX as usize } else { bytes_max };
@@ -496,10 +497,10 @@ fn updated<'a>(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) 
         Ok(AdmissionChange::Newer) => {
             let before = connection.peer_state;
             lifecycle::remember(connection, admission);
-            // The size of the peer's packs applies to both lanes of a pair.
+            // The size of the peer's batches applies to both lanes of a pair.
             let partner = connection.partner;
             if let Some(completion) = partner.and_then(|partner| core.table.get_mut(partner)) {
-                lifecycle::note_packs(completion, admission);
+                lifecycle::note_batches(completion, admission);
             }
             if admission.state() == HostState::Stopped {
                 peer_ended(core, index, LostReason::Orderly, Failure::Unreachable);

@@ -17,39 +17,39 @@ use crate::state::topology::Topology;
 use crate::wire::credit::{CREDIT_EXTENSION, Grant, Terms, WINDOW_MIN};
 use crate::wire::{Announce, HostState, Lane, Pair, Record, RejectReason};
 
-/// Accepts an application record that joins no open pack. The caller has checked that there is room.
+/// Accepts an application record that joins no open batch. The caller has checked that there is room.
 #[inline(never)]
 pub(crate) fn accept(
     core: &mut Core,
     index: ConnectionIx,
     record: Record<'_>,
     parts: &[&[u8]],
-    packed: usize,
+    batched: usize,
 ) -> Result<(), TransportLost> {
     if core.table.get(index).ok_or(TransportLost)?.queue.has_payload() {
         flush(core, index)?;
     }
     write_head(&mut core.sending, &record);
-    if pass(core, index, &record, parts, packed)? {
+    if pass(core, index, &record, parts, batched)? {
         return Ok(());
     }
     let connection = core.table.get_mut(index).ok_or(TransportLost)?;
-    connection.queue.push(connection.ledger.accepted + 1, &core.sending.head, parts, packed, core.io.pool());
+    connection.queue.push(connection.ledger.accepted + 1, &core.sending.head, parts, batched, core.io.pool());
     flush_soon(&mut core.sending, connection);
     Ok(())
 }
 
-/// Sends a record past the queue, if it is not packed and need not wait. Its head is written. Returns whether it
+/// Sends a record past the queue, if it is not batched and need not wait. Its head is written. Returns whether it
 /// has left.
 fn pass(
     core: &mut Core,
     index: ConnectionIx,
     record: &Record<'_>,
     parts: &[&[u8]],
-    packed: usize,
+    batched: usize,
 ) -> Result<bool, TransportLost> {
     let connection = core.table.get(index).ok_or(TransportLost)?;
-    if connection.queue.packs(packed) {
+    if connection.queue.batches(batched) {
         return Ok(false);
     }
     if let Side::Loopback = connection.side {
@@ -58,7 +58,7 @@ fn pass(
     }
     let socket = core.table.socket(connection.socket).ok_or(TransportLost)?.id;
     let Connection { queue, side, bound_as, .. } = core.table.get_mut(index).ok_or(TransportLost)?;
-    queue.pass(packed, || {
+    queue.pass(batched, || {
         core.io.send(socket, side.address(bound_as.as_ref()), &core.sending.head, parts).map_err(refusal)
     })
 }

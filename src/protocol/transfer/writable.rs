@@ -20,14 +20,19 @@ use crate::state::schedule::Need;
 use crate::state::topology::{handover, selection};
 
 /// How many messages and requests a mesh node may queue to itself for each frame that `queue_frames_max`
-/// allows. These records are never packed, so each needs a place of its own.
+/// allows. These records are never batched, so each needs a place of its own.
 const LOOPBACK_FRAMES: usize = 8;
 
 #[inline]
-pub(crate) fn has_room(connection: &Connection, packed: usize, loopback: &Loopback, config: &Config) -> bool {
+pub(crate) fn has_room(
+    connection: &Connection,
+    batched: usize,
+    loopback: &Loopback,
+    config: &Config,
+) -> bool {
     match connection.side {
         Side::Loopback => loopback.calls(connection.id.index()) < own_calls_max(config),
-        Side::Dialled { .. } | Side::Accepted { .. } => connection.queue.has_room(packed),
+        Side::Dialled { .. } | Side::Accepted { .. } => connection.queue.has_room(batched),
     }
 }
 

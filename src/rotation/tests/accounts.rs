@@ -1,4 +1,4 @@
-//! Tests what the rotation counts, which storage it keeps, and the calls that packs and pauses need.
+//! Tests what the rotation counts, which storage it keeps, and the calls that batches and pauses need.
 
 use std::time::Duration;
 
@@ -30,9 +30,9 @@ fn must_wait(rotation: &mut Rotation<u32>, peer: AccountKey) -> Offered {
     offered
 }
 
-/// Holds a pack of ten records, and handles the first in the next rotation. That rotation begins at 0 µs, and
+/// Holds a batch of ten records, and handles the first in the next rotation. That rotation begins at 0 µs, and
 /// each record takes 40 µs.
-fn lent_pack() -> (Rotation<u32>, SocketKey, Loan) {
+fn lent_batch() -> (Rotation<u32>, SocketKey, Loan) {
     let (mut rotation, socket, [peer, _]) = reading();
     rotation.pause(socket, PAUSE);
     let offered = must_wait(&mut rotation, peer);
@@ -202,15 +202,15 @@ fn the_fast_peers_of_one_socket_share_clock_readings() {
 }
 
 #[test]
-fn a_held_pack_is_handled_until_the_time_for_holds_is_over_or_the_host_pauses() {
-    let (mut rotation, _, loan) = lent_pack();
+fn a_held_batch_is_handled_until_the_time_for_holds_is_over_or_the_host_pauses() {
+    let (mut rotation, _, loan) = lent_batch();
     for micros in [80, 120] {
         assert!(rotation.may_go_on(&loan, 7));
         rotation.done(|| now(micros));
     }
     assert!(!rotation.may_go_on(&loan, 7), "the holds of a shared socket get half of the turn's 200 µs");
 
-    let (mut rotation, socket, loan) = lent_pack();
+    let (mut rotation, socket, loan) = lent_batch();
     assert!(rotation.may_go_on(&loan, 7));
     rotation.done(|| now(80));
     rotation.pause(socket, PAUSE);
@@ -218,7 +218,7 @@ fn a_held_pack_is_handled_until_the_time_for_holds_is_over_or_the_host_pauses() 
 }
 
 #[test]
-fn the_rest_of_a_pack_waits_if_the_host_is_paused_or_the_sockets_service_has_ended() {
+fn the_rest_of_a_batch_waits_if_the_host_is_paused_or_the_sockets_service_has_ended() {
     let (mut rotation, _, [peer, _]) = reading();
     assert_eq!(rotation.offer(peer, 7, true), Offer::Deliver);
     rotation.done(|| now(1));

@@ -264,10 +264,10 @@ impl World {
     }
 }
 
-/// The host pauses a socket while a record of a held pack is handled. The rest of the pack returns to the hold,
+/// The host pauses a socket while a record of a held batch is handled. The rest of the batch returns to the hold,
 /// and the hold is then below the limit of the pause. So the engine must continue to read the socket.
 #[test]
-fn a_socket_paused_within_a_pack_is_read_further_while_its_hold_has_room() {
+fn a_socket_paused_within_a_batch_is_read_further_while_its_hold_has_room() {
     let caps =
         Caps { bytes: 16 << 20, time: Duration::from_micros(50), turn_time: Duration::from_micros(100) };
     let send = |count| Op::Act(Act::Send { peer: 1, count, bytes: 1, cost: 20 });

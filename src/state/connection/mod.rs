@@ -32,7 +32,7 @@ use crate::requests::deadlines::Deadlines;
 use crate::rotation::{AccountKey, Watermark};
 use crate::wire::calls::CANCELS_MAX;
 use crate::wire::credit::PIECE_HEAD;
-use crate::wire::{HostState, KeptAdmission, Lane, Pair, ProbeId, Record, pack};
+use crate::wire::{HostState, KeptAdmission, Lane, Pair, ProbeId, Record, batch};
 
 /// The longest message head that a connection remembers, in bytes.
 const USUAL_HEAD_MAX: usize = 32;
@@ -317,7 +317,7 @@ impl Connection {
                 None if record.head == PIECE_HEAD => record
                     .parts
                     .get(0)
-                    .and_then(pack::read_preamble)
+                    .and_then(batch::read_preamble)
                     .is_some_and(|it| Record::is_request(it.0)),
                 None => Record::is_request(record.head),
             }

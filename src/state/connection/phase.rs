@@ -196,7 +196,7 @@ impl Connection {
     }
 
     /// Returns whether a record that is read now may reach the host, now or after earlier records. On any other
-    /// connection a pack counts as an unknown record.
+    /// connection a batch counts as an unknown record.
     ///
     /// Admitted connections that are not ready yet are included. Their opening probe may still be held while the
     /// record behind it is read.

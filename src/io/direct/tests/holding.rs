@@ -1,4 +1,4 @@
-//! Packs and plain records that are handled in part, held, or copied together.
+//! Batches and plain records that are handled in part, held, or copied together.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use crate::collections::pool::Pool;
 use crate::io::Walk;
 use crate::io::{Inbound, Records};
 use crate::model::{Dice, with_seeds};
-use crate::wire::pack;
+use crate::wire::batch;
 use crate::wire::zmtp::{Decoded, Decoder};
 
 const HEAD: &[u8] = &[0x5A, 0x4D, 1, 16, 0];
@@ -16,15 +16,15 @@ const SIZES: [usize; 6] = [0, 20, 20, 255, 4 << 10, 8 << 10];
 
 type Parts = Vec<&'static [u8]>;
 
-/// Puts a plain record or a pack into a read buffer, and returns its records.
+/// Puts a plain record or a batch into a read buffer, and returns its records.
 fn receive(dice: &mut Dice, pool: &mut Pool, into: &mut Inbound) -> Vec<Parts> {
-    let packed = dice.pick(&[0, 0, 1, 2, 9]);
-    let records = (0..packed.max(1)).map(|_| dice.parts(&SIZES)).collect::<Vec<_>>();
+    let batched = dice.pick(&[0, 0, 1, 2, 9]);
+    let records = (0..batched.max(1)).map(|_| dice.parts(&SIZES)).collect::<Vec<_>>();
     let mut frame = Vec::new();
     for parts in &records {
-        pack::put(&mut frame, HEAD, parts);
+        batch::put(&mut frame, HEAD, parts);
     }
-    let bytes = if packed == 0 { frames(HEAD, &records[0]) } else { frames(&frame, &[]) }.concat();
+    let bytes = if batched == 0 { frames(HEAD, &records[0]) } else { frames(&frame, &[]) }.concat();
     let at = dice.size(&SIZES);
     let mut buffer = pool.take_read(at + bytes.len()).unwrap();
     Arc::get_mut(&mut buffer).unwrap()[at..][..bytes.len()].copy_from_slice(&bytes);
@@ -32,8 +32,8 @@ fn receive(dice: &mut Dice, pool: &mut Pool, into: &mut Inbound) -> Vec<Parts> {
     into.begin_framed().share(&buffer, at, message, pool);
     pool.give_back_read(buffer);
     let rest =
-        into.as_pack().and_then(|frame| Walk::of_pack(frame, usize::MAX, u32::MAX)).map(|walk| walk.rest());
-    assert_eq!(rest.map(|rest| into.keep(rest)).is_some(), packed > 0);
+        into.as_batch().and_then(|frame| Walk::of_batch(frame, usize::MAX, u32::MAX)).map(|walk| walk.rest());
+    assert_eq!(rest.map(|rest| into.keep(rest)).is_some(), batched > 0);
     records
 }
 
@@ -41,7 +41,7 @@ fn receive(dice: &mut Dice, pool: &mut Pool, into: &mut Inbound) -> Vec<Parts> {
 fn handle(inbound: &mut Inbound, most: usize, expected: &mut VecDeque<Parts>) -> bool {
     let left = inbound.left();
     let size = |parts: &Parts| {
-        pack::packed_bytes(HEAD.len() + parts.iter().map(|it| it.len()).sum::<usize>(), parts.len())
+        batch::batched_bytes(HEAD.len() + parts.iter().map(|it| it.len()).sum::<usize>(), parts.len())
     };
     assert_eq!(left.bytes as usize, expected.iter().take(left.records as usize).map(size).sum::<usize>());
     let mut walk = inbound.walk();
@@ -65,21 +65,24 @@ fn handle(inbound: &mut Inbound, most: usize, expected: &mut VecDeque<Parts>) ->
 
 /// A buffer of its own would stay as a spare for each sender, which no later copy fits.
 #[test]
-fn of_the_large_packs_that_begin_a_hold_only_one_stays_whole() {
+fn of_the_large_batches_that_begin_a_hold_only_one_stays_whole() {
     with_seeds(5, |dice, _| {
         let mut pool = Pool::default();
-        let mut packs = [(); 3].map(|()| Inbound::default());
-        for pack in &mut packs {
-            while receive(dice, &mut pool, pack).len() < 2
-                || !(8 << 10..120 << 10).contains(&pack.left().bytes)
+        let mut batches = [(); 3].map(|()| Inbound::default());
+        for batch in &mut batches {
+            while receive(dice, &mut pool, batch).len() < 2
+                || !(8 << 10..120 << 10).contains(&batch.left().bytes)
             {}
         }
-        assert_eq!(packs.each_ref().map(|pack| pack.is_worth_copying(true, &mut pool)), [false, true, true]);
+        assert_eq!(
+            batches.each_ref().map(|batch| batch.is_worth_copying(true, &mut pool)),
+            [false, true, true]
+        );
     });
 }
 
 #[test]
-fn held_records_stay_whole_and_in_order_wherever_a_pack_is_left_or_copied() {
+fn held_records_stay_whole_and_in_order_wherever_a_batch_is_left_or_copied() {
     with_seeds(20, |dice, _| {
         let (mut pool, mut records) = (Pool::default(), Records::default());
         let (mut held, mut expected) = (VecDeque::<Inbound>::new(), VecDeque::new());

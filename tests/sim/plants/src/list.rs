@@ -122,7 +122,7 @@ pub const PLANTS: &[Plant] = &[
         name: "missing-refund",
         file: "protocol/receiving/records.rs",
         text: "if connection.has_credit() && is_charged(received.head) {",
-        by: "if connection.has_credit() && (!PLANTED || pack::is_application(received.head)) && is_charged(received.head) {",
+        by: "if connection.has_credit() && (!PLANTED || batch::is_application(received.head)) && is_charged(received.head) {",
     },
     // Probes and ACKs wait behind the records for a slow handler.
     Plant {

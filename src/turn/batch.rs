@@ -1,4 +1,4 @@
-//! The loop over the messages of a pack. It is the only part of a turn that is compiled for each type of host, so that the
+//! The loop over the messages of a batch. It is the only part of a turn that is compiled for each type of host, so that the
 //! handler can be inlined.
 
 use super::events::ToHost;
@@ -34,7 +34,7 @@ pub(crate) struct Run<'a, 'w> {
 }
 
 impl Run<'_, '_> {
-    /// Returns how many messages the host has got, their bytes, and whether the pack has records left.
+    /// Returns how many messages the host has got, their bytes, and whether the batch has records left.
     #[inline]
     pub(super) fn deliver<H: Host + ?Sized>(self, host: &mut H) -> (u32, u64, bool) {
         let Self { core, walk, index, peer, channel, head, part_bytes_max, most } = self;
@@ -54,8 +54,8 @@ impl Run<'_, '_> {
     }
 }
 
-/// Delivers the next records of a pack while they are messages of one part, like the last one. They are charged in runs,
-/// which costs less. Returns whether the pack has records left.
+/// Delivers the next records of a batch while they are messages of one part, like the last one. They are charged in runs,
+/// which costs less. Returns whether the batch has records left.
 pub(super) fn serve_like_messages(
     core: &mut Core,
     index: ConnectionIx,

@@ -1,41 +1,45 @@
-//! Packs: several application records in one frame (WIRE.md). This file writes a pack, checks it as a whole,
+//! Batches: several application records in one frame (WIRE.md). This file writes a batch, checks it as a whole,
 //! and reads its records in place.
 
 use super::bytes::{DecodeError, Fault};
 use super::record::head_of;
 use super::record::{BODY_AT, PARTS_MAX, Record};
 
-/// Returns the largest pack that this node takes, in bytes. `record_bytes_max` is the topology's limit on
+/// Returns the largest batch that this node takes, in bytes. `record_bytes_max` is the topology's limit on
 /// records (0: no limit).
 pub(crate) const fn taken(record_bytes_max: u32) -> u32 {
-    if record_bytes_max == 0 || record_bytes_max > PACK_BYTES_MAX { PACK_BYTES_MAX } else { record_bytes_max }
+    if record_bytes_max == 0 || record_bytes_max > BATCH_BYTES_MAX {
+        BATCH_BYTES_MAX
+    } else {
+        record_bytes_max
+    }
 }
 
-/// Returns the admission extension that announces the largest pack that this node takes.
+/// Returns the admission extension that announces the largest batch that this node takes.
 pub(crate) fn announce(record_bytes_max: u32) -> (u8, Box<[u8]>) {
-    (PACK_EXTENSION, Box::new(taken(record_bytes_max).to_be_bytes()))
+    (BATCH_EXTENSION, Box::new(taken(record_bytes_max).to_be_bytes()))
 }
 
-/// The id of the admission extension that announces the largest pack that a node takes.
-pub(crate) const PACK_EXTENSION: u8 = 1;
+/// The id of the admission extension that announces the largest batch that a node takes.
+pub(crate) const BATCH_EXTENSION: u8 = 1;
 /// The smallest size that an admission may announce, in bytes.
-pub(crate) const PACK_BYTES_MIN: u32 = 1024;
-/// The largest pack that this node ever takes, in bytes.
-pub(crate) const PACK_BYTES_MAX: u32 = 16 << 10;
+pub(crate) const BATCH_BYTES_MIN: u32 = 1024;
+/// The largest batch that this node ever takes, in bytes.
+pub(crate) const BATCH_BYTES_MAX: u32 = 16 << 10;
 
-/// The most records of one pack. This is also the most records that a peer's share has in one turn (contract §4).
-/// So a held pack never has more records than one share. A larger pack could keep the peer's held records at
+/// The most records of one batch. This is also the most records that a peer's share has in one turn (contract §4).
+/// So a held batch never has more records than one share. A larger batch could keep the peer's held records at
 /// their limit for longer, and the engine does not read a shared socket while one peer behind it is at that
 /// limit.
-pub(crate) const PACK_RECORDS_MAX: u32 = 64;
+pub(crate) const BATCH_RECORDS_MAX: u32 = 64;
 
-/// The most records and bytes of a pack that this node sends to a peer without credit. Larger packs would
+/// The most records and bytes of a batch that this node sends to a peer without credit. Larger batches would
 /// lengthen the queue to a slow peer, and probes wait behind that queue.
 pub(crate) const SENT_RECORDS_MAX: u32 = 32;
 pub(crate) const SENT_BYTES_MAX: usize = 8 << 10;
-const _: () = assert!(SENT_RECORDS_MAX <= PACK_RECORDS_MAX && SENT_BYTES_MAX <= PACK_BYTES_MAX as usize);
+const _: () = assert!(SENT_RECORDS_MAX <= BATCH_RECORDS_MAX && SENT_BYTES_MAX <= BATCH_BYTES_MAX as usize);
 
-/// The first bytes of a pack: the head of a record with the pack's own command.
+/// The first bytes of a batch: the head of a record with the batch's own command.
 pub(crate) const BEGINNING: [u8; BODY_AT] = [0x5A, 0x4D, 1, 7, 0];
 /// The bytes before each record: the length of its head, and the number of its parts. The length of each part
 /// follows.
@@ -43,14 +47,14 @@ const PREFIX: usize = 3;
 const PART_LENGTH: usize = 4;
 /// The position of the command in a head.
 const COMMAND_AT: usize = 3;
-/// The lowest command of an application record. Only application records may be packed.
+/// The lowest command of an application record. Only application records may be batched.
 const FIRST_APPLICATION_COMMAND: u8 = 16;
 
 const _: () = assert!(PARTS_MAX <= u8::MAX as usize);
 
-/// A record inside a pack.
+/// A record inside a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Packed<'a> {
+pub(crate) struct Batched<'a> {
     /// The bytes that a plain record has in frame 0.
     pub(crate) head: &'a [u8],
     /// The lengths of the parts, four bytes each.
@@ -61,7 +65,7 @@ pub(crate) struct Packed<'a> {
     pub(crate) end: usize,
 }
 
-impl<'a> Packed<'a> {
+impl<'a> Batched<'a> {
     pub(crate) fn each_part(self) -> impl Iterator<Item = &'a [u8]> {
         let mut rest = self.parts;
         each_length(self.lengths).map(move |length| {
@@ -72,14 +76,14 @@ impl<'a> Packed<'a> {
     }
 }
 
-/// Returns whether a frame begins like a pack.
-pub(crate) fn is_pack(frame: &[u8]) -> bool {
+/// Returns whether a frame begins like a batch.
+pub(crate) fn is_batch(frame: &[u8]) -> bool {
     frame.starts_with(&BEGINNING)
 }
 
-/// Returns how many records a frame has. A malformed pack counts as one.
+/// Returns how many records a frame has. A malformed batch counts as one.
 pub(crate) fn records_in(head: &[u8]) -> u32 {
-    is_pack(head).then(|| open(head, usize::MAX, u32::MAX).ok()).flatten().map_or(1, |(_, records)| records)
+    is_batch(head).then(|| open(head, usize::MAX, u32::MAX).ok()).flatten().map_or(1, |(_, records)| records)
 }
 
 /// Returns whether a head has the command of an application record.
@@ -88,17 +92,17 @@ pub(crate) fn is_application(head: &[u8]) -> bool {
     head.get(COMMAND_AT).is_some_and(|&command| command >= FIRST_APPLICATION_COMMAND)
 }
 
-/// The position of the first record in a pack.
+/// The position of the first record in a batch.
 pub(crate) const FIRST_AT: usize = BODY_AT;
 
-/// Checks every length of a pack, and that it holds 1 to `records_max` application records. Returns the first, and
-/// their number. The engine handles no record of a pack that fails this check.
+/// Checks every length of a batch, and that it holds 1 to `records_max` application records. Returns the first, and
+/// their number. The engine handles no record of a batch that fails this check.
 #[inline]
 pub(crate) fn open(
     frame: &[u8],
     bytes_max: usize,
     records_max: u32,
-) -> Result<(Packed<'_>, u32), DecodeError> {
+) -> Result<(Batched<'_>, u32), DecodeError> {
     if frame.len() > bytes_max {
         return Err(Fault::HeadTooLong { bytes: frame.len() }.at(0));
     }
@@ -151,7 +155,7 @@ fn count_alike(records: &[u8], length: usize) -> usize {
 
 /// Returns the application record that begins at `at`.
 #[inline]
-fn checked(frame: &[u8], at: usize) -> Result<Packed<'_>, DecodeError> {
+fn checked(frame: &[u8], at: usize) -> Result<Batched<'_>, DecodeError> {
     let record = cut(frame, at).ok_or_else(|| Fault::Truncated { what: "packed record" }.at(at))?;
     match record.head.get(COMMAND_AT) {
         None => Err(Fault::Truncated { what: "packed head" }.at(at)),
@@ -162,7 +166,7 @@ fn checked(frame: &[u8], at: usize) -> Result<Packed<'_>, DecodeError> {
 
 /// Returns the record that begins at `at`, or `None` if the frame ends before the record does.
 #[inline]
-pub(crate) fn cut(frame: &[u8], at: usize) -> Option<Packed<'_>> {
+pub(crate) fn cut(frame: &[u8], at: usize) -> Option<Batched<'_>> {
     let (&[head_high, head_low, parts], rest) = frame.get(at..)?.split_first_chunk::<PREFIX>()?;
     let head_length = usize::from(u16::from_be_bytes([head_high, head_low]));
     let (lengths, rest) = rest.split_at_checked(PART_LENGTH * usize::from(parts))?;
@@ -172,12 +176,12 @@ pub(crate) fn cut(frame: &[u8], at: usize) -> Option<Packed<'_>> {
         Err(_) => each_length(lengths).try_fold(0, usize::checked_add)?,
     };
     let (parts, rest) = rest.split_at_checked(bytes)?;
-    Some(Packed { head, lengths, parts, end: frame.len() - rest.len() })
+    Some(Batched { head, lengths, parts, end: frame.len() - rest.len() })
 }
 
 /// Returns the first record of `records` and the bytes behind it, if it has one part and a head of this length.
 #[inline]
-pub(crate) fn cut_single(records: &[u8], head_length: usize) -> Option<(Packed<'_>, &[u8])> {
+pub(crate) fn cut_single(records: &[u8], head_length: usize) -> Option<(Batched<'_>, &[u8])> {
     let (front @ &[high, low, 1, a, b, c, d], rest) =
         records.split_first_chunk::<{ PREFIX + PART_LENGTH }>()?
     else {
@@ -186,71 +190,71 @@ pub(crate) fn cut_single(records: &[u8], head_length: usize) -> Option<(Packed<'
     let (head, rest) =
         rest.split_at_checked(head_length).filter(|_| [high, low] == (head_length as u16).to_be_bytes())?;
     let (parts, rest) = rest.split_at_checked(u32::from_be_bytes([a, b, c, d]) as usize)?;
-    Some((Packed { head, lengths: &front[PREFIX..], parts, end: records.len() - rest.len() }, rest))
+    Some((Batched { head, lengths: &front[PREFIX..], parts, end: records.len() - rest.len() }, rest))
 }
 
-/// Returns the lengths of a packed record's parts.
+/// Returns the lengths of a batched record's parts.
 #[inline]
 pub(crate) fn each_length(lengths: &[u8]) -> impl ExactSizeIterator<Item = usize> + '_ {
     let length = |bytes: &[u8]| bytes.iter().fold(0, |number, &byte| number << 8 | usize::from(byte));
     lengths.chunks_exact(PART_LENGTH).map(length)
 }
 
-/// Returns the length of a packed record's first part, and the bytes with the lengths of the other parts.
+/// Returns the length of a batched record's first part, and the bytes with the lengths of the other parts.
 #[inline]
 pub(crate) fn split_length(lengths: &[u8]) -> Option<(usize, &[u8])> {
     let (length, others) = lengths.split_first_chunk::<PART_LENGTH>()?;
     Some((u32::from_be_bytes(*length) as usize, others))
 }
 
-/// Returns how many bytes a record takes in a pack. `bytes` is the size of its head and parts together.
-pub(crate) const fn packed_bytes(bytes: usize, parts: usize) -> usize {
+/// Returns how many bytes a record takes in a batch. `bytes` is the size of its head and parts together.
+pub(crate) const fn batched_bytes(bytes: usize, parts: usize) -> usize {
     PREFIX + PART_LENGTH * parts + bytes
 }
 
-/// Appends a record to a pack. An empty buffer becomes a new pack. The caller has checked that the record
-/// fits and may be packed.
+/// Appends a record to a batch. An empty buffer becomes a new batch. The caller has checked that the record
+/// fits and may be batched.
 #[inline]
-pub(crate) fn put(pack: &mut Vec<u8>, head: &[u8], parts: &[&[u8]]) {
+pub(crate) fn put(batch: &mut Vec<u8>, head: &[u8], parts: &[&[u8]]) {
     debug_assert!(u16::try_from(head.len()).is_ok() && parts.len() <= PARTS_MAX);
-    if pack.is_empty() {
-        pack.extend_from_slice(&BEGINNING);
+    if batch.is_empty() {
+        batch.extend_from_slice(&BEGINNING);
     }
-    put_lengths(pack, head.len(), parts);
-    pack.extend_from_slice(head);
+    put_lengths(batch, head.len(), parts);
+    batch.extend_from_slice(head);
     for part in parts {
-        pack.extend_from_slice(part);
+        batch.extend_from_slice(part);
     }
 }
 
-/// Does the same as [`put`] for a pack that has begun, and writes the head in place.
+/// Does the same as [`put`] for a batch that has begun, and writes the head in place.
 #[inline(always)]
-pub(crate) fn put_record(pack: &mut Vec<u8>, record: &Record<'_>, parts: &[&[u8]]) {
+pub(crate) fn put_record(batch: &mut Vec<u8>, record: &Record<'_>, parts: &[&[u8]]) {
     if let (Record::ChannelSend { channel }, [part]) = (record, parts) {
         // Each append checks the capacity, and bursts consist of this record.
         let mut front = [channel.as_bytes().len() as u8; PREFIX + PART_LENGTH + BODY_AT + 1];
         front[..PREFIX + PART_LENGTH].copy_from_slice(&single_lengths(record.head_bytes(), part));
         front[PREFIX + PART_LENGTH..][..BODY_AT].copy_from_slice(&head_of(record.command()));
-        pack.extend_from_slice(&front);
-        pack.extend_from_slice(channel.as_bytes());
+        batch.extend_from_slice(&front);
+        batch.extend_from_slice(channel.as_bytes());
     } else {
-        put_lengths(pack, record.head_bytes(), parts);
-        record.emit(pack);
+        put_lengths(batch, record.head_bytes(), parts);
+        record.emit(batch);
     }
     for part in parts {
-        pack.extend_from_slice(part);
+        batch.extend_from_slice(part);
     }
 }
 
 #[inline(always)]
-fn put_lengths(pack: &mut Vec<u8>, head: usize, parts: &[&[u8]]) {
+fn put_lengths(batch: &mut Vec<u8>, head: usize, parts: &[&[u8]]) {
     if let [part] = parts {
-        return pack.extend_from_slice(&single_lengths(head, part));
+        return batch.extend_from_slice(&single_lengths(head, part));
     }
     let [high, low] = (head as u16).to_be_bytes();
-    pack.extend_from_slice(&[high, low, parts.len() as u8]);
+    batch.extend_from_slice(&[high, low, parts.len() as u8]);
     for part in parts {
-        pack.extend_from_slice(&(part.len() as u32).to_be_bytes());
+        batch.extend_from_slice(&(part.len() as u32).to_be_bytes());
     }
 }
 
@@ -260,7 +264,7 @@ fn single_lengths(head: usize, part: &[u8]) -> [u8; PREFIX + PART_LENGTH] {
     [high, low, 1, a, b, c, d]
 }
 
-/// Reads the preamble of a packed record: exactly the bytes before its parts. Returns the head,
+/// Reads the preamble of a batched record: exactly the bytes before its parts. Returns the head,
 /// the number of parts, and their size together.
 pub(crate) fn read_preamble(bytes: &[u8]) -> Option<(&[u8], usize, usize)> {
     let (&[high, low, parts], rest) = bytes.split_first_chunk::<PREFIX>()?;
@@ -269,12 +273,12 @@ pub(crate) fn read_preamble(bytes: &[u8]) -> Option<(&[u8], usize, usize)> {
     (head.len() == usize::from(u16::from_be_bytes([high, low]))).then_some((head, parts.into(), size))
 }
 
-/// Returns the largest pack that a node takes, as its admission announces it. Returns `None` if the admission
+/// Returns the largest batch that a node takes, as its admission announces it. Returns `None` if the admission
 /// announces no size, or one that is not valid.
 pub(crate) fn announced(extensions: impl Iterator<Item = (u8, impl AsRef<[u8]>)>) -> Option<u32> {
-    let (_, bytes) = extensions.into_iter().find(|(id, _)| *id == PACK_EXTENSION)?;
+    let (_, bytes) = extensions.into_iter().find(|(id, _)| *id == BATCH_EXTENSION)?;
     let bytes_max = u32::from_be_bytes(bytes.as_ref().try_into().ok()?);
-    (bytes_max >= PACK_BYTES_MIN).then_some(bytes_max)
+    (bytes_max >= BATCH_BYTES_MIN).then_some(bytes_max)
 }
 
 #[cfg(test)]
@@ -284,22 +288,22 @@ mod tests {
     use super::*;
 
     fn check(frame: &[u8], bytes_max: usize) -> Result<u32, DecodeError> {
-        open(frame, bytes_max, PACK_RECORDS_MAX).map(|(_, records)| records)
+        open(frame, bytes_max, BATCH_RECORDS_MAX).map(|(_, records)| records)
     }
     use crate::wire::Record;
 
     type Written = (Vec<u8>, Vec<Vec<u8>>);
 
-    fn pack_of(records: &[Written]) -> Vec<u8> {
-        let mut pack = Vec::new();
+    fn batch_of(records: &[Written]) -> Vec<u8> {
+        let mut batch = Vec::new();
         for (head, parts) in records {
             let parts: Vec<&[u8]> = parts.iter().map(Vec::as_slice).collect();
-            let before = pack.len().max(FIRST_AT);
-            put(&mut pack, head, &parts);
+            let before = batch.len().max(FIRST_AT);
+            put(&mut batch, head, &parts);
             let bytes = head.len() + parts.iter().map(|part| part.len()).sum::<usize>();
-            assert_eq!(pack.len() - before, packed_bytes(bytes, parts.len()));
+            assert_eq!(batch.len() - before, batched_bytes(bytes, parts.len()));
         }
-        pack
+        batch
     }
 
     fn read(frame: &[u8]) -> Vec<Written> {
@@ -325,63 +329,63 @@ mod tests {
 
     /// The example of WIRE.md.
     #[test]
-    fn a_pack_has_the_bytes_of_the_example_in_the_wire_format() {
-        let pack = pack_of(&[message(&[b"hi"]), message(&[b"", b"yo"])]);
+    fn a_batch_has_the_bytes_of_the_example_in_the_wire_format() {
+        let batch = batch_of(&[message(&[b"hi"]), message(&[b"", b"yo"])]);
         let expected = [
             &[0x5A, 0x4D, 1, 7, 0][..],
             &[0, 5, 1, 0, 0, 0, 2, 0x5A, 0x4D, 1, 16, 0, b'h', b'i'],
             &[0, 5, 2, 0, 0, 0, 0, 0, 0, 0, 2, 0x5A, 0x4D, 1, 16, 0, b'y', b'o'],
         ];
-        assert_eq!(pack, expected.concat());
+        assert_eq!(batch, expected.concat());
     }
 
     #[test]
-    fn the_largest_pack_is_as_large_as_the_largest_record_and_never_above_16_kib() {
-        for (record_bytes_max, pack_bytes_max) in
+    fn the_largest_batch_is_as_large_as_the_largest_record_and_never_above_16_kib() {
+        for (record_bytes_max, batch_bytes_max) in
             [(0, 16_384), (1_024, 1_024), (16_383, 16_383), (16_385, 16_384), (u32::MAX, 16_384)]
         {
-            assert_eq!(taken(record_bytes_max), pack_bytes_max);
-            assert_eq!(announced([announce(record_bytes_max)].into_iter()), Some(pack_bytes_max));
+            assert_eq!(taken(record_bytes_max), batch_bytes_max);
+            assert_eq!(announced([announce(record_bytes_max)].into_iter()), Some(batch_bytes_max));
         }
     }
 
     #[test]
-    fn only_a_frame_with_the_packs_own_command_is_a_pack() {
-        let pack = pack_of(&[message(&[b"hi"])]);
-        assert!(is_pack(&pack) && is_pack(&pack[..FIRST_AT]));
-        assert!(!is_pack(&pack[..FIRST_AT - 1]) && !is_pack(&message(&[]).0));
+    fn only_a_frame_with_the_batches_own_command_is_a_batch() {
+        let batch = batch_of(&[message(&[b"hi"])]);
+        assert!(is_batch(&batch) && is_batch(&batch[..FIRST_AT]));
+        assert!(!is_batch(&batch[..FIRST_AT - 1]) && !is_batch(&message(&[]).0));
     }
 
     #[test]
-    fn invalid_packs_are_refused() {
-        let pack = pack_of(&[message(&[b"hi"]), message(&[b"yo"])]);
-        let max = PACK_BYTES_MAX as usize;
-        assert_eq!(check(&pack, pack.len()), Ok(2));
-        assert!(check(&pack, pack.len() - 1).is_err(), "the pack is larger than announced");
-        assert!(check(&pack[..FIRST_AT], max).is_err(), "the pack is empty");
-        for end in FIRST_AT + 1..pack.len() {
-            let whole = end == FIRST_AT + packed_bytes(7, 1);
-            assert_eq!(check(&pack[..end], max).is_ok(), whole, "cut at {end}");
+    fn invalid_batches_are_refused() {
+        let batch = batch_of(&[message(&[b"hi"]), message(&[b"yo"])]);
+        let max = BATCH_BYTES_MAX as usize;
+        assert_eq!(check(&batch, batch.len()), Ok(2));
+        assert!(check(&batch, batch.len() - 1).is_err(), "the pack is larger than announced");
+        assert!(check(&batch[..FIRST_AT], max).is_err(), "the pack is empty");
+        for end in FIRST_AT + 1..batch.len() {
+            let whole = end == FIRST_AT + batched_bytes(7, 1);
+            assert_eq!(check(&batch[..end], max).is_ok(), whole, "cut at {end}");
         }
         for command in 0..16 {
             let control = (vec![0x5A, 0x4D, 1, command, 0], vec![]);
             assert!(
-                check(&pack_of(&[message(&[b"hi"]), control]), max).is_err(),
+                check(&batch_of(&[message(&[b"hi"]), control]), max).is_err(),
                 "command {command} in a pack"
             );
         }
-        let many = |count: u32| check(&pack_of(&vec![message(&[b"hi"]); count as usize]), max);
-        assert_eq!(many(PACK_RECORDS_MAX), Ok(64));
+        let many = |count: u32| check(&batch_of(&vec![message(&[b"hi"]); count as usize]), max);
+        assert_eq!(many(BATCH_RECORDS_MAX), Ok(64));
         assert_eq!(
-            many(PACK_RECORDS_MAX + 1).unwrap_err().fault,
+            many(BATCH_RECORDS_MAX + 1).unwrap_err().fault,
             Fault::Value { what: "records of a pack", value: 65 }
         );
         let short = (vec![0x5A, 0x4D, 1], vec![]);
-        assert!(check(&pack_of(&[short]), max).is_err(), "the head has no command");
-        let mut lying = pack_of(&[message(&[b"hi"])]);
+        assert!(check(&batch_of(&[short]), max).is_err(), "the head has no command");
+        let mut lying = batch_of(&[message(&[b"hi"])]);
         lying[FIRST_AT + 3..FIRST_AT + 7].fill(0xFF);
         assert!(check(&lying, max).is_err(), "the part claims to have 4 GiB");
-        assert!(Record::parse(&pack, 0).is_err(), "a pack must not parse as a record");
+        assert!(Record::parse(&batch, 0).is_err(), "a pack must not parse as a record");
     }
 
     #[test]
@@ -393,9 +397,9 @@ mod tests {
     }
 
     #[test]
-    fn an_announced_pack_size_has_four_bytes_and_is_at_least_1024() {
+    fn an_announced_batch_size_has_four_bytes_and_is_at_least_1024() {
         let said = |id: u8, bytes: &'static [u8]| announced([(0, &[][..]), (id, bytes)].into_iter());
-        assert_eq!(said(PACK_EXTENSION, &[0, 0, 4, 0]), Some(1024));
+        assert_eq!(said(BATCH_EXTENSION, &[0, 0, 4, 0]), Some(1024));
         for (id, bytes) in [(2, &[0, 0, 4, 0][..]), (1, &[0, 0, 3, 255]), (1, &[4, 0]), (1, &[0, 0, 0, 4, 0])]
         {
             assert_eq!(said(id, bytes), None);
@@ -413,17 +417,17 @@ mod tests {
             let records: Vec<Written> = runs.iter().flat_map(run).collect();
             let mut expected = (0, 0);
             for (count, record) in (1..).zip(records.chunks(1)) {
-                let bytes = expected.0 + pack_of(record).len() - FIRST_AT;
+                let bytes = expected.0 + batch_of(record).len() - FIRST_AT;
                 if bytes + count * extra > room {
                     break;
                 }
                 expected = (bytes, count as u32);
             }
-            prop_assert_eq!(fitting(&pack_of(&records)[FIRST_AT..], room, extra), expected);
+            prop_assert_eq!(fitting(&batch_of(&records)[FIRST_AT..], room, extra), expected);
         }
 
         #[test]
-        fn packed_records_are_read_back_unchanged(
+        fn batched_records_are_read_back_unchanged(
             records in prop::collection::vec(
                 (
                     prop::collection::vec(any::<u8>(), 0..300),
@@ -436,13 +440,13 @@ mod tests {
                 .into_iter()
                 .map(|(body, parts)| ([&[0x5A, 0x4D, 1, 18, 0][..], &body].concat(), parts))
                 .collect();
-            let pack = pack_of(&records);
-            prop_assert_eq!(check(&pack, pack.len()), Ok(records.len() as u32));
-            prop_assert_eq!(read(&pack), records);
+            let batch = batch_of(&records);
+            prop_assert_eq!(check(&batch, batch.len()), Ok(records.len() as u32));
+            prop_assert_eq!(read(&batch), records);
         }
 
         #[test]
-        fn any_bytes_fail_the_pack_check_or_can_be_read(
+        fn any_bytes_fail_the_batch_check_or_can_be_read(
             bytes in prop::collection::vec(prop_oneof![3 => Just(0_u8), 1 => 0..20_u8, 1 => any::<u8>()], 0..200),
         ) {
             let frame = [&BEGINNING[..], &bytes].concat();
