@@ -11,7 +11,7 @@ pub const SECRET_BYTES_MAX: usize = 255;
 /// **It encrypts nothing.** Whoever can read the traffic, or answer a dial, learns the secret. `Debug` hides it.
 ///
 /// With a secret and default settings, a server or mesh node takes no frame above 2 MiB. Under flow control, larger
-/// records travel in pieces. If peers without it send such records, set `message_bytes_max`.
+/// records travel in fragments. If peers without it send such records, set `message_bytes_max`.
 ///
 /// Secrets are compared in constant time. Wrong guesses are counted, but not rate-limited.
 ///

@@ -220,7 +220,7 @@ impl EngineBuilder {
     /// Sets by how much all receive windows together may exceed their 64 KiB. Default 256 MiB, at most 1 TiB.
     ///
     /// The engine holds at most this many bytes of unhandled records, plus 64 KiB for each connection of a peer with
-    /// flow control. Each connection can also have one large record whose pieces are arriving.
+    /// flow control. Each connection can also have one large record whose fragments are arriving.
     ///
     /// A sender that has used less than 32 KiB in 5 s returns all but 64 KiB of its credit, or after 50 ms if less
     /// than a quarter of the budget is free. Peers on 0.1.1 cannot return credit, so together they get at most half

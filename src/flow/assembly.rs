@@ -1,15 +1,15 @@
-//! Puts a large record together from its pieces.
+//! Puts a large record together from its fragments.
 
 use crate::collections::pool::Pool;
 
 /// So few bytes may move at once when their buffer grows.
 const MOVED_AT_ONCE_MAX: usize = 128 << 10;
 
-/// A record of which some pieces have arrived, in its batched form.
+/// A record of which some fragments have arrived, in its batched form.
 #[derive(Debug)]
 pub(crate) struct Assembly {
     bytes: Vec<u8>,
-    /// The next buffer. From when `bytes` is half full, each piece moves twice its size there. So the move is complete
+    /// The next buffer. From when `bytes` is half full, each fragment moves twice its size there. So the move is complete
     /// when `bytes` is full, and no step pays for the whole record.
     larger: Vec<u8>,
     missing: usize,
@@ -17,7 +17,7 @@ pub(crate) struct Assembly {
 }
 
 impl Assembly {
-    /// Begins with the first piece. `missing` is the announced size of the parts. Memory grows only as they
+    /// Begins with the first fragment. `missing` is the announced size of the parts. Memory grows only as they
     /// arrive.
     pub(crate) fn begin(preamble: &[u8], missing: usize, is_request: bool, pool: &mut Pool) -> Self {
         let mut bytes = pool.take_for(missing.saturating_add(preamble.len()));
@@ -25,19 +25,20 @@ impl Assembly {
         Self { bytes, larger: Vec::new(), missing, is_request }
     }
 
-    /// Adds a piece. Returns false if it is empty, goes beyond the announced size, or finds no memory.
-    pub(crate) fn add(&mut self, piece: &[u8], pool: &mut Pool) -> bool {
-        let fits = (1..=self.missing).contains(&piece.len()) && self.make_room(piece.len(), pool).is_some();
+    /// Adds a fragment. Returns false if it is empty, goes beyond the announced size, or finds no memory.
+    pub(crate) fn add(&mut self, fragment: &[u8], pool: &mut Pool) -> bool {
+        let fits =
+            (1..=self.missing).contains(&fragment.len()) && self.make_room(fragment.len(), pool).is_some();
         if fits {
-            self.bytes.extend_from_slice(piece);
-            self.missing -= piece.len();
+            self.bytes.extend_from_slice(fragment);
+            self.missing -= fragment.len();
         }
         fits
     }
 
-    fn make_room(&mut self, piece: usize, pool: &mut Pool) -> Option<()> {
+    fn make_room(&mut self, fragment: usize, pool: &mut Pool) -> Option<()> {
         let (length, capacity) = (self.bytes.len(), self.bytes.capacity());
-        let (needed, whole) = (length + piece, length.saturating_add(self.missing));
+        let (needed, whole) = (length + fragment, length.saturating_add(self.missing));
         if capacity >= whole || needed <= capacity / 2 {
             return Some(());
         }
@@ -52,7 +53,7 @@ impl Assembly {
         if self.larger.capacity() < needed {
             self.larger.try_reserve_exact(size - self.larger.len()).ok()?;
         }
-        let moved = if needed > capacity { length } else { length.min(self.larger.len() + 2 * piece) };
+        let moved = if needed > capacity { length } else { length.min(self.larger.len() + 2 * fragment) };
         self.larger.extend_from_slice(&self.bytes[self.larger.len()..moved]);
         if moved == length {
             pool.give_back(std::mem::replace(&mut self.bytes, std::mem::take(&mut self.larger)));
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_stays_whole_and_each_piece_moves_and_reserves_only_a_multiple_of_what_has_come() {
+    fn a_record_stays_whole_and_each_fragment_moves_and_reserves_only_a_multiple_of_what_has_come() {
         with_seeds(12, |dice, _| {
             let (mut pool, whole) = (Pool::default(), 1 + dice.size(&[300 << 10, 1 << 20, 6 << 20]));
             pool.give_back(Vec::with_capacity(dice.pick(&[0, 100, 300 << 10])));
@@ -95,12 +96,12 @@ mod tests {
                 (Assembly::begin(b"head", whole, false, &mut pool), b"head".to_vec());
             while !assembly.is_complete() {
                 let bytes = (1 + dice.size(&[16 << 10, 64 << 10, 224 << 10])).min(assembly.missing);
-                let (piece, before) = (
+                let (fragment, before) = (
                     dice.text(bytes),
                     (assembly.bytes.len(), assembly.larger.len(), assembly.bytes.capacity()),
                 );
-                assert!(assembly.add(piece, &mut pool));
-                expected.extend_from_slice(piece);
+                assert!(assembly.add(fragment, &mut pool));
+                expected.extend_from_slice(fragment);
                 let moved =
                     if assembly.bytes.capacity() == before.2 { assembly.larger.len() } else { before.0 }
                         - before.1;

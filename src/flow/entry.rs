@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use super::control::Control;
 use super::credit::Credit;
 use crate::wire::batch::{self, FIRST_AT, SENT_BYTES_MAX, SENT_RECORDS_MAX};
-use crate::wire::credit::{self, FRAME_CHARGE, PIECE_HEAD, WINDOW_MIN};
+use crate::wire::credit::{self, FRAGMENT_HEAD, FRAME_CHARGE, WINDOW_MIN};
 use crate::wire::{Correlation, Record};
 
 /// What a queue gives to the transport.
@@ -14,7 +14,7 @@ pub(crate) enum Outgoing<'a> {
     Control(Control),
     /// The record that gives this much credit back.
     Release(u64),
-    /// The head and the parts of a plain record or a piece, or a batch without parts.
+    /// The head and the parts of a plain record or a fragment, or a batch without parts.
     Payload(&'a [u8], &'a [&'a [u8]]),
 }
 
@@ -32,11 +32,11 @@ pub(crate) enum Refusal {
 pub(crate) struct FrameLimits {
     /// The largest record that leaves in one frame.
     pub(crate) whole_bytes: u32,
-    pub(crate) piece_bytes: u32,
+    pub(crate) fragment_bytes: u32,
 }
 
 impl FrameLimits {
-    pub(super) const NONE: Self = Self { whole_bytes: u32::MAX, piece_bytes: u32::MAX };
+    pub(super) const NONE: Self = Self { whole_bytes: u32::MAX, fragment_bytes: u32::MAX };
 }
 
 /// An amount of waiting payload.
@@ -162,16 +162,16 @@ impl Entry {
     ) -> Result<Option<u64>, Refusal> {
         if let Some(credit) = credit {
             let cost = frame_cost(self.rest().len(), self.records);
-            let is_in_pieces =
+            let is_in_fragments =
                 !self.is_batch && (self.at > FIRST_AT || self.rest().len() > limits.whole_bytes as usize);
-            if is_in_pieces || cost > credit.frame_cost_max() {
+            if is_in_fragments || cost > credit.frame_cost_max() {
                 // A large part leaves at once, because unused credit is missing on a long link.
                 let splits = credit.available() >= WINDOW_MIN.into();
-                if !is_in_pieces && !splits && credit.is_worth_waiting(cost) {
+                if !is_in_fragments && !splits && credit.is_worth_waiting(cost) {
                     return Ok(None);
                 }
                 if !self.is_batch {
-                    return self.send_piece(credit, limits.piece_bytes as usize, transmit);
+                    return self.send_fragment(credit, limits.fragment_bytes as usize, transmit);
                 }
                 let (end, records) = self.fitting(credit.frame_cost_max());
                 return if records == 0 { Ok(None) } else { self.send_batch(end, records, transmit) };
@@ -190,13 +190,13 @@ impl Entry {
         cost
     }
 
-    fn send_piece(
+    fn send_fragment(
         &mut self,
         credit: &Credit,
         bytes_max: usize,
         transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<Option<u64>, Refusal> {
-        let piece_cost = |bytes: usize| credit::cost(PIECE_HEAD.len() + bytes, 1) + FRAME_CHARGE;
+        let fragment_cost = |bytes: usize| credit::cost(FRAGMENT_HEAD.len() + bytes, 1) + FRAME_CHARGE;
         let rest = self.rest();
         let bytes = if self.at == FIRST_AT {
             rest.len() - self.record_at(FIRST_AT).parts.len()
@@ -204,14 +204,14 @@ impl Entry {
             let window = if credit.may_exceed { credit.frame_cost_max() } else { credit.window() };
             let quarter = window.clamp(WINDOW_MIN.into(), u32::MAX.into()) / 4;
             let cost_max = quarter.min(credit.available().max(WINDOW_MIN.into()));
-            rest.len().min(bytes_max).min((cost_max - piece_cost(0)) as usize)
+            rest.len().min(bytes_max).min((cost_max - fragment_cost(0)) as usize)
         };
-        if piece_cost(bytes) > credit.available() {
+        if fragment_cost(bytes) > credit.available() {
             return Ok(None);
         }
-        transmit(Outgoing::Payload(&PIECE_HEAD, &[&rest[..bytes]]))?;
+        transmit(Outgoing::Payload(&FRAGMENT_HEAD, &[&rest[..bytes]]))?;
         self.at += bytes;
-        Ok(Some(piece_cost(bytes)))
+        Ok(Some(fragment_cost(bytes)))
     }
 
     /// Returns the end and the number of the next records that this much credit pays for.

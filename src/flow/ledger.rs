@@ -82,10 +82,10 @@ pub(crate) struct Ledger {
     acknowledged: u64,
     /// The number of the last record that is no request. A request needs no confirmation but its own end.
     last_one_way: u64,
-    /// Application records of the peer that were read, or have begun to arrive in pieces.
+    /// Application records of the peer that were read, or have begun to arrive in fragments.
     pub(crate) read: u64,
     /// The bytes of the last of them that are still to be read.
-    pieces_missing: usize,
+    fragments_missing: usize,
     /// The number of the last reply among them that may have had to wait.
     pub(crate) last_reply: u64,
     /// How many records the peer has promised in a `lastCall`.
@@ -135,17 +135,17 @@ impl Ledger {
         (*count, self.peer_discarded) = (handled + discarded, discarded);
     }
 
-    /// Counts a piece that was read. The first piece of a record announces its size and its head.
-    pub(crate) fn read_piece(&mut self, bytes: &[u8], is_awaited: impl FnOnce(&[u8]) -> bool) {
-        if self.pieces_missing == 0 {
+    /// Counts a fragment that was read. The first fragment of a record announces its size and its head.
+    pub(crate) fn read_fragment(&mut self, bytes: &[u8], is_awaited: impl FnOnce(&[u8]) -> bool) {
+        if self.fragments_missing == 0 {
             self.read += 1;
             let (head, _, size) = batch::read_preamble(bytes).unwrap_or_default();
-            self.pieces_missing = size;
+            self.fragments_missing = size;
             if is_awaited(head) {
                 self.last_reply = self.read;
             }
         } else {
-            self.pieces_missing = self.pieces_missing.saturating_sub(bytes.len());
+            self.fragments_missing = self.fragments_missing.saturating_sub(bytes.len());
         }
     }
 

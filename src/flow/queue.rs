@@ -96,10 +96,10 @@ impl SendQueue {
         }
     }
 
-    /// Cuts the payload of a queue under credit into smaller frames. A batch gets at most the size of a piece.
+    /// Cuts the payload of a queue under credit into smaller frames. A batch gets at most the size of a fragment.
     pub(crate) fn limit_frames(&mut self, limits: FrameLimits) {
         self.frame_limits = limits;
-        self.limit_batches(self.batch_bytes_max.min(limits.piece_bytes));
+        self.limit_batches(self.batch_bytes_max.min(limits.fragment_bytes));
     }
 
     fn limit_batches(&mut self, bytes_max: u32) {

@@ -8,7 +8,7 @@ use crate::clock::{ClockTime, Watch};
 use crate::collections::pool::Pool;
 use crate::model::with_seeds;
 use crate::task::PendingSet;
-use crate::wire::credit::{self, CLOSING_ALLOWANCE, FRAME_CHARGE, Grant, PIECE_HEAD, Terms, WINDOW_MIN};
+use crate::wire::credit::{self, CLOSING_ALLOWANCE, FRAGMENT_HEAD, FRAME_CHARGE, Grant, Terms, WINDOW_MIN};
 use crate::wire::{Correlation, batch};
 
 const HEAD: [u8; 5] = [0x5A, 0x4D, 1, 16, 0];
@@ -160,7 +160,7 @@ impl Link {
             assert!(frame.len() <= batch::SENT_RECORDS_MAX as usize);
         }
         for (mut head, mut parts) in frame {
-            if head == PIECE_HEAD {
+            if head == FRAGMENT_HEAD {
                 match &mut self.assembly {
                     Some(assembly) => assert!(assembly.add(&parts[0], &mut self.pool)),
                     None => {
@@ -258,7 +258,7 @@ impl Link {
 
 #[test]
 fn every_accepted_record_arrives_once_in_order_and_within_its_credit() {
-    // The largest small record, batch without credit, batched record, window and batch, and the size of a piece.
+    // The largest small record, batch without credit, batched record, window and batch, and the size of a fragment.
     const SIZES: [usize; 12] =
         [0, 20, 20, 20, 300, 4 << 10, 8 << 10, 16 << 10, 24 << 10, 64 << 10, 120 << 10, 150_000];
     with_seeds(120, |dice, seed| {

@@ -58,7 +58,7 @@ pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
     core.ends.touch(connection);
 }
 
-/// Returns a number that grows as the peer's calls are handled. With credit, each piece of a large record counts.
+/// Returns a number that grows as the peer's calls are handled. With credit, each fragment of a large record counts.
 fn progress(connection: &Connection) -> u64 {
     if connection.has_credit() { connection.window.consumed() } else { connection.ledger.taken }
 }
@@ -153,7 +153,7 @@ fn time_out(core: &mut Core, index: ConnectionIx, now: WatchTime) -> bool {
     let account = connection.account;
     let has_credit = connection.has_credit();
     let Some(wait) = connection.calls.last_call.as_mut().filter(|it| now >= it.until) else { return false };
-    let held = rotation.held_pieces(account) as u64;
+    let held = rotation.held_entries(account) as u64;
     let ledger = &connection.ledger;
 
     if wait.stage == LastCallStage::Waiting {

@@ -87,7 +87,7 @@ macro_rules! says_of_itself {
             /// learn the limit and refuse to send larger records. A peer that sends one anyway loses its
             /// connection.
             ///
-            /// To a peer with flow control, a large record travels in pieces between which probes pass. To
+            /// To a peer with flow control, a large record travels in fragments between which probes pass. To
             /// any other peer, it must arrive within 10 s, or the connection ends.
             ///
             /// An older mesh node does not learn the limit. At a mesh node it also bounds a frame that a client sends before it is

@@ -103,7 +103,7 @@ pub(super) struct FrameBound {
 
 impl FrameBound {
     /// A listener that has a secret or requires flow control has peers that are recent enough to send large
-    /// records in pieces that fit its window. Any other listener may have peers that send them whole.
+    /// records in fragments that fit its window. Any other listener may have peers that send them whole.
     pub(super) fn at(self, bind: &BindEndpoint, tuning: &Tuning) -> u32 {
         let ceiling = tuning.window_ceiling(self.policy.window_bytes_max, bind.socket_addr().is_none());
         match self.bytes_max {

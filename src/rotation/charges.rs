@@ -135,7 +135,7 @@ impl<R> Rotation<R> {
         self.charge(key, run, |meter, stride| meter.step_run(key, run.records as u8, stride));
     }
 
-    /// Charges a record that was put together from pieces, so that the byte cap bounds what the host gets.
+    /// Charges a record that was put together from entries, so that the byte cap bounds what the host gets.
     pub(crate) fn charge_assembled(&mut self, key: AccountKey, bytes: u64) {
         let spent = peer_mut(&mut self.peers, key)
             .and_then(|peer| peer.charge(self.number, &self.caps, Cost::Records(Load::of_one(bytes))));

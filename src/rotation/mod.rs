@@ -17,7 +17,7 @@
 //! the others are served. If only one peer has input, the socket stops when that peer has had its share.
 //!
 //! A frame can contain many records (a batch). If the peer's share ends within a batch, the rest of it waits in the hold as
-//! one piece.
+//! one entry.
 //!
 //! A peer with credit can send only what the engine has promised to hold. So its hold is never full, and after
 //! the rotation the caller [reads ahead](ahead) on its socket. So it does before a deadline, up to a [watermark](watermark).
@@ -236,11 +236,11 @@ impl<R> Rotation<R> {
         Some(load.records)
     }
 
-    /// Takes the first held piece of a peer that has ended.
+    /// Takes the first held entry of a peer that has ended.
     pub(crate) fn take_held(&mut self, key: AccountKey) -> Option<R> {
-        let (piece, _) = self.peers.get_mut(key.0)?.hold.as_mut()?.lend()?;
+        let (entry, _) = self.peers.get_mut(key.0)?.hold.as_mut()?.lend()?;
         self.finish(serve::Loan(key));
-        Some(piece)
+        Some(entry)
     }
 
     /// Serves the hold of a peer again, if it has had to [wait](Self::await_room).
@@ -346,8 +346,8 @@ impl<R> Rotation<R> {
         self.peer(peer).is_some_and(|peer| self.sockets[peer.socket].is_paused() || peer.waits_for_room)
     }
 
-    /// Returns how many pieces of this peer are held.
-    pub(crate) fn held_pieces(&self, peer: AccountKey) -> usize {
+    /// Returns how many entries of this peer are held.
+    pub(crate) fn held_entries(&self, peer: AccountKey) -> usize {
         self.peer(peer).and_then(|peer| peer.hold.as_ref()).map_or(0, |hold| hold.len())
     }
 
@@ -356,7 +356,7 @@ impl<R> Rotation<R> {
         self.peer(peer).is_some_and(|peer| peer.hold.is_some())
     }
 
-    /// Returns the first held piece of this peer.
+    /// Returns the first held entry of this peer.
     pub(crate) fn first_held(&self, peer: AccountKey) -> Option<&R> {
         self.peer(peer)?.hold.as_ref()?.first()
     }

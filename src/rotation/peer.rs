@@ -94,7 +94,7 @@ pub(super) enum Cost {
 
 /// An entry of a hold: a record, or the rest of a batch.
 #[derive(Debug)]
-struct Piece<R> {
+struct Entry<R> {
     /// `None` while it is being handled.
     content: Option<R>,
     /// Size of its first record.
@@ -106,13 +106,13 @@ struct Piece<R> {
 /// Held records, in the order in which they were read.
 #[derive(Debug)]
 pub(super) struct Hold<R> {
-    pieces: VecDeque<Piece<R>>,
+    entries: VecDeque<Entry<R>>,
     load: Load,
 }
 
 impl<R> Default for Hold<R> {
     fn default() -> Self {
-        Self { pieces: VecDeque::new(), load: Load::default() }
+        Self { entries: VecDeque::new(), load: Load::default() }
     }
 }
 
@@ -121,15 +121,15 @@ impl<R> Hold<R> {
         self.load
     }
 
-    /// Appends a piece. Its first record has `bytes`.
+    /// Appends a entry. Its first record has `bytes`.
     pub(super) fn push(&mut self, content: R, bytes: u64, load: Load) {
-        self.pieces.push_back(Piece { content: Some(content), bytes, load });
+        self.entries.push_back(Entry { content: Some(content), bytes, load });
         self.load.add(load);
     }
 
-    /// Lets `append` add records to the last piece. Returns their load.
+    /// Lets `append` add records to the last entry. Returns their load.
     pub(super) fn extend(&mut self, append: impl FnOnce(&mut R) -> Load) -> Option<Load> {
-        let last = self.pieces.back_mut()?;
+        let last = self.entries.back_mut()?;
         let load = append(last.content.as_mut()?);
         last.load.add(load);
         self.load.add(load);
@@ -137,43 +137,43 @@ impl<R> Hold<R> {
     }
 
     pub(super) fn first(&self) -> Option<&R> {
-        self.pieces.front()?.content.as_ref()
+        self.entries.front()?.content.as_ref()
     }
 
     pub(super) fn len(&self) -> usize {
-        self.pieces.len()
+        self.entries.len()
     }
 
-    /// Lends the first piece, so that the caller can handle its first record. The piece still counts as held
+    /// Lends the first entry, so that the caller can handle its first record. The entry still counts as held
     /// until it is [removed](Self::pop).
     pub(super) fn lend(&mut self) -> Option<(R, u64)> {
-        let piece = self.pieces.front_mut()?;
-        Some((piece.content.take()?, piece.bytes))
+        let entry = self.entries.front_mut()?;
+        Some((entry.content.take()?, entry.bytes))
     }
 
-    /// Takes back the rest of the lent piece.
+    /// Takes back the rest of the lent entry.
     pub(super) fn take_back(&mut self, content: R, bytes: u64, load: Load) {
-        let Some(piece) = self.pieces.front_mut() else { return };
-        self.load.take(piece.load);
+        let Some(entry) = self.entries.front_mut() else { return };
+        self.load.take(entry.load);
         self.load.add(load);
-        *piece = Piece { content: Some(content), bytes, load };
+        *entry = Entry { content: Some(content), bytes, load };
     }
 
-    /// Removes the lent piece.
+    /// Removes the lent entry.
     pub(super) fn pop(&mut self) {
-        if let Some(piece) = self.pieces.pop_front() {
-            self.load.take(piece.load);
+        if let Some(entry) = self.entries.pop_front() {
+            self.load.take(entry.load);
         }
     }
 
     pub(super) fn clear(&mut self) {
-        self.pieces.clear();
+        self.entries.clear();
         self.load = Load::default();
     }
 
-    /// Returns for how many pieces memory is allocated.
+    /// Returns for how many entries memory is allocated.
     pub(super) fn capacity(&self) -> usize {
-        self.pieces.capacity()
+        self.entries.capacity()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Runs a rotation: one pass over the sockets that have input or held records. Decides which socket is next,
 //! which record is next, and when to stop.
 //!
-//! A hold is the queue of a peer's records that were read but must wait. Each entry is a piece: one record,
+//! A hold is the queue of a peer's records that were read but must wait. Each entry is a entry: one record,
 //! or the rest of a batch.
 
 use super::peer::{Cap, Cost, PeerAccount};
@@ -29,7 +29,7 @@ pub(crate) struct ServedSocket {
     pub(crate) owner: u32,
 }
 
-/// A held piece that the caller has taken out. It still counts as held, so that a pause or a watermark in its handler finds the
+/// A held entry that the caller has taken out. It still counts as held, so that a pause or a watermark in its handler finds the
 /// peer's records in their order.
 #[derive(Debug)]
 #[must_use = "the piece blocks its hold until it is finished or given back"]
@@ -244,7 +244,7 @@ impl<R> Rotation<R> {
         Some((AccountKey(self.peers.key_at(index)?), self.peers[index].owner))
     }
 
-    /// Lends the first held piece of that peer, and charges its first record.
+    /// Lends the first held entry of that peer, and charges its first record.
     pub(crate) fn next_held(&mut self, socket: &ServedSocket) -> Option<Held<R>> {
         let (key, owner) = self.next_holder(socket)?;
         let (record, bytes) = self.peers[key.index()].hold.as_mut()?.lend()?;
@@ -262,7 +262,7 @@ impl<R> Rotation<R> {
         self.settle(socket);
     }
 
-    /// Returns whether the next record of the held piece may be handled now. If it may, charges the record.
+    /// Returns whether the next record of the held entry may be handled now. If it may, charges the record.
     /// `bytes` is the record's size.
     pub(crate) fn may_go_on(&mut self, loan: &Loan, bytes: u64) -> bool {
         let may = self.going_on(loan.0).is_some();
@@ -272,7 +272,7 @@ impl<R> Rotation<R> {
         may
     }
 
-    /// Returns how much more of the held piece or the offered batch of this peer may be handled in one run, before the caps
+    /// Returns how much more of the held entry or the offered batch of this peer may be handled in one run, before the caps
     /// must be checked again. The caller then [charges](Self::charge_run) what it has handled.
     #[inline]
     pub(crate) fn run_max(&self, key: AccountKey) -> Load {
@@ -281,7 +281,7 @@ impl<R> Rotation<R> {
         Load { records: left.records.min(records.into()), bytes: left.bytes.min(bytes) }
     }
 
-    /// Returns the peer of the record that was just handled, if more of its piece or batch may be handled now.
+    /// Returns the peer of the record that was just handled, if more of its entry or batch may be handled now.
     #[inline]
     fn going_on(&self, key: AccountKey) -> Option<&PeerAccount<R>> {
         let serving = self.serving.as_ref()?;
@@ -291,8 +291,8 @@ impl<R> Rotation<R> {
         self.peer(key).filter(|peer| !is_over && peer.share.spent(self.number).is_none())
     }
 
-    /// Puts the rest of a held piece back into its hold. `left` is the size of the rest, and `bytes` the size
-    /// of its next record. If the peer is gone, returns the piece as an error.
+    /// Puts the rest of a held entry back into its hold. `left` is the size of the rest, and `bytes` the size
+    /// of its next record. If the peer is gone, returns the entry as an error.
     pub(crate) fn give_back(&mut self, Loan(key): Loan, record: R, bytes: u64, left: Load) -> Result<(), R> {
         let Some(peer) = peer_mut(&mut self.peers, key) else { return Err(record) };
         let (index, before) = (peer.socket, peer.limited_load());
@@ -428,11 +428,11 @@ impl<R> Rotation<R> {
     /// record back if its peer is gone.
     pub(crate) fn hold(&mut self, offered: Offered, record: R) -> Result<(), R> {
         let load = Load::of_one(offered.bytes);
-        self.hold_piece(offered, record, load)
+        self.hold_entry(offered, record, load)
     }
 
-    /// Holds a piece that begins with the record just offered. Otherwise like [`hold`](Self::hold).
-    pub(crate) fn hold_piece(
+    /// Holds a entry that begins with the record just offered. Otherwise like [`hold`](Self::hold).
+    pub(crate) fn hold_entry(
         &mut self,
         Offered { peer: key, bytes, before }: Offered,
         record: R,
@@ -479,7 +479,7 @@ impl<R> Rotation<R> {
         Ok(())
     }
 
-    /// Lets `append` add offered records to the last piece in the hold of a peer with credit, and returns how many. A piece costs the
+    /// Lets `append` add offered records to the last entry in the hold of a peer with credit, and returns how many. A entry costs the
     /// same memory however small it is, so many small frames would take far more than the window says.
     pub(crate) fn extend_hold(&mut self, offered: &Offered, append: impl FnOnce(&mut R) -> Load) -> u32 {
         let Some(peer) = peer_mut(&mut self.peers, offered.peer) else { return 0 };
@@ -609,7 +609,7 @@ impl<R> Rotation<R> {
         Some(head)
     }
 
-    /// Removes a held piece that is handled to its end.
+    /// Removes a held entry that is handled to its end.
     #[inline(never)]
     pub(crate) fn finish(&mut self, Loan(key): Loan) {
         let index = key.index();
@@ -629,7 +629,7 @@ impl<R> Rotation<R> {
             }
         }
         // A paused socket is read only until its holds reach a limit. The host may have paused this socket while
-        // it handled this piece, and the piece still counted as held. Now the holds may be below the limit
+        // it handled this entry, and the entry still counted as held. Now the holds may be below the limit
         // again.
         self.settle(socket_index);
     }

@@ -160,7 +160,7 @@ fn deliver_latest(core: &mut Core, index: ConnectionIx, records: &mut Records, h
     // A record that waits for its gap is held. If a newer one could replace it, the host might get nothing but gaps.
     if let Offer::Hold(offered) = core.rotation.offer(account, record.walk().record().bytes as u64, true) {
         let load = load_of(record.left());
-        return drop(core.rotation.hold_piece(offered, record, load));
+        return drop(core.rotation.hold_entry(offered, record, load));
     }
     deliver_batch(core, index, &record, host, |_, _| Break(()));
     core.io.give_back(records, record);
@@ -230,7 +230,7 @@ fn offer(
         }
     };
     let load = load_of(records.inbound.left());
-    drop(core.rotation.hold_piece(offered, records.take(core.io.pool()), load));
+    drop(core.rotation.hold_entry(offered, records.take(core.io.pool()), load));
 }
 
 /// Delivers the first record of a batch, and further ones while `may_go_on` charges them. Returns what that

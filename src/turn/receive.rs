@@ -149,7 +149,7 @@ fn serve(core: &mut Core, service: &ServedSocket, host: &mut ToHost<'_>) {
     core.receiving.records = Some(records);
 }
 
-/// Handles the first held piece of a peer, unless it must wait for an event, or begins with a request whose reply would find
+/// Handles the first held entry of a peer, unless it must wait for an event, or begins with a request whose reply would find
 /// no place.
 #[inline(never)]
 fn serve_holder(
@@ -166,7 +166,7 @@ fn serve_holder(
     }
     let connection = core.table.get(index).filter(|it| it.holds_requests);
     let first = connection.zip(core.rotation.first_held(account));
-    let lacks_room = first.is_some_and(|(it, piece)| it.must_hold(piece.walk().record()));
+    let lacks_room = first.is_some_and(|(it, entry)| it.must_hold(entry.walk().record()));
     if lacks_room {
         core.rotation.await_room(account);
     } else if let Some(held) = core.rotation.next_held(service) {
@@ -174,11 +174,11 @@ fn serve_holder(
     }
 }
 
-/// Handles one held piece: a record, or the rest of a batch. If the peer's share ends within the batch, the
+/// Handles one held entry: a record, or the rest of a batch. If the peer's share ends within the batch, the
 /// remaining records stay held.
 fn serve_held(core: &mut Core, held: Held<Inbound>, records: &mut Records, host: &mut ToHost<'_>) {
-    let (index, loan, mut piece) = (ConnectionIx::of_number(held.owner), held.loan, held.record);
-    let mut walk = piece.walk();
+    let (index, loan, mut entry) = (ConnectionIx::of_number(held.owner), held.loan, held.record);
+    let mut walk = entry.walk();
     loop {
         handle(core, index, walk.record(), host);
         if !walk.go_on() {
@@ -193,11 +193,11 @@ fn serve_held(core: &mut Core, held: Held<Inbound>, records: &mut Records, host:
         let bytes = walk.record().bytes as u64;
         if must_wait || !core.rotation.may_go_on(&loan, bytes) {
             let rest = walk.rest();
-            piece.keep(rest);
-            return drop(core.rotation.give_back(loan, piece, bytes, load_of(rest)));
+            entry.keep(rest);
+            return drop(core.rotation.give_back(loan, entry, bytes, load_of(rest)));
         }
     }
-    core.io.give_back(records, piece);
+    core.io.give_back(records, entry);
     core.rotation.finish(loan);
 }
 
@@ -217,7 +217,7 @@ fn dispatch(core: &mut Core, index: ConnectionIx, received: &Received<'_>, host:
     deliver(core, index, step, received, host);
 }
 
-/// Handles a large record after its last piece.
+/// Handles a large record after its last fragment.
 #[cold]
 fn handle_assembled(core: &mut Core, index: ConnectionIx, host: &mut ToHost<'_>) {
     let Some(connection) = core.table.get_mut(index) else { return };

@@ -60,8 +60,8 @@ impl Terms {
     }
 }
 
-/// The head of a piece of a large record.
-pub(crate) const PIECE_HEAD: [u8; 5] = [0x5A, 0x4D, 1, Command::Piece.number(), 0];
+/// The head of a fragment of a large record.
+pub(crate) const FRAGMENT_HEAD: [u8; 5] = [0x5A, 0x4D, 1, Command::Fragment.number(), 0];
 
 /// Returns what a record costs. `bytes` is the size of its head and parts together.
 pub(crate) const fn cost(bytes: usize, parts: usize) -> u64 {
@@ -73,7 +73,7 @@ pub(crate) const fn cost_of_batched(bytes: u64, records: u32) -> u64 {
     bytes + records as u64 * RECORD_CHARGE
 }
 
-/// Returns whether a record with this head costs credit: an application record, or a piece of one.
+/// Returns whether a record with this head costs credit: an application record, or a fragment of one.
 pub(crate) fn is_charged(head: &[u8]) -> bool {
-    batch::is_application(head) || head == PIECE_HEAD
+    batch::is_application(head) || head == FRAGMENT_HEAD
 }

@@ -43,7 +43,7 @@ pub(crate) enum Record<'a> {
     /// The answer: the sender gives up this much credit.
     Release(u64),
     /// The next bytes of a large record.
-    Piece,
+    Fragment,
     /// The sender is about to close the connection.
     Closing,
     /// The sender has seen the notice of this revision that its peer leaves. It had accepted this many records
@@ -106,7 +106,7 @@ impl<'a> Record<'a> {
             Command::Grant => Self::Grant(Grant::read(&mut body)?),
             Command::Reclaim => Self::Reclaim,
             Command::Release => Self::Release(body.u64("cost")?),
-            Command::Piece => Self::Piece,
+            Command::Fragment => Self::Fragment,
             Command::Cancel => {
                 Self::Cancel(body.take("requests", ((head.len() - BODY_AT) / 8).clamp(1, CANCELS_MAX) * 8)?)
             }
@@ -217,7 +217,7 @@ impl<'a> Record<'a> {
                 out.extend_from_slice(&records.to_be_bytes());
             }
             Self::Release(cost) => out.extend_from_slice(&cost.to_be_bytes()),
-            Self::NodeSend | Self::Piece | Self::Closing | Self::Reclaim => {}
+            Self::NodeSend | Self::Fragment | Self::Closing | Self::Reclaim => {}
             Self::NodeRequest { correlation } => out.extend_from_slice(&correlation.get().to_be_bytes()),
             Self::ChannelSend { channel } => put_bytes8(out, channel.as_bytes()),
             Self::ChannelRequest { correlation, channel } => {
@@ -244,7 +244,7 @@ impl<'a> Record<'a> {
             Self::Grant(_) => Command::Grant,
             Self::Reclaim => Command::Reclaim,
             Self::Release(_) => Command::Release,
-            Self::Piece => Command::Piece,
+            Self::Fragment => Command::Fragment,
             Self::Cancel(_) => Command::Cancel,
             Self::TimedRequest { .. } => Command::TimedRequest,
             Self::Closing => Command::Closing,
@@ -311,7 +311,7 @@ impl<'a> Record<'a> {
             Self::Grant(_)
                 | Self::Reclaim
                 | Self::Release(_)
-                | Self::Piece
+                | Self::Fragment
                 | Self::Closing
                 | Self::LastCall { .. }
         )
@@ -327,7 +327,7 @@ impl<'a> Record<'a> {
             | Self::TimedRequest { .. }
             | Self::ChannelRequest { .. } => 1..=PARTS_MAX,
             Self::Reply { outcome: Outcome::Reply, .. } => 0..=PARTS_MAX,
-            Self::Piece => 1..=1,
+            Self::Fragment => 1..=1,
             _ => 0..=0,
         }
     }

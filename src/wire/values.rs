@@ -49,7 +49,7 @@ numbered! {
         LivenessProbe = 5,
         LivenessAck = 6,
         Grant = 8,
-        Piece = 9,
+        Fragment = 9,
         Closing = 10,
         LastCall = 11,
         Cancel = 12,

@@ -1,4 +1,4 @@
-//! The frames of ClientServer and RouteMesh: records, admissions, batches and pieces. What parses must emit the same
+//! The frames of ClientServer and RouteMesh: records, admissions, batches and fragments. What parses must emit the same
 //! bytes again.
 
 use std::time::Duration;
@@ -29,14 +29,14 @@ pub fn check(frame: &[u8]) {
     if batch::is_batch(frame) {
         batched(frame);
     }
-    pieces(frame);
+    fragments(frame);
 }
 
 fn record(head: &[u8], parts: usize) {
     let parsed = Record::parse(head, parts).inspect_err(|error| _ = RejectReason::for_malformed(head, error));
     let Some(record) = accepted(parsed) else { return };
     assert_eq!(emitted(|out| record.emit(out)), head);
-    assert_eq!(credit::is_charged(head), record.carries_payload() || record == Record::Piece);
+    assert_eq!(credit::is_charged(head), record.carries_payload() || record == Record::Fragment);
     assert!(!record.carries_payload() || record.head_bytes() == head.len());
     match record {
         Record::Hello(body) | Record::Admit(body) | Record::Update(body) => admission(body),
@@ -87,15 +87,15 @@ fn batched(frame: &[u8]) {
     assert_eq!(again, frame);
 }
 
-/// Sends the bytes as a preamble and pieces. The assembly must be complete exactly when it holds one record.
-fn pieces(bytes: &[u8]) -> Option<()> {
+/// Sends the bytes as a preamble and fragments. The assembly must be complete exactly when it holds one record.
+fn fragments(bytes: &[u8]) -> Option<()> {
     let &[high, low, parts] = bytes.first_chunk()?;
     let length = batch::batched_bytes(u16::from_be_bytes([high, low]).into(), parts.into());
     assert_eq!(batch::read_preamble(bytes).is_some(), length == bytes.len());
     let (preamble, rest) = bytes.split_at_checked(length)?;
     let pool = &mut Pool::default();
     let mut assembly = Assembly::begin(preamble, batch::read_preamble(preamble).unwrap().2, false, pool);
-    let is_whole = rest.split_inclusive(|byte| *byte == 0).all(|piece| assembly.add(piece, pool))
+    let is_whole = rest.split_inclusive(|byte| *byte == 0).all(|fragment| assembly.add(fragment, pool))
         && assembly.is_complete();
     assert_eq!(is_whole, batch::cut(bytes, 0).is_some_and(|one| one.end == bytes.len()));
     assert!(!is_whole || assembly.into_bytes(pool) == bytes);

@@ -15,7 +15,7 @@ use crate::io::inbound::{Inbound, Reading};
 use crate::io::socket::{FULL_BYTES, Handshake as Failure, SocketEvent, SocketId};
 use crate::wire::zmtp::{self, Command, Decoded, Fault, Message};
 
-/// The size of the buffer for records. It takes two of the largest batches, or one of the largest pieces.
+/// The size of the buffer for records. It takes two of the largest batches, or one of the largest fragments.
 const READ_BYTES: usize = 256 << 10;
 /// A receive that has taken this many commands returns without a record.
 const RECEIVED_COMMANDS_MAX: usize = 16;

@@ -97,7 +97,7 @@ fn read_published(core: &mut Core, socket: SocketId, index: ConnectionIx, record
         {
             if let Offer::Hold(offered) = core.rotation.offer(account, records.inbound.left().bytes, false) {
                 let load = intake::load_of(records.inbound.left());
-                drop(core.rotation.hold_piece(offered, records.take(core.io.pool()), load));
+                drop(core.rotation.hold_entry(offered, records.take(core.io.pool()), load));
             }
         }
         intake::step_done(core);

@@ -22,7 +22,7 @@ use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::table::{Attached, Traffic};
 use crate::state::topology::Topologies;
-use crate::wire::credit::{PIECE_HEAD, Terms, cost_of_batched, is_charged};
+use crate::wire::credit::{FRAGMENT_HEAD, Terms, cost_of_batched, is_charged};
 use crate::wire::{Command, Record, RejectReason, batch};
 
 /// Takes the records that need not be held.
@@ -295,10 +295,10 @@ fn note_plain(connection: &mut Connection, requests: &Requests, received: &Recei
     if !connection.may_bring_work() || !is_charged(received.head) || received.is_truncated {
         return false;
     }
-    if received.head == PIECE_HEAD {
+    if received.head == FRAGMENT_HEAD {
         connection
             .ledger
-            .read_piece(received.parts.get(0).unwrap_or_default(), |head| is_awaited(requests, head));
+            .read_fragment(received.parts.get(0).unwrap_or_default(), |head| is_awaited(requests, head));
     } else {
         connection.ledger.read += 1;
     }
@@ -373,7 +373,7 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
     }
     let load = load_of(records.inbound.left());
     if !(has_credit && records.inbound.is_worth_copying(!core.rotation.has_held(account), core.io.pool())) {
-        return drop(core.rotation.hold_piece(offered, records.take(core.io.pool()), load));
+        return drop(core.rotation.hold_entry(offered, records.take(core.io.pool()), load));
     }
     let mut left = load.records;
     while left > 0 {
@@ -383,7 +383,7 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
             let copy = records.copy(core.io.pool());
             let (bytes, load) = (copy.walk().record().bytes as u64, load_of(copy.left()));
             let Offer::Hold(offered) = core.rotation.offer_more(account, bytes, false) else { return };
-            drop(core.rotation.hold_piece(offered, copy, load));
+            drop(core.rotation.hold_entry(offered, copy, load));
             moved = load.records;
         }
         left -= moved;

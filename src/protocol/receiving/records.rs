@@ -40,7 +40,7 @@ pub(crate) enum ForHost<'a> {
     Request(Option<Name<'a>>, ReplyToken, StatusNanos),
     /// Pass the parts to the host as the answer to its request.
     Answer(RequestId, Outcome),
-    /// The last piece of a large record has arrived. Take the connection's assembly, and pass it to [`dispatch`].
+    /// The last fragment of a large record has arrived. Take the connection's assembly, and pass it to [`dispatch`].
     Assembled,
 }
 
@@ -187,8 +187,8 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         {
             Err(Violation)
         }
-        _ if matches!(record, Record::Piece) => {
-            piece(core, index, received.parts.get(0).unwrap_or_default(), bytes_max)
+        _ if matches!(record, Record::Fragment) => {
+            fragment(core, index, received.parts.get(0).unwrap_or_default(), bytes_max)
         }
         Phase::Ready | Phase::CompletionAdmitted | Phase::Ending(_) => established(core, index, record),
         Phase::Admitted { .. } | Phase::AwaitingCompletion => opening(core, index, record),
@@ -288,7 +288,7 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
             peer_ended(core, index, LostReason::Rejected(reason), Failure::Refused(reason));
         }
         // An admitted connection gets no second greeting.
-        Record::Hello(_) | Record::Admit(_) | Record::Piece => return Err(Violation),
+        Record::Hello(_) | Record::Admit(_) | Record::Fragment => return Err(Violation),
         Record::NodeSend
         | Record::NodeRequest { .. }
         | Record::ChannelSend { .. }
@@ -343,8 +343,8 @@ fn application<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
     ForHost::Nothing
 }
 
-/// Handles a piece of a large record. The first piece announces the record, which is checked at once.
-fn piece<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes_max: usize) -> Taken<'a> {
+/// Handles a fragment of a large record. The first fragment announces the record, which is checked at once.
+fn fragment<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes_max: usize) -> Taken<'a> {
     let connection =
         core.table.get(index).filter(|each| each.has_credit() && each.may_bring_work()).ok_or(Violation)?;
     let mut begun = None;
@@ -360,7 +360,7 @@ fn piece<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes_max: usiz
         begun = Some(Assembly::begin(bytes, size, record.request().is_some(), core.io.pool()));
     }
     let connection = core.table.get_mut(index).ok_or(Violation)?;
-    // No other application record may come between the pieces, so none may skip the check for that.
+    // No other application record may come between the fragments, so none may skip the check for that.
     connection.last_head.clear();
     let assembly = match begun {
         Some(begun) => connection.assembly.insert(begun),

@@ -19,11 +19,11 @@ use crate::wire::credit::{
 use crate::wire::{Admission, Lane, RejectReason, batch, limit};
 
 /// The limits on a completion lane whose receiver sees only whole frames. Each frame must arrive before the lane's deadline, even at
-/// 16 KB/s. An uncut record may have only 10 s left for that. A piece has all 15 s, because the tiny first piece restarts the deadline.
-/// Smaller pieces would slow down a host that turns once per step.
-const SMALL_FRAMES: FrameLimits = FrameLimits { whole_bytes: 150 << 10, piece_bytes: 224 << 10 };
+/// 16 KB/s. An uncut record may have only 10 s left for that. A fragment has all 15 s, because the tiny first fragment restarts the deadline.
+/// Smaller fragments would slow down a host that turns once per step.
+const SMALL_FRAMES: FrameLimits = FrameLimits { whole_bytes: 150 << 10, fragment_bytes: 224 << 10 };
 const STRICT_FRAMES: FrameLimits =
-    FrameLimits { whole_bytes: 2 * STEP_BYTES as u32, piece_bytes: STEP_BYTES as u32 };
+    FrameLimits { whole_bytes: 2 * STEP_BYTES as u32, fragment_bytes: STEP_BYTES as u32 };
 const _: () = assert!(STRICT_FRAMES.whole_bytes <= SMALL_FRAMES.whole_bytes);
 
 /// Returns the extensions of this node's admission, by ascending id. `bytes_max` is the topology's limit on records.

@@ -36,7 +36,7 @@ fn lent_batch() -> (Rotation<u32>, SocketKey, Loan) {
     let (mut rotation, socket, [peer, _]) = reading();
     rotation.pause(socket, PAUSE);
     let offered = must_wait(&mut rotation, peer);
-    rotation.hold_piece(offered, 0, Load { records: 10, bytes: 70 }).unwrap();
+    rotation.hold_entry(offered, 0, Load { records: 10, bytes: 70 }).unwrap();
     rotation.done(|| now(0));
     rotation.resume(socket);
     let running = rotation.begin(now(0));
@@ -81,7 +81,7 @@ fn the_report_and_the_counters_count_handled_and_held_records() {
     let mut world = World::new(CAPS);
     let (socket, waiting) = shared(&mut world, 1);
     let handled = world.dedicated();
-    world.piece = 5;
+    world.entry = 5;
     world.act(Deed::Pause(socket, PAUSE));
     world.send(waiting, 10, 3, 100);
     world.send(handled, 4, 7, 100);

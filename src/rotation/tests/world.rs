@@ -17,17 +17,17 @@ pub(super) struct Record {
     pub(super) bytes: u64,
     /// Nanoseconds that the host needs to handle it.
     pub(super) cost: u64,
-    /// How many more records like this one are in the same piece.
+    /// How many more records like this one are in the same entry.
     pub(super) further: u64,
 }
 
 impl Record {
-    /// Returns the rest of the piece after this record.
+    /// Returns the rest of the entry after this record.
     fn rest(self) -> Option<Self> {
         (self.further > 0).then(|| Self { number: self.number + 1, further: self.further - 1, ..self })
     }
 
-    /// Returns the load of the whole piece.
+    /// Returns the load of the whole entry.
     fn load(self) -> Load {
         Load { records: self.further as u32 + 1, bytes: (self.further + 1) * self.bytes }
     }
@@ -170,14 +170,14 @@ pub(super) struct World {
     pub(super) peers: Vec<SimPeer>,
     pub(super) clock: u64,
     pub(super) readings: u64,
-    /// How many records of a peer come in one piece.
-    pub(super) piece: u64,
+    /// How many records of a peer come in one entry.
+    pub(super) entry: u64,
 }
 
 impl World {
     pub(super) fn new(caps: Caps) -> Self {
         let rotation = Rotation::new(caps);
-        Self { rotation, sockets: Vec::new(), peers: Vec::new(), clock: 0, readings: 0, piece: 1 }
+        Self { rotation, sockets: Vec::new(), peers: Vec::new(), clock: 0, readings: 0, entry: 1 }
     }
 
     pub(super) fn dedicated(&mut self) -> usize {
@@ -221,7 +221,7 @@ impl World {
         }
         let mut left = count;
         while left > 0 {
-            let (number, further) = (self.peers[peer].sent, self.piece.min(left) - 1);
+            let (number, further) = (self.peers[peer].sent, self.entry.min(left) - 1);
             left -= further + 1;
             self.peers[peer].sent += further + 1;
             self.sockets[socket].queue.push(Record { peer, number, bytes, cost, further });
@@ -444,7 +444,7 @@ impl World {
                     self.handle(record, deeds);
                 }
                 Offer::Hold(offered) => {
-                    return assert_eq!(self.rotation.hold_piece(offered, record, record.load()), Ok(()));
+                    return assert_eq!(self.rotation.hold_entry(offered, record, record.load()), Ok(()));
                 }
                 Offer::Gone => return assert!(self.peers[record.peer].gone),
             }

@@ -31,7 +31,7 @@ use crate::liveness::CheckKey;
 use crate::requests::deadlines::Deadlines;
 use crate::rotation::{AccountKey, Watermark};
 use crate::wire::calls::CANCELS_MAX;
-use crate::wire::credit::PIECE_HEAD;
+use crate::wire::credit::FRAGMENT_HEAD;
 use crate::wire::{HostState, KeptAdmission, Lane, Pair, ProbeId, Record, batch};
 
 /// The longest message head that a connection remembers, in bytes.
@@ -308,13 +308,13 @@ impl Connection {
         }
     }
 
-    /// Returns whether this record is a request, or a piece of one, that must wait for a place for its reply.
+    /// Returns whether this record is a request, or a fragment of one, that must wait for a place for its reply.
     #[inline]
     pub(crate) fn must_hold(&self, record: &Received<'_>) -> bool {
         self.holds_requests
             && match &self.assembly {
                 Some(assembly) => assembly.is_request,
-                None if record.head == PIECE_HEAD => record
+                None if record.head == FRAGMENT_HEAD => record
                     .parts
                     .get(0)
                     .and_then(batch::read_preamble)

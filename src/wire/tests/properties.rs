@@ -111,7 +111,7 @@ fn any_head() -> impl Strategy<Value = (Vec<u8>, usize)> {
                 },
                 Command::Reclaim => Record::Reclaim,
                 Command::Release => Record::Release(id.get()),
-                Command::Piece => Record::Piece,
+                Command::Fragment => Record::Fragment,
                 Command::Closing => Record::Closing,
                 Command::LastCall => Record::LastCall { revision: correlation.get(), records: id.get() },
                 Command::NodeSend => Record::NodeSend,
