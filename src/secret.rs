@@ -1,4 +1,4 @@
-//! A shared secret that keeps strangers from a listener. This module must not know a socket.
+//! A shared secret that keeps unauthenticated peers from a listener. This module must not know a socket.
 
 use std::fmt;
 use std::hint::black_box;

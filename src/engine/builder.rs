@@ -224,7 +224,7 @@ impl EngineBuilder {
     ///
     /// A sender that has used less than 32 KiB in 5 s returns all but 64 KiB of its credit, or after 50 ms if less
     /// than a quarter of the budget is free. Peers on 0.1.1 cannot return credit, so together they get at most half
-    /// of the budget. To make room for newcomers, windows shrink to four times the free budget. A sixteenth is
+    /// of the budget. To make room for pending connections, windows shrink to four times the free budget. A sixteenth is
     /// reserved for the last records of peers that stop.
     ///
     /// Waiting records take little more memory than the credit that they used, with two exceptions. On libzmq, records of

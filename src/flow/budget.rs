@@ -6,7 +6,7 @@ use crate::task::{PendingSet, Task, Tracked};
 const STEP_PARTS: u64 = 16;
 /// No window grows into this part of the budget. It stays for the last records of closing peers.
 const CLOSING_PARTS: u64 = 16;
-/// A window has at most this many times what it leaves to others. So busy windows shrink for a newcomer.
+/// A window has at most this many times what it leaves to others. So busy windows shrink for a pending connection.
 const OWN_TO_LEFT: u64 = 4;
 /// A lack of time for reading shrinks the windows only until they have this much together. So a few peers keep theirs.
 const KEPT_WHEN_BEHIND: u64 = 4 << 20;

@@ -256,7 +256,7 @@ impl Window {
     }
 
     /// Returns the cost of the records that were consumed, which is a place in their stream.
-    pub(crate) fn place(&self) -> u64 {
+    pub(crate) fn position(&self) -> u64 {
         self.consumed.saturating_sub(self.overhead)
     }
 }

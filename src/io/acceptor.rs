@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use mio::{Interest, Registry, Token};
 
-use super::newcomers::{Entry, Places};
+use super::pending::{Entry, PendingSlots};
 use super::platform::Census;
 use super::poller::Poller;
 use super::stream::{ListeningSocket, Stream, Unaccepted};
@@ -54,7 +54,7 @@ struct Acceptor {
     is_queued: bool,
     burst: u8,
     failures: u8,
-    places: Places,
+    slots: PendingSlots,
 }
 
 pub(crate) struct Acceptors {
@@ -63,7 +63,7 @@ pub(crate) struct Acceptors {
     ready: Tracked<VecDeque<Key>>,
     handshakes: Tracked<VecDeque<TlsStep>>,
     rests: Tracked<TimerHeap<ClockTime>>,
-    pub(super) newcomers: Tracked<TimerHeap<Entry>>,
+    pub(super) pending: Tracked<TimerHeap<Entry>>,
 }
 
 impl Acceptors {
@@ -73,12 +73,12 @@ impl Acceptors {
             ready: pending_set.list(&[Task::Accepts]),
             handshakes: pending_set.list(&[Task::Tls]),
             rests: pending_set.track(&[Task::Accepts], TimerHeap::new()),
-            newcomers: pending_set.track(&[Task::Openings], TimerHeap::new()),
+            pending: pending_set.track(&[Task::Openings], TimerHeap::new()),
         }
     }
 
-    pub(super) fn places(&mut self, key: Key) -> Option<&mut Places> {
-        self.all.get_mut(key).map(|acceptor| &mut acceptor.places)
+    pub(super) fn slots(&mut self, key: Key) -> Option<&mut PendingSlots> {
+        self.all.get_mut(key).map(|acceptor| &mut acceptor.slots)
     }
 
     pub(super) fn add(
@@ -97,7 +97,7 @@ impl Acceptors {
             is_queued: false,
             burst: 0,
             failures: 0,
-            places: Places::FREE,
+            slots: PendingSlots::FREE,
         }))
     }
 
@@ -145,7 +145,7 @@ impl Acceptors {
         }
     }
 
-    /// Lets a socket try again at this time, because its owner has no place now.
+    /// Lets a socket try again at this time, because its owner has no slot now.
     pub(crate) fn rest(&mut self, key: Key, until: ClockTime) {
         self.rests.set(key.index(), until);
     }

@@ -33,8 +33,8 @@ mod ipc;
 mod libzmq;
 mod memory_budget;
 mod network;
-mod newcomers;
 mod parts;
+mod pending;
 #[cfg_attr(unix, path = "platform/unix.rs")]
 #[cfg_attr(windows, path = "platform/windows.rs")]
 mod platform;
@@ -56,8 +56,8 @@ pub use self::error::IoError;
 pub(crate) use self::error::SendRefused;
 pub(crate) use self::inbound::{Inbound, Reading, Received, Rest, Walk};
 pub(crate) use self::libzmq::{generate_keys, has_curve};
-pub(crate) use self::newcomers::{Newcomer, PLACES};
 pub use self::parts::{Parts, PartsIter, Slices};
+pub(crate) use self::pending::{PENDING_MAX, PendingConnection};
 pub use self::poller::Waker;
 pub(crate) use self::records::Records;
 pub(crate) use self::shared::{Quota, STEP_BYTES, Shared, VISIT_BYTES};

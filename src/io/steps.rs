@@ -95,9 +95,9 @@ impl Io {
         self.own_mut().is_some_and(|sockets| sockets.review_cap(index))
     }
 
-    /// Takes a step with what has arrived of a newcomer, whose time may be over.
-    pub(crate) fn step_newcomer(&mut self, link: Key, is_late: bool) {
-        on_direct!(self, sockets => sockets.step_newcomer(&mut self.shared, link, is_late));
+    /// Takes a step with what has arrived of a pending connection, whose time may be over.
+    pub(crate) fn step_pending(&mut self, link: Key, is_late: bool) {
+        on_direct!(self, sockets => sockets.step_pending(&mut self.shared, link, is_late));
     }
 
     pub(crate) fn cut_off(&mut self, link: Key) {

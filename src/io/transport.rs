@@ -156,7 +156,7 @@ impl Io {
     /// Makes room for so many connections, in the tables here and in the kernel's.
     pub(crate) fn reserve(&mut self, count: usize) {
         platform::reserve_descriptors(self.shared.registry(), count);
-        self.shared.acceptors.newcomers.reserve(2 * count);
+        self.shared.acceptors.pending.reserve(2 * count);
         if let Some(sockets) = self.own_mut() {
             sockets.reserve(count);
         }

@@ -1,7 +1,7 @@
 //! The state of a single check, and the rules that need only that state. A check is for a connection, a
 //! remote publisher or a beacon.
 
-use super::{CHECK_INTERVAL, Look, PEER_DEADLINE, SECOND_LOOK, Silence};
+use super::{CHECK_INTERVAL, FinalRead, PEER_DEADLINE, SECOND_LOOK, Silence};
 use crate::clock::{ClockTime, Moment, WatchTime};
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ pub(super) struct Check {
     /// Since the last evidence: the number of looks that count. The first look counts. A later look counts
     /// only if unwatched time lies between it and the look before it. Without unwatched time, the second look
     /// is enough for a verdict and needs no count.
-    pub(super) looks: u8,
+    pub(super) final_reads: u8,
 }
 
 impl Check {
@@ -135,14 +135,14 @@ impl Check {
             && (self.duty.is_passive() || self.probed >= PROBES_BEFORE_VERDICT)
     }
 
-    pub(super) fn silence(&self, look: Look) -> Silence {
-        match look {
+    pub(super) fn silence(&self, final_read: FinalRead) -> Silence {
+        match final_read {
             _ if self.duty == Duty::Hear => Silence::NoRecord,
             _ if self.duty.is_passive() => Silence::NoCompletionLane,
             _ if self.refused => Silence::NotAskable,
-            Look::Paused => Silence::NoAnswerPaused,
-            Look::Unread => Silence::NoAnswerUnread,
-            Look::Empty | Look::Begun => Silence::NoAnswer,
+            FinalRead::Paused => Silence::NoAnswerPaused,
+            FinalRead::Unread => Silence::NoAnswerUnread,
+            FinalRead::Empty | FinalRead::Begun => Silence::NoAnswer,
         }
     }
 }

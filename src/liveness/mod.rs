@@ -20,7 +20,7 @@
 //! These rules guarantee the following to a host, at any pace of its turns:
 //!
 //! * A peer that answers each probe before the host's next turn is never judged.
-//! * If the host turns when [`Liveness::probes_at`] and [`Liveness::looks`] say, a silent peer is judged at 15.0 s. Otherwise the
+//! * If the host turns when [`Liveness::probes_at`] and [`Liveness::final_reads`] say, a silent peer is judged at 15.0 s. Otherwise the
 //!   verdict comes after 15 s of watched time and at most four more turns. A turn that comes less than 50 ms
 //!   ([`SECOND_LOOK`]) after the last counted turn is not counted.
 //!
@@ -56,7 +56,7 @@ const LATE: Duration = Duration::from_secs(9);
 /// The watched time from evidence to the first look. The second is then at the deadline.
 const FIRST_LOOK: Duration = PEER_DEADLINE.saturating_sub(SECOND_LOOK);
 /// How many looks a verdict needs if some of the time between them was unwatched.
-const LOOKS_ACROSS_GAPS: u8 = 3;
+const FINAL_READS_ACROSS_GAPS: u8 = 3;
 /// The highest generation of a check. It is not the generation of a peer's process. This limit keeps every
 /// probe id below 2^63.
 const GENERATION_MAX: u32 = (1 << 31) - 1;
@@ -96,7 +96,7 @@ pub(crate) enum Due {
 
 /// This turn's look at the socket that would bring a check's evidence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Look {
+pub(crate) enum FinalRead {
     /// The look needs more turns.
     Begun,
     /// All that had arrived when it began was read.
@@ -167,14 +167,14 @@ pub(crate) struct Liveness {
     /// The next grid point of each check that sends probes or beacons, and its generation, which puts older checks first.
     grid: TimerHeap<(ClockTime, u32)>,
     /// The next look of each check with a deadline.
-    looks: DeadlineQueue,
+    final_reads: DeadlineQueue,
 }
 
 impl Liveness {
     pub(crate) fn reserve(&mut self, count: usize) {
         self.checks.reserve(count);
         self.grid.reserve(count);
-        self.looks.reserve(count);
+        self.final_reads.reserve(count);
     }
 
     /// Adds a check for a connection that became ready. The check's deadline and its grid points count from
@@ -301,15 +301,19 @@ impl Liveness {
         Some(Due::Probe { key: CheckKey { index, generation }, owner, id: check.probe(), missed })
     }
 
-    pub(crate) fn looks(&self) -> &DeadlineQueue {
-        &self.looks
+    pub(crate) fn final_reads(&self) -> &DeadlineQueue {
+        &self.final_reads
     }
 
     /// Takes the next look that is due, after the probes of the turn. A first look makes a suspect, a second look a verdict.
     ///
-    /// `look` gets the owner, and whether it goes on with a look that has [begun](Look::Begun).
-    pub(crate) fn judge(&mut self, moment: &Moment, look: impl FnOnce(u32, bool) -> Look) -> Option<Due> {
-        let (index, has_begun) = self.looks.next(moment.watched)?;
+    /// `final_read` gets the owner, and whether it goes on with a look that has [begun](FinalRead::Begun).
+    pub(crate) fn judge(
+        &mut self,
+        moment: &Moment,
+        final_read: impl FnOnce(u32, bool) -> FinalRead,
+    ) -> Option<Due> {
+        let (index, has_begun) = self.final_reads.next(moment.watched)?;
         // A lane is silent, too, if no probe reaches the peer. Then only the probes may decide.
         let is_late = |probes: u32| self.checks[probes as usize].deadline.since(moment.watched) <= LATE;
         if matches!(self.checks[index as usize].duty, Duty::Lane(probes) if is_late(probes)) {
@@ -317,16 +321,17 @@ impl Liveness {
             return None;
         }
         let check = &mut self.checks[index as usize];
-        let (owner, seen) = (check.owner, look(check.owner, has_begun));
+        let (owner, seen) = (check.owner, final_read(check.owner, has_begun));
         // The second look covers all that the first would, so only the first need not be complete.
-        if seen == Look::Begun && check.suspected.is_some() {
+        if seen == FinalRead::Begun && check.suspected.is_some() {
             return None;
         }
         // If unwatched time lies between two looks, the whole process may have been stopped, and libzmq's I/O thread may still
         // have the answer. That excuses a limited number of looks, so that a host with only slow turns gets its verdicts, too.
         let is_watched = check.suspected.is_some_and(|at| at >= moment.watching_since);
-        check.looks = check.looks.saturating_add(u8::from(!is_watched));
-        if (is_watched || check.looks >= LOOKS_ACROSS_GAPS) && check.may_be_judged(moment.watched) {
+        check.final_reads = check.final_reads.saturating_add(u8::from(!is_watched));
+        if (is_watched || check.final_reads >= FINAL_READS_ACROSS_GAPS) && check.may_be_judged(moment.watched)
+        {
             let silence = check.silence(seen);
             self.remove(index);
             return Some(Due::Verdict { owner, silence });
@@ -340,7 +345,7 @@ impl Liveness {
     /// Makes a check a suspect after a look without evidence. The wait for the next look starts now.
     fn suspect(&mut self, index: u32, moment: &Moment) {
         self.checks[index as usize].suspected = Some(moment.now);
-        self.looks.set(index, moment.watched.plus(SECOND_LOOK));
+        self.final_reads.set(index, moment.watched.plus(SECOND_LOOK));
     }
 
     fn insert(&mut self, owner: u32, duty: Duty, moment: &Moment) -> CheckKey {
@@ -356,7 +361,7 @@ impl Liveness {
             probed: 0,
             missed: 0,
             refused: false,
-            looks: 0,
+            final_reads: 0,
         });
         if !duty.is_passive() {
             self.grid.set(index as u32, (moment.now.plus(CHECK_INTERVAL), self.generation));
@@ -390,13 +395,13 @@ impl Liveness {
         let check = &mut self.checks[index as usize];
         check.deadline = moment.watched.plus(PEER_DEADLINE);
         check.suspected = None;
-        check.looks = 0;
-        self.looks.set(index, moment.watched.plus(FIRST_LOOK));
+        check.final_reads = 0;
+        self.final_reads.set(index, moment.watched.plus(FIRST_LOOK));
     }
 
     fn remove(&mut self, index: u32) {
         self.grid.remove(index);
-        self.looks.remove(index);
+        self.final_reads.remove(index);
         self.checks.remove(index as usize);
     }
 }

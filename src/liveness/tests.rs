@@ -24,17 +24,17 @@ const fn s(seconds: u64) -> Duration {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Why {
     Probe,
-    Look,
+    FinalRead,
     Watch,
 }
 
 impl Liveness {
     /// Returns when the next turn is due at the latest, and why.
     fn wanted(&self, moment: &Moment) -> Option<(ClockTime, Why)> {
-        let look = self.looks.due_at(moment.watched, SECOND_LOOK).map(|until| {
+        let look = self.final_reads.due_at(moment.watched, SECOND_LOOK).map(|until| {
             (
                 moment.watches(until),
-                if until.since(moment.watched) > WATCH_AGAIN { Why::Watch } else { Why::Look },
+                if until.since(moment.watched) > WATCH_AGAIN { Why::Watch } else { Why::FinalRead },
             )
         });
         self.probes_at().map(|at| (at, Why::Probe)).into_iter().chain(look).min_by_key(|(at, _)| *at)
@@ -54,7 +54,7 @@ impl Liveness {
     fn verify(&self) {
         let count = |has: fn(Duty) -> bool| self.checks.iter().filter(|(_, check)| has(check.duty)).count();
         assert_eq!(self.grid.len(), count(|duty| !duty.is_passive()));
-        assert_eq!(self.looks.len(), count(|duty| duty != Duty::Beacon));
+        assert_eq!(self.final_reads.len(), count(|duty| duty != Duty::Beacon));
     }
 }
 
@@ -103,7 +103,7 @@ impl Rig {
     }
 
     /// Does the due work of a turn at the current moment.
-    fn work(&mut self, takes: impl Fn(u32) -> bool, look: impl Fn(u32) -> Look) -> Did {
+    fn work(&mut self, takes: impl Fn(u32) -> bool, look: impl Fn(u32) -> FinalRead) -> Did {
         let mut did = Did::default();
         while let Some(due) = self.liveness.next_due(&self.moment, Duration::ZERO) {
             self.act(due, &takes, &mut did);
@@ -132,9 +132,9 @@ impl Rig {
     }
 
     /// Takes a whole pass of looks.
-    fn judge(&mut self, look: impl Fn(u32, bool) -> Look) -> Vec<Due> {
+    fn judge(&mut self, look: impl Fn(u32, bool) -> FinalRead) -> Vec<Due> {
         let mut due = Vec::from_iter(self.liveness.judge(&self.moment, &look));
-        while self.liveness.looks.is_in_pass(self.moment.watched) {
+        while self.liveness.final_reads.is_in_pass(self.moment.watched) {
             due.extend(self.liveness.judge(&self.moment, &look));
         }
         due
@@ -143,7 +143,7 @@ impl Rig {
     /// Runs a turn after `gap` in which the transport takes every probe and every socket is read until empty.
     fn turn(&mut self, gap: Duration) -> Did {
         self.pass(gap);
-        self.work(|_| true, |_| Look::Empty)
+        self.work(|_| true, |_| FinalRead::Empty)
     }
 
     /// Runs turns for `span` like a host that follows `wanted`. Returns what each turn did, and when.

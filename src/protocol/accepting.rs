@@ -1,69 +1,72 @@
-//! Accepting connections, for the direct transport and for sessions, and the end of newcomers that give way or take too long.
+//! Accepting connections, for the direct transport and for sessions, and the end of pending connections that give way or take too long.
 
 use super::session;
 use crate::collections::slots::Key;
 use crate::io::tcp::Stream;
-use crate::io::{Newcomer, Owner, PLACES};
+use crate::io::{Owner, PENDING_MAX, PendingConnection};
 use crate::state::Core;
 use crate::state::schedule::{DueReason, Need};
 
-/// Lets a listener accept one connection, if it has a place or a newcomer gives way.
+/// Lets a listener accept one connection, if it has a slot or a pending connection gives way.
 pub(super) fn accept(core: &mut Core, acceptor: Key) {
     let Some(owner) = core.io.shared.acceptors.begin(acceptor) else { return };
-    let places = match owner {
-        Owner::Sockets(_) => PLACES,
-        Owner::Sessions(group) => PLACES + core.sessions.groups[group.index()].free_places(),
+    let slots = match owner {
+        Owner::Sockets(_) => PENDING_MAX,
+        Owner::Sessions(group) => PENDING_MAX + core.sessions.groups[group.index()].free_slots(),
     };
-    let find_place =
-        |core: &mut Core| core.io.shared.acceptors.find_place(acceptor, places, &core.watch.moment());
-    let (has_place, idlest) = find_place(core);
-    if idlest.is_some_and(|who| !has_read(core, who, false) || find_place(core).1 != idlest) {
+    let find_slot =
+        |core: &mut Core| core.io.shared.acceptors.find_slot(acceptor, slots, &core.watch.moment());
+    let (has_slot, idlest) = find_slot(core);
+    if idlest.is_some_and(|who| !has_read(core, who, false) || find_slot(core).1 != idlest) {
         return core.io.shared.acceptors.wake(acceptor);
     }
     let has_accepted = match owner {
-        Owner::Sockets(listener) => has_place && core.io.accept(listener),
-        Owner::Sessions(group) => session::accepting::step(core, group, has_place),
+        Owner::Sockets(listener) => has_slot && core.io.accept(listener),
+        Owner::Sessions(group) => session::accepting::step(core, group, has_slot),
     };
     let Some(idlest) = idlest.filter(|_| has_accepted) else { return };
     core.stats.counters.evictions += 1;
     match idlest {
-        Newcomer::Link(key) => core.io.cut_off(key),
-        Newcomer::Session(key) => session::handshake::drop_bad(core, key),
+        PendingConnection::Link(key) => core.io.cut_off(key),
+        PendingConnection::Session(key) => session::handshake::drop_bad(core, key),
     }
 }
 
-/// Returns when the time of the first newcomer is over.
+/// Returns when the time of the first pending connection is over.
 pub(super) fn need(core: &Core) -> Need {
-    Need::due(core.io.shared.acceptors.first_newcomer().map(|first| {
-        let reason = if let Newcomer::Link(_) = first.who { DueReason::Watch } else { DueReason::Session };
+    Need::due(core.io.shared.acceptors.first_pending().map(|first| {
+        let reason =
+            if let PendingConnection::Link(_) = first.who { DueReason::Watch } else { DueReason::Session };
         (core.watch.moment().watches(first.until), reason)
     }))
 }
 
-/// Ends that newcomer, unless what has arrived takes it further.
+/// Ends that pending connection, unless what has arrived takes it further.
 pub(super) fn time_out(core: &mut Core) {
-    let Some(who) = core.io.shared.acceptors.first_newcomer().map(|first| first.who) else { return };
+    let Some(who) = core.io.shared.acceptors.first_pending().map(|first| first.who) else { return };
     let now = core.watch.moment().watched;
-    if has_read(core, who, true) && core.io.shared.acceptors.newcomer(who).is_some_and(|it| it.until <= now) {
+    if has_read(core, who, true)
+        && core.io.shared.acceptors.pending_connection(who).is_some_and(|it| it.until <= now)
+    {
         match who {
-            Newcomer::Link(key) => core.io.time_out(key),
-            Newcomer::Session(key) => session::handshake::time_out(core, key),
+            PendingConnection::Link(key) => core.io.time_out(key),
+            PendingConnection::Session(key) => session::handshake::time_out(core, key),
         }
     }
 }
 
-/// Takes a step with the input of a newcomer that is about to end, whether or not a poll has reported it. Returns whether that
+/// Takes a step with the input of a pending connection that is about to end, whether or not a poll has reported it. Returns whether that
 /// input is read up to its watermark, or is of no use.
-fn has_read(core: &mut Core, who: Newcomer, is_late: bool) -> bool {
+fn has_read(core: &mut Core, who: PendingConnection, is_late: bool) -> bool {
     let Some((before, watermark)) = stream(core, who).map(|stream| {
-        let watermark = core.io.shared.acceptors.newcomer(who).and_then(|it| it.watermark);
+        let watermark = core.io.shared.acceptors.pending_connection(who).and_then(|it| it.watermark);
         (stream.position(), watermark.unwrap_or_else(|| stream.watermark()))
     }) else {
         return true;
     };
     match who {
-        Newcomer::Link(key) => core.io.step_newcomer(key, is_late),
-        Newcomer::Session(key) => session::accepting::step_newcomer(core, key),
+        PendingConnection::Link(key) => core.io.step_pending(key, is_late),
+        PendingConnection::Session(key) => session::accepting::step_pending(core, key),
     }
     let is_left =
         stream(core, who).is_some_and(|stream| (before + 1..watermark).contains(&stream.position()));
@@ -71,9 +74,9 @@ fn has_read(core: &mut Core, who: Newcomer, is_late: bool) -> bool {
     !is_left
 }
 
-fn stream(core: &Core, who: Newcomer) -> Option<&Stream> {
+fn stream(core: &Core, who: PendingConnection) -> Option<&Stream> {
     match who {
-        Newcomer::Link(key) => core.io.stream(key),
-        Newcomer::Session(key) => core.sessions.links.get(key).map(|link| &link.stream),
+        PendingConnection::Link(key) => core.io.stream(key),
+        PendingConnection::Session(key) => core.sessions.links.get(key).map(|link| &link.stream),
     }
 }

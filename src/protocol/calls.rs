@@ -10,7 +10,7 @@ use crate::clock::RealTime;
 use crate::error::{NoRoute, SendError};
 use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
-use crate::requests::outgoing::Place;
+use crate::requests::outgoing::Position;
 use crate::requests::{ReplyToken, RequestId};
 use crate::rng::fnv1a;
 use crate::state::Core;
@@ -160,11 +160,11 @@ fn request(
     }
     let serial = picked.ledger.accepted + 1;
     let number = serial - picked.ledger.withdrawn.applied;
-    let place = Place { serial, number, is_keyed: to.keyed().is_some(), is_late: false };
+    let position = Position { serial, number, is_keyed: to.keyed().is_some(), is_late: false };
     let deadline = core.call_time(called_at).plus(timeout);
     let request = core
         .requests
-        .begin_at(connection.number(), deadline, place)
+        .begin_at(connection.number(), deadline, position)
         .map_err(|_| SendError::TooManyRequests)?;
     let correlation = Correlation::new(request.correlation()).ok_or(SendError::TooManyRequests)?;
     let sent = if is_timed {

@@ -6,7 +6,7 @@ use super::transfer::egress;
 use crate::clock::ClockTime;
 use crate::flow::Control;
 use crate::requests::deadlines::{Asked, RequestStatus, StatusNanos};
-use crate::requests::outgoing::Place;
+use crate::requests::outgoing::Position;
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
 use crate::state::connection::{Connection, Side};
@@ -21,7 +21,8 @@ const RECENT_WITHDRAWALS: usize = 64;
 
 /// Ends a request of this host that was cancelled or has timed out. Returns whether it was pending.
 pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> bool {
-    let (Some((owner, place)), Some(_)) = (core.requests.place_of(request), core.requests.cancel(request))
+    let (Some((owner, position)), Some(_)) =
+        (core.requests.position_of(request), core.requests.cancel(request))
     else {
         return false;
     };
@@ -29,14 +30,14 @@ pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> b
     let index = ConnectionIx::of_number(owner);
     let Some(connection) = core.table.get_mut(index) else { return true };
     core.ends.touch(connection);
-    let number = place.number - connection.ledger.withdrawn.before(place.serial);
+    let number = position.number - connection.ledger.withdrawn.before(position.serial);
     let entry = GivenUp::new(number, why == Unanswered::TimedOut);
     if let Side::Loopback = connection.side {
         given_up(core, index, &entry.to_bytes());
         return true;
     }
     connection.calls.timed_out += u32::from(entry.has_timed_out());
-    if withdraw(core, index, request, place) {
+    if withdraw(core, index, request, position) {
         return true;
     }
     let Some(connection) = core.table.get_mut(index) else { return true };
@@ -53,28 +54,28 @@ pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> b
 /// Ends at most so many pending requests to one peer, because this host leaves it. Returns whether none is left.
 pub(super) fn end_some(core: &mut Core, index: ConnectionIx, why: Unanswered, most: usize) -> bool {
     for _ in 0..most {
-        let Some((request, place)) = core.requests.next_of(index.number()) else { break };
+        let Some((request, position)) = core.requests.next_of(index.number()) else { break };
         core.end_unanswered(request, index.number(), why);
-        withdraw(core, index, request, place);
+        withdraw(core, index, request, position);
     }
     !core.requests.has_any(index.number())
 }
 
 /// Takes an ended request out of the queue, unless it has begun to leave or its peer waits for it. Returns whether
 /// it did.
-fn withdraw(core: &mut Core, index: ConnectionIx, request: RequestId, place: Place) -> bool {
+fn withdraw(core: &mut Core, index: ConnectionIx, request: RequestId, position: Position) -> bool {
     let (Some(connection), Some(correlation)) =
         (core.table.get_mut(index), Correlation::new(request.correlation()))
     else {
         return false;
     };
-    if place.serial <= connection.ledger.announced
-        || !connection.queue.withdraw(place.serial, correlation, core.io.pool())
+    if position.serial <= connection.ledger.announced
+        || !connection.queue.withdraw(position.serial, correlation, core.io.pool())
     {
         return false;
     }
     let withdrawn = &mut connection.ledger.withdrawn;
-    withdrawn.add(place.serial);
+    withdrawn.add(position.serial);
     if withdrawn.recent() > core.requests.count(index.number()) as usize + RECENT_WITHDRAWALS {
         core.requests.renumber(index.number(), |serial| withdrawn.before(serial));
         withdrawn.note_applied();
@@ -131,7 +132,7 @@ pub(super) fn open(
             ClockTime::START.plus_nanos(deadline.nanos_since(ClockTime::START.plus_nanos(left)))
         })
     } else {
-        connection.calls.deadlines.arrival(connection.window.place())
+        connection.calls.deadlines.arrival(connection.window.position())
     };
     let arrived = arrived.unwrap_or(now);
     let asked = Asked {

@@ -77,7 +77,7 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::ClosedLinks, closed_links, |core| in_io(core, Io::end_overdue)),
     row(Task::Ports, ports, session::timers::wake),
     row(Task::Publishers, publishers, |core| in_io(core, Io::tend)),
-    row(Task::Openings, accepting::need, time_out_newcomer),
+    row(Task::Openings, accepting::need, time_out_pending),
     row(Task::Authentication, |core| Need::work(core.io.has_requests()), authenticate),
     row(Task::Descriptors, descriptors, timers::check_file_descriptors),
     row(Task::Scan, scan, scan::step),
@@ -261,8 +261,8 @@ fn scan(core: &Core) -> Need {
     Need::work(core.ends.scan.is_under_way() || core.host.handlers == Handlers::JustPrepared)
 }
 
-/// A client that is not accepted gets no ping, and gives up. So only the events of newcomers that are gone hold back accepts.
-fn has_many_newcomers(core: &Core) -> bool {
+/// A client that is not accepted gets no ping, and gives up. So only the events of pending connections that are gone hold back accepts.
+fn has_accept_backlog(core: &Core) -> bool {
     core.events.backlog(Source::Accepts) >= BACKLOG_MAX + core.sessions.links.len() + core.table.len()
 }
 
@@ -270,7 +270,7 @@ fn accepts(core: &Core) -> Need {
     let acceptors = &core.io.shared.acceptors;
     Need::timer(DueReason::Watch, acceptors.rested_at())
         .or_work(acceptors.has_ready())
-        .blocked_if(has_many_newcomers(core))
+        .blocked_if(has_accept_backlog(core))
 }
 
 fn accept(core: &mut Core) {
@@ -280,14 +280,14 @@ fn accept(core: &mut Core) {
     intake::take_input(core);
 }
 
-fn time_out_newcomer(core: &mut Core) {
+fn time_out_pending(core: &mut Core) {
     accepting::time_out(core);
     intake::take_input(core);
 }
 
 /// A listener under TLS accepts among these steps.
 fn tls(core: &Core) -> Need {
-    Need::work(core.io.shared.acceptors.has_handshakes()).blocked_if(has_many_newcomers(core))
+    Need::work(core.io.shared.acceptors.has_handshakes()).blocked_if(has_accept_backlog(core))
 }
 
 fn step_tls(core: &mut Core) {

@@ -5,7 +5,7 @@ use super::fanout::publishing;
 use super::handshake::{dialling, routes};
 use super::lifecycle;
 use super::receiving::acks;
-use crate::liveness::{Due, Look, SECOND_LOOK};
+use crate::liveness::{Due, FinalRead, SECOND_LOOK};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::phase::Phase;
@@ -59,7 +59,7 @@ fn act(core: &mut Core, due: Option<Due>) {
 }
 
 pub(super) fn need_of_verdicts(core: &Core) -> Need {
-    Need::deadlines(DueReason::Look, core.liveness.looks(), SECOND_LOOK, &core.watch.moment())
+    Need::deadlines(DueReason::Look, core.liveness.final_reads(), SECOND_LOOK, &core.watch.moment())
 }
 
 /// Looks at the next silent peer.
@@ -70,23 +70,23 @@ pub(super) fn judge(core: &mut Core) {
         let Some(Connection { account, watermark, source, held_ack, .. }) =
             table.get_mut(ConnectionIx::of_number(owner))
         else {
-            return Look::Begun;
+            return FinalRead::Begun;
         };
         *watermark = watermark.filter(|_| has_begun);
         if rotation.hides_answers(*account) {
-            Look::Paused
+            FinalRead::Paused
         } else if let Some(id) = held_ack.take() {
             late_ack = Some((ConnectionIx::of_number(owner), id));
-            Look::Begun
+            FinalRead::Begun
         } else if source.is_some() && rotation.has_held(*account) {
             // The held records of a publisher will show that it lives.
-            Look::Begun
+            FinalRead::Begun
         } else if rotation.has_read(*account, watermark) {
-            Look::Empty
+            FinalRead::Empty
         } else if rotation.is_full(*account) {
-            Look::Unread
+            FinalRead::Unread
         } else {
-            Look::Begun
+            FinalRead::Begun
         }
     });
     act(core, due);

@@ -62,14 +62,14 @@ pub(crate) struct Asked {
 
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
-    /// The place of the end of a held frame in the stream of records, and when that frame was read.
+    /// The position of the end of a held frame in the stream of records, and when that frame was read.
     arrivals: VecDeque<(u64, ClockTime)>,
     /// Requests of the peer, by ascending record. Some may not have arrived yet.
     given_up: VecDeque<GivenUp>,
 }
 
 impl Deadlines {
-    /// Notes that the records up to the place `last` are held, and those up to `taken` are gone.
+    /// Notes that the records up to the position `last` are held, and those up to `taken` are gone.
     pub(crate) fn note_held(&mut self, last: u64, taken: u64, now: ClockTime) {
         self.arrival(taken + 1);
         let is_full = self.arrivals.len() >= ARRIVALS_MAX;
@@ -80,10 +80,10 @@ impl Deadlines {
         }
     }
 
-    /// Returns when the record that ends at this place was read, if it was held. Forgets all earlier ones.
+    /// Returns when the record that ends at this position was read, if it was held. Forgets all earlier ones.
     #[inline]
-    pub(crate) fn arrival(&mut self, place: u64) -> Option<ClockTime> {
-        while self.arrivals.front()?.0 < place {
+    pub(crate) fn arrival(&mut self, position: u64) -> Option<ClockTime> {
+        while self.arrivals.front()?.0 < position {
             self.arrivals.pop_front();
         }
         self.arrivals.front().map(|(_, at)| *at)

@@ -34,9 +34,9 @@ impl RequestId {
     }
 }
 
-/// The place of a request among the records of its connection.
+/// The position of a request among the records of its connection.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Place {
+pub(crate) struct Position {
     /// Among all accepted records.
     pub(crate) serial: u64,
     /// Without the withdrawn ones, as far as they were applied.
@@ -49,8 +49,8 @@ pub(crate) struct Place {
 /// The pending requests of this host.
 #[derive(Debug)]
 pub(crate) struct Requests {
-    /// The value is the place of the request, and its deadline.
-    pending: Pending<(Place, ClockTime)>,
+    /// The value is the position of the request, and its deadline.
+    pending: Pending<(Position, ClockTime)>,
     /// The deadline of each pending request, or none that can come if it is overdue. Of equal ones, the older request comes first.
     deadlines: TimerHeap<(ClockTime, Key)>,
     pub(crate) overdue: Overdue,
@@ -77,7 +77,7 @@ impl Requests {
     /// the request after this call, call [`Requests::abandon`].
     #[inline]
     pub(crate) fn begin(&mut self, owner: u32, deadline: ClockTime) -> Result<RequestId, Full> {
-        self.begin_at(owner, deadline, Place::default())
+        self.begin_at(owner, deadline, Position::default())
     }
 
     /// Does the same, and notes as which record of its connection the request was accepted.
@@ -86,9 +86,9 @@ impl Requests {
         &mut self,
         owner: u32,
         deadline: ClockTime,
-        place: Place,
+        position: Position,
     ) -> Result<RequestId, Full> {
-        let key = self.pending.add(owner, (place, deadline))?;
+        let key = self.pending.add(owner, (position, deadline))?;
         self.deadlines.set(key.index(), (deadline, key));
         Ok(self.id(key))
     }
@@ -123,10 +123,10 @@ impl Requests {
 
     /// Ends the oldest request of a lost connection. Once this returns `None`, another connection can use the
     /// number `owner`.
-    pub(crate) fn next_of(&mut self, owner: u32) -> Option<(RequestId, Place)> {
-        let (key, (place, _)) = self.pending.pop(owner)?;
+    pub(crate) fn next_of(&mut self, owner: u32) -> Option<(RequestId, Position)> {
+        let (key, (position, _)) = self.pending.pop(owner)?;
         self.deadlines.remove(key.index());
-        Some((self.id(key), place))
+        Some((self.id(key), position))
     }
 
     #[inline]
@@ -153,25 +153,25 @@ impl Requests {
         self.pending.count(owner)
     }
 
-    /// Returns the connection and the place of a pending request.
-    pub(crate) fn place_of(&self, id: RequestId) -> Option<(u32, Place)> {
+    /// Returns the connection and the position of a pending request.
+    pub(crate) fn position_of(&self, id: RequestId) -> Option<(u32, Position)> {
         self.pending
             .get(id.key)
             .filter(|_| id.engine == self.engine)
-            .map(|(owner, (place, _))| (owner, *place))
+            .map(|(owner, (position, _))| (owner, *position))
     }
 
     /// Returns whether a request by key to a connection is pending, up to this serial.
     pub(crate) fn has_keyed(&self, owner: u32, serial: u64) -> bool {
         self.pending
             .of(owner)
-            .take_while(|(place, _)| place.serial <= serial)
-            .any(|(place, _)| place.is_keyed)
+            .take_while(|(position, _)| position.serial <= serial)
+            .any(|(position, _)| position.is_keyed)
     }
 
     /// Lowers the number of each request of a connection by what `withdrawn_before` returns for its serial.
     pub(crate) fn renumber(&mut self, owner: u32, withdrawn_before: impl Fn(u64) -> u64) {
-        self.pending.visit(owner, |(place, _)| place.number -= withdrawn_before(place.serial));
+        self.pending.visit(owner, |(position, _)| position.number -= withdrawn_before(position.serial));
     }
 
     /// Returns the deadline of the pending request with this number on the wire.
@@ -190,7 +190,7 @@ impl Requests {
     pub(crate) fn is_in_time(&self, correlation: u64) -> bool {
         Key::from_u64(correlation)
             .and_then(|key| self.pending.get(key))
-            .is_some_and(|(_, (place, _))| !place.is_late)
+            .is_some_and(|(_, (position, _))| !position.is_late)
     }
 
     /// Lets an expired request [wait](super::overdue) for the input before a watermark.

@@ -1,9 +1,9 @@
 //! Requests whose time is over. Their replies may be among the input of their connection, so each waits until its watermark is
-//! read, and then for the replies that this has brought. This module sees only the places of these replies.
+//! read, and then for the replies that this has brought. This module sees only the positions of these replies.
 
 use std::collections::VecDeque;
 
-use super::outgoing::Place;
+use super::outgoing::Position;
 use super::pending::Pending;
 use crate::clock::{ClockTime, WatchTime};
 use crate::collections::deadline_queue::DeadlineQueue;
@@ -63,7 +63,7 @@ impl Overdue {
         owner: u32,
         replies: Replies,
         is_read: impl Fn(Watermark) -> bool,
-        pending: &mut Pending<(Place, ClockTime)>,
+        pending: &mut Pending<(Position, ClockTime)>,
     ) -> Option<Key> {
         let queue = &mut self.queues[owner as usize];
         let read = queue
@@ -71,7 +71,7 @@ impl Overdue {
             .partition_point(|&(_, watermark, last_reply)| last_reply < u64::MAX || is_read(watermark));
         for (key, _, last_reply) in queue.requests.range_mut(queue.read..read) {
             *last_reply = replies.last;
-            pending.get_mut(*key).into_iter().for_each(|(place, _)| place.is_late = true);
+            pending.get_mut(*key).into_iter().for_each(|(position, _)| position.is_late = true);
         }
         let waits = queue.requests.front().is_some_and(|&(first, _, last_reply)| {
             pending.get(first).is_some() && (read == 0 || replies.taken < last_reply.min(replies.last))

@@ -117,7 +117,7 @@ pub(crate) struct Receiving {
     /// The start of the current one-second window, and the rejects sent in it to clients without a place in the
     /// table. The number of these rejects is limited. All such clients share the limit, because they have no
     /// state of their own.
-    pub(crate) unplaced_rejects: (ClockTime, u32),
+    pub(crate) table_full_rejects: (ClockTime, u32),
 }
 
 impl Core {
@@ -147,7 +147,7 @@ impl Core {
                 last_peer: None,
                 published: None,
                 catch_up: CatchUp::NONE,
-                unplaced_rejects: (now, 0),
+                table_full_rejects: (now, 0),
             },
             sending: Sending::new(&pending_set),
             loopback: pending_set.list(&[Task::OwnCalls]),
@@ -253,7 +253,7 @@ impl Core {
 
     /// Returns the peer of a pending request.
     pub(crate) fn peer_of_request(&self, request: RequestId) -> Option<&Peer> {
-        self.table.get(ConnectionIx::of_number(self.requests.place_of(request)?.0))?.peer.as_deref()
+        self.table.get(ConnectionIx::of_number(self.requests.position_of(request)?.0))?.peer.as_deref()
     }
 
     /// Returns the state of this host as the peers of a topology see it. An unregistered topology has stopped.
@@ -405,7 +405,7 @@ impl Core {
     /// Adds intents. Their first attempts are due at once.
     pub(crate) fn add_intents(&mut self, topology: TopologyIx, wanted: Vec<Wanted>, is_described: bool) {
         let moment = self.watch.moment();
-        let mut free = self.table.free_places().into_iter();
+        let mut free = self.table.free_slots().into_iter();
         for (endpoint, expected) in wanted {
             let backoff = Backoff::new(self.config.retry_wait_max, self.draw());
             let intent = Intent {

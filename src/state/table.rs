@@ -251,7 +251,7 @@ impl Table {
         self.sockets().map(|(_, entry)| silent(entry)).sum()
     }
 
-    /// Adds an intent. It takes the place `free`, if there is one from [`Self::free_places`].
+    /// Adds an intent. It takes the place `free`, if there is one from [`Self::free_slots`].
     pub(crate) fn add_intent(&mut self, intent: Intent, free: Option<IntentIx>) -> IntentIx {
         if let Some(index) = free {
             self.intents[index.place()] = intent;
@@ -262,7 +262,7 @@ impl Table {
     }
 
     /// Returns the places of the retired intents that have no connection and no closing socket left.
-    pub(crate) fn free_places(&self) -> Vec<IntentIx> {
+    pub(crate) fn free_slots(&self) -> Vec<IntentIx> {
         let is_free = |intent: &Intent| {
             intent.phase == IntentPhase::Retired && intent.open_sockets + intent.closed_sockets == 0
         };

@@ -45,7 +45,7 @@ impl Run<'_, '_> {
             if !(is_alike && (outbox.core.schedule.pending_set.tasks() & CHANGES).is_empty()) {
                 return false;
             }
-            records::count_usual(outbox.core, index, std::mem::take(&mut is_first));
+            records::count_fast_path(outbox.core, index, std::mem::take(&mut is_first));
             panics::catch(&mut outbox, |outbox| {
                 host.on_event(Event::Message { peer, channel, parts }, outbox);
             });
@@ -66,10 +66,9 @@ pub(super) fn serve_like_messages(
     if walk.record().parts.len() != 1 || core.is_in_the_way() {
         return true;
     }
-    let usual = core
-        .table
-        .get(index)
-        .filter(|it| records::is_usual(&core.topologies, it, walk.record()) && !core.is_paused(it.topology));
+    let usual = core.table.get(index).filter(|it| {
+        records::takes_fast_path(&core.topologies, it, walk.record()) && !core.is_paused(it.topology)
+    });
     let Some(account) = usual.map(|it| it.account) else { return true };
     let Some(peer) = core.peer_of(index) else { return true };
     let channel = channel_name(&peer, Record::channel_of(head));
@@ -84,7 +83,7 @@ pub(super) fn serve_like_messages(
         let (records, bytes, has_more) = host.host.on_messages(run);
         core.handler.message_from = None;
         if records > 0 {
-            records::refund_usual(core, index, u64::from(records) * cost(0, 1) + bytes);
+            records::refund_fast_path(core, index, u64::from(records) * cost(0, 1) + bytes);
             core.rotation.charge_run(account, Load { records, bytes });
         }
         if records == 0 || !has_more {

@@ -24,7 +24,7 @@ const ORDER: [(&str, &str); 11] = [
     ),
     (
         "src/io",
-        "error frame anchor socket platform retries poller parts framed inbound records ipc system rings memory_budget network stream acceptor+newcomers shared tcp libzmq available direct transport steps",
+        "error frame anchor socket platform retries poller parts framed inbound records ipc system rings memory_budget network stream acceptor+pending shared tcp libzmq available direct transport steps",
     ),
     (
         "src/state",
@@ -39,7 +39,7 @@ const ORDER: [(&str, &str); 11] = [
     ("src/protocol/fanout", "publishing catching_up standby draining subscribing"),
     (
         "src/protocol/handshake",
-        "replacement dialling authentication monitor client_server mesh newcomers routes",
+        "replacement dialling authentication monitor client_server mesh unidentified routes",
     ),
     ("src/protocol/closing", "confirmed_close half_close teardown scan drain host_state"),
     ("src/protocol/receiving", "acks records intake ahead"),

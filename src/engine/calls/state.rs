@@ -35,7 +35,7 @@ calls!(
     ///
     /// If a second connection arrives with the same RID, the next probe on the first connection refuses it.
     /// If both ends of the first connection are preparing, there are no probes, and the engine decides within
-    /// 20 s of watched time. The newcomer wins if it has another generation or says that it serves, because a
+    /// 20 s of watched time. The pending connection wins if it has another generation or says that it serves, because a
     /// serving dialler would have probed a connection that still worked. Otherwise it is refused. Unless RIDs
     /// are bound to keys or certificates, any client can displace a preparing dialler in this way.
     ///

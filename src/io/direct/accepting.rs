@@ -1,4 +1,4 @@
-//! Accepted links until their first record, while they are [newcomers](crate::io::newcomers).
+//! Accepted links until their first record, while they are [pending connections](crate::io::pending).
 
 use super::handshake::{Awaited, Handshake};
 use super::input::Unread;
@@ -8,7 +8,7 @@ use super::securing::BATCH_BYTES;
 use super::{Direct, SMALL_READ_BYTES, id_of_listener};
 use crate::clock::WATCH_STEP;
 use crate::collections::slots::Key;
-use crate::io::newcomers::Newcomer;
+use crate::io::pending::PendingConnection;
 use crate::io::shared::Shared;
 use crate::io::socket::{Handshake as Failure, KEEP_ALIVE, SocketEvent};
 use crate::io::stream::{Stream, Unaccepted};
@@ -60,7 +60,7 @@ impl Direct {
         self.links.put(shared, link.index());
         listener.opening += 1;
         shared.acceptors.set_time(
-            Newcomer::Link(link),
+            PendingConnection::Link(link),
             listener.acceptor(),
             self.moment.watched.plus(OPENING_TIMEOUT),
         );
@@ -71,7 +71,7 @@ impl Direct {
         Some(link.index())
     }
 
-    pub(in crate::io) fn step_newcomer(&mut self, shared: &mut Shared, key: Key, is_late: bool) {
+    pub(in crate::io) fn step_pending(&mut self, shared: &mut Shared, key: Key, is_late: bool) {
         let (index, link) = (key.index(), &self.links.all[key.index()]);
         match link.stage {
             // A first flight of TLS completes nothing, and its answer would cost a signature.
@@ -100,7 +100,11 @@ impl Direct {
         if self.links.all[key.index()].awaits_dialler {
             self.end(shared, key.index(), Failure::CutOff);
         } else {
-            shared.acceptors.set_time(Newcomer::Link(key), None, self.moment.watched.plus(WATCH_STEP));
+            shared.acceptors.set_time(
+                PendingConnection::Link(key),
+                None,
+                self.moment.watched.plus(WATCH_STEP),
+            );
         }
     }
 
@@ -109,7 +113,7 @@ impl Direct {
         if let Some((key, link)) = self.links.all.entry_at(index).filter(|(_, link)| link.is_opening) {
             link.awaits_dialler = true;
             shared.acceptors.await_step(
-                Newcomer::Link(key),
+                PendingConnection::Link(key),
                 &self.moment,
                 self.clock.now().since(self.turn_begun),
             );
@@ -120,7 +124,7 @@ impl Direct {
     pub(super) fn await_nobody(&mut self, shared: &mut Shared, index: u32) {
         if let Some((key, link)) = self.links.all.entry_at(index) {
             link.awaits_dialler = false;
-            shared.acceptors.await_nobody(Newcomer::Link(key));
+            shared.acceptors.await_nobody(PendingConnection::Link(key));
         }
     }
 
@@ -130,7 +134,7 @@ impl Direct {
             return;
         };
         link.is_opening = false;
-        shared.acceptors.leave(Newcomer::Link(key));
+        shared.acceptors.leave(PendingConnection::Link(key));
         if let Some(listener) = link.listener.and_then(|key| self.listeners.get_mut(key)) {
             listener.opening -= 1;
             link.frame_bytes_max = listener.frame_bytes_max;

@@ -17,7 +17,7 @@ use super::publisher::Publisher;
 use super::{Direct, id_of_listener, key_of_listener};
 use crate::clock::RealTime;
 use crate::collections::slots::Key;
-use crate::io::newcomers::PLACES;
+use crate::io::pending::PENDING_MAX;
 use crate::io::socket::{Handshake as Failure, Linger, ORDERLY, SocketEvent, SocketId};
 use crate::io::stream::Stream;
 use crate::tls::TlsFailure;
@@ -214,8 +214,8 @@ impl Direct {
         let link = &mut self.links.all[index];
         match link.stage {
             Stage::Closing { .. } => return,
-            // Strangers can be refused without end, so only a bounded number of them keeps a file descriptor.
-            _ if linger == Linger::Refusal && self.refused >= PLACES => {
+            // Unauthenticated peers can be refused without end, so only a bounded number of them keeps a file descriptor.
+            _ if linger == Linger::Refusal && self.refused >= PENDING_MAX => {
                 return self.remove(shared, index);
             }
             Stage::Open(_) | Stage::Poisoned(_) | Stage::Subscribed if linger != Linger::None => {}

@@ -45,7 +45,7 @@ pub enum Awaited {
 
 /// What a complete handshake has shown of the peer.
 #[derive(Debug, Clone, Copy)]
-pub struct Met {
+pub struct PeerInfo {
     pub greeting: Greeting,
     /// Its identity, if that has one byte.
     pub identity: Option<u8>,
@@ -140,7 +140,7 @@ impl Handshake {
         command: Command<'_>,
         is_full: bool,
         out: &mut Vec<u8>,
-    ) -> Result<Option<Met>, Failure> {
+    ) -> Result<Option<PeerInfo>, Failure> {
         match (self.awaited, command) {
             (Awaited::Hello, Command::Hello { .. }) => self.awaited = Awaited::Decision,
             (Awaited::Welcome, Command::Welcome) => {
@@ -185,7 +185,7 @@ impl Handshake {
         zmtp::put_filter(&mut self.filters, Greeting { has_commands: false }, prefix, is_wanted);
     }
 
-    fn finish(&mut self, peer: Metadata<'_>, out: &mut Vec<u8>) -> Met {
+    fn finish(&mut self, peer: Metadata<'_>, out: &mut Vec<u8>) -> PeerInfo {
         if self.own.listens && !self.own.is_ready_at_once() {
             Command::Ready(self.metadata()).emit(out);
         }
@@ -195,7 +195,7 @@ impl Handshake {
             filters = rest;
         }
         let identity = if let [byte] = peer.identity { Some(*byte) } else { None };
-        Met { greeting: self.greeting, identity, wants_rings: peer.wants_rings }
+        PeerInfo { greeting: self.greeting, identity, wants_rings: peer.wants_rings }
     }
 
     fn metadata(&self) -> Metadata<'_> {

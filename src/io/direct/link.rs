@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::io::shared::Shared;
 use mio::Token;
 
-use super::handshake::{Awaited, Handshake, Met};
+use super::handshake::{Awaited, Handshake, PeerInfo};
 use super::input::{Filled, Input, Unread};
 use crate::collections::slots::{Key, Slots};
 use crate::collections::worklist::Worklist;
@@ -31,11 +31,11 @@ pub(super) const READ_BYTES_MAX: usize = 1 << 20;
 pub(super) enum Stage {
     Handshaking(Handshake),
     /// Accepted and past ZeroMQ's handshake. The first record has not come.
-    Silent(Met),
+    Silent(PeerInfo),
     /// The caller receives its records.
-    Open(Met),
+    Open(PeerInfo),
     /// Like `Open`, but a message has exceeded a bound, so the input has no meaning any more.
-    Poisoned(Met),
+    Poisoned(PeerInfo),
     /// It leads to a subscriber, and brings filters.
     Subscribed,
     /// The stream is gone, and all its input was read. The caller still has to close the link.

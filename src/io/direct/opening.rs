@@ -2,7 +2,7 @@
 
 use crate::io::shared::Shared;
 
-use super::handshake::{Awaited, Handshake, Met, Own};
+use super::handshake::{Awaited, Handshake, Own, PeerInfo};
 use super::input::Filled;
 use super::link::{Link, Stage};
 use super::listener::{Listener, Port};
@@ -169,7 +169,7 @@ impl Direct {
             }
             _ => {}
         }
-        if matches!(stepped, Ok(Some(Met { wants_rings: true, .. })))
+        if matches!(stepped, Ok(Some(PeerInfo { wants_rings: true, .. })))
             && self.links.all[index].listener.is_some()
             && shared.memory_budget.is_on()
         {
@@ -180,14 +180,14 @@ impl Direct {
         self.links.want_room(shared, index, !is_flushed);
         match stepped {
             Ok(None) => {}
-            Ok(Some(met)) => self.met(shared, index, met),
+            Ok(Some(peer_info)) => self.peer_info(shared, index, peer_info),
             Err(failure) => self.end(shared, index, failure),
         }
     }
 
     /// Takes what has come of a handshake. The answers gather in `links.out`. A handshake has at most three
     /// commands, so the loop is short.
-    fn take_handshake(&mut self, shared: &mut Shared, index: u32) -> Result<Option<Met>, Failure> {
+    fn take_handshake(&mut self, shared: &mut Shared, index: u32) -> Result<Option<PeerInfo>, Failure> {
         loop {
             let key = self.links.all.key_at(index);
             let Link { stage: Stage::Handshaking(handshake), input, listener, .. } =
@@ -218,7 +218,7 @@ impl Direct {
                     Ok(Decoded::Needs(needed)) => needed,
                     Ok(Decoded::Command { body, used }) => {
                         let command = Command::parse(&input.bytes()[body]).map_err(|_| Failure::Broken)?;
-                        let met = handshake.take(
+                        let peer_info = handshake.take(
                             command,
                             publisher.is_some_and(Publisher::is_full),
                             &mut self.links.out,
@@ -229,8 +229,8 @@ impl Direct {
                             return Ok(None);
                         }
                         self.links.consume(shared, index, used);
-                        if met.is_some() {
-                            return Ok(met);
+                        if peer_info.is_some() {
+                            return Ok(peer_info);
                         }
                         continue;
                     }
@@ -248,14 +248,14 @@ impl Direct {
     }
 
     /// Moves a link on whose handshake is complete.
-    fn met(&mut self, shared: &mut Shared, index: u32, met: Met) {
+    fn peer_info(&mut self, shared: &mut Shared, index: u32, peer_info: PeerInfo) {
         let Some(key) = self.links.all.key_at(index) else { return };
         let link = &mut self.links.all[index];
         let Some(listener) = link.listener else {
             // That limit would also end a live peer that does not read.
             link.stream().inspect(|stream| stream.limit_unacknowledged(None));
             link.stream_mut().map(Stream::expect_no_offer);
-            link.stage = Stage::Open(met);
+            link.stage = Stage::Open(peer_info);
             self.heard.push_back((SocketId(key), SocketEvent::Connected));
             if !link.input.is_empty() || link.may_have_input() {
                 self.links.schedule(index);
@@ -263,7 +263,7 @@ impl Direct {
             return;
         };
         let Some(publisher) = self.listeners.get_mut(listener).and_then(|it| it.publisher.as_mut()) else {
-            link.stage = Stage::Silent(met);
+            link.stage = Stage::Silent(peer_info);
             return;
         };
         (link.stage, link.subscriber) = (Stage::Subscribed, Some(publisher.add(index, self.moment.watched)));
@@ -304,8 +304,8 @@ impl Direct {
         let Some(key) = self.links.all.key_at(index) else { return };
         let link = &mut self.links.all[index];
         let listener = link.listener.and_then(|listener| self.listeners.get(listener));
-        if let (Stage::Silent(met), Some(listener)) = (&link.stage, listener) {
-            link.stage = Stage::Open(*met);
+        if let (Stage::Silent(peer_info), Some(listener)) = (&link.stage, listener) {
+            link.stage = Stage::Open(*peer_info);
             self.arrivals.push_back(Arrival {
                 socket: SocketId(key),
                 listener: listener.owner,

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::link::READ_BYTES_MAX;
 use crate::io::shared::{CALL_BYTES, Shared};
 
-use super::handshake::Met;
+use super::handshake::PeerInfo;
 use super::input::{Filled, Unread};
 use super::link::{Link, Listing, Stage};
 use super::{Direct, SMALL_READ_BYTES, id_of_listener};
@@ -227,8 +227,8 @@ impl Direct {
     fn note_special(&mut self, shared: &mut Shared, index: u32, is_truncated: bool) {
         self.opened(shared, index);
         let link = &mut self.links.all[index];
-        if let (Stage::Open(met), true) = (&link.stage, is_truncated) {
-            (link.stage, link.listing) = (Stage::Poisoned(*met), Listing::Quiet);
+        if let (Stage::Open(peer_info), true) = (&link.stage, is_truncated) {
+            (link.stage, link.listing) = (Stage::Poisoned(*peer_info), Listing::Quiet);
             link.input.discard(&mut shared.pool);
         }
     }
@@ -273,9 +273,10 @@ impl Direct {
         let link = self.links.all.get_mut(socket.0).ok_or(SendRefused::NoSocket)?;
         match (&link.stage, to) {
             // A dialling ROUTER reaches a listener only by the identity that the listener has shown.
-            (Stage::Open(Met { identity, .. }) | Stage::Poisoned(Met { identity, .. }), Some([wanted]))
-                if *identity != Some(*wanted) =>
-            {
+            (
+                Stage::Open(PeerInfo { identity, .. }) | Stage::Poisoned(PeerInfo { identity, .. }),
+                Some([wanted]),
+            ) if *identity != Some(*wanted) => {
                 return Err(SendRefused::NoRoute);
             }
             (Stage::Open(_) | Stage::Poisoned(_), _) => {}
@@ -300,7 +301,7 @@ impl Direct {
         let Some(link) = self.links.all.get_mut(socket.0) else { return false };
         match &mut link.stage {
             Stage::Handshaking(handshake) => handshake.keep_filter(prefix, is_wanted),
-            Stage::Open(Met { greeting, .. }) => {
+            Stage::Open(PeerInfo { greeting, .. }) => {
                 zmtp::put_filter(&mut self.links.out, *greeting, prefix, is_wanted);
                 if !link.has_rest() {
                     self.links.list_writer(socket.0.index());

@@ -16,7 +16,7 @@ enum Reply {
 struct Step {
     gap: Duration,
     takes: u8,
-    looks: u8,
+    final_reads: u8,
     prompts: u8,
     replies: [Reply; PEERS],
 }
@@ -48,7 +48,7 @@ struct Peer {
     probed: u32,
     evidence: WatchTime,
     /// The looks near the deadline that count. Each is at least [`SECOND_LOOK`] after the one before.
-    looks: Vec<ClockTime>,
+    final_reads: Vec<ClockTime>,
     /// When the last look was, whether it counts or not, or when the wait for the next began again.
     looked_at: Option<ClockTime>,
     judged: bool,
@@ -91,10 +91,10 @@ fn step() -> impl Strategy<Value = Step> {
     let bits = || prop_oneof![4 => Just(0xFFu8), 1 => any::<u8>()];
     let prompts = prop_oneof![9 => Just(0u8), 1 => any::<u8>()];
     let replies = [reply(), reply(), reply()];
-    (gap(), bits(), bits(), prompts, replies).prop_map(|(gap, takes, looks, prompts, replies)| Step {
+    (gap(), bits(), bits(), prompts, replies).prop_map(|(gap, takes, final_reads, prompts, replies)| Step {
         gap,
         takes,
-        looks,
+        final_reads,
         prompts,
         replies,
     })
@@ -126,7 +126,7 @@ fn receive(rig: &mut Rig, peers: &mut [Peer], index: usize, reply: &Reply) {
             peer.refused = 0;
             peer.probed = 0;
             peer.evidence = rig.moment.watched;
-            peer.looks.clear();
+            peer.final_reads.clear();
             peer.looked_at = None;
         }
     }
@@ -178,13 +178,14 @@ fn check(rig: &Rig, peers: &mut [Peer], step: &Step, did: &Did) {
         }
         peer.points = points;
 
-        let last = peer.looks.last().copied();
+        let last = peer.final_reads.last().copied();
         // The first look need not be complete.
-        let looked = (bit(step.looks, index) || last.is_none())
+        let looked = (bit(step.final_reads, index) || last.is_none())
             && watched + SECOND_LOOK >= PEER_DEADLINE
             && peer.looked_at.is_none_or(|last| now.since(last) >= SECOND_LOOK);
         // Either all the time since the last look was watched, or there were already two looks.
-        let enough = last.is_some_and(|last| rig.moment.watching_since <= last || peer.looks.len() >= 2);
+        let enough =
+            last.is_some_and(|last| rig.moment.watching_since <= last || peer.final_reads.len() >= 2);
         let due = looked && watched >= PEER_DEADLINE && peer.probed >= 3 && enough;
         if looked && watched >= PEER_DEADLINE && peer.probed < 3 && !peer.owed {
             peer.probe(probes.next().expect("a look finds too few probes"), bit(step.takes, index));
@@ -199,11 +200,11 @@ fn check(rig: &Rig, peers: &mut [Peer], step: &Step, did: &Did) {
         assert_eq!(
             judged, due,
             "peer {index}: watched {watched:?}, probed {}, looks {:?}",
-            peer.probed, peer.looks
+            peer.probed, peer.final_reads
         );
         peer.judged = judged;
         if looked && last.is_none_or(|last| last < rig.moment.watching_since) {
-            peer.looks.push(now);
+            peer.final_reads.push(now);
         }
     }
 }
@@ -227,7 +228,7 @@ fn run(steps: &[Step], mut inspect: impl FnMut(&Rig, &Did)) -> Vec<bool> {
                 refused: 0,
                 probed: 1,
                 evidence: rig.moment.watched,
-                looks: Vec::new(),
+                final_reads: Vec::new(),
                 looked_at: None,
                 judged: false,
             }
@@ -242,7 +243,7 @@ fn run(steps: &[Step], mut inspect: impl FnMut(&Rig, &Did)) -> Vec<bool> {
                 peer.owed = false;
                 peer.sent = true;
                 peer.probed += 1;
-                if let Some(look) = peer.looks.last_mut().filter(|_| peer.probed == 3) {
+                if let Some(look) = peer.final_reads.last_mut().filter(|_| peer.probed == 3) {
                     (*look, peer.looked_at) = (rig.moment.now, Some(rig.moment.now));
                 }
             }
@@ -256,7 +257,7 @@ fn run(steps: &[Step], mut inspect: impl FnMut(&Rig, &Did)) -> Vec<bool> {
         }
         let did = rig.work(
             |owner| bit(step.takes, owner as usize),
-            |owner| if bit(step.looks, owner as usize) { Look::Empty } else { Look::Begun },
+            |owner| if bit(step.final_reads, owner as usize) { FinalRead::Empty } else { FinalRead::Begun },
         );
         check(&rig, &mut peers, step, &did);
         inspect(&rig, &did);
@@ -302,7 +303,7 @@ impl Rig {
 
 fn plain(gap: Duration) -> Step {
     let replies = [Reply::Nothing, Reply::Nothing, Reply::Nothing];
-    Step { gap, takes: 0xFF, looks: 0xFF, prompts: 0, replies }
+    Step { gap, takes: 0xFF, final_reads: 0xFF, prompts: 0, replies }
 }
 
 proptest! {
@@ -334,7 +335,7 @@ proptest! {
                     probed = None;
                 }
             }
-            let did = rig.work(|_| true, |_| Look::Empty);
+            let did = rig.work(|_| true, |_| FinalRead::Empty);
             prop_assert!(did.verdicts.is_empty());
             if let (None, &[(_, id)]) = (probed, &did.probes[..]) {
                 probed = Some((rig.moment.watched, id));
@@ -358,7 +359,7 @@ proptest! {
             if let Some(id) = probed.take() {
                 prop_assert!(rig.answer(key, id));
             }
-            let did = rig.work(|_| true, |_| Look::Empty);
+            let did = rig.work(|_| true, |_| FinalRead::Empty);
             prop_assert!(did.verdicts.is_empty());
             probed = did.probes.first().map(|&(_, id)| id);
         }
@@ -378,14 +379,14 @@ proptest! {
             rig.pace(pace);
             rig.liveness.heard(publisher, &rig.moment);
             rig.answer(key, id);
-            id = rig.work(|_| true, |_| Look::Empty).probes.first().map_or(id, |&(_, id)| id);
+            id = rig.work(|_| true, |_| FinalRead::Empty).probes.first().map_or(id, |&(_, id)| id);
         }
         rig.pace(Pace::Gap(ms(5)));
         rig.liveness.heard(publisher, &rig.moment);
         if answers {
             rig.answer(key, id);
         }
-        rig.work(|_| true, |_| Look::Empty);
+        rig.work(|_| true, |_| FinalRead::Empty);
         let silent_since = rig.moment.watched;
         let (mut judged, mut over, mut last) = (0, 0, rig.moment.now);
         for pace in schedule.iter().cycle() {
@@ -396,7 +397,7 @@ proptest! {
                 over += 1;
                 last = rig.moment.now;
             }
-            let did = rig.work(|_| true, |_| Look::Empty);
+            let did = rig.work(|_| true, |_| FinalRead::Empty);
             judged += did.verdicts.len();
             if judged == 2 {
                 break;
@@ -509,7 +510,7 @@ proptest! {
                 }
                 prop_assert_eq!(visits, usize::from(due));
             }
-            rig.judge(|_, _| Look::Begun);
+            rig.judge(|_, _| FinalRead::Begun);
         }
     }
 

@@ -40,7 +40,7 @@ fn an_ack_cancels_a_queued_repeat_of_the_same_probe() {
     let mut rig = Rig::new();
     let (key, id) = rig.begin(1);
     rig.pass(s(5));
-    rig.work(|_| false, |_| Look::Empty);
+    rig.work(|_| false, |_| FinalRead::Empty);
     assert_eq!(rig.liveness.owed(key), Some(id));
     assert!(rig.answer(key, id));
     assert_eq!(rig.liveness.owed(key), None);
@@ -92,7 +92,7 @@ fn refused_probes_come_once_per_grid_point_and_the_oldest_check_first() {
     let keys: Vec<_> = (0..200).map(|owner| rig.begin(owner).0).collect();
     (0..4).for_each(|_| _ = rig.turn(s(1)));
     rig.pass(s(1));
-    let [first, second] = [(); 2].map(|()| rig.work(|_| false, |_| Look::Empty).probes);
+    let [first, second] = [(); 2].map(|()| rig.work(|_| false, |_| FinalRead::Empty).probes);
     assert!(first.iter().map(|&(owner, _)| owner).eq(0..200) && second.is_empty());
     assert!(keys.iter().all(|&key| rig.liveness.owed(key).is_some()));
 }
@@ -120,7 +120,7 @@ fn a_connection_added_in_a_late_turn_delays_no_other_probe() {
     rig.pass(ms(400));
     rig.begin(2);
     assert_eq!(
-        rig.work(|_| true, |_| Look::Empty).probes.len(),
+        rig.work(|_| true, |_| FinalRead::Empty).probes.len(),
         1,
         "the first connection's probe is 300 ms late"
     );

@@ -10,7 +10,7 @@ fn a_pass_of_looks_that_has_ended_does_not_begin_again() {
         rig.turn(s(1));
     }
     rig.pass(ms(960));
-    assert_eq!(rig.judge(|_, _| Look::Begun), []);
+    assert_eq!(rig.judge(|_, _| FinalRead::Begun), []);
     assert_eq!(rig.liveness.judge(&rig.moment, |_, _| panic!("a second look")), None);
 }
 
@@ -38,7 +38,7 @@ fn a_peer_whose_pipe_is_always_full_is_judged_not_askable_without_warnings() {
     let mut verdicts = Vec::new();
     for second in 1..=16 {
         rig.pass(s(1));
-        let did = rig.work(|_| false, |_| Look::Empty);
+        let did = rig.work(|_| false, |_| FinalRead::Empty);
         assert_eq!(did.probes.len(), usize::from(second % 5 == 0), "at {second} s");
         assert!(did.warnings.is_empty(), "a probe that was never sent does not count as unanswered");
         verdicts.extend(did.verdicts.into_iter().map(|verdict| (second, verdict)));
@@ -55,7 +55,7 @@ fn a_queued_third_probe_delays_the_verdict_until_its_interval_ends() {
     let mut verdicts = Vec::new();
     for second in 11..=31 {
         rig.pass(s(1));
-        let did = rig.work(|_| second < 25, |_| Look::Empty);
+        let did = rig.work(|_| second < 25, |_| FinalRead::Empty);
         verdicts.extend(did.verdicts.into_iter().map(|verdict| (second, verdict)));
     }
     assert_eq!(verdicts, vec![(30, (1, Silence::NotAskable))]);
@@ -69,12 +69,12 @@ fn a_peer_gets_50_ms_to_answer_a_probe_that_its_full_queue_took_late() {
     assert!(rig.answer(key, id), "the grid points at 5 s, 10 s and 15 s follow");
     for second in 2..=16 {
         rig.pass(s(1));
-        let did = rig.work(|_| second < 15, |_| Look::Empty);
+        let did = rig.work(|_| second < 15, |_| FinalRead::Empty);
         assert_eq!(did.verdicts, vec![], "at {second} s");
     }
     rig.pass(s(1));
     rig.liveness.taken(key, &rig.moment);
-    assert_eq!(rig.work(|_| true, |_| Look::Empty).verdicts, vec![]);
+    assert_eq!(rig.work(|_| true, |_| FinalRead::Empty).verdicts, vec![]);
     assert_eq!(rig.turn(ms(49)).verdicts, vec![]);
     assert_eq!(rig.turn(ms(1)).verdicts, vec![(1, Silence::NoAnswer)]);
 }
@@ -88,7 +88,7 @@ fn a_silent_peer_is_judged_although_its_queue_takes_each_probe_late() {
     let judged = (1..=18).find(|_| {
         rig.pass(s(6));
         rig.liveness.taken(key, &rig.moment);
-        !rig.work(|_| false, |_| Look::Empty).verdicts.is_empty()
+        !rig.work(|_| false, |_| FinalRead::Empty).verdicts.is_empty()
     });
     assert!(judged.is_some_and(|turn| turn > 15), "{judged:?}: each turn adds 1 s of watched time");
 }
@@ -104,13 +104,13 @@ fn a_look_that_began_before_a_late_third_probe_is_no_evidence() {
     (2..=14).for_each(|_| _ = rig.turn(s(1)));
     for _ in 15..=16 {
         rig.pass(s(1));
-        rig.work(|_| false, |_| Look::Empty);
+        rig.work(|_| false, |_| FinalRead::Empty);
     }
     rig.pass(ms(50));
-    rig.work(|_| false, |_| Look::Begun);
+    rig.work(|_| false, |_| FinalRead::Begun);
     rig.liveness.taken(key, &rig.moment);
     rig.pass(ms(50));
-    let look = |_, has_begun| if has_begun { Look::Empty } else { Look::Begun };
+    let look = |_, has_begun| if has_begun { FinalRead::Empty } else { FinalRead::Begun };
     let verdicts = rig.judge(look);
     assert!(verdicts.is_empty(), "the look began again");
 }
@@ -118,9 +118,9 @@ fn a_look_that_began_before_a_late_third_probe_is_no_evidence() {
 #[test]
 fn the_reason_of_a_verdict_reports_the_result_of_the_second_look() {
     for (look, silence) in [
-        (Look::Empty, Silence::NoAnswer),
-        (Look::Unread, Silence::NoAnswerUnread),
-        (Look::Paused, Silence::NoAnswerPaused),
+        (FinalRead::Empty, Silence::NoAnswer),
+        (FinalRead::Unread, Silence::NoAnswerUnread),
+        (FinalRead::Paused, Silence::NoAnswerPaused),
     ] {
         let mut rig = Rig::new();
         rig.begin(1);
@@ -160,7 +160,7 @@ fn a_peer_whose_verdict_must_wait_gets_two_warnings_and_no_extra_probe() {
     for _ in 0..400 {
         rig.pass(ms(100));
         // Without a look at the socket there is no verdict.
-        let did = rig.work(|_| true, |_| Look::Begun);
+        let did = rig.work(|_| true, |_| FinalRead::Begun);
         probes += did.probes.len();
         warnings.extend(did.warnings);
     }
@@ -184,7 +184,7 @@ fn a_peer_is_not_judged_while_its_socket_is_not_looked_at() {
     let (key, id) = rig.begin(1);
     for _ in 0..100 {
         rig.pass(s(1));
-        assert!(rig.work(|_| true, |_| Look::Begun).verdicts.is_empty());
+        assert!(rig.work(|_| true, |_| FinalRead::Begun).verdicts.is_empty());
         let (at, _) = rig.liveness.wanted(&rig.moment).unwrap();
         assert!(at > rig.moment.now, "a socket that was not looked at does not make the next turn due now");
     }
@@ -252,7 +252,7 @@ fn a_turn_between_two_looks_does_not_delay_the_second_look() {
     assert!(rig.answer(key, id));
     rig.follow(ms(14_950));
     rig.turn(ms(20));
-    assert_eq!(rig.liveness.wanted(&rig.moment), Some((ClockTime::START.plus(ms(15_500)), Why::Look)));
+    assert_eq!(rig.liveness.wanted(&rig.moment), Some((ClockTime::START.plus(ms(15_500)), Why::FinalRead)));
 }
 
 #[test]
@@ -297,13 +297,13 @@ fn a_look_over_many_turns_goes_on_until_an_ack_resets_it() {
         })
         .len()
     };
-    assert_eq!(judge(&mut rig, false, Look::Begun), 0, "the first look makes a suspicion");
-    assert_eq!(judge(&mut rig, false, Look::Begun), 0, "the second look begins");
-    assert_eq!(judge(&mut rig, true, Look::Begun), 0);
+    assert_eq!(judge(&mut rig, false, FinalRead::Begun), 0, "the first look makes a suspicion");
+    assert_eq!(judge(&mut rig, false, FinalRead::Begun), 0, "the second look begins");
+    assert_eq!(judge(&mut rig, true, FinalRead::Begun), 0);
     assert!(rig.answer(key, id));
     (0..14).for_each(|_| _ = rig.turn(s(1)));
-    assert_eq!(judge(&mut rig, false, Look::Unread), 0, "the answer cancels the look that had begun");
-    assert_eq!(judge(&mut rig, false, Look::Unread), 1);
+    assert_eq!(judge(&mut rig, false, FinalRead::Unread), 0, "the answer cancels the look that had begun");
+    assert_eq!(judge(&mut rig, false, FinalRead::Unread), 1);
 }
 
 #[test]
@@ -329,13 +329,13 @@ fn a_pass_of_looks_goes_on_where_it_stopped_whatever_ends_or_answers_meanwhile()
     (0..15).for_each(|_| _ = rig.turn(s(1)));
     rig.pass(s(1));
     let mut judged = Vec::new();
-    while let Some(Due::Verdict { owner, .. }) = rig.liveness.judge(&rig.moment, |_, _| Look::Empty) {
+    while let Some(Due::Verdict { owner, .. }) = rig.liveness.judge(&rig.moment, |_, _| FinalRead::Empty) {
         judged.push(owner);
         let [(ends, _), (answers, id)] = [1, 2].map(|next| keys[(owner + next) as usize]);
         assert!(rig.liveness.end(ends) && rig.answer(answers, id));
         rig.pass(ms(1));
     }
-    assert_eq!((judged, rig.liveness.looks.is_in_pass(rig.moment.watched)), (vec![0, 3, 6], false));
+    assert_eq!((judged, rig.liveness.final_reads.is_in_pass(rig.moment.watched)), (vec![0, 3, 6], false));
 }
 
 #[test]
@@ -363,7 +363,7 @@ fn a_silent_publisher_is_judged_and_any_record_of_it_is_evidence() {
     for second in 1..=40 {
         rig.pass(s(1));
         rig.liveness.heard(loud, &rig.moment);
-        let did = rig.work(|_| true, |_| Look::Empty);
+        let did = rig.work(|_| true, |_| FinalRead::Empty);
         assert!(did.probes.is_empty(), "a publisher is never probed");
         verdicts.extend(did.verdicts.into_iter().map(|verdict| (second, verdict)));
     }
@@ -410,7 +410,7 @@ fn a_silent_completion_lane_is_blamed_only_while_the_probes_are_answered() {
                 rig.liveness.heard(lane, &rig.moment);
             }
             // The first verdict ends both checks.
-            if let Some(due) = (0..2).find_map(|_| rig.liveness.judge(&rig.moment, |_, _| Look::Empty)) {
+            if let Some(due) = (0..2).find_map(|_| rig.liveness.judge(&rig.moment, |_, _| FinalRead::Empty)) {
                 rig.act(due, |_| true, &mut did);
             }
             did.verdicts.first().map(|verdict| (time, *verdict))

@@ -123,7 +123,7 @@ fn close_transport(core: &mut Core, index: ConnectionIx, how: End) {
         }
         Side::Accepted { .. } => routes::fence(core, index),
         Side::Dialled { intent } => {
-            if lane == Lane::Application && connection.has_left_in_order() {
+            if lane == Lane::Application && connection.has_closed_gracefully() {
                 core.table.intent_mut(intent).backoff.expect_successor(core.watch.moment().now);
             }
             keep_counts(core, index);

@@ -99,7 +99,7 @@ pub(crate) fn uncover(core: &mut Core, connection: ConnectionIx) {
     let ended = core.table.get(connection);
     let was_ready = ended.is_some_and(|ended| ended.ready_at.is_some());
     let was_admitted = ended.is_some_and(|ended| matches!(ended.outcome(), Some(End::Lost(_))));
-    let has_left_in_order = ended.is_some_and(Connection::has_left_in_order);
+    let has_closed_gracefully = ended.is_some_and(Connection::has_closed_gracefully);
     for (intent, entry) in core.table.intents_mut() {
         if entry.phase == (IntentPhase::Covered { connection }) {
             if was_ready {
@@ -107,7 +107,7 @@ pub(crate) fn uncover(core: &mut Core, connection: ConnectionIx) {
             } else if !was_admitted {
                 entry.backoff.reset();
             }
-            if has_left_in_order {
+            if has_closed_gracefully {
                 entry.backoff.expect_successor(moment.now);
             }
             core.timers.retry(entry.back_off(&moment), intent);

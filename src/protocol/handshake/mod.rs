@@ -5,6 +5,6 @@ pub(crate) mod client_server;
 pub(crate) mod dialling;
 pub(crate) mod mesh;
 pub(crate) mod monitor;
-pub(crate) mod newcomers;
 pub(crate) mod replacement;
 pub(crate) mod routes;
+pub(crate) mod unidentified;

@@ -1,7 +1,7 @@
 //! The steps that only a listening socket of libzmq needs, because all its peers share it: finding the sender of a record, and
 //! fencing a connection that the engine cannot close. `state::connection::routes` has the data, and says why they are needed.
 
-use super::{monitor, newcomers};
+use super::{monitor, unidentified};
 use crate::endpoint::BindEndpoint;
 use crate::io::Inbound;
 use crate::protocol::lifecycle::{self, REJECT_INTERVAL};
@@ -32,7 +32,7 @@ pub(crate) fn sender(core: &mut Core, socket: SocketIx, inbound: &mut Inbound) -
 
 /// Adds the connection whose first record this is. Returns `None` if the table is full.
 fn add(core: &mut Core, socket: SocketIx, route: Route, first: &mut Inbound) -> Option<ConnectionIx> {
-    let (topology, lane) = newcomers::place_at(core, socket)?;
+    let (topology, lane) = unidentified::slot_at(core, socket)?;
     let id = core.table.next_id();
     let account = core.rotation.add_peer(core.table.socket(socket)?.key, id.index().number())?;
     let side = Side::Accepted { route: Some(route) };

@@ -12,7 +12,7 @@ use super::{acks, records};
 use crate::flow::Overrun;
 use crate::io::{Inbound, Reading, Received, Records, Rest, SocketId, Walk};
 use crate::protocol::flushing;
-use crate::protocol::handshake::{monitor, newcomers, routes};
+use crate::protocol::handshake::{monitor, routes, unidentified};
 use crate::protocol::session;
 use crate::protocol::transfer::{credit, egress};
 use crate::requests::outgoing::Requests;
@@ -49,7 +49,7 @@ pub(crate) fn take_input(core: &mut Core) {
 fn take_found(core: &mut Core) -> bool {
     if core.io.has_news() {
         monitor::drain_events(core);
-        newcomers::take_arrivals(core);
+        unidentified::take_arrivals(core);
     }
     session::timers::take_wakeups(core);
     take_readable(core)
@@ -201,7 +201,7 @@ fn offer(
 ) {
     let Some((index, connection)) = from.and_then(|index| Some((index, core.table.get_mut(index)?))) else {
         core.rotation.note_unknown_sender();
-        return newcomers::reject_without_place(
+        return unidentified::reject_without_slot(
             core,
             socket,
             records.inbound.route(),
@@ -286,7 +286,7 @@ fn offer_plain(
             records::count_unadmitted(core, received.head);
             core.rotation.drop_offered(offered);
         }
-        Offer::Gone => newcomers::reject_without_place(core, socket, records.inbound.route(), &received),
+        Offer::Gone => unidentified::reject_without_slot(core, socket, records.inbound.route(), &received),
     }
 }
 
@@ -369,7 +369,7 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
         // A request's time runs from its arrival, and not from the moment at which its handler gets it.
         let (now, Connection { calls, window, .. }) =
             (core.rotation.now().as_clock().max(core.watch.moment().now), connection);
-        calls.deadlines.note_held(window.place() + window.held(), window.place(), now);
+        calls.deadlines.note_held(window.position() + window.held(), window.position(), now);
     }
     let load = load_of(records.inbound.left());
     if !(has_credit && records.inbound.is_worth_copying(!core.rotation.has_held(account), core.io.pool())) {

@@ -67,10 +67,10 @@ pub(crate) fn take_payload<'a>(
 ) -> Option<ForHost<'a>> {
     let connection = core.table.get_mut(index)?;
     if matches!(Command::of_head(received.head), Some(Command::NodeSend | Command::ChannelSend))
-        && is_usual(&core.topologies, connection, received)
+        && takes_fast_path(&core.topologies, connection, received)
     {
-        count_usual(core, index, true);
-        refund_usual(core, index, cost(received.bytes, received.parts.len()));
+        count_fast_path(core, index, true);
+        refund_fast_path(core, index, cost(received.bytes, received.parts.len()));
         return Some(ForHost::Message(Record::channel_of(received.head)));
     }
     connection.note_record(core.watch.moment().now);
@@ -105,9 +105,13 @@ fn note_message(core: &mut Core, index: ConnectionIx, step: &ForHost<'_>, head: 
 /// Returns whether a record is a message with the head of the last one. While the connection is in use and the
 /// host takes work, a repeated head always has the same meaning.
 #[inline]
-pub(crate) fn is_usual(topologies: &Topologies, connection: &Connection, received: &Received<'_>) -> bool {
+pub(crate) fn takes_fast_path(
+    topologies: &Topologies,
+    connection: &Connection,
+    received: &Received<'_>,
+) -> bool {
     let topology = topologies.get(connection.topology);
-    connection.is_usual_head(received.head)
+    connection.is_fast_path_head(received.head)
         && connection.is_in_use()
         && topology.body.as_ref().is_some_and(|body| body.state().takes_work())
         && !received.parts.is_empty()
@@ -116,7 +120,7 @@ pub(crate) fn is_usual(topologies: &Topologies, connection: &Connection, receive
 
 /// Counts such a message. The first of a run lists the confirmation for all.
 #[inline]
-pub(crate) fn count_usual(core: &mut Core, index: ConnectionIx, is_first: bool) {
+pub(crate) fn count_fast_path(core: &mut Core, index: ConnectionIx, is_first: bool) {
     let (now, Some(connection)) = (core.watch.moment().now, core.table.get_mut(index)) else { return };
     connection.ledger.taken += 1;
     if is_first {
@@ -130,7 +134,7 @@ pub(crate) fn count_usual(core: &mut Core, index: ConnectionIx, is_first: bool) 
 
 /// Returns the credit for such messages.
 #[inline]
-pub(crate) fn refund_usual(core: &mut Core, index: ConnectionIx, cost: u64) {
+pub(crate) fn refund_fast_path(core: &mut Core, index: ConnectionIx, cost: u64) {
     if let Some(connection) = core.table.get_mut(index).filter(|it| it.has_credit()) {
         credit::refund(&mut core.sending, connection, cost);
     }
@@ -192,7 +196,7 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         }
         Phase::Ready | Phase::CompletionAdmitted | Phase::Ending(_) => established(core, index, record),
         Phase::Admitted { .. } | Phase::AwaitingCompletion => opening(core, index, record),
-        Phase::AwaitingHello => newcomer(core, index, record),
+        Phase::AwaitingHello => pending_connection(core, index, record),
         Phase::HelloSent => greeting(core, index, record),
         // In `Dialling` the engine has sent no hello, so any record is a protocol error. While a hello is
         // held, its connection must send nothing else.
@@ -223,7 +227,7 @@ pub(super) fn count_unadmitted(core: &mut Core, head: &[u8]) {
 /// Returns whether this record may arrive on a connection in use, or on a half-closed one.
 #[inline(always)]
 fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<'_>) -> bool {
-    let has_place = matches!(connection.side, Side::Loopback)
+    let has_slot = matches!(connection.side, Side::Loopback)
         || match record.allowed(topology(topologies, connection), connection.lane, sender(connection)) {
             Allowed::Yes => true,
             // The peer sent the record while the pair was opening. The monitor reported the disconnect before the
@@ -236,7 +240,7 @@ fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<
             }
         };
     // Refuse application records until the opening probe has arrived, even if the transport has already ended.
-    has_place
+    has_slot
         && (!record.carries_payload() || connection.has_opened() && connection.assembly.is_none())
         && (!record.needs_credit() || connection.has_credit())
         && (!matches!(record, Record::TimedRequest { .. } | Record::Cancel(_))
@@ -444,7 +448,7 @@ fn opening<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Tak
 }
 
 /// Handles the first record of an accepted connection. Only a hello is allowed.
-fn newcomer<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Taken<'a> {
+fn pending_connection<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Taken<'a> {
     let Record::Hello(hello) = record else { return Err(Violation) };
     let Some(connection) = core.table.get(index) else { return Ok(ForHost::Nothing) };
     let judged = match (topology(&core.topologies, connection), connection.lane) {

@@ -3,7 +3,7 @@
 use super::{handshake, opening, securing};
 use crate::collections::slots::Key;
 use crate::io::tcp::Unaccepted;
-use crate::io::{Newcomer, REST};
+use crate::io::{PendingConnection, REST};
 use crate::logs::{About, Level, anonymous};
 use crate::state::Core;
 use crate::state::sessions::{Awaited, Group, READ_BYTES, Role};
@@ -66,9 +66,9 @@ fn reopen(core: &mut Core, key: Key) {
     }
 }
 
-/// Accepts one connection, if the listener `has_place` for it. Returns whether it has.
-pub(crate) fn step(core: &mut Core, key: Key, has_place: bool) -> bool {
-    let accepted = if has_place { accept(core, key) } else { Err(Unaccepted::Empty) };
+/// Accepts one connection, if the listener `has_slot` for it. Returns whether it has.
+pub(crate) fn step(core: &mut Core, key: Key, has_slot: bool) -> bool {
+    let accepted = if has_slot { accept(core, key) } else { Err(Unaccepted::Empty) };
     if accepted == Err(Unaccepted::Exhausted) {
         core.file_descriptors.note_missed();
     }
@@ -88,13 +88,13 @@ fn accept(core: &mut Core, key: Key) -> Result<(), Unaccepted> {
     let (stream, remote) =
         core.io.tcp().accept(socket, core.sessions.links.next_key().index(), moment.now)?;
     let link = opening::add(core, key, stream, remote);
-    core.io.shared.acceptors.set_time(Newcomer::Session(link), Some(socket), until);
+    core.io.shared.acceptors.set_time(PendingConnection::Session(link), Some(socket), until);
     handshake::begin(core, link);
     Ok(())
 }
 
 /// Takes a step with what has arrived of a link that is no session yet.
-pub(crate) fn step_newcomer(core: &mut Core, key: Key) {
+pub(crate) fn step_pending(core: &mut Core, key: Key) {
     core.rotation.note_readable(core.sessions.links[key.index()].socket);
     securing::step(core, key);
     if core.sessions.links.get(key).is_some_and(|link| !matches!(link.awaited(), Some(Awaited::Tls { .. }))) {

@@ -304,7 +304,8 @@ fn admit(sessions: &mut Sessions, key: Key, bytes: usize, has_room: bool) -> Res
 
 /// Ends a request, and returns whether it was pending. Those of a closed session have their end among the events already.
 pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> bool {
-    let link = core.sessions.requests.place_of(request).and_then(|(owner, _)| core.sessions.links.at(owner));
+    let link =
+        core.sessions.requests.position_of(request).and_then(|(owner, _)| core.sessions.links.at(owner));
     let is_pending = link.and_then(SessionLink::open).is_some_and(|open| open.has_asked);
     if is_pending {
         core.sessions.requests.cancel(request);

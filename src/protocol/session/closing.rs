@@ -8,7 +8,7 @@ use super::{input, output};
 use crate::clock::{WATCH_STEP, WatchTime};
 use crate::collections::pool::Pool;
 use crate::collections::slots::Key;
-use crate::io::{self, Newcomer};
+use crate::io::{self, PendingConnection};
 use crate::state::Core;
 use crate::state::dial::backoff::STABLE_AFTER;
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
@@ -210,7 +210,7 @@ pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
         output::append_control(core, key, WebSocket::emit_close);
     }
     let linger = begun.unwrap_or_else(|| await_close(core, key, time));
-    core.io.shared.acceptors.leave(Newcomer::Session(key));
+    core.io.shared.acceptors.leave(PendingConnection::Session(key));
     let is_crowded = !core.sessions.begin_closing(key, linger);
     // One call can close many sessions.
     if !core.io.shared.is_strict() {
@@ -307,7 +307,7 @@ fn give_up(core: &mut Core, key: Key, resets: bool) {
 /// Closes the socket of a session that is not open. Under a strict budget, counting its unread packets may take more steps.
 pub(super) fn remove(core: &mut Core, key: Key) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
-    core.io.shared.acceptors.leave(Newcomer::Session(key));
+    core.io.shared.acceptors.leave(PendingConnection::Session(key));
     // A dialler needs no guard against a crowd that does not read, and a slow server may still be working through its packets.
     let is_dialled = link.session.as_ref().is_some_and(|session| session.is_dialled);
     if !is_dialled && link.linger().is_some_and(|linger| linger.leaves_much) {

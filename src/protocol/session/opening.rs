@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{closing, output};
 use crate::collections::slots::Key;
 use crate::io::tcp::Stream;
-use crate::io::{Newcomer, TlsStep};
+use crate::io::{PendingConnection, TlsStep};
 use crate::state::Core;
 use crate::state::events::{HostEvent, SessionNews};
 use crate::state::session_view::{HttpRequest, Session, SessionId, SharedTime};
@@ -49,7 +49,7 @@ pub(super) fn add(core: &mut Core, group: Key, stream: Stream, remote: SocketAdd
 
 /// Lets a link wait for the next thing that comes before its session. The steps of an accepted link share one time limit.
 pub(super) fn wait_for(core: &mut Core, key: Key, awaited: Awaited) {
-    let (link, who) = (&core.sessions.links[key.index()], Newcomer::Session(key));
+    let (link, who) = (&core.sessions.links[key.index()], PendingConnection::Session(key));
     let time = match awaited {
         Awaited::Sign => Some(CHECK_TIME_MAX),
         Awaited::Refusal => Some(REFUSAL_WAIT),
@@ -71,7 +71,7 @@ pub(super) fn wait_for(core: &mut Core, key: Key, awaited: Awaited) {
 /// Notes that the next step is the other end's.
 pub(super) fn await_step(core: &mut Core, key: Key) {
     let used = core.clock.now().since(core.schedule.polled_at);
-    core.io.shared.acceptors.await_step(Newcomer::Session(key), &core.watch.moment(), used);
+    core.io.shared.acceptors.await_step(PendingConnection::Session(key), &core.watch.moment(), used);
 }
 
 /// Lets a link wait among the handshakes of TLS.
@@ -109,7 +109,7 @@ pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
     let position = core.sessions.links[key.index()].stream.position();
     let open = Open { opened_at, position, used_at, anonymous_since: Some(used_at), ..Open::default() };
     core.sessions.set_stage(key, Stage::Open(open));
-    core.io.shared.acceptors.leave(Newcomer::Session(key));
+    core.io.shared.acceptors.leave(PendingConnection::Session(key));
     let Some((link, group)) = core.sessions.open(key) else { return };
     let session = Arc::new(Session {
         id,

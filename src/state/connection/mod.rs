@@ -35,7 +35,7 @@ use crate::wire::credit::FRAGMENT_HEAD;
 use crate::wire::{HostState, KeptAdmission, Lane, Pair, ProbeId, Record, batch};
 
 /// The longest message head that a connection remembers, in bytes.
-const USUAL_HEAD_MAX: usize = 32;
+const FAST_PATH_HEAD_MAX: usize = 32;
 
 /// Our end of the connection.
 #[derive(Debug)]
@@ -224,7 +224,7 @@ pub(crate) struct Connection {
     pub(crate) ready_at: Option<ClockTime>,
     /// The head of the last message, if it is short. The next message usually has the same head and then
     /// needs no parsing.
-    pub(crate) last_head: SmallVec<[u8; USUAL_HEAD_MAX]>,
+    pub(crate) last_head: SmallVec<[u8; FAST_PATH_HEAD_MAX]>,
 }
 
 impl Connection {
@@ -332,14 +332,14 @@ impl Connection {
 
     /// Returns whether the last message had this head.
     #[inline]
-    pub(crate) fn is_usual_head(&self, head: &[u8]) -> bool {
+    pub(crate) fn is_fast_path_head(&self, head: &[u8]) -> bool {
         is_same_head(&self.last_head, head)
     }
 
     /// Remembers the head of a message that was parsed without error, if the head is short enough.
     pub(crate) fn keep_head(&mut self, head: &[u8]) {
         self.last_head.clear();
-        if head.len() <= USUAL_HEAD_MAX {
+        if head.len() <= FAST_PATH_HEAD_MAX {
             self.last_head.extend_from_slice(head);
         }
     }
@@ -416,7 +416,7 @@ pub(crate) fn is_same_head(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len()
         && match one.len() {
             8..=16 => ends::<8>(one) == ends(other),
-            17..=USUAL_HEAD_MAX => ends::<16>(one) == ends(other),
+            17..=FAST_PATH_HEAD_MAX => ends::<16>(one) == ends(other),
             4..8 => ends::<4>(one) == ends(other),
             _ => false,
         }

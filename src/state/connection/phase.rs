@@ -282,7 +282,7 @@ impl Connection {
     }
 
     /// Returns whether the connection has ended, and its peer had said that it stops or leaves.
-    pub(crate) fn has_left_in_order(&self) -> bool {
+    pub(crate) fn has_closed_gracefully(&self) -> bool {
         matches!(self.outcome(), Some(End::Lost(reason)) if reason == LostReason::Orderly || self.peer_state.is_shutting_down())
     }
 

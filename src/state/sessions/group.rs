@@ -118,7 +118,7 @@ impl Group {
     }
 
     /// Returns how many more sessions it may have.
-    pub(crate) fn free_places(&self) -> usize {
+    pub(crate) fn free_slots(&self) -> usize {
         self.limits.sessions_max.saturating_sub(self.open) as usize
     }
 

@@ -164,7 +164,7 @@ impl Sessions {
         let (mut places, mut is_within_address) = (LINGERING_MAX, true);
         if let Some(group) = self.groups.get_mut(link.group) {
             if link.open().is_some() {
-                places += group.free_places();
+                places += group.free_slots();
             }
             let max = link.limits.sessions_per_address_max.filter(|_| link.claim == Some(Claim::Admitted));
             if let Some((port, max)) = group.port().zip(max) {

@@ -197,15 +197,15 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "ended-leaves",
         file: "protocol/deadlines.rs",
-        text: "if place.serial <= connection.ledger.announced",
-        by: "if PLANTED || place.serial <= connection.ledger.announced",
+        text: "if position.serial <= connection.ledger.announced",
+        by: "if PLANTED || position.serial <= connection.ledger.announced",
     },
     // A cancellation counts the requests that were dropped unsent.
     Plant {
         name: "stale-number",
         file: "protocol/deadlines.rs",
-        text: "place.number - connection.ledger.withdrawn.before(place.serial)",
-        by: "place.number - u64::from(!PLANTED) * connection.ledger.withdrawn.before(place.serial)",
+        text: "position.number - connection.ledger.withdrawn.before(position.serial)",
+        by: "position.number - u64::from(!PLANTED) * connection.ledger.withdrawn.before(position.serial)",
     },
     // The pause of one registration holds the whole engine.
     Plant {
