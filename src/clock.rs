@@ -10,11 +10,32 @@
 //!
 //! A turn adds at most one [`WATCH_STEP`] of watched time. The rest of a longer gap is unwatched time, and
 //! never counts against a peer. So the engine needs no suspend detection and no second clock.
+//!
+//! # When the host was away
+//!
+//! Five rules react to the gap between two turns. Their thresholds differ, because each guards against another effect of an
+//! absence, and because the more a reaction costs, the rarer it must be.
+//!
+//! | gap | constant | what the gap means | reaction |
+//! |---|---|---|---|
+//! | 2 ms | [`FIXED_RATE_GAP`] | The host may sleep between frames, so a connection carries one window per frame. | `flow/ceiling.rs` counts the frame. |
+//! | 10 ms | [`READ_FIRST_GAP`] | Input has piled up, and later records may supersede earlier ones. | `turn/receive.rs` reads ahead before it calls a handler. |
+//! | 100 ms | [`STALE_INPUT_GAP`] | Sockets may be full, so newer records wait at the publisher. | A conflating subscriber delays delivery to catch up. |
+//! | 200 ms | `io::CLOSE_LINGER` | A peer may have closed and stopped lingering, so our next write could reset its last records. | `io/direct/transfer.rs` first reads a full socket into memory. |
+//! | 1 s | [`WATCH_STEP`] | The process may have been stopped, so a peer's silence proves nothing. | The rest of the gap counts against no peer. |
 
 use std::fmt::Debug;
 use std::num::NonZeroU64;
 use std::panic::RefUnwindSafe;
 use std::time::{Duration, Instant};
+
+/// With less, ordinary handler time would count as a frame. With more, a loop at 250 Hz would soon go unnoticed.
+pub(crate) const FIXED_RATE_GAP: Duration = Duration::from_millis(2);
+/// With less, a busy host would pay for holding records that it could handle in place. With much more, a loop at 60 Hz would handle
+/// requests whose cancellation has already arrived.
+pub(crate) const READ_FIRST_GAP: Duration = Duration::from_millis(10);
+/// With less, ordinary frame loops would get their records late. With more, a host would get old records after a hitch.
+pub(crate) const STALE_INPUT_GAP: Duration = Duration::from_millis(100);
 
 /// The most watched time that one turn can add: 1 s. A longer gap between two turns adds no more than this.
 pub const WATCH_STEP: Duration = Duration::from_secs(1);

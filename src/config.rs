@@ -145,6 +145,18 @@ impl Config {
     pub(crate) fn caps(&self) -> Caps {
         Caps { bytes: self.share_bytes_max, time: self.share_time_max, turn_time: self.receiving_time_max }
     }
+
+    /// Returns `receiving_time_max` if the host has chosen it. A public field cannot become an `Option`, so in a `Config` the default
+    /// stands for "not set".
+    pub(crate) fn chosen_budget(&self) -> Option<Duration> {
+        Some(self.receiving_time_max).filter(|time| *time != Self::default().receiving_time_max)
+    }
+
+    /// Returns `published_records_max` if the host has chosen another value than the default.
+    pub(crate) fn chosen_published_records(&self) -> Option<u32> {
+        (self.published_records_max != Self::default().published_records_max)
+            .then_some(self.published_records_max.into())
+    }
 }
 
 /// How an engine moves the bytes of its ZeroMQ topologies. Both transports speak the same wire, so each end chooses for
@@ -209,15 +221,14 @@ impl SharedMemory {
 
 /// The settings that [`Config`] lacks, because a new field would break callers.
 #[derive(Debug, Clone)]
-#[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub(crate) struct Tuning {
     pub(crate) transport: Transport,
     pub(crate) network: Network,
     pub(crate) shared_memory: SharedMemory,
     pub(crate) deferred_flush: bool,
     pub(crate) strict_budget: bool,
-    /// Whether the host has set `receiving_time_max`.
-    pub(crate) has_chosen_budget: bool,
+    /// `receiving_time_max`, if the host has set it.
+    pub(crate) chosen_budget: Option<Duration>,
     pub(crate) reserved_connections: u32,
     pub(crate) flow_control: bool,
     pub(crate) window_bytes_max: Option<u32>,
@@ -236,7 +247,7 @@ impl Default for Tuning {
             shared_memory: SharedMemory::default(),
             deferred_flush: false,
             strict_budget: false,
-            has_chosen_budget: false,
+            chosen_budget: None,
             reserved_connections: 0,
             flow_control: true,
             window_bytes_max: None,

@@ -14,7 +14,7 @@ use crate::config::{Config, Transport, Tuning};
 use crate::endpoint::{BindEndpoint, Lanes};
 use crate::error::{RegisterError, StartError};
 use crate::host::{Host, Outbox, host_fn};
-use crate::io::{Io, LAST_RECORDS, Limits, ORDERLY};
+use crate::io::{CLOSE_LINGER, Io, LAST_RECORDS, Limits};
 use crate::logs::{self, About, Hint, Level, anonymous};
 use crate::metrics::Metrics;
 use crate::name::ChannelName;
@@ -57,7 +57,7 @@ pub struct Engine {
 /// The longest time for which dropping an engine waits for its last records to leave and for ZeroMQ to close.
 /// It is measured by the monotonic clock, because libzmq's own timers may follow another clock.
 const DROP_TIME_MAX: Duration = Duration::from_secs(1);
-const _: () = assert!(LAST_RECORDS.as_millis() + ORDERLY.as_millis() < DROP_TIME_MAX.as_millis());
+const _: () = assert!(LAST_RECORDS.as_millis() + CLOSE_LINGER.as_millis() < DROP_TIME_MAX.as_millis());
 /// One wait uses up at most so much of that time. Otherwise a process that is held up would leave its sockets open.
 const DROP_STEP: Duration = Duration::from_millis(100);
 
@@ -255,7 +255,7 @@ impl Engine {
     /// 200 ms for the last records to leave, or up to 1 s if the host was relocating or draining with a
     /// deadline.
     pub fn stop<H: Host + ?Sized>(&mut self, mut host: &mut H) {
-        self.stop_within(ORDERLY, &mut host);
+        self.stop_within(CLOSE_LINGER, &mut host);
     }
 
     /// Stops the engine, and turns it until the peers have taken everything or `time` is over.
@@ -393,10 +393,10 @@ impl Drop for Engine {
     fn drop(&mut self) {
         let core = self.core();
         let begun = core.clock.now();
-        let (now, mut time) = (core.clock_now(), ORDERLY);
+        let (now, mut time) = (core.clock_now(), CLOSE_LINGER);
         if let Some(leaving) = &mut core.host.leaving {
             // A socket of libzmq that got more time would outlive the engine.
-            time = leaving.until.since(now).clamp(ORDERLY, LAST_RECORDS);
+            time = leaving.until.since(now).clamp(CLOSE_LINGER, LAST_RECORDS);
             leaving.until = now.plus(time);
         }
         self.stop_within(time, &mut &mut host_fn(|_, _| {}));

@@ -25,8 +25,8 @@ pub struct EngineBuilder {
 impl Engine {
     /// Returns a builder that begins with the settings of a [`Config`]. [`EngineBuilder::new`] needs none.
     pub fn builder(config: Config) -> EngineBuilder {
-        let has_chosen_budget = config.receiving_time_max != Config::default().receiving_time_max;
-        EngineBuilder { config, tuning: Tuning { has_chosen_budget, ..Tuning::default() } }
+        let tuning = Tuning { chosen_budget: config.chosen_budget(), ..Tuning::default() };
+        EngineBuilder { config, tuning }
     }
 }
 
@@ -76,7 +76,7 @@ impl EngineBuilder {
     /// the host has just spent outside the engine. In a [`Config`], the default value counts as unset.
     pub fn receiving_time_max(mut self, time: Duration) -> Self {
         self.config.receiving_time_max = time;
-        self.tuning.has_chosen_budget = true;
+        self.tuning.chosen_budget = Some(time);
         self
     }
 

@@ -5,13 +5,11 @@
 
 use std::time::Duration;
 
-use crate::clock::{ClockTime, nanos};
+use crate::clock::{ClockTime, FIXED_RATE_GAP, nanos};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// The ceiling must limit the connection in this many periods in a row.
 const PERIODS: u8 = 2;
-/// The shortest time between two turns that is a step of the host.
-const STEP_MIN: Duration = Duration::from_millis(2);
 /// Fewer cycles in a period are single bursts of the sender.
 const CYCLES_MIN: u32 = 8;
 
@@ -27,9 +25,9 @@ impl Steps {
     /// Notes the time since the last turn. The waits of a host with its own poller are unknown, so it has no steps.
     #[inline]
     pub(crate) fn note(&mut self, gap_nanos: u64, has_own_poller: impl FnOnce() -> bool) {
-        if gap_nanos >= nanos(STEP_MIN) {
+        if gap_nanos >= nanos(FIXED_RATE_GAP) {
             let away = gap_nanos.saturating_sub(std::mem::take(&mut self.waited));
-            self.count += u64::from(away >= nanos(STEP_MIN) && !has_own_poller());
+            self.count += u64::from(away >= nanos(FIXED_RATE_GAP) && !has_own_poller());
         }
     }
 }

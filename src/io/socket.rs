@@ -12,8 +12,12 @@ use crate::secret::Secret;
 use crate::tls::{PeerCertificate, TlsFailure};
 use crate::wire::numbered::Source;
 
-/// The time that an orderly close gives the last records to leave.
-pub(crate) const ORDERLY: Duration = Duration::from_millis(200);
+/// The time limit of a handshake. It holds for a dial until the connection is ready, for an accepted connection until its first
+/// record, and for libzmq's own part. With less, a link with a round trip of several seconds could not connect. With more, a peer
+/// that never answers would keep its slot longer.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The time that a graceful close gives the last records to leave.
+pub(crate) const CLOSE_LINGER: Duration = Duration::from_millis(200);
 /// The most time that the last records get while an engine is dropped. The rest of its second is for the sockets to close.
 pub(crate) const LAST_RECORDS: Duration = Duration::from_millis(700);
 /// Idle time, probe interval and probe count of TCP keep-alive.
@@ -133,9 +137,9 @@ impl Linger {
     pub(super) fn time(self) -> Duration {
         match self {
             Self::None => Duration::ZERO,
-            Self::Orderly => ORDERLY,
+            Self::Orderly => CLOSE_LINGER,
             Self::Refusal => Duration::from_secs(1),
-            Self::For(time) => time.max(ORDERLY),
+            Self::For(time) => time.max(CLOSE_LINGER),
         }
     }
 }

@@ -32,7 +32,7 @@ const UNANSWERED_RECORDS_MAX: u64 = 100_000;
 /// The most records that an answer may announce, besides a full window. The largest send queue holds fewer.
 const ANSWERED_RECORDS_MAX: u64 = 1 << 20;
 /// How often a wait is reviewed when its time is over, and how often while a pause holds back the peer's records.
-const REVIEW_INTERVAL: Duration = Duration::from_millis(10);
+pub(crate) const REVIEW_INTERVAL: Duration = Duration::from_millis(10);
 const PAUSED_REVIEW_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Begins to wait for the earlier calls of a peer.

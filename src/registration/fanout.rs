@@ -8,7 +8,7 @@ use super::keys::ClientKind;
 use super::tls::takes_tls;
 use super::{client_server, intents, keys, registry};
 use crate::config::FILTER_BYTES_MAX;
-use crate::config::{Config, MESSAGE_BYTES_MIN, Transport, bound};
+use crate::config::{MESSAGE_BYTES_MIN, Transport, bound};
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::error::RegisterError;
 use crate::io::Listen;
@@ -316,8 +316,7 @@ impl Queue {
 
     /// Returns the length of a queue that keeps the latest, if this one does. Unless the host bounds it, all topics fit.
     fn latest_frames(self, core: &Core, frames: u32) -> Result<Option<u32>, RegisterError> {
-        let is_bounded = self.records_max.is_some()
-            || core.config.published_records_max != Config::default().published_records_max;
+        let is_bounded = self.records_max.or(core.config.chosen_published_records()).is_some();
         let frames = if is_bounded { frames } else { self.within_bytes(TOPICS_MAX as u32 + frames)? };
         Ok(self.keeps_latest.then_some(frames))
     }

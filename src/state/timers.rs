@@ -4,15 +4,12 @@
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
-use std::time::Duration;
 
 use super::ids::{ConnectionIx, IntentIx};
 use super::peer::ConnectionId;
 use crate::clock::{ClockTime, Moment};
 use crate::collections::deadline_queue::DeadlineQueue;
-
-/// How long an attempt to connect may take until the connection is ready, in watched time.
-pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
+use crate::io::HANDSHAKE_TIMEOUT;
 
 /// The periodic scan that sets and lifts the cap on TCP's retransmission time-out.
 #[derive(Debug, Default)]
@@ -99,6 +96,8 @@ impl Timers {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

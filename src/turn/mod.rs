@@ -8,7 +8,7 @@ mod receive;
 mod scheduler;
 mod sessions;
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::clock::{ClockTime, LATENESS_ALLOWED, RealTime, WATCH_STEP, nanos};
 use crate::io::IoError;
@@ -24,10 +24,6 @@ use crate::wire::HostState;
 pub(crate) use events::{AnyHost, deliver_to_the_last};
 pub(crate) use scheduler::Budget;
 use scheduler::Done;
-
-/// After a gap of this length, the engine reads before it handles: a cancellation may lie behind its request, or a newer
-/// record behind a published one.
-const LONG_GAP: Duration = Duration::from_millis(10);
 
 /// The result of a turn: what it did, why it stopped receiving, and when the next turn is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,10 +4,9 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
-use super::LONG_GAP;
 use super::events::ToHost;
 use super::receive::make_way;
-use crate::clock::{Moment, nanos};
+use crate::clock::{Moment, READ_FIRST_GAP, nanos};
 use crate::host::Event;
 use crate::io::{Inbound, Reading, Received, Records, Rest, SocketId};
 use crate::protocol::closing::scan;
@@ -98,7 +97,7 @@ fn serve_latest(
     let until = core.rotation.now().plus(core.config.share_time_max);
     // A host that has had a long gap has no use for a short turn. So reading may take the time that no other socket wants.
     let is_over = |core: &Core| {
-        core.rotation.now() >= until && (gap_nanos < nanos(LONG_GAP) || core.rotation.has_other_ready())
+        core.rotation.now() >= until && (gap_nanos < nanos(READ_FIRST_GAP) || core.rotation.has_other_ready())
     };
     subscribing::begin_latest(core, index, socket);
     let mut is_emptied = false;

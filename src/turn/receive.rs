@@ -1,9 +1,8 @@
 //! The receive phase of a turn: one rotation over the sockets with input. Here a record reaches the host.
 
-use super::LONG_GAP;
 use super::batch::{channel_name, serve_like_messages};
 use super::events::{AnyHost, ToHost};
-use crate::clock::{RealTime, nanos};
+use crate::clock::{READ_FIRST_GAP, RealTime, nanos};
 use crate::host::{Completion, Event, Slot, Unclaimed};
 use crate::io::{Inbound, Received, Records, Walk};
 use crate::protocol::closing::scan;
@@ -52,7 +51,9 @@ pub(super) fn run(
 ) -> RotationEnd {
     let (running, host) = (core.rotation.begin_until(now, end), &mut ToHost::new(core, host));
     // A host may set the time of its turns, so a gap counts on either clock.
-    if core.watch.moment().gap_nanos >= nanos(LONG_GAP) || begun >= core.sending.polled_at.plus(LONG_GAP) {
+    if core.watch.moment().gap_nanos >= nanos(READ_FIRST_GAP)
+        || begun >= core.sending.polled_at.plus(READ_FIRST_GAP)
+    {
         core.receiving.catch_up.note_turn(&core.watch.moment(), now);
         let time = end.nanos_since(now).min(core.rotation.turn_nanos());
         ahead::read(core, (now, now.plus_nanos(time / 2)), false);

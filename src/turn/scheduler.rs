@@ -213,7 +213,10 @@ impl SchedulerPass<'_> {
     /// Delivers the waiting events. If the host has chosen no budget, their allowance pays first, and leaves the budget to the
     /// other tasks.
     fn deliver_events(&mut self) -> bool {
-        if self.budget.end.is_some() || self.core.tuning.has_chosen_budget || self.core.tuning.strict_budget {
+        if self.budget.end.is_some()
+            || self.core.tuning.chosen_budget.is_some()
+            || self.core.tuning.strict_budget
+        {
             return self.deliver_events_until(self.end);
         }
         let overrun_budget = self.core.schedule.event_overrun_budget() - self.event_nanos;

@@ -3,13 +3,13 @@
 use super::handshake::{Awaited, Handshake};
 use super::input::Unread;
 use super::link::{Link, Stage};
-use super::listener::OPENING_TIMEOUT;
 use super::securing::BATCH_BYTES;
 use super::{Direct, SMALL_READ_BYTES, id_of_listener};
 use crate::clock::WATCH_STEP;
 use crate::collections::slots::Key;
 use crate::io::pending::PendingConnection;
 use crate::io::shared::Shared;
+use crate::io::socket::HANDSHAKE_TIMEOUT;
 use crate::io::socket::{Handshake as Failure, KEEP_ALIVE, SocketEvent};
 use crate::io::stream::{Stream, Unaccepted};
 use crate::tls::Side;
@@ -62,7 +62,7 @@ impl Direct {
         shared.acceptors.set_time(
             PendingConnection::Link(link),
             listener.acceptor(),
-            self.moment.watched.plus(OPENING_TIMEOUT),
+            self.moment.watched.plus(HANDSHAKE_TIMEOUT),
         );
         if listener.tls.is_some() {
             self.queue_tls(shared, link.index());

@@ -18,7 +18,7 @@ use super::{Direct, id_of_listener, key_of_listener};
 use crate::clock::RealTime;
 use crate::collections::slots::Key;
 use crate::io::pending::PENDING_MAX;
-use crate::io::socket::{Handshake as Failure, Linger, ORDERLY, SocketEvent, SocketId};
+use crate::io::socket::{CLOSE_LINGER, Handshake as Failure, Linger, SocketEvent, SocketId};
 use crate::io::stream::Stream;
 use crate::tls::TlsFailure;
 
@@ -195,9 +195,9 @@ impl Direct {
     /// Leaves a link to [`Direct::end_overdue`]: at once, or after the time to read if its last bytes have left.
     fn end_soon(&mut self, shared: &mut Shared, index: u32) {
         let now = self.clock.now();
-        self.close_link(shared, index, Linger::Orderly, now.plus(ORDERLY), false);
+        self.close_link(shared, index, Linger::Orderly, now.plus(CLOSE_LINGER), false);
         if let Some(until) = self.closing.get(index) {
-            let time = if is_finishing(&self.links.all[index]) { Duration::ZERO } else { ORDERLY };
+            let time = if is_finishing(&self.links.all[index]) { Duration::ZERO } else { CLOSE_LINGER };
             self.closing.set(index, until.min(now.plus(time)));
         }
     }
@@ -241,7 +241,7 @@ impl Direct {
             link.stream_mut().map(Stream::end_writing);
             // The last bytes may have waited only for the budget, and any input after the close would reset the connection.
             if let Some(until) = self.closing.get(index).filter(|_| shared.is_strict()) {
-                self.closing.set(index, until.max(self.clock.now().plus(ORDERLY)));
+                self.closing.set(index, until.max(self.clock.now().plus(CLOSE_LINGER)));
             }
         }
         match self.discard_input(shared, index) {
@@ -281,7 +281,7 @@ impl Direct {
             shared.with_steps_of(usize::MAX, |shared| self.go_on_closing(shared, index));
             match self.links.all.at(index) {
                 Some(link) if is_finishing(link) => self.remove(shared, index),
-                Some(_) => self.closing.set(index, self.clock.now().plus(ORDERLY)),
+                Some(_) => self.closing.set(index, self.clock.now().plus(CLOSE_LINGER)),
                 None => {}
             }
         } else {

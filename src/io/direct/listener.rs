@@ -1,17 +1,11 @@
 //! A listener. This module must not know what a link carries.
 
-use std::time::Duration;
-
 use super::handshake::Own;
 use super::publisher::Publisher;
 use crate::clock::RealTime;
 use crate::collections::slots::Key;
 use crate::io::ipc::TemporaryPath;
 use crate::tls::Tls;
-
-/// The watched time in which an accepted connection must complete ZeroMQ's handshake and, unless it leads to a
-/// subscriber, bring its first record.
-pub(super) const OPENING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How far a listener is from its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -27,7 +27,7 @@ mod writing;
 use std::collections::VecDeque;
 use std::mem;
 
-use super::socket::ORDERLY;
+use super::socket::CLOSE_LINGER;
 use crate::collections::timer_heap::TimerHeap;
 use crate::collections::worklist::{Scan, Worklist};
 use crate::io::shared::Shared;
@@ -210,7 +210,7 @@ impl Direct {
     #[inline]
     pub(super) fn begin_turn(&mut self, moment: &Moment, begun: RealTime) {
         (self.moment, self.turn_begun) = (*moment, begun);
-        self.gaps = self.gaps.wrapping_add((moment.gap_nanos >= nanos(ORDERLY)).into());
+        self.gaps = self.gaps.wrapping_add((moment.gap_nanos >= nanos(CLOSE_LINGER)).into());
     }
 
     pub(super) fn has_steps(&self) -> bool {

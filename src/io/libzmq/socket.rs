@@ -14,14 +14,10 @@ use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::error::IoError;
 use crate::io::ipc::TemporaryPath;
 use crate::io::socket::{
-    CONNECT_TIMEOUT, Dial, KEEP_ALIVE, LAST_RECORDS, Limits, Linger, Listen, Mechanism, Options,
+    CONNECT_TIMEOUT, Dial, HANDSHAKE_TIMEOUT, KEEP_ALIVE, LAST_RECORDS, Limits, Linger, Listen, Mechanism,
+    Options,
 };
 use crate::rng::random;
-
-/// The time limit of ZeroMQ's own handshake.
-/// libzmq's timers may follow the wall clock, so the engine does not rely on them. They only remove
-/// connections that nothing waits for.
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The most connections that may wait to be accepted. After a restart, all peers of a process reconnect at
 /// once.
@@ -99,7 +95,9 @@ impl<'k> Plan<'k> {
         // records that are still unread.
         raw.set_reconnect_ivl(i32::MAX)?;
         raw.set_connect_timeout(CONNECT_TIMEOUT.as_millis() as i32)?;
-        raw.set_handshake_ivl(TIMEOUT.as_millis() as i32)?;
+        // libzmq's timers may follow the wall clock, so the engine does not rely on them. They only remove connections that
+        // nothing waits for.
+        raw.set_handshake_ivl(HANDSHAKE_TIMEOUT.as_millis() as i32)?;
         raw.set_backlog(BACKLOG)?;
         let (idle, interval, tries) = KEEP_ALIVE;
         raw.set_tcp_keepalive(1)?;

@@ -7,7 +7,7 @@
 
 use crate::clock::ClockTime;
 use crate::flow::Control;
-use crate::io::ORDERLY;
+use crate::io::CLOSE_LINGER;
 use crate::protocol::lifecycle;
 use crate::protocol::transfer::egress;
 use crate::protocol::{deadlines, last_call};
@@ -73,7 +73,7 @@ fn announce(core: &mut Core, index: ConnectionIx) {
     }
     set(core, index, Some(ConfirmedClose { is_announced: true, ..close }));
     // With little time left, the payload cannot wait for grants.
-    let is_hurried = close.until <= core.clock_now().plus(ORDERLY);
+    let is_hurried = close.until <= core.clock_now().plus(CLOSE_LINGER);
     for lane in core.table.pair(index) {
         if let Some(connection) = core.table.get_mut(lane).filter(|each| each.has_credit()) {
             if is_hurried {

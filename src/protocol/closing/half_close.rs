@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use crate::clock::RealTime;
-use crate::io::{Inbound, SendRefused};
+use crate::io::{CLOSE_LINGER, Inbound, SendRefused};
 use crate::protocol::lifecycle::HALF_CLOSED_PAUSE;
 use crate::protocol::lifecycle::LAST_READ_TIMEOUT;
 use crate::protocol::transfer::egress;
@@ -28,13 +28,9 @@ use crate::state::peer::LostReason;
 use crate::state::schedule::{DueReason, ITEMS_PER_STEP, Need};
 use crate::wire::{HostState, Lane, Record, RejectReason};
 
-/// The shortest time for which a half-closed lane is read while its transport is still up. This equals the
-/// time that an orderly close gives to the last records.
-const LAST_READ_TIME_MIN: Duration = Duration::from_millis(200);
-
 /// A node that has kept both lanes open for so long after its notice is waiting for our close. One that merely stops closes
 /// them after 200 ms, and a probe must not cross that close.
-const LAST_PROBE_DELAY: Duration = Duration::from_millis(400);
+const LAST_PROBE_DELAY: Duration = CLOSE_LINGER.saturating_mul(2);
 
 /// A review can send a reject.
 const REVIEWS_PER_STEP: usize = 4;
@@ -83,7 +79,7 @@ pub(crate) fn step(core: &mut Core) {
 ///
 /// A connection is quiet when its input is read up to a watermark, and none of it waits. Any later
 /// record of the connection ends the quiet. If the transport is lost, the connection must stay quiet for
-/// [`HALF_CLOSED_PAUSE`]. If the transport is still up, [`LAST_READ_TIME_MIN`] must have passed since the
+/// [`HALF_CLOSED_PAUSE`]. If the transport is still up, [`CLOSE_LINGER`] must have passed since the
 /// half-close. Then the engine reads up to a last watermark, and ends the connection if it is still quiet. The engine
 /// must poll between the wait and this watermark, because a slow host can use up the whole wait without a poll.
 ///
@@ -292,6 +288,6 @@ fn last_watermark_at(half_closed: &HalfClosed) -> Option<RealTime> {
     Some(if half_closed.remains.transport_is_lost {
         after_quiet
     } else {
-        half_closed.since.plus(LAST_READ_TIME_MIN)
+        half_closed.since.plus(CLOSE_LINGER)
     })
 }

@@ -11,7 +11,7 @@ use crate::protocol::session::scan as sessions;
 use crate::state::ends::Stopping;
 use crate::state::schedule::{DueReason, Need};
 
-use crate::io::ORDERLY;
+use crate::io::CLOSE_LINGER;
 use crate::logs::{About, Level, anonymous};
 use crate::protocol::fanout::{draining, publishing};
 use crate::protocol::flushing;
@@ -275,7 +275,7 @@ fn close_listening(core: &mut Core, socket: SocketIx) {
 /// frees its names.
 pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
     flushing::flush_full(core);
-    let until = last_records_until(core, core.clock_now().plus(ORDERLY));
+    let until = last_records_until(core, core.clock_now().plus(CLOSE_LINGER));
     note_stopped(core, topology, LostReason::Unregistered, until);
     let own = core.topologies.node(topology).map(|node| node.loopback);
     core.stats.counters.unhandled += core.loopback.forget(|node| Some(node) == own);

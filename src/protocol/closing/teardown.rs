@@ -3,7 +3,7 @@
 
 use super::confirmed_close;
 use crate::flow::Control;
-use crate::io::{KEEP_ALIVE_TIMEOUT, Linger};
+use crate::io::{HANDSHAKE_TIMEOUT, KEEP_ALIVE_TIMEOUT, Linger};
 use crate::liveness::Silence;
 use crate::protocol::fanout::subscribing;
 use crate::protocol::handshake::{dialling, mesh, replacement, routes};
@@ -18,7 +18,6 @@ use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::{Failure, FinalAccount, LostReason, PeerFacts};
 use crate::state::schedule::ITEMS_PER_STEP;
-use crate::state::timers::HANDSHAKE_TIMEOUT;
 use crate::wire::{HostState, Lane, RejectReason};
 
 /// The engine repeats its update to a peer that still prepares after this many time limits of a handshake,

@@ -17,7 +17,7 @@ use std::time::Duration;
 use super::catching_up;
 use crate::clock::WatchTime;
 use crate::io::SocketId;
-use crate::protocol::last_call::QUIET;
+use crate::protocol::last_call::{QUIET, REVIEW_INTERVAL};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::ending::End;
@@ -32,8 +32,6 @@ use crate::wire::numbered::{ChangeId, Marker, STATUS_TOPIC};
 /// How long the filters of a busy stream stay in force. A kernel holds up to 4 MiB for a closed socket, which takes half of this
 /// time at 100 Mbit/s. With more, a drain beside a live feed would take over a second.
 const READ_AHEAD_TIME_MAX: Duration = Duration::from_millis(700);
-/// How often a stream is reviewed. The stop comes at most so much after the stream's end.
-const REVIEW_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the subscribers whose drain has not begun.
 pub(crate) fn undrained(core: &Core) -> impl Iterator<Item = TopologyIx> {

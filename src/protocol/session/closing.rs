@@ -286,7 +286,7 @@ pub(super) fn end_at_stop(core: &mut Core, key: Key) {
     core.unbudgeted(|core| output::flush(core, key));
     let written =
         core.sessions.links.get(key).filter(|link| link.output.is_empty() && core.io.shared.is_strict());
-    let until = written.and_then(|link| link.writing.stepped_at).map(|at| at.plus(io::ORDERLY));
+    let until = written.and_then(|link| link.writing.stepped_at).map(|at| at.plus(io::CLOSE_LINGER));
     match until.filter(|until| *until > core.watch.moment().now) {
         Some(until) => core.sessions.limits.set(key.index(), (until, key)),
         None => remove(core, key),

@@ -4,14 +4,12 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasher;
 use std::time::Duration;
 
-use crate::clock::{ClockTime, Moment, RealTime};
+use crate::clock::{ClockTime, Moment, RealTime, STALE_INPUT_GAP};
 use crate::collections::pool::Pool;
 use crate::io::{Inbound, Records};
 
 /// The host gets the records although the socket has more, once the reading has taken so long.
 const READING_MAX: Duration = Duration::from_millis(20);
-/// After so long a gap, the records in a full socket are old. A catch-up takes a quarter of the gap, and this time at most.
-const ABSENCE: Duration = Duration::from_millis(100);
 /// A publisher with a backlog of large records begins the next one within this time.
 const NEXT_RECORD: Duration = Duration::from_millis(5);
 /// The tables shrink after they have been mostly empty for this long, but keep room for `KEPT_TOPICS`.
@@ -28,8 +26,9 @@ impl CatchUp {
     pub(crate) const NONE: Self = Self { until: RealTime::START };
 
     pub(crate) fn note_turn(&mut self, moment: &Moment, now: RealTime) {
-        if moment.gap() >= ABSENCE {
-            self.until = now.plus(ABSENCE.min(moment.gap() / 4));
+        if moment.gap() >= STALE_INPUT_GAP {
+            // The records in a full socket are old by now. Catching up may take a quarter of the gap.
+            self.until = now.plus(STALE_INPUT_GAP.min(moment.gap() / 4));
         }
     }
 }
