@@ -112,7 +112,7 @@ impl Shared {
         abandoned: Sender<w::ReplyToken>,
         has_thread: bool,
     ) -> PyResult<Arc<Self>> {
-        state.watches_absence = !has_thread;
+        state.inbox.may_suggest_thread = !has_thread;
         let shared = Arc::new_cyclic(|this| Self {
             waker: state.engine.waker(),
             state: Mutex::new(Some(Box::new(state))),
@@ -314,8 +314,7 @@ impl Shared {
         // A call or a flush can give a hint outside any turn, on a thread that never turns.
         state.has_hint |= logs::are_waiting() && logs::collect(&mut state.lines);
         let is_old = self.has_thread && state.turned_at >= state.levelled_at + 2 * LEVELS_APART;
-        // An event loop takes the log soon by itself.
-        self.is_log_overdue.store(is_old || state.has_hint && state.bell.is_none(), Relaxed);
+        self.is_log_overdue.store(is_old || state.has_hint, Relaxed);
     }
 
     /// Hands overdue lines over before a call that sends. Its caller may hold a lock that a handler needs.

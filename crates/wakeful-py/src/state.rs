@@ -28,10 +28,6 @@ pub(crate) const REST: Duration = Duration::from_millis(100);
 pub(crate) const BUDGET: Duration = Duration::from_millis(1);
 /// The same, if the program would otherwise take a record that a newer one should replace.
 const CATCH_UP: Duration = Duration::from_millis(20);
-/// All peers give up on an engine that has been silent for this long.
-const ABSENCE_MAX: Duration = Duration::from_secs(15);
-/// Its next probe or beacon is then at least this late. An engine with nothing due may rest for ever.
-const OVERDUE_MIN: Duration = Duration::from_secs(10);
 
 #[expect(clippy::disallowed_methods, reason = "the one place where this crate reads the clock")]
 #[inline]
@@ -66,8 +62,6 @@ pub(crate) struct State {
     pub(crate) may_have_logged: bool,
     /// Whether a hint is among the lines. It must reach even a program that never waits.
     pub(crate) has_hint: bool,
-    /// False if the engine has a thread, or has given the hint about absences already.
-    pub(crate) watches_absence: bool,
     /// Tells an event loop of turns that were not its own.
     pub(crate) bell: Option<UnixStream>,
     pub(crate) has_rung: bool,
@@ -104,7 +98,6 @@ impl State {
             levelled_at: now,
             may_have_logged: false,
             has_hint: false,
-            watches_absence: false,
             bell: None,
             has_rung: false,
             channel: None,
@@ -127,7 +120,6 @@ impl State {
     pub(crate) fn turn(&mut self, budget: Option<Duration>) -> Result<(), w::IoError> {
         let had_changed = std::mem::take(&mut self.inbox.has_changed);
         let end = budget.map(|budget| now() + budget);
-        self.report_absence();
         let mut report = self.engine.turn(&mut self.inbox);
         while report.work_left && !self.inbox.is_crowded() && end.is_some_and(|end| now() < end) {
             report = self.engine.turn(&mut self.inbox);
@@ -141,25 +133,6 @@ impl State {
         (self.turned_at, self.burst, self.may_have_logged) = (now(), 0, true);
         self.has_hint |= logs::collect(&mut self.lines);
         report.polled()
-    }
-
-    /// Gives the hint about `thread=True` if the program has left due work undone for so long that peers give up.
-    #[inline]
-    fn report_absence(&mut self) {
-        // A program that has sent nothing yet may still be starting, and has nothing to lose.
-        if !self.watches_absence || self.calls == 0 {
-            return;
-        }
-        let now = now();
-        let absence = now.saturating_duration_since(self.turned_at);
-        if absence >= ABSENCE_MAX && self.engine.next_due().is_some_and(|due| due.at + OVERDUE_MIN <= now) {
-            self.watches_absence = false;
-            log::warn!(
-                target: "wakeful::hint",
-                "the program did not run the engine for {absence:.0?}, and peers give up after 10 to 15 s; create the \
-                 engine with `thread=True` if the program sleeps or computes between its calls"
-            );
-        }
     }
 
     /// Sends the answers that are owed.

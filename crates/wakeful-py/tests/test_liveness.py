@@ -71,13 +71,16 @@ SLEEPER = """
     import logging, threading, time
     case = sys.argv[1]
     engine = w.Engine(transport="libzmq" if case == "libzmq" else "direct", thread=case == "thread")
-    engine.bind_publisher("poses", "%s")
+    bind = lambda: engine.bind_publisher("poses", "%s")
+    if case != "binds late":
+        bind()
     if case == "handler fails":
         logging.getLogger("wakeful.hint").addHandler(logging.Handler())
     if case != "starts slowly":
-        engine.publish("poses", "arm", b"0,0")
-    engine.wait(0.01)
+        engine.wait(0.01)
     time.sleep(15.5)
+    if case == "binds late":
+        bind()
     engine.publish("poses", "arm", b"1,2")
     # The hint must come without a further call or a close.
     for thread in threading.enumerate()[1:]:
@@ -87,7 +90,7 @@ SLEEPER = """
 
 
 def test_a_publisher_that_sleeps_until_subscribers_would_give_up_is_told_of_the_thread() -> None:
-    hints = {"direct": 1, "libzmq": 1, "handler fails": 1, "thread": 0, "starts slowly": 0}
+    hints = {"direct": 1, "libzmq": 1, "handler fails": 1, "thread": 0, "starts slowly": 0, "binds late": 0}
     with ExitStack() as stack:
         sleepers = {case: stack.enter_context(program(SLEEPER % ANY, case)) for case in hints}
         for case, sleeper in sleepers.items():

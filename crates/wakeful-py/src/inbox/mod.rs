@@ -127,6 +127,8 @@ pub(crate) struct Inbox {
     pub(crate) answers: Vec<(w::RequestId, Outcome)>,
     /// Whether a refused call could have another result now.
     pub(crate) has_changed: bool,
+    /// False if the engine has a thread, or has given the hint about one already.
+    pub(crate) may_suggest_thread: bool,
     /// How many turns have found that.
     pub(crate) changes: u64,
     pub(crate) wants_place: bool,
@@ -426,7 +428,21 @@ impl Inbox {
         }
     }
 
+    /// Gives the hint about `thread=True` after a stall so long that every peer has given up.
+    fn suggest_thread(&mut self, stall: std::time::Duration) {
+        if stall >= w::PEER_DEADLINE && std::mem::take(&mut self.may_suggest_thread) {
+            log::warn!(
+                target: "wakeful::hint",
+                "the program did not run the engine for {stall:.0?}, and peers give up after 10 to 15 s; create the \
+                 engine with `thread=True` if the program sleeps or computes between its calls"
+            );
+        }
+    }
+
     fn notice(&mut self, event: &Event<'_>) {
+        if let Event::Stalled { unwatched } = event {
+            self.suggest_thread(*unwatched + w::WATCH_STEP);
+        }
         self.has_changed = true;
         match event {
             Event::Writable { .. } if !self.wants_writable => return,
