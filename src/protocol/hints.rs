@@ -12,10 +12,13 @@ use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::topology::{Topology, TopologyEnd};
 
-/// A server counts as overloaded once its late replies have outnumbered the timely ones for this long, and by this many. The time
-/// rules out the burst of late replies after one hiccup.
+/// A late reply adds this to a server's score, and a timely reply subtracts one. So the score rises while more than a fifth of the
+/// replies are late. A majority would be too much to ask: fair queueing keeps light callers timely beside one that overloads.
+const LATE_REPLY_WEIGHT: u64 = 4;
+/// The score from which a server counts as overloaded. With less, a few stray time-outs would bring the hint.
+const OVERLOAD_SCORE_MIN: u64 = 10 * LATE_REPLY_WEIGHT;
+/// How long the score must have been above zero. This rules out the burst of late replies after one hiccup.
 const LATE_TIME_MIN: Duration = Duration::from_secs(1);
-const LATE_REPLIES_MIN: u64 = 10;
 /// A shorter gap between two turns is not a sleep.
 const SLEEP_MIN: Duration = Duration::from_micros(250);
 /// One absence counts for no more than this, because a breakpoint says nothing about the loop.
@@ -37,11 +40,11 @@ pub(crate) fn note_numbered_publisher(core: &Core, topology: TopologyIx) {
     }
 }
 
-/// Returns false if a reply on this connection can neither raise nor lower the count of late replies.
+/// Returns false if a reply on this connection can neither raise nor lower the overload score.
 #[inline]
 pub(crate) fn counts_replies(core: &Core, connection: &Connection) -> bool {
     connection.calls.deadlines.has_given_up()
-        || core.topologies.get(connection.topology).hints.late_replies > 0
+        || core.topologies.get(connection.topology).hints.overload_score > 0
 }
 
 /// Counts a reply as late or as timely. The work for a late one was wasted, because its caller has timed out.
@@ -53,14 +56,14 @@ pub(crate) fn note_reply(core: &mut Core, token: &ReplyToken) {
     let is_late = connection.calls.deadlines.status(&asked, now).left == Some(0);
     let Topology { name, hints, .. } = core.topologies.get_mut(connection.topology);
     if !is_late {
-        hints.late_replies = hints.late_replies.saturating_sub(1);
+        hints.overload_score = hints.overload_score.saturating_sub(1);
         return;
     }
-    if hints.late_replies == 0 {
+    if hints.overload_score == 0 {
         hints.late_since = now;
     }
-    hints.late_replies += 1;
-    if hints.late_replies >= LATE_REPLIES_MIN && now.since(hints.late_since) >= LATE_TIME_MIN {
+    hints.overload_score += LATE_REPLY_WEIGHT;
+    if hints.overload_score >= OVERLOAD_SCORE_MIN && now.since(hints.late_since) >= LATE_TIME_MIN {
         hints.overload.give(anonymous!(
             "{}: replies keep leaving after their callers have timed out; if this server is overloaded, set \
              `skip_expired_requests`, set `request_wait_max` to a quarter of the callers' time-out, and bound the \

@@ -9,9 +9,9 @@ use crate::logs::Hint;
 pub(crate) struct RegistrationHints {
     pub(crate) numbered_publisher: Hint,
     pub(crate) overload: Hint,
-    /// Each late reply adds one, and each timely reply takes one away.
-    pub(crate) late_replies: u64,
-    /// When `late_replies` last rose from zero.
+    /// Rises with each late reply, and falls with each timely one.
+    pub(crate) overload_score: u64,
+    /// When `overload_score` last rose from zero.
     pub(crate) late_since: ClockTime,
 }
 

@@ -159,8 +159,8 @@ fn a_server_that_keeps_replying_too_late_is_told_once_to_shed_load() {
         for _ in 0..2 {
             let_time_out(&mut ends, 20);
             ends[0].answer(1);
-            ends[1].ask(20);
-            run(&mut ends, |ends| ends[0].host.tokens.len() == 20);
+            ends[1].ask(80);
+            run(&mut ends, |ends| ends[0].host.tokens.len() == 80);
             ends[0].answer(1);
             pass(&mut ends, s(2));
         }
@@ -174,20 +174,22 @@ fn a_server_that_keeps_replying_too_late_is_told_once_to_shed_load() {
 }
 
 #[test]
-fn one_impatient_caller_among_satisfied_ones_brings_no_hint() {
+fn one_caller_among_satisfied_ones_brings_the_hint_only_if_many_replies_are_late() {
     read(LevelFilter::Warn);
-    let end = || TCP[0].end(transport::builder(Config::default()).build().unwrap());
-    let (server, at) = end().listening();
-    let client = || end().dialling(std::slice::from_ref(&at));
-    let mut ends = ready([server, client(), client()]);
-    for _ in 0..12 {
-        let_time_out(ends.first_chunk_mut().unwrap(), 1);
-        ends[2].ask(2);
-        run(&mut ends, |ends| ends[0].host.tokens.len() == 3);
-        ends[0].answer(1);
-        pass(&mut ends, ms(200));
+    for (timely_replies, hint) in [(40, None), (8, Some("`request_wait_max`"))] {
+        let end = || TCP[0].end(transport::builder(Config::default()).build().unwrap());
+        let (server, at) = end().listening();
+        let client = || end().dialling(std::slice::from_ref(&at));
+        let mut ends = ready([server, client(), client()]);
+        for _ in 0..8 {
+            let_time_out(ends.first_chunk_mut().unwrap(), 4);
+            ends[2].ask(timely_replies);
+            run(&mut ends, |ends| ends[0].host.tokens.len() == 4 + timely_replies);
+            ends[0].answer(1);
+            pass(&mut ends, ms(200));
+        }
+        assert_hint(hint);
     }
-    assert_hint(None);
 }
 
 #[test]
