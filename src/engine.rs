@@ -29,7 +29,7 @@ use crate::registration::session::{self, SessionDialler, SessionListener};
 use crate::registration::{self, Registration};
 use crate::snapshot::{IntentStatus, Reach, Snapshot, Sockets};
 use crate::state::Core;
-use crate::turn::{self, AnyHost, Budget};
+use crate::turn::{self, AnyHost, TurnBudget};
 
 pub use builder::{EngineBuilder, with_test_clock};
 
@@ -275,7 +275,7 @@ impl Engine {
             if begun >= end || self.poll(Some(due.min(end.since(begun)))).is_err() {
                 break;
             }
-            let report = self.run(now, Budget::of_call(begun, Some(end)), host);
+            let report = self.run(now, TurnBudget::of_call(begun, Some(end)), host);
             self.core.io.shared.poller.end_call(report.work_left);
         }
         sessions::stop(&mut self.core, now);

@@ -10,7 +10,7 @@ use crate::host::Host;
 use crate::io::{IoError, Waker};
 use crate::logs::{About, Level, anonymous};
 use crate::protocol::{flushing, tasks};
-use crate::turn::{self, AnyHost, Budget, DueReason, NextDue, Report};
+use crate::turn::{self, AnyHost, DueReason, NextDue, Report, TurnBudget};
 
 /// A turn does not poll again within this time, if it has work from the last poll.
 const POLL_INTERVAL: Duration = Duration::from_micros(20);
@@ -32,7 +32,7 @@ impl Engine {
     #[inline]
     pub fn turn<H: Host + ?Sized>(&mut self, mut host: &mut H) -> Report {
         let begun = self.core.clock.now();
-        self.run(begun.as_clock(), Budget::of_call(begun, None), &mut host)
+        self.run(begun.as_clock(), TurnBudget::of_call(begun, None), &mut host)
     }
 
     /// Runs turns until no work is left or `budget` is spent. A host with a fixed step calls this once in each step:
@@ -65,7 +65,7 @@ impl Engine {
     fn repeat_turns(&mut self, time: Duration, host: &mut dyn AnyHost) -> Report {
         let begun = self.core.clock.now();
         let end = begun.plus(time);
-        let mut budget = Budget::of_call(begun, Some(end));
+        let mut budget = TurnBudget::of_call(begun, Some(end));
         let (mut records, mut bytes, mut held, mut was_overdue) = (0_u32, 0, 0_u32, false);
         loop {
             let last = self.run(budget.begun.as_clock(), budget, host);
@@ -93,10 +93,10 @@ impl Engine {
     /// ms, or 200 ms if its transport is still up).
     pub fn turn_at<H: Host + ?Sized>(&mut self, now: Instant, mut host: &mut H) -> Report {
         let begun = self.core.clock.now();
-        self.run(self.core.clock.at(now), Budget::of_call(begun, None), &mut host)
+        self.run(self.core.clock.at(now), TurnBudget::of_call(begun, None), &mut host)
     }
 
-    pub(super) fn run(&mut self, now: ClockTime, mut budget: Budget, host: &mut dyn AnyHost) -> Report {
+    pub(super) fn run(&mut self, now: ClockTime, mut budget: TurnBudget, host: &mut dyn AnyHost) -> Report {
         let begun = budget.begun;
         self.check_process_at(begun);
         let mut poll_error = None;

@@ -10,8 +10,8 @@ use crate::task::{PendingSet, Task, Tasks};
 pub(crate) const ITEMS_PER_STEP: usize = 16;
 /// Work for peers gets an allowance after the first wait, and is completed after the second. The promise is 500 ms, and
 /// completing takes time, too.
-const WAIT_MIN: Duration = Duration::from_millis(100);
-pub(crate) const WAIT_MAX: Duration = Duration::from_millis(450);
+const OVERRUN_FROM: Duration = Duration::from_millis(100);
+pub(crate) const COMPLETE_FROM: Duration = Duration::from_millis(450);
 /// The most that one turn adds to its budget for opening and closing connections, and for events.
 const CHURN_TIME_MAX: Duration = Duration::from_millis(500);
 const EVENT_TIME_MAX: Duration = Duration::from_millis(25);
@@ -155,20 +155,20 @@ pub(crate) struct Schedule {
     first: ClockTime,
     pub(crate) first_due: Due,
     /// The tasks that a turn has left although they were due, and the time of the first such turn.
-    left: Tasks,
-    left_since: [ClockTime; Task::COUNT],
+    deferred: Tasks,
+    deferred_since: [ClockTime; Task::COUNT],
     /// The tasks with which the next turn begins.
-    pub(crate) first_tasks: Tasks,
+    pub(crate) leading_tasks: Tasks,
     /// The engine expects the next turn by this time. Only a much later turn can be a stall.
     pub(crate) wanted_at: Option<ClockTime>,
     /// When the present turn began. Its poll came after that, or some microseconds before.
     pub(crate) polled_at: RealTime,
-    pub(crate) calls: Calls,
+    pub(crate) calls: HostCalls,
 }
 
 /// How the host calls for turns. The turns of one `turn_for` are one call.
 #[derive(Debug, Default)]
-pub(crate) struct Calls {
+pub(crate) struct HostCalls {
     called_at: ClockTime,
     last_gap: u64,
     /// The expected time until the next call, in nanoseconds. Work with a deadline must not be left for that long.
@@ -178,12 +178,12 @@ pub(crate) struct Calls {
     /// The nanoseconds that the host has spent outside the engine just before this call.
     absence: u64,
     /// The part of that absence in which work was waiting. A host that leaves work in every frame is taken to do so again.
-    neglect: u64,
+    absence_with_work: u64,
     /// The time of the last call after a stall.
-    woke_at: ClockTime,
+    last_stall_at: ClockTime,
 }
 
-impl Calls {
+impl HostCalls {
     /// Returns how long the host was outside the engine just before this call.
     pub(crate) fn absence(&self) -> Duration {
         Duration::from_nanos(self.absence)
@@ -198,12 +198,12 @@ impl Schedule {
             times: [(ClockTime::END, None); Task::COUNT],
             first: ClockTime::END,
             first_due: None,
-            left: Tasks::NONE,
-            left_since: [ClockTime::START; Task::COUNT],
-            first_tasks: Tasks::ALL,
+            deferred: Tasks::NONE,
+            deferred_since: [ClockTime::START; Task::COUNT],
+            leading_tasks: Tasks::ALL,
             wanted_at: None,
             polled_at: RealTime::START,
-            calls: Calls::default(),
+            calls: HostCalls::default(),
         }
     }
 
@@ -236,10 +236,10 @@ impl Schedule {
         }
         self.times[task as usize] = (need.at, need.reason);
         self.armed.set(task, need.at < ClockTime::END);
-        if self.left.contains(task) {
-            self.left.set(task, need.at <= now);
+        if self.deferred.contains(task) {
+            self.deferred.set(task, need.at <= now);
             // A task that is never done has waited only as long as its oldest item.
-            self.left_since[task as usize] = self.left_since[task as usize].max(need.at);
+            self.deferred_since[task as usize] = self.deferred_since[task as usize].max(need.at);
         }
         if self.first_due.is_none_or(|(first, _)| before.min(need.at) <= first) {
             let times = self.armed.map(|number| self.times[number]);
@@ -263,10 +263,10 @@ impl Schedule {
     }
 
     /// Notes that a turn has had no time for the rest of a task.
-    pub(crate) fn leave(&mut self, task: Task, now: ClockTime) {
-        if self.is_due(task, now) && !self.left.contains(task) {
-            self.left.set(task, true);
-            self.left_since[task as usize] = now;
+    pub(crate) fn defer(&mut self, task: Task, now: ClockTime) {
+        if self.is_due(task, now) && !self.deferred.contains(task) {
+            self.deferred.set(task, true);
+            self.deferred_since[task as usize] = now;
         }
     }
 
@@ -279,28 +279,33 @@ impl Schedule {
         let calls = &mut self.calls;
         let gap = moment.now.nanos_since(std::mem::replace(&mut calls.called_at, moment.now));
         let last_gap = std::mem::replace(&mut calls.last_gap, gap);
-        calls.gap = gap.min(if self.left.is_empty() { calls.gap } else { last_gap });
+        calls.gap = gap.min(if self.deferred.is_empty() { calls.gap } else { last_gap });
         calls.absence = moment.now.nanos_since(calls.returned_at);
-        calls.neglect = if self.left.is_empty() { calls.absence.min(calls.gap) } else { calls.absence };
+        calls.absence_with_work =
+            if self.deferred.is_empty() { calls.absence.min(calls.gap) } else { calls.absence };
         if gap > nanos(WATCH_STEP) {
             // The work of a stall falls due all at once, and needs its time. A wait that has had this excuse gets no second one.
-            let woke_at = std::mem::replace(&mut calls.woke_at, moment.now);
-            self.left_since
+            let last_stall_at = std::mem::replace(&mut calls.last_stall_at, moment.now);
+            self.deferred_since
                 .iter_mut()
-                .filter(|since| **since > woke_at)
+                .filter(|since| **since > last_stall_at)
                 .for_each(|since| *since = moment.now);
         }
     }
 
     /// Returns for how long the turns have left a task.
     pub(crate) fn waited(&self, task: Task, now: ClockTime) -> Duration {
-        if self.left.contains(task) { now.since(self.left_since[task as usize]) } else { Duration::ZERO }
+        if self.deferred.contains(task) {
+            now.since(self.deferred_since[task as usize])
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// Returns whether reading ahead would soon need an allowance. A smaller window takes effect only after two more rounds, so this
     /// must be true well before that.
     pub(crate) fn is_reading_behind(&self, now: ClockTime) -> bool {
-        self.waited(Task::ReadingAhead, now) > WAIT_MIN / 4
+        self.waited(Task::ReadingAhead, now) > OVERRUN_FROM / 4
     }
 
     /// Returns the nanoseconds that events may take on top of the default budget: as long as the host was away.
@@ -314,8 +319,8 @@ impl Schedule {
     /// That is half of the time which the host has just taken for itself, between its calls or by the `overrun` of a slow handler.
     /// Unused time is not saved up, or a host with frames of 1 ms would get one very long turn when a crowd arrives.
     pub(crate) fn churn_overrun_budget(&self, task: Task, now: ClockTime, overrun: u64) -> u64 {
-        let host_time = self.calls.neglect.saturating_add(overrun);
-        if nanos(self.waited(task, now)).saturating_add(host_time) <= nanos(WAIT_MIN) {
+        let host_time = self.calls.absence_with_work.saturating_add(overrun);
+        if nanos(self.waited(task, now)).saturating_add(host_time) <= nanos(OVERRUN_FROM) {
             return 0;
         }
         (host_time / 2).min(nanos(CHURN_TIME_MAX))
@@ -324,12 +329,12 @@ impl Schedule {
     /// Returns the nanoseconds beyond the budget for a task that keeps peers alive. What it leaves waits for one more gap.
     pub(crate) fn liveness_overrun_budget(&self, task: Task, now: ClockTime) -> u64 {
         let wait = nanos(self.waited(task, now)).saturating_add(self.calls.gap);
-        if wait >= nanos(WAIT_MAX) {
+        if wait >= nanos(COMPLETE_FROM) {
             return u64::MAX;
         }
         // Time that is not used early must be made up in longer turns. So the first half of a gap comes four times as fast.
-        let part =
-            self.calls.gap * wait.saturating_sub(nanos(WAIT_MIN)) / (nanos(WAIT_MAX) - nanos(WAIT_MIN));
+        let part = self.calls.gap * wait.saturating_sub(nanos(OVERRUN_FROM))
+            / (nanos(COMPLETE_FROM) - nanos(OVERRUN_FROM));
         part.max((4 * part).min(self.calls.gap / 2))
     }
 }

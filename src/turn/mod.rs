@@ -22,8 +22,8 @@ use crate::state::schedule::Due;
 pub use crate::state::schedule::DueReason;
 use crate::wire::HostState;
 pub(crate) use events::{AnyHost, deliver_to_the_last};
-pub(crate) use scheduler::Budget;
-use scheduler::Done;
+use scheduler::PassResult;
+pub(crate) use scheduler::TurnBudget;
 
 /// The result of a turn: what it did, why it stopped receiving, and when the next turn is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,7 +95,7 @@ pub struct NextDue {
 pub(crate) fn run(
     core: &mut Core,
     now: ClockTime,
-    budget: &Budget,
+    budget: &TurnBudget,
     poll_error: Option<IoError>,
     host: &mut dyn AnyHost,
 ) -> Report {
@@ -118,7 +118,7 @@ pub(crate) fn run(
         panics::discard_failed_message(core);
     }
     let (done, next) = if tasks::is_idle(core) {
-        (Done::default(), tasks::first_due(core))
+        (PassResult::default(), tasks::first_due(core))
     } else {
         (scheduler::run(core, budget, host), tasks::next_due(core))
     };
@@ -160,7 +160,7 @@ pub(crate) fn run(
 
 /// Ends the call if this is its only turn. A call with an end of its own may go on with another, so it ends itself.
 #[inline(never)]
-fn end_single_turn(core: &mut Core, budget: &Budget, work_left: bool) {
+fn end_single_turn(core: &mut Core, budget: &TurnBudget, work_left: bool) {
     if budget.end.is_none() {
         core.io.shared.poller.end_call(work_left);
         if core.rotation.work_left() {

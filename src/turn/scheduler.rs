@@ -8,7 +8,7 @@ use crate::protocol::receiving::{ahead, intake};
 use crate::protocol::tasks::{self, CHURN, LIVENESS, Row, TABLE, WRITES};
 use crate::rotation::RotationEnd;
 use crate::state::Core;
-use crate::state::schedule::{Recheck, Schedule, WAIT_MAX};
+use crate::state::schedule::{COMPLETE_FROM, Recheck, Schedule};
 use crate::task::{Task, Tasks};
 
 /// These run again after the lap, so that what a turn has caused needs no further turn.
@@ -17,7 +17,7 @@ const TAIL: [Tasks; 3] =
 
 /// The time of a turn.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Budget {
+pub(crate) struct TurnBudget {
     pub(crate) begun: RealTime,
     /// The end that the host has set, if it has.
     pub(crate) end: Option<RealTime>,
@@ -27,7 +27,7 @@ pub(crate) struct Budget {
     pub(crate) is_repeated: bool,
 }
 
-impl Budget {
+impl TurnBudget {
     pub(crate) const fn of_call(begun: RealTime, end: Option<RealTime>) -> Self {
         Self { begun, end, is_fresh: false, is_repeated: false }
     }
@@ -35,11 +35,11 @@ impl Budget {
 
 /// What the tasks of a turn have done.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Done {
+pub(super) struct PassResult {
     /// Why receiving ended.
     pub(super) end: RotationEnd,
     /// Whether a task was left with work.
-    is_cut: bool,
+    has_work_left: bool,
     pub(super) was_overdue: bool,
     /// The reading of the clock that followed their last step, if there was one.
     pub(super) at: Option<RealTime>,
@@ -48,26 +48,26 @@ pub(super) struct Done {
 struct SchedulerPass<'a> {
     core: &'a mut Core,
     host: &'a mut dyn AnyHost,
-    budget: &'a Budget,
+    budget: &'a TurnBudget,
     /// The time of the turn, and when its steps must end.
     now: ClockTime,
     end: RealTime,
     /// The nanoseconds that events have taken from their allowance.
     event_nanos: u64,
     /// The tasks that get their next step whatever the time.
-    owed: Tasks,
+    guaranteed: Tasks,
     has_stepped: bool,
     is_beyond_budget: bool,
     /// The first task that the time has cut short, unless that has taken the turn's first step.
-    cursor: Option<Task>,
-    done: Done,
+    resume_at: Option<Task>,
+    done: PassResult,
 }
 
 #[inline]
-pub(super) fn run(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> Done {
+pub(super) fn run(core: &mut Core, budget: &TurnBudget, host: &mut dyn AnyHost) -> PassResult {
     match host_state::deadline(core).filter(|until| is_last_turn(core, *until)) {
         None => run_pass(core, budget, host),
-        Some(until) => core.unbudgeted(|core| run_last(core, budget, until, host)),
+        Some(until) => core.unbudgeted(|core| run_final_turn(core, budget, until, host)),
     }
 }
 
@@ -76,27 +76,32 @@ pub(super) fn run(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> D
 fn is_last_turn(core: &Core, until: ClockTime) -> bool {
     let now = core.watch.moment().now;
     let next_turn = now.plus_nanos(core.schedule.calls.gap);
-    let may_wait = core.tuning.strict_budget && next_turn < until.plus(WAIT_MAX);
+    let may_wait = core.tuning.strict_budget && next_turn < until.plus(COMPLETE_FROM);
     until <= now && !may_wait
 }
 
 /// Runs a lap, and completes the stop up to its last event: the host's process may be ended soon.
 #[cold]
-fn run_last(core: &mut Core, budget: &Budget, until: ClockTime, host: &mut dyn AnyHost) -> Done {
+fn run_final_turn(
+    core: &mut Core,
+    budget: &TurnBudget,
+    until: ClockTime,
+    host: &mut dyn AnyHost,
+) -> PassResult {
     let done = run_pass(core, budget, host);
     // A handler may have taken the drain back.
-    if !done.is_cut || host_state::deadline(core) != Some(until) {
+    if !done.has_work_left || host_state::deadline(core) != Some(until) {
         return done;
     }
     host_state::stop(core, until);
     host_state::finish_stops(core, core.watch.moment().now);
     intake::take_input(core);
     events::deliver_all(core, host);
-    Done { was_overdue: true, at: None, ..done }
+    PassResult { was_overdue: true, at: None, ..done }
 }
 
-fn run_pass(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> Done {
-    let (now, first) = (core.watch.moment().now, core.schedule.first_tasks);
+fn run_pass(core: &mut Core, budget: &TurnBudget, host: &mut dyn AnyHost) -> PassResult {
+    let (now, first) = (core.watch.moment().now, core.schedule.leading_tasks);
     let end = budget.end.unwrap_or_else(|| budget.begun.plus_nanos(core.rotation.turn_nanos()));
     let mut pass = SchedulerPass {
         core,
@@ -105,11 +110,11 @@ fn run_pass(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> Done {
         now,
         end,
         event_nanos: 0,
-        owed: Tasks::ALL,
+        guaranteed: Tasks::ALL,
         has_stepped: false,
         is_beyond_budget: false,
-        cursor: None,
-        done: Done { at: budget.is_fresh.then_some(budget.begun), ..Done::default() },
+        resume_at: None,
+        done: PassResult { at: budget.is_fresh.then_some(budget.begun), ..PassResult::default() },
     };
     let mut pending = tasks::pending(pass.core);
     // The lap begins where the last one was cut short, and wraps around.
@@ -127,11 +132,11 @@ fn run_pass(core: &mut Core, budget: &Budget, host: &mut dyn AnyHost) -> Done {
             break;
         }
     }
-    pass.core.schedule.first_tasks = Tasks::ALL;
-    if pass.done.is_cut {
+    pass.core.schedule.leading_tasks = Tasks::ALL;
+    if pass.done.has_work_left {
         // A lap can take many turns, and the host must not learn of a verdict only at its end. So events go first in
         // every other turn.
-        pass.core.schedule.first_tasks = Tasks::from_number(pass.cursor.unwrap_or_default() as usize)
+        pass.core.schedule.leading_tasks = Tasks::from_number(pass.resume_at.unwrap_or_default() as usize)
             .with(Task::Events, !first.contains(Task::Events));
         pass.overrun();
     }
@@ -162,10 +167,10 @@ impl SchedulerPass<'_> {
         };
         self.note(row, is_done);
         if !is_done {
-            self.done.is_cut = true;
+            self.done.has_work_left = true;
             // Handshakes of TLS that have had all their own time do not go before the next turn's records.
             let was_short = !is_first && self.time() >= self.end;
-            self.cursor = self.cursor.or(was_short.then_some(row.task));
+            self.resume_at = self.resume_at.or(was_short.then_some(row.task));
         }
         true
     }
@@ -183,7 +188,7 @@ impl SchedulerPass<'_> {
         let need = (row.need)(self.core);
         self.core.schedule.note(row.task, if is_done { need.after_pass() } else { need }, self.now);
         if !is_done {
-            self.core.schedule.leave(row.task, self.now);
+            self.core.schedule.defer(row.task, self.now);
         }
     }
 
@@ -265,15 +270,15 @@ impl SchedulerPass<'_> {
     /// Returns whether a task may take a step now, and counts that step.
     #[inline]
     fn may_step(&mut self, task: Task, end: RealTime) -> bool {
-        if !self.owed.contains(task) && self.time() >= end {
+        if !self.guaranteed.contains(task) && self.time() >= end {
             return false;
         }
         self.has_stepped = true;
         // A strict budget owes one step in all. Any other owes one to each task, and all steps to those that write.
         if self.core.tuning.strict_budget {
-            self.owed = Tasks::NONE;
+            self.guaranteed = Tasks::NONE;
         } else if !WRITES.contains(task) {
-            self.owed.set(task, false);
+            self.guaranteed.set(task, false);
         }
         true
     }
@@ -289,17 +294,19 @@ impl SchedulerPass<'_> {
     fn overrun(&mut self) {
         let is_late = host_state::deadline(self.core).is_some_and(|until| until <= self.now);
         let (urgent, begun) = (LIVENESS.with(Task::Stop, is_late), self.time());
-        self.owed = Tasks::NONE;
+        self.guaranteed = Tasks::NONE;
         self.is_beyond_budget = true;
-        self.done.was_overdue = self.spend(urgent, begun, Schedule::liveness_overrun_budget);
+        self.done.was_overdue = self.run_overdue(urgent, begun, Schedule::liveness_overrun_budget);
         if !self.core.tuning.strict_budget {
             let overrun = begun.nanos_since(self.end);
-            self.spend(CHURN, begun, |schedule, task, now| schedule.churn_overrun_budget(task, now, overrun));
+            self.run_overdue(CHURN, begun, |schedule, task, now| {
+                schedule.churn_overrun_budget(task, now, overrun)
+            });
         }
     }
 
     /// Runs those of `tasks` that are due, each until its `overrun_budget` is over, counted from `begun`. Returns whether any took a step.
-    fn spend(
+    fn run_overdue(
         &mut self,
         tasks: Tasks,
         begun: RealTime,

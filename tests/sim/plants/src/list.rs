@@ -314,8 +314,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-endless-steps",
         file: "turn/scheduler.rs",
-        text: "if !self.owed.contains(task) &&",
-        by: "if !(PLANTED && task != Task::Events) && !self.owed.contains(task) &&",
+        text: "if !self.guaranteed.contains(task) &&",
+        by: "if !(PLANTED && task != Task::Events) && !self.guaranteed.contains(task) &&",
     },
     // Not bounded: events take no notice of the budget.
     Plant {
@@ -328,8 +328,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "session-fixed-lap",
         file: "turn/scheduler.rs",
-        text: "pass.cursor.unwrap_or_default()",
-        by: "pass.cursor.filter(|_| !PLANTED).unwrap_or_default()",
+        text: "pass.resume_at.unwrap_or_default()",
+        by: "pass.resume_at.filter(|_| !PLANTED).unwrap_or_default()",
     },
     // Not ordered: a record does not wait for the event that explains it.
     Plant {
