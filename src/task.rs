@@ -1,4 +1,10 @@
-//! The names of all tasks, and how work announces itself. This module must not know what a task does.
+//! The scheduler's tasks, and the dirty flags that tell it which of them may have work.
+//!
+//! Asking every task in every turn would make an idle turn slow. So each task has a bit in a [`PendingSet`], and each list or timer
+//! that a task depends on is wrapped in a [`Tracked`]. A mutable access sets the bit, which is called *announcing* the task.
+//!
+//! Invariant: a task that has work has its bit set, or has a due time in `state/schedule.rs`. A needless bit costs one check, but
+//! a missing bit is a lost wake-up. This module must not depend on the code of any task.
 
 use std::ops::{BitAnd, Deref, DerefMut};
 use std::sync::Arc;
@@ -7,56 +13,100 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 /// A kind of work, in the order of a turn. `protocol/tasks.rs` has a row for each.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Task {
+    /// Continues a poll that had more results than one step takes, and handles the connects and disconnects that `io` reports.
     #[default]
     Polling,
     /// Repeats the writes for which the kernel had no buffers.
     WriteRetries,
+    /// Writes the queued output of connections, sessions and publishers.
     Writes,
+    /// Advances direct links that are opening or closing. On libzmq, reads the socket monitors.
     Links,
+    /// Frees closed direct links whose linger time is over.
     ClosedLinks,
+    /// Lets session diallers dial, and session listeners open or close their ports.
     Ports,
+    /// Does the background work of direct publishers: replays, counting subscribers, and removing their filters.
     Publishers,
+    /// Times out pending connections: direct links and sessions that have not completed their transport's handshake.
     Openings,
+    /// Accepts or refuses the key or secret of a connecting peer.
     Authentication,
+    /// Checks whether the process has run out of file descriptors.
     Descriptors,
+    /// Applies a change of a registration, such as a new weight or a drain, to each of its connections.
     Scan,
+    /// Delivers queued events, such as `Ready` or a time-out, to the host.
     Events,
+    /// Retries the send queues whose sockets were full.
     FullQueues,
+    /// Delivers the calls that a mesh node has made to itself.
     OwnCalls,
+    /// Reads records, and passes them to the host by fair queueing.
     Receiving,
+    /// Buffers input without calling the host, so that no backlog hides a probe, an ACK or a grant.
     ReadingAhead,
+    /// Accepts connections on the engine's own listening sockets.
     Accepts,
+    /// Advances TLS handshakes, which have a time budget of their own.
     Tls,
+    /// Ends half-closed connections once their last records have been delivered.
     HalfClosed,
+    /// Sends the heartbeats that are due: probes and beacons.
     Probes,
+    /// Continues writing a beacon to the subscribers that one step did not reach.
     Beacons,
+    /// Declares silent peers dead, after final reads of their sockets.
     Verdicts,
+    /// Times out overdue requests to peers, once the input that had arrived by their deadline has brought no reply.
     LateReplies,
+    /// Takes the requests to peers whose deadline has come. If a reply may be unread, leaves them to `LateReplies`.
     TimeOuts,
+    /// Tells peers which requests this host has given up.
     Cancels,
+    /// Reports a publisher's new number of subscribers, and lets new numbered subscribers become ready.
     Subscribers,
+    /// Times out connections that have not become ready.
     Handshakes,
+    /// Repeats the reject to fenced connections, to learn when libzmq has dropped them.
     Reminders,
+    /// Warns of this host's certificates before they expire.
     Certificates,
+    /// Starts the connection attempts whose backoff is over.
     Dials,
+    /// Tells senders which of their messages the host has handled.
     Confirmations,
+    /// Asks idle senders to return their unused credit.
     Credit,
+    /// Frees the spare buffers that a burst has left.
     Buffers,
     /// Caps TCP's retransmission time-out on the connections that get no answer.
     RetransmissionCaps,
+    /// Sends the heartbeats of sessions, and closes silent sessions.
     Pings,
+    /// Enforces the time limits of sessions, such as the one for the login.
     SessionLimits,
+    /// Times out overdue requests to sessions, once the input that had arrived by their deadline has brought no reply.
     SessionLateReplies,
+    /// Takes the requests to sessions whose deadline has come. If a reply may be unread, leaves them to `SessionLateReplies`.
     SessionTimeOuts,
+    /// Applies a change of a session listener or dialler to each of its sessions.
     SessionScan,
+    /// Closes the sessions that a drain has listed.
     LeavingSessions,
+    /// Reports to the host that the drain of a session listener has ended.
     SessionDrains,
     /// Cancels the filters of a draining subscriber, and finds the end of each publisher's stream.
     SubscriberDrains,
+    /// Advances the graceful closes that this host has begun, and a drain's waits for the last call of each peer.
     Closes,
+    /// Frees ended connections, and queues their `Lost` or `Failed` events.
     Sweep,
+    /// Reports to the host that the drain of one registration has ended.
     Drains,
+    /// Emits `Writable` for channels that have refused a call and may take one again.
     Refusals,
+    /// Stops the engine when its drain has ended, and closes the sockets of stopped registrations.
     Stop,
 }
 
@@ -131,7 +181,7 @@ impl Iterator for Tasks {
 
 /// The tasks that may have work. All lists and timers of an engine share it with the scheduler.
 ///
-/// Only the engine's thread uses it, so a plain load and a store suffice. With `Rc` and `Cell`, the engine would not be `Send`.
+/// Only the engine's thread uses the set, so a plain load and a store suffice. With `Rc` and `Cell`, the engine would not be `Send`.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct PendingSet(Arc<AtomicU64>);
 
@@ -156,7 +206,7 @@ impl PendingSet {
         Tracked { content, pending_set: self.clone(), tasks: Tasks::of(tasks) }
     }
 
-    /// Does the same for one that begins empty.
+    /// Returns an empty container that announces these tasks now, and with each write.
     pub(crate) fn list<T: Default>(&self, tasks: &[Task]) -> Tracked<T> {
         self.track(tasks, T::default())
     }
@@ -171,7 +221,7 @@ pub(crate) struct Tracked<T> {
 }
 
 impl<T> Tracked<T> {
-    /// Announces its tasks, for a change that its owner keeps elsewhere.
+    /// Announces the tasks without a write, for a change to state outside this container.
     pub(crate) fn announce(&self) {
         self.pending_set.announce(self.tasks);
     }

@@ -156,5 +156,5 @@ pub(super) fn need_of_full(core: &Core) -> Need {
             .any(|each| each.queue.has_payload());
     let at =
         if core.io.has_new_room() { now } else { now.plus(if is_moving { SHORT_PAUSE } else { LONG_PAUSE }) };
-    Need::timer(DueReason::QueueFull, Some(at)).in_passes(true, full.is_in_pass())
+    Need::timer(DueReason::QueueFull, Some(at)).polling().in_pass_if(full.is_in_pass())
 }

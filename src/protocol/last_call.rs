@@ -1,10 +1,18 @@
-//! Finds the last call of each peer in a drain. The host gives notice that it leaves, and the messages that a peer sent before
-//! it knew of that are still delivered.
+//! Finds the last call of each peer in a drain, so that the host stops neither too early nor never.
 //!
-//! * A peer with credit answers the notice with the number of its last call, which makes the end exact. If the answer or the
-//!   calls stop coming for 15 s, the host gets what has arrived, and the drain is incomplete.
-//! * A peer without credit cannot answer. It is read until it has been quiet for 200 ms. One that ignores the notice is never
-//!   quiet, so the wait also ends after 100,000 records, and the drain is then incomplete.
+//! The host sends a *notice* that it leaves. The *earlier calls*, which a peer made before it saw the notice, may still be in queues or
+//! in the network, and must be delivered. The engine keeps one [`LastCallWait`] per connection to find their end:
+//!
+//! * A peer with credit answers the notice with the number of its last call, much as HTTP/2's GOAWAY names a last stream. If it
+//!   answers 500 and the host has taken 480, the wait ends exactly 20 records later. If the answer or the calls stop coming for 15 s,
+//!   the wait times out, and the drain is incomplete.
+//! * A peer without credit cannot answer. The drain waits for it while it has input, and ends after [`QUIET`] without new work. A peer
+//!   that ignores the notice is never quiet, so its wait also ends after 100,000 records, and the drain is then incomplete.
+//!
+//! Invariant: a time-out never discards a record that had arrived in time. An expired wait first reads up to a watermark, and then
+//! lets the host take what was read. These are the stages of [`LastCallStage`].
+//!
+//! The same wait serves the graceful close of a single connection, whose notice is a `closing` record.
 
 use std::time::Duration;
 
@@ -14,41 +22,61 @@ use crate::flow::Control;
 use crate::liveness::PEER_DEADLINE;
 use crate::state::Core;
 use crate::state::connection::{Connection, LastCallStage, LastCallWait, Side};
+use crate::state::ends::Ends;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::topology::Topologies;
 use crate::wire::credit::RECORD_CHARGE;
 
-/// The revision that stands for a `closing` record, which no later update takes back.
+/// A notice is identified by the revision of the update that carried it. This revision stands for a `closing` record, which no later
+/// update takes back.
 pub(crate) const CLOSING: u64 = u64::MAX;
-/// A drain is done when its accepted work is finished and no new work has arrived for this time. Peers may have sent
-/// requests before they knew of the drain. These callers then get a refusal, and not a broken connection.
+/// A drain is done when its accepted work is finished and no new work has arrived for this time. So a request that has crossed the
+/// notice gets a refusal, and not a broken connection. Less would not cover a long round trip, and more would delay every drain.
 pub(crate) const QUIET: Duration = Duration::from_millis(200);
-/// How long the earlier calls of a peer may take to begin or to go on, in watched time. In a drain, a peer with
-/// credit has as long as for a probe, because its answer may wait behind a window of records, too.
-const TIMEOUT: Duration = Duration::from_secs(2);
-/// The most records that count as sent before the notice, besides a full window, until a peer answers.
-/// The queues and the kernel's buffers of a sender hold fewer, unless its records are tiny.
+/// How long, in watched time, earlier calls may take to begin or to continue, where [`timeout`] does not give the full 15 s. With less, a
+/// hitch of the sender would end the wait. With more, a frozen peer would delay a graceful close longer.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most records beyond a full window that count as earlier calls, until a peer answers. A sender's queues and kernel buffers hold
+/// fewer, unless its records are tiny. With more, a peer that ignores the notice would prolong the drain.
 const UNANSWERED_RECORDS_MAX: u64 = 100_000;
-/// The most records that an answer may announce, besides a full window. The largest send queue holds fewer.
+/// The most records beyond a full window that an answer may announce. The largest send queue holds fewer, so this limits only a peer
+/// that lies.
 const ANSWERED_RECORDS_MAX: u64 = 1 << 20;
-/// How often a wait is reviewed when its time is over, and how often while a pause holds back the peer's records.
+/// How often a drain polls a wait whose end nothing announces. Less costs wake-ups, and more delays the stop.
 pub(crate) const REVIEW_INTERVAL: Duration = Duration::from_millis(10);
+/// Replaces [`REVIEW_INTERVAL`] while the host's pause holds back the peer's records, which can last long.
 const PAUSED_REVIEW_INTERVAL: Duration = Duration::from_millis(50);
+
+/// What a review finds.
+enum Outcome {
+    /// Earlier calls may still come.
+    Open,
+    /// The host has got the last call, as far as the peer can tell of one.
+    Complete,
+    /// The wait is given up, and calls may be lost.
+    Abandoned,
+}
 
 /// Begins to wait for the earlier calls of a peer.
 pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
     let now = core.watched_now();
+    let Some(connection) = core.table.get_mut(index) else { return };
     // Nothing would take the wait of an ended connection off the list.
-    let may_wait = |each: &&mut Connection| each.calls.last_call.is_none() && !each.awaits_sweep();
-    let Some(connection) = core.table.get_mut(index).filter(may_wait) else { return };
-    let is_own = matches!(connection.side, Side::Loopback);
-    let last =
-        if is_own { connection.ledger.accepted } else { window_end(connection) + UNANSWERED_RECORDS_MAX };
-    let until = now.plus(timeout(connection.has_credit(), revision));
+    if connection.calls.last_call.is_some() || connection.awaits_sweep() {
+        return;
+    }
+    // A node knows the number of its calls to itself without an answer.
+    let is_loopback = matches!(connection.side, Side::Loopback);
+    let last = if is_loopback {
+        connection.ledger.accepted
+    } else {
+        window_end(connection) + UNANSWERED_RECORDS_MAX
+    };
+    let until = now.plus(timeout(connection, revision));
     connection.calls.last_call = Some(Box::new(LastCallWait {
         revision,
         last,
-        is_answered: is_own,
+        is_answered: is_loopback,
         until,
         review_at: until,
         progress: progress(connection),
@@ -68,7 +96,7 @@ fn window_end(connection: &Connection) -> u64 {
     connection.ledger.taken + connection.window.promised() / RECORD_CHARGE
 }
 
-/// Answers the notice of a peer.
+/// The caller's side: queues the answer to a peer's notice. The number of the last call is filled in when the answer is written.
 pub(crate) fn answer(core: &mut Core, index: ConnectionIx, revision: u64) {
     let Some(connection) = core.table.get_mut(index).filter(|each| each.has_credit()) else { return };
     connection.control.peer_revision = connection.control.peer_revision.max(revision);
@@ -76,14 +104,15 @@ pub(crate) fn answer(core: &mut Core, index: ConnectionIx, revision: u64) {
     egress::flush_soon(&mut core.sending, connection);
 }
 
-/// Handles the peer's answer. Only the first answer to the present notice counts.
+/// Handles the peer's answer. Only the first answer to the present notice counts: an answer to a notice that was taken back is out
+/// of date, and further answers could prolong the wait for ever.
 pub(crate) fn answered(connection: &mut Connection, revision: u64, records: u64) {
-    let most = window_end(connection) + ANSWERED_RECORDS_MAX;
-    if let Some(last_call) =
-        connection.calls.last_call.as_mut().filter(|it| !it.is_answered && revision >= it.revision)
-    {
-        (last_call.last, last_call.is_answered) = (records.min(most), true);
-        connection.ledger.promised = last_call.last;
+    let records_max = window_end(connection) + ANSWERED_RECORDS_MAX;
+    let Some(wait) = &mut connection.calls.last_call else { return };
+    if !wait.is_answered && revision >= wait.revision {
+        wait.last = records.min(records_max);
+        wait.is_answered = true;
+        connection.ledger.promised = wait.last;
     }
 }
 
@@ -101,43 +130,61 @@ pub(crate) fn is_earlier_call(connection: &Connection) -> bool {
 pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     let now = core.watch.moment().watched;
     extend(core, index, now);
-    let has_timed_out = time_out(core, index, now);
+    let has_timed_out = advance_time_out(core, index, now);
     let Some(connection) = core.table.get_mut(index) else { return };
-    let must_answer = is_caller(&core.topologies, connection) && connection.is_live();
-    let Some(wait) = &mut connection.calls.last_call else { return };
-    let is_at_last = connection.ledger.taken >= wait.last;
-    if is_at_last || has_timed_out {
-        let is_cut = if is_at_last { !wait.is_answered } else { must_answer };
-        let topology = connection.topology;
-        core.ends.end_last_call(connection);
-        if is_cut {
+    let Some(wait) = &connection.calls.last_call else { return };
+    let outcome = if connection.ledger.taken >= wait.last {
+        // Without an answer, `last` is only a bound, and the peer is still sending.
+        if wait.is_answered { Outcome::Complete } else { Outcome::Abandoned }
+    } else if !has_timed_out {
+        Outcome::Open
+    } else if must_name_last_call(&core.topologies, connection) {
+        Outcome::Abandoned
+    } else {
+        // From a peer that owes no answer, silence is the normal end.
+        Outcome::Complete
+    };
+    match outcome {
+        Outcome::Open => schedule_review(&mut core.ends, connection, now),
+        Outcome::Complete => core.ends.end_last_call(connection),
+        Outcome::Abandoned => {
+            let topology = connection.topology;
+            core.ends.end_last_call(connection);
             core.note_loss(topology);
         }
-    } else if wait.review_at <= now {
-        let interval = if wait.is_held_back { PAUSED_REVIEW_INTERVAL } else { REVIEW_INTERVAL };
-        let next = wait.until.max(now.plus(interval));
-        let before = std::mem::replace(&mut wait.review_at, next);
-        core.ends.last_calls.remove(connection, before);
-        core.ends.last_calls.insert(connection, next);
     }
 }
 
-/// Gives a peer more time if its calls keep coming, or if a pause has just ended that kept them back.
+/// Sets the timer for the next review, unless it is still running. Incoming records cause reviews, too.
+fn schedule_review(ends: &mut Ends, connection: &mut Connection, now: WatchTime) {
+    let Some(wait) = connection.calls.last_call.as_mut().filter(|wait| wait.review_at <= now) else { return };
+    let interval = if wait.is_held_back { PAUSED_REVIEW_INTERVAL } else { REVIEW_INTERVAL };
+    let next = wait.until.max(now.plus(interval));
+    let previous = std::mem::replace(&mut wait.review_at, next);
+    ends.last_calls.remove(connection, previous);
+    ends.last_calls.insert(connection, next);
+}
+
+/// Restarts the time-out if the peer's calls keep coming, or if the host has just ended a pause that held them back.
 fn extend(core: &mut Core, index: ConnectionIx, now: WatchTime) {
     let Some(connection) = core.table.get_mut(index) else { return };
+    let Some(revision) = connection.calls.last_call.as_ref().map(|wait| wait.revision) else { return };
+    let full_timeout = timeout(connection, revision);
     let progress = progress(connection);
     let has_credit = connection.has_credit();
-    let Some(wait) = &mut connection.calls.last_call else { return };
-    let was_held_back = wait.is_held_back;
-    wait.is_held_back = connection.listed.owed_credit
+    // A pause holds calls back at the sender by withholding credit, or here in the rotation.
+    let is_held_back = connection.listed.owed_credit
         || core.rotation.has_held(connection.account) && core.rotation.is_held_back(connection.account);
-    let is_released = was_held_back && !wait.is_held_back;
-    let has_gone_on = wait.progress != progress;
-    let time = if is_released || has_gone_on && (wait.is_answered || wait.revision == CLOSING) {
-        timeout(has_credit, wait.revision)
-    } else if has_gone_on && !has_credit {
+    let Some(wait) = &mut connection.calls.last_call else { return };
+    let has_pause_ended = wait.is_held_back && !is_held_back;
+    wait.is_held_back = is_held_back;
+    let has_progressed = wait.progress != progress;
+    let time = if has_pause_ended || has_progressed && (wait.is_answered || revision == CLOSING) {
+        full_timeout
+    } else if has_progressed && !has_credit {
         QUIET
     } else {
+        // In a drain, a peer with credit gains no time by sending calls instead of its answer.
         return;
     };
     wait.until = wait.until.max(now.plus(time));
@@ -145,14 +192,21 @@ fn extend(core: &mut Core, index: ConnectionIx, now: WatchTime) {
     wait.stage = LastCallStage::Waiting;
 }
 
-/// Takes a wait whose time is over through its stages. Returns whether the host has got all that had arrived by that time.
-fn time_out(core: &mut Core, index: ConnectionIx, now: WatchTime) -> bool {
+/// Takes an expired wait through its stages. Returns true once the host has got all that had arrived when the wait expired.
+fn advance_time_out(core: &mut Core, index: ConnectionIx, now: WatchTime) -> bool {
     let Core { table, rotation, loopback, io, .. } = core;
-    let socket = table.get(index).and_then(|it| table.socket(it.socket)).map(|entry| entry.id);
-    let Some(connection) = table.get_mut(index).filter(|it| !it.listed.owed_credit) else { return false };
+    let Some(connection) = table.get(index) else { return false };
+    // While this host withholds credit, the peer's silence is not the peer's fault.
+    if connection.listed.owed_credit {
+        return false;
+    }
+    let socket = table.socket(connection.socket).map(|entry| entry.id);
+    let Some(connection) = table.get_mut(index) else { return false };
     let account = connection.account;
     let has_credit = connection.has_credit();
-    let Some(wait) = connection.calls.last_call.as_mut().filter(|it| now >= it.until) else { return false };
+    let Some(wait) = connection.calls.last_call.as_mut().filter(|wait| now >= wait.until) else {
+        return false;
+    };
     let held = rotation.held_entries(account) as u64;
     let ledger = &connection.ledger;
 
@@ -160,42 +214,61 @@ fn time_out(core: &mut Core, index: ConnectionIx, now: WatchTime) -> bool {
         wait.stage = LastCallStage::Reading(rotation.watermark(account));
     }
     if let LastCallStage::Reading(watermark) = wait.stage {
-        // Without credit, a large record comes in one piece. Its sender is not quiet, and a verdict bounds the wait for it.
+        // Without credit, a large record is not fragmented, so it shows no progress until it is complete. Wait for that one record.
+        // If its sender has died, a verdict ends the connection.
         let is_within_record = !has_credit
             && rotation.read_since(account, watermark).records == 0
             && socket.is_some_and(|id| io.is_within_record(id));
         if rotation.has_reached(account, watermark) && !is_within_record {
+            // The ledger counts only calls and replies. Wait for other held entries, too, such as control records.
             wait.stage = LastCallStage::Delivering { last: ledger.read.max(ledger.taken + held) };
         }
     }
     let LastCallStage::Delivering { last } = wait.stage else { return false };
-    (ledger.taken >= last || held == 0) && loopback.calls(index) == 0
+    // `taken` never counts those other entries, so an empty hold also ends the stage.
+    let is_delivered = ledger.taken >= last || held == 0;
+    is_delivered && loopback.calls(index) == 0
 }
 
 /// Returns whether a topology still waits for earlier calls of any peer.
 pub(super) fn awaits_any(core: &Core, topology: TopologyIx) -> bool {
+    // A connection that the scan has not reached has had no notice, and has no wait yet.
+    let are_all_notified = core.ends.scan.has_reached(core.topologies.get(topology).notices.scanned);
     let mut waiting = core.ends.last_calls.of(topology).filter_map(|id| core.table.find(id));
-    !core.ends.scan.has_reached(core.topologies.get(topology).notices.scanned)
-        || waiting.any(|it| is_awaited(core, it))
+    !are_all_notified || waiting.any(|connection| is_awaited(core, connection))
 }
 
-/// Returns whether earlier calls are known to be on their way, or a peer with credit has not answered yet.
+/// Returns whether this connection's wait holds up a stop or a close. An open wait alone does not, or each idle peer without credit
+/// would delay it by the whole time-out.
 pub(super) fn is_awaited(core: &Core, connection: &Connection) -> bool {
-    let Some(last_call) = &connection.calls.last_call else { return false };
+    let Some(wait) = &connection.calls.last_call else { return false };
+    // An answered wait that is still open has calls on their way.
+    wait.is_answered
+        || must_name_last_call(&core.topologies, connection)
+        || has_unhandled_input(core, connection)
+}
+
+fn has_unhandled_input(core: &Core, connection: &Connection) -> bool {
     let socket = core.table.socket(connection.socket);
-    last_call.is_answered
-        || is_caller(&core.topologies, connection) && connection.is_live()
-        || core.rotation.has_held(connection.account)
+    core.rotation.has_held(connection.account)
         || !core.rotation.is_empty(connection.account)
-        || !connection.has_credit() && socket.is_some_and(|it| core.io.has_input_left(it.id))
+        // This covers a large record that has partly arrived. Under credit, the peer's answer covers it.
+        || !connection.has_credit() && socket.is_some_and(|socket| core.io.has_input_left(socket.id))
 }
 
-fn timeout(has_credit: bool, revision: u64) -> Duration {
-    if has_credit && revision != CLOSING { PEER_DEADLINE } else { TIMEOUT }
+/// Returns the time-out of a wait. In a drain, a peer with credit gets as long as for the ACK of a probe, because its answer may be
+/// behind a whole window of records, too.
+fn timeout(connection: &Connection, revision: u64) -> Duration {
+    if connection.has_credit() && revision != CLOSING { PEER_DEADLINE } else { SHORT_TIMEOUT }
 }
 
-/// Returns whether a peer answers a notice, and may have calls on their way. A server counts only if it has sent a
-/// message before, so that a frozen one delays no ordinary client.
+/// Returns whether only the peer's answer, and the calls up to it, can complete the wait.
+fn must_name_last_call(topologies: &Topologies, connection: &Connection) -> bool {
+    is_caller(topologies, connection) && connection.is_live()
+}
+
+/// Returns whether a peer can answer a notice, and may have calls on their way. That holds for clients and mesh nodes. A server counts
+/// only if it has sent a message before, so that a frozen server does not delay the stop of an ordinary client.
 pub(super) fn is_caller(topologies: &Topologies, connection: &Connection) -> bool {
     connection.has_credit()
         && (connection.is_accepted()

@@ -1,5 +1,11 @@
-//! The table of all that a turn does: for each task, what it needs, one step of it, and how much time it may take. The
-//! scheduler asks a task only if something that it depends on was written, so a row without work costs nothing.
+//! The scheduler's dispatch table. For each [`Task`], a row has a function that says when the task must run, and a function that takes
+//! one step of it. `task.rs` describes the tasks, and `turn/scheduler.rs` runs them.
+//!
+//! A row must keep three rules:
+//!
+//! * Its [`Need`] depends only on `Tracked` state of its task, or else asks to be rechecked. Otherwise the host may sleep past its work.
+//! * Its step is short: about one system call, or a few cheap items. The budget is checked only between steps.
+//! * A step that can make `io` find input or a disconnect ends with `intake::take_input`, which passes that on to the rotation.
 
 use std::time::Duration;
 
@@ -21,7 +27,7 @@ use crate::state::schedule::{Due, DueReason, Need};
 use crate::task::{Task, Tasks};
 use crate::wire::HostState;
 
-/// Without a strict budget these take all their steps, because hosts count on what leaves with the next turn.
+/// The tasks that ignore the budget unless it is strict, because hosts expect their output to leave with the next turn.
 pub(crate) const WRITES: Tasks = Tasks::of(&[
     Task::Writes,
     Task::Scan,
@@ -31,10 +37,11 @@ pub(crate) const WRITES: Tasks = Tasks::of(&[
     Task::SessionScan,
     Task::LeavingSessions,
 ]);
-/// These keep connections alive, or end dead ones, and may use the allowance. The first two answer probes.
+/// The tasks that keep connections alive or end dead ones. When late, they overrun even a strict budget. Polling and reading ahead
+/// belong here, because a probe must be read before it can be answered.
 pub(crate) const LIVENESS: Tasks =
     Tasks::of(&[Task::Polling, Task::ReadingAhead, Task::Probes, Task::Beacons, Task::Verdicts, Task::Pings]);
-/// These open and close connections. They may use the allowance unless the budget is strict.
+/// The tasks that open and close connections. When late, they overrun the budget unless it is strict.
 pub(crate) const CHURN: Tasks = Tasks::of(&[
     Task::Links,
     Task::ClosedLinks,
@@ -53,7 +60,7 @@ pub(crate) const CHURN: Tasks = Tasks::of(&[
 pub(crate) struct Row {
     pub(crate) task: Task,
     pub(crate) need: fn(&Core) -> Need,
-    /// `None` if the turn itself runs the task, because it needs the host or a time limit.
+    /// `None` if the scheduler runs the task itself, because the task needs the host or a time limit.
     pub(crate) step: Option<fn(&mut Core)>,
 }
 
@@ -61,7 +68,7 @@ const fn row(task: Task, need: fn(&Core) -> Need, step: fn(&mut Core)) -> Row {
     Row { task, need, step: Some(step) }
 }
 
-const fn of_turn(task: Task, need: fn(&Core) -> Need) -> Row {
+const fn built_in(task: Task, need: fn(&Core) -> Need) -> Row {
     Row { task, need, step: None }
 }
 
@@ -81,16 +88,16 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::Authentication, |core| Need::work(core.io.has_requests()), authenticate),
     row(Task::Descriptors, descriptors, timers::check_file_descriptors),
     row(Task::Scan, scan, scan::step),
-    of_turn(Task::Events, |core| Need::work(!core.events.is_empty())),
+    built_in(Task::Events, |core| Need::work(!core.events.is_empty())),
     row(Task::FullQueues, flushing::need_of_full, flushing::retry_full),
-    of_turn(Task::OwnCalls, |core| Need::work(core.loopback.has_work())),
-    of_turn(Task::Receiving, |core| Need::work(core.rotation.work_left())),
-    of_turn(Task::ReadingAhead, ahead::need),
-    // A client that has closed and dials again must find its place free, so this follows receiving.
+    built_in(Task::OwnCalls, |core| Need::work(core.loopback.has_work())),
+    built_in(Task::Receiving, |core| Need::work(core.rotation.work_left())),
+    built_in(Task::ReadingAhead, ahead::need),
+    // A client that has closed and dials again must find its slot free, so accepts follow receiving, which sees the close.
     row(Task::Accepts, accepts, accept),
     row(Task::Tls, tls, step_tls),
     row(Task::HalfClosed, half_close::need, half_close::step),
-    // Probes come before verdicts, and this host's own time-outs last.
+    // Probes come before verdicts and time-outs: a late probe can cost a healthy peer, and a late time-out cannot.
     row(Task::Probes, |core| Need::timer(DueReason::Probe, core.liveness.probes_at()), timers::probe),
     row(Task::Beacons, |core| Need::work(core.sending.beacon.is_some()), publishing::write_beacon),
     row(Task::Verdicts, timers::need_of_verdicts, timers::judge),
@@ -125,7 +132,8 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::Stop, host_state::need, stop),
 ];
 
-/// Returns the tasks that may have work. Those of the rotation need no announcement, because each has one word that tells.
+/// Returns the tasks that may have work. The rotation's state is cheap to test and is written for each record, so it is
+/// not `Tracked`.
 #[inline]
 pub(crate) fn pending(Core { rotation, schedule, .. }: &Core) -> Tasks {
     (schedule.pending_set.tasks())
@@ -134,14 +142,14 @@ pub(crate) fn pending(Core { rotation, schedule, .. }: &Core) -> Tasks {
         .with(Task::ReadingAhead, rotation.has_unread())
 }
 
-/// Returns whether there is none. That costs less than the set.
+/// Returns whether no task is pending. This is cheaper than building the set.
 #[inline]
 pub(crate) fn is_idle(Core { rotation, schedule, .. }: &Core) -> bool {
     schedule.pending_set.tasks().is_empty()
         && !(rotation.is_poll_incomplete() || rotation.work_left() || rotation.has_unread())
 }
 
-/// Asks a task what it needs, and notes that.
+/// Asks a task what it needs, and caches the answer.
 #[inline]
 pub(crate) fn ask(core: &mut Core, row: &Row) {
     debug_assert!(TABLE[row.task as usize].task == row.task, "the rows are in the order of their tasks");
@@ -167,7 +175,7 @@ fn ask_all(core: &mut Core) {
     }
 }
 
-/// Does the same if no task is pending.
+/// Returns when the next turn is due, from the cached needs and the sockets' input. No cached need may be out of date.
 #[inline]
 pub(crate) fn first_due(core: &mut Core) -> Due {
     debug_assert_eq!(
@@ -197,7 +205,7 @@ fn is_running(core: &Core) -> bool {
     core.host.state != HostState::Stopped
 }
 
-/// Takes a step in `io`, and then what it has found.
+/// Takes a step in `io`, and passes on the input and events that the step has found.
 fn in_io(core: &mut Core, step: fn(&mut Io)) {
     step(&mut core.io);
     intake::take_input(core);
@@ -213,7 +221,7 @@ fn write_retries(core: &Core) -> Need {
     if core.io.shared.poller.write_retries.is_empty() {
         return Need::NONE;
     }
-    // The interval is real, because the time of the turns stands still in `Engine::stop`.
+    // The interval is in real time, because the time of the turns stands still in `Engine::stop`.
     let at =
         now(core).plus(core.sending.retried_at.plus(WRITE_RETRY_INTERVAL).since(core.schedule.polled_at));
     Need::timer(DueReason::QueueFull, Some(at))
@@ -227,10 +235,12 @@ fn retry_writes(core: &mut Core) {
 }
 
 fn links(core: &Core) -> Need {
-    Need::NONE.in_passes(core.io.has_discarded(), false).or_work(core.io.has_steps())
+    // Each turn checks whether libzmq has finished closing the discarded sockets.
+    let need = if core.io.has_discarded() { Need::NONE.polling() } else { Need::NONE };
+    need.or_work(core.io.has_steps())
 }
 
-/// The time of a closed link is real, so it is converted anew in each turn.
+/// A link lingers in real time, but the host may supply the time of its turns. So each turn converts the deadline anew.
 fn closed_links(core: &Core) -> Need {
     let at = core.io.closes_at().map(|at| now(core).plus(at.since(core.schedule.polled_at)));
     Need::timer(DueReason::Closing, at).rechecked_if(at.is_some())
@@ -261,7 +271,9 @@ fn scan(core: &Core) -> Need {
     Need::work(core.ends.scan.is_under_way() || core.host.handlers == Handlers::JustPrepared)
 }
 
-/// A client that is not accepted gets no ping, and gives up. So only the events of pending connections that are gone hold back accepts.
+/// Returns whether accepts must wait until the host has taken their events. Without that, clients that connect and leave in a loop
+/// would grow the event queue without bound. Each open connection raises the limit by one, because a crowd that stays is bounded
+/// anyway, and a client that is not accepted gets no ping and gives up.
 fn has_accept_backlog(core: &Core) -> bool {
     core.events.backlog(Source::Accepts) >= BACKLOG_MAX + core.sessions.links.len() + core.table.len()
 }
@@ -285,7 +297,7 @@ fn time_out_pending(core: &mut Core) {
     intake::take_input(core);
 }
 
-/// A listener under TLS accepts among these steps.
+/// A TLS listener accepts within this task, so the backlog of accepts blocks it too.
 fn tls(core: &Core) -> Need {
     Need::work(core.io.shared.acceptors.has_handshakes()).blocked_if(has_accept_backlog(core))
 }
@@ -304,6 +316,7 @@ fn subscribers(core: &Core) -> Need {
     Need::timer(DueReason::Probe, publishing::settles_at(core)).rechecked_if(!core.sending.changed.is_empty())
 }
 
+/// Each failed dial queues an event, so dials wait while the host is behind with those.
 fn dials(core: &Core) -> Need {
     let at = core.timers.retry_at().map(|at| at.max(now(core)));
     Need::timer(DueReason::Retry, at).blocked_if(core.events.holds_back(Source::Dials))

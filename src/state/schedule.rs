@@ -1,4 +1,29 @@
-//! What one turn leaves to the next: when each task needs a turn, how long it has waited, and what that allows it.
+//! The scheduler's state between turns: a timer table with one due time per task, and the overrun budgets of deferred tasks.
+//!
+//! # Due times
+//!
+//! A task states its [`Need`], and [`Schedule::note`] caches that. A task that can wait leaves the pending set until its time comes,
+//! or until a write to its state announces it again. The earliest time tells the host how long it may sleep.
+//!
+//! Invariant: the cached time of a task outside the pending set is never later than its true need. Debug builds verify this after
+//! each turn with [`Schedule::misses`].
+//!
+//! # Overrun budgets
+//!
+//! A small turn budget must not starve heartbeats, or healthy peers would disconnect. The remedy is aging. A due task for which a
+//! turn has no time is *deferred*. The scheduler estimates how late the task will be by the host's next call, and from 100 ms on
+//! lets it overrun the turn budget. For a host that calls every 16 ms:
+//!
+//! | lateness by the next call | overrun budget |
+//! |---|---|
+//! | up to 100 ms | none |
+//! | 120 ms | 3.7 ms |
+//! | 144 to 275 ms | 8 ms, half of the interval |
+//! | 400 ms | 13.7 ms |
+//! | from 450 ms | unlimited: the turn completes the task |
+//!
+//! The ramp spreads the extra work over many turns, where a single threshold would cause one very long turn. Events, and opening
+//! and closing connections, have simpler overrun budgets: a fraction of the time that the host has just taken for itself.
 
 use std::time::Duration;
 
@@ -6,14 +31,20 @@ use crate::clock::{ClockTime, Moment, RealTime, WATCH_AGAIN, WATCH_STEP, nanos};
 use crate::collections::deadline_queue::DeadlineQueue;
 use crate::task::{PendingSet, Task, Tasks};
 
-/// One step takes so many items that need no system call, such as requests that end.
+/// The number of cheap items in one step, such as requests that time out. The clock is read after each step, so with fewer items
+/// those readings would dominate. With more, a step would overshoot a small budget.
 pub(crate) const ITEMS_PER_STEP: usize = 16;
-/// Work for peers gets an allowance after the first wait, and is completed after the second. The promise is 500 ms, and
-/// completing takes time, too.
+/// The lateness from which a task may overrun the turn budget. With less, short bursts would break the budget for no gain. With
+/// more, fewer turns would share the extra work, and each would be longer.
 const OVERRUN_FROM: Duration = Duration::from_millis(100);
+/// The lateness from which a turn completes a liveness task at any cost. The manual promises 500 ms, and completing takes time, too,
+/// so more would break that promise. Less would bring the long turn sooner and more often.
 pub(crate) const COMPLETE_FROM: Duration = Duration::from_millis(450);
-/// The most that one turn adds to its budget for opening and closing connections, and for events.
+/// The largest overrun budget for opening and closing connections. With less, a host that turns about once a second would accept a
+/// crowd too slowly, and handshakes would time out. With more, a long absence would be followed by a long turn.
 const CHURN_TIME_MAX: Duration = Duration::from_millis(500);
+/// The largest overrun budget for events. With less, slow event handlers would fall behind in an ordinary frame loop. With more, a
+/// burst of events would block the host for several frames.
 const EVENT_TIME_MAX: Duration = Duration::from_millis(25);
 
 /// Why a turn is due.
@@ -43,7 +74,7 @@ pub enum DueReason {
     Leaving,
     /// A peer must be told that its messages were handled.
     Confirmation,
-    /// A connection that this host ends in order has run out of time, or is done.
+    /// A connection that this host closes gracefully has run out of time, or is done.
     Closing,
     /// A ping, a dial or a time limit of a STREAM session is due.
     Session,
@@ -51,38 +82,45 @@ pub enum DueReason {
     Reclaim,
 }
 
+/// When the next turn is due, and why. `None` if only input can make a turn due.
 pub(crate) type Due = Option<(ClockTime, DueReason)>;
 
-/// What a task needs, as things stand.
+/// A task's answer to the scheduler's question "when must you run next?".
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Need {
-    /// From when on it has a step to take.
+    /// The time from which the task has a step to take. `ClockTime::START` means at once, and `ClockTime::END` never.
     pub(crate) at: ClockTime,
-    /// Why that makes a turn due. `None` if it waits for a turn that comes anyway.
+    /// Why the host must wake at that time. `None` if the task can wait for a turn that comes anyway.
     reason: Option<DueReason>,
     pub(crate) recheck: Recheck,
 }
 
-/// When the scheduler asks a task again.
+/// When the scheduler asks a task for its [`Need`] again.
+///
+/// Some tasks wait for something that announces nothing, such as room in a queue of libzmq. They poll: each turn makes one *pass*
+/// over the task's list, even before the task's due time. That time only bounds how long the host may sleep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Recheck {
-    /// When it is announced, or its time has come.
+    /// When the task is announced, or its time has come.
     Announced,
-    /// Whenever the next turn is planned, because it depends on state that is not tracked.
+    /// Whenever the next turn is planned, because the task depends on state that is not tracked.
     Always,
-    /// The same, and each turn passes over its list. Only its time makes a turn due, and that stands until a pass is complete.
-    /// Otherwise two passes that exceed the budget together would keep the host turning for ever.
+    /// Like `Always`, and the next turn begins a pass over the task's list.
     BetweenPasses,
+    /// Like `Always`, and the next turn continues an unfinished pass. That alone wakes nobody. Otherwise two passes that exceed the
+    /// budget together would keep the host turning for ever.
     InPass,
 }
 
 impl Need {
     pub(crate) const NONE: Self = Self::without_wakeup(None);
 
+    /// Asks for a turn at once, if there is work.
     pub(crate) const fn work(has_work: bool) -> Self {
         if has_work { Self::timer(DueReason::WorkLeft, Some(ClockTime::START)) } else { Self::NONE }
     }
 
+    /// Asks for a turn at the time `at`, if there is one.
     pub(crate) const fn timer(reason: DueReason, at: Option<ClockTime>) -> Self {
         if at.is_some() { Self { reason: Some(reason), ..Self::without_wakeup(at) } } else { Self::NONE }
     }
@@ -91,20 +129,23 @@ impl Need {
         due.map_or(Self::NONE, |(at, reason)| Self::timer(reason, Some(at)))
     }
 
-    /// The next deadline of a queue. Each turn passes over those that are over, and one is due for them after the time `again`.
+    /// Asks for a turn at the next deadline of a queue. An expired deadline may stay queued, for example until its socket is read.
+    /// Each turn then makes a pass over the expired ones, and the host sleeps for at most `retry_interval`.
     pub(crate) fn deadlines(
         reason: DueReason,
         queue: &DeadlineQueue,
-        again: Duration,
+        retry_interval: Duration,
         moment: &Moment,
     ) -> Self {
-        let Some(until) = queue.due_at(moment.watched, again) else { return Self::NONE };
+        let Some(until) = queue.due_at(moment.watched, retry_interval) else { return Self::NONE };
+        // Watched time advances only in turns, so a distant deadline needs turns on the way.
         let reason = if until.since(moment.watched) > WATCH_AGAIN { DueReason::Watch } else { reason };
-        let is_over = queue.first(moment.watched).is_some_and(|(_, is_over)| is_over);
-        Self::timer(reason, Some(moment.watches(until))).in_passes(is_over, queue.is_in_pass(moment.watched))
+        let need = Self::timer(reason, Some(moment.watches(until)));
+        let has_expired = queue.first(moment.watched).is_some_and(|(_, has_expired)| has_expired);
+        if has_expired { need.polling().in_pass_if(queue.is_in_pass(moment.watched)) } else { need }
     }
 
-    /// Work for any turn from this time on.
+    /// Runs in any turn from the time `at` on, but is not worth waking the host.
     pub(crate) const fn without_wakeup(at: Option<ClockTime>) -> Self {
         let at = if let Some(at) = at { at } else { ClockTime::END };
         Self { at, reason: None, recheck: Recheck::Announced }
@@ -114,50 +155,66 @@ impl Need {
         if has_work { Self::work(true) } else { self }
     }
 
-    pub(crate) const fn wakes_only_if(self, is_due: bool) -> Self {
-        if is_due { self } else { Self { reason: None, ..self } }
+    pub(crate) const fn wakes_only_if(self, is_urgent: bool) -> Self {
+        if is_urgent { self } else { Self { reason: None, ..self } }
     }
 
-    /// Lets the task wait, for as long as it `must`.
-    pub(crate) const fn blocked_if(self, must: bool) -> Self {
-        if must { Self::NONE.rechecked_if(true) } else { self }
+    /// Suspends the task while it is blocked. Nothing announces the end of that, so the scheduler keeps asking.
+    pub(crate) const fn blocked_if(self, is_blocked: bool) -> Self {
+        if is_blocked { Self::NONE.rechecked_if(true) } else { self }
     }
 
-    pub(crate) const fn rechecked_if(self, has_entries: bool) -> Self {
-        if has_entries && !self.has_passes() { Self { recheck: Recheck::Always, ..self } } else { self }
+    /// Keeps the task in the pending set while its need can change without an announcement.
+    pub(crate) const fn rechecked_if(self, may_change: bool) -> Self {
+        if may_change && !self.is_polling() { Self { recheck: Recheck::Always, ..self } } else { self }
     }
 
-    pub(crate) const fn in_passes(self, has_entries: bool, is_in_pass: bool) -> Self {
-        match (has_entries, is_in_pass) {
-            (_, true) => Self { recheck: Recheck::InPass, ..self },
-            (true, false) => Self { recheck: Recheck::BetweenPasses, ..self },
-            (false, false) => self,
-        }
+    /// Asks for one pass over the task's list in every turn.
+    pub(crate) const fn polling(self) -> Self {
+        Self { recheck: Recheck::BetweenPasses, ..self }
     }
 
-    /// Returns the need of a task whose pass is complete. Its new time counts, also if it is later.
+    /// Says whether a polling task is in the middle of a pass.
+    pub(crate) const fn in_pass_if(self, is_in_pass: bool) -> Self {
+        if is_in_pass { Self { recheck: Recheck::InPass, ..self } } else { self }
+    }
+
+    /// Returns the need of a task that has just completed its pass. Only now may its due time move later.
     pub(crate) const fn after_pass(self) -> Self {
-        if self.has_passes() { Self { recheck: Recheck::Always, ..self } } else { self }
+        if self.is_polling() { Self { recheck: Recheck::Always, ..self } } else { self }
     }
 
-    pub(crate) const fn has_passes(self) -> bool {
+    pub(crate) const fn is_polling(self) -> bool {
         matches!(self.recheck, Recheck::BetweenPasses | Recheck::InPass)
     }
+
+    const fn as_timer(self) -> Timer {
+        Timer { at: self.at, reason: self.reason }
+    }
+}
+
+/// The cached part of a [`Need`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Timer {
+    at: ClockTime,
+    reason: Option<DueReason>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Schedule {
     pub(crate) pending_set: PendingSet,
-    /// The tasks that have a time, and those times. That of work which is left lies in the past.
+    timers: [Timer; Task::COUNT],
+    /// The tasks whose timer is set.
     armed: Tasks,
-    times: [(ClockTime, Option<DueReason>); Task::COUNT],
-    /// The earliest of these times, and the earliest that makes a turn due.
-    first: ClockTime,
+    /// The earliest of all timers.
+    earliest: ClockTime,
+    /// The earliest timer that wakes the host.
     pub(crate) first_due: Due,
-    /// The tasks that a turn has left although they were due, and the time of the first such turn.
+    /// The due tasks that a turn had no time to finish.
     deferred: Tasks,
+    /// For each deferred task, the time from which its lateness counts.
     deferred_since: [ClockTime; Task::COUNT],
-    /// The tasks with which the next turn begins.
+    /// The tasks that the next turn runs before all others. This is the round-robin cursor.
     pub(crate) leading_tasks: Tasks,
     /// The engine expects the next turn by this time. Only a much later turn can be a stall.
     pub(crate) wanted_at: Option<ClockTime>,
@@ -166,20 +223,21 @@ pub(crate) struct Schedule {
     pub(crate) calls: HostCalls,
 }
 
-/// How the host calls for turns. The turns of one `turn_for` are one call.
+/// The timing of the host's calls of `turn` or `turn_for`. All turns of one `turn_for` are one call. Spans are in nanoseconds.
 #[derive(Debug, Default)]
 pub(crate) struct HostCalls {
     called_at: ClockTime,
-    last_gap: u64,
-    /// The expected time until the next call, in nanoseconds. Work with a deadline must not be left for that long.
-    pub(crate) gap: u64,
+    /// The time from the start of the previous call to the start of this one.
+    last_interval: u64,
+    /// The estimated time until the next call, which is how much later deferred work will become.
+    pub(crate) expected_interval: u64,
     /// When the last turn ended, plus the time that the host has spent in `wait` since.
     pub(crate) returned_at: ClockTime,
-    /// The nanoseconds that the host has spent outside the engine just before this call.
+    /// The time that the host spent outside the engine just before this call.
     absence: u64,
-    /// The part of that absence in which work was waiting. A host that leaves work in every frame is taken to do so again.
+    /// The part of `absence` for which work is taken to have waited.
     absence_with_work: u64,
-    /// The time of the last call after a stall.
+    /// The time of the last call that followed an interval above `WATCH_STEP`.
     last_stall_at: ClockTime,
 }
 
@@ -194,9 +252,9 @@ impl Schedule {
     pub(crate) fn new(pending_set: PendingSet) -> Self {
         Self {
             pending_set,
+            timers: [Need::NONE.as_timer(); Task::COUNT],
             armed: Tasks::NONE,
-            times: [(ClockTime::END, None); Task::COUNT],
-            first: ClockTime::END,
+            earliest: ClockTime::END,
             first_due: None,
             deferred: Tasks::NONE,
             deferred_since: [ClockTime::START; Task::COUNT],
@@ -210,59 +268,60 @@ impl Schedule {
     /// Announces the tasks whose time has come.
     #[inline]
     pub(crate) fn expire(&self, now: ClockTime) {
-        if self.first <= now {
-            for number in self.armed.filter(|number| self.times[*number].0 <= now) {
+        if self.earliest <= now {
+            for number in self.armed.filter(|number| self.timers[*number].at <= now) {
                 self.pending_set.announce(Tasks::of_number(number));
             }
         }
     }
 
-    /// Takes the answer of a task. It stays on the agenda for as long as it must be asked again.
+    /// Caches the need of a task. The task stays in the pending set if it is due or must be rechecked.
     #[inline]
     pub(crate) fn note(&mut self, task: Task, need: Need, now: ClockTime) {
-        let mut pending_set = self.pending_set.tasks();
-        pending_set.set(task, need.at <= now || need.recheck != Recheck::Announced);
-        self.pending_set.replace(pending_set);
-        if self.times[task as usize] != (need.at, need.reason) {
+        let mut pending = self.pending_set.tasks();
+        pending.set(task, need.at <= now || need.recheck != Recheck::Announced);
+        self.pending_set.replace(pending);
+        if self.timers[task as usize] != need.as_timer() {
             self.arm(task, need, now);
         }
     }
 
     #[inline(never)]
     fn arm(&mut self, task: Task, need: Need, now: ClockTime) {
-        let before = self.times[task as usize].0;
-        if need.has_passes() && before < need.at {
+        let old_time = self.timers[task as usize].at;
+        // A polling task asks for "now plus an interval". If each answer moved its timer, a pass that the budget keeps cutting
+        // short would never become due.
+        if need.is_polling() && old_time < need.at {
             return;
         }
-        self.times[task as usize] = (need.at, need.reason);
+        self.timers[task as usize] = need.as_timer();
         self.armed.set(task, need.at < ClockTime::END);
         if self.deferred.contains(task) {
             self.deferred.set(task, need.at <= now);
-            // A task that is never done has waited only as long as its oldest item.
+            // Under steady load, a task may never run out of work. It is then only as late as its oldest remaining item.
             self.deferred_since[task as usize] = self.deferred_since[task as usize].max(need.at);
         }
-        if self.first_due.is_none_or(|(first, _)| before.min(need.at) <= first) {
-            let times = self.armed.map(|number| self.times[number]);
-            self.first = times.clone().map(|(at, _)| at).min().unwrap_or(ClockTime::END);
-            self.first_due = times.filter_map(|(at, reason)| Some((at, reason?))).min();
+        let may_change_minimum = self.first_due.is_none_or(|(first, _)| old_time.min(need.at) <= first);
+        if may_change_minimum {
+            let timers = self.armed.map(|number| self.timers[number]);
+            self.earliest = timers.clone().map(|timer| timer.at).min().unwrap_or(ClockTime::END);
+            self.first_due = timers.filter_map(|timer| Some((timer.at, timer.reason?))).min();
         }
     }
 
-    /// Returns whether a task has a step to take, by its last answer.
+    /// Returns whether a task has a step to take, according to its cached need.
     pub(crate) fn is_due(&self, task: Task, now: ClockTime) -> bool {
-        self.times[task as usize].0 <= now
+        self.timers[task as usize].at <= now
     }
 
-    /// Returns whether the schedule would let a task with this need wait too long.
+    /// Returns whether a task with this true need would run too late, which means that an announcement is missing.
     pub(crate) fn misses(&self, task: Task, need: Need) -> bool {
-        let (at, reason) = self.times[task as usize];
-        !self.pending_set.tasks().contains(task)
-            && (need.has_passes()
-                || need.at < at
-                || need.at < ClockTime::END && need.reason.is_some() && reason.is_none())
+        let cached = self.timers[task as usize];
+        let lacks_wakeup = need.at < ClockTime::END && need.reason.is_some() && cached.reason.is_none();
+        !self.pending_set.tasks().contains(task) && (need.is_polling() || need.at < cached.at || lacks_wakeup)
     }
 
-    /// Notes that a turn has had no time for the rest of a task.
+    /// Notes that a turn had no time to finish a task. If the task is due, its lateness starts to count.
     pub(crate) fn defer(&mut self, task: Task, now: ClockTime) {
         if self.is_due(task, now) && !self.deferred.contains(task) {
             self.deferred.set(task, true);
@@ -270,30 +329,43 @@ impl Schedule {
         }
     }
 
-    /// Takes the beginning of a call.
-    ///
-    /// An idle host sleeps for long, and a busy one may be late once. So a long gap counts only if the host has left work
-    /// waiting after a long gap, for another long gap.
+    /// Updates the estimates of the host's timing, at the start of each of its calls.
     #[inline]
     pub(crate) fn note_call(&mut self, moment: &Moment) {
         let calls = &mut self.calls;
-        let gap = moment.now.nanos_since(std::mem::replace(&mut calls.called_at, moment.now));
-        let last_gap = std::mem::replace(&mut calls.last_gap, gap);
-        calls.gap = gap.min(if self.deferred.is_empty() { calls.gap } else { last_gap });
+        let interval = moment.now.nanos_since(calls.called_at);
         calls.absence = moment.now.nanos_since(calls.returned_at);
-        calls.absence_with_work =
-            if self.deferred.is_empty() { calls.absence.min(calls.gap) } else { calls.absence };
-        if gap > nanos(WATCH_STEP) {
-            // The work of a stall falls due all at once, and needs its time. A wait that has had this excuse gets no second one.
-            let last_stall_at = std::mem::replace(&mut calls.last_stall_at, moment.now);
-            self.deferred_since
-                .iter_mut()
-                .filter(|since| **since > last_stall_at)
-                .for_each(|since| *since = moment.now);
+        if self.deferred.is_empty() {
+            // An idle host may sleep for long and still react at once, so this interval cannot raise the estimate.
+            calls.expected_interval = interval.min(calls.expected_interval);
+            // Work may have arrived meanwhile. Count no more than an ordinary interval, or one stall would earn a long turn.
+            calls.absence_with_work = calls.absence.min(calls.expected_interval);
+        } else {
+            // The host stayed away although work was due. It takes two long intervals in a row to tell a slow loop from a hitch.
+            calls.expected_interval = interval.min(calls.last_interval);
+            calls.absence_with_work = calls.absence;
+        }
+        calls.called_at = moment.now;
+        calls.last_interval = interval;
+        if interval > nanos(WATCH_STEP) {
+            self.restart_lateness(moment.now);
         }
     }
 
-    /// Returns for how long the turns have left a task.
+    /// Restarts the lateness of deferred tasks after a stall. Everything falls due at once then, and without the ramp one very long
+    /// turn would complete it all.
+    #[cold]
+    fn restart_lateness(&mut self, now: ClockTime) {
+        let previous_stall = std::mem::replace(&mut self.calls.last_stall_at, now);
+        for since in &mut self.deferred_since {
+            // A task that has been deferred since the previous stall keeps its lateness, or repeated stalls would starve it.
+            if *since > previous_stall {
+                *since = now;
+            }
+        }
+    }
+
+    /// Returns how long a task has been deferred.
     pub(crate) fn waited(&self, task: Task, now: ClockTime) -> Duration {
         if self.deferred.contains(task) {
             now.since(self.deferred_since[task as usize])
@@ -302,39 +374,43 @@ impl Schedule {
         }
     }
 
-    /// Returns whether reading ahead would soon need an allowance. A smaller window takes effect only after two more rounds, so this
-    /// must be true well before that.
+    /// Returns whether reading ahead would soon overrun the turn budget. A strict engine then shrinks its receive windows. A smaller
+    /// window takes effect only after two more rounds of credit, so the warning comes at a quarter of [`OVERRUN_FROM`].
     pub(crate) fn is_reading_behind(&self, now: ClockTime) -> bool {
         self.waited(Task::ReadingAhead, now) > OVERRUN_FROM / 4
     }
 
-    /// Returns the nanoseconds that events may take on top of the default budget: as long as the host was away.
+    /// Returns the overrun budget of events, in nanoseconds: as long as the host was away. The default turn budget suits a loop that
+    /// turns again at once, and would give a loop at 60 Hz only an eighth of its time for events.
     #[inline]
     pub(crate) fn event_overrun_budget(&self) -> u64 {
         self.calls.absence.min(nanos(EVENT_TIME_MAX))
     }
 
-    /// Returns the nanoseconds beyond the budget for a task that opens or closes connections.
+    /// Returns the overrun budget of a task that opens or closes connections, in nanoseconds.
     ///
-    /// That is half of the time which the host has just taken for itself, between its calls or by the `overrun` of a slow handler.
-    /// Unused time is not saved up, or a host with frames of 1 ms would get one very long turn when a crowd arrives.
-    pub(crate) fn churn_overrun_budget(&self, task: Task, now: ClockTime, overrun: u64) -> u64 {
-        let host_time = self.calls.absence_with_work.saturating_add(overrun);
-        if nanos(self.waited(task, now)).saturating_add(host_time) <= nanos(OVERRUN_FROM) {
+    /// That is half of the time which the host has just taken for itself, between its calls or by `handler_overrun`. Unused time is
+    /// not saved up, or a host with frames of 1 ms would get one very long turn when a crowd arrives.
+    pub(crate) fn churn_overrun_budget(&self, task: Task, now: ClockTime, handler_overrun: u64) -> u64 {
+        let host_time = self.calls.absence_with_work.saturating_add(handler_overrun);
+        let lateness = nanos(self.waited(task, now)).saturating_add(host_time);
+        if lateness <= nanos(OVERRUN_FROM) {
             return 0;
         }
         (host_time / 2).min(nanos(CHURN_TIME_MAX))
     }
 
-    /// Returns the nanoseconds beyond the budget for a task that keeps peers alive. What it leaves waits for one more gap.
+    /// Returns the overrun budget of a task that keeps peers alive, in nanoseconds. The module's doc has an example.
     pub(crate) fn liveness_overrun_budget(&self, task: Task, now: ClockTime) -> u64 {
-        let wait = nanos(self.waited(task, now)).saturating_add(self.calls.gap);
-        if wait >= nanos(COMPLETE_FROM) {
+        let interval = self.calls.expected_interval;
+        let lateness = nanos(self.waited(task, now)).saturating_add(interval);
+        if lateness >= nanos(COMPLETE_FROM) {
             return u64::MAX;
         }
-        // Time that is not used early must be made up in longer turns. So the first half of a gap comes four times as fast.
-        let part = self.calls.gap * wait.saturating_sub(nanos(OVERRUN_FROM))
-            / (nanos(COMPLETE_FROM) - nanos(OVERRUN_FROM));
-        part.max((4 * part).min(self.calls.gap / 2))
+        let ramp_length = nanos(COMPLETE_FROM) - nanos(OVERRUN_FROM);
+        let linear = interval * lateness.saturating_sub(nanos(OVERRUN_FROM)) / ramp_length;
+        // A linear ramp alone would leave most of the work to the last and longest turns.
+        let steep_start = (4 * linear).min(interval / 2);
+        linear.max(steep_start)
     }
 }

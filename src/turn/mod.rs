@@ -1,4 +1,6 @@
 //! A turn of the engine: it takes what the poll has found, runs the tasks, and plans the next turn.
+//!
+//! `scheduler` decides which task runs. The other files here are the tasks that call the host's handler.
 
 mod batch;
 mod events;
@@ -117,22 +119,24 @@ pub(crate) fn run(
     if core.handler.failed_message.is_some() {
         panics::discard_failed_message(core);
     }
-    let (done, next) = if tasks::is_idle(core) {
-        (PassResult::default(), tasks::first_due(core))
+    let mut result = PassResult::default();
+    let next = if tasks::is_idle(core) {
+        tasks::first_due(core)
     } else {
-        (scheduler::run(core, budget, host), tasks::next_due(core))
+        result = scheduler::run(core, budget, host);
+        tasks::next_due(core)
     };
     if cfg!(debug_assertions) {
         core.table.verify();
     }
-    let took = done.at.unwrap_or_else(|| core.clock.now()).nanos_since(budget.begun);
+    let took = result.cached_time.unwrap_or_else(|| core.clock.now()).nanos_since(budget.begun);
     core.schedule.wanted_at = next.map(|(at, _)| at);
     core.schedule.calls.returned_at = moment.now.plus_nanos(took);
-    // This turn has looked for grants, so the host's next calls need not.
+    // This turn has polled for credit grants, so the host's next sends need not.
     core.sending.polled_at = budget.begun;
     core.sending.is_blocked = false;
     core.stats.turns.add(took);
-    core.stats.counters.turns_overdue += u64::from(done.was_overdue);
+    core.stats.counters.turns_overdue += u64::from(result.was_overdue);
     let work_left = next.is_some_and(|(at, _)| at <= moment.now);
     if work_left || core.io.shared.poller.is_woken() {
         end_single_turn(core, budget, work_left);
@@ -145,20 +149,21 @@ pub(crate) fn run(
         records: received.records,
         bytes: received.bytes,
         held: received.held,
-        stopped: match done.end {
+        stopped: match result.receiving_end {
             RotationEnd::Empty => StopReason::Empty,
             RotationEnd::Round => StopReason::Shares,
             RotationEnd::TurnTime => StopReason::TurnTime,
         },
         work_left,
-        was_overdue: done.was_overdue,
+        was_overdue: result.was_overdue,
         poll_error,
         next: next.map(|(at, reason)| NextDue { at: core.clock.instant_again(at), reason }),
         unfinished: core.host.state.is_leaving().then(|| core.unfinished()),
     }
 }
 
-/// Ends the call if this is its only turn. A call with an end of its own may go on with another, so it ends itself.
+/// Tells the poller that the host's call ends, so that the engine's file descriptor is readable if work is left. `turn_for` may run
+/// further turns, so it does that itself.
 #[inline(never)]
 fn end_single_turn(core: &mut Core, budget: &TurnBudget, work_left: bool) {
     if budget.end.is_none() {
@@ -169,7 +174,7 @@ fn end_single_turn(core: &mut Core, budget: &TurnBudget, work_left: bool) {
     }
 }
 
-/// A host may sleep while no turn is due. So only a turn after the due time can be a stall.
+/// Reports a stall if the turn is late. A long gap alone is no stall, because a host may sleep while no turn is due.
 #[cold]
 fn note_long_gap(core: &mut Core) {
     let is_late = |wanted: ClockTime| core.watch.moment().now > wanted.plus(LATENESS_ALLOWED);
@@ -179,11 +184,14 @@ fn note_long_gap(core: &mut Core) {
     }
 }
 
-/// Returns when the next turn is due, for a host that asks between turns. Work that its calls have added since the last turn is
-/// reported with the time of that turn. But the next turn is late only from now on.
+/// Returns when the next turn is due, for a host that asks between turns.
+///
+/// Work that the host has added since the last turn is reported as due at the time of that turn. It must not make the next turn look
+/// like a stall, so the turn is expected from `now` on. A turn that is late already stays late.
 #[inline(always)]
 pub(crate) fn next_due_between_turns(core: &mut Core, now: RealTime) -> Due {
-    let (next, now) = (tasks::next_due(core), now.as_clock());
+    let next = tasks::next_due(core);
+    let now = now.as_clock();
     if core.schedule.wanted_at.is_none_or(|wanted| wanted > now) {
         core.schedule.wanted_at = next.map(|(at, _)| at.max(now));
     }

@@ -1,4 +1,17 @@
-//! Runs the tasks of a turn: one lap within the budget, and then work for peers within the allowance.
+//! A cooperative round-robin scheduler, which runs the tasks of one turn within the turn budget.
+//!
+//! The host's loop must get its thread back in time, however much work there is. So a task works in short *steps*, and the
+//! scheduler checks the clock between them. One *scheduler pass* has three phases:
+//!
+//! 1. Each pending task runs, in the order of `protocol/tasks.rs`, until it is finished or the budget is spent.
+//! 2. The writes and events that the first phase has caused run, so that they need no further turn.
+//! 3. If work is left, late tasks may overrun the budget, by an amount that `state/schedule.rs` computes.
+//!
+//! Invariant: no task starves, even with a budget of zero. A turn with work takes at least one step, and the next turn resumes at
+//! the first task that ran out of time. A task that had the whole budget to itself goes to the back instead. For example, if a
+//! flood lets `Receiving` use up a turn, the next turn begins with the waiting `Accepts` and `Probes`.
+//!
+//! By default, each task also gets one step in every turn, and writes ignore the budget. `strict_budget` removes both guarantees.
 
 use super::events::{self, AnyHost};
 use super::receive;
@@ -11,97 +24,109 @@ use crate::state::Core;
 use crate::state::schedule::{COMPLETE_FROM, Recheck, Schedule};
 use crate::task::{Task, Tasks};
 
-/// These run again after the lap, so that what a turn has caused needs no further turn.
-const TAIL: [Tasks; 3] =
+/// The second phase of a pass. A write can cause a `Writable` event, and the handler of an event can cause further writes.
+const FOLLOW_UP: [Tasks; 3] =
     [Tasks::of(&[Task::Writes, Task::Refusals]), Tasks::of(&[Task::Events]), Tasks::of(&[Task::Writes])];
 
-/// The time of a turn.
+/// The real time that a turn may use.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TurnBudget {
     pub(crate) begun: RealTime,
-    /// The end that the host has set, if it has.
+    /// The end that the caller has set, as `turn_for` does. `None` means `receiving_time_max` after `begun`.
     pub(crate) end: Option<RealTime>,
-    /// Whether the turn has made no call of the system since it began.
+    /// True until the turn's first system call. Until then, `begun` is recent enough to stand in for a clock reading.
     pub(crate) is_fresh: bool,
-    /// Whether it follows another turn of the same call.
+    /// True for all turns of one `turn_for` but the first.
     pub(crate) is_repeated: bool,
 }
 
 impl TurnBudget {
+    /// Returns the budget of the first turn of a call.
     pub(crate) const fn of_call(begun: RealTime, end: Option<RealTime>) -> Self {
         Self { begun, end, is_fresh: false, is_repeated: false }
     }
 }
 
-/// What the tasks of a turn have done.
 #[derive(Clone, Copy, Default)]
 pub(super) struct PassResult {
     /// Why receiving ended.
-    pub(super) end: RotationEnd,
-    /// Whether a task was left with work.
+    pub(super) receiving_end: RotationEnd,
     has_work_left: bool,
+    /// Whether liveness work, or a stop at its deadline, has overrun the budget.
     pub(super) was_overdue: bool,
-    /// The reading of the clock that followed their last step, if there was one.
-    pub(super) at: Option<RealTime>,
+    /// The last clock reading, unless a step has run since. Reusing it saves readings.
+    pub(super) cached_time: Option<RealTime>,
+}
+
+/// Whether a task has done all that it should do in this turn.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    Unfinished,
+    Finished,
 }
 
 struct SchedulerPass<'a> {
     core: &'a mut Core,
     host: &'a mut dyn AnyHost,
     budget: &'a TurnBudget,
-    /// The time of the turn, and when its steps must end.
+    /// The time of the turn, which decides what is due. It stands still during the turn.
     now: ClockTime,
+    /// When the budget is spent. The extra time of events and TLS handshakes moves it.
     end: RealTime,
-    /// The nanoseconds that events have taken from their allowance.
+    /// The nanoseconds that events have taken from their overrun budget.
     event_nanos: u64,
-    /// The tasks that get their next step whatever the time.
+    /// The tasks that get their next step even after `end`.
     guaranteed: Tasks,
     has_stepped: bool,
+    /// True in the third phase.
     is_beyond_budget: bool,
-    /// The first task that the time has cut short, unless that has taken the turn's first step.
+    /// The task with which the next turn begins.
     resume_at: Option<Task>,
-    done: PassResult,
+    result: PassResult,
 }
 
 #[inline]
 pub(super) fn run(core: &mut Core, budget: &TurnBudget, host: &mut dyn AnyHost) -> PassResult {
-    match host_state::deadline(core).filter(|until| is_last_turn(core, *until)) {
+    match host_state::deadline(core).filter(|deadline| is_final_turn(core, *deadline)) {
         None => run_pass(core, budget, host),
-        Some(until) => core.unbudgeted(|core| run_final_turn(core, budget, until, host)),
+        Some(deadline) => core.unbudgeted(|core| run_final_turn(core, budget, deadline, host)),
     }
 }
 
-/// Returns whether this turn must complete the stop of a host with this deadline. Only a strict budget may put that off.
+/// Returns whether this turn must complete the stop of a draining host. A strict budget spreads the stop over further turns, as long
+/// as the next one is expected within [`COMPLETE_FROM`] of the drain's deadline.
 #[cold]
-fn is_last_turn(core: &Core, until: ClockTime) -> bool {
+fn is_final_turn(core: &Core, deadline: ClockTime) -> bool {
     let now = core.watch.moment().now;
-    let next_turn = now.plus_nanos(core.schedule.calls.gap);
-    let may_wait = core.tuning.strict_budget && next_turn < until.plus(COMPLETE_FROM);
-    until <= now && !may_wait
+    let next_turn = now.plus_nanos(core.schedule.calls.expected_interval);
+    let may_wait = core.tuning.strict_budget && next_turn < deadline.plus(COMPLETE_FROM);
+    deadline <= now && !may_wait
 }
 
-/// Runs a lap, and completes the stop up to its last event: the host's process may be ended soon.
+/// Runs a pass, and then completes the stop up to its last event, whatever the budget. The host's process may be killed soon after
+/// the deadline, and the host must have learned by then what was lost.
 #[cold]
 fn run_final_turn(
     core: &mut Core,
     budget: &TurnBudget,
-    until: ClockTime,
+    deadline: ClockTime,
     host: &mut dyn AnyHost,
 ) -> PassResult {
-    let done = run_pass(core, budget, host);
-    // A handler may have taken the drain back.
-    if !done.has_work_left || host_state::deadline(core) != Some(until) {
-        return done;
+    let result = run_pass(core, budget, host);
+    // A pass without work left has completed the stop itself. And a handler may have cancelled the drain.
+    if !result.has_work_left || host_state::deadline(core) != Some(deadline) {
+        return result;
     }
-    host_state::stop(core, until);
+    host_state::stop(core, deadline);
     host_state::finish_stops(core, core.watch.moment().now);
     intake::take_input(core);
     events::deliver_all(core, host);
-    PassResult { was_overdue: true, at: None, ..done }
+    PassResult { was_overdue: true, cached_time: None, ..result }
 }
 
 fn run_pass(core: &mut Core, budget: &TurnBudget, host: &mut dyn AnyHost) -> PassResult {
-    let (now, first) = (core.watch.moment().now, core.schedule.leading_tasks);
+    let now = core.watch.moment().now;
+    let leading = core.schedule.leading_tasks;
     let end = budget.end.unwrap_or_else(|| budget.begun.plus_nanos(core.rotation.turn_nanos()));
     let mut pass = SchedulerPass {
         core,
@@ -114,15 +139,15 @@ fn run_pass(core: &mut Core, budget: &TurnBudget, host: &mut dyn AnyHost) -> Pas
         has_stepped: false,
         is_beyond_budget: false,
         resume_at: None,
-        done: PassResult { at: budget.is_fresh.then_some(budget.begun), ..PassResult::default() },
+        result: PassResult { cached_time: budget.is_fresh.then_some(budget.begun), ..PassResult::default() },
     };
     let mut pending = tasks::pending(pass.core);
-    // The lap begins where the last one was cut short, and wraps around.
-    for mut rest in [first, Tasks::ALL.without(first), TAIL[0], TAIL[1], TAIL[2]] {
-        while let Some(number) = (pending & rest).next() {
-            rest = rest & Tasks::from_number(number + 1);
-            // A step can give work to other tasks.
+    // The pass begins where the last one ran out of time, and wraps around.
+    for mut unvisited in [leading, Tasks::ALL.without(leading), FOLLOW_UP[0], FOLLOW_UP[1], FOLLOW_UP[2]] {
+        while let Some(number) = (pending & unvisited).next() {
+            unvisited = unvisited & Tasks::from_number(number + 1);
             if pass.visit(&TABLE[number]) {
+                // A step can give work to other tasks.
                 pending = tasks::pending(pass.core);
             } else {
                 pending = pending.without(Tasks::of_number(number));
@@ -133,108 +158,113 @@ fn run_pass(core: &mut Core, budget: &TurnBudget, host: &mut dyn AnyHost) -> Pas
         }
     }
     pass.core.schedule.leading_tasks = Tasks::ALL;
-    if pass.done.has_work_left {
-        // A lap can take many turns, and the host must not learn of a verdict only at its end. So events go first in
-        // every other turn.
-        pass.core.schedule.leading_tasks = Tasks::from_number(pass.resume_at.unwrap_or_default() as usize)
-            .with(Task::Events, !first.contains(Task::Events));
+    if pass.result.has_work_left {
+        // With a small budget, one round over all tasks takes many turns, and an event such as `Lost` must not wait that long. So
+        // events lead in at least every other turn. If they led in every turn, they could starve the other tasks.
+        let resumed = Tasks::from_number(pass.resume_at.unwrap_or_default() as usize);
+        pass.core.schedule.leading_tasks = resumed.with(Task::Events, !leading.contains(Task::Events));
         pass.overrun();
     }
-    pass.done
+    pass.result
 }
 
 impl SchedulerPass<'_> {
-    /// Asks a task, and gives it its part of the lap if it has a step to take. Returns whether it had.
+    /// Runs a task as far as the budget allows. Returns false if the task had nothing to do.
     fn visit(&mut self, row: &Row) -> bool {
         let need = (row.need)(self.core);
-        // The time of a pass must stand before the pass begins, because it may be cut short.
-        if need.at > self.now || need.has_passes() {
+        if need.is_polling() {
+            // Set the task's timer first, so that a turn becomes due even if the budget cuts the task's pass short.
             self.core.schedule.note(row.task, need, self.now);
-            if !need.has_passes() {
-                return false;
-            }
+        } else if need.at > self.now {
+            self.core.schedule.note(row.task, need, self.now);
+            return false;
         }
-        let is_first = !self.has_stepped;
-        let is_done = match row.task {
-            Task::Events | Task::OwnCalls | Task::Receiving if self.core.handler.has_panicked() => false,
+        let has_whole_budget = !self.has_stepped;
+        let progress = match row.task {
+            // After a panic, the handler is not called again until the panic has reached the host at the end of the turn.
+            Task::Events | Task::OwnCalls | Task::Receiving if self.core.handler.has_panicked() => {
+                Progress::Unfinished
+            }
             Task::Events => self.deliver_events(),
             Task::OwnCalls | Task::Receiving => self.receive(row.task),
             Task::Tls => {
-                let end = self.end_of_tls();
+                let end = self.grant_tls_time();
                 self.take_steps(row, end)
             }
             _ => self.take_steps(row, self.end),
         };
-        self.note(row, is_done);
-        if !is_done {
-            self.done.has_work_left = true;
-            // Handshakes of TLS that have had all their own time do not go before the next turn's records.
-            let was_short = !is_first && self.time() >= self.end;
-            self.resume_at = self.resume_at.or(was_short.then_some(row.task));
+        self.reschedule(row, progress);
+        if progress == Progress::Unfinished {
+            self.result.has_work_left = true;
+            // TLS handshakes can stop at their own limit before `end`. They have had their time then, and must not lead.
+            let was_crowded_out = !has_whole_budget && self.time() >= self.end;
+            if was_crowded_out && self.resume_at.is_none() {
+                self.resume_at = Some(row.task);
+            }
         }
         true
     }
 
-    /// Adds the time for handshakes of TLS to the budget, unless the host has set that. Returns when their steps must end.
-    fn end_of_tls(&mut self) -> RealTime {
+    /// Returns when the steps of TLS handshakes must end. Their time is added to the budget, unless the caller has set its end.
+    fn grant_tls_time(&mut self) -> RealTime {
         let time = self.core.tuning.tls_time_max;
         self.end = self.budget.end.unwrap_or(self.end.plus(time));
         self.end.min(self.time().plus(time))
     }
 
-    /// Notes what a task needs after its steps.
+    /// Caches what a task needs after its steps.
     #[inline(always)]
-    fn note(&mut self, row: &Row, is_done: bool) {
+    fn reschedule(&mut self, row: &Row, progress: Progress) {
         let need = (row.need)(self.core);
-        self.core.schedule.note(row.task, if is_done { need.after_pass() } else { need }, self.now);
-        if !is_done {
+        let is_finished = progress == Progress::Finished;
+        self.core.schedule.note(row.task, if is_finished { need.after_pass() } else { need }, self.now);
+        if !is_finished {
             self.core.schedule.defer(row.task, self.now);
         }
     }
 
-    /// Takes the steps of a task that runs no handler, until `end`. Returns whether it is done for this turn.
-    fn take_steps(&mut self, row: &Row, end: RealTime) -> bool {
+    /// Takes the steps of a task that calls no handler, until `end`.
+    fn take_steps(&mut self, row: &Row, end: RealTime) -> Progress {
+        // Of the tasks without a step function, only `ReadingAhead` comes here.
         let Some(step) = row.step else { return self.read_ahead(end) };
         self.repeat(row.task, end, |pass| {
             step(pass.core);
             let need = (row.need)(pass.core);
-            // A task with passes gets only one in a turn, even if it is still due.
-            need.recheck == Recheck::InPass || need.at <= pass.now && !need.has_passes()
+            // A polling task gets one pass over its list, even if it is still due. More would only spin.
+            need.recheck == Recheck::InPass || need.at <= pass.now && !need.is_polling()
         })
     }
 
-    /// Repeats a step for as long as it returns true, and there is time. Returns whether the step has ended that.
+    /// Repeats `step`, which returns whether it has more to do, for as long as there is time.
     #[inline]
-    fn repeat(&mut self, task: Task, end: RealTime, mut step: impl FnMut(&mut Self) -> bool) -> bool {
-        while self.may_step(task, end) {
-            self.done.at = None;
+    fn repeat(&mut self, task: Task, end: RealTime, mut step: impl FnMut(&mut Self) -> bool) -> Progress {
+        while self.try_begin_step(task, end) {
+            self.result.cached_time = None;
             if !step(self) {
-                return true;
+                return Progress::Finished;
             }
         }
-        false
+        Progress::Unfinished
     }
 
-    /// Delivers the waiting events. If the host has chosen no budget, their allowance pays first, and leaves the budget to the
-    /// other tasks.
-    fn deliver_events(&mut self) -> bool {
-        if self.budget.end.is_some()
-            || self.core.tuning.chosen_budget.is_some()
-            || self.core.tuning.strict_budget
-        {
+    /// Delivers the waiting events. Unless the host has chosen a budget, their time comes out of their overrun budget first, so that
+    /// slow event handlers leave the turn budget to the other tasks.
+    fn deliver_events(&mut self) -> Progress {
+        let tuning = &self.core.tuning;
+        if self.budget.end.is_some() || tuning.chosen_budget.is_some() || tuning.strict_budget {
             return self.deliver_events_until(self.end);
         }
         let overrun_budget = self.core.schedule.event_overrun_budget() - self.event_nanos;
         let begun = self.time();
-        let is_done = self.deliver_events_until(self.end.max(begun).plus_nanos(overrun_budget));
+        let progress = self.deliver_events_until(self.end.max(begun).plus_nanos(overrun_budget));
         let used = self.time().nanos_since(begun).min(overrun_budget);
         self.event_nanos += used;
         self.end = self.end.plus_nanos(used);
-        is_done
+        progress
     }
 
-    /// The events that the handlers cause meanwhile wait for the other tasks.
-    fn deliver_events_until(&mut self, end: RealTime) -> bool {
+    /// Delivers only the events that are queued now. Otherwise a handler that causes an event each time would use up the turn.
+    fn deliver_events_until(&mut self, end: RealTime) -> Progress {
         let last = self.core.events.last();
         self.repeat(Task::Events, end, |pass| {
             events::deliver_next(pass.core, pass.host);
@@ -242,39 +272,41 @@ impl SchedulerPass<'_> {
         })
     }
 
-    /// The rotation reads the clock itself.
-    fn receive(&mut self, task: Task) -> bool {
+    /// Runs one rotation over the readable sockets, or over a node's calls to itself. The rotation checks the clock itself.
+    fn receive(&mut self, task: Task) -> Progress {
         let mut ended = RotationEnd::TurnTime;
-        if self.may_step(task, self.end) {
+        if self.try_begin_step(task, self.end) {
             let times = (self.time(), self.end);
             ended = match task {
                 Task::OwnCalls => receive::own_calls(self.core, times, self.host),
                 _ => receive::run(self.core, self.budget.begun, times, self.host),
             };
-            self.done.at = Some(self.core.rotation.now());
+            self.result.cached_time = Some(self.core.rotation.now());
         }
-        self.done.end = self.done.end.max(ended);
-        ended != RotationEnd::TurnTime
+        self.result.receiving_end = self.result.receiving_end.max(ended);
+        if ended == RotationEnd::TurnTime { Progress::Unfinished } else { Progress::Finished }
     }
 
-    fn read_ahead(&mut self, end: RealTime) -> bool {
-        self.may_step(Task::ReadingAhead, end) && {
-            let times = (self.time(), end);
-            ahead::read(self.core, times, self.is_beyond_budget);
-            self.done.at = Some(self.core.rotation.now());
-            // A pass that ends early has taken each socket once, whatever is still unread.
-            !self.core.rotation.has_unread() || self.core.rotation.now() < end
+    fn read_ahead(&mut self, end: RealTime) -> Progress {
+        if !self.try_begin_step(Task::ReadingAhead, end) {
+            return Progress::Unfinished;
         }
+        let times = (self.time(), end);
+        ahead::read(self.core, times, self.is_beyond_budget);
+        self.result.cached_time = Some(self.core.rotation.now());
+        // If time is left, each socket was read once. A flood always leaves more, which must not count as deferred work.
+        let ran_out_of_time = self.core.rotation.has_unread() && self.core.rotation.now() >= end;
+        if ran_out_of_time { Progress::Unfinished } else { Progress::Finished }
     }
 
-    /// Returns whether a task may take a step now, and counts that step.
+    /// Returns whether a task may take a step now. If so, the step uses up the task's guarantee.
     #[inline]
-    fn may_step(&mut self, task: Task, end: RealTime) -> bool {
+    fn try_begin_step(&mut self, task: Task, end: RealTime) -> bool {
         if !self.guaranteed.contains(task) && self.time() >= end {
             return false;
         }
         self.has_stepped = true;
-        // A strict budget owes one step in all. Any other owes one to each task, and all steps to those that write.
+        // A strict budget guarantees one step per turn. Otherwise each task gets one step, and a task that writes gets all.
         if self.core.tuning.strict_budget {
             self.guaranteed = Tasks::NONE;
         } else if !WRITES.contains(task) {
@@ -283,43 +315,46 @@ impl SchedulerPass<'_> {
         true
     }
 
-    /// Returns the time after the last step.
+    /// Returns the present time. The clock is read at most once between two steps.
     #[inline]
     fn time(&mut self) -> RealTime {
-        *self.done.at.get_or_insert_with(|| self.core.clock.now())
+        *self.result.cached_time.get_or_insert_with(|| self.core.clock.now())
     }
 
-    /// Lets work for peers go beyond the budget, as far as its wait allows.
+    /// The third phase: lets late tasks use their overrun budgets.
     #[cold]
     fn overrun(&mut self) {
-        let is_late = host_state::deadline(self.core).is_some_and(|until| until <= self.now);
-        let (urgent, begun) = (LIVENESS.with(Task::Stop, is_late), self.time());
+        let is_stop_due = host_state::deadline(self.core).is_some_and(|deadline| deadline <= self.now);
+        let urgent = LIVENESS.with(Task::Stop, is_stop_due);
+        let begun = self.time();
         self.guaranteed = Tasks::NONE;
         self.is_beyond_budget = true;
-        self.done.was_overdue = self.run_overdue(urgent, begun, Schedule::liveness_overrun_budget);
+        self.result.was_overdue = self.run_overdue(urgent, begun, Schedule::liveness_overrun_budget);
         if !self.core.tuning.strict_budget {
-            let overrun = begun.nanos_since(self.end);
+            let handler_overrun = begun.nanos_since(self.end);
             self.run_overdue(CHURN, begun, |schedule, task, now| {
-                schedule.churn_overrun_budget(task, now, overrun)
+                schedule.churn_overrun_budget(task, now, handler_overrun)
             });
         }
     }
 
-    /// Runs those of `tasks` that are due, each until its `overrun_budget` is over, counted from `begun`. Returns whether any took a step.
+    /// Runs those of `tasks` that are due. Returns whether any took a step.
+    ///
+    /// All overrun budgets count from `begun`, so the turn grows by the largest of them, and not by their sum.
     fn run_overdue(
         &mut self,
         tasks: Tasks,
         begun: RealTime,
-        overrun_budget: impl Fn(&Schedule, Task, ClockTime) -> u64,
+        overrun_budget_of: impl Fn(&Schedule, Task, ClockTime) -> u64,
     ) -> bool {
         self.has_stepped = false;
         for row in tasks.map(|number| &TABLE[number]) {
-            let overrun_budget = overrun_budget(&self.core.schedule, row.task, self.now);
+            let overrun_budget = overrun_budget_of(&self.core.schedule, row.task, self.now);
             if overrun_budget > 0 {
                 tasks::ask(self.core, row);
                 if self.core.schedule.is_due(row.task, self.now) {
-                    let is_done = self.take_steps(row, begun.plus_nanos(overrun_budget));
-                    self.note(row, is_done);
+                    let progress = self.take_steps(row, begun.plus_nanos(overrun_budget));
+                    self.reschedule(row, progress);
                 }
             }
         }

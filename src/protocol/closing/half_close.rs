@@ -1,24 +1,30 @@
-//! Half-closed connections: their transport has ended, or their peer has reported that it stops. The engine
-//! still delivers their readable records, and then ends them.
+//! Ends half-closed connections: those whose transport has ended, or whose peer has reported that it stops.
 //!
-//! The hard part is to know the last record. A socket of the direct transport shows it by the end of its input. libzmq reports
-//! a disconnect on another path than the records, often ahead of them, and never says that none is left. There the engine
-//! must wait until a watermark has brought nothing.
+//! Invariant: the host gets the records that have arrived before it gets `Lost`, and the reason is `Orderly` only if no record of a
+//! mesh node can still be on its way. The hard part is to recognise the last record. There are three ways:
 //!
-//! A mesh node says `stopped` on its completion lane, so that notice can overtake any number of records on the application
-//! lane. A node with credit waits for their confirmation first, and tells its host if that does not come. A node without
-//! credit cannot, and a quiet lane proves nothing. So the engine reads on until that node closes the lane. If the node in turn
-//! waits for our close, the engine sends it a last probe, whose ACK follows all records.
+//! * **End of stream.** A socket of the direct transport reports the end of its input, which is exact.
+//! * **A quiet period.** libzmq reports a disconnect on another path than the records, often ahead of them, and never says that none is
+//!   left. So the engine reads up to a watermark, waits, and reads up to a second watermark. Any record starts this again. For example,
+//!   if a disconnect is reported at 0 ms and one more record comes at 10 ms, the connection ends at about 35 ms. A transport that is still
+//!   up gets the same treatment, with a longer wait.
+//! * **A last probe.** A mesh node says `stopped` on its completion lane, so that notice can overtake any number of records on the
+//!   application lane. A node with credit waits for their confirmation first. A node without credit cannot, and a quiet lane proves
+//!   nothing. So the engine reads on until that node closes the lane. If the node in turn waits for our close, the engine sends it a
+//!   probe, whose ACK follows all records.
+//!
+//! Each turn reviews each half-closed connection, and derives its [`State`] anew. Two waits could be endless, and are limited to
+//! [`LAST_READ_TIMEOUT`]: that for a peer which keeps sending, and that for a paused host. Records that were held under credit have no
+//! limit, because the engine has promised to take them.
 
 use std::time::Duration;
 
-use crate::clock::RealTime;
+use crate::clock::{ClockTime, RealTime};
 use crate::io::{CLOSE_LINGER, Inbound, SendRefused};
-use crate::protocol::lifecycle::HALF_CLOSED_PAUSE;
-use crate::protocol::lifecycle::LAST_READ_TIMEOUT;
+use crate::protocol::lifecycle::{HALF_CLOSED_PAUSE, LAST_READ_TIMEOUT};
 use crate::protocol::transfer::egress;
 use crate::protocol::{deadlines, lifecycle};
-use crate::rotation::Rotation;
+use crate::rotation::{Rotation, Watermark};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::ending::{End, HalfClosed, LastProbe};
@@ -28,134 +34,191 @@ use crate::state::peer::LostReason;
 use crate::state::schedule::{DueReason, ITEMS_PER_STEP, Need};
 use crate::wire::{HostState, Lane, Record, RejectReason};
 
-/// A node that has kept both lanes open for so long after its notice is waiting for our close. One that merely stops closes
-/// them after 200 ms, and a probe must not cross that close.
+/// A node that keeps both lanes open for this long after its notice is waiting for our close. A node that merely stops closes them
+/// after its linger time, so an earlier probe could cross that close and cause a reset. A later probe would only delay the end.
 const LAST_PROBE_DELAY: Duration = CLOSE_LINGER.saturating_mul(2);
 
-/// A review can send a reject.
+/// A review can make a system call, so a step takes fewer than [`ITEMS_PER_STEP`]. More would overshoot a small budget.
 const REVIEWS_PER_STEP: usize = 4;
+
+/// What a half-closed connection is waiting for, in the order in which it normally gets there.
+#[derive(Clone, Copy)]
+enum State {
+    /// The host's pause holds its records back.
+    Paused,
+    /// The pause has lasted too long. The connection must end, or its peer could never connect again.
+    PauseTimedOut,
+    /// It has records that the host has not got yet.
+    Delivering,
+    /// Its socket is being read up to the first or the second watermark.
+    Reading,
+    /// The first watermark has brought nothing, and the quiet period is running.
+    Quiet,
+    /// It is quiet, but only the peer's close or the ACK of the last probe can prove that no record is missing.
+    AwaitingProof,
+    /// Nothing more will be delivered.
+    Done,
+}
 
 /// Returns when a half-closed connection needs a turn, and why.
 pub(crate) fn need(Core { ends, .. }: &Core) -> Need {
     if ends.half_closed.is_empty() {
         return Need::NONE;
     }
-    let reviews = ends.half_closed_at.map(|at| (at, DueReason::HalfClosed));
-    let due = reviews.into_iter().chain(ends.held_back_at.map(|at| (at, DueReason::Watch))).min();
-    Need::due(due).in_passes(true, ends.half_closed.is_in_pass())
+    let review = ends.half_closed_at.map(|at| (at, DueReason::HalfClosed));
+    let pause_time_out = ends.held_back_at.map(|at| (at, DueReason::Watch));
+    let due = review.into_iter().chain(pause_time_out).min();
+    Need::due(due).polling().in_pass_if(ends.half_closed.is_in_pass())
 }
 
-/// Reviews the next connections of a pass over the half-closed ones.
+/// Reviews the next connections of a pass over the half-closed ones. Each pass computes the task's timers anew.
 pub(crate) fn step(core: &mut Core) {
     if !core.ends.half_closed.is_in_pass() {
         core.ends.half_closed.begin_pass();
-        (core.ends.half_closed_at, core.ends.held_back_at) = (None, None);
+        core.ends.half_closed_at = None;
+        core.ends.held_back_at = None;
     }
-    let (now, moment) = (core.clock.now(), core.watch.moment());
+    let now = core.clock.now();
     for _ in 0..REVIEWS_PER_STEP {
         let Some(index) = core.ends.half_closed.pop() else { return };
-        if !stays(core, index, now) {
-            continue;
+        let is_finished = review(core, index, now);
+        if !is_finished {
+            core.ends.half_closed.push(index);
+            schedule_review(core, index);
         }
-        core.ends.half_closed.push(index);
-        let Some(connection) = core.table.get(index) else { continue };
-        let Some(half_closed) = connection.half_closed() else { continue };
-        let (earliest, at) = if core.rotation.is_held_back(connection.account) {
-            // Records that were promised wait for the end of the pause, so they need no timer.
-            let until = half_closed.held_back_until.filter(|_| !keeps_records(&core.rotation, connection));
-            let Some(until) = until else { continue };
-            (&mut core.ends.held_back_at, moment.watches(until))
-        } else {
-            let last =
-                last_watermark_at(half_closed).map(RealTime::as_clock).filter(|&last| last > moment.now);
-            let again = moment.now.plus(HALF_CLOSED_PAUSE);
-            (&mut core.ends.half_closed_at, last.map_or(again, |last| last.min(again)))
-        };
-        *earliest = Some(at.min(earliest.unwrap_or(at)));
     }
 }
 
-/// Ends a half-closed connection that has nothing more to deliver. Returns whether it needs another review.
-///
-/// A connection is quiet when its input is read up to a watermark, and none of it waits. Any later
-/// record of the connection ends the quiet. If the transport is lost, the connection must stay quiet for
-/// [`HALF_CLOSED_PAUSE`]. If the transport is still up, [`CLOSE_LINGER`] must have passed since the
-/// half-close. Then the engine reads up to a last watermark, and ends the connection if it is still quiet. The engine
-/// must poll between the wait and this watermark, because a slow host can use up the whole wait without a poll.
-///
-/// The application lane of a mesh node that has stopped without credit also waits for the end of its transport, or for the ACK
-/// of [the last probe](probe_last). If neither comes in [`LAST_READ_TIMEOUT`], the close was not graceful.
-///
-/// A connection ends at once if its own socket was read to its end. In two further cases it ends earlier. After [`LAST_READ_TIMEOUT`], a connection whose transport
-/// is still up ends even if records still arrive, because they could arrive for ever. A quiet accepted
-/// connection whose transport is lost does not wait if libzmq has neither a route to the peer nor unread
-/// input.
-///
-/// While a pause of the host holds back the connection's records, none of these rules applies. The connection
-/// then ends after [`LAST_READ_TIMEOUT`]. The engine still handles control records during a pause. Each
-/// control record of this connection restarts that wait, unless a new run of the peer waits for the
-/// connection to end. Once the connection has ended, the peer can connect again, even if the host is still
-/// paused.
-///
-/// The held records of a peer with credit are always delivered, however long that takes.
-fn stays(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
-    let (polled_at, watched) = (core.schedule.polled_at, core.watch.moment().watched);
+/// Makes sure that a turn comes when this connection can next change its state.
+fn schedule_review(core: &mut Core, index: ConnectionIx) {
+    let moment = core.watch.moment();
+    let Some(connection) = core.table.get(index) else { return };
+    let Some(half_closed) = connection.half_closed() else { return };
+    if !core.rotation.is_held_back(connection.account) {
+        let next_poll = moment.now.plus(HALF_CLOSED_PAUSE);
+        let quiet_end = quiet_period_end(half_closed).map(RealTime::as_clock).filter(|&end| end > moment.now);
+        bring_forward(&mut core.ends.half_closed_at, quiet_end.map_or(next_poll, |end| end.min(next_poll)));
+    } else if let Some(until) = half_closed.held_back_until {
+        // Promised records wait for the end of the pause, so they need no timer.
+        if !has_promised_records(&core.rotation, connection) {
+            bring_forward(&mut core.ends.held_back_at, moment.watches(until));
+        }
+    }
+}
+
+fn bring_forward(timer: &mut Option<ClockTime>, at: ClockTime) {
+    *timer = Some(timer.map_or(at, |earlier| earlier.min(at)));
+}
+
+/// Ends a half-closed connection that has nothing more to deliver. Returns false if the connection needs another review.
+fn review(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     if let Some(reason) = read_to_the_end(core, index) {
-        // The event of this end may still wait for its step.
+        // The transport's own report of this end may still be queued.
         lifecycle::transport_lost(core, index);
-        return !finish(core, index, reason);
+        return finish(core, index, reason);
     }
     report_backlog(core, index);
-    let socket = core.table.get(index).and_then(|it| core.table.socket(it.socket)).map(|entry| entry.id);
-    let Some(connection) = core.table.get_mut(index) else { return false };
-    let (account, transport_is_lost) = (connection.account, connection.remains().transport_is_lost);
-    if keeps_records(&core.rotation, connection) {
+    let Some(state) = advance(core, index, now) else { return true };
+    let Some(&HalfClosed { reason, .. }) = core.table.get(index).and_then(Connection::half_closed) else {
         return true;
-    }
-    let (has_latest, mut watermark) = (connection.has_latest(), connection.watermark.take());
-    // A peer with credit waits for the confirmation of its records before it closes, for as long as its host allows.
-    let may_be_last = transport_is_lost || !connection.has_credit();
-    let Some(half_closed) = connection.half_closed_mut() else { return false };
-    let HalfClosed { reason, until, .. } = *half_closed;
-    if core.rotation.is_held_back(account) {
-        let until = *half_closed.held_back_until.get_or_insert(watched.plus(LAST_READ_TIMEOUT));
-        if watched >= until {
-            lifecycle::end(core, index, End::Lost(reason));
+    };
+    match state {
+        State::Paused | State::Delivering | State::Reading | State::Quiet => false,
+        State::AwaitingProof => {
+            probe_last(core, index, now);
+            false
         }
-        return watched < until;
+        State::PauseTimedOut => {
+            lifecycle::end(core, index, End::Lost(reason));
+            true
+        }
+        State::Done => finish(core, index, reason),
+    }
+}
+
+/// Returns the state of a connection, and updates its timers and its watermark. Returns `None` if it has ended in another way.
+fn advance(core: &mut Core, index: ConnectionIx, now: RealTime) -> Option<State> {
+    let watched = core.watch.moment().watched;
+    let connection = core.table.get_mut(index)?;
+    if has_promised_records(&core.rotation, connection) {
+        return Some(State::Delivering);
+    }
+    // A watermark survives only from one `Reading` to the next. After any other state, it would miss what has arrived since.
+    let watermark = connection.watermark.take();
+    let is_paused = core.rotation.is_held_back(connection.account);
+    let half_closed = connection.half_closed_mut()?;
+    if is_paused {
+        let until = *half_closed.held_back_until.get_or_insert(watched.plus(LAST_READ_TIMEOUT));
+        return Some(if watched < until { State::Paused } else { State::PauseTimedOut });
     }
     half_closed.held_back_until = None;
     // A lost transport brings a bounded amount, so only one that is still up needs a time limit.
-    let may_wait = transport_is_lost || watched < until;
-    if may_wait && has_latest {
-        return true;
+    let has_timed_out = !half_closed.remains.transport_is_lost && watched >= half_closed.until;
+    if has_timed_out {
+        let is_read = read_to_watermark(&mut core.rotation, connection, watermark);
+        return Some(if is_read { State::Done } else { State::Reading });
     }
-    // A lane is not quiet while it has held records, or has input that may be its last.
-    let has_more =
-        core.rotation.has_held(account) || may_be_last && socket.is_some_and(|id| core.io.has_input_left(id));
-    let last_watermark_at = last_watermark_at(half_closed);
-    if may_wait && has_more {
+    await_quiet(core, index, watermark, now)
+}
+
+/// Takes a connection through its first watermark, its quiet period and its second watermark.
+fn await_quiet(
+    core: &mut Core,
+    index: ConnectionIx,
+    watermark: Option<Watermark>,
+    now: RealTime,
+) -> Option<State> {
+    let connection = core.table.get(index)?;
+    // A conflating subscriber buffers records outside the rotation.
+    if connection.has_latest() {
+        return Some(State::Delivering);
+    }
+    let has_input = has_input(core, connection);
+    let connection = core.table.get_mut(index)?;
+    let half_closed = connection.half_closed_mut()?;
+    if has_input {
         half_closed.quiet_since = None;
-        return true;
-    } else if may_wait && last_watermark_at.is_some_and(|last| polled_at < last) {
-        // It is quiet, but not yet for long enough.
-        if !transport_is_lost || !has_nothing_left(core, index) {
-            return true;
-        }
-    } else if !core.rotation.has_read(account, &mut watermark) && !core.rotation.is_full(account) {
-        // Its first or its last watermark is still being read.
+        return Some(State::Delivering);
+    }
+    let transport_is_lost = half_closed.remains.transport_is_lost;
+    let quiet_end = quiet_period_end(half_closed);
+    // The period ends by the time of a poll, and not by `now`: a slow handler can use it up without the sockets being checked.
+    if quiet_end.is_some_and(|end| core.schedule.polled_at < end) {
+        let may_end_early = transport_is_lost && has_nothing_left(core, index);
+        return Some(if may_end_early { State::Done } else { State::Quiet });
+    }
+    if !read_to_watermark(&mut core.rotation, connection, watermark) {
+        return Some(State::Reading);
+    }
+    if quiet_end.is_none() {
+        connection.half_closed_mut()?.quiet_since = Some(now);
+        return Some(State::Quiet);
+    }
+    Some(if !transport_is_lost && may_lack_records(connection) { State::AwaitingProof } else { State::Done })
+}
+
+/// Returns whether a connection has held records, or bytes in its socket that must be waited for.
+fn has_input(core: &Core, connection: &Connection) -> bool {
+    // A connected peer with credit has waited for the confirmation of its records, and tells its own host of any others.
+    let awaits_socket = connection.remains().transport_is_lost || !connection.has_credit();
+    let socket = core.table.socket(connection.socket);
+    core.rotation.has_held(connection.account)
+        || awaits_socket && socket.is_some_and(|socket| core.io.has_input_left(socket.id))
+}
+
+/// Returns whether the socket is read up to `watermark`, which is taken now if it is `None`. Otherwise keeps it for the next review.
+fn read_to_watermark(
+    rotation: &mut Rotation<Inbound>,
+    connection: &mut Connection,
+    mut watermark: Option<Watermark>,
+) -> bool {
+    // A full hold stops the reading, so the watermark might never be reached.
+    let is_read =
+        rotation.has_read(connection.account, &mut watermark) || rotation.is_full(connection.account);
+    if !is_read {
         connection.watermark = watermark;
-        return true;
-    } else if may_wait && last_watermark_at.is_none() {
-        // Its first watermark has brought nothing.
-        half_closed.quiet_since = Some(now);
-        return true;
     }
-    if may_wait && !transport_is_lost && core.table.get(index).is_some_and(may_lack_records) {
-        probe_last(core, index, now);
-        return true;
-    }
-    !finish(core, index, reason)
+    is_read
 }
 
 /// Returns whether a mesh node's notice of its stop may have overtaken records that this lane has not brought.
@@ -200,7 +263,7 @@ fn read_to_the_end(core: &Core, index: ConnectionIx) -> Option<LostReason> {
     (has_ended && !core.rotation.has_held(connection.account) && !connection.has_latest()).then_some(reason)
 }
 
-/// Tells the host of the end now, once, if the rotation has left records of this connection for later.
+/// Emits `Disconnected` once if the connection has a backlog. `Lost` comes only after that backlog, and the host should know sooner.
 fn report_backlog(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index).filter(|it| it.lane == Lane::Application) else {
         return;
@@ -235,20 +298,21 @@ fn has_backlog(core: &Core, lane: &Connection) -> bool {
 
 /// Returns whether records are held that the engine has promised to take. A half-closed connection gets no more
 /// credit, so their number is bounded.
-fn keeps_records(rotation: &Rotation<Inbound>, connection: &Connection) -> bool {
+fn has_promised_records(rotation: &Rotation<Inbound>, connection: &Connection) -> bool {
     connection.has_credit() && connection.may_deliver() && rotation.has_held(connection.account)
 }
 
 /// Notes that this connection is over. If its partner on the other lane of the pair is half-closed and not over
 /// yet, this connection waits for the partner. Otherwise both end now. Returns false if it needs another step.
 fn finish(core: &mut Core, index: ConnectionIx, mut reason: LostReason) -> bool {
-    // A graceful close would tell the host that it has got all records.
+    // `Orderly` would tell the host that it has got all records.
     if core.table.get(index).is_some_and(may_lack_records) {
         reason = LostReason::Transport;
         lifecycle::half_close(core, index, reason);
     }
     let Some(connection) = core.table.get_mut(index) else { return true };
-    let (partner, has_brought_replies) = (connection.partner, connection.lane == Lane::Completion);
+    let partner = connection.partner;
+    let carries_replies = connection.lane == Lane::Completion;
     if let Some(half_closed) = connection.half_closed_mut() {
         half_closed.is_over = true;
     }
@@ -256,7 +320,7 @@ fn finish(core: &mut Core, index: ConnectionIx, mut reason: LostReason) -> bool 
     let waits_for = |partner: &Connection| partner.half_closed().is_some_and(|other| !other.is_over);
     if !partner.is_some_and(waits_for) {
         lifecycle::end(core, index, End::Lost(reason));
-    } else if has_brought_replies {
+    } else if carries_replies {
         // No reply can come any more, however long the other lane's backlog takes.
         let application = core.table.application_lane_of(index);
         if !deadlines::end_some(core, application, Unanswered::RouteLost, ITEMS_PER_STEP) {
@@ -279,11 +343,11 @@ fn has_nothing_left(core: &mut Core, index: ConnectionIx) -> bool {
         && !socket.is_some_and(|socket| core.io.refresh(socket))
 }
 
-/// Returns when the last watermark of a connection may be taken, or `None` if the connection is not quiet.
+/// Returns when the quiet period of a connection ends, or `None` if none has begun.
 ///
-/// In a pair, the transport of one lane can end while the transport of the other lane is still up. Then the
-/// engine reads the lane that is still up for the time that an orderly close gives to the last records.
-fn last_watermark_at(half_closed: &HalfClosed) -> Option<RealTime> {
+/// After a disconnect, the period covers only a delay of libzmq's I/O thread. If the transport is still up, as when only the other lane
+/// of a pair has ended, it covers the time for which the peer lingers to send its last records.
+fn quiet_period_end(half_closed: &HalfClosed) -> Option<RealTime> {
     let after_quiet = half_closed.quiet_since?.plus(HALF_CLOSED_PAUSE);
     Some(if half_closed.remains.transport_is_lost {
         after_quiet

@@ -440,7 +440,7 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-hasty-last-call",
         file: "protocol/last_call.rs",
-        text: "} else if has_gone_on && !has_credit {",
-        by: "} else if !PLANTED && has_gone_on && !has_credit {",
+        text: "} else if has_progressed && !has_credit {",
+        by: "} else if !PLANTED && has_progressed && !has_credit {",
     },
 ];
