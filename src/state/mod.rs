@@ -143,7 +143,7 @@ impl Core {
             rotation: Rotation::new(config.caps()),
             receiving: Receiving {
                 budget: Budget::new(tuning.window_budget_bytes, &pending_set),
-                records: None,
+                records: Some(Box::default()),
                 last_peer: None,
                 published: None,
                 catch_up: CatchUp::NONE,
