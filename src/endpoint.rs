@@ -91,7 +91,8 @@ pub enum EndpointError {
 
 /// What an endpoint with an IP address and a port speaks. All but `Tcp` are for sessions only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Scheme {
+#[doc(hidden)]
+pub enum Scheme {
     Tcp,
     Ws,
     Tls,
@@ -133,7 +134,7 @@ impl Scheme {
     }
 
     /// Returns whether an endpoint's text has a scheme that only sessions speak.
-    pub(crate) fn is_for_sessions(text: &str) -> bool {
+    pub fn is_for_sessions(text: &str) -> bool {
         Self::split(text).is_some_and(|(scheme, _)| scheme != Self::Tcp)
     }
 }

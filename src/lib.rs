@@ -168,6 +168,8 @@ mod engine;
 mod error;
 mod flow;
 mod host;
+#[doc(hidden)]
+pub mod internal;
 mod io;
 mod keys;
 mod liveness;
@@ -238,17 +240,6 @@ pub use turn::{DueReason, NextDue, Report, StopReason};
 pub use wire::numbered::{Sequence, TOPIC_BYTES_MAX, TOPICS_MAX};
 pub use wire::session::{CloseReason, Codec, OwnedPacket, Packet, PacketError};
 pub use wire::{DeclineReason, HostState, ObjectRole, RejectReason, UnknownReason};
-
-/// What the other crates of this project share with the library. It is no part of the API, so they need its exact version.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::clock::TestClock;
-    pub use crate::engine::with_test_clock;
-    pub use crate::io::direct::handshake;
-    #[cfg(feature = "tls")]
-    pub use crate::tls::x509;
-    pub use crate::wire::zmtp;
-}
 
 #[cfg(doctest)]
 mod manual {

@@ -96,7 +96,8 @@ impl<T> Stack<T> {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Pool {
+#[doc(hidden)]
+pub struct Pool {
     /// A small buffer that is handed out next. Most traffic needs no other, and no account is kept of this one.
     next: Block,
     /// Empty buffers, and a bit for each class that has some.

@@ -1,16 +1,20 @@
-//! Puts a large record together from its fragments.
+//! Reassembles a large record from its fragments.
+//!
+//! The announced size comes from the peer, so memory grows only with what has really arrived. But an ordinary reallocation of a 64 MiB
+//! buffer would copy it all within one turn. So a large buffer is resized incrementally: once it is half full, the next buffer is
+//! allocated, and each fragment moves twice its own size over. The move is complete by the time the old buffer is full.
 
 use crate::collections::pool::Pool;
 
-/// So few bytes may move at once when their buffer grows.
+/// A buffer up to this length grows by an ordinary reallocation. With more, that copy would overshoot a small turn budget. With less,
+/// small records would need two buffers.
 const MOVED_AT_ONCE_MAX: usize = 128 << 10;
 
-/// A record of which some fragments have arrived, in its batched form.
+/// A record of which some fragments have arrived, laid out as in a batch.
 #[derive(Debug)]
-pub(crate) struct Assembly {
+pub struct Assembly {
     bytes: Vec<u8>,
-    /// The next buffer. From when `bytes` is half full, each fragment moves twice its size there. So the move is complete
-    /// when `bytes` is full, and no step pays for the whole record.
+    /// The next buffer, with the prefix of `bytes` that has been moved so far.
     larger: Vec<u8>,
     missing: usize,
     pub(crate) is_request: bool,
@@ -19,14 +23,14 @@ pub(crate) struct Assembly {
 impl Assembly {
     /// Begins with the first fragment. `missing` is the announced size of the parts. Memory grows only as they
     /// arrive.
-    pub(crate) fn begin(preamble: &[u8], missing: usize, is_request: bool, pool: &mut Pool) -> Self {
+    pub fn begin(preamble: &[u8], missing: usize, is_request: bool, pool: &mut Pool) -> Self {
         let mut bytes = pool.take_for(missing.saturating_add(preamble.len()));
         bytes.extend_from_slice(preamble);
         Self { bytes, larger: Vec::new(), missing, is_request }
     }
 
     /// Adds a fragment. Returns false if it is empty, goes beyond the announced size, or finds no memory.
-    pub(crate) fn add(&mut self, fragment: &[u8], pool: &mut Pool) -> bool {
+    pub fn add(&mut self, fragment: &[u8], pool: &mut Pool) -> bool {
         let fits =
             (1..=self.missing).contains(&fragment.len()) && self.make_room(fragment.len(), pool).is_some();
         if fits {
@@ -37,8 +41,10 @@ impl Assembly {
     }
 
     fn make_room(&mut self, fragment: usize, pool: &mut Pool) -> Option<()> {
-        let (length, capacity) = (self.bytes.len(), self.bytes.capacity());
-        let (needed, whole) = (length + fragment, length.saturating_add(self.missing));
+        let length = self.bytes.len();
+        let capacity = self.bytes.capacity();
+        let needed = length + fragment;
+        let whole = length.saturating_add(self.missing);
         if capacity >= whole || needed <= capacity / 2 {
             return Some(());
         }
@@ -61,12 +67,12 @@ impl Assembly {
         Some(())
     }
 
-    pub(crate) fn is_complete(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         self.missing == 0
     }
 
     /// Returns what has arrived.
-    pub(crate) fn into_bytes(self, pool: &mut Pool) -> Vec<u8> {
+    pub fn into_bytes(self, pool: &mut Pool) -> Vec<u8> {
         pool.give_back(self.larger);
         self.bytes
     }

@@ -2,9 +2,9 @@
 //! of large records, and the count of what the peer has confirmed. This module knows no socket, no other
 //! connection and no clock.
 
+#[doc(hidden)]
 mod assembly;
 mod budget;
-
 mod ceiling;
 mod control;
 mod credit;
@@ -16,9 +16,9 @@ mod queue;
 mod tests;
 mod window;
 
+pub use self::assembly::Assembly;
 pub use self::ledger::{Confirmed, Delivery};
 pub(crate) use self::{
-    assembly::Assembly,
     budget::{Budget, CreditKind},
     ceiling::Steps,
     control::{Control, Controls},

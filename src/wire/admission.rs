@@ -15,7 +15,7 @@ use crate::name::{Generation, Weight};
 /// The fields fit the topology, as WIRE.md demands. A ClientServer admission has the application lane, a
 /// role, and no completion endpoint. A RouteMesh admission has its limit on records in an extension.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Admission<'a> {
+pub struct Admission<'a> {
     body: &'a [u8],
     topology: TopologyKind,
     lane: Lane,
@@ -104,7 +104,7 @@ impl<'a> Admission<'a> {
     }
 
     /// Returns the node's RID, 1 to 255 bytes.
-    pub(crate) fn rid(&self) -> &'a [u8] {
+    pub fn rid(&self) -> &'a [u8] {
         self.rid
     }
 
@@ -112,7 +112,7 @@ impl<'a> Admission<'a> {
         self.generation
     }
 
-    pub(crate) fn revision(&self) -> Revision {
+    pub fn revision(&self) -> Revision {
         self.revision
     }
 
@@ -133,13 +133,13 @@ impl<'a> Admission<'a> {
     }
 
     /// Returns the node's endpoint for completion lanes. ClientServer has none.
-    pub(crate) fn completion(&self) -> Option<&'a str> {
+    pub fn completion(&self) -> Option<&'a str> {
         self.completion
     }
 
     /// Returns the largest record that the node takes, head and parts together, in bytes; 0 means
     /// no limit.
-    pub(crate) fn max_message(&self) -> u32 {
+    pub fn max_message(&self) -> u32 {
         match self.topology {
             TopologyKind::ClientServer => self.max_message,
             TopologyKind::RouteMesh => super::limit::announced(self.extensions()).unwrap_or(0),
@@ -147,12 +147,12 @@ impl<'a> Admission<'a> {
     }
 
     /// Returns the Server memberships in ascending order of name.
-    pub(crate) fn channels(&self) -> Channels<'a> {
+    pub fn channels(&self) -> Channels<'a> {
         Channels(Reader::new(self.channels, 0))
     }
 
     /// Returns the extensions in ascending order of id, including unknown ones.
-    pub(crate) fn extensions(&self) -> Extensions<'a> {
+    pub fn extensions(&self) -> Extensions<'a> {
         Extensions(Reader::new(self.extensions, 0))
     }
 
@@ -188,7 +188,7 @@ impl<'a> Admission<'a> {
     /// Returns what this update changes in the `earlier` admission of the same connection, or why it is not
     /// allowed. An update may change only the state, the channel weights and the extensions. An update may
     /// also come on another lane than the earlier admission.
-    pub(crate) fn updates(&self, earlier: &Admission<'_>) -> Result<AdmissionChange, UpdateFault> {
+    pub fn updates(&self, earlier: &Admission<'_>) -> Result<AdmissionChange, UpdateFault> {
         if let Some(what) = self.other_identity(earlier) {
             return Err(UpdateFault::Identity { what });
         }
@@ -234,14 +234,14 @@ impl<'a> Admission<'a> {
 
 /// A peer's last admission. The engine uses its content, and compares the next admission with it.
 #[derive(Debug, Clone)]
-pub(crate) struct KeptAdmission {
+pub struct KeptAdmission {
     body: Vec<u8>,
     endpoint: Option<Endpoint>,
     completion: Option<Endpoint>,
 }
 
 impl KeptAdmission {
-    pub(crate) fn new(admission: &Admission<'_>) -> Self {
+    pub fn new(admission: &Admission<'_>) -> Self {
         // Both endpoints were checked when the record was parsed.
         let parse = |endpoint: Option<&str>| endpoint.and_then(|endpoint| Endpoint::exact(endpoint).ok());
         Self {
@@ -252,7 +252,7 @@ impl KeptAdmission {
     }
 
     /// Returns the parsed admission.
-    pub(crate) fn read(&self) -> Admission<'_> {
+    pub fn read(&self) -> Admission<'_> {
         Admission::parse(&self.body).expect("these bytes were read as an admission before they were kept")
     }
 
@@ -262,7 +262,7 @@ impl KeptAdmission {
     }
 
     /// Returns the node's endpoint for completion lanes.
-    pub(crate) fn completion(&self) -> Option<&Endpoint> {
+    pub fn completion(&self) -> Option<&Endpoint> {
         self.completion.as_ref()
     }
 }
@@ -282,7 +282,7 @@ pub(crate) enum RevisionOrder {
 
 /// The effect of an update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum AdmissionChange {
+pub enum AdmissionChange {
     /// The update repeats the last revision and changes nothing.
     Repeated,
     /// The new admission's state, weights and extensions apply.
@@ -291,7 +291,7 @@ pub(crate) enum AdmissionChange {
 
 /// The reason why an update is a protocol error. The earlier admission stays valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub(crate) enum UpdateFault {
+pub enum UpdateFault {
     /// The update changes a field that is fixed for the lifecycle generation.
     #[error("an update cannot change {what}")]
     Identity { what: &'static str },
@@ -305,7 +305,7 @@ pub(crate) enum UpdateFault {
 
 /// An iterator over the Server memberships of an admission. The bytes were checked before.
 #[derive(Debug, Clone)]
-pub(crate) struct Channels<'a>(Reader<'a>);
+pub struct Channels<'a>(Reader<'a>);
 
 impl<'a> Iterator for Channels<'a> {
     type Item = (Name<'a>, Weight);
@@ -317,7 +317,7 @@ impl<'a> Iterator for Channels<'a> {
 
 /// An iterator over the extensions of an admission. The bytes were checked before.
 #[derive(Debug, Clone)]
-pub(crate) struct Extensions<'a>(Reader<'a>);
+pub struct Extensions<'a>(Reader<'a>);
 
 impl<'a> Iterator for Extensions<'a> {
     type Item = (u8, &'a [u8]);

@@ -23,7 +23,7 @@ pub(crate) fn announce(record_bytes_max: u32) -> (u8, Box<[u8]>) {
 /// The id of the admission extension that announces the largest batch that a node takes.
 pub(crate) const BATCH_EXTENSION: u8 = 1;
 /// The smallest size that an admission may announce, in bytes.
-pub(crate) const BATCH_BYTES_MIN: u32 = 1024;
+pub const BATCH_BYTES_MIN: u32 = 1024;
 /// The largest batch that this node ever takes, in bytes.
 pub(crate) const BATCH_BYTES_MAX: u32 = 16 << 10;
 
@@ -31,7 +31,7 @@ pub(crate) const BATCH_BYTES_MAX: u32 = 16 << 10;
 /// So a held batch never has more records than one share. A larger batch could keep the peer's held records at
 /// their limit for longer, and the engine does not read a shared socket while one peer behind it is at that
 /// limit.
-pub(crate) const BATCH_RECORDS_MAX: u32 = 64;
+pub const BATCH_RECORDS_MAX: u32 = 64;
 
 /// The most records and bytes of a batch that this node sends to a peer without credit. Larger batches would
 /// lengthen the queue to a slow peer, and probes wait behind that queue.
@@ -40,7 +40,7 @@ pub(crate) const SENT_BYTES_MAX: usize = 8 << 10;
 const _: () = assert!(SENT_RECORDS_MAX <= BATCH_RECORDS_MAX && SENT_BYTES_MAX <= BATCH_BYTES_MAX as usize);
 
 /// The first bytes of a batch: the head of a record with the batch's own command.
-pub(crate) const BEGINNING: [u8; BODY_AT] = [0x5A, 0x4D, 1, 7, 0];
+pub const BEGINNING: [u8; BODY_AT] = [0x5A, 0x4D, 1, 7, 0];
 /// The bytes before each record: the length of its head, and the number of its parts. The length of each part
 /// follows.
 const PREFIX: usize = 3;
@@ -54,19 +54,19 @@ const _: () = assert!(PARTS_MAX <= u8::MAX as usize);
 
 /// A record inside a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Batched<'a> {
+pub struct Batched<'a> {
     /// The bytes that a plain record has in frame 0.
-    pub(crate) head: &'a [u8],
+    pub head: &'a [u8],
     /// The lengths of the parts, four bytes each.
-    pub(crate) lengths: &'a [u8],
+    pub lengths: &'a [u8],
     /// The parts, one after the other.
-    pub(crate) parts: &'a [u8],
+    pub parts: &'a [u8],
     /// The position of the next record, or the end of the frame after the last one.
-    pub(crate) end: usize,
+    pub end: usize,
 }
 
 impl<'a> Batched<'a> {
-    pub(crate) fn each_part(self) -> impl Iterator<Item = &'a [u8]> {
+    pub fn each_part(self) -> impl Iterator<Item = &'a [u8]> {
         let mut rest = self.parts;
         each_length(self.lengths).map(move |length| {
             let (part, others) = rest.split_at(length);
@@ -77,7 +77,7 @@ impl<'a> Batched<'a> {
 }
 
 /// Returns whether a frame begins like a batch.
-pub(crate) fn is_batch(frame: &[u8]) -> bool {
+pub fn is_batch(frame: &[u8]) -> bool {
     frame.starts_with(&BEGINNING)
 }
 
@@ -93,16 +93,12 @@ pub(crate) fn is_application(head: &[u8]) -> bool {
 }
 
 /// The position of the first record in a batch.
-pub(crate) const FIRST_AT: usize = BODY_AT;
+pub const FIRST_AT: usize = BODY_AT;
 
 /// Checks every length of a batch, and that it holds 1 to `records_max` application records. Returns the first, and
 /// their number. The engine handles no record of a batch that fails this check.
 #[inline]
-pub(crate) fn open(
-    frame: &[u8],
-    bytes_max: usize,
-    records_max: u32,
-) -> Result<(Batched<'_>, u32), DecodeError> {
+pub fn open(frame: &[u8], bytes_max: usize, records_max: u32) -> Result<(Batched<'_>, u32), DecodeError> {
     if frame.len() > bytes_max {
         return Err(Fault::HeadTooLong { bytes: frame.len() }.at(0));
     }
@@ -166,7 +162,7 @@ fn checked(frame: &[u8], at: usize) -> Result<Batched<'_>, DecodeError> {
 
 /// Returns the record that begins at `at`, or `None` if the frame ends before the record does.
 #[inline]
-pub(crate) fn cut(frame: &[u8], at: usize) -> Option<Batched<'_>> {
+pub fn cut(frame: &[u8], at: usize) -> Option<Batched<'_>> {
     let (&[head_high, head_low, parts], rest) = frame.get(at..)?.split_first_chunk::<PREFIX>()?;
     let head_length = usize::from(u16::from_be_bytes([head_high, head_low]));
     let (lengths, rest) = rest.split_at_checked(PART_LENGTH * usize::from(parts))?;
@@ -208,14 +204,14 @@ pub(crate) fn split_length(lengths: &[u8]) -> Option<(usize, &[u8])> {
 }
 
 /// Returns how many bytes a record takes in a batch. `bytes` is the size of its head and parts together.
-pub(crate) const fn batched_bytes(bytes: usize, parts: usize) -> usize {
+pub const fn batched_bytes(bytes: usize, parts: usize) -> usize {
     PREFIX + PART_LENGTH * parts + bytes
 }
 
 /// Appends a record to a batch. An empty buffer becomes a new batch. The caller has checked that the record
 /// fits and may be batched.
 #[inline]
-pub(crate) fn put(batch: &mut Vec<u8>, head: &[u8], parts: &[&[u8]]) {
+pub fn put(batch: &mut Vec<u8>, head: &[u8], parts: &[&[u8]]) {
     debug_assert!(u16::try_from(head.len()).is_ok() && parts.len() <= PARTS_MAX);
     if batch.is_empty() {
         batch.extend_from_slice(&BEGINNING);
@@ -266,7 +262,7 @@ fn single_lengths(head: usize, part: &[u8]) -> [u8; PREFIX + PART_LENGTH] {
 
 /// Reads the preamble of a batched record: exactly the bytes before its parts. Returns the head,
 /// the number of parts, and their size together.
-pub(crate) fn read_preamble(bytes: &[u8]) -> Option<(&[u8], usize, usize)> {
+pub fn read_preamble(bytes: &[u8]) -> Option<(&[u8], usize, usize)> {
     let (&[high, low, parts], rest) = bytes.split_first_chunk::<PREFIX>()?;
     let (lengths, head) = rest.split_at_checked(PART_LENGTH * usize::from(parts))?;
     let size = each_length(lengths).try_fold(0, usize::checked_add)?;
@@ -275,7 +271,7 @@ pub(crate) fn read_preamble(bytes: &[u8]) -> Option<(&[u8], usize, usize)> {
 
 /// Returns the largest batch that a node takes, as its admission announces it. Returns `None` if the admission
 /// announces no size, or one that is not valid.
-pub(crate) fn announced(extensions: impl Iterator<Item = (u8, impl AsRef<[u8]>)>) -> Option<u32> {
+pub fn announced(extensions: impl Iterator<Item = (u8, impl AsRef<[u8]>)>) -> Option<u32> {
     let (_, bytes) = extensions.into_iter().find(|(id, _)| *id == BATCH_EXTENSION)?;
     let bytes_max = u32::from_be_bytes(bytes.as_ref().try_into().ok()?);
     (bytes_max >= BATCH_BYTES_MIN).then_some(bytes_max)

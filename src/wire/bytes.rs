@@ -13,7 +13,7 @@ pub(crate) const HEAD_BYTES_MAX: usize = 1 << 20;
 /// The reason why a head does not parse, and the byte at which it fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("byte {at}: {fault}")]
-pub(crate) struct DecodeError {
+pub struct DecodeError {
     /// The wrong byte, or the first byte of the wrong field, counted from the start of the head.
     pub(crate) at: usize,
     /// The fault at that byte.

@@ -13,7 +13,7 @@ pub(crate) const TIME_BYTES: usize = size_of::<u32>();
 
 /// Encodes the time for which a caller still waits: milliseconds, rounded up.
 #[inline]
-pub(crate) fn millis(time: Duration) -> u32 {
+pub fn millis(time: Duration) -> u32 {
     u32::try_from(
         time.as_secs().min(u32::MAX.into()) * 1_000 + u64::from(time.subsec_nanos().div_ceil(1_000_000)),
     )
@@ -22,13 +22,13 @@ pub(crate) fn millis(time: Duration) -> u32 {
 
 /// Decodes it, as nanoseconds. The largest number stands for any longer time, too.
 #[inline]
-pub(crate) fn time_left(millis: u32) -> Option<u64> {
+pub fn time_left(millis: u32) -> Option<u64> {
     (millis != u32::MAX).then(|| u64::from(millis) * 1_000_000)
 }
 
 /// Says that a caller has given up the request that was this record of its connection, counted from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct GivenUp(u64);
+pub struct GivenUp(u64);
 
 impl GivenUp {
     pub(crate) fn new(record: u64, has_timed_out: bool) -> Self {
@@ -43,12 +43,12 @@ impl GivenUp {
         self.0 & 1 == 1
     }
 
-    pub(crate) fn to_bytes(self) -> [u8; 8] {
+    pub fn to_bytes(self) -> [u8; 8] {
         self.0.to_be_bytes()
     }
 
     /// Reads the body of a cancel record.
-    pub(crate) fn each(body: &[u8]) -> impl Iterator<Item = Self> {
+    pub fn each(body: &[u8]) -> impl Iterator<Item = Self> {
         body.chunks_exact(8).filter_map(|bytes| Some(Self(u64::from_be_bytes(bytes.try_into().ok()?))))
     }
 }

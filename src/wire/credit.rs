@@ -29,7 +29,7 @@ pub(crate) const BATCH_BYTES_MAX: u32 = 256 << 10;
 
 /// The content of the admission extension.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Terms {
+pub struct Terms {
     /// The first limit of the lane that the admission opens.
     pub(crate) limit: u32,
     /// The largest batch that the node takes, with any number of records.
@@ -48,14 +48,14 @@ impl Terms {
     }
 
     /// Finds valid terms among the extensions of an admission.
-    pub(crate) fn announced<'a>(mut extensions: impl Iterator<Item = (u8, &'a [u8])>) -> Option<Self> {
+    pub fn announced<'a>(mut extensions: impl Iterator<Item = (u8, &'a [u8])>) -> Option<Self> {
         let (_, bytes) = extensions.find(|(id, _)| *id == CREDIT_EXTENSION)?;
         let both = u64::from_be_bytes(bytes.try_into().ok()?);
         let terms = Self { limit: (both >> 32) as u32, batch_bytes_max: both as u32 };
         (terms.batch_bytes_max >= BATCH_BYTES_MIN).then_some(terms)
     }
 
-    pub(crate) fn to_bytes(self) -> [u8; 8] {
+    pub fn to_bytes(self) -> [u8; 8] {
         (u64::from(self.limit) << 32 | u64::from(self.batch_bytes_max)).to_be_bytes()
     }
 }
@@ -74,6 +74,6 @@ pub(crate) const fn cost_of_batched(bytes: u64, records: u32) -> u64 {
 }
 
 /// Returns whether a record with this head costs credit: an application record, or a fragment of one.
-pub(crate) fn is_charged(head: &[u8]) -> bool {
+pub fn is_charged(head: &[u8]) -> bool {
     batch::is_application(head) || head == FRAGMENT_HEAD
 }

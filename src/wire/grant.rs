@@ -5,7 +5,7 @@ use super::bytes::{DecodeError, Reader};
 /// A receiver's account of one connection. Every number counts from the start of the connection, so a grant replaces
 /// all earlier ones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Grant {
+pub struct Grant {
     /// The cost that the sender may reach.
     pub(crate) limit: u64,
     /// The cost of all that the receiver has handled or discarded.

@@ -11,7 +11,7 @@ pub(crate) fn frame_bytes_max(bytes_max: u32) -> u32 {
 }
 
 /// Returns the extension, unless there is no limit.
-pub(crate) fn announce(bytes_max: u32) -> Option<(u8, Box<[u8]>)> {
+pub fn announce(bytes_max: u32) -> Option<(u8, Box<[u8]>)> {
     (bytes_max != 0).then(|| (LIMIT_EXTENSION, bytes_max.to_be_bytes().into()))
 }
 

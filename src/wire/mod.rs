@@ -6,42 +6,52 @@
 //! takes only types that cannot hold an illegal value. A record that parses emits the same bytes again, and
 //! an emitted record parses to the same value.
 
+#[doc(hidden)]
 mod admission;
-pub(crate) mod batch;
+#[doc(hidden)]
+pub mod batch;
 mod beacon;
 mod body;
 mod bytes;
-pub(crate) mod calls;
-pub(crate) mod credit;
+#[doc(hidden)]
+pub mod calls;
+#[doc(hidden)]
+pub mod credit;
 mod grant;
-pub(crate) mod limit;
-pub(crate) mod numbered;
+#[doc(hidden)]
+pub mod limit;
+#[doc(hidden)]
+pub mod numbered;
 mod outcome;
+#[doc(hidden)]
 mod record;
 mod reject;
-pub(crate) mod session;
+#[doc(hidden)]
+pub mod session;
 #[cfg(test)]
 mod tests;
 mod values;
 #[doc(hidden)]
 pub mod zmtp;
 
-pub(crate) use self::{
-    admission::{Admission, AdmissionChange, KeptAdmission, RevisionOrder, UpdateFault},
+pub use self::{
+    admission::{Admission, AdmissionChange, KeptAdmission},
     beacon::{BEACON_PAYLOAD, FanoutRecord, RESERVED_TOPIC, classify},
+    outcome::DeclineReason,
+    record::Record,
+    reject::{RejectReason, UnknownReason},
+    values::{HostState, ObjectRole},
+};
+pub(crate) use self::{
+    admission::{RevisionOrder, UpdateFault},
     body::{AdmissionBody, Announce, Identity, Service},
     bytes::HEAD_BYTES_MAX,
     outcome::Outcome,
-    record::{Allowed, MAGIC, PARTS_MAX, Record},
+    record::{Allowed, MAGIC, PARTS_MAX},
     values::{Command, Correlation, Lane, Name, Pair, ProbeId, Revision, Sender, TopologyKind},
 };
 #[cfg(test)]
 pub(crate) use self::{
     body::AdmissionBodyError,
     bytes::{DecodeError, Fault},
-};
-pub use self::{
-    outcome::DeclineReason,
-    reject::{RejectReason, UnknownReason},
-    values::{HostState, ObjectRole},
 };

@@ -8,7 +8,7 @@ use crate::name::ChannelName;
 use crate::rng::fnv1a;
 
 /// The topic of a publisher's own records. The filter for the beacon matches it.
-pub(crate) const STATUS_TOPIC: [u8; 6] = {
+pub const STATUS_TOPIC: [u8; 6] = {
     let [a, b, c, d, last] = RESERVED_TOPIC;
     [a, b, c, d, last, 0x4E]
 };
@@ -30,9 +30,9 @@ const STOPPED: u8 = 3;
 
 /// The channel and the run of a publisher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Source {
-    pub(crate) channel: u32,
-    pub(crate) run: u64,
+pub struct Source {
+    pub channel: u32,
+    pub run: u64,
 }
 
 /// The place of a record in its topic, on a numbered channel.
@@ -51,7 +51,7 @@ pub(crate) fn channel_id(channel: &ChannelName) -> u32 {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Content<'a> {
+pub enum Content<'a> {
     /// Records of the topic with this index. `first` records were published on it before.
     Records {
         topic: u32,
@@ -101,7 +101,7 @@ impl ChangeId {
 /// Its form is an empty list of counts, which subscribers without markers ignore. A new kind of envelope would disconnect
 /// them if a ZeroMQ proxy passed on another subscriber's marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Marker {
+pub struct Marker {
     pub(crate) change: ChangeId,
     /// Whether records are missing before it that no gap may report.
     pub(crate) has_loss: bool,
@@ -119,14 +119,14 @@ impl Marker {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum EnvelopeError {
+pub enum EnvelopeError {
     NotNumbered,
     Malformed,
 }
 
 /// Checks a whole envelope. `bytes_max` limits each record with its topic (0: no limit).
 #[inline]
-pub(crate) fn parse<'a>(
+pub fn parse<'a>(
     topic: &[u8],
     envelope: &'a [u8],
     bytes_max: usize,
@@ -169,21 +169,21 @@ pub(crate) fn parse<'a>(
 impl Source {
     /// Begins an envelope. [`batch::put`] with an empty head adds each record.
     #[inline]
-    pub(crate) fn begin_records(self, topic: u32, first: u64, out: &mut Vec<u8>) {
+    pub fn begin_records(self, topic: u32, first: u64, out: &mut Vec<u8>) {
         self.begin(RECORDS, topic, out);
         out.extend_from_slice(&first.to_be_bytes());
     }
 
-    pub(crate) fn emit_counts(self, topic: u32, counts: &[u64], out: &mut Vec<u8>) {
+    pub fn emit_counts(self, topic: u32, counts: &[u64], out: &mut Vec<u8>) {
         self.begin(COUNTS, topic, out);
         out.extend(counts.iter().flat_map(|count| count.to_be_bytes()));
     }
 
-    pub(crate) fn emit_marker(self, marker: Marker, out: &mut Vec<u8>) {
+    pub fn emit_marker(self, marker: Marker, out: &mut Vec<u8>) {
         self.begin(COUNTS, marker.to_index(), out);
     }
 
-    pub(crate) fn emit_stopped(self, out: &mut Vec<u8>) {
+    pub fn emit_stopped(self, out: &mut Vec<u8>) {
         self.begin(STOPPED, 0, out);
     }
 

@@ -71,7 +71,7 @@ impl fmt::Display for DeclineReason {
 
 /// The content of a reply: the answer, or the reason why there is none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     /// The payload parts are the answer.
     Reply,
     /// The request failed. The reply has no payload part.

@@ -23,7 +23,7 @@ pub(super) const BODY_AT: usize = 5;
 /// The parsed head of a service record. The payload parts after the head belong to the application, and pass
 /// through unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Record<'a> {
+pub enum Record<'a> {
     /// The dialler introduces itself.
     Hello(Admission<'a>),
     /// The acceptor introduces itself and admits the dialler.
@@ -88,7 +88,7 @@ impl Command {
 
 impl<'a> Record<'a> {
     /// Parses the head of a record with `parts` payload parts. Borrows from `head` and allocates nothing.
-    pub(crate) fn parse(head: &'a [u8], parts: usize) -> Result<Self, DecodeError> {
+    pub fn parse(head: &'a [u8], parts: usize) -> Result<Self, DecodeError> {
         let &[0x5A, 0x4D, MAJOR, command, FLAGS, ..] = head else {
             return Err(head_fault(head));
         };
@@ -152,7 +152,7 @@ impl<'a> Record<'a> {
     /// Returns the channel that the head of a message names, or `None` if the message goes to the node.
     /// Checks nothing, so `head` must have been parsed before.
     #[inline]
-    pub(crate) fn channel_of(head: &[u8]) -> Option<Name<'_>> {
+    pub fn channel_of(head: &[u8]) -> Option<Name<'_>> {
         head.get(BODY_AT + 1..).map(Name::understood)
     }
 
@@ -195,7 +195,7 @@ impl<'a> Record<'a> {
     /// Appends the head to `out`. Keeps the earlier content of `out`, so the caller clears a buffer that it
     /// reuses.
     #[inline(always)]
-    pub(crate) fn emit(&self, out: &mut Vec<u8>) {
+    pub fn emit(&self, out: &mut Vec<u8>) {
         put_head(self.command(), out);
         match *self {
             Self::Hello(admission) | Self::Admit(admission) | Self::Update(admission) => {
@@ -259,7 +259,7 @@ impl<'a> Record<'a> {
 
     /// Returns the length of an application record's head.
     #[inline]
-    pub(crate) fn head_bytes(&self) -> usize {
+    pub fn head_bytes(&self) -> usize {
         debug_assert!(self.carries_payload());
         BODY_AT
             + match self {
@@ -293,7 +293,7 @@ impl<'a> Record<'a> {
 
     /// Returns whether this is an application record, which goes to the host and not to the engine.
     #[inline]
-    pub(crate) const fn carries_payload(&self) -> bool {
+    pub const fn carries_payload(&self) -> bool {
         self.command().number() >= Command::NodeSend.number()
     }
 

@@ -172,7 +172,8 @@ macro_rules! non_zero {
     ($(#[$doc:meta])* $name:ident: $($derive:ident),*) => {
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, $($derive),*)]
-        pub(crate) struct $name(NonZeroU64);
+        #[allow(unreachable_pub, reason = "the fuzzer reaches some of these through `Record`")]
+        pub struct $name(NonZeroU64);
 
         impl $name {
             /// Accepts any number except zero.
@@ -224,7 +225,7 @@ impl Revision {
 
 /// Matches an ACK to its probe within one connection: 1 to 2^63 - 1 (contract §3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct ProbeId(NonZeroU64);
+pub struct ProbeId(NonZeroU64);
 
 impl ProbeId {
     /// Accepts 1 to 2^63 - 1.
@@ -245,7 +246,7 @@ impl ProbeId {
 /// A channel name or mesh name, borrowed from a record: 1 to 255 bytes of UTF-8 without NUL. It is kept as
 /// bytes, because the engine only compares it, once for each record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Name<'a>(&'a [u8]);
+pub struct Name<'a>(&'a [u8]);
 
 impl<'a> Name<'a> {
     #[inline(always)]

@@ -20,7 +20,7 @@ const ORDER: [(&str, &str); 11] = [
     (
         "src",
         "rng name keys secret endpoint resolve tls model task clock logs collections wire flow liveness rotation config io error \
-         requests state authority protocol registration host turn snapshot metrics engine",
+         requests state authority protocol registration host turn snapshot metrics engine internal",
     ),
     (
         "src/io",

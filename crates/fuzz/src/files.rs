@@ -1,8 +1,10 @@
 //! What the command reads from files and its standard input, and entries of etcd. The first byte selects the reader.
 
+use wakeful::internal::parsers::presented_secret;
+use wakeful::{PublicKey, SecretKey};
 use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
 
-use crate::{PublicKey, SecretKey, accepted, entry, input};
+use crate::{accepted, entry, input};
 
 pub fn seeds() -> Vec<Vec<u8>> {
     let secret = SecretKey::from_bytes([7; 32]).expose_z85();
@@ -31,7 +33,9 @@ pub fn check(bytes: &[u8]) {
             in_any_encoding(file, |file| accepted(input::allow_list(file)).map(|list| list.keys))
         }
         [b's', file @ ..] => {
-            in_any_encoding(file, |file| accepted(input::secret(file)).map(|it| it.presented().to_owned()));
+            in_any_encoding(file, |file| {
+                accepted(input::secret(file)).map(|it| presented_secret(&it).to_owned())
+            });
         }
         [b'r', file @ ..] => in_any_encoding(file, |file| accepted(input::registry(file))),
         [b'c', line @ ..] => in_any_encoding(line, |line| accepted(input::command(line))),

@@ -1,54 +1,19 @@
 //! Coverage-guided fuzzing of every decoder and parser. `.ci/fuzz` builds and runs this program.
 //!
-//! Most decoders are private, and none knows a socket. So this crate compiles their source files as its own modules,
-//! and needs neither a door in the library nor libzmq.
+//! The library exports its private parsers from a hidden module.
 #![no_main]
-#![allow(
-    dead_code,
-    unused_imports,
-    unfulfilled_lint_expectations,
-    reason = "the borrowed modules have other users"
-)]
 
-extern crate self as wakeful;
-
-#[path = "../../../src/flow/assembly.rs"]
-mod assembly;
-#[path = "../../../src/collections"]
-mod collections {
-    pub mod pool;
-}
-#[path = "../../../src/endpoint.rs"]
-mod endpoint;
+// These few files are compiled as modules. Their crates would bring tokio, TLS and a terminal library into the instrumented build.
+#[allow(dead_code, reason = "its own crate uses the rest")]
 #[path = "../../wakeful-etcd/src/entry.rs"]
 mod entry;
-#[path = "../../wakeful-cli/src/input/mod.rs"]
-mod input;
-#[path = "../../../src/keys.rs"]
-mod keys;
-#[path = "../../../src/name.rs"]
-mod name;
-#[path = "../../../src/resolve.rs"]
-mod resolve;
-#[path = "../../../src/rng.rs"]
-mod rng;
-#[path = "../../../src/secret.rs"]
-mod secret;
-#[path = "../../../src/state"]
-mod state {
-    #[path = "topology/allowed.rs"]
-    pub mod allowed;
-    #[path = "dial/descriptor.rs"]
-    pub mod descriptor;
+#[allow(dead_code, unused_imports, unfulfilled_lint_expectations, reason = "their own crate uses the rest")]
+#[path = "../../wakeful-cli/src"]
+mod cli {
+    pub mod input;
+    pub mod text;
+    pub mod time;
 }
-#[path = "../../../src/task.rs"]
-mod task;
-#[path = "../../wakeful-cli/src/text.rs"]
-mod text;
-#[path = "../../wakeful-cli/src/time.rs"]
-mod time;
-#[path = "../../../src/wire/mod.rs"]
-mod wire;
 
 mod files;
 mod openings;
@@ -61,9 +26,7 @@ mod zmtp;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-use self::{
-    endpoint::*, keys::*, name::*, secret::*, state::allowed::*, state::descriptor::*, wire::ObjectRole,
-};
+use cli::{input, text, time};
 
 type Check = fn(&[u8]);
 static CHECK: OnceLock<Check> = OnceLock::new();

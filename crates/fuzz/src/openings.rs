@@ -8,9 +8,9 @@ use tungstenite::handshake::machine::TryParse;
 use tungstenite::handshake::{client, server};
 
 use crate::emitted;
-use crate::endpoint::Scheme;
-use crate::wire::session::http::{self, HEAD_BYTES_MAX, Request, Status};
-use crate::wire::session::proxy;
+use wakeful::internal::parsers::Scheme;
+use wakeful::internal::parsers::session::http::{self, HEAD_BYTES_MAX, Request, Status};
+use wakeful::internal::parsers::session::proxy;
 
 /// The key of the dialler's request follows from it.
 const SEED: u64 = 1;
@@ -195,7 +195,7 @@ fn refusal(status: Status, text: &str) {
 
 /// Checks the whole handshake between our two ends.
 fn dial(target: &str) {
-    let seed = crate::rng::fnv1a(target.as_bytes());
+    let seed = target.bytes().map(u64::from).sum();
     let request = emitted(|out| {
         http::emit_request((Scheme::Ws, SERVER.parse().unwrap()), Some("game.example"), target, seed, out)
     });

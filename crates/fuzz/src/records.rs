@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use crate::assembly::Assembly;
-use crate::collections::pool::Pool;
-use crate::wire::calls::{self, GivenUp};
-use crate::wire::credit::{self, Terms};
-use crate::wire::{Admission, AdmissionChange, KeptAdmission, Record, RejectReason, batch, limit};
 use crate::{accepted, emitted};
+use wakeful::internal::parsers::calls::{self, GivenUp};
+use wakeful::internal::parsers::credit::{self, Terms};
+use wakeful::internal::parsers::{
+    Admission, AdmissionChange, Assembly, KeptAdmission, Pool, Record, batch, limit, reject_reason,
+};
 
 const HELLO: &[u8] =
     b"ZM\x01\x01\0\x01\x01\0\x01\x01m\x01r\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\x01s\
@@ -33,8 +33,8 @@ pub fn check(frame: &[u8]) {
 }
 
 fn record(head: &[u8], parts: usize) {
-    let parsed = Record::parse(head, parts).inspect_err(|error| _ = RejectReason::for_malformed(head, error));
-    let Some(record) = accepted(parsed) else { return };
+    let _ = reject_reason(head, parts);
+    let Some(record) = accepted(Record::parse(head, parts)) else { return };
     assert_eq!(emitted(|out| record.emit(out)), head);
     assert_eq!(credit::is_charged(head), record.carries_payload() || record == Record::Fragment);
     assert!(!record.carries_payload() || record.head_bytes() == head.len());

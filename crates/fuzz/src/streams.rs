@@ -3,9 +3,11 @@
 use std::num::NonZeroU64;
 
 use crate::emitted;
-use crate::wire::numbered::{self, Content, STATUS_TOPIC, Source};
-use crate::wire::session::{self, CloseReason, Kind, OwnedPacket, Packet};
-use crate::wire::{BEACON_PAYLOAD, FanoutRecord, RESERVED_TOPIC, batch, classify};
+use wakeful::internal::parsers::numbered::{self, Content, STATUS_TOPIC, Source};
+use wakeful::internal::parsers::session::{self, CloseReason, Kind, Packet};
+use wakeful::internal::parsers::{
+    BEACON_PAYLOAD, FanoutRecord, RESERVED_TOPIC, batch, classify, owned_packet,
+};
 
 const BYTES_MAX: u32 = 1024;
 
@@ -47,8 +49,8 @@ fn frame(bytes: &[u8]) {
     for end in [6, frame.bytes / 2, frame.bytes - 1] {
         assert!(matches!(session::parse(&bytes[..end], BYTES_MAX), Ok(None)));
     }
-    let bytes = emitted(|out| session::emit(frame.kind, &OwnedPacket::of(frame.packet).as_packet(), out));
-    for packet in [frame.packet, OwnedPacket::of(frame.packet).as_packet()] {
+    let bytes = emitted(|out| session::emit(frame.kind, &owned_packet(frame.packet).as_packet(), out));
+    for packet in [frame.packet, owned_packet(frame.packet).as_packet()] {
         assert_eq!(session::frame_bytes(frame.kind, &packet), bytes.len());
         assert_eq!(emitted(|out| session::emit(frame.kind, &packet, out)), bytes);
     }

@@ -7,7 +7,7 @@ use tungstenite::protocol::{Role, WebSocketConfig};
 use tungstenite::{Error, Message};
 
 use crate::emitted;
-use crate::wire::session::websocket::{self, End, WebSocket};
+use wakeful::internal::parsers::session::websocket::{self, End, WebSocket};
 
 pub fn seeds() -> Vec<Vec<u8>> {
     let long = [7; 300];

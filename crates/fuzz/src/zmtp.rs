@@ -1,7 +1,9 @@
 //! ZMTP, as the direct transport reads it: a greeting, and then a stream of commands and messages.
 
 use crate::emitted;
-use crate::wire::zmtp::{self, Command, Decoded, Decoder, Fault, Greeting, Mechanism, Metadata, SocketType};
+use wakeful::internal::zmtp::{
+    self, Command, Decoded, Decoder, Fault, Greeting, Mechanism, Metadata, SocketType,
+};
 
 const FRAME_BYTES_MAX: u32 = 2048;
 

@@ -8,7 +8,7 @@ use crate::endpoint::Scheme;
 use crate::rng::Draws;
 
 /// The longest head of a request or a response. Browsers send their cookies in it.
-pub(crate) const HEAD_BYTES_MAX: usize = 16 << 10;
+pub const HEAD_BYTES_MAX: usize = 16 << 10;
 const SUBPROTOCOL: &str = "Sec-WebSocket-Protocol";
 const SUBPROTOCOL_BYTES_MAX: usize = 128;
 const KEY_BYTES: usize = 24;
@@ -16,7 +16,7 @@ const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz
 
 /// An answer that is no upgrade.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Status {
+pub enum Status {
     Ok,
     BadRequest,
     Forbidden,
@@ -30,7 +30,7 @@ pub(crate) enum Status {
 
 /// What a client asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Request<'a> {
+pub enum Request<'a> {
     /// A health check. `HEAD` wants no body.
     Check {
         wants_body: bool,
@@ -39,13 +39,13 @@ pub(crate) enum Request<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Upgrade<'a> {
+pub struct Upgrade<'a> {
     /// The path and the query.
-    pub(crate) target: &'a str,
-    pub(crate) origin: Option<&'a str>,
-    pub(crate) key: &'a [u8],
+    pub target: &'a str,
+    pub origin: Option<&'a str>,
+    pub key: &'a [u8],
     /// The first that the client offers and the listener accepts.
-    pub(crate) subprotocol: Option<&'a str>,
+    pub subprotocol: Option<&'a str>,
 }
 
 /// The fields of a head that matter here.
@@ -90,7 +90,7 @@ pub(crate) fn is_subprotocol(name: &str) -> bool {
 
 /// Reads the request at the start of `input`, with its length. Returns `None` if it is not whole yet. An error is
 /// the answer.
-pub(crate) fn parse_request<'a>(
+pub fn parse_request<'a>(
     input: &'a [u8],
     subprotocols: &[Box<str>],
 ) -> Result<Option<(Request<'a>, usize)>, (Status, &'static str)> {
@@ -140,7 +140,7 @@ fn is_key(key: &[u8]) -> bool {
 }
 
 /// Appends the answer to an upgrade. It names no extension, and so declines them all.
-pub(crate) fn emit_acceptance(upgrade: &Upgrade<'_>, out: &mut Vec<u8>) {
+pub fn emit_acceptance(upgrade: &Upgrade<'_>, out: &mut Vec<u8>) {
     // Writing to a `Vec` cannot fail.
     let _ = write!(
         out,
@@ -154,12 +154,12 @@ pub(crate) fn emit_acceptance(upgrade: &Upgrade<'_>, out: &mut Vec<u8>) {
 }
 
 /// Returns the length of that answer.
-pub(crate) fn acceptance_bytes(subprotocol: Option<&str>) -> usize {
+pub fn acceptance_bytes(subprotocol: Option<&str>) -> usize {
     129 + subprotocol.map_or(0, |name| SUBPROTOCOL.len() + name.len() + 4)
 }
 
 /// Appends the last answer of a connection, with a line of plain text.
-pub(crate) fn emit_response(status: Status, text: &str, wants_body: bool, out: &mut Vec<u8>) {
+pub fn emit_response(status: Status, text: &str, wants_body: bool, out: &mut Vec<u8>) {
     let text = super::cut(text);
     let status = match status {
         Status::Ok => "200 OK",
@@ -184,14 +184,14 @@ pub(crate) fn emit_response(status: Status, text: &str, wants_body: bool, out: &
 }
 
 /// Returns whether a dialler can ask for this path and query.
-pub(crate) fn is_target(target: &str) -> bool {
+pub fn is_target(target: &str) -> bool {
     target.starts_with('/')
         && target.len() <= HEAD_BYTES_MAX / 2
         && target.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
 }
 
 /// Appends a dialler's request. Its key follows from the seed. A proxy may compare `Host` as text, so it has no default port.
-pub(crate) fn emit_request(
+pub fn emit_request(
     (scheme, to): (Scheme, SocketAddr),
     name: Option<&str>,
     target: &str,
@@ -223,7 +223,7 @@ fn key_of(seed: u64) -> [u8; KEY_BYTES] {
 
 /// Reads the answer to a dialler's request. Returns its length, or `None` if it is not whole yet. An error has the
 /// status of a refusal, or none if the bytes are no answer.
-pub(crate) fn parse_response(input: &[u8], seed: u64) -> Result<Option<usize>, Option<u16>> {
+pub fn parse_response(input: &[u8], seed: u64) -> Result<Option<usize>, Option<u16>> {
     let (mut fields, head) = (Fields::default(), &input[..input.len().min(HEAD_BYTES_MAX)]);
     match library::parse_response(head, |name, value| fields.take(name, value)) {
         Ok(None) if head.len() < HEAD_BYTES_MAX => Ok(None),

@@ -31,7 +31,7 @@ pub(crate) struct RequestLine<'a> {
 
 /// The bytes are not what the parser reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Invalid;
+pub struct Invalid;
 
 /// What was parsed and its length, or `None` if it is not whole yet.
 pub(crate) type Parsed<T> = Result<Option<(T, usize)>, Invalid>;

@@ -1,12 +1,12 @@
 //! The frames of STREAM sessions (WIRE.md). Parsing borrows from the input and allocates nothing.
 
-pub(crate) mod http;
+pub mod http;
 mod library;
 mod packet;
-pub(crate) mod proxy;
+pub mod proxy;
 #[cfg(test)]
 mod tests;
-pub(crate) mod websocket;
+pub mod websocket;
 
 use std::fmt::{self, Write};
 use std::num::NonZeroU64;
@@ -14,7 +14,7 @@ use std::num::NonZeroU64;
 pub use self::packet::{Codec, OwnedPacket, Packet, PacketError};
 use self::packet::{METADATA_BYTES_MAX, Metadata};
 
-pub(crate) const PING: &str = "$zlink.heartbeat.ping";
+pub const PING: &str = "$zlink.heartbeat.ping";
 pub(crate) const PONG: &str = "$zlink.heartbeat.pong";
 pub(crate) const CLOSING: &str = "session-closing";
 
@@ -37,7 +37,7 @@ const FLOW: u8 = 0x10;
 
 /// The kind of a frame, with its sequence number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     Send,
     Request(NonZeroU64),
     Response(NonZeroU64),
@@ -47,10 +47,10 @@ pub(crate) enum Kind {
 
 /// A whole frame at the start of the input.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Frame<'a> {
-    pub(crate) kind: Kind,
-    pub(crate) packet: Packet<'a>,
-    pub(crate) bytes: usize,
+pub struct Frame<'a> {
+    pub kind: Kind,
+    pub packet: Packet<'a>,
+    pub bytes: usize,
 }
 
 /// Why a session is closed, as its other end learns it.
@@ -74,7 +74,7 @@ pub enum CloseReason {
 /// Reads the first frame of `input`. Returns `None` if it is not whole yet. Lengths and header are checked as
 /// soon as they are there, so no payload of a bad frame is ever stored. An error is a text for the other end.
 #[inline(always)]
-pub(crate) fn parse(input: &[u8], payload_bytes_max: u32) -> Result<Option<Frame<'_>>, &'static str> {
+pub fn parse(input: &[u8], payload_bytes_max: u32) -> Result<Option<Frame<'_>>, &'static str> {
     let Some((&[high, low, length @ ..], rest)) = input.split_first_chunk::<PREFIX>() else {
         return Ok(None);
     };
@@ -161,7 +161,7 @@ fn parse_header(header: &[u8]) -> Option<(Kind, Packet<'_>)> {
 
 /// Returns the length of what [`emit`] appends.
 #[inline]
-pub(crate) fn frame_bytes(kind: Kind, packet: &Packet<'_>) -> usize {
+pub fn frame_bytes(kind: Kind, packet: &Packet<'_>) -> usize {
     let (_, sequence, name) = fields(kind, packet);
     let metadata = if packet.metadata.is_empty() { 0 } else { 2 + packet.metadata.bytes() };
     PREFIX + 4 + sequence.map_or(0, |_| 8) + 1 + name.len() + metadata + packet.payload.len()
@@ -181,7 +181,7 @@ fn fields<'a>(kind: Kind, packet: &Packet<'a>) -> (u8, Option<NonZeroU64>, &'a s
 
 /// Appends a frame. The packet is checked, and its payload fits the length field.
 #[inline(always)]
-pub(crate) fn emit(kind: Kind, packet: &Packet<'_>, out: &mut Vec<u8>) {
+pub fn emit(kind: Kind, packet: &Packet<'_>, out: &mut Vec<u8>) {
     let (number, sequence, name) = fields(kind, packet);
     let has_metadata = !packet.metadata.is_empty();
     let flags = u8::from(sequence.is_some()) * SEQUENCE
@@ -209,14 +209,14 @@ pub(crate) fn emit(kind: Kind, packet: &Packet<'_>, out: &mut Vec<u8>) {
 }
 
 /// Appends the payload of a closing notice.
-pub(crate) fn emit_closing(reason: CloseReason, text: &str, out: &mut Vec<u8>) {
+pub fn emit_closing(reason: CloseReason, text: &str, out: &mut Vec<u8>) {
     let text = cut(text);
     out.extend_from_slice(&[1, reason as u8]);
     out.extend_from_slice(&(text.len() as u16).to_be_bytes());
     out.extend_from_slice(text.as_bytes());
 }
 
-pub(crate) fn parse_closing(payload: &[u8]) -> Option<(CloseReason, &str)> {
+pub fn parse_closing(payload: &[u8]) -> Option<(CloseReason, &str)> {
     use CloseReason::{ClientClose, Drain, Heartbeat, Idle, ProtocolError, TransportError};
     let (&[1, number], mut rest) = payload.split_first_chunk()? else { return None };
     let reason = [ClientClose, Idle, Heartbeat, Drain, ProtocolError, TransportError]
@@ -227,7 +227,7 @@ pub(crate) fn parse_closing(payload: &[u8]) -> Option<(CloseReason, &str)> {
 }
 
 /// Appends the payload of an error. Some clients refuse a blank text, so the code stands in for it.
-pub(crate) fn emit_error(code: &str, message: &str, out: &mut Vec<u8>) {
+pub fn emit_error(code: &str, message: &str, out: &mut Vec<u8>) {
     let or = |text, other| if cut(text).trim().is_empty() { other } else { text };
     let code = or(code, "Error");
     let message = or(message, code);

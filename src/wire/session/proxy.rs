@@ -5,20 +5,20 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use super::library::Invalid;
 
 /// The longest header. That of version 2 can carry further fields, which are passed over.
-pub(crate) const HEADER_BYTES_MAX: usize = 4 << 10;
+pub const HEADER_BYTES_MAX: usize = 4 << 10;
 const TEXT: &[u8] = b"PROXY ";
 const TEXT_BYTES_MAX: usize = 107;
 const BINARY: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Header {
+pub struct Header {
     /// The client. A balancer names none for its own health checks.
-    pub(crate) client: Option<SocketAddr>,
-    pub(crate) bytes: usize,
+    pub client: Option<SocketAddr>,
+    pub bytes: usize,
 }
 
 /// Reads the header at the start of `input`. Returns `None` if it is not whole yet.
-pub(crate) fn parse(input: &[u8]) -> Result<Option<Header>, Invalid> {
+pub fn parse(input: &[u8]) -> Result<Option<Header>, Invalid> {
     if input.starts_with(TEXT) {
         parse_text(&input[..input.len().min(TEXT_BYTES_MAX)])
     } else if let Some(rest) = input.strip_prefix(BINARY) {

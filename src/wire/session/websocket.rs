@@ -22,7 +22,7 @@ enum Status {
 
 /// Why no further bytes are decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End {
+pub enum End {
     /// The other end sent a close.
     Closed,
     /// It broke the protocol. The text is for it.
@@ -54,7 +54,7 @@ impl<const N: usize> Short<N> {
 
 /// One end of a WebSocket connection, after its handshake.
 #[derive(Debug)]
-pub(crate) struct WebSocket {
+pub struct WebSocket {
     /// A client masks what it sends, and a server does not.
     masks: Option<Draws>,
     /// The beginning of a header that a read has cut.
@@ -71,7 +71,7 @@ pub(crate) struct WebSocket {
 
 impl WebSocket {
     /// Begins a server's end, or with a seed for masks a client's.
-    pub(crate) fn new(seed: Option<u64>) -> Self {
+    pub fn new(seed: Option<u64>) -> Self {
         Self {
             masks: seed.map(Draws::new),
             header: Short::EMPTY,
@@ -88,16 +88,16 @@ impl WebSocket {
         self.masks.is_some()
     }
 
-    pub(crate) fn end(&self) -> Option<End> {
+    pub fn end(&self) -> Option<End> {
         self.end
     }
 
-    pub(crate) fn owes_pong(&self) -> bool {
+    pub fn owes_pong(&self) -> bool {
         self.ping.is_some()
     }
 
     /// Decodes the next bytes of the socket where they lie. Returns the place of the session's bytes among them.
-    pub(crate) fn decode(&mut self, bytes: &mut [u8]) -> Range<usize> {
+    pub fn decode(&mut self, bytes: &mut [u8]) -> Range<usize> {
         let (mut at, mut kept) = (0, 0..0);
         while self.end.is_none() && at < bytes.len() {
             let Some(mut frame) = self.frame.take().or_else(|| self.next_header(bytes, &mut at)) else {
@@ -164,12 +164,12 @@ impl WebSocket {
 
     /// Appends one binary message, whose `bytes` bytes `fill` appends.
     #[inline]
-    pub(crate) fn emit(&mut self, bytes: usize, out: &mut Vec<u8>, fill: impl FnOnce(&mut Vec<u8>)) {
+    pub fn emit(&mut self, bytes: usize, out: &mut Vec<u8>, fill: impl FnOnce(&mut Vec<u8>)) {
         self.emit_frame(Opcode::Binary, bytes, out, fill);
     }
 
     /// Appends the answer to the newest ping.
-    pub(crate) fn emit_pong(&mut self, out: &mut Vec<u8>) {
+    pub fn emit_pong(&mut self, out: &mut Vec<u8>) {
         if let Some(ping) = self.ping.take() {
             self.emit_frame(Opcode::Pong, ping.bytes().len(), out, |out| out.extend_from_slice(ping.bytes()));
         }
@@ -185,7 +185,7 @@ impl WebSocket {
     }
 
     /// Appends the last frame.
-    pub(crate) fn emit_close(&mut self, out: &mut Vec<u8>) {
+    pub fn emit_close(&mut self, out: &mut Vec<u8>) {
         let status = (self.status as u16).to_be_bytes();
         self.emit_frame(Opcode::Close, status.len(), out, |out| out.extend(status));
     }
@@ -210,7 +210,7 @@ impl WebSocket {
 }
 
 /// Appends the header of a server's binary message. It is the same for every client.
-pub(crate) fn emit_server_header(bytes: usize, out: &mut Vec<u8>) {
+pub fn emit_server_header(bytes: usize, out: &mut Vec<u8>) {
     let header = Header { opcode: Opcode::Binary, is_final: true, mask: None, payload_bytes: bytes as u64 };
     library::emit_header(header, out);
 }

@@ -1,0 +1,47 @@
+//! What the other crates of this project share with the library. It is no part of the API, so they need its exact version.
+
+pub use crate::clock::TestClock;
+pub use crate::engine::with_test_clock;
+pub use crate::io::direct::handshake;
+#[cfg(feature = "tls")]
+pub use crate::tls::x509;
+pub use crate::wire::zmtp;
+
+/// The private parsers, for `crates/fuzz`.
+pub mod parsers {
+    pub use crate::collections::pool::Pool;
+    pub use crate::endpoint::Scheme;
+    pub use crate::flow::Assembly;
+    pub use crate::wire::{
+        Admission, AdmissionChange, BEACON_PAYLOAD, FanoutRecord, KeptAdmission, RESERVED_TOPIC, Record,
+        batch, calls, classify, credit, limit, numbered, session,
+    };
+    use crate::{Endpoint, EndpointError, OwnedPacket, Packet, RejectReason, Secret};
+
+    // A public method of these types would become part of the API, so functions stand in.
+
+    pub fn check_endpoint(text: &str) -> Result<(), EndpointError> {
+        Endpoint::check(text)
+    }
+
+    pub fn exact_endpoint(text: &str) -> Result<Endpoint, EndpointError> {
+        Endpoint::exact(text)
+    }
+
+    pub fn owned_packet(packet: Packet<'_>) -> OwnedPacket {
+        OwnedPacket::of(packet)
+    }
+
+    pub fn presented_secret(secret: &Secret) -> &str {
+        secret.presented()
+    }
+
+    pub fn accepts_secret(secret: &Secret, shown: &[u8]) -> bool {
+        secret.accepts(shown)
+    }
+
+    /// Returns the reject that a record earns if it is malformed.
+    pub fn reject_reason(head: &[u8], parts: usize) -> Option<RejectReason> {
+        RejectReason::for_malformed(head, &Record::parse(head, parts).err()?)
+    }
+}
