@@ -268,7 +268,7 @@ fn every_test_that_the_documentation_names_exists() {
     let line = format!("| `{other}` | `tests/source_rules/main.rs`: `{test}`, `{other}` |");
     assert_eq!(named_tests(&line), [(test, true), (other, false)]);
 
-    let page = document("docs/security.md");
+    let page = document("docs/security.md") + &document("docs/architecture.md");
     let lost: Vec<_> = page.lines().flat_map(named_tests).filter(|(_, exists)| !exists).collect();
     assert!(lost.is_empty(), "the documentation names these tests, but they do not exist: {lost:#?}");
 }
