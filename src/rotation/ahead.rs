@@ -21,9 +21,9 @@ pub(crate) struct Pass {
 }
 
 impl SocketAccount {
-    fn has_had_its_readings(&self) -> bool {
-        self.ahead_readings >= READINGS_MAX.0 + READINGS_MAX.1 * self.credited
-            && !self.watermarks.bound_reading()
+    fn has_used_read_ahead_quota(&self) -> bool {
+        self.ahead_clock_readings >= READINGS_MAX.0 + READINGS_MAX.1 * self.credited
+            && !self.watermarks.bounds_reading()
     }
 }
 
@@ -34,9 +34,9 @@ impl<R> Rotation<R> {
         let (socket, before) = (&mut self.sockets[peer.socket], peer.limited_load());
         socket.credited = socket.credited + u32::from(has_credit) - u32::from(peer.has_credit);
         (peer.has_credit, socket.is_read_ahead) = (has_credit, false);
-        socket.rebook(before, peer.limited_load());
+        socket.update_load(before, peer.limited_load());
         let index = peer.socket;
-        self.settle(index);
+        self.relink(index);
     }
 
     /// Lets a dedicated socket be read ahead until [`set_credit`](Self::set_credit). A handshake needs no handler.
@@ -52,7 +52,7 @@ impl<R> Rotation<R> {
     /// Sets whether the socket of a publisher is read ahead whenever it has input.
     pub(crate) fn set_read_ahead(&mut self, peer: AccountKey, is_read_ahead: bool) {
         if let Some(socket) = self.peer(peer).map(|peer| peer.socket) {
-            self.change(socket, |socket| socket.is_read_ahead = is_read_ahead);
+            self.update_socket(socket, |socket| socket.is_read_ahead = is_read_ahead);
         }
     }
 
@@ -86,8 +86,8 @@ impl<R> Rotation<R> {
     /// Begins a pass at `now` that lasts until `end`. It reads at least once.
     pub(crate) fn begin_ahead(&mut self, now: RealTime, end: RealTime, is_urgent: bool) -> Pass {
         self.meter.begin(now);
-        (self.ahead, self.serving) = (self.ahead + 1, None);
-        Pass { number: self.ahead, end: end.max(self.now().plus_nanos(1)), is_urgent }
+        (self.pass_number, self.serving) = (self.pass_number + 1, None);
+        Pass { number: self.pass_number, end: end.max(self.now().plus_nanos(1)), is_urgent }
     }
 
     /// Returns the owner of the next socket to read while [`may_read`](Self::may_read) allows it. If the time ends within a socket, the next
@@ -96,32 +96,32 @@ impl<R> Rotation<R> {
         let now = self.now();
         let last = self.serving.take().filter(|serving| serving.is_ahead).map(|serving| serving.socket);
         // If time is left, the last socket has stopped for a reason of its own.
-        let is_done = |index: &u32| now < pass.end || self.sockets[*index].has_had_its_readings();
+        let is_done = |index: &u32| now < pass.end || self.sockets[*index].has_used_read_ahead_quota();
         if let Some(index) = last.filter(|index| self.unread.head() == Some(*index)).filter(is_done) {
-            self.pass_over(index);
+            self.requeue_unread(index);
         }
         while let Some(index) = self.unread.head().filter(|_| now < pass.end) {
             let socket = &mut self.sockets[index];
-            let was_taken = std::mem::replace(&mut socket.ahead, pass.number) == pass.number;
+            let was_taken = std::mem::replace(&mut socket.last_pass, pass.number) == pass.number;
             if was_taken {
                 return None;
             }
-            let has_work = socket.must_not_read().is_none() || socket.watermarks.are_unset();
+            let has_work = socket.reason_not_to_read().is_none() || socket.watermarks.needs_setting();
             if has_work && !(pass.is_urgent && socket.is_ending) {
-                socket.was_too_late = false;
+                socket.holds_used_up_turn = false;
                 self.turn_end = pass.end;
                 self.serving = Some(Serving::ahead(index, socket));
                 return Some(socket.owner);
             }
-            self.pass_over(index);
+            self.requeue_unread(index);
         }
         None
     }
 
     /// Counts a reading of the clock for the socket that is read ahead.
-    pub(super) fn note_reading_ahead(&mut self, index: u32) {
-        self.sockets[index].ahead_readings += 1;
-        if self.sockets[index].has_had_its_readings() {
+    pub(super) fn count_clock_reading_ahead(&mut self, index: u32) {
+        self.sockets[index].ahead_clock_readings += 1;
+        if self.sockets[index].has_used_read_ahead_quota() {
             self.stop(Stop::TurnTime);
         }
     }
@@ -136,8 +136,8 @@ impl<R> Rotation<R> {
     }
 
     /// Lets the first socket wait anew behind all others, although it still has input.
-    fn pass_over(&mut self, index: u32) {
-        (self.sockets[index].unread_since, self.sockets[index].ahead_readings) = (self.polled_at, 0);
+    fn requeue_unread(&mut self, index: u32) {
+        (self.sockets[index].unread_since, self.sockets[index].ahead_clock_readings) = (self.polled_at, 0);
         self.unread.start_after(&mut self.sockets, index);
     }
 }

@@ -115,7 +115,7 @@ impl Load {
         self.bytes += of.bytes;
     }
 
-    pub(super) fn take(&mut self, of: Self) {
+    pub(super) fn subtract(&mut self, of: Self) {
         self.records -= of.records;
         self.bytes -= of.bytes;
     }

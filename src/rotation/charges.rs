@@ -13,23 +13,23 @@ impl<R> Rotation<R> {
     /// charges no time yet.
     #[inline]
     pub(crate) fn done(&mut self, now: impl FnOnce() -> RealTime) {
-        let wants_reading = self.metered.take().unwrap_or_else(|| self.meter.step());
+        let needs_clock = self.needs_clock.take().unwrap_or_else(|| self.meter.step());
         // A socket's service ends with a clock reading, so that no peer is charged for another socket.
-        if wants_reading || !self.is_serving() && self.has_unmeasured() {
+        if needs_clock || !self.is_serving() && self.needs_final_clock_reading() {
             self.note_time(now());
         }
     }
 
     /// Notes that the record being handled has needed no work, so that it shares a reading of the clock with the next.
     pub(crate) fn note_trivial(&mut self) {
-        self.metered = None;
+        self.needs_clock = None;
     }
 
     /// Ends the service of a socket. If steps are left without a clock reading, reads the clock now, so that no
     /// peer of the next socket is charged for them.
     #[inline]
     pub(crate) fn leave(&mut self, _: ServedSocket, now: impl FnOnce() -> RealTime) {
-        if self.meter.has_steps() && self.has_unmeasured() {
+        if self.meter.has_steps() && self.needs_final_clock_reading() {
             self.note_time(now());
         }
     }
@@ -48,7 +48,7 @@ impl<R> Rotation<R> {
     pub(crate) fn end_share(&mut self, key: AccountKey) {
         if let Some(peer) = peer_mut(&mut self.peers, key) {
             peer.share.end(self.number);
-            self.stop_spent(key.index(), Cap::Time);
+            self.stop_if_only_sender(key.index(), Cap::Time);
         }
     }
 
@@ -67,13 +67,13 @@ impl<R> Rotation<R> {
     #[inline(always)]
     pub(super) fn charge(&mut self, key: AccountKey, load: Load, step: impl FnOnce(&mut Meter, u8) -> bool) {
         let Some(peer) = peer_mut(&mut self.peers, key) else { return };
-        self.metered = Some(step(&mut self.meter, peer.stride));
+        self.needs_clock = Some(step(&mut self.meter, peer.stride));
         self.report.records += load.records;
         self.report.bytes += load.bytes;
         peer.counters.served += u64::from(load.records);
         peer.counters.bytes += load.bytes;
         if let Some(cap) = peer.charge(self.number, &self.caps, Cost::Records(load)) {
-            self.stop_spent(key.index(), cap);
+            self.stop_if_only_sender(key.index(), cap);
         }
     }
 
@@ -82,44 +82,49 @@ impl<R> Rotation<R> {
         if self.meter.has_earlier_payers() {
             self.charge_earlier_payers(now);
         }
-        let (payer, reading) = (self.meter.payer(), self.meter.measure(now));
+        let (payer, measured) = (self.meter.payer(), self.meter.measure(now));
         // Only a record for the host shows how fast the handler is.
         if payer.1 > 0 {
-            self.meter.limit = if reading.stride == 1 { 1 } else { (self.meter.limit * 2).min(STRIDE_MAX) };
+            self.meter.stride_limit =
+                if measured.stride == 1 { 1 } else { (self.meter.stride_limit * 2).min(STRIDE_MAX) };
         }
         self.meter.begin(now);
-        self.pay(payer, reading);
+        self.pay(payer, measured);
         if self.meter.now() >= self.turn_end {
             self.stop(Stop::TurnTime);
         }
         if let Some(serving) = self.serving.as_ref().filter(|serving| serving.is_ahead) {
-            self.note_reading_ahead(serving.socket);
+            self.count_clock_reading_ahead(serving.socket);
         }
     }
 
     #[inline(never)]
     fn charge_earlier_payers(&mut self, now: RealTime) {
-        let reading = self.meter.measure(now);
+        let measured = self.meter.measure(now);
         // If only the last step was measured, the others count as fast. The next record of each is measured to check that.
-        let reading = if reading.is_of_last { Measured { each: 0, stride: 1, ..reading } } else { reading };
+        let measured = if measured.last_pays_all {
+            Measured { nanos_per_step: 0, stride: 1, ..measured }
+        } else {
+            measured
+        };
         while let Some(payer) = self.meter.take_earlier_payer() {
-            self.pay(payer, reading);
+            self.pay(payer, measured);
         }
     }
 
     #[inline]
-    fn pay(&mut self, (key, steps): (AccountKey, u8), reading: Measured) {
+    fn pay(&mut self, (key, steps): (AccountKey, u8), measured: Measured) {
         let Some(peer) = peer_mut(&mut self.peers, key) else { return };
-        peer.stride = reading.stride;
-        let time = Cost::Time { nanos: reading.each * u64::from(steps), most: self.nanos.0 };
+        peer.stride = measured.stride;
+        let time = Cost::Time { nanos: measured.nanos_per_step * u64::from(steps), cap_nanos: self.nanos.0 };
         if let Some(cap) = peer.charge(self.number, &self.caps, time) {
-            self.stop_spent(key.index(), cap);
+            self.stop_if_only_sender(key.index(), cap);
         }
     }
 
     /// Returns whether a record has not been measured, or another socket waits to be served or read.
     #[inline]
-    fn has_unmeasured(&self) -> bool {
+    fn needs_final_clock_reading(&self) -> bool {
         self.meter.payer().1 > 0 || !self.ready.is_empty()
     }
 
@@ -140,7 +145,7 @@ impl<R> Rotation<R> {
         let spent = peer_mut(&mut self.peers, key)
             .and_then(|peer| peer.charge(self.number, &self.caps, Cost::Records(Load::of_one(bytes))));
         if let Some(cap) = spent {
-            self.stop_spent(key.index(), cap);
+            self.stop_if_only_sender(key.index(), cap);
         }
     }
 }

@@ -23,7 +23,7 @@ pub(crate) const STRIDE_MAX: u8 = 16;
 /// The clock may stay unread for a sixteenth of a peer's time cap or of the turn's time, whichever is
 /// shorter. If the records between two readings would take longer than this, the clock is read after each
 /// record. A record larger than a sixteenth of the byte cap is measured at once.
-const UNMETERED: u64 = 16;
+const UNMETERED_DIVISOR: u64 = 16;
 /// Holding a record runs no handler, but reading and copying it takes time. So the clock is also read after this many held bytes.
 const HELD_BYTES_MAX: u64 = 32 << 10;
 
@@ -42,21 +42,21 @@ pub(super) struct Meter {
     /// The clock is read after this many handled records: the shortest stride of the peers to be charged.
     stride: u8,
     /// No stride is longer for now. A handler that has become slow for one peer is likely to be so for all.
-    pub(super) limit: u8,
+    pub(super) stride_limit: u8,
     /// Nanoseconds that may pass without a reading.
-    slow: u64,
-    large: u64,
+    unmetered_nanos_max: u64,
+    large_record_bytes: u64,
 }
 
 /// How the time between two readings is charged.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Measured {
     /// Nanoseconds for each step that is charged.
-    pub(super) each: u64,
+    pub(super) nanos_per_step: u64,
     /// The new stride of the charged peers: the next reading comes after this many records.
     pub(super) stride: u8,
     /// Whether the last record had to be measured alone, so that its peer pays for all the time.
-    pub(super) is_of_last: bool,
+    pub(super) last_pays_all: bool,
 }
 
 impl Meter {
@@ -69,9 +69,9 @@ impl Meter {
             handled: 0,
             held_bytes: 0,
             stride: STRIDE_MAX,
-            limit: STRIDE_MAX,
-            slow: caps.time.min(caps.turn_time).as_nanos() as u64 / UNMETERED,
-            large: caps.bytes / UNMETERED,
+            stride_limit: STRIDE_MAX,
+            unmetered_nanos_max: caps.time.min(caps.turn_time).as_nanos() as u64 / UNMETERED_DIVISOR,
+            large_record_bytes: caps.bytes / UNMETERED_DIVISOR,
         }
     }
 
@@ -89,7 +89,7 @@ impl Meter {
     #[inline]
     pub(super) fn begin(&mut self, now: RealTime) {
         self.now = now.max(self.now);
-        (self.payer.1, self.steps, self.handled, self.stride) = (0, 0, 0, self.limit);
+        (self.payer.1, self.steps, self.handled, self.stride) = (0, 0, 0, self.stride_limit);
         self.earlier.clear();
     }
 
@@ -111,13 +111,16 @@ impl Meter {
     /// Counts a record handled for a peer with this stride. Returns whether the clock must be read now.
     #[inline]
     pub(super) fn step_handled(&mut self, payer: AccountKey, bytes: u64, stride: u8) -> bool {
-        self.step_run(payer, 1, if bytes >= self.large { 1 } else { stride })
+        self.step_run(payer, 1, if bytes >= self.large_record_bytes { 1 } else { stride })
     }
 
     /// Returns how many records of a peer with this stride may come before the next reading, and their bytes.
     #[inline]
     pub(super) fn room(&self, stride: u8) -> (u8, u64) {
-        (self.stride.min(stride).saturating_sub(self.handled).min(STRIDE_MAX - self.steps), self.large)
+        (
+            self.stride.min(stride).saturating_sub(self.handled).min(STRIDE_MAX - self.steps),
+            self.large_record_bytes,
+        )
     }
 
     /// Counts records that had [room](Self::room). Returns whether the clock must be read now.
@@ -151,14 +154,14 @@ impl Meter {
     #[inline]
     pub(super) fn measure(&self, now: RealTime) -> Measured {
         // No record is worth more than four seconds, and so nothing overflows.
-        let (elapsed, is_of_last) = (now.nanos_since(self.now).min(u32::MAX.into()), self.stride == 1);
+        let (elapsed, last_pays_all) = (now.nanos_since(self.now).min(u32::MAX.into()), self.stride == 1);
         let handled = self.handled.min(self.stride).max(1);
         // At this speed, a whole stride would leave the clock unread for too long.
-        let is_slow = elapsed * u64::from(self.stride) > self.slow * u64::from(handled);
+        let is_slow = elapsed * u64::from(self.stride) > self.unmetered_nanos_max * u64::from(handled);
         Measured {
-            each: elapsed / u64::from(if is_of_last { self.payer.1 } else { self.steps }).max(1),
+            nanos_per_step: elapsed / u64::from(if last_pays_all { self.payer.1 } else { self.steps }).max(1),
             stride: if is_slow { 1 } else { (self.stride * 2).min(STRIDE_MAX) },
-            is_of_last,
+            last_pays_all,
         }
     }
 }

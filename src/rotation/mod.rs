@@ -77,7 +77,7 @@ use crate::collections::slots::{Key, Slots};
 /// every rotation allocates nothing per record.
 const SPARES_MAX: usize = 64;
 /// The largest capacity of an emptied hold whose storage is kept. The storage of a larger hold is freed.
-const SPARE_RECORDS_MAX: usize = 2 * COUNT_CAP as usize;
+const SPARE_ENTRIES_MAX: usize = 2 * COUNT_CAP as usize;
 
 /// A socket's key. It is invalid after the socket is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -118,13 +118,13 @@ pub(crate) struct Rotation<R> {
     meter: Meter,
     serving: Option<Serving>,
     /// Whether the clock must be read after the record being handled. `None` while no record is handled.
-    metered: Option<bool>,
+    needs_clock: Option<bool>,
     #[expect(clippy::vec_box, reason = "the boxes go back and forth between here and the peers")]
     spares: Vec<Box<Hold<R>>>,
     report: RotationReport,
     /// The sockets to read ahead, the longest wait first, and the number of the pass over them.
     unread: Ring<1>,
-    ahead: u64,
+    pass_number: u64,
     /// Since when the input that is noted now may have waited for a turn's budget.
     polled_at: ClockTime,
     /// Whether sockets may have input that is not noted yet.
@@ -143,11 +143,11 @@ impl<R> Rotation<R> {
             turn_end: RealTime::START,
             meter: Meter::new(&caps),
             serving: None,
-            metered: None,
+            needs_clock: None,
             spares: Vec::new(),
             report: RotationReport::default(),
             unread: Ring::EMPTY,
-            ahead: 0,
+            pass_number: 0,
             polled_at: ClockTime::START,
             is_poll_incomplete: false,
         }
@@ -228,11 +228,11 @@ impl<R> Rotation<R> {
         let Some(hold) = peer.hold.take() else { return Some(0) };
         let socket = &mut self.sockets[index];
         if !std::mem::take(&mut peer.waits_for_room) {
-            socket.held.remove(&mut self.peers, key.index());
+            socket.holders.remove(&mut self.peers, key.index());
         }
-        socket.rebook(limited, Load::default());
+        socket.update_load(limited, Load::default());
         self.recycle(hold);
-        self.settle(index);
+        self.relink(index);
         Some(load.records)
     }
 
@@ -248,8 +248,8 @@ impl<R> Rotation<R> {
         let Some(peer) = self.peers.get_mut(key.0).filter(|peer| peer.waits_for_room) else { return };
         peer.waits_for_room = false;
         let index = peer.socket;
-        self.sockets[index].held.push(&mut self.peers, key.index());
-        self.settle(index);
+        self.sockets[index].holders.push(&mut self.peers, key.index());
+        self.relink(index);
     }
 
     /// Notes that the socket may have unread input. A socket that was not ready joins the end of the
@@ -257,7 +257,7 @@ impl<R> Rotation<R> {
     #[inline(always)]
     pub(crate) fn note_readable(&mut self, socket: SocketKey) {
         if self.sockets.contains(socket.0) {
-            self.change(socket.index(), |socket| socket.readable = true);
+            self.update_socket(socket.index(), |socket| socket.readable = true);
         }
     }
 
@@ -310,8 +310,13 @@ impl<R> Rotation<R> {
         let Some(Holding::Pause(limits)) = self.socket(key).map(|socket| socket.holding) else { return };
         self.set_holding(key, Holding::Backlog(limits));
         // First come the sockets that this rotation has not served, and among them the one whose records have waited longest.
-        let rank =
-            |index: u32| (self.sockets[index].served == self.number, self.sockets[index].unpaused, index);
+        let rank = |index: u32| {
+            (
+                self.sockets[index].last_rotation == self.number,
+                self.sockets[index].last_unpaused_rotation,
+                index,
+            )
+        };
         let (socket, heads) =
             (&self.sockets[key.index()], [self.ready.work.head(), self.ready.answers.head()]);
         if socket.neighbours.is_in()
@@ -425,39 +430,39 @@ impl<R> Rotation<R> {
 
     fn set_holding(&mut self, key: SocketKey, holding: Holding) {
         if self.socket(key).is_some() {
-            self.change(key.index(), |socket| socket.holding = holding);
+            self.update_socket(key.index(), |socket| socket.holding = holding);
         }
     }
 
     /// Adds the socket to the ready set and to the sockets to read ahead, or removes it, according to its current state.
     #[inline(never)]
-    fn settle(&mut self, index: u32) {
-        self.change(index, |_| {});
+    fn relink(&mut self, index: u32) {
+        self.update_socket(index, |_| {});
     }
 
     /// Changes a socket, and settles it.
     #[inline(always)]
-    fn change(&mut self, index: u32, change: impl FnOnce(&mut SocketAccount)) {
+    fn update_socket(&mut self, index: u32, change: impl FnOnce(&mut SocketAccount)) {
         let socket = &mut self.sockets[index];
         change(socket);
         let (is_ready, is_unread) = (socket.wants_service(), socket.wants_reading_ahead());
         if is_unread && !socket.unread.is_in() {
-            (socket.unread_since, socket.ahead_readings) = (self.polled_at, 0);
+            (socket.unread_since, socket.ahead_clock_readings) = (self.polled_at, 0);
         }
-        // A socket that is alone in a ring needs no second look-up. Only the others take `toggle`.
+        // A socket that is alone in a ring needs no second look-up. Only the others take `set_membership`.
         let ring = self.ready.ring(socket.is_awaited);
-        let is_done = ring.settle_only(&mut socket.neighbours, index, is_ready);
-        if !self.unread.settle_only(&mut socket.unread, index, is_unread) {
-            self.unread.toggle(&mut self.sockets, index, is_unread);
+        let is_done = ring.try_set_membership(&mut socket.neighbours, index, is_ready);
+        if !self.unread.try_set_membership(&mut socket.unread, index, is_unread) {
+            self.unread.set_membership(&mut self.sockets, index, is_unread);
         }
         if !is_done {
-            ring.toggle(&mut self.sockets, index, is_ready);
+            ring.set_membership(&mut self.sockets, index, is_ready);
         }
     }
 
     /// Keeps the storage of an emptied or dropped hold, within bounds.
     fn recycle(&mut self, mut hold: Box<Hold<R>>) {
-        if self.spares.len() < SPARES_MAX && hold.capacity() <= SPARE_RECORDS_MAX {
+        if self.spares.len() < SPARES_MAX && hold.capacity() <= SPARE_ENTRIES_MAX {
             hold.clear();
             self.spares.push(hold);
         }

@@ -68,9 +68,9 @@ impl Share {
                     (self.bytes >= caps.bytes).then_some(Cap::Bytes)
                 }
             }
-            Cost::Time { nanos, most } => {
+            Cost::Time { nanos, cap_nanos } => {
                 self.time = self.time.saturating_add(nanos);
-                (self.time >= most).then_some(Cap::Time)
+                (self.time >= cap_nanos).then_some(Cap::Time)
             }
         };
         if reached.is_none() || self.spent.is_some() {
@@ -88,7 +88,7 @@ pub(super) enum Cost {
     /// With the cap of time.
     Time {
         nanos: u64,
-        most: u64,
+        cap_nanos: u64,
     },
 }
 
@@ -154,7 +154,7 @@ impl<R> Hold<R> {
     /// Takes back the rest of the lent entry.
     pub(super) fn take_back(&mut self, content: R, bytes: u64, load: Load) {
         let Some(entry) = self.entries.front_mut() else { return };
-        self.load.take(entry.load);
+        self.load.subtract(entry.load);
         self.load.add(load);
         *entry = Entry { content: Some(content), bytes, load };
     }
@@ -162,7 +162,7 @@ impl<R> Hold<R> {
     /// Removes the lent entry.
     pub(super) fn pop(&mut self) {
         if let Some(entry) = self.entries.pop_front() {
-            self.load.take(entry.load);
+            self.load.subtract(entry.load);
         }
     }
 

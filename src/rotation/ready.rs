@@ -78,7 +78,7 @@ impl<R> Rotation<R> {
     #[inline(never)]
     fn choose(&mut self, work: u32, answer: u32) -> u32 {
         let ([has_work, has_answer], now) =
-            ([work, answer].map(|index| self.sockets[index].served != self.number), self.meter.now());
+            ([work, answer].map(|index| self.sockets[index].last_rotation != self.number), self.meter.now());
         let is_awaited = has_answer && (!has_work || self.ready.lead <= 0);
         self.ready.contest = (has_work && has_answer && now < self.turn_end).then_some((now, is_awaited));
         if is_awaited { answer } else { work }
@@ -86,7 +86,7 @@ impl<R> Rotation<R> {
 
     /// Ends the share of a peer that cannot go on yet. If the turn ends with it, its ring gives up the time that it is owed: one
     /// empty share in each turn would never use that up.
-    pub(crate) fn stand_aside(&mut self, peer: AccountKey) {
+    pub(crate) fn yield_share(&mut self, peer: AccountKey) {
         self.end_share(peer);
         if !self.has_time() {
             self.ready.lead = 0;
@@ -125,7 +125,7 @@ impl<R> Rotation<R> {
         if self.sockets[index].neighbours.is_in() {
             self.ready.ring(!is_awaited).remove(&mut self.sockets, index);
         }
-        self.change(index, |socket| socket.is_awaited = is_awaited);
+        self.update_socket(index, |socket| socket.is_awaited = is_awaited);
     }
 }
 
@@ -197,7 +197,7 @@ mod tests {
                 if socket.owner == u32::from(is_awaited) {
                     now = now.plus_nanos(100);
                     rotation.note_time(now);
-                    rotation.stand_aside(accounts[0]);
+                    rotation.yield_share(accounts[0]);
                 } else {
                     assert_eq!(rotation.offer(accounts[1], 1, true), Offer::Deliver);
                     (now, handled) = (now.plus(Duration::from_millis(1)), handled + 1);
@@ -224,7 +224,7 @@ mod tests {
                 now = now.plus_nanos(if socket.owner == 0 { 3_000_000 } else { 100 });
                 rotation.note_time(now);
                 if socket.owner > 0 {
-                    rotation.stand_aside(accounts[socket.owner as usize].1);
+                    rotation.yield_share(accounts[socket.owner as usize].1);
                 }
                 order.push(socket.owner);
             }

@@ -65,7 +65,12 @@ impl<const N: u8> Ring<N> {
 
     /// Puts an entry into the ring or takes it out, if it is the only one. Returns whether it is where it belongs now.
     #[inline]
-    pub(super) fn settle_only(&mut self, neighbours: &mut Neighbours, index: u32, is_in: bool) -> bool {
+    pub(super) fn try_set_membership(
+        &mut self,
+        neighbours: &mut Neighbours,
+        index: u32,
+        is_in: bool,
+    ) -> bool {
         match (is_in, neighbours.is_in()) {
             (true, false) if self.head == NONE => {
                 (self.head, *neighbours) = (index, Neighbours { prev: index, next: index });
@@ -77,7 +82,7 @@ impl<const N: u8> Ring<N> {
     }
 
     #[inline(never)]
-    pub(super) fn toggle<T: Linked<N>>(&mut self, entries: &mut Slots<T>, index: u32, is_in: bool) {
+    pub(super) fn set_membership<T: Linked<N>>(&mut self, entries: &mut Slots<T>, index: u32, is_in: bool) {
         if is_in { self.push(entries, index) } else { self.remove(entries, index) }
     }
 

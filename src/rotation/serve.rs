@@ -13,7 +13,7 @@ use crate::clock::RealTime;
 use crate::collections::slots::Slots;
 
 /// The service of a socket ends after so many steps without a whole record.
-const PARTS_MAX: u8 = 16;
+const PARTIAL_READS_MAX: u8 = 16;
 
 /// A rotation that has begun.
 #[derive(Debug)]
@@ -68,84 +68,84 @@ pub(super) struct Serving {
     /// Why the service ends.
     stop: Option<Stop>,
     /// The holds were served. Now the socket itself is read.
-    reading: bool,
+    is_reading: bool,
     /// Held records are served until this time. The rest of the socket's time is for reading.
     holds_end: RealTime,
     /// The peer whose held records are being served.
     held_peer: Option<u32>,
     /// Not every held peer has had its share, because the time for holds ended or the holds were left out.
-    cut_short: bool,
+    holds_cut_short: bool,
     /// The peer whose record was read just before the record that made a hold full. `None` until a hold
     /// becomes full. The socket's service ends when the engine reads the next record of this peer.
-    last_reader: Option<u32>,
+    round_ends_with: Option<u32>,
     /// The peer of the first record that was read.
-    first_reader: u32,
+    first_sender: u32,
     /// The peer whose record was read just before the newest one.
-    before: u32,
+    previous_sender: u32,
     /// How many records were read.
     reads: u32,
     /// Whether records of more than one peer were read.
-    has_several_readers: bool,
+    has_several_senders: bool,
     /// Whether the socket is read ahead: records for the host are only held.
     pub(super) is_ahead: bool,
     /// How many steps in a row have brought only a part of a record.
-    parts: u8,
+    partial_reads: u8,
 }
 
 impl Serving {
     #[inline]
-    fn new(socket: u32, is_shared: bool, holds_end: RealTime, cut_short: bool) -> Self {
+    fn new(socket: u32, is_shared: bool, holds_end: RealTime, holds_cut_short: bool) -> Self {
         Self {
             socket,
             is_shared,
             stop: None,
-            reading: false,
+            is_reading: false,
             holds_end,
             held_peer: None,
-            cut_short,
-            last_reader: None,
-            first_reader: NONE,
-            before: NONE,
+            holds_cut_short,
+            round_ends_with: None,
+            first_sender: NONE,
+            previous_sender: NONE,
             reads: 0,
-            has_several_readers: false,
+            has_several_senders: false,
             is_ahead: false,
-            parts: 0,
+            partial_reads: 0,
         }
     }
 
     pub(super) fn ahead(index: u32, socket: &SocketAccount) -> Self {
         let new = Self::new(index, !socket.is_dedicated(), RealTime::START, true);
-        Self { reading: true, is_ahead: true, stop: socket.must_not_read(), ..new }
+        Self { is_reading: true, is_ahead: true, stop: socket.reason_not_to_read(), ..new }
     }
 
     /// Begins to read the socket after its holds were served, unless there is a reason to stop.
     #[inline]
     fn begin_reading(&mut self, socket: &mut SocketAccount) {
-        self.reading = true;
+        self.is_reading = true;
         // The backlog of a pause is over once no hold is full.
-        if socket.full == 0 && !socket.is_paused() {
+        if socket.full_holds == 0 && !socket.is_paused() {
             socket.holding = Holding::Shares;
         }
-        self.stop = self.stop.or(socket.must_not_read());
-        socket.was_too_late = self.is_shared && self.stop == Some(Stop::TurnTime);
+        self.stop = self.stop.or(socket.reason_not_to_read());
+        socket.holds_used_up_turn = self.is_shared && self.stop == Some(Stop::TurnTime);
         #[cfg(test)]
         (socket.stop = self.stop);
     }
 
-    fn note_reader(&mut self, index: u32) {
+    fn note_sender(&mut self, index: u32) {
         if self.reads == 0 {
-            self.first_reader = index;
+            self.first_sender = index;
         }
         self.reads += 1;
-        self.has_several_readers |= index != self.first_reader;
+        self.has_several_senders |= index != self.first_sender;
     }
 
     /// Returns whether this peer alone has input behind the socket. libzmq's fair queue alternates between
     /// connections with input, so two records in a row show this. There is one exception: libzmq has just
     /// found a connection empty (see `Watermarks::note_read`). The other peers may then wait for the next
     /// rotation.
-    fn reads_only(&self, index: u32) -> bool {
-        self.first_reader == index && self.reads >= 2 && !self.has_several_readers
+    fn is_only_sender(&self, index: u32) -> bool {
+        self.first_sender == index && self.reads >= 2 && !self.has_several_senders
     }
 }
 
@@ -156,7 +156,7 @@ pub(crate) struct Offered {
     peer: AccountKey,
     bytes: u64,
     /// The peer of the record read before this one.
-    before: u32,
+    previous_sender: u32,
 }
 
 impl<R> Rotation<R> {
@@ -166,7 +166,7 @@ impl<R> Rotation<R> {
         self.number += 1;
         self.meter.begin(now);
         self.end_at(end);
-        (self.serving, self.metered) = (None, None);
+        (self.serving, self.needs_clock) = (None, None);
         Running(())
     }
 
@@ -201,14 +201,14 @@ impl<R> Rotation<R> {
         self.serving = None;
         let (index, now) = (self.next_ready()?, self.meter.now());
         let (key, socket) = self.sockets.entry_at(index)?;
-        if socket.served == self.number || now >= self.turn_end {
+        if socket.last_rotation == self.number || now >= self.turn_end {
             return None;
         }
         self.ready.begin(socket);
-        let leaves_out_holds = socket.was_too_late && socket.must_not_read().is_none();
-        socket.served = self.number;
+        let skips_holds = socket.holds_used_up_turn && socket.reason_not_to_read().is_none();
+        socket.last_rotation = self.number;
         if !socket.is_paused() {
-            socket.unpaused = self.number;
+            socket.last_unpaused_rotation = self.number;
         }
         // On a shared socket, held records get half of the remaining time. It is rounded up, so at least one
         // held record is served. They get all of it if the socket was read ahead to its end, which
@@ -219,10 +219,10 @@ impl<R> Rotation<R> {
         } else {
             self.turn_end
         };
-        let mut serving = Serving::new(index, is_shared, holds_end, leaves_out_holds);
+        let mut serving = Serving::new(index, is_shared, holds_end, skips_holds);
         #[cfg(test)]
         (self.report.sockets += 1);
-        if leaves_out_holds || socket.held.head().is_none() {
+        if skips_holds || socket.holders.head().is_none() {
             serving.begin_reading(socket);
         }
         self.serving = Some(serving);
@@ -233,7 +233,7 @@ impl<R> Rotation<R> {
     /// begin. Held records come first, because they are older than all that the socket has.
     #[inline]
     pub(crate) fn next_holder(&mut self, _: &ServedSocket) -> Option<(AccountKey, u32)> {
-        if self.serving.as_ref()?.reading {
+        if self.serving.as_ref()?.is_reading {
             return None;
         }
         let Some(index) = self.next_held_peer() else {
@@ -258,14 +258,14 @@ impl<R> Rotation<R> {
         let peer = &mut self.peers[key.index()];
         peer.waits_for_room = true;
         let socket = peer.socket;
-        self.sockets[socket].held.remove(&mut self.peers, key.index());
-        self.settle(socket);
+        self.sockets[socket].holders.remove(&mut self.peers, key.index());
+        self.relink(socket);
     }
 
     /// Returns whether the next record of the held entry may be handled now. If it may, charges the record.
     /// `bytes` is the record's size.
     pub(crate) fn may_go_on(&mut self, loan: &Loan, bytes: u64) -> bool {
-        let may = self.going_on(loan.0).is_some();
+        let may = self.peer_if_may_go_on(loan.0).is_some();
         if may {
             self.charge_record(loan.0, bytes);
         }
@@ -276,17 +276,17 @@ impl<R> Rotation<R> {
     /// must be checked again. The caller then [charges](Self::charge_run) what it has handled.
     #[inline]
     pub(crate) fn run_max(&self, key: AccountKey) -> Load {
-        let Some(peer) = self.going_on(key) else { return Load::default() };
+        let Some(peer) = self.peer_if_may_go_on(key) else { return Load::default() };
         let ((records, bytes), left) = (self.meter.room(peer.stride), peer.share.left(&self.caps));
         Load { records: left.records.min(records.into()), bytes: left.bytes.min(bytes) }
     }
 
     /// Returns the peer of the record that was just handled, if more of its entry or batch may be handled now.
     #[inline]
-    fn going_on(&self, key: AccountKey) -> Option<&PeerAccount<R>> {
+    fn peer_if_may_go_on(&self, key: AccountKey) -> Option<&PeerAccount<R>> {
         let serving = self.serving.as_ref()?;
         let is_over =
-            if serving.reading { serving.stop.is_some() } else { self.meter.now() >= serving.holds_end };
+            if serving.is_reading { serving.stop.is_some() } else { self.meter.now() >= serving.holds_end };
         let is_over = is_over || self.sockets[serving.socket].is_paused();
         self.peer(key).filter(|peer| !is_over && peer.share.spent(self.number).is_none())
     }
@@ -298,11 +298,11 @@ impl<R> Rotation<R> {
         let (index, before) = (peer.socket, peer.limited_load());
         let Some(hold) = &mut peer.hold else { return Err(record) };
         hold.take_back(record, bytes, left);
-        self.sockets[index].rebook(before, peer.limited_load());
+        self.sockets[index].update_load(before, peer.limited_load());
         // A paused socket is read only until its holds reach a limit. The host may have paused this socket while
         // it handled these records. They still counted as held then, so the socket may have left the ready set.
         // Now the holds may be below the limit again.
-        self.settle(index);
+        self.relink(index);
         Ok(())
     }
 
@@ -310,7 +310,7 @@ impl<R> Rotation<R> {
     /// [`done`](Self::done).
     #[inline]
     pub(crate) fn may_read(&self) -> bool {
-        self.serving.as_ref().is_some_and(|serving| serving.reading && serving.stop.is_none())
+        self.serving.as_ref().is_some_and(|serving| serving.is_reading && serving.stop.is_none())
     }
 
     /// Notes that the socket being served has nothing more to read. Returns whether the caller must clear its watermark.
@@ -319,7 +319,7 @@ impl<R> Rotation<R> {
         let mut has_watermarks = false;
         if let Some(Serving { socket: index, .. }) = self.serving {
             self.stop(Stop::Empty);
-            self.change(index, |socket| {
+            self.update_socket(index, |socket| {
                 has_watermarks = socket.watermarks.reach();
                 socket.readable = has_watermarks;
             });
@@ -344,7 +344,7 @@ impl<R> Rotation<R> {
     #[inline(always)]
     pub(crate) fn charge_read(&mut self, key: AccountKey, bytes: u64) {
         if let Some(serving) = &mut self.serving {
-            serving.parts = 0;
+            serving.partial_reads = 0;
             self.charge_record(key, bytes);
         }
     }
@@ -356,7 +356,7 @@ impl<R> Rotation<R> {
             // Its time says nothing of the handler's, so it must not lengthen the peer's stride.
             self.charge(key, Load::of_one(bytes), |meter, _| meter.step());
             if let Some(cap) = self.peers[key.index()].share.spent(self.number) {
-                self.stop_spent(key.index(), cap);
+                self.stop_if_only_sender(key.index(), cap);
             }
         }
     }
@@ -368,13 +368,13 @@ impl<R> Rotation<R> {
             self.note_unknown_sender();
             return false;
         };
-        serving.parts = 0;
+        serving.partial_reads = 0;
         if serving.is_shared {
-            serving.note_reader(key.index());
+            serving.note_sender(key.index());
             let socket = &mut self.sockets[serving.socket];
             socket.watermarks.note_read(Some(&mut peer.reads));
-            serving.before = std::mem::replace(&mut socket.last_read, key.index());
-            if serving.last_reader == Some(key.index()) {
+            serving.previous_sender = std::mem::replace(&mut socket.last_sender, key.index());
+            if serving.round_ends_with == Some(key.index()) {
                 self.stop(Stop::HoldFull);
             }
         }
@@ -393,7 +393,7 @@ impl<R> Rotation<R> {
         let (Some(serving), Some(peer)) = (&mut self.serving, self.peers.get(key.0)) else {
             return Offer::Gone;
         };
-        serving.parts = 0;
+        serving.partial_reads = 0;
         if can_take && peer.hold.is_none() {
             match peer.share.spent(self.number) {
                 None => {
@@ -410,8 +410,8 @@ impl<R> Rotation<R> {
                 Some(_) => {}
             }
         }
-        let before = if serving.is_shared { serving.before } else { key.index() };
-        Offer::Hold(Offered { peer: key, bytes, before })
+        let previous_sender = if serving.is_shared { serving.previous_sender } else { key.index() };
+        Offer::Hold(Offered { peer: key, bytes, previous_sender })
     }
 
     /// Notes a record that belongs to no known peer. The clock is read after it, because nobody pays for it,
@@ -420,7 +420,7 @@ impl<R> Rotation<R> {
     pub(crate) fn note_unknown_sender(&mut self) {
         if let Some(serving) = &self.serving {
             self.sockets[serving.socket].watermarks.note_read(None);
-            self.metered = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
+            self.needs_clock = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
         }
     }
 
@@ -434,7 +434,7 @@ impl<R> Rotation<R> {
     /// Holds a entry that begins with the record just offered. Otherwise like [`hold`](Self::hold).
     pub(crate) fn hold_entry(
         &mut self,
-        Offered { peer: key, bytes, before }: Offered,
+        Offered { peer: key, bytes, previous_sender }: Offered,
         record: R,
         load: Load,
     ) -> Result<(), R> {
@@ -447,7 +447,7 @@ impl<R> Rotation<R> {
 
         let socket = &mut self.sockets[peer.socket];
         let [was_full, is_full] = [earlier, peer.limited_load()].map(|load| socket.limits.reached(load));
-        socket.rebook(earlier, peer.limited_load());
+        socket.update_load(earlier, peer.limited_load());
         let index = peer.socket;
         // Reading goes on if a window or the time of a pass bounds it.
         let spent = if peer.has_credit || self.serving.as_ref().is_some_and(|serving| serving.is_ahead) {
@@ -462,19 +462,19 @@ impl<R> Rotation<R> {
             peer.share.spent(self.number).filter(|_| !socket.is_paused())
         };
         if !peer.neighbours.is_in() && !peer.waits_for_room {
-            socket.held.push(&mut self.peers, key.index());
+            socket.holders.push(&mut self.peers, key.index());
         }
         if let Some(cap) = spent {
-            self.stop_spent(key.index(), cap);
+            self.stop_if_only_sender(key.index(), cap);
         }
         let socket = &self.sockets[index];
         if socket.is_paused() {
-            self.settle(index);
+            self.relink(index);
             if self.sockets[index].is_pause_full() {
                 self.stop(Stop::PauseFull);
             }
         } else if is_full {
-            self.hold_is_full(key.index(), was_full, before);
+            self.stop_after_round(key.index(), was_full, previous_sender);
         }
         Ok(())
     }
@@ -492,7 +492,7 @@ impl<R> Rotation<R> {
 
     fn meter_held(&mut self, load: Load) {
         if self.meter.hold(load.bytes) {
-            self.metered = Some(true);
+            self.needs_clock = Some(true);
         }
     }
 
@@ -505,9 +505,9 @@ impl<R> Rotation<R> {
     /// ZMTP commands. Reading ahead goes on if a watermark bounds it.
     pub(crate) fn passed_over(&mut self) {
         let ends_at_watermark =
-            |it: &Serving| it.is_ahead && self.sockets[it.socket].watermarks.bound_reading();
+            |it: &Serving| it.is_ahead && self.sockets[it.socket].watermarks.bounds_reading();
         if self.serving.as_ref().is_some_and(ends_at_watermark) {
-            self.metered = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
+            self.needs_clock = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
         } else {
             self.stop(Stop::PassedOver);
         }
@@ -516,9 +516,9 @@ impl<R> Rotation<R> {
     /// Notes a step that has read only a part of a large record. The clock is read after it.
     pub(crate) fn note_part(&mut self) {
         let Some(serving) = &mut self.serving else { return };
-        serving.parts = serving.parts.saturating_add(1);
-        self.metered = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
-        if serving.parts >= PARTS_MAX {
+        serving.partial_reads = serving.partial_reads.saturating_add(1);
+        self.needs_clock = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
+        if serving.partial_reads >= PARTIAL_READS_MAX {
             self.passed_over();
         }
     }
@@ -541,10 +541,10 @@ impl<R> Rotation<R> {
     /// Ends the socket's service if a peer that has had its share is the only one with input there. With others behind the
     /// socket, reading must go on, because libzmq offers no way to skip one peer.
     #[cold]
-    pub(super) fn stop_spent(&mut self, index: u32, cap: Cap) {
+    pub(super) fn stop_if_only_sender(&mut self, index: u32, cap: Cap) {
         let socket = self.peers[index].socket;
         let Some(serving) = self.serving.as_ref().filter(|serving| serving.socket == socket) else { return };
-        if !serving.is_ahead && (self.sockets[socket].is_dedicated() || serving.reads_only(index)) {
+        if !serving.is_ahead && (self.sockets[socket].is_dedicated() || serving.is_only_sender(index)) {
             self.stop(Stop::Capped(cap));
         }
     }
@@ -568,16 +568,16 @@ impl<R> Rotation<R> {
     /// first have to read that record of the flooder. The engine cannot read such an extra record in every
     /// rotation. If each rotation read 65 records of the flooder and handled 64, the hold would grow by one
     /// record each time.
-    fn hold_is_full(&mut self, index: u32, was_full: bool, before: u32) {
+    fn stop_after_round(&mut self, index: u32, was_full: bool, previous_sender: u32) {
         let Some(serving) = &mut self.serving else { return };
-        if !serving.cut_short {
-            self.sockets[serving.socket].held.start_after(&mut self.peers, index);
+        if !serving.holds_cut_short {
+            self.sockets[serving.socket].holders.start_after(&mut self.peers, index);
         }
-        let is_only_reader = before == index;
-        if was_full || is_only_reader {
+        let is_only_sender = previous_sender == index;
+        if was_full || is_only_sender {
             self.stop(Stop::HoldFull);
         } else {
-            serving.last_reader.get_or_insert(before);
+            serving.round_ends_with.get_or_insert(previous_sender);
         }
     }
 
@@ -591,18 +591,18 @@ impl<R> Rotation<R> {
         let is_over = socket.is_paused() || self.meter.now() >= serving.holds_end;
         let is_spent =
             |peers: &Slots<PeerAccount<R>>, index: u32| peers[index].share.spent(self.number).is_some();
-        let head = socket.held.head()?;
+        let head = socket.holders.head()?;
         if serving.held_peer == Some(head) && (is_over || is_spent(&self.peers, head)) {
-            socket.held.start_after(&mut self.peers, head);
+            socket.holders.start_after(&mut self.peers, head);
             serving.held_peer = None;
         }
-        let head = socket.held.head()?;
+        let head = socket.holders.head()?;
         // Peers that have had their share go to the tail. So if one is at the head, all have.
         if is_spent(&self.peers, head) {
             return None;
         }
         if is_over {
-            serving.cut_short = true;
+            serving.holds_cut_short = true;
             return None;
         }
         serving.held_peer = Some(head);
@@ -620,10 +620,10 @@ impl<R> Rotation<R> {
         let Some(hold) = &mut peer.hold else { return };
         hold.pop();
         let is_empty = hold.load().records == 0;
-        socket.rebook(before, peer.limited_load());
+        socket.update_load(before, peer.limited_load());
         if is_empty {
             let emptied = peer.hold.take();
-            socket.held.remove(&mut self.peers, index);
+            socket.holders.remove(&mut self.peers, index);
             if let Some(storage) = emptied {
                 self.recycle(storage);
             }
@@ -631,7 +631,7 @@ impl<R> Rotation<R> {
         // A paused socket is read only until its holds reach a limit. The host may have paused this socket while
         // it handled this entry, and the entry still counted as held. Now the holds may be below the limit
         // again.
-        self.settle(socket_index);
+        self.relink(socket_index);
     }
 }
 

@@ -63,26 +63,26 @@ pub(super) struct SocketAccount {
     /// Links the sockets that are read ahead, since when this one has waited for that, and the last pass that took it.
     pub(super) unread: Neighbours,
     pub(super) unread_since: ClockTime,
-    pub(super) ahead: u64,
+    pub(super) last_pass: u64,
     /// How often the clock was read since then, while it was read ahead.
-    pub(super) ahead_readings: u32,
+    pub(super) ahead_clock_readings: u32,
     /// Whether it is read ahead although its one peer has no credit: in a handshake, or in a subscriber's drain.
     pub(super) is_read_ahead: bool,
     /// Whether its unread input is the last.
     pub(super) is_ending: bool,
     /// The last rotation that served it.
-    pub(super) served: u64,
+    pub(super) last_rotation: u64,
     /// The last rotation that served it while the host was not paused.
-    pub(super) unpaused: u64,
+    pub(super) last_unpaused_rotation: u64,
     /// Why its last service ended.
     #[cfg(test)]
     pub(super) stop: Option<Stop>,
     pub(super) holding: Holding,
     /// In its last service, the holds used up the turn's time, so the shared socket was not read. The next
     /// service then leaves out the holds.
-    pub(super) was_too_late: bool,
+    pub(super) holds_used_up_turn: bool,
     /// The peers that have a hold. The head is served next.
-    pub(super) held: Ring,
+    pub(super) holders: Ring,
     /// When one of their holds is full.
     pub(super) limits: HoldLimits,
     /// What is held for peers without credit.
@@ -90,9 +90,9 @@ pub(super) struct SocketAccount {
     /// How many of its peers have credit.
     pub(super) credited: u32,
     /// How many of the holds are full.
-    pub(super) full: u32,
+    pub(super) full_holds: u32,
     /// The peer whose record was read last.
-    pub(super) last_read: u32,
+    pub(super) last_sender: u32,
     pub(super) watermarks: Watermarks,
 }
 
@@ -106,32 +106,32 @@ impl SocketAccount {
             is_awaited: false,
             unread: Neighbours::OUT,
             unread_since: ClockTime::START,
-            ahead: 0,
-            ahead_readings: 0,
+            last_pass: 0,
+            ahead_clock_readings: 0,
             is_read_ahead: false,
             is_ending: false,
-            served: 0,
-            unpaused: 0,
+            last_rotation: 0,
+            last_unpaused_rotation: 0,
             #[cfg(test)]
             stop: None,
             holding: Holding::Shares,
-            was_too_late: false,
-            held: Ring::EMPTY,
+            holds_used_up_turn: false,
+            holders: Ring::EMPTY,
             limits,
             load: Load::default(),
             credited: 0,
-            full: 0,
-            last_read: NONE,
+            full_holds: 0,
+            last_sender: NONE,
             watermarks: Watermarks::NONE,
         }
     }
 
     /// Notes that the limited load of one hold has changed.
-    pub(super) fn rebook(&mut self, before: Load, after: Load) {
-        self.load.take(before);
+    pub(super) fn update_load(&mut self, before: Load, after: Load) {
+        self.load.subtract(before);
         self.load.add(after);
-        self.full =
-            self.full + u32::from(self.limits.reached(after)) - u32::from(self.limits.reached(before));
+        self.full_holds =
+            self.full_holds + u32::from(self.limits.reached(after)) - u32::from(self.limits.reached(before));
     }
 
     /// Returns whether a rotation has work for this socket.
@@ -140,7 +140,7 @@ impl SocketAccount {
         if self.is_paused() {
             self.readable && !self.is_pause_full()
         } else {
-            self.readable || self.held.head().is_some()
+            self.readable || self.holders.head().is_some()
         }
     }
 
@@ -148,7 +148,7 @@ impl SocketAccount {
     #[inline]
     pub(super) fn wants_reading_ahead(&self) -> bool {
         self.readable
-            && (self.credited > 0 || self.is_read_ahead || self.watermarks.need_pass)
+            && (self.credited > 0 || self.is_read_ahead || self.watermarks.needs_pass)
             && !self.is_pause_full()
     }
 
@@ -159,12 +159,12 @@ impl SocketAccount {
     /// the socket would get no ACK for seconds. So after a pause, each rotation reads the socket until it gets a
     /// record from a peer whose hold is full.
     #[inline]
-    pub(super) fn must_not_read(&self) -> Option<Stop> {
+    pub(super) fn reason_not_to_read(&self) -> Option<Stop> {
         if !self.readable {
             return Some(Stop::Empty);
         }
         match self.holding {
-            Holding::Shares => (self.full > 0).then_some(Stop::StillFull),
+            Holding::Shares => (self.full_holds > 0).then_some(Stop::StillFull),
             Holding::Pause(limits) => limits.reached(self.load).then_some(Stop::PauseFull),
             Holding::Backlog(limits) => limits.reached(self.load).then_some(Stop::StillFull),
         }

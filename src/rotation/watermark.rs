@@ -40,8 +40,8 @@ pub(super) struct Watermarks {
     /// Each connection of a shared socket has had its turn since the reads below this number.
     round: u64,
     /// Whether a watermark waits for the next pass that reads ahead.
-    pub(super) need_pass: bool,
-    count_bytes: bool,
+    pub(super) needs_pass: bool,
+    counts_bytes: bool,
 }
 
 /// When a peer's records were read from a shared socket.
@@ -50,23 +50,23 @@ pub(super) struct Reads {
     /// The numbers of the last two, older first.
     last: [u64; 2],
     /// The last round that brought none.
-    gap: u64,
+    missed_round: u64,
 }
 
 impl Watermarks {
     pub(super) const NONE: Self =
-        Self { reads: 1, newest: 0, set: 1, reached: 1, round: 0, need_pass: false, count_bytes: false };
+        Self { reads: 1, newest: 0, set: 1, reached: 1, round: 0, needs_pass: false, counts_bytes: false };
 
     /// Returns whether a watermark must be set before the next read.
-    pub(super) fn are_unset(&self) -> bool {
+    pub(super) fn needs_setting(&self) -> bool {
         let is_asked_for = self.newest >= self.set;
         let is_last_reached = self.set == self.reached;
         is_asked_for && is_last_reached
     }
 
     /// Returns whether the socket will seem empty at a watermark, whatever its peer sends.
-    pub(super) fn bound_reading(&self) -> bool {
-        self.count_bytes && self.set > self.reached
+    pub(super) fn bounds_reading(&self) -> bool {
+        self.counts_bytes && self.set > self.reached
     }
 
     /// Notes that the socket was found empty. Returns whether it had watermarks, behind which it may have more.
@@ -75,7 +75,7 @@ impl Watermarks {
         let has_any = self.newest >= self.reached;
         if has_any {
             self.reached = self.set;
-            self.need_pass = self.are_unset();
+            self.needs_pass = self.needs_setting();
         }
         has_any
     }
@@ -96,7 +96,7 @@ impl Watermarks {
     pub(super) fn note_read(&mut self, of_peer: Option<&mut Reads>) {
         self.reads += 1;
         if let Some(reads) = of_peer {
-            reads.gap = self.gap(reads);
+            reads.missed_round = self.missed_round(reads);
             self.round = self.round.max(reads.last[0].saturating_sub(1));
             reads.last = [reads.last[1], self.reads];
         }
@@ -104,8 +104,8 @@ impl Watermarks {
     }
 
     /// Returns the last round that has brought nothing of a peer.
-    fn gap(&self, reads: &Reads) -> u64 {
-        if self.round > reads.last[1] { self.round } else { reads.gap }
+    fn missed_round(&self, reads: &Reads) -> u64 {
+        if self.round > reads.last[1] { self.round } else { reads.missed_round }
     }
 }
 
@@ -142,9 +142,9 @@ impl<R> Rotation<R> {
             return watermark;
         };
         let (index, number) = (peer.socket, socket.watermarks.reads);
-        self.change(index, |socket| {
+        self.update_socket(index, |socket| {
             socket.watermarks.newest = number;
-            socket.watermarks.need_pass = true;
+            socket.watermarks.needs_pass = true;
             // After a poll that was not complete, only a read can show that the socket is empty.
             socket.readable = true;
         });
@@ -165,21 +165,21 @@ impl<R> Rotation<R> {
     pub(crate) fn has_reached(&self, key: AccountKey, watermark: Watermark) -> bool {
         let Some((peer, SocketAccount { watermarks, .. })) = self.accounts(key) else { return true };
         let was_found_empty = self.is_empty(key) || watermark.number < watermarks.reached;
-        let has_missed_a_round = watermark.number < watermarks.gap(&peer.reads);
+        let has_missed_a_round = watermark.number < watermarks.missed_round(&peer.reads);
         let has_brought_enough =
-            !watermarks.count_bytes && self.read_since(key, watermark).records >= watermark.records_max;
+            !watermarks.counts_bytes && self.read_since(key, watermark).records >= watermark.records_max;
         was_found_empty || has_missed_a_round || has_brought_enough
     }
 
     /// Returns whether a peer's input is read up to the watermark in this place. If there is none, watermarks what has arrived by now.
-    pub(crate) fn has_read(&mut self, key: AccountKey, place: &mut Option<Watermark>) -> bool {
-        let watermark = *place.get_or_insert_with(|| self.watermark(key));
+    pub(crate) fn has_read(&mut self, key: AccountKey, slot: &mut Option<Watermark>) -> bool {
+        let watermark = *slot.get_or_insert_with(|| self.watermark(key));
         self.has_reached(key, watermark)
     }
 
     /// Returns whether the caller must set a watermark on the socket that it is about to read ahead.
     pub(crate) fn wants_watermark(&self) -> bool {
-        self.serving.as_ref().is_some_and(|serving| self.sockets[serving.socket].watermarks.are_unset())
+        self.serving.as_ref().is_some_and(|serving| self.sockets[serving.socket].watermarks.needs_setting())
     }
 
     /// Notes that the caller has done that, and whether the socket could count its bytes.
@@ -187,13 +187,13 @@ impl<R> Rotation<R> {
         let Some(serving) = &self.serving else { return };
         let watermarks = &mut self.sockets[serving.socket].watermarks;
         watermarks.reads += 1;
-        (watermarks.set, watermarks.count_bytes) = (watermarks.reads, counts_bytes);
+        (watermarks.set, watermarks.counts_bytes) = (watermarks.reads, counts_bytes);
     }
 
     /// Leaves the socket that was about to be read ahead to its shares, because only a handler can take its input.
     pub(crate) fn leave_to_shares(&mut self) {
         if let Some(serving) = self.serving.take() {
-            self.change(serving.socket, |socket| socket.watermarks.need_pass = false);
+            self.update_socket(serving.socket, |socket| socket.watermarks.needs_pass = false);
         }
     }
 
@@ -202,7 +202,7 @@ impl<R> Rotation<R> {
     pub(crate) fn reach_watermark(&mut self) -> bool {
         let Some(index) = self.serving.as_ref().map(|serving| serving.socket) else { return false };
         let has_watermarks = self.sockets[index].watermarks.reach();
-        self.settle(index);
+        self.relink(index);
         has_watermarks
     }
 

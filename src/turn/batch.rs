@@ -19,7 +19,8 @@ use crate::wire::{Name, Record};
 
 /// A handler that changes what a message means also gives work to one of these: it ends a connection, begins a scan or causes an
 /// event.
-const CHANGES: Tasks = Tasks::of(&[Task::Scan, Task::Events, Task::HalfClosed, Task::Closes, Task::Sweep]);
+const INVALIDATING_TASKS: Tasks =
+    Tasks::of(&[Task::Scan, Task::Events, Task::HalfClosed, Task::Closes, Task::Sweep]);
 
 /// Messages of one part that have the same `head`, and may be handled before the caps must be checked again.
 pub(crate) struct Run<'a, 'w> {
@@ -30,19 +31,19 @@ pub(crate) struct Run<'a, 'w> {
     channel: Option<&'a str>,
     head: &'a [u8],
     part_bytes_max: usize,
-    most: Load,
+    limit: Load,
 }
 
 impl Run<'_, '_> {
     /// Returns how many messages the host has got, their bytes, and whether the batch has records left.
     #[inline]
     pub(super) fn deliver<H: Host + ?Sized>(self, host: &mut H) -> (u32, u64, bool) {
-        let Self { core, walk, index, peer, channel, head, part_bytes_max, most } = self;
+        let Self { core, walk, index, peer, channel, head, part_bytes_max, limit } = self;
         let (mut outbox, mut is_first) = (Outbox::in_turn(core), true);
-        walk.take_run(head.len(), (most.records, most.bytes), |next, parts| {
+        walk.take_run(head.len(), (limit.records, limit.bytes), |next, parts| {
             let is_alike =
                 is_same_head(head, next) && parts.get(0).is_some_and(|part| part.len() <= part_bytes_max);
-            if !(is_alike && (outbox.core.schedule.pending_set.tasks() & CHANGES).is_empty()) {
+            if !(is_alike && (outbox.core.schedule.pending_set.tasks() & INVALIDATING_TASKS).is_empty()) {
                 return false;
             }
             records::count_fast_path(outbox.core, index, std::mem::take(&mut is_first));
@@ -56,7 +57,7 @@ impl Run<'_, '_> {
 
 /// Delivers the next records of a batch while they are messages of one part, like the last one. They are charged in runs,
 /// which costs less. Returns whether the batch has records left.
-pub(super) fn serve_like_messages(
+pub(super) fn serve_fast_path(
     core: &mut Core,
     index: ConnectionIx,
     walk: &mut Walk<'_>,
@@ -74,12 +75,12 @@ pub(super) fn serve_like_messages(
     let channel = channel_name(&peer, Record::channel_of(head));
     let part_bytes_max = records::bytes_max(core, index).saturating_sub(head.len());
     // Only the announcements from now on tell of a change.
-    let earlier = core.schedule.pending_set.tasks() & CHANGES;
-    core.schedule.pending_set.replace(core.schedule.pending_set.tasks().without(CHANGES));
+    let earlier = core.schedule.pending_set.tasks() & INVALIDATING_TASKS;
+    core.schedule.pending_set.replace(core.schedule.pending_set.tasks().without(INVALIDATING_TASKS));
     let has_more = loop {
-        let most = core.rotation.run_max(account);
+        let limit = core.rotation.run_max(account);
         core.handler.message_from = Some(index);
-        let run = Run { core, walk, index, peer: &peer, channel, head, part_bytes_max, most };
+        let run = Run { core, walk, index, peer: &peer, channel, head, part_bytes_max, limit };
         let (records, bytes, has_more) = host.host.on_messages(run);
         core.handler.message_from = None;
         if records > 0 {

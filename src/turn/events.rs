@@ -35,12 +35,12 @@ pub(super) struct ToHost<'a> {
     /// they could starve all records.
     are_events_first: bool,
     /// The peer of the next record, if very many events wait.
-    crowded: Option<AccountKey>,
+    throttled: Option<AccountKey>,
 }
 
 impl<'a> ToHost<'a> {
     pub(super) fn new(core: &Core, host: &'a mut dyn AnyHost) -> Self {
-        Self { host, are_events_first: core.events.is_empty(), crowded: None }
+        Self { host, are_events_first: core.events.is_empty(), throttled: None }
     }
 
     /// Passes the events that go before the next record of a peer. Ends the peer's share if one is left that explains its
@@ -56,18 +56,18 @@ impl<'a> ToHost<'a> {
         }
         if core.awaits_event(account) {
             core.rotation.note_time(core.clock.now());
-            core.rotation.stand_aside(account);
+            core.rotation.yield_share(account);
         } else if !core.rotation.has_time() {
             core.rotation.end_share(account);
         }
         // Time-outs, and the events that their handlers cause, must not reach this alone.
-        self.crowded = (core.events.len() >= 4 * BACKLOG_MAX).then_some(account);
+        self.throttled = (core.events.len() >= 4 * BACKLOG_MAX).then_some(account);
     }
 
     /// Passes a record. If its handler adds to a long queue of events, the next record of its peer waits for them.
     #[inline(always)]
     pub(super) fn pass(&mut self, core: &mut Core, record: Event<'_>) {
-        let before = self.crowded.map(|account| (account, core.events.last()));
+        let before = self.throttled.map(|account| (account, core.events.last()));
         panics::catch(&mut Outbox::in_turn(core), |outbox| self.host.on_event(record, outbox));
         if let Some((account, _)) = before.filter(|(_, last)| core.events.last() > *last) {
             core.rotation.await_event(account, core.events.last());

@@ -1,6 +1,6 @@
 //! The receive phase of a turn: one rotation over the sockets with input. Here a record reaches the host.
 
-use super::batch::{channel_name, serve_like_messages};
+use super::batch::{channel_name, serve_fast_path};
 use super::events::{AnyHost, ToHost};
 use crate::clock::{READ_FIRST_GAP, RealTime, nanos};
 use crate::host::{Completion, Event, Slot, Unclaimed};
@@ -28,7 +28,7 @@ impl Handler for ToHost<'_> {
     }
 
     fn handle_alike(&mut self, core: &mut Core, index: ConnectionIx, walk: &mut Walk<'_>) -> bool {
-        serve_like_messages(core, index, walk, self)
+        serve_fast_path(core, index, walk, self)
     }
 }
 
@@ -66,7 +66,7 @@ pub(super) fn run(
             None => serve(core, &service, host),
         }
         if core.rotation.work_left() {
-            note_answered(core, &service);
+            demote_if_answered(core, &service);
         }
         let clock = &core.clock;
         core.rotation.leave(service, || clock.now());
@@ -77,7 +77,7 @@ pub(super) fn run(
 
 /// Takes a socket without pending requests out of the ring of answers. A socket that is alone may stay.
 #[inline(never)]
-fn note_answered(core: &mut Core, &ServedSocket { socket, owner }: &ServedSocket) {
+fn demote_if_answered(core: &mut Core, &ServedSocket { socket, owner }: &ServedSocket) {
     let is_awaited = match owner.checked_sub(FIRST_OWNER) {
         Some(session) => core.sessions.requests.has_any(session),
         None => match core.table.socket(SocketIx::of_number(owner)) {
@@ -186,7 +186,7 @@ fn serve_held(core: &mut Core, held: Held<Inbound>, records: &mut Records, host:
             break;
         }
         step_done(core);
-        if !serve_like_messages(core, index, &mut walk, host) {
+        if !serve_fast_path(core, index, &mut walk, host) {
             break;
         }
         make_way(core, index, host);
@@ -207,15 +207,15 @@ fn serve_held(core: &mut Core, held: Held<Inbound>, records: &mut Records, host:
 fn handle(core: &mut Core, index: ConnectionIx, received: &Received<'_>, host: &mut ToHost<'_>) {
     scan::update(core, index);
     match records::take_payload(core, index, received) {
-        Some(step) => deliver(core, index, step, received, host),
+        Some(action) => deliver(core, index, action, received, host),
         None => dispatch(core, index, received, host),
     }
 }
 
 #[inline(never)]
 fn dispatch(core: &mut Core, index: ConnectionIx, received: &Received<'_>, host: &mut ToHost<'_>) {
-    let step = records::dispatch(core, index, received);
-    deliver(core, index, step, received, host);
+    let action = records::dispatch(core, index, received);
+    deliver(core, index, action, received, host);
 }
 
 /// Handles a large record after its last fragment.
@@ -230,16 +230,16 @@ fn handle_assembled(core: &mut Core, index: ConnectionIx, host: &mut ToHost<'_>)
     core.io.pool().give_back(bytes);
 }
 
-/// Passes a record to the host, as `step` says.
+/// Passes a record to the host, as `action` says.
 #[inline(always)]
 fn deliver(
     core: &mut Core,
     index: ConnectionIx,
-    step: ForHost<'_>,
+    action: ForHost<'_>,
     received: &Received<'_>,
     host: &mut ToHost<'_>,
 ) {
-    let (channel, token) = match step {
+    let (channel, token) = match action {
         ForHost::Nothing => return,
         ForHost::Assembled => return handle_assembled(core, index, host),
         ForHost::Answer(request, outcome) => {

@@ -81,7 +81,7 @@ fn the_report_and_the_counters_count_handled_and_held_records() {
     let mut world = World::new(CAPS);
     let (socket, waiting) = shared(&mut world, 1);
     let handled = world.dedicated();
-    world.entry = 5;
+    world.batch_records = 5;
     world.act(Deed::Pause(socket, PAUSE));
     world.send(waiting, 10, 3, 100);
     world.send(handled, 4, 7, 100);
@@ -126,7 +126,7 @@ fn the_rotation_keeps_64_emptied_holds_and_no_large_one() {
         assert!(rotation.spares.iter().all(|spare| spare.load() == Load::default()));
         rotation.spares.len()
     };
-    assert_eq!(filled(SPARE_RECORDS_MAX as u32 + 1), 0);
+    assert_eq!(filled(SPARE_ENTRIES_MAX as u32 + 1), 0);
     assert_eq!(filled(u32::from(COUNT_CAP) + 1), 1);
     assert_eq!((2..=70).map(|_| filled(1)).max(), Some(SPARES_MAX));
 }

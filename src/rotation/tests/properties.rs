@@ -132,8 +132,8 @@ fn check_holds(world: &World) {
     for peer in world.peers.iter().filter(|peer| !peer.gone) {
         let load = world.rotation.holding(peer.key).unwrap();
         if !world.sockets[peer.socket].was_paused {
-            assert!(load.records < u32::from(COUNT_CAP) + 2 * world.entry as u32);
-            assert!(load.bytes < world.rotation.caps.bytes + 2 * world.entry * 6000);
+            assert!(load.records < u32::from(COUNT_CAP) + 2 * world.batch_records as u32);
+            assert!(load.bytes < world.rotation.caps.bytes + 2 * world.batch_records * 6000);
         }
     }
     for socket in world.sockets.iter().filter(|socket| !socket.gone) {
@@ -143,7 +143,7 @@ fn check_holds(world: &World) {
             .iter()
             .filter(|peer| !peer.gone && world.sockets[peer.socket].key == socket.key)
             .count();
-        assert!(load.records as usize <= (63 + 2 * world.entry as usize) * peers + 300);
+        assert!(load.records as usize <= (63 + 2 * world.batch_records as usize) * peers + 300);
     }
 }
 
@@ -170,10 +170,10 @@ fn is_ready(world: &World, socket: usize) -> bool {
     world.rotation.socket(world.sockets[socket].key).is_some_and(|socket| socket.neighbours.is_in())
 }
 
-/// Runs the operations and checks the rotation after each. A entry has at most `entry` records.
-fn run(caps: Caps, entry: u64, ops: Vec<Op>) -> World {
+/// Runs the operations and checks the rotation after each. A entry has at most `batch_records` records.
+fn run(caps: Caps, batch_records: u64, ops: Vec<Op>) -> World {
     let mut world = world(caps);
-    world.entry = entry;
+    world.batch_records = batch_records;
     let mut order = Order::default();
     for op in ops {
         match op {
@@ -283,10 +283,10 @@ proptest! {
     #[test]
     fn random_events_break_no_cap_order_or_hold_and_lose_no_record(
         caps in any_caps(),
-        entry in prop_oneof![2 => Just(1), 1 => 2..100u64],
+        batch_records in prop_oneof![2 => Just(1), 1 => 2..100u64],
         ops in ops(),
     ) {
-        let mut world = run(caps, entry, ops);
+        let mut world = run(caps, batch_records, ops);
         world.drain();
         for peer in world.peers.iter().filter(|peer| !peer.gone) {
             prop_assert_eq!(peer.handled, peer.sent);

@@ -171,13 +171,13 @@ pub(super) struct World {
     pub(super) clock: u64,
     pub(super) readings: u64,
     /// How many records of a peer come in one entry.
-    pub(super) entry: u64,
+    pub(super) batch_records: u64,
 }
 
 impl World {
     pub(super) fn new(caps: Caps) -> Self {
         let rotation = Rotation::new(caps);
-        Self { rotation, sockets: Vec::new(), peers: Vec::new(), clock: 0, readings: 0, entry: 1 }
+        Self { rotation, sockets: Vec::new(), peers: Vec::new(), clock: 0, readings: 0, batch_records: 1 }
     }
 
     pub(super) fn dedicated(&mut self) -> usize {
@@ -221,7 +221,7 @@ impl World {
         }
         let mut left = count;
         while left > 0 {
-            let (number, further) = (self.peers[peer].sent, self.entry.min(left) - 1);
+            let (number, further) = (self.peers[peer].sent, self.batch_records.min(left) - 1);
             left -= further + 1;
             self.peers[peer].sent += further + 1;
             self.sockets[socket].queue.push(Record { peer, number, bytes, cost, further });
@@ -474,8 +474,8 @@ impl<R> Rotation<R> {
                 full += u32::from(socket.limits.reached(peer.load()));
                 held += usize::from(peer.neighbours.is_in());
             }
-            assert_eq!((socket.load, socket.full), (load, full));
-            assert_eq!(walk(&socket.held, |at| self.peers[at].neighbours), held);
+            assert_eq!((socket.load, socket.full_holds), (load, full));
+            assert_eq!(walk(&socket.holders, |at| self.peers[at].neighbours), held);
         }
         let rings = [&self.ready.work, &self.ready.answers];
         assert_eq!(
