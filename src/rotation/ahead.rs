@@ -1,28 +1,63 @@
-//! Reading ahead: a pass over the sockets that have a watermark, a handshake or peers with credit, and are still readable. It runs no
-//! handler. Records for the host go into the holds, so that the probes, ACKs and grants behind them are reached
-//! however slow the handlers are.
+//! Chooses the sockets to read ahead. `protocol/receiving/ahead.rs` does the reading.
+//!
+//! Probes, ACKs and credit grants travel in the same stream as the records for the host, so a slow handler would block
+//! them (head-of-line blocking), and a healthy peer would look dead. A *read-ahead pass* therefore reads without
+//! running a handler: control records take effect, and records for the host go into their peers' holds.
+//!
+//! A readable socket waits in the read-ahead queue (`Rotation::unread`) if it has a peer with credit, a handshake, a
+//! draining subscription or a [watermark](super::watermark). The queue is first in, first out, except that a new
+//! watermark moves its socket to the head. The head is read until it is empty, over several passes if necessary,
+//! because the probe may be its last record. So the age of the head tells the scheduler how long a probe may have
+//! waited.
+//!
+//! Control records cost no credit, so a peer could keep its socket at the head for ever. A quota prevents that. It
+//! counts clock readings, which the [meter](super::meter) takes at least every 16 steps or 32 KiB of held records. It
+//! does not count time, because then a preempted thread would look like a flood.
 
 use super::serve::Serving;
 use super::socket::{SocketAccount, Stop};
 use super::{AccountKey, HoldLimits, Rotation, SocketKey};
 use crate::clock::{ClockTime, RealTime};
 
-/// A socket is read ahead until it is empty. A peer with credit could keep it from that with control records. So it goes behind
-/// the others after so many readings of the clock: the first number for a whole window, and the second for each peer behind it.
-const READINGS_MAX: (u32, u32) = (256, 4);
+/// The base of a socket's quota, in clock readings. It is meant to cover a whole receive window. With less, an honest
+/// backlog would lose its position before the probe behind it is read. With more, a flood of control records would
+/// delay the other sockets for longer.
+const QUOTA_BASE: u32 = 256;
+/// What each peer with credit adds to its socket's quota, because a shared socket has the input of all its peers. The
+/// trade-off is that of [`QUOTA_BASE`].
+const QUOTA_PER_PEER: u32 = 4;
 
-/// A pass that has begun. It takes each socket at most once.
+/// Which sockets of the queue a pass reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PassScope {
+    All,
+    /// Skips the connections that have ended. No peer there waits for an ACK, so they justify no budget overrun.
+    SkipEnded,
+}
+
+/// A read-ahead pass that has begun. It visits each socket at most once.
 #[derive(Debug)]
 pub(crate) struct Pass {
     number: u64,
     end: RealTime,
-    /// Whether it leaves out the connections that have ended. No peer waits for their reading.
-    is_urgent: bool,
+    scope: PassScope,
+}
+
+impl Pass {
+    #[inline]
+    fn should_read(&self, socket: &SocketAccount) -> bool {
+        // A watermark must be set even if a full hold forbids reading. Later shares then read up to it.
+        let has_work = socket.reason_not_to_read().is_none() || socket.watermarks.needs_setting();
+        let is_skipped = self.scope == PassScope::SkipEnded && socket.is_ending;
+        has_work && !is_skipped
+    }
 }
 
 impl SocketAccount {
+    /// Returns whether the socket must give way to the others. No quota applies while a watermark bounds the input,
+    /// because a deadline waits for that input and the peer cannot extend it.
     fn has_used_read_ahead_quota(&self) -> bool {
-        self.ahead_clock_readings >= READINGS_MAX.0 + READINGS_MAX.1 * self.credited
+        self.ahead_clock_readings >= QUOTA_BASE + QUOTA_PER_PEER * self.credited
             && !self.watermarks.bounds_reading()
     }
 }
@@ -31,20 +66,25 @@ impl<R> Rotation<R> {
     /// Sets whether credit bounds the hold of this peer.
     pub(crate) fn set_credit(&mut self, key: AccountKey, has_credit: bool) {
         let Some(peer) = self.peers.get_mut(key.0) else { return };
-        let (socket, before) = (&mut self.sockets[peer.socket], peer.limited_load());
+        let socket = &mut self.sockets[peer.socket];
+        let before = peer.limited_load();
         socket.credited = socket.credited + u32::from(has_credit) - u32::from(peer.has_credit);
-        (peer.has_credit, socket.is_read_ahead) = (has_credit, false);
+        peer.has_credit = has_credit;
+        // The handshake is over, so it is no longer a reason to read ahead.
+        socket.is_read_ahead = false;
         socket.update_load(before, peer.limited_load());
         let index = peer.socket;
         self.relink(index);
     }
 
-    /// Lets a dedicated socket be read ahead until [`set_credit`](Self::set_credit). A handshake needs no handler.
+    /// Lets a new dedicated socket be read ahead until [`set_credit`](Self::set_credit), so that slow handlers do not
+    /// delay its handshake.
     pub(crate) fn expect_greeting(&mut self, socket: SocketKey) {
         self.sockets[socket.index()].is_read_ahead = true;
     }
 
-    /// Lets the socket of a publisher hold so much while it is read ahead.
+    /// Sets the hold limits of a new socket to a publisher. A drain reads its backlog ahead, which is far more than a
+    /// share.
     pub(crate) fn expect_publisher(&mut self, socket: SocketKey, limits: HoldLimits) {
         self.sockets[socket.index()].limits = limits;
     }
@@ -56,7 +96,8 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Notes that the connection of this peer has ended behind its unread input.
+    /// Notes that this peer's connection has ended, although input is still unread. A shared socket is unaffected,
+    /// because its other peers may be alive.
     pub(crate) fn note_ending(&mut self, peer: AccountKey) {
         if let Some(socket) = self.peer(peer).map(|peer| peer.socket) {
             self.sockets[socket].is_ending = self.sockets[socket].is_dedicated();
@@ -73,41 +114,39 @@ impl<R> Rotation<R> {
         self.serving.as_ref().is_some_and(|serving| serving.is_ahead)
     }
 
-    /// Returns since when the first of them has waited.
+    /// Returns since when the head of the read-ahead queue has waited.
     pub(crate) fn unread_since(&self) -> Option<ClockTime> {
         self.unread.head().map(|index| self.sockets[index].unread_since)
     }
 
-    /// Returns the owner of the socket that has waited longest to be read ahead.
+    /// Returns the owner of the socket at the head of the read-ahead queue.
     pub(crate) fn first_unread(&self) -> Option<u32> {
         self.unread.head().map(|index| self.sockets[index].owner)
     }
 
-    /// Begins a pass at `now` that lasts until `end`. It reads at least once.
-    pub(crate) fn begin_ahead(&mut self, now: RealTime, end: RealTime, is_urgent: bool) -> Pass {
+    /// Begins a pass that lasts from `now` until `end`. Even if `end` has passed, it has time for one read.
+    pub(crate) fn begin_ahead(&mut self, now: RealTime, end: RealTime, scope: PassScope) -> Pass {
         self.meter.begin(now);
-        (self.pass_number, self.serving) = (self.pass_number + 1, None);
-        Pass { number: self.pass_number, end: end.max(self.now().plus_nanos(1)), is_urgent }
+        self.pass_number += 1;
+        self.serving = None;
+        Pass { number: self.pass_number, end: end.max(self.now().plus_nanos(1)), scope }
     }
 
-    /// Returns the owner of the next socket to read while [`may_read`](Self::may_read) allows it. If the time ends within a socket, the next
-    /// pass goes on there.
+    /// Returns the owner of the next socket, which the caller reads while [`may_read`](Self::may_read) allows it.
+    /// Returns `None` when the time is over or every queued socket was visited.
     pub(crate) fn next_ahead(&mut self, pass: &Pass) -> Option<u32> {
-        let now = self.now();
-        let last = self.serving.take().filter(|serving| serving.is_ahead).map(|serving| serving.socket);
-        // If time is left, the last socket has stopped for a reason of its own.
-        let is_done = |index: &u32| now < pass.end || self.sockets[*index].has_used_read_ahead_quota();
-        if let Some(index) = last.filter(|index| self.unread.head() == Some(*index)).filter(is_done) {
-            self.requeue_unread(index);
+        self.leave_ahead(pass);
+        if self.now() >= pass.end {
+            return None;
         }
-        while let Some(index) = self.unread.head().filter(|_| now < pass.end) {
+        while let Some(index) = self.unread.head() {
             let socket = &mut self.sockets[index];
-            let was_taken = std::mem::replace(&mut socket.last_pass, pass.number) == pass.number;
-            if was_taken {
+            if socket.last_pass == pass.number {
                 return None;
             }
-            let has_work = socket.reason_not_to_read().is_none() || socket.watermarks.needs_setting();
-            if has_work && !(pass.is_urgent && socket.is_ending) {
+            socket.last_pass = pass.number;
+            if pass.should_read(socket) {
+                // The socket is read now, so its next service need not skip the holds for that.
                 socket.holds_used_up_turn = false;
                 self.turn_end = pass.end;
                 self.serving = Some(Serving::ahead(index, socket));
@@ -118,7 +157,22 @@ impl<R> Rotation<R> {
         None
     }
 
-    /// Counts a reading of the clock for the socket that is read ahead.
+    /// Leaves the socket that the pass has just read. If only the end of the pass has stopped it, it stays at the head,
+    /// and the next pass continues there.
+    #[inline]
+    fn leave_ahead(&mut self, pass: &Pass) {
+        let Some(Serving { socket: index, is_ahead: true, .. }) = self.serving.take() else { return };
+        if self.unread.head() != Some(index) {
+            return;
+        }
+        // With time left, the socket has stopped for a reason of its own, such as a full hold.
+        let has_time_left = self.now() < pass.end;
+        if has_time_left || self.sockets[index].has_used_read_ahead_quota() {
+            self.requeue_unread(index);
+        }
+    }
+
+    /// Counts a clock reading against the quota of the socket that is being read ahead.
     pub(super) fn count_clock_reading_ahead(&mut self, index: u32) {
         self.sockets[index].ahead_clock_readings += 1;
         if self.sockets[index].has_used_read_ahead_quota() {
@@ -126,18 +180,23 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Puts a socket before all others, with the wait of the first.
+    /// Moves a queued socket to the head, and keeps the order of the others. It inherits the old head's waiting time,
+    /// because the scheduler sees only the head and must still see the longest wait.
     pub(super) fn read_first(&mut self, index: u32) {
-        let Some(since) = self.unread_since().filter(|_| self.sockets[index].unread.is_in()) else { return };
+        let Some(since) = self.unread_since() else { return };
+        if !self.sockets[index].unread.is_in() {
+            return;
+        }
         self.unread.remove(&mut self.sockets, index);
         self.unread.push(&mut self.sockets, index);
         self.unread.start_with(index);
         self.sockets[index].unread_since = since;
     }
 
-    /// Lets the first socket wait anew behind all others, although it still has input.
+    /// Moves the head to the tail, although it still has input. Its wait restarts, or a socket that cannot be emptied
+    /// would make every turn overrun its budget.
     fn requeue_unread(&mut self, index: u32) {
-        (self.sockets[index].unread_since, self.sockets[index].ahead_clock_readings) = (self.polled_at, 0);
+        self.sockets[index].begin_read_ahead_wait(self.polled_at);
         self.unread.start_after(&mut self.sockets, index);
     }
 }

@@ -1,4 +1,5 @@
-//! The limits of a rotation: how much one peer may bring, and how much may be held for it. Plain values only.
+//! The limits of a rotation: how much one peer may deliver in a turn (its share), and how much may be held for it. The
+//! fields of [`Caps`] state the trade-offs behind the defaults.
 
 use std::time::Duration;
 
@@ -6,19 +7,26 @@ use crate::wire::batch::BATCH_RECORDS_MAX;
 
 /// The most records that one rotation serves to one peer. Fixed by contract §4; no setting changes it.
 pub(crate) const COUNT_CAP: u16 = 64;
+// A peer without credit may batch as many records as one share serves.
 const _: () = assert!(BATCH_RECORDS_MAX as u16 == COUNT_CAP);
 
-/// Bounds and default of [`Caps::bytes`].
+/// The smallest allowed [`Caps::bytes`].
 pub(crate) const BYTES_MIN: u64 = 4 << 10;
+/// The default of [`Caps::bytes`]. It ends a share before [`COUNT_CAP`] only if records average over 4 KiB.
 pub(crate) const BYTES_DEFAULT: u64 = 256 << 10;
+/// The largest allowed [`Caps::bytes`].
 pub(crate) const BYTES_MAX: u64 = 16 << 20;
-/// Bounds and default of [`Caps::time`].
+/// The smallest allowed [`Caps::time`].
 pub(crate) const TIME_MIN: Duration = Duration::from_micros(50);
+/// The default of [`Caps::time`]. It ends a share before [`COUNT_CAP`] only if records average about 4 µs or more.
 pub(crate) const TIME_DEFAULT: Duration = Duration::from_micros(250);
+/// The largest allowed [`Caps::time`].
 pub(crate) const TIME_MAX: Duration = Duration::from_millis(10);
-/// Bounds and default of [`Caps::turn_time`].
+/// The smallest allowed [`Caps::turn_time`].
 pub(crate) const TURN_TIME_MIN: Duration = Duration::from_micros(100);
+/// The default of [`Caps::turn_time`]: the time of eight default shares.
 pub(crate) const TURN_TIME_DEFAULT: Duration = Duration::from_millis(2);
+/// The largest allowed [`Caps::turn_time`].
 pub(crate) const TURN_TIME_MAX: Duration = Duration::from_millis(100);
 
 const _: () = assert!(BYTES_MIN <= BYTES_DEFAULT && BYTES_DEFAULT <= BYTES_MAX);
@@ -95,7 +103,7 @@ impl HoldLimits {
     }
 }
 
-/// How much is held.
+/// An amount of input: held, handled or still allowed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Load {
     /// Records.

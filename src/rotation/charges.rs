@@ -1,6 +1,11 @@
-//! Charges the records and the time of a rotation to their peers, and reads the clock when the meter asks for that.
+//! Charges records, bytes and time to the peers' shares, and ends a socket's service when a cap is reached.
+//!
+//! A record and its bytes are charged at once. Its time is known only at the next clock reading, and the
+//! [meter](super::meter) lets several fast records share one. Each reading divides the elapsed time among the *payers*:
+//! the peers whose records were handled since the reading before. A socket's service ends with a reading, so no peer
+//! pays for another socket's records.
 
-use super::meter::{Measured, Meter, STRIDE_MAX};
+use super::meter::{Measured, Meter, Payer};
 use super::peer::{Cap, Cost};
 use super::serve::{ServedSocket, peer_mut};
 use super::socket::Stop;
@@ -15,12 +20,13 @@ impl<R> Rotation<R> {
     pub(crate) fn done(&mut self, now: impl FnOnce() -> RealTime) {
         let needs_clock = self.needs_clock.take().unwrap_or_else(|| self.meter.step());
         // A socket's service ends with a clock reading, so that no peer is charged for another socket.
-        if needs_clock || !self.is_serving() && self.needs_final_clock_reading() {
+        if needs_clock || (!self.is_serving() && self.needs_final_clock_reading()) {
             self.note_time(now());
         }
     }
 
-    /// Notes that the record being handled has needed no work, so that it shares a reading of the clock with the next.
+    /// Notes that the current record needed no work, so it does not force a clock reading. Otherwise each redundant ACK
+    /// could use up a whole small budget, and delay the awaited ACK behind it.
     pub(crate) fn note_trivial(&mut self) {
         self.needs_clock = None;
     }
@@ -39,7 +45,7 @@ impl<R> Rotation<R> {
         self.meter.now()
     }
 
-    /// Returns whether the rotation had time left at that reading.
+    /// Returns whether the rotation had time left at the last clock reading.
     pub(crate) fn has_time(&self) -> bool {
         self.meter.now() < self.turn_end
     }
@@ -63,7 +69,8 @@ impl<R> Rotation<R> {
         );
     }
 
-    /// Charges records. `step` gets their peer's stride, and tells the meter.
+    /// Charges `load` to a peer's share and counters. `step` counts it in the meter, given the peer's stride, and
+    /// returns whether the clock must be read afterwards.
     #[inline(always)]
     pub(super) fn charge(&mut self, key: AccountKey, load: Load, step: impl FnOnce(&mut Meter, u8) -> bool) {
         let Some(peer) = peer_mut(&mut self.peers, key) else { return };
@@ -77,16 +84,17 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Takes a reading of the clock: after some steps, or because the caller has done other work.
+    /// Takes a clock reading: charges the elapsed time to the payers, and ends the service if the time is over. The
+    /// caller also uses this after work that the meter does not count, such as a flush.
     pub(crate) fn note_time(&mut self, now: RealTime) {
         if self.meter.has_earlier_payers() {
             self.charge_earlier_payers(now);
         }
-        let (payer, measured) = (self.meter.payer(), self.meter.measure(now));
-        // Only a record for the host shows how fast the handler is.
-        if payer.1 > 0 {
-            self.meter.stride_limit =
-                if measured.stride == 1 { 1 } else { (self.meter.stride_limit * 2).min(STRIDE_MAX) };
+        let payer = self.meter.payer();
+        let measured = self.meter.measure(now);
+        // An interval without a handled record says nothing about the handler's speed.
+        if payer.records > 0 {
+            self.meter.adapt_stride_limit(measured);
         }
         self.meter.begin(now);
         self.pay(payer, measured);
@@ -101,7 +109,8 @@ impl<R> Rotation<R> {
     #[inline(never)]
     fn charge_earlier_payers(&mut self, now: RealTime) {
         let measured = self.meter.measure(now);
-        // If only the last step was measured, the others count as fast. The next record of each is measured to check that.
+        // If the last peer pays for everything, the others are presumed fast. A stride of 1 checks that on their next
+        // record, or a peer that has become slow could hide behind one that is known to be slow.
         let measured = if measured.last_pays_all {
             Measured { nanos_per_step: 0, stride: 1, ..measured }
         } else {
@@ -112,39 +121,43 @@ impl<R> Rotation<R> {
         }
     }
 
+    /// Charges a payer for the time of its records, and sets its next stride.
     #[inline]
-    fn pay(&mut self, (key, steps): (AccountKey, u8), measured: Measured) {
+    fn pay(&mut self, Payer { key, records }: Payer, measured: Measured) {
         let Some(peer) = peer_mut(&mut self.peers, key) else { return };
         peer.stride = measured.stride;
-        let time = Cost::Time { nanos: measured.nanos_per_step * u64::from(steps), cap_nanos: self.nanos.0 };
+        let time =
+            Cost::Time { nanos: measured.nanos_per_step * u64::from(records), cap_nanos: self.share_nanos };
         if let Some(cap) = peer.charge(self.number, &self.caps, time) {
             self.stop_if_only_sender(key.index(), cap);
         }
     }
 
-    /// Returns whether a record has not been measured, or another socket waits to be served or read.
+    /// Returns whether the end of a service needs a clock reading: a record's time is still uncharged, or a ready
+    /// socket would pay for the last steps. Otherwise the reading is saved, as when the only socket is found empty.
     #[inline]
     fn needs_final_clock_reading(&self) -> bool {
-        self.meter.payer().1 > 0 || !self.ready.is_empty()
+        self.meter.payer().records > 0 || !self.ready.is_empty()
     }
 
     /// Counts records that came through no socket, and charges the time until `now` to no peer.
     pub(crate) fn charge_nobody(&mut self, load: Load, now: RealTime) {
-        (self.report.records, self.report.bytes) =
-            (self.report.records + load.records, self.report.bytes + load.bytes);
+        self.report.records += load.records;
+        self.report.bytes += load.bytes;
         self.meter.begin(now);
     }
 
+    /// Charges a run of records that the caller has handled within [`run_max`](Self::run_max).
     #[inline]
     pub(crate) fn charge_run(&mut self, key: AccountKey, run: Load) {
         self.charge(key, run, |meter, stride| meter.step_run(key, run.records as u8, stride));
     }
 
-    /// Charges a record that was put together from entries, so that the byte cap bounds what the host gets.
+    /// Charges a large record that was reassembled from fragments, so that the byte cap bounds what the host gets in
+    /// one turn. The counters stay as they are, because they already include the fragments.
     pub(crate) fn charge_assembled(&mut self, key: AccountKey, bytes: u64) {
-        let spent = peer_mut(&mut self.peers, key)
-            .and_then(|peer| peer.charge(self.number, &self.caps, Cost::Records(Load::of_one(bytes))));
-        if let Some(cap) = spent {
+        let Some(peer) = peer_mut(&mut self.peers, key) else { return };
+        if let Some(cap) = peer.charge(self.number, &self.caps, Cost::Records(Load::of_one(bytes))) {
             self.stop_if_only_sender(key.index(), cap);
         }
     }

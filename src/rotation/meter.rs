@@ -1,11 +1,17 @@
-//! Decides when the clock is read while records are handled, and which peers are charged for the time between
-//! two readings.
+//! Adaptive clock sampling: decides when the clock is read during a rotation, and who pays for the time in between.
 //!
-//! Reading the clock takes a fifth of the time that a record takes. So fast peers share one reading for
-//! several records. A slow peer gets a reading for each record, so it is charged exactly. This module never
-//! reads the clock. It says when a reading is needed, and gets it as an argument.
+//! The time caps need the clock, but a clock reading takes a fifth of the time of a fast record. So each peer has a
+//! *stride*: the number of records that may share one reading. It starts at 1, doubles after each fast measurement up
+//! to [`STRIDE_MAX`], and falls back to 1 after a slow one. So a fast peer costs few readings, and a slow peer is
+//! charged exactly.
+//!
+//! With the default time cap of 250 µs, a stride is slow if it takes over 15.6 µs. A peer whose records take 0.5 µs is
+//! measured after 1, 2, 4, 8 and then every 16 records. At 10 µs a record, its stride alternates between 1 and 2. At 20
+//! µs, it stays 1.
+//!
+//! This module never reads the clock. It says when a reading is needed, and `charges.rs` passes it in.
 
-use super::{AccountKey, Caps};
+use super::{AccountKey, Caps, Load};
 use crate::clock::RealTime;
 
 /// The most steps between two readings of the clock. A step is a record handled or held, or a socket found
@@ -18,21 +24,39 @@ use crate::clock::RealTime;
 /// * If a peer's records suddenly become slow: by at most this many steps.
 ///
 /// The same three bounds limit by how much a peer exceeds its own time cap.
+///
+/// A larger value raises the last bound. A smaller one makes fast records pay for more clock readings.
 pub(crate) const STRIDE_MAX: u8 = 16;
 
-/// The clock may stay unread for a sixteenth of a peer's time cap or of the turn's time, whichever is
-/// shorter. If the records between two readings would take longer than this, the clock is read after each
-/// record. A record larger than a sixteenth of the byte cap is measured at once.
+/// The fraction of a cap that may pass without a clock reading: a sixteenth. With a smaller divisor, shares and turns
+/// would overshoot their time by more. With a larger one, more records would be measured singly.
 const UNMETERED_DIVISOR: u64 = 16;
-/// Holding a record runs no handler, but reading and copying it takes time. So the clock is also read after this many held bytes.
+/// The clock is also read after this many held bytes, because reading and copying take time even without a handler.
+/// With more, a stride of large records would overrun a strict budget. With less, holding would cost more clock
+/// readings, which also use up the read-ahead quota.
 const HELD_BYTES_MAX: u64 = 32 << 10;
 
+/// Consecutive records of one peer whose time has not been charged yet.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Payer {
+    pub(super) key: AccountKey,
+    pub(super) records: u8,
+}
+
+impl Payer {
+    const NONE: Self = Self { key: AccountKey::NONE, records: 0 };
+}
+
+/// Counts what has happened since the last clock reading.
 #[derive(Debug)]
 pub(super) struct Meter {
+    /// The last clock reading.
     now: RealTime,
-    /// The peer of the last record since the last reading, with its number of records in a row, and the peers before it.
-    payer: (AccountKey, u8),
-    earlier: Vec<(AccountKey, u8)>,
+    /// The peer of the newest record. Its key is stale while it has no records.
+    payer: Payer,
+    /// The payers before `payer`. They are kept apart so that the common case of one peer touches no `Vec`.
+    earlier: Vec<Payer>,
+    /// All steps since the last reading.
     steps: u8,
     /// How many of these steps handled a record. The other steps are cheap and do not show what a record
     /// costs.
@@ -41,10 +65,12 @@ pub(super) struct Meter {
     held_bytes: u64,
     /// The clock is read after this many handled records: the shortest stride of the peers to be charged.
     stride: u8,
-    /// No stride is longer for now. A handler that has become slow for one peer is likely to be so for all.
-    pub(super) stride_limit: u8,
-    /// Nanoseconds that may pass without a reading.
+    /// Limits the strides of all peers. A handler that has become slow for one peer is likely to be slow for all.
+    /// Without this limit, each peer would overrun the turn by a whole stride before it was found slow.
+    stride_limit: u8,
+    /// A stride that takes longer is slow.
     unmetered_nanos_max: u64,
+    /// A record of at least this size is measured at once, because the speed of small records says nothing about it.
     large_record_bytes: u64,
 }
 
@@ -63,7 +89,7 @@ impl Meter {
     pub(super) fn new(caps: &Caps) -> Self {
         Self {
             now: RealTime::START,
-            payer: (AccountKey::NONE, 0),
+            payer: Payer::NONE,
             earlier: Vec::with_capacity(STRIDE_MAX.into()),
             steps: 0,
             handled: 0,
@@ -85,11 +111,14 @@ impl Meter {
         self.steps > 0
     }
 
-    /// Begins a rotation. Time before `now` is charged to no peer.
+    /// Starts a new interval at the clock reading `now`. Earlier time that was not charged yet is charged to no peer.
     #[inline]
     pub(super) fn begin(&mut self, now: RealTime) {
         self.now = now.max(self.now);
-        (self.payer.1, self.steps, self.handled, self.stride) = (0, 0, 0, self.stride_limit);
+        self.payer.records = 0;
+        self.steps = 0;
+        self.handled = 0;
+        self.stride = self.stride_limit;
         self.earlier.clear();
     }
 
@@ -114,54 +143,67 @@ impl Meter {
         self.step_run(payer, 1, if bytes >= self.large_record_bytes { 1 } else { stride })
     }
 
-    /// Returns how many records of a peer with this stride may come before the next reading, and their bytes.
+    /// Returns how much a peer with this stride may deliver in one run, without a chance to read the clock.
     #[inline]
-    pub(super) fn room(&self, stride: u8) -> (u8, u64) {
-        (
-            self.stride.min(stride).saturating_sub(self.handled).min(STRIDE_MAX - self.steps),
-            self.large_record_bytes,
-        )
+    pub(super) fn room(&self, stride: u8) -> Load {
+        let records_left = self.stride.min(stride).saturating_sub(self.handled);
+        let steps_left = STRIDE_MAX - self.steps;
+        Load { records: records_left.min(steps_left).into(), bytes: self.large_record_bytes }
     }
 
-    /// Counts records that had [room](Self::room). Returns whether the clock must be read now.
+    /// Counts a run of handled records, which must fit into [`room`](Self::room). Returns whether the clock must be
+    /// read now.
     #[inline]
     pub(super) fn step_run(&mut self, payer: AccountKey, records: u8, stride: u8) -> bool {
-        if self.payer.1 > 0 && self.payer.0 != payer {
-            self.earlier.push(std::mem::replace(&mut self.payer, (payer, 0)));
+        if self.payer.records > 0 && self.payer.key != payer {
+            self.earlier.push(self.payer);
+            self.payer.records = 0;
         }
-        self.payer = (payer, self.payer.1 + records);
-        (self.steps, self.handled, self.stride) =
-            (self.steps + records, self.handled + records, self.stride.min(stride));
+        self.payer.key = payer;
+        self.payer.records += records;
+        self.steps += records;
+        self.handled += records;
+        self.stride = self.stride.min(stride);
         self.steps >= STRIDE_MAX || self.handled >= self.stride
     }
 
     /// Returns the peer to charge for the last records, and their number.
     #[inline]
-    pub(super) fn payer(&self) -> (AccountKey, u8) {
-        if self.payer.1 > 0 { self.payer } else { (AccountKey::NONE, 0) }
+    pub(super) fn payer(&self) -> Payer {
+        if self.payer.records > 0 { self.payer } else { Payer::NONE }
     }
 
     pub(super) fn has_earlier_payers(&self) -> bool {
         !self.earlier.is_empty()
     }
 
-    pub(super) fn take_earlier_payer(&mut self) -> Option<(AccountKey, u8)> {
+    pub(super) fn take_earlier_payer(&mut self) -> Option<Payer> {
         self.earlier.pop()
     }
 
-    /// Divides the time since the last reading equally among all steps. If the last step had to be measured alone, its peer
-    /// is charged with all of the time: the earlier steps are assumed to be cheap.
+    /// Divides the time since the last reading equally among all steps, and chooses the next stride. If the last record
+    /// had a stride of 1, its peer pays for all of the time, so that fast peers do not pay for a slow one.
     #[inline]
     pub(super) fn measure(&self, now: RealTime) -> Measured {
-        // No record is worth more than four seconds, and so nothing overflows.
-        let (elapsed, last_pays_all) = (now.nanos_since(self.now).min(u32::MAX.into()), self.stride == 1);
+        // Four seconds exceed every cap, and the limit keeps the products below from overflowing.
+        let elapsed = now.nanos_since(self.now).min(u32::MAX.into());
+        let last_pays_all = self.stride == 1;
+        // Extrapolate from the handled records to a whole stride, so that a peer that sends single records is also
+        // found slow. This is `elapsed / handled * stride > max`, without the division.
         let handled = self.handled.min(self.stride).max(1);
-        // At this speed, a whole stride would leave the clock unread for too long.
         let is_slow = elapsed * u64::from(self.stride) > self.unmetered_nanos_max * u64::from(handled);
+        let paying_steps = if last_pays_all { self.payer.records } else { self.steps };
         Measured {
-            nanos_per_step: elapsed / u64::from(if last_pays_all { self.payer.1 } else { self.steps }).max(1),
+            nanos_per_step: elapsed / u64::from(paying_steps).max(1),
             stride: if is_slow { 1 } else { (self.stride * 2).min(STRIDE_MAX) },
             last_pays_all,
         }
+    }
+
+    /// Drops the limit on all strides to 1 after a slow measurement, and doubles it after a fast one.
+    #[inline]
+    pub(super) fn adapt_stride_limit(&mut self, measured: Measured) {
+        let was_slow = measured.stride == 1;
+        self.stride_limit = if was_slow { 1 } else { (self.stride_limit * 2).min(STRIDE_MAX) };
     }
 }

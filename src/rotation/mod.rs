@@ -1,40 +1,46 @@
-//! Decides which socket is read next, and how much each peer may bring in one turn (contract §4). This module owns
-//! the ready set, the three caps and the holds. A hold is the queue of one peer's records that were read but
-//! must wait. This module knows no socket, no record and no clock. Its caller reads and handles the records,
-//! and passes the time as an argument.
+//! Fair queueing of input: decides which socket is read next, and how much each peer may deliver in one turn (contract
+//! §4).
 //!
-//! The [ready set](ready) has two rings of the sockets with unread input or held records. Each turn goes round them
-//! once. This round is called a rotation. Each ring starts right after the socket where the last rotation
-//! stopped. A rotation serves each socket at most once:
+//! One thread serves all peers. If it drained each socket, one flooding peer would delay the heartbeats of the others
+//! until they were declared dead. So sockets are served round-robin, and each peer has a quantum. This module only does
+//! the accounting. Its caller reads the sockets, handles the records and passes in the time.
 //!
-//! * A dedicated socket has one peer. It is served until that peer has had its share: 64 records, a byte cap
-//!   and a time cap.
-//! * A shared socket has many peers, and each has its own share. The socket is served until it is empty or a hold
-//!   is full.
+//! * A *rotation* is one turn's pass over the [ready set](ready), the sockets with unread input or held records. It
+//!   serves each socket at most once, and starts right after the socket where the last rotation stopped.
+//! * A *share* is a peer's quantum. It ends at the first of three [caps]: 64 records, a byte cap or a time cap. Nothing
+//!   carries over into the next rotation.
+//! * A *hold* is the queue of one peer's records that were read but must wait. Each *entry* is one record, or several,
+//!   such as the rest of a batch. The hold is served before the peer's newer records, which keeps them in order.
 //!
-//! On a shared socket, the engine keeps reading after one peer has had its share. Further records of that peer
-//! go into its hold, in order. The next rotation serves them first. So one peer's volume does not affect when
-//! the others are served. If only one peer has input, the socket stops when that peer has had its share.
+//! # Dedicated and shared sockets
 //!
-//! A frame can contain many records (a batch). If the peer's share ends within a batch, the rest of it waits in the hold as
-//! one entry.
+//! A *dedicated* socket has one peer. When the share ends, further input simply stays in the socket.
 //!
-//! A peer with credit can send only what the engine has promised to hold. So its hold is never full, and after
-//! the rotation the caller [reads ahead](ahead) on its socket. So it does before a deadline, up to a [watermark](watermark).
+//! A *shared* socket is a libzmq listener. It interleaves the records of many peers and cannot skip one of them. So
+//! reading continues after a peer's share, and that peer's excess goes into its hold. Reading stops when the socket is
+//! empty, a hold is full, or no other peer has input. For example, A has 1,000 small records waiting and B has 10. The
+//! rotation handles all of B's and 64 of A's, holds A's next 64, and leaves the rest in the socket.
 //!
-//! The caller runs the loop, because a handler needs the whole engine: it may add, pause and remove any socket or peer,
-//! including those being served. So nothing here can stay borrowed while a record is handled. Tokens keep the order instead:
+//! A peer with *credit* (flow control) can send only what the engine has promised to buffer, so its hold never counts
+//! as full. The caller therefore [reads ahead](ahead) on its socket, to reach the heartbeats behind a backlog. It also
+//! reads ahead before a deadline takes effect, up to a [watermark].
 //!
-//! | token | from | allows | used up by |
+//! # The caller's loop
+//!
+//! The caller (`turn/receive.rs`) runs the loop, because a handler needs the whole engine: it may add, pause and remove
+//! any socket or peer, including those being served. So nothing here can stay borrowed while a record is handled, and a
+//! key may be stale afterwards. Tokens enforce the order of calls instead:
+//!
+//! | token | from | allows | consumed by |
 //! |---|---|---|---|
 //! | [`Running`](serve::Running) | `begin_until` | `next_socket` | |
 //! | [`ServedSocket`] | `next_socket` | `next_holder`, `next_held` | `leave` |
 //! | [`Loan`](serve::Loan) | `next_held` | `may_go_on` | `finish` or `give_back` |
-//! | [`Offered`] | `offer` or `offer_more` | `extend_hold` | `hold` or `drop_offered`, unless `extend_hold` has taken all its records |
+//! | [`Offered`] | `offer` or `offer_more` | `extend_hold` | `hold`, `hold_entry` or `drop_offered` |
 //! | [`Pass`](ahead::Pass) | `begin_ahead` | `next_ahead` | |
 //!
-//! Two rules are left to the caller. It must use up each `Loan` and `Offered`: the compiler cannot tell if one is dropped. And it
-//! ends each read and each record with `done`, so that the caps see the time.
+//! The compiler cannot check two rules. The caller must consume each `Loan`, and each `Offered` unless `extend_hold`
+//! has taken all its records. And it must call `done` after each read and each record, or the time caps have no effect.
 
 mod ahead;
 mod caps;
@@ -51,6 +57,7 @@ mod tests;
 mod watermark;
 
 pub(crate) use self::{
+    ahead::PassScope,
     caps::{
         BYTES_DEFAULT, BYTES_MAX, BYTES_MIN, COUNT_CAP, Caps, HoldLimits, Load, TIME_DEFAULT, TIME_MAX,
         TIME_MIN, TURN_TIME_DEFAULT, TURN_TIME_MAX, TURN_TIME_MIN,
@@ -69,14 +76,16 @@ use self::ready::Ready;
 use self::report::RotationReport;
 use self::ring::Ring;
 use self::serve::Serving;
-use self::socket::{Holding, Kind, SocketAccount};
+use self::socket::{Holding, Kind, READ_AHEAD, SocketAccount};
 use crate::clock::{ClockTime, RealTime, nanos};
 use crate::collections::slots::{Key, Slots};
 
-/// How many emptied holds keep their storage for the next peer. Reuse means that a peer that is capped in
-/// every rotation allocates nothing per record.
+/// How many emptied holds are kept for reuse, so that a peer that is capped in every rotation causes no allocation.
+/// With fewer, several such peers would allocate anew. With more, more memory would stay allocated after a burst.
 const SPARES_MAX: usize = 64;
-/// The largest capacity of an emptied hold whose storage is kept. The storage of a larger hold is freed.
+/// The largest capacity of a hold that is kept for reuse. A full hold can exceed [`COUNT_CAP`] by a record, which
+/// doubles its capacity, so a smaller value would free the holds of flooders. A larger one would keep the memory of a
+/// pause.
 const SPARE_ENTRIES_MAX: usize = 2 * COUNT_CAP as usize;
 
 /// A socket's key. It is invalid after the socket is removed.
@@ -102,32 +111,39 @@ impl AccountKey {
     pub(crate) const NONE: Self = Self(Key::NOTHING);
 }
 
-/// The ready set, the accounts of the running rotation, and all held records. See the [module](self).
+/// The ready set, the accounts of all sockets and peers, and the held entries of type `R`. See the [module](self).
 #[derive(Debug)]
 pub(crate) struct Rotation<R> {
     caps: Caps,
-    /// The caps of time of a share and of a turn, in nanoseconds.
-    nanos: (u64, u64),
+    /// `caps.time`, converted once for the hot path.
+    share_nanos: u64,
+    /// `caps.turn_time`, converted once for the hot path.
+    turn_nanos: u64,
     sockets: Slots<SocketAccount>,
     peers: Slots<PeerAccount<R>>,
     ready: Ready,
-    /// The number of the running rotation. An account with an older number counts as empty, so none needs
-    /// clearing.
+    /// The number of the running or last rotation. A share with an older number counts as unused, so starting a
+    /// rotation need not visit the peers.
     number: u64,
+    /// When the running rotation or read-ahead pass must stop.
     turn_end: RealTime,
     meter: Meter,
+    /// The socket that is being served or read ahead.
     serving: Option<Serving>,
-    /// Whether the clock must be read after the record being handled. `None` while no record is handled.
+    /// Whether [`done`](Self::done) must read the clock after the current step. `None` if the meter has yet to count
+    /// the step and decide.
     needs_clock: Option<bool>,
+    /// Emptied holds, kept for reuse.
     #[expect(clippy::vec_box, reason = "the boxes go back and forth between here and the peers")]
     spares: Vec<Box<Hold<R>>>,
     report: RotationReport,
-    /// The sockets to read ahead, the longest wait first, and the number of the pass over them.
-    unread: Ring<1>,
+    /// The read-ahead queue. Sockets join at the tail, but one with a new watermark moves to the head.
+    unread: Ring<READ_AHEAD>,
+    /// The number of the running or last read-ahead pass.
     pass_number: u64,
-    /// Since when the input that is noted now may have waited for a turn's budget.
+    /// When the latest poll began. A socket that joins the read-ahead queue counts as waiting since then.
     polled_at: ClockTime,
-    /// Whether sockets may have input that is not noted yet.
+    /// Whether the poll has more sockets to report. Until it has done so, no socket is known to be empty.
     is_poll_incomplete: bool,
 }
 
@@ -135,7 +151,8 @@ impl<R> Rotation<R> {
     pub(crate) fn new(caps: Caps) -> Self {
         Self {
             caps,
-            nanos: (nanos(caps.time), nanos(caps.turn_time)),
+            share_nanos: nanos(caps.time),
+            turn_nanos: nanos(caps.turn_time),
             sockets: Slots::new(),
             peers: Slots::new(),
             ready: Ready::EMPTY,
@@ -157,45 +174,47 @@ impl<R> Rotation<R> {
     #[cfg(test)]
     pub(crate) fn lift_caps(&mut self) {
         self.caps = Caps::LIFTED;
-        self.nanos = (nanos(self.caps.time), nanos(self.caps.turn_time));
+        self.share_nanos = nanos(self.caps.time);
+        self.turn_nanos = nanos(self.caps.turn_time);
         self.meter = Meter::new(&self.caps);
     }
 
-    /// Adds a dialled socket and the one peer behind it. The two are removed together. The caller chooses the
-    /// owner numbers. Each [`ServedSocket`] contains the number of its socket, and each [`Held`] the number of
-    /// its peer.
+    /// Adds a dedicated socket and its one peer, which are also removed together. The owner numbers are the caller's
+    /// own indexes: [`ServedSocket`] returns `socket_owner`, and [`Held`] returns `peer_owner`.
     pub(crate) fn add_dedicated(&mut self, socket_owner: u32, peer_owner: u32) -> (SocketKey, AccountKey) {
         let peer = self.peers.next_key().index();
         let socket = self.add_socket(socket_owner, Kind::Dedicated(peer));
         (socket, self.insert_peer(socket.index(), peer_owner))
     }
 
-    /// Adds a bound socket that has no peers yet.
+    /// Adds a shared socket that has no peers yet.
     pub(crate) fn add_shared(&mut self, owner: u32) -> SocketKey {
         self.add_socket(owner, Kind::Shared)
     }
 
     /// Adds a peer behind a shared socket. Returns `None` and changes nothing if the socket is gone or dedicated.
     pub(crate) fn add_peer(&mut self, socket: SocketKey, owner: u32) -> Option<AccountKey> {
-        self.socket(socket).filter(|socket| socket.kind == Kind::Shared)?;
+        if self.socket(socket)?.is_dedicated() {
+            return None;
+        }
         Some(self.insert_peer(socket.index(), owner))
     }
 
-    /// Returns whether this socket has its share now.
+    /// Returns whether this socket is being served or read ahead.
     pub(crate) fn serves(&self, key: SocketKey) -> bool {
         self.serving.as_ref().is_some_and(|serving| serving.socket == key.index())
     }
 
-    /// Removes a socket, its peers and their held records. Returns how many records were dropped, or `None` if
-    /// the socket was gone. For a shared socket this visits every peer of the engine, but it happens only when a
-    /// listener closes.
+    /// Removes a socket, its peers and their held records. Returns how many records of peers without credit were
+    /// dropped, or `None` if the socket was gone. For a shared socket this visits every peer of the engine, but it
+    /// happens only when a listener closes.
     pub(crate) fn remove_socket(&mut self, key: SocketKey) -> Option<u32> {
         let dropped = self.socket(key)?.load.records;
         if self.serves(key) {
             self.serving = None;
         }
         if self.sockets[key.index()].neighbours.is_in() {
-            self.ready.ring(self.sockets[key.index()].is_awaited).remove(&mut self.sockets, key.index());
+            self.ready.ring(self.sockets[key.index()].class).remove(&mut self.sockets, key.index());
         }
         if self.sockets[key.index()].unread.is_in() {
             self.unread.remove(&mut self.sockets, key.index());
@@ -208,8 +227,8 @@ impl<R> Rotation<R> {
         Some(dropped)
     }
 
-    /// Removes a peer and its held records. If the socket is dedicated, this method removes the socket, too.
-    /// Returns how many records were dropped, or `None` if the peer was gone.
+    /// Removes a peer and its held records. Returns how many records were dropped, or `None` if the peer was gone. For
+    /// the peer of a dedicated socket, this is [`remove_socket`](Self::remove_socket).
     pub(crate) fn remove_peer(&mut self, key: AccountKey) -> Option<u32> {
         let index = self.peer(key)?.socket;
         if self.sockets[index].is_dedicated() {
@@ -224,9 +243,12 @@ impl<R> Rotation<R> {
     /// Drops a peer's held records. Returns how many, or `None` if the peer is gone.
     pub(crate) fn drop_held(&mut self, key: AccountKey) -> Option<u32> {
         let peer = self.peers.get_mut(key.0)?;
-        let (index, load, limited) = (peer.socket, peer.load(), peer.limited_load());
+        let index = peer.socket;
+        let load = peer.load();
+        let limited = peer.limited_load();
         let Some(hold) = peer.hold.take() else { return Some(0) };
         let socket = &mut self.sockets[index];
+        // A peer that waits for room has already left the ring of holders.
         if !std::mem::take(&mut peer.waits_for_room) {
             socket.holders.remove(&mut self.peers, key.index());
         }
@@ -236,14 +258,14 @@ impl<R> Rotation<R> {
         Some(load.records)
     }
 
-    /// Takes the first held entry of a peer that has ended.
+    /// Removes the first held entry of a peer whose connection has ended, without charging a share.
     pub(crate) fn take_held(&mut self, key: AccountKey) -> Option<R> {
         let (entry, _) = self.peers.get_mut(key.0)?.hold.as_mut()?.lend()?;
         self.finish(serve::Loan(key));
         Some(entry)
     }
 
-    /// Serves the hold of a peer again, if it has had to [wait](Self::await_room).
+    /// Notes that replies to this peer have room again. Undoes [`await_room`](Self::await_room).
     pub(crate) fn note_room(&mut self, key: AccountKey) {
         let Some(peer) = self.peers.get_mut(key.0).filter(|peer| peer.waits_for_room) else { return };
         peer.waits_for_room = false;
@@ -261,7 +283,8 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Notes a poll, before its sockets are noted as readable. If it completes an earlier one, they have waited since that one.
+    /// Notes the start of a poll. Call this before [`note_readable`](Self::note_readable). A poll that continues an
+    /// incomplete one keeps the earlier time, because its sockets may have been readable since then.
     #[inline]
     pub(crate) fn begin_poll(&mut self, now: ClockTime) {
         if !self.is_poll_incomplete {
@@ -269,7 +292,7 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Returns whether the last poll is not complete.
+    /// Returns whether the last poll has left readable sockets unreported.
     pub(crate) fn is_poll_incomplete(&self) -> bool {
         self.is_poll_incomplete
     }
@@ -281,6 +304,7 @@ impl<R> Rotation<R> {
         }
     }
 
+    /// Returns the number last given to [`await_event`](Self::await_event), or zero.
     pub(crate) fn awaited_event(&self, key: AccountKey) -> u64 {
         self.peer(key).map_or(0, |peer| peer.awaited_event)
     }
@@ -304,36 +328,38 @@ impl<R> Rotation<R> {
     /// Ends the socket's pause. Each peer's held records are served in order, before any record that is read
     /// from this peer later.
     ///
-    /// The socket goes first if it has waited longer than the next one. A host may pause in every turn, after its first
-    /// records. Otherwise these would always come from the same socket.
+    /// The socket goes first if it has waited longer than the heads of the ready set. A paused socket is still read, so
+    /// it moves through the ring without delivering anything. Without this rule, a host that pauses after the first
+    /// records of every turn would always get them from the same socket.
     pub(crate) fn resume(&mut self, key: SocketKey) {
         let Some(Holding::Pause(limits)) = self.socket(key).map(|socket| socket.holding) else { return };
         self.set_holding(key, Holding::Backlog(limits));
-        // First come the sockets that this rotation has not served, and among them the one whose records have waited longest.
-        let rank = |index: u32| {
-            (
-                self.sockets[index].last_rotation == self.number,
-                self.sockets[index].last_unpaused_rotation,
-                index,
-            )
-        };
-        let (socket, heads) =
-            (&self.sockets[key.index()], [self.ready.work.head(), self.ready.answers.head()]);
-        if socket.neighbours.is_in()
-            && heads.into_iter().flatten().all(|head| rank(key.index()) <= rank(head))
-        {
-            self.ready.start_with(key.index(), socket.is_awaited);
+        let socket = &self.sockets[key.index()];
+        if socket.neighbours.is_in() && self.outranks_ready_heads(key.index()) {
+            self.ready.start_with(key.index(), socket.class);
         }
     }
 
-    /// Returns the cap of time of a share, in nanoseconds.
-    pub(crate) fn share_nanos(&self) -> u64 {
-        self.nanos.0
+    /// Returns whether a resumed socket should go before the head of each ready ring.
+    fn outranks_ready_heads(&self, index: u32) -> bool {
+        // The lowest rank goes first. Sockets that this rotation has served rank last, because at the head they would
+        // end the rotation early. The index only breaks ties.
+        let rank = |index: u32| {
+            let socket = &self.sockets[index];
+            let was_served = socket.last_rotation == self.number;
+            (was_served, socket.last_unpaused_rotation, index)
+        };
+        self.ready.heads().all(|head| rank(index) <= rank(head))
     }
 
-    /// Returns the same for a turn.
+    /// Returns the time cap of one share, in nanoseconds.
+    pub(crate) fn share_nanos(&self) -> u64 {
+        self.share_nanos
+    }
+
+    /// Returns the time cap of one rotation, in nanoseconds.
     pub(crate) fn turn_nanos(&self) -> u64 {
-        self.nanos.1
+        self.turn_nanos
     }
 
     /// Returns whether another rotation would have work.
@@ -381,8 +407,8 @@ impl<R> Rotation<R> {
         })
     }
 
-    /// Returns whether the host's pause may hide an ACK of this peer. The ACK of a peer with credit passes its
-    /// held records.
+    /// Returns whether the host's pause may hide an ACK of this peer, so that its silence proves nothing. With credit,
+    /// an ACK overtakes held records, so it is hidden only if the socket is not read at all.
     pub(crate) fn hides_answers(&self, key: AccountKey) -> bool {
         self.is_held_back(key)
             && self
@@ -434,28 +460,31 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Adds the socket to the ready set and to the sockets to read ahead, or removes it, according to its current state.
+    /// Puts the socket into the ready set and the read-ahead queue, or takes it out, as its state demands.
     #[inline(never)]
     fn relink(&mut self, index: u32) {
         self.update_socket(index, |_| {});
     }
 
-    /// Changes a socket, and settles it.
+    /// Applies `change` to a socket, and restores the invariant: a socket is in the ready set exactly while it
+    /// `wants_service`, and in the read-ahead queue exactly while it `wants_reading_ahead`. Nothing scans the sockets,
+    /// so a change that bypasses this can leave input unread.
     #[inline(always)]
     fn update_socket(&mut self, index: u32, change: impl FnOnce(&mut SocketAccount)) {
         let socket = &mut self.sockets[index];
         change(socket);
-        let (is_ready, is_unread) = (socket.wants_service(), socket.wants_reading_ahead());
+        let is_ready = socket.wants_service();
+        let is_unread = socket.wants_reading_ahead();
         if is_unread && !socket.unread.is_in() {
-            (socket.unread_since, socket.ahead_clock_readings) = (self.polled_at, 0);
+            socket.begin_read_ahead_wait(self.polled_at);
         }
-        // A socket that is alone in a ring needs no second look-up. Only the others take `set_membership`.
-        let ring = self.ready.ring(socket.is_awaited);
-        let is_done = ring.try_set_membership(&mut socket.neighbours, index, is_ready);
+        // The fast path uses the `socket` that is already borrowed. The slow path must look up its neighbours.
+        let ring = self.ready.ring(socket.class);
+        let is_ready_set_updated = ring.try_set_membership(&mut socket.neighbours, index, is_ready);
         if !self.unread.try_set_membership(&mut socket.unread, index, is_unread) {
             self.unread.set_membership(&mut self.sockets, index, is_unread);
         }
-        if !is_done {
+        if !is_ready_set_updated {
             ring.set_membership(&mut self.sockets, index, is_ready);
         }
     }

@@ -1,4 +1,8 @@
-//! A peer's account: its share of the running rotation, its hold and its counters.
+//! A peer's account in the rotation: its share, its hold and its counters.
+//!
+//! The *share* is what the peer may deliver in one rotation. Charges add up until the first cap is reached, and the
+//! record that crosses a cap is still served, so even an oversized record makes progress. The *hold* queues the records
+//! that were read but must wait.
 
 use std::collections::VecDeque;
 
@@ -34,15 +38,16 @@ impl Share {
     /// Returns the cap that ended the share in this rotation, if any.
     #[inline]
     pub(super) fn spent(&self, rotation: u64) -> Option<Cap> {
-        self.spent.filter(|_| self.rotation == rotation)
+        let cap = self.spent?;
+        (self.rotation == rotation).then_some(cap)
     }
 
-    /// Ends the share of `rotation`, although no cap is reached.
+    /// Ends the share of `rotation` early. It then reports the time cap, but no counter includes it.
     pub(super) fn end(&mut self, rotation: u64) {
         *self = Self { rotation, spent: Some(Cap::Time), ..Self::UNTOUCHED };
     }
 
-    /// Returns what is left of a share that has begun.
+    /// Returns what is left of the share. Valid only after a charge in the running rotation, which resets the sums.
     #[inline]
     pub(super) fn left(&self, caps: &Caps) -> Load {
         Load {
@@ -85,7 +90,7 @@ impl Share {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Cost {
     Records(Load),
-    /// With the cap of time.
+    /// `cap_nanos` is [`Caps::time`], already converted for the hot path.
     Time {
         nanos: u64,
         cap_nanos: u64,
@@ -121,13 +126,14 @@ impl<R> Hold<R> {
         self.load
     }
 
-    /// Appends a entry. Its first record has `bytes`.
+    /// Appends an entry. `bytes` is the size of its first record, and `load` that of all its records.
     pub(super) fn push(&mut self, content: R, bytes: u64, load: Load) {
         self.entries.push_back(Entry { content: Some(content), bytes, load });
         self.load.add(load);
     }
 
-    /// Lets `append` add records to the last entry. Returns their load.
+    /// Lets `append` add records to the last entry, and returns their load. Returns `None` if that entry is lent or
+    /// missing.
     pub(super) fn extend(&mut self, append: impl FnOnce(&mut R) -> Load) -> Option<Load> {
         let last = self.entries.back_mut()?;
         let load = append(last.content.as_mut()?);
@@ -144,8 +150,8 @@ impl<R> Hold<R> {
         self.entries.len()
     }
 
-    /// Lends the first entry, so that the caller can handle its first record. The entry still counts as held
-    /// until it is [removed](Self::pop).
+    /// Lends the first entry, and returns the size of its first record with it. The entry still counts as held until it
+    /// is [removed](Self::pop).
     pub(super) fn lend(&mut self) -> Option<(R, u64)> {
         let entry = self.entries.front_mut()?;
         Some((entry.content.take()?, entry.bytes))
@@ -218,12 +224,15 @@ impl AccountCounters {
 
 #[derive(Debug)]
 pub(super) struct PeerAccount<R> {
+    /// The caller's number for this peer.
     pub(super) owner: u32,
+    /// The index of its socket.
     pub(super) socket: u32,
     /// After a record of this peer, the clock is read if at least this many records were handled since the
     /// last reading. Records of all peers count. 1 until the peer is known to be fast.
     pub(super) stride: u8,
-    /// Links a socket's peers that have a hold. This peer is linked exactly while it has a hold and waits for no room.
+    /// Its links in the socket's ring of holders. It is linked exactly while it has a hold and `waits_for_room` is
+    /// false.
     pub(super) neighbours: Neighbours,
     pub(super) share: Share,
     pub(super) reads: Reads,
@@ -231,11 +240,13 @@ pub(super) struct PeerAccount<R> {
     /// peers have a hold at the same time.
     pub(super) hold: Option<Box<Hold<R>>>,
     pub(super) counters: AccountCounters,
-    /// Credit bounds this peer's hold. So the hold counts against no limit of the socket, and never stops the reading.
+    /// Credit (flow control) bounds this peer's hold. So the hold counts against no limit of the socket, and never
+    /// stops the reading.
     pub(super) has_credit: bool,
-    /// The first held record cannot be handled now. So the hold is passed over, and makes no rotation due.
+    /// The first held record is a request whose reply would not fit into the send queue. So the hold is skipped, and
+    /// does not make its socket ready.
     pub(super) waits_for_room: bool,
-    /// The number of the last event that the host must get before its records.
+    /// The number of the last event that the host must get before this peer's next record.
     pub(super) awaited_event: u64,
 }
 
@@ -255,9 +266,7 @@ impl<R> PeerAccount<R> {
             awaited_event: 0,
         }
     }
-}
 
-impl<R> PeerAccount<R> {
     /// Charges the peer's share of `rotation`. If this charge is the first in that rotation to reach a cap,
     /// counts that cap and returns it.
     #[inline]

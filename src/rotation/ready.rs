@@ -1,25 +1,47 @@
-//! The ready set: the sockets that have work, in two rings. Sockets on which the host awaits an answer have a ring of their own.
-//! Otherwise a gateway's back end would have one share among those of all its clients.
+//! The ready set: the sockets that have work, in two round-robin rings that share the time equally.
 //!
-//! While both rings have a socket that the rotation has not served, each gets half of the time. A handler can outlast a turn, so
-//! what one ring has had too much is carried into the next rotations.
+//! With a single ring, a gateway with 500 busy clients would give its back end one share in 501. It would take requests
+//! far faster than replies, and requests would time out with their replies unread. So the sockets on which the host
+//! awaits an answer form a class of their own.
+//!
+//! The two classes are balanced by a deficit counter of time, `lead`. While both have a socket that the rotation has
+//! not served, each service is timed, and the class that is behind goes next. The counter carries over between
+//! rotations, because one handler can outlast a turn. For example, after an answer has taken 3 ms, work sockets go
+//! first until they have had 3 ms, too. A class cannot save up time while it has nothing to serve.
 
 use super::ring::Ring;
 use super::socket::SocketAccount;
 use super::{AccountKey, Rotation, SocketKey, TURN_TIME_MAX};
 use crate::clock::RealTime;
 
-/// No ring is ahead by more nanoseconds, even after a handler that has hung.
+/// Bounds the lead of either class, in nanoseconds, to the longest rotation that can be configured. With more, one
+/// handler that hangs would hold back its whole class for longer. With less, a class with slow handlers would get over
+/// half of the time.
 const LEAD_MAX: i64 = TURN_TIME_MAX.as_nanos() as i64;
+
+/// Selects a socket's ring in the ready set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Class {
+    Work,
+    /// The socket has pending requests of the host, or carries only replies (a mesh's completion lane).
+    Answers,
+}
+
+/// A service during which the other class waits, and whose time therefore counts towards the lead.
+#[derive(Debug, Clone, Copy)]
+struct Contest {
+    since: RealTime,
+    served: Class,
+}
 
 #[derive(Debug)]
 pub(super) struct Ready {
     pub(super) work: Ring,
     pub(super) answers: Ring,
-    /// How many nanoseconds the answers have had more than the work.
+    /// The contested time of the answers minus that of the work, in nanoseconds. Answers go first unless it is
+    /// positive.
     lead: i64,
-    /// Since when a socket is served although one of the other ring waits, and whether it is awaited.
-    contest: Option<(RealTime, bool)>,
+    contest: Option<Contest>,
 }
 
 impl Ready {
@@ -31,39 +53,56 @@ impl Ready {
     }
 
     #[inline]
-    pub(super) fn ring(&mut self, is_awaited: bool) -> &mut Ring {
-        if is_awaited { &mut self.answers } else { &mut self.work }
+    pub(super) fn ring(&mut self, class: Class) -> &mut Ring {
+        match class {
+            Class::Work => &mut self.work,
+            Class::Answers => &mut self.answers,
+        }
+    }
+
+    /// Returns the next socket of each ring that is not empty.
+    #[inline]
+    pub(super) fn heads(&self) -> impl Iterator<Item = u32> {
+        [self.work.head(), self.answers.head()].into_iter().flatten()
     }
 
     /// Moves a socket whose service begins to the tail of its ring.
     #[inline]
     pub(super) fn begin(&mut self, socket: &SocketAccount) {
-        self.ring(socket.is_awaited).start_behind(socket.neighbours);
-        // A ring is owed time only while it waits for the other.
+        self.ring(socket.class).start_behind(socket.neighbours);
+        // A class is owed time only while it waits for the other.
         if self.contest.is_none() {
             self.lead = 0;
         }
     }
 
-    /// Makes this socket the next one.
-    pub(super) fn start_with(&mut self, index: u32, is_awaited: bool) {
-        self.ring(is_awaited).start_with(index);
-        // The answers go first unless they lead.
-        self.lead = i64::from(!is_awaited);
+    /// Makes this socket the next one of the whole ready set, by giving its class the smallest advantage that wins.
+    pub(super) fn start_with(&mut self, index: u32, class: Class) {
+        self.ring(class).start_with(index);
+        self.lead = match class {
+            Class::Work => 1,
+            Class::Answers => 0,
+        };
         self.contest = None;
     }
 
+    /// Charges the time of a contested service to its class.
     #[cold]
     fn end_contest(&mut self, now: RealTime) {
-        if let Some((since, is_awaited)) = self.contest.take() {
-            let time = i64::try_from(now.nanos_since(since)).unwrap_or(LEAD_MAX).clamp(1, LEAD_MAX);
-            self.lead = (self.lead + if is_awaited { time } else { -time }).clamp(-LEAD_MAX, LEAD_MAX);
-        }
+        let Some(Contest { since, served }) = self.contest.take() else { return };
+        // A service costs at least 1 ns, so that the classes alternate even if the clock has not advanced.
+        let nanos = i64::try_from(now.nanos_since(since)).unwrap_or(LEAD_MAX).clamp(1, LEAD_MAX);
+        let lead = match served {
+            Class::Work => self.lead - nanos,
+            Class::Answers => self.lead + nanos,
+        };
+        self.lead = lead.clamp(-LEAD_MAX, LEAD_MAX);
     }
 }
 
 impl<R> Rotation<R> {
-    /// Returns the socket that is next, unless it was served already or the time is over.
+    /// Returns the socket that is next in line. The caller checks that time is left, and that this rotation has not
+    /// served the socket yet.
     #[inline]
     pub(super) fn next_ready(&mut self) -> Option<u32> {
         if self.ready.contest.is_some() {
@@ -75,17 +114,26 @@ impl<R> Rotation<R> {
         }
     }
 
+    /// Chooses between the heads of the two rings.
     #[inline(never)]
     fn choose(&mut self, work: u32, answer: u32) -> u32 {
-        let ([has_work, has_answer], now) =
-            ([work, answer].map(|index| self.sockets[index].last_rotation != self.number), self.meter.now());
-        let is_awaited = has_answer && (!has_work || self.ready.lead <= 0);
-        self.ready.contest = (has_work && has_answer && now < self.turn_end).then_some((now, is_awaited));
-        if is_awaited { answer } else { work }
+        // Served sockets go to the tail, so a ring whose head was served is finished for this rotation.
+        let has_work = self.sockets[work].last_rotation != self.number;
+        let has_answer = self.sockets[answer].last_rotation != self.number;
+        let is_answer_next = has_answer && (!has_work || self.ready.lead <= 0);
+        let served = if is_answer_next { Class::Answers } else { Class::Work };
+        // If the time is over, no service follows. A contest would then charge the gap until the next turn.
+        let now = self.meter.now();
+        let is_contested = has_work && has_answer && now < self.turn_end;
+        self.ready.contest = is_contested.then_some(Contest { since: now, served });
+        if is_answer_next { answer } else { work }
     }
 
-    /// Ends the share of a peer that cannot go on yet. If the turn ends with it, its ring gives up the time that it is owed: one
-    /// empty share in each turn would never use that up.
+    /// Ends the share of a peer whose records must wait for an event.
+    ///
+    /// If the rotation's time is over, too, the lead is reset. An empty share costs almost nothing, so under a small
+    /// budget this class would otherwise stay behind, go first in every turn, and starve the other class. While time is
+    /// left, the lead stays, because other peers of this class can still use what it is owed.
     pub(crate) fn yield_share(&mut self, peer: AccountKey) {
         self.end_share(peer);
         if !self.has_time() {
@@ -93,39 +141,39 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Returns whether a socket is ready besides the one that is being served, which is the last of its ring.
+    /// Returns whether a socket is ready besides the one being served. That one has moved to the tail of its ring, so
+    /// it is a head only if it is alone there.
     pub(crate) fn has_other_ready(&self) -> bool {
         let own = self.serving.as_ref().map(|serving| serving.socket);
-        [self.ready.work.head(), self.ready.answers.head()]
-            .into_iter()
-            .flatten()
-            .any(|head| Some(head) != own)
+        self.ready.heads().any(|head| Some(head) != own)
     }
 
     /// Notes that the host awaits an answer of this peer, which has a socket of its own.
     #[inline]
     pub(crate) fn await_answer(&mut self, peer: AccountKey) {
-        if let Some(index) =
-            self.peer(peer).map(|peer| peer.socket).filter(|it| !self.sockets[*it].is_awaited)
-        {
-            self.change_ring(index, true);
+        let Some(index) = self.peer(peer).map(|peer| peer.socket) else { return };
+        if self.sockets[index].class != Class::Answers {
+            self.change_ring(index, Class::Answers);
         }
     }
 
     /// Sets whether the host awaits answers on this socket.
     #[inline]
     pub(crate) fn set_awaited(&mut self, socket: SocketKey, is_awaited: bool) {
-        if self.socket(socket).is_some_and(|socket| socket.is_awaited != is_awaited) {
-            self.change_ring(socket.index(), is_awaited);
+        let class = if is_awaited { Class::Answers } else { Class::Work };
+        if self.socket(socket).is_some_and(|socket| socket.class != class) {
+            self.change_ring(socket.index(), class);
         }
     }
 
+    /// Changes a socket's class. If the socket is ready, it joins the tail of its new ring.
     #[inline(never)]
-    fn change_ring(&mut self, index: u32, is_awaited: bool) {
-        if self.sockets[index].neighbours.is_in() {
-            self.ready.ring(!is_awaited).remove(&mut self.sockets, index);
+    fn change_ring(&mut self, index: u32, class: Class) {
+        let socket = &self.sockets[index];
+        if socket.neighbours.is_in() {
+            self.ready.ring(socket.class).remove(&mut self.sockets, index);
         }
-        self.update_socket(index, |socket| socket.is_awaited = is_awaited);
+        self.update_socket(index, |socket| socket.class = class);
     }
 }
 
@@ -136,8 +184,8 @@ mod tests {
     use super::*;
     use crate::rotation::{Caps, Offer};
 
-    /// Returns how many records the answers and the work get in 1,000 turns. Each ring has so many flooded sockets, whose records take
-    /// so many microseconds.
+    /// Returns how many records the answers and the work get in 1,000 turns. `rings` gives each ring's number of
+    /// flooded sockets, and the microseconds that one of their records takes.
     fn served(rings: [(u32, u64); 2]) -> [u64; 2] {
         let (mut rotation, mut accounts) = (Rotation::<()>::new(Caps::default()), Vec::new());
         for (ring, (sockets, _)) in rings.into_iter().enumerate() {

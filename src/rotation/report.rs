@@ -2,7 +2,7 @@
 
 use super::Rotation;
 
-/// How a rotation ended.
+/// How a rotation ended. The order of the variants matters: the scheduler combines several ends with `max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) enum RotationEnd {
     /// No socket is left to serve. Paused sockets may still have input or held records that must wait.

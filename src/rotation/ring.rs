@@ -1,5 +1,4 @@
-//! A circular list threaded through the entries of a [`Slots`]. It keeps the order in which entries are
-//! served.
+//! An intrusive, circular, doubly linked list over the entries of a [`Slots`]. It keeps a round-robin order.
 //!
 //! The head is the next entry. Advancing the head by one makes the served entry the tail, so the ring needs
 //! no separate cursor. Any entry can be removed at any time. Every operation is O(1) and allocates nothing.
@@ -9,7 +8,7 @@ use crate::collections::slots::Slots;
 /// The index of no entry.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// An entry's place in a ring.
+/// An entry's links in a ring, as indexes. An entry that is alone links to itself.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Neighbours {
     prev: u32,
@@ -17,6 +16,7 @@ pub(super) struct Neighbours {
 }
 
 impl Neighbours {
+    /// The links of an entry that is in no ring.
     pub(super) const OUT: Self = Self { prev: NONE, next: NONE };
 
     pub(super) fn is_in(self) -> bool {
@@ -29,7 +29,7 @@ impl Neighbours {
     }
 }
 
-/// An entry with neighbours in the rings of the kind `N`.
+/// An entry that can be in a [`Ring<N>`]. `N` selects one of its sets of links, so it can be in several rings at once.
 pub(super) trait Linked<const N: u8 = 0> {
     fn neighbours(&mut self) -> &mut Neighbours;
 }
@@ -63,7 +63,9 @@ impl<const N: u8> Ring<N> {
         neighbours::<N, T>(entries, head).prev = index;
     }
 
-    /// Puts an entry into the ring or takes it out, if it is the only one. Returns whether it is where it belongs now.
+    /// The fast path of [`set_membership`](Self::set_membership), for the cases that touch no other entry: nothing
+    /// changes, the entry joins an empty ring, or it leaves as the only member. Otherwise returns false and changes
+    /// nothing.
     #[inline]
     pub(super) fn try_set_membership(
         &mut self,
@@ -73,14 +75,19 @@ impl<const N: u8> Ring<N> {
     ) -> bool {
         match (is_in, neighbours.is_in()) {
             (true, false) if self.head == NONE => {
-                (self.head, *neighbours) = (index, Neighbours { prev: index, next: index });
+                self.head = index;
+                *neighbours = Neighbours { prev: index, next: index };
             }
-            (false, true) if neighbours.next == index => (self.head, *neighbours) = (NONE, Neighbours::OUT),
+            (false, true) if neighbours.next == index => {
+                self.head = NONE;
+                *neighbours = Neighbours::OUT;
+            }
             (wanted, actual) => return wanted == actual,
         }
         true
     }
 
+    /// Adds the entry if `is_in`, and otherwise removes it. The entry must be in the opposite state.
     #[inline(never)]
     pub(super) fn set_membership<T: Linked<N>>(&mut self, entries: &mut Slots<T>, index: u32, is_in: bool) {
         if is_in { self.push(entries, index) } else { self.remove(entries, index) }

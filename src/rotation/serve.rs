@@ -1,21 +1,36 @@
-//! Runs a rotation: one pass over the sockets that have input or held records. Decides which socket is next,
-//! which record is next, and when to stop.
+//! Runs a rotation: one round-robin pass over the sockets that have input or held records. Decides which socket is
+//! next, whether a record is handled or held, and when to stop.
 //!
-//! A hold is the queue of a peer's records that were read but must wait. Each entry is a entry: one record,
-//! or the rest of a batch.
+//! A peer's *share* is what it may deliver in one rotation. Its *hold* queues the records that were read but must wait,
+//! in entries of one record or several. One visit to a socket is a *service*, and has two phases:
+//!
+//! 1. **Holds.** Each peer's held records are handled, up to its share (`next_holder`, `next_held`).
+//! 2. **Reading.** While `may_read` allows it, the caller reads a record and `offer`s it. The record is handled at once
+//!    if its peer has some share left and no hold. Otherwise it is held. [`Stop`] lists what ends this phase.
+//!
+//! The rules below keep three invariants:
+//!
+//! * **Order.** A record never overtakes a held record of its peer. Only `offer_control` makes an exception.
+//! * **Bounded memory.** Credit (flow control) bounds a peer's hold. Without credit, a full hold stops the reading.
+//! * **Neither phase starves the other.** On a socket that many peers share, one peer's slow backlog must not keep the
+//!   others' heartbeats unread. So if 2 ms are left, the holds get 1 ms. If a held record takes the whole 2 ms anyway,
+//!   the next service skips the holds.
+//!
+//! A [read-ahead](super::ahead) pass uses the same code, with only the second phase.
 
 use super::peer::{Cap, Cost, PeerAccount};
-use super::socket::{Holding, SocketAccount, Stop};
-
 use super::ring::NONE;
-use super::{AccountKey, Load, Rotation, SocketKey};
+use super::socket::{Holding, SocketAccount, Stop};
+use super::{AccountKey, HoldLimits, Load, Rotation, SocketKey};
 use crate::clock::RealTime;
 use crate::collections::slots::Slots;
 
-/// The service of a socket ends after so many steps without a whole record.
+/// A service ends after this many steps in a row that have read only part of a record. No share is charged for them.
+/// Under a strict budget a step reads about 64 KiB, so this allows about 1 MiB. With more, one huge record would delay
+/// the other sockets for longer. With less, it would need more turns.
 const PARTIAL_READS_MAX: u8 = 16;
 
-/// A rotation that has begun.
+/// Proof that a rotation has begun.
 #[derive(Debug)]
 pub(crate) struct Running(());
 
@@ -29,80 +44,79 @@ pub(crate) struct ServedSocket {
     pub(crate) owner: u32,
 }
 
-/// A held entry that the caller has taken out. It still counts as held, so that a pause or a watermark in its handler finds the
-/// peer's records in their order.
+/// A held entry that the caller has taken out to handle it. It still counts as held, so the peer's later records stay
+/// behind it, whatever the handler does.
 #[derive(Debug)]
-#[must_use = "the piece blocks its hold until it is finished or given back"]
+#[must_use = "the entry blocks its hold until it is finished or given back"]
 pub(crate) struct Loan(pub(super) AccountKey);
 
-/// A held record that is served now.
+/// A held entry that is served now. Its first record is already charged.
 #[derive(Debug)]
 pub(crate) struct Held<R> {
     pub(crate) loan: Loan,
     /// The number that the caller gave the peer.
     pub(crate) owner: u32,
-    /// The record.
+    /// The content of the entry: a record, or the rest of a batch.
     pub(crate) record: R,
 }
 
-/// The caller's next step with a record just read.
+/// What the caller must do with a record that it has just read.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use]
 pub(crate) enum Offer {
     /// Handle it now. It is already charged to its peer.
     Deliver,
-    /// It must wait. Its peer has had its share or has earlier records held, or the host is paused.
+    /// It must wait. Its peer has had its share or has earlier records held, or the host cannot take it now.
     Hold(Offered),
     /// Drop it: its peer was removed.
     Gone,
 }
 
-/// The socket being served. Peers are plain indexes here. If a peer is removed during the service and another
-/// reuses its index, the new peer is mistaken for the old one. That costs the new peer at most its place in
-/// one round.
+/// The state of one socket's service. Peers are plain indexes here. If a peer is removed during the service and another
+/// reuses its index, the new peer is mistaken for the old one. That costs the new peer at most its position in one
+/// round.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct Serving {
     pub(super) socket: u32,
     is_shared: bool,
-    /// Why the service ends.
+    /// Why the service has ended. `None` while it lasts.
     stop: Option<Stop>,
-    /// The holds were served. Now the socket itself is read.
+    /// Whether the holds phase is over and the reading phase has begun.
     is_reading: bool,
     /// Held records are served until this time. The rest of the socket's time is for reading.
     holds_end: RealTime,
     /// The peer whose held records are being served.
     held_peer: Option<u32>,
-    /// Not every held peer has had its share, because the time for holds ended or the holds were left out.
+    /// Not every peer with a hold has had its share, because the holds phase ended early or was skipped.
     holds_cut_short: bool,
-    /// The peer whose record was read just before the record that made a hold full. `None` until a hold
-    /// becomes full. The socket's service ends when the engine reads the next record of this peer.
+    /// Once a hold is full, the service ends at the next record of this peer. See [`Rotation::stop_after_round`].
     round_ends_with: Option<u32>,
     /// The peer of the first record that was read.
     first_sender: u32,
     /// The peer whose record was read just before the newest one.
     previous_sender: u32,
-    /// How many records were read.
+    /// How many frames were read. Like the senders, this is tracked only on a shared socket.
     reads: u32,
     /// Whether records of more than one peer were read.
     has_several_senders: bool,
     /// Whether the socket is read ahead: records for the host are only held.
     pub(super) is_ahead: bool,
-    /// How many steps in a row have brought only a part of a record.
+    /// The steps in a row that count towards [`PARTIAL_READS_MAX`].
     partial_reads: u8,
 }
 
 impl Serving {
     #[inline]
-    fn new(socket: u32, is_shared: bool, holds_end: RealTime, holds_cut_short: bool) -> Self {
+    fn new(index: u32, socket: &SocketAccount, holds_end: RealTime) -> Self {
         Self {
-            socket,
-            is_shared,
+            socket: index,
+            is_shared: !socket.is_dedicated(),
             stop: None,
             is_reading: false,
             holds_end,
             held_peer: None,
-            holds_cut_short,
+            holds_cut_short: false,
             round_ends_with: None,
             first_sender: NONE,
             previous_sender: NONE,
@@ -113,9 +127,15 @@ impl Serving {
         }
     }
 
+    /// Begins the service of a read-ahead pass, which skips the holds.
     pub(super) fn ahead(index: u32, socket: &SocketAccount) -> Self {
-        let new = Self::new(index, !socket.is_dedicated(), RealTime::START, true);
-        Self { is_reading: true, is_ahead: true, stop: socket.reason_not_to_read(), ..new }
+        Self {
+            is_reading: true,
+            is_ahead: true,
+            holds_cut_short: true,
+            stop: socket.reason_not_to_read(),
+            ..Self::new(index, socket, RealTime::START)
+        }
     }
 
     /// Begins to read the socket after its holds were served, unless there is a reason to stop.
@@ -149,6 +169,42 @@ impl Serving {
     }
 }
 
+/// Returns when the holds phase of a service that begins `now` must end.
+///
+/// A shared socket keeps half of the time for reading. That is needless if it has a peer with credit and was read ahead
+/// until it was empty. A dedicated socket has no other peer to read for.
+#[inline]
+fn holds_end(socket: &SocketAccount, now: RealTime, turn_end: RealTime) -> RealTime {
+    let keeps_time_for_reading = !socket.is_dedicated() && (socket.credited == 0 || socket.readable);
+    if keeps_time_for_reading {
+        // Rounding up lets even the shortest rotation serve one held record.
+        now.plus_nanos(turn_end.nanos_since(now).div_ceil(2))
+    } else {
+        turn_end
+    }
+}
+
+/// The state of a hold that has just got another entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fullness {
+    HasRoom,
+    JustFilled,
+    AlreadyFull,
+}
+
+impl Fullness {
+    #[inline]
+    fn of(limits: HoldLimits, before: Load, after: Load) -> Self {
+        if !limits.reached(after) {
+            Self::HasRoom
+        } else if limits.reached(before) {
+            Self::AlreadyFull
+        } else {
+            Self::JustFilled
+        }
+    }
+}
+
 /// A record that was read and must wait.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "the record is lost without a count unless it is held or dropped"]
@@ -160,24 +216,29 @@ pub(crate) struct Offered {
 }
 
 impl<R> Rotation<R> {
-    /// Begins a rotation; a turn has one. Its time starts `now`, and ends at `end` at the latest. It serves at least one socket.
+    /// Begins the turn's rotation, which gives each peer a new share. It lasts from `now` until `end` at the latest.
     #[inline]
     pub(crate) fn begin_until(&mut self, now: RealTime, end: RealTime) -> Running {
         self.number += 1;
         self.meter.begin(now);
         self.end_at(end);
-        (self.serving, self.needs_clock) = (None, None);
+        self.serving = None;
+        self.needs_clock = None;
         Running(())
     }
 
-    /// Sets that end anew, after a pass has read ahead.
+    /// Sets when the rotation ends. Call this again after a read-ahead pass, which overwrites that time.
+    ///
+    /// The rotation gets at most its time cap. It gets at least 1 ns, so that it serves one socket even if other work
+    /// has used up the turn.
     #[inline]
     pub(crate) fn end_at(&mut self, end: RealTime) {
         let now = self.meter.now();
-        self.turn_end = now.plus_nanos(end.nanos_since(now).min(self.nanos.1).max(1));
+        self.turn_end = now.plus_nanos(end.nanos_since(now).min(self.turn_nanos).max(1));
     }
 
-    /// Ends the time of the running rotation now. Records that were read go into their holds, as at any end of that time.
+    /// Ends the rotation as if its time were over, because a handler has panicked. The rest of the current batch is
+    /// held.
     pub(crate) fn interrupt(&mut self) {
         self.turn_end = RealTime::START;
         self.stop(Stop::TurnTime);
@@ -199,27 +260,21 @@ impl<R> Rotation<R> {
     #[inline]
     pub(crate) fn next_socket(&mut self, _: &Running) -> Option<ServedSocket> {
         self.serving = None;
-        let (index, now) = (self.next_ready()?, self.meter.now());
+        let index = self.next_ready()?;
+        let now = self.meter.now();
         let (key, socket) = self.sockets.entry_at(index)?;
         if socket.last_rotation == self.number || now >= self.turn_end {
             return None;
         }
         self.ready.begin(socket);
+        // If the socket cannot be read, skipping the holds would only waste the service.
         let skips_holds = socket.holds_used_up_turn && socket.reason_not_to_read().is_none();
         socket.last_rotation = self.number;
         if !socket.is_paused() {
             socket.last_unpaused_rotation = self.number;
         }
-        // On a shared socket, held records get half of the remaining time. It is rounded up, so at least one
-        // held record is served. They get all of it if the socket was read ahead to its end, which
-        // takes a peer with credit.
-        let is_shared = !socket.is_dedicated();
-        let holds_end = if is_shared && (socket.credited == 0 || socket.readable) {
-            now.plus_nanos(self.turn_end.nanos_since(now).div_ceil(2))
-        } else {
-            self.turn_end
-        };
-        let mut serving = Serving::new(index, is_shared, holds_end, skips_holds);
+        let mut serving = Serving::new(index, socket, holds_end(socket, now, self.turn_end));
+        serving.holds_cut_short = skips_holds;
         #[cfg(test)]
         (self.report.sockets += 1);
         if skips_holds || socket.holders.head().is_none() {
@@ -229,8 +284,8 @@ impl<R> Rotation<R> {
         Some(ServedSocket { socket: SocketKey(key), owner: socket.owner })
     }
 
-    /// Returns the peer whose held records are next on the socket being served, with its number, or `None` when reading may
-    /// begin. Held records come first, because they are older than all that the socket has.
+    /// Returns the key and the owner number of the peer whose held records are next. If the holds phase is over, begins
+    /// the reading phase and returns `None`. Repeated calls return the same peer while it may go on.
     #[inline]
     pub(crate) fn next_holder(&mut self, _: &ServedSocket) -> Option<(AccountKey, u32)> {
         if self.serving.as_ref()?.is_reading {
@@ -244,7 +299,7 @@ impl<R> Rotation<R> {
         Some((AccountKey(self.peers.key_at(index)?), self.peers[index].owner))
     }
 
-    /// Lends the first held entry of that peer, and charges its first record.
+    /// Lends the first held entry of the [next holder](Self::next_holder), and charges its first record.
     pub(crate) fn next_held(&mut self, socket: &ServedSocket) -> Option<Held<R>> {
         let (key, owner) = self.next_holder(socket)?;
         let (record, bytes) = self.peers[key.index()].hold.as_mut()?.lend()?;
@@ -252,8 +307,9 @@ impl<R> Rotation<R> {
         Some(Held { loan: Loan(key), owner, record })
     }
 
-    /// Passes over the hold of that peer until [`note_room`](Self::note_room). Only a peer with credit may wait, because any other
-    /// hold could stop the reading of its socket.
+    /// Skips the hold of the [next holder](Self::next_holder) until [`note_room`](Self::note_room), because a reply to
+    /// it would not fit into the send queue. The peer must have credit, or its hold could fill and stop the reading of
+    /// its socket.
     pub(crate) fn await_room(&mut self, key: AccountKey) {
         let peer = &mut self.peers[key.index()];
         peer.waits_for_room = true;
@@ -272,30 +328,35 @@ impl<R> Rotation<R> {
         may
     }
 
-    /// Returns how much more of the held entry or the offered batch of this peer may be handled in one run, before the caps
-    /// must be checked again. The caller then [charges](Self::charge_run) what it has handled.
+    /// Returns how much more of this peer's current batch may be handled in one run, before the caps or the clock must
+    /// be checked again. The caller then [charges](Self::charge_run) what it has handled.
     #[inline]
     pub(crate) fn run_max(&self, key: AccountKey) -> Load {
         let Some(peer) = self.peer_if_may_go_on(key) else { return Load::default() };
-        let ((records, bytes), left) = (self.meter.room(peer.stride), peer.share.left(&self.caps));
-        Load { records: left.records.min(records.into()), bytes: left.bytes.min(bytes) }
+        let unmetered = self.meter.room(peer.stride);
+        let share = peer.share.left(&self.caps);
+        Load { records: share.records.min(unmetered.records), bytes: share.bytes.min(unmetered.bytes) }
     }
 
-    /// Returns the peer of the record that was just handled, if more of its entry or batch may be handled now.
+    /// Returns the peer's account if more of its current batch may be handled now. The last handler may have used up
+    /// the time, paused the host or removed the peer.
     #[inline]
     fn peer_if_may_go_on(&self, key: AccountKey) -> Option<&PeerAccount<R>> {
         let serving = self.serving.as_ref()?;
-        let is_over =
+        let is_phase_over =
             if serving.is_reading { serving.stop.is_some() } else { self.meter.now() >= serving.holds_end };
-        let is_over = is_over || self.sockets[serving.socket].is_paused();
-        self.peer(key).filter(|peer| !is_over && peer.share.spent(self.number).is_none())
+        if is_phase_over || self.sockets[serving.socket].is_paused() {
+            return None;
+        }
+        self.peer(key).filter(|peer| peer.share.spent(self.number).is_none())
     }
 
     /// Puts the rest of a held entry back into its hold. `left` is the size of the rest, and `bytes` the size
     /// of its next record. If the peer is gone, returns the entry as an error.
     pub(crate) fn give_back(&mut self, Loan(key): Loan, record: R, bytes: u64, left: Load) -> Result<(), R> {
         let Some(peer) = peer_mut(&mut self.peers, key) else { return Err(record) };
-        let (index, before) = (peer.socket, peer.limited_load());
+        let index = peer.socket;
+        let before = peer.limited_load();
         let Some(hold) = &mut peer.hold else { return Err(record) };
         hold.take_back(record, bytes, left);
         self.sockets[index].update_load(before, peer.limited_load());
@@ -313,7 +374,8 @@ impl<R> Rotation<R> {
         self.serving.as_ref().is_some_and(|serving| serving.is_reading && serving.stop.is_none())
     }
 
-    /// Notes that the socket being served has nothing more to read. Returns whether the caller must clear its watermark.
+    /// Ends the service, because the socket was found empty. Returns whether the caller must clear the transport's
+    /// watermark.
     #[inline(always)]
     pub(crate) fn emptied(&mut self) -> bool {
         let mut has_watermarks = false;
@@ -321,6 +383,7 @@ impl<R> Rotation<R> {
             self.stop(Stop::Empty);
             self.update_socket(index, |socket| {
                 has_watermarks = socket.watermarks.reach();
+                // At a watermark the socket only seems empty, so it must be read again.
                 socket.readable = has_watermarks;
             });
         }
@@ -329,18 +392,22 @@ impl<R> Rotation<R> {
 
     /// Decides what to do with a record of `bytes`, just read for this peer from the socket being served.
     ///
-    /// Set `can_take` to false if the record must wait because the host is paused. The caller must know this
-    /// before the call, because [`Offer::Deliver`] charges the record at once.
+    /// `can_take` is false if the host cannot take the record now: in a pause, while reading ahead, or without room for
+    /// a reply. The caller must know this before the call, because [`Offer::Deliver`] charges the record at once.
     #[inline(always)]
     pub(crate) fn offer(&mut self, key: AccountKey, bytes: u64, can_take: bool) -> Offer {
-        if self.serving.as_ref().is_none_or(|serving| serving.is_shared) && !self.note_read(key) {
-            return Offer::Gone;
+        // A dedicated socket takes the fast path: it has no order of senders to track.
+        if self.serving.as_ref().is_none_or(|serving| serving.is_shared) {
+            let is_known = self.note_read(key);
+            if !is_known {
+                return Offer::Gone;
+            }
         }
         self.offer_read(key, bytes, can_take)
     }
 
-    /// Charges a record that the caller handles in any case. That suits a socket with one peer which no pause applies to: it is
-    /// read only while its share lasts.
+    /// Charges a record that the caller handles without an [`offer`](Self::offer). This is only for a dedicated socket
+    /// that no pause applies to. Such a socket is read only while its peer's share lasts, so the record need not wait.
     #[inline(always)]
     pub(crate) fn charge_read(&mut self, key: AccountKey, bytes: u64) {
         if let Some(serving) = &mut self.serving {
@@ -349,11 +416,11 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Charges an ACK, or any control record of a peer with credit. The caller handles it at once, even behind held records.
-    /// If it is beyond the peer's share and no other peer has input, the socket's service ends.
+    /// Charges an ACK, or any control record of a peer with credit. The caller handles it at once, ahead of any held
+    /// records. If the peer's share is spent and no other peer has input, the service ends.
     pub(crate) fn offer_control(&mut self, key: AccountKey, bytes: u64) {
         if self.note_read(key) {
-            // Its time says nothing of the handler's, so it must not lengthen the peer's stride.
+            // A control record runs no handler, so the meter must not conclude from it that this peer is fast.
             self.charge(key, Load::of_one(bytes), |meter, _| meter.step());
             if let Some(cap) = self.peers[key.index()].share.spent(self.number) {
                 self.stop_if_only_sender(key.index(), cap);
@@ -361,10 +428,12 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Notes that a frame of this peer was read. Returns false if the peer is gone.
+    /// Tracks the order of senders on a shared socket, from which libzmq's rounds are inferred. Returns false if the
+    /// peer or the socket is gone.
     #[inline(never)]
     fn note_read(&mut self, key: AccountKey) -> bool {
-        let (Some(serving), Some(peer)) = (&mut self.serving, peer_mut(&mut self.peers, key)) else {
+        let Some(serving) = &mut self.serving else { return false };
+        let Some(peer) = peer_mut(&mut self.peers, key) else {
             self.note_unknown_sender();
             return false;
         };
@@ -381,18 +450,18 @@ impl<R> Rotation<R> {
         true
     }
 
-    /// Decides what to do with a further record of the batch that was read last. The whole batch counts as one
-    /// read. So a further record does not advance a round of the socket.
+    /// Decides what to do with a further record of the batch that was read last. If the service has ended meanwhile,
+    /// the record is held. It does not count as a read, because libzmq's rounds take the whole batch as one message.
     pub(crate) fn offer_more(&mut self, key: AccountKey, bytes: u64, can_take: bool) -> Offer {
         let can_take = can_take && self.is_serving();
         self.offer_read(key, bytes, can_take)
     }
 
+    /// Delivers a record if the host can take it, it overtakes no held record, and its peer has some share left.
     #[inline(always)]
     fn offer_read(&mut self, key: AccountKey, bytes: u64, can_take: bool) -> Offer {
-        let (Some(serving), Some(peer)) = (&mut self.serving, self.peers.get(key.0)) else {
-            return Offer::Gone;
-        };
+        let Some(serving) = &mut self.serving else { return Offer::Gone };
+        let Some(peer) = self.peers.get(key.0) else { return Offer::Gone };
         serving.partial_reads = 0;
         if can_take && peer.hold.is_none() {
             match peer.share.spent(self.number) {
@@ -400,8 +469,8 @@ impl<R> Rotation<R> {
                     self.charge_record(key, bytes);
                     return Offer::Deliver;
                 }
-                // The socket is paused, but this record need not wait for the host. A hold would delay it until
-                // the pause ends. So it is handled beyond the peer's share, and then the socket's service ends.
+                // A record that can be taken in a pause is not for the host: a probe, say. A hold would delay it until
+                // the pause ends. So it is handled beyond the share, and the service ends to bound such records.
                 Some(cap) if self.sockets[serving.socket].is_paused() => {
                     self.charge_record(key, bytes);
                     self.stop(Stop::Capped(cap));
@@ -414,14 +483,19 @@ impl<R> Rotation<R> {
         Offer::Hold(Offered { peer: key, bytes, previous_sender })
     }
 
-    /// Notes a record that belongs to no known peer. The clock is read after it, because nobody pays for it,
-    /// and it may be slow.
+    /// Notes a step that is charged to no share, such as a record from an unknown sender.
     #[inline(never)]
     pub(crate) fn note_unknown_sender(&mut self) {
         if let Some(serving) = &self.serving {
             self.sockets[serving.socket].watermarks.note_read(None);
-            self.needs_clock = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
+            self.meter_uncharged_step();
         }
+    }
+
+    /// Counts a step that no peer pays for. Nothing predicts its duration, so a stride of 1 forces a clock reading.
+    #[inline]
+    fn meter_uncharged_step(&mut self) {
+        self.needs_clock = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
     }
 
     /// Puts the record that was just offered into its peer's hold, until the peer's next share. Gives the
@@ -431,7 +505,8 @@ impl<R> Rotation<R> {
         self.hold_entry(offered, record, load)
     }
 
-    /// Holds a entry that begins with the record just offered. Otherwise like [`hold`](Self::hold).
+    /// Holds an entry of size `load` that begins with the record just offered, and ends the service if no more should
+    /// be read. Gives the entry back if its peer is gone.
     pub(crate) fn hold_entry(
         &mut self,
         Offered { peer: key, bytes, previous_sender }: Offered,
@@ -440,47 +515,61 @@ impl<R> Rotation<R> {
     ) -> Result<(), R> {
         self.meter_held(load);
         let Some(peer) = peer_mut(&mut self.peers, key) else { return Err(record) };
-        let earlier = peer.limited_load();
+        let before = peer.limited_load();
         peer.hold.get_or_insert_with(|| self.spares.pop().unwrap_or_default()).push(record, bytes, load);
         peer.counters.held += u64::from(load.records);
         self.report.held += load.records;
 
-        let socket = &mut self.sockets[peer.socket];
-        let [was_full, is_full] = [earlier, peer.limited_load()].map(|load| socket.limits.reached(load));
-        socket.update_load(earlier, peer.limited_load());
         let index = peer.socket;
-        // Reading goes on if a window or the time of a pass bounds it.
-        let spent = if peer.has_credit || self.serving.as_ref().is_some_and(|serving| serving.is_ahead) {
-            None
-        } else if socket.is_dedicated() {
-            // Charge the held record, too. On a paused socket, this charge limits how much one rotation reads
-            // into the hold. Without it, the rotation could fill the hold up to the pause's limits.
-            peer.charge(self.number, &self.caps, Cost::Records(Load::of_one(bytes)))
-        } else {
-            // If the peer has had its share and no other peer has input, the socket's service ends below. More
-            // reading would only fill this peer's hold.
-            peer.share.spent(self.number).filter(|_| !socket.is_paused())
-        };
+        let has_credit = peer.has_credit;
+        let socket = &mut self.sockets[index];
+        let fullness = Fullness::of(socket.limits, before, peer.limited_load());
+        socket.update_load(before, peer.limited_load());
         if !peer.neighbours.is_in() && !peer.waits_for_room {
             socket.holders.push(&mut self.peers, key.index());
         }
-        if let Some(cap) = spent {
-            self.stop_if_only_sender(key.index(), cap);
+
+        // The share need not limit holding if the peer's window or the time of a read-ahead pass does.
+        if !has_credit && !self.is_reading_ahead() {
+            self.limit_holding_by_share(key.index(), bytes);
         }
-        let socket = &self.sockets[index];
-        if socket.is_paused() {
+        if self.sockets[index].is_paused() {
+            // In a pause, only the limit on all holds together applies. At that limit the socket leaves the ready set.
             self.relink(index);
             if self.sockets[index].is_pause_full() {
                 self.stop(Stop::PauseFull);
             }
-        } else if is_full {
-            self.stop_after_round(key.index(), was_full, previous_sender);
+        } else if fullness != Fullness::HasRoom {
+            self.stop_after_round(key.index(), fullness, previous_sender);
         }
         Ok(())
     }
 
-    /// Lets `append` add offered records to the last entry in the hold of a peer with credit, and returns how many. A entry costs the
-    /// same memory however small it is, so many small frames would take far more than the window says.
+    /// Ends the service if more reading would only fill the hold of a peer whose share is spent. The peer's record of
+    /// `bytes` was just held.
+    #[inline]
+    fn limit_holding_by_share(&mut self, peer_index: u32, bytes: u64) {
+        let peer = &mut self.peers[peer_index];
+        let socket = &self.sockets[peer.socket];
+        let spent = if socket.is_dedicated() {
+            // Charge the held record, too. Otherwise one service of a paused socket could fill the hold up to the
+            // pause's limits.
+            peer.charge(self.number, &self.caps, Cost::Records(Load::of_one(bytes)))
+        } else if socket.is_paused() {
+            // A shared socket is read on up to the pause's limits, to reach the control records of all its peers.
+            None
+        } else {
+            peer.share.spent(self.number)
+        };
+        if let Some(cap) = spent {
+            self.stop_if_only_sender(peer_index, cap);
+        }
+    }
+
+    /// Lets `append` move offered records into the last entry of the hold, and returns how many it moved. Each entry
+    /// has a fixed cost in memory, so one entry for each small frame would take far more than the receive window.
+    ///
+    /// The peer must have credit, because the socket's load is not updated.
     pub(crate) fn extend_hold(&mut self, offered: &Offered, append: impl FnOnce(&mut R) -> Load) -> u32 {
         let Some(peer) = peer_mut(&mut self.peers, offered.peer) else { return 0 };
         let load = peer.hold.as_mut().and_then(|hold| hold.extend(append)).unwrap_or_default();
@@ -490,6 +579,7 @@ impl<R> Rotation<R> {
         load.records
     }
 
+    /// Counts held bytes towards the next clock reading.
     fn meter_held(&mut self, load: Load) {
         if self.meter.hold(load.bytes) {
             self.needs_clock = Some(true);
@@ -501,13 +591,16 @@ impl<R> Rotation<R> {
         self.stop(Stop::HoldFull);
     }
 
-    /// Ends the socket's service, because the engine is discarding a record with too many frames, or has read only
-    /// ZMTP commands. Reading ahead goes on if a watermark bounds it.
+    /// Ends the service of a socket that has yielded no record although it may have more input (see
+    /// [`Stop::PassedOver`]). No share is charged for such input, so it could otherwise take the whole rotation.
+    ///
+    /// Reading ahead continues if a watermark bounds the input, because a deadline waits for it.
     pub(crate) fn passed_over(&mut self) {
-        let ends_at_watermark =
-            |it: &Serving| it.is_ahead && self.sockets[it.socket].watermarks.bounds_reading();
-        if self.serving.as_ref().is_some_and(ends_at_watermark) {
-            self.needs_clock = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
+        let ends_at_watermark = self.serving.as_ref().is_some_and(|serving| {
+            serving.is_ahead && self.sockets[serving.socket].watermarks.bounds_reading()
+        });
+        if ends_at_watermark {
+            self.meter_uncharged_step();
         } else {
             self.stop(Stop::PassedOver);
         }
@@ -517,12 +610,14 @@ impl<R> Rotation<R> {
     pub(crate) fn note_part(&mut self) {
         let Some(serving) = &mut self.serving else { return };
         serving.partial_reads = serving.partial_reads.saturating_add(1);
-        self.needs_clock = Some(self.meter.step_handled(AccountKey::NONE, 0, 1));
-        if serving.partial_reads >= PARTIAL_READS_MAX {
+        let is_at_limit = serving.partial_reads >= PARTIAL_READS_MAX;
+        self.meter_uncharged_step();
+        if is_at_limit {
             self.passed_over();
         }
     }
 
+    /// Returns whether a service has begun and has no reason to stop yet.
     #[inline]
     pub(super) fn is_serving(&self) -> bool {
         self.serving.as_ref().is_some_and(|serving| serving.stop.is_none())
@@ -538,8 +633,9 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Ends the socket's service if a peer that has had its share is the only one with input there. With others behind the
-    /// socket, reading must go on, because libzmq offers no way to skip one peer.
+    /// Ends the service if the peer at `index`, whose share is spent, is the only one with input on the socket. If
+    /// others have input, reading must go on, because libzmq offers no way to skip one peer. Shares do not limit
+    /// reading ahead.
     #[cold]
     pub(super) fn stop_if_only_sender(&mut self, index: u32, cap: Cap) {
         let socket = self.peers[index].socket;
@@ -568,13 +664,14 @@ impl<R> Rotation<R> {
     /// first have to read that record of the flooder. The engine cannot read such an extra record in every
     /// rotation. If each rotation read 65 records of the flooder and handled 64, the hold would grow by one
     /// record each time.
-    fn stop_after_round(&mut self, index: u32, was_full: bool, previous_sender: u32) {
+    fn stop_after_round(&mut self, index: u32, fullness: Fullness, previous_sender: u32) {
         let Some(serving) = &mut self.serving else { return };
+        // The flooder's hold goes last next time, unless that would skip peers that are still owed their share.
         if !serving.holds_cut_short {
             self.sockets[serving.socket].holders.start_after(&mut self.peers, index);
         }
         let is_only_sender = previous_sender == index;
-        if was_full || is_only_sender {
+        if fullness == Fullness::AlreadyFull || is_only_sender {
             self.stop(Stop::HoldFull);
         } else {
             serving.round_ends_with.get_or_insert(previous_sender);
@@ -592,6 +689,7 @@ impl<R> Rotation<R> {
         let is_spent =
             |peers: &Slots<PeerAccount<R>>, index: u32| peers[index].share.spent(self.number).is_some();
         let head = socket.holders.head()?;
+        // The head moves to the tail only if it was served. A peer that got nothing stays first.
         if serving.held_peer == Some(head) && (is_over || is_spent(&self.peers, head)) {
             socket.holders.start_after(&mut self.peers, head);
             serving.held_peer = None;
@@ -609,7 +707,7 @@ impl<R> Rotation<R> {
         Some(head)
     }
 
-    /// Removes a held entry that is handled to its end.
+    /// Removes a lent entry whose records were all handled.
     #[inline(never)]
     pub(crate) fn finish(&mut self, Loan(key): Loan) {
         let index = key.index();
@@ -635,6 +733,7 @@ impl<R> Rotation<R> {
     }
 }
 
+/// Looks up a peer, and borrows only `peers`, so that the other fields of the rotation stay usable.
 pub(super) fn peer_mut<R>(peers: &mut Slots<PeerAccount<R>>, key: AccountKey) -> Option<&mut PeerAccount<R>> {
     peers.get_mut(key.0)
 }

@@ -1,11 +1,20 @@
-//! A socket's account: whether it has work, what it holds, and why its last service ended. A hold is the queue
-//! of one peer's records that were read but must wait.
+//! A socket's account in the rotation: whether it has work, how much is held for its peers, and whether it may be read.
+//!
+//! A hold is the queue of one peer's records that were read but must wait. Credit (flow control) bounds the hold of a
+//! peer that has it. For any other peer, the only backpressure is to stop reading the socket, and [`Holding`] says
+//! when.
+//!
+//! After changing a field that `wants_service` or `wants_reading_ahead` depends on, call `Rotation::relink`.
 
 use super::peer::Cap;
+use super::ready::Class;
 use super::ring::{Linked, NONE, Neighbours, Ring};
 use super::watermark::Watermarks;
 use super::{HoldLimits, Load};
 use crate::clock::ClockTime;
+
+/// Selects a socket's links in the read-ahead queue. Its default links are those of the ready set.
+pub(super) const READ_AHEAD: u8 = 1;
 
 /// Why the engine stopped serving a socket in a rotation. Each turn makes one rotation: one pass over the sockets
 /// that have work.
@@ -21,20 +30,20 @@ pub(crate) enum Stop {
     HoldFull,
     /// A hold was still full after the holds were served, so the socket was not read.
     StillFull,
-    /// The engine is discarding a record with too many parts. The socket delivers no other record before the
-    /// end of the discarded record.
+    /// The socket has used its service without yielding a record: it brought only ZMTP commands, part of a large
+    /// record, or frames that are discarded. A `keep_latest` subscriber also ends its service this way.
     PassedOver,
     /// The host is paused, and the socket holds as much as its pause allows.
     PauseFull,
-    /// The turn's time for receiving was used up.
+    /// The time of the rotation or read-ahead pass is over, or the socket has used its read-ahead quota.
     TurnTime,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A dialled socket. The value is the index of its one peer.
+    /// A socket with one connection. The value is the index of its peer.
     Dedicated(u32),
-    /// A bound socket with any number of peers.
+    /// A listener with any number of peers.
     Shared,
 }
 
@@ -53,22 +62,26 @@ pub(super) enum Holding {
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct SocketAccount {
+    /// The caller's number for this socket.
     pub(super) owner: u32,
     pub(super) kind: Kind,
     /// The socket may have unread input.
     pub(super) readable: bool,
-    /// Links the sockets that have work, in the ring of answers if this one `is_awaited`.
+    /// Its links in the ready set, in the ring of its `class`.
     pub(super) neighbours: Neighbours,
-    pub(super) is_awaited: bool,
-    /// Links the sockets that are read ahead, since when this one has waited for that, and the last pass that took it.
+    pub(super) class: Class,
+    /// Its links in the read-ahead queue.
     pub(super) unread: Neighbours,
+    /// Since when it has waited in the read-ahead queue. The scheduler lets a long wait overrun the turn's budget.
     pub(super) unread_since: ClockTime,
+    /// The last read-ahead pass that visited it.
     pub(super) last_pass: u64,
-    /// How often the clock was read since then, while it was read ahead.
+    /// The clock readings while it was read ahead, since it joined the tail of that queue. They count against its
+    /// quota.
     pub(super) ahead_clock_readings: u32,
     /// Whether it is read ahead although its one peer has no credit: in a handshake, or in a subscriber's drain.
     pub(super) is_read_ahead: bool,
-    /// Whether its unread input is the last.
+    /// Whether its connection has ended, so that nothing follows the unread input.
     pub(super) is_ending: bool,
     /// The last rotation that served it.
     pub(super) last_rotation: u64,
@@ -78,12 +91,12 @@ pub(super) struct SocketAccount {
     #[cfg(test)]
     pub(super) stop: Option<Stop>,
     pub(super) holding: Holding,
-    /// In its last service, the holds used up the turn's time, so the shared socket was not read. The next
-    /// service then leaves out the holds.
+    /// In its last service, held records used up the rotation's time, so this shared socket was not read. The next
+    /// service skips the holds, or one peer's slow backlog would keep all other peers unread.
     pub(super) holds_used_up_turn: bool,
-    /// The peers that have a hold. The head is served next.
+    /// The peers that have a hold, except those that wait for room for a reply. The head is served next.
     pub(super) holders: Ring,
-    /// When one of their holds is full.
+    /// The size at which one peer's hold is full.
     pub(super) limits: HoldLimits,
     /// What is held for peers without credit.
     pub(super) load: Load,
@@ -103,7 +116,7 @@ impl SocketAccount {
             kind,
             readable: false,
             neighbours: Neighbours::OUT,
-            is_awaited: false,
+            class: Class::Work,
             unread: Neighbours::OUT,
             unread_since: ClockTime::START,
             last_pass: 0,
@@ -126,7 +139,7 @@ impl SocketAccount {
         }
     }
 
-    /// Notes that the limited load of one hold has changed.
+    /// Updates the totals after one peer's `limited_load` has changed from `before` to `after`.
     pub(super) fn update_load(&mut self, before: Load, after: Load) {
         self.load.subtract(before);
         self.load.add(after);
@@ -134,7 +147,15 @@ impl SocketAccount {
             self.full_holds + u32::from(self.limits.reached(after)) - u32::from(self.limits.reached(before));
     }
 
-    /// Returns whether a rotation has work for this socket.
+    /// Restarts the wait and the quota of a socket that joins the tail of the read-ahead queue.
+    #[inline]
+    pub(super) fn begin_read_ahead_wait(&mut self, since: ClockTime) {
+        self.unread_since = since;
+        self.ahead_clock_readings = 0;
+    }
+
+    /// Returns whether a rotation has work for this socket. During a pause, held records are not work: they cannot be
+    /// delivered, and counting them would make the host's loop spin.
     #[inline]
     pub(super) fn wants_service(&self) -> bool {
         if self.is_paused() {
@@ -192,7 +213,7 @@ impl Linked for SocketAccount {
     }
 }
 
-impl Linked<1> for SocketAccount {
+impl Linked<READ_AHEAD> for SocketAccount {
     fn neighbours(&mut self) -> &mut Neighbours {
         &mut self.unread
     }

@@ -1,55 +1,87 @@
-//! Watermarks. Before a deadline takes effect, the engine must have seen what had arrived. A *watermark* is the end of that input, and
-//! nothing that arrives later moves it.
+//! Read watermarks: they tell when everything that had arrived by some moment has been read.
 //!
-//! Whoever waits for a deadline keeps a [`Watermark`], and asks again until it is read. Its socket goes first in the next pass that
-//! [reads ahead](super::ahead). There the caller *sets* the watermark: the socket counts the bytes that wait, and seems empty behind
-//! them. So a watermark is reached when its socket is found empty. A socket has one set watermark at a time, which serves all earlier askers.
+//! A deadline must not take effect while the awaited ACK or reply sits unread in a socket. But it cannot wait for an
+//! empty socket either, or a flood would postpone it for ever. So it waits for a *watermark*: the end of the input that
+//! has arrived. Once the watermark is set, later input does not move it.
 //!
-//! libzmq counts no bytes, and its sockets must really be empty. This file has all that stands in for the count.
+//! 1. **Requested.** The owner of the deadline gets a [`Watermark`], and checks it in each turn. The socket moves to
+//!    the head of the [read-ahead](super::ahead) queue. If the poll has shown it empty, the watermark is reached at
+//!    once.
+//! 2. **Set.** The read-ahead pass has the transport count the bytes that wait. The socket will seem empty after them.
+//!    This covers all requests so far. A later request waits until this watermark is reached.
+//! 3. **Reached.** A read finds the socket empty. The caller clears the transport's watermark, and reading continues.
+//!
+//! # Without a byte count
+//!
+//! libzmq cannot count the bytes that wait, so a flooded socket never seems empty. Two more rules reach a watermark
+//! there:
+//!
+//! * **The peer has missed a round.** A shared socket takes a record from each connection with input, round-robin. If a
+//!   whole round after the request has nothing from the peer, its queue was empty. This rule beats a flood from other
+//!   peers.
+//! * **The peer has sent a great many records** since the request ([`RECORDS_MAX`]). This rule beats its own flood.
+//!
+//! # Numbering
+//!
+//! Each socket has a logical clock, `Watermarks::reads`. A watermark's number is the clock's value at the request, so
+//! the socket needs only a few thresholds, however many deadlines wait.
+//!
+//! For example, a quiet peer was last read at 40, and its watermark has number 100. Three records of a flooder are then
+//! read at 103, 104 and 105. That proves a whole round since any number below 102. The round had nothing from the quiet
+//! peer, so its watermark is reached.
 
 use super::peer::PeerAccount;
 use super::socket::SocketAccount;
 use super::{AccountKey, Load, Rotation};
 
-/// Without a count of bytes, a watermark lies at most so many records ahead. On a shared socket, so many records also end a round.
-/// Few sockets have more connections than that.
+/// Without a byte count, a watermark is reached after this many records of its peer. This many reads of a shared socket
+/// also count as a round, even if no sender is known. The value is a generous bound on both a peer's queue and a
+/// socket's connections. With less, a deadline could miss an answer that had arrived. With more, a flood would postpone
+/// it for longer.
 pub(super) const RECORDS_MAX: u64 = 1 << 17;
-/// A peer without credit is read only as fast as the host handles it. So its replies get a lower bound: one record for each
-/// pending request, and so many more.
+/// How many records, beyond one for each pending request, a request time-out waits for from a peer without credit. Such
+/// a peer is read only as fast as the host handles it, so [`RECORDS_MAX`] would take too long. With less, a reply
+/// behind other records could time out although it had arrived. With more, time-outs under a flood would come later.
 const FURTHER_REPLIES_MAX: u32 = 1_024;
 
 /// The end of the input that a peer had at one moment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Watermark {
-    /// The socket's number of reads then, or zero if it had no input.
+    /// The socket's logical clock at the request. Zero if the socket was empty, which always counts as reached.
     number: u64,
-    /// What was read of the peer then, and how many more records reach the watermark without a count of bytes.
+    /// The total that had been read from the peer at the request.
     read: Load,
+    /// Without a byte count, the watermark is reached after this many further records.
     records_max: u32,
 }
 
-/// The watermarks of one socket. They are numbered by its reads.
+/// The state of all watermarks of one socket. `reached <= set <= reads` always holds.
 #[derive(Debug)]
 pub(super) struct Watermarks {
-    /// The records that were read from a shared socket, and the watermarks that were set on any.
+    /// The logical clock. It ticks for each read of a shared socket, each step without a known sender, and each setting
+    /// of a watermark.
     reads: u64,
+    /// The number of the watermark that was requested last.
     newest: u64,
-    /// The watermarks below the first number are set, and those below the second are reached.
+    /// All watermarks with a lower number have been set.
     set: u64,
+    /// All watermarks with a lower number were reached, because the socket was found empty after they were set.
     reached: u64,
-    /// Each connection of a shared socket has had its turn since the reads below this number.
+    /// Since any lower number, libzmq has made a whole round over the connections of this shared socket.
     round: u64,
-    /// Whether a watermark waits for the next pass that reads ahead.
+    /// Whether a watermark keeps the socket in the read-ahead queue.
     pub(super) needs_pass: bool,
+    /// Whether the transport could count the waiting bytes when a watermark was last set. False on libzmq.
     counts_bytes: bool,
 }
 
 /// When a peer's records were read from a shared socket.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    /// The numbers of the last two, older first.
+    /// The socket's logical clock at the peer's last two records, older first.
     last: [u64; 2],
-    /// The last round that brought none.
+    /// The last `Watermarks::round` that the peer had missed before its newest record. Remembering it keeps a watermark
+    /// reached when the peer sends again.
     missed_round: u64,
 }
 
@@ -57,11 +89,12 @@ impl Watermarks {
     pub(super) const NONE: Self =
         Self { reads: 1, newest: 0, set: 1, reached: 1, round: 0, needs_pass: false, counts_bytes: false };
 
-    /// Returns whether a watermark must be set before the next read.
+    /// Returns whether a watermark must be set before the next read. An earlier one must be reached first: the
+    /// transport keeps only one, and moving it for each request could postpone the earlier deadline for ever.
     pub(super) fn needs_setting(&self) -> bool {
-        let is_asked_for = self.newest >= self.set;
+        let is_requested = self.newest >= self.set;
         let is_last_reached = self.set == self.reached;
-        is_asked_for && is_last_reached
+        is_requested && is_last_reached
     }
 
     /// Returns whether the socket will seem empty at a watermark, whatever its peer sends.
@@ -69,7 +102,11 @@ impl Watermarks {
         self.counts_bytes && self.set > self.reached
     }
 
-    /// Notes that the socket was found empty. Returns whether it had watermarks, behind which it may have more.
+    /// Notes that the socket was found empty. Returns whether a watermark was outstanding, in which case the socket may
+    /// still have input.
+    ///
+    /// A watermark that is only requested is not reached, because the transport may have answered from what it
+    /// remembered of an earlier read.
     #[inline]
     pub(super) fn reach(&mut self) -> bool {
         let has_any = self.newest >= self.reached;
@@ -80,8 +117,8 @@ impl Watermarks {
         has_any
     }
 
-    /// Notes that a shared socket has brought a record, of a known peer or not. Other peers may keep such a socket from ever
-    /// being empty. So a watermark is also reached by a whole round that brings nothing of its peer.
+    /// Notes a read of a shared socket, and infers the rounds that libzmq has completed. `of_peer` is `None` if the
+    /// sender is unknown.
     ///
     /// libzmq's fair queue serves all connections with input in turn. So between two reads of one peer, every
     /// other peer with input is served. There are two exceptions:
@@ -91,7 +128,8 @@ impl Watermarks {
     ///   service. That connection is then served once before its turn, so two of its records can be read with
     ///   no other connection in between.
     ///
-    /// So the first record does not count, whichever peer sent it, and a round ends with the third further record of one peer.
+    /// So a round is proven only by three records of one peer (second exception), with at least one tick between the
+    /// request and the first of them (first exception).
     #[inline]
     pub(super) fn note_read(&mut self, of_peer: Option<&mut Reads>) {
         self.reads += 1;
@@ -103,14 +141,14 @@ impl Watermarks {
         self.round = self.round.max(self.reads.saturating_sub(RECORDS_MAX));
     }
 
-    /// Returns the last round that has brought nothing of a peer.
+    /// Returns the last round without a record from this peer. Its watermarks with a lower number are reached.
     fn missed_round(&self, reads: &Reads) -> u64 {
         if self.round > reads.last[1] { self.round } else { reads.missed_round }
     }
 }
 
 impl<R> Rotation<R> {
-    /// Returns what was read of a peer since a watermark. Some of it may be held.
+    /// Returns how much was read from a peer since a watermark was requested, whether it was handled or is held.
     pub(crate) fn read_since(&self, key: AccountKey, watermark: Watermark) -> Load {
         let Some(peer) = self.peer(key) else { return Load::default() };
         Load {
@@ -121,27 +159,29 @@ impl<R> Rotation<R> {
         }
     }
 
-    /// Returns whether a peer's socket waits for a share.
+    /// Returns whether a peer's socket may have unread input.
     pub(crate) fn is_readable(&self, key: AccountKey) -> bool {
         self.accounts(key).is_some_and(|(_, socket)| socket.readable)
     }
 
-    /// Returns whether the last poll has shown that a peer's socket has no input.
+    /// Returns whether a peer's socket is known to have no input. An incomplete poll may just not have reported it yet.
     pub(crate) fn is_empty(&self, key: AccountKey) -> bool {
         !self.is_readable(key) && !self.is_poll_incomplete
     }
 
-    /// Marks what has arrived of a peer. That costs nothing if its socket is empty.
+    /// Requests a watermark after all that has arrived from a peer. If its socket is empty, this causes no read.
     pub(crate) fn watermark(&mut self, key: AccountKey) -> Watermark {
         let watermark = Watermark {
             number: 0,
             read: self.read_since(key, Watermark::default()),
             records_max: RECORDS_MAX as u32,
         };
-        let Some((peer, socket)) = self.accounts(key).filter(|_| !self.is_empty(key)) else {
+        let Some((peer, socket)) = self.accounts(key) else { return watermark };
+        if self.is_empty(key) {
             return watermark;
-        };
-        let (index, number) = (peer.socket, socket.watermarks.reads);
+        }
+        let index = peer.socket;
+        let number = socket.watermarks.reads;
         self.update_socket(index, |socket| {
             socket.watermarks.newest = number;
             socket.watermarks.needs_pass = true;
@@ -152,7 +192,8 @@ impl<R> Rotation<R> {
         Watermark { number, ..watermark }
     }
 
-    /// Does the same for the time-out of one of so many `pending` requests.
+    /// Requests a watermark for the time-out of a request. `pending` is the number of requests that await this peer's
+    /// reply.
     pub(crate) fn reply_watermark(&mut self, key: AccountKey, pending: u32) -> Watermark {
         let mut watermark = self.watermark(key);
         if self.peer(key).is_some_and(|peer| !peer.has_credit) {
@@ -161,7 +202,8 @@ impl<R> Rotation<R> {
         watermark
     }
 
-    /// Returns whether a peer's input is read up to a watermark. Some of it may be held.
+    /// Returns whether a peer's input has been read up to a watermark, or the peer is gone. Read does not mean handled:
+    /// some of the input may be held.
     pub(crate) fn has_reached(&self, key: AccountKey, watermark: Watermark) -> bool {
         let Some((peer, SocketAccount { watermarks, .. })) = self.accounts(key) else { return true };
         let was_found_empty = self.is_empty(key) || watermark.number < watermarks.reached;
@@ -171,7 +213,8 @@ impl<R> Rotation<R> {
         was_found_empty || has_missed_a_round || has_brought_enough
     }
 
-    /// Returns whether a peer's input is read up to the watermark in this place. If there is none, watermarks what has arrived by now.
+    /// Returns whether the watermark in `slot` is reached. If `slot` is empty, first requests a watermark and stores it
+    /// there.
     pub(crate) fn has_read(&mut self, key: AccountKey, slot: &mut Option<Watermark>) -> bool {
         let watermark = *slot.get_or_insert_with(|| self.watermark(key));
         self.has_reached(key, watermark)
@@ -182,23 +225,27 @@ impl<R> Rotation<R> {
         self.serving.as_ref().is_some_and(|serving| self.sockets[serving.socket].watermarks.needs_setting())
     }
 
-    /// Notes that the caller has done that, and whether the socket could count its bytes.
+    /// Notes that the caller has set a watermark on the socket being read ahead, and whether its transport counts
+    /// bytes.
     pub(crate) fn note_watermark(&mut self, counts_bytes: bool) {
         let Some(serving) = &self.serving else { return };
         let watermarks = &mut self.sockets[serving.socket].watermarks;
+        // The tick separates the requests so far, which this watermark covers, from later ones.
         watermarks.reads += 1;
-        (watermarks.set, watermarks.counts_bytes) = (watermarks.reads, counts_bytes);
+        watermarks.set = watermarks.reads;
+        watermarks.counts_bytes = counts_bytes;
     }
 
-    /// Leaves the socket that was about to be read ahead to its shares, because only a handler can take its input.
+    /// Stops reading the current socket ahead, because its input cannot be held. Its watermark stays set, and its
+    /// ordinary shares read up to it.
     pub(crate) fn leave_to_shares(&mut self) {
         if let Some(serving) = self.serving.take() {
             self.update_socket(serving.socket, |socket| socket.watermarks.needs_pass = false);
         }
     }
 
-    /// Notes that the socket being served was found empty, although its service goes on. Returns whether the caller must clear
-    /// its watermark.
+    /// Notes that the socket being served was found empty, but does not end its service. Returns whether the caller
+    /// must clear the transport's watermark.
     pub(crate) fn reach_watermark(&mut self) -> bool {
         let Some(index) = self.serving.as_ref().map(|serving| serving.socket) else { return false };
         let has_watermarks = self.sockets[index].watermarks.reach();

@@ -1,4 +1,13 @@
-//! The receive phase of a turn: one rotation over the sockets with input. Here a record reaches the host.
+//! The receive phase of a turn: drives one rotation (a round-robin pass over the sockets with input), and passes each
+//! record to the host.
+//!
+//! `rotation` decides which socket is next and when a peer has had its share. For each socket, this file first serves
+//! the held records, which were read earlier but had to wait. Then `intake` reads new ones, and calls back through
+//! [`Handler`]. Both ways lead to [`handle`], or for a run of similar messages to the fast path in `batch.rs`. Sessions
+//! and publishers have loops of their own, in `sessions.rs` and `published.rs`.
+//!
+//! A handler can close any connection, pause the host or queue events. So connections are passed by index, and looked
+//! up again after each call of the handler.
 
 use super::batch::{channel_name, serve_fast_path};
 use super::events::{AnyHost, ToHost};
@@ -11,7 +20,7 @@ use crate::protocol::receiving::records::ForHost;
 use crate::protocol::receiving::{ahead, intake, records};
 use crate::protocol::transfer::writable;
 use crate::protocol::{calls, flushing};
-use crate::rotation::{AccountKey, COUNT_CAP, Held, Load, RotationEnd, ServedSocket};
+use crate::rotation::{AccountKey, COUNT_CAP, Held, Load, PassScope, RotationEnd, ServedSocket};
 use crate::state::Core;
 use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::sessions::FIRST_OWNER;
@@ -32,10 +41,14 @@ impl Handler for ToHost<'_> {
     }
 }
 
-/// Does what must come before the next record of a connection, or ends its share.
+/// Delivers the events that precede a connection's next record, and applies any pending topology change to the
+/// connection. This may end the peer's share, or the connection.
 #[inline]
 pub(super) fn make_way(core: &mut Core, index: ConnectionIx, host: &mut ToHost<'_>) {
-    if let Some(connection) = core.is_in_the_way().then(|| core.table.get(index)).flatten() {
+    if !core.is_in_the_way() {
+        return;
+    }
+    if let Some(connection) = core.table.get(index) {
         host.make_way(core, connection.account, &|core| scan::update(core, index));
     }
 }
@@ -49,22 +62,19 @@ pub(super) fn run(
     (now, end): (RealTime, RealTime),
     host: &mut dyn AnyHost,
 ) -> RotationEnd {
-    let (running, host) = (core.rotation.begin_until(now, end), &mut ToHost::new(core, host));
-    // A host may set the time of its turns, so a gap counts on either clock.
-    if core.watch.moment().gap_nanos >= nanos(READ_FIRST_GAP)
-        || begun >= core.sending.polled_at.plus(READ_FIRST_GAP)
-    {
-        core.receiving.catch_up.note_turn(&core.watch.moment(), now);
-        let time = end.nanos_since(now).min(core.rotation.turn_nanos());
-        ahead::read(core, (now, now.plus_nanos(time / 2)), false);
-        core.rotation.end_at(end);
+    let running = core.rotation.begin_until(now, end);
+    let host = &mut ToHost::new(core, host);
+    if follows_long_gap(core, begun) {
+        read_ahead_first(core, now, end);
     }
     while let Some(service) = core.rotation.next_socket(&running) {
         intake::delay_flush(core);
+        // Owner numbers from `FIRST_OWNER` on are sessions.
         match service.owner.checked_sub(FIRST_OWNER) {
             Some(session) => super::sessions::serve(core, session, host),
             None => serve(core, &service, host),
         }
+        // The ring matters only while sockets compete. A lone client is spared two moves for each request.
         if core.rotation.work_left() {
             demote_if_answered(core, &service);
         }
@@ -75,7 +85,27 @@ pub(super) fn run(
     core.rotation.end()
 }
 
-/// Takes a socket without pending requests out of the ring of answers. A socket that is alone may stay.
+/// Returns whether the host was away for so long that input has piled up. A host may supply the time of its turns, so a
+/// gap counts on that clock as well as on the real one.
+#[inline]
+fn follows_long_gap(core: &Core, begun: RealTime) -> bool {
+    core.watch.moment().gap_nanos >= nanos(READ_FIRST_GAP)
+        || begun >= core.sending.polled_at.plus(READ_FIRST_GAP)
+}
+
+/// Reads ahead before any handler runs, so that the host does not work on a request whose cancellation has already
+/// arrived. This takes at most half of the rotation's time, or a host that always turns late could get hardly any
+/// records.
+#[inline]
+fn read_ahead_first(core: &mut Core, now: RealTime, end: RealTime) {
+    core.receiving.catch_up.note_turn(&core.watch.moment(), now);
+    let rotation_nanos = end.nanos_since(now).min(core.rotation.turn_nanos());
+    ahead::run_pass(core, now, now.plus_nanos(rotation_nanos / 2), PassScope::All);
+    core.rotation.end_at(end);
+}
+
+/// Moves a socket without pending requests out of the rotation's ring of awaited answers, which gets half of the time.
+/// A completion lane is there for replies, so it always stays.
 #[inline(never)]
 fn demote_if_answered(core: &mut Core, &ServedSocket { socket, owner }: &ServedSocket) {
     let is_awaited = match owner.checked_sub(FIRST_OWNER) {
@@ -108,26 +138,31 @@ pub(super) fn own_calls(
     let mut taken = Load::default();
 
     let paused_before = core.loopback.paused_nodes();
-    let (clock, caps) = (core.clock, core.config.caps());
+    let clock = core.clock;
+    let caps = core.config.caps();
     let end = end.min(now.plus(caps.time.min(caps.turn_time)));
-    while taken.records < COUNT_CAP.into()
-        && taken.bytes < caps.bytes
-        && !core.handler.has_panicked()
-        && (taken.records == 0 || clock.now() < end)
-    {
-        let Some((index, record)) = core.loopback.next(!yields) else { break };
+    // The first record ignores the time, so that even the smallest budget makes progress.
+    let has_share_left = |taken: Load| {
+        taken.records < COUNT_CAP.into()
+            && taken.bytes < caps.bytes
+            && (taken.records == 0 || clock.now() < end)
+    };
+    let takes_calls = !yields;
+    while !core.handler.has_panicked() && has_share_left(taken) {
+        let Some((index, record)) = core.loopback.next(takes_calls) else { break };
         let received = record.content();
         taken.records += 1;
         taken.bytes += received.bytes as u64;
         handle(core, index, &received, host);
         core.loopback.give_back(record);
-        // No grant tells a node of its own messages: each is confirmed unless its handler has deferred it.
+        // A node sends itself no grants, so each message is confirmed here, unless its handler has deferred that.
         if let Some(own) = core.table.get_mut(index) {
             own.ledger.dispositions.fix();
         }
     }
     flushing::flush_open(core);
     writable::emit_loopbacks(core);
+    // Never yield twice in a row, or the peers could starve the node's own calls.
     core.loopback.yields = !yields && paused_before != core.loopback.paused_nodes();
     core.rotation.charge_nobody(taken, clock.now());
     if core.loopback.has_work() { RotationEnd::Round } else { RotationEnd::Empty }
@@ -138,11 +173,12 @@ pub(super) fn own_calls(
 fn serve(core: &mut Core, service: &ServedSocket, host: &mut ToHost<'_>) {
     let index = SocketIx::of_number(service.owner);
     let mut records = core.receiving.records.take().unwrap_or_default();
-    if let Some((id, connection)) = core.table.socket(index).and_then(|it| Some((it.id, it.publisher()?))) {
+    let publisher = core.table.socket(index).and_then(|socket| Some((socket.id, socket.publisher()?)));
+    if let Some((id, connection)) = publisher {
         super::published::serve(core, service, id, connection, &mut records, host);
     } else {
         while let Some((account, owner)) = core.rotation.next_holder(service) {
-            serve_holder(core, service, (account, ConnectionIx::of_number(owner)), &mut records, host);
+            serve_holder(core, service, account, ConnectionIx::of_number(owner), &mut records, host);
             step_done(core);
         }
         intake::read(core, index, &mut records, host);
@@ -150,35 +186,42 @@ fn serve(core: &mut Core, service: &ServedSocket, host: &mut ToHost<'_>) {
     core.receiving.records = Some(records);
 }
 
-/// Handles the first held entry of a peer, unless it must wait for an event, or begins with a request whose reply would find
-/// no place.
+/// Handles the first held entry of a peer, unless the entry must wait for an event or for room for a reply.
 #[inline(never)]
 fn serve_holder(
     core: &mut Core,
     service: &ServedSocket,
-    (account, index): (AccountKey, ConnectionIx),
+    account: AccountKey,
+    index: ConnectionIx,
     records: &mut Records,
     host: &mut ToHost<'_>,
 ) {
     make_way(core, index, host);
-    // That may have ended the peer's share, or its connection.
+    // Delivering events may have ended the peer's share, or its connection.
     if core.rotation.next_holder(service) != Some((account, index.number())) {
         return;
     }
-    let connection = core.table.get(index).filter(|it| it.holds_requests);
-    let first = connection.zip(core.rotation.first_held(account));
-    let lacks_room = first.is_some_and(|(it, entry)| it.must_hold(entry.walk().record()));
-    if lacks_room {
+    if lacks_room_for_reply(core, account, index) {
         core.rotation.await_room(account);
     } else if let Some(held) = core.rotation.next_held(service) {
         serve_held(core, held, records, host);
     }
 }
 
+/// Returns whether a peer's first held record is a request whose reply would not fit into the send queue.
+#[inline]
+fn lacks_room_for_reply(core: &Core, account: AccountKey, index: ConnectionIx) -> bool {
+    let Some(connection) = core.table.get(index) else { return false };
+    // `must_hold` tests the flag, too. Testing it first saves parsing the entry.
+    connection.holds_requests
+        && core.rotation.first_held(account).is_some_and(|entry| connection.must_hold(entry.walk().record()))
+}
+
 /// Handles one held entry: a record, or the rest of a batch. If the peer's share ends within the batch, the
 /// remaining records stay held.
 fn serve_held(core: &mut Core, held: Held<Inbound>, records: &mut Records, host: &mut ToHost<'_>) {
-    let (index, loan, mut entry) = (ConnectionIx::of_number(held.owner), held.loan, held.record);
+    let Held { loan, owner, record: mut entry } = held;
+    let index = ConnectionIx::of_number(owner);
     let mut walk = entry.walk();
     loop {
         handle(core, index, walk.record(), host);
@@ -186,16 +229,20 @@ fn serve_held(core: &mut Core, held: Held<Inbound>, records: &mut Records, host:
             break;
         }
         step_done(core);
-        if !serve_fast_path(core, index, &mut walk, host) {
+        let has_more = serve_fast_path(core, index, &mut walk, host);
+        if !has_more {
             break;
         }
         make_way(core, index, host);
-        let must_wait = core.table.get(index).is_some_and(|it| it.must_hold(walk.record()));
+        let lacks_room = core.table.get(index).is_some_and(|connection| connection.must_hold(walk.record()));
         let bytes = walk.record().bytes as u64;
-        if must_wait || !core.rotation.may_go_on(&loan, bytes) {
+        // `may_go_on` charges the record, so it must be asked last.
+        if lacks_room || !core.rotation.may_go_on(&loan, bytes) {
             let rest = walk.rest();
             entry.keep(rest);
-            return drop(core.rotation.give_back(loan, entry, bytes, load_of(rest)));
+            // This fails only if the peer or its hold is gone. The rest of the entry then goes with it.
+            drop(core.rotation.give_back(loan, entry, bytes, load_of(rest)));
+            return;
         }
     }
     core.io.give_back(records, entry);
@@ -205,6 +252,7 @@ fn serve_held(core: &mut Core, held: Held<Inbound>, records: &mut Records, host:
 /// Handles one record: first its effect on the engine, then its event for the host.
 #[inline(never)]
 fn handle(core: &mut Core, index: ConnectionIx, received: &Received<'_>, host: &mut ToHost<'_>) {
+    // A topology change, such as a drain, must apply to this record even if the scan has not reached its connection.
     scan::update(core, index);
     match records::take_payload(core, index, received) {
         Some(action) => deliver(core, index, action, received, host),
@@ -212,6 +260,7 @@ fn handle(core: &mut Core, index: ConnectionIx, received: &Received<'_>, host: &
     }
 }
 
+/// The slow path of [`handle`], which takes any record in any phase of its connection.
 #[inline(never)]
 fn dispatch(core: &mut Core, index: ConnectionIx, received: &Received<'_>, host: &mut ToHost<'_>) {
     let action = records::dispatch(core, index, received);
@@ -230,7 +279,7 @@ fn handle_assembled(core: &mut Core, index: ConnectionIx, host: &mut ToHost<'_>)
     core.io.pool().give_back(bytes);
 }
 
-/// Passes a record to the host, as `action` says.
+/// Passes a record to the host as the event that `action` calls for, if any.
 #[inline(always)]
 fn deliver(
     core: &mut Core,
@@ -256,6 +305,7 @@ fn deliver(
     let channel = channel_name(&peer, channel);
     match token {
         None => {
+            // While this is set, no grant confirms the message, because the handler may still defer it or panic.
             core.handler.message_from = Some(index);
             host.pass(core, Event::Message { peer: &peer, channel, parts: received.parts });
             core.handler.message_from = None;
@@ -267,10 +317,12 @@ fn deliver(
                 Event::Request { peer: &peer, channel, parts: received.parts, token: Unclaimed::new(&slot) };
             host.pass(core, event);
             core.replies.set_in_handler(None);
+            // If the handler has neither answered nor claimed the request, its sender must not wait for a time-out.
             if let Some((token, reason)) = slot.left(&core.handler) {
                 calls::decline_unclaimed(core, &token, reason);
             }
         }
     }
+    // `peer_of` reuses this `Arc` for the next record, which saves updating its reference count.
     core.receiving.last_peer = Some(peer);
 }

@@ -1,48 +1,69 @@
-//! Reading ahead: what the engine reads without running a handler. It sets the watermarks that deadlines wait for, acts on control
-//! records, and holds all others.
+//! Reading ahead: reads sockets without running the host's handler.
+//!
+//! Probes, ACKs and credit grants travel in the same stream as the records for the host. Behind 20,000 records that
+//! take the handler 1 ms each, a probe would wait 20 s, and its sender would give up after 15 s. So a read-ahead pass
+//! acts on the control records at once, and puts the others into their peers' holds, in order, for later shares. The
+//! pass also sets the read watermarks that deadlines wait for.
+//!
+//! A pass runs as a scheduler task ([`need`]), before the handlers after a long gap between turns (`turn/receive.rs`),
+//! and between turns for a blocked sender ([`poll_for_grants`]). `rotation/ahead.rs` chooses the sockets. It names each
+//! by an owner number: sessions from [`FIRST_OWNER`] on, and the sockets of the connection table below that.
 
 use std::time::Duration;
 
 use super::intake::{self, Handler};
 use super::records;
-use crate::clock::RealTime;
+use crate::clock::{ClockTime, RealTime};
 use crate::io::{Reading, Received, Records, SocketId};
 use crate::protocol::closing::scan;
 use crate::protocol::fanout::subscribing;
 use crate::protocol::{flushing, session};
-use crate::rotation::Offer;
+use crate::rotation::{AccountKey, Offer, PassScope};
 use crate::state::Core;
 use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::schedule::{DueReason, Need};
 use crate::state::sessions::FIRST_OWNER;
 
-/// How often calls between turns poll for grants while records wait for them.
+/// The shortest time between two polls for a sender that is blocked between turns. With less, a host that retries in a
+/// loop would make more futile system calls. With more, credit that has arrived would stay unused for longer.
 const GRANT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// How long reading ahead is put off while a ring is next in line. A longer gap between turns ends the delay.
+/// How long reading ahead is put off for a shared-memory ring. With less, more of a flood would pass through the holds,
+/// which is slower. With more, control records would wait longer, on this socket and on those queued behind it.
 const RING_DELAY: Duration = Duration::from_millis(2);
 
-/// Returns when the next pass is due.
-///
-/// A writer refills a ring as fast as the engine empties it. Reading ahead in every turn would therefore hold a whole window, which
-/// falls out of the processor's cache and halves the rate. So the shares get a moment to empty the ring by themselves.
+/// Returns when the next pass is due: since the first socket began to wait, so the scheduler can tell how late it is.
 pub(crate) fn need(core: &Core) -> Need {
     let since = core.rotation.unread_since();
-    let may_wait = core.io.shared.memory_budget.used_bytes() > 0
-        && core.rotation.work_left()
-        && core.watch.moment().gap() < RING_DELAY
-        && since.is_some_and(|since| core.watch.moment().now < since.plus(RING_DELAY))
-        && is_ring_next(core);
-    // The wait needs no timer, because the work that is left makes the next turn due.
-    Need::timer(DueReason::WorkLeft, since).blocked_if(may_wait)
+    Need::timer(DueReason::WorkLeft, since).blocked_if(is_delayed_for_ring(core, since))
 }
 
+/// Returns whether the pass should wait, so that ordinary shares can empty a shared-memory ring.
+///
+/// A writer refills a ring as fast as the engine empties it. Reading ahead in every turn would therefore hold a whole
+/// window, which falls out of the CPU cache and halves the throughput.
+#[inline]
+fn is_delayed_for_ring(core: &Core, waiting_since: Option<ClockTime>) -> bool {
+    let uses_shared_memory = core.io.shared.memory_budget.used_bytes() > 0;
+    // The delay has no timer. It relies on the rotation's remaining work to make the next turn due.
+    if !uses_shared_memory || !core.rotation.work_left() {
+        return false;
+    }
+    let moment = core.watch.moment();
+    // If the host turns less often, waiting for its next turn would exceed the delay.
+    let turns_often = moment.gap() < RING_DELAY;
+    let is_within_delay = waiting_since.is_some_and(|since| moment.now < since.plus(RING_DELAY));
+    turns_often && is_within_delay && is_ring_next(core)
+}
+
+/// Returns whether the head of the read-ahead queue uses shared memory.
 fn is_ring_next(core: &Core) -> bool {
     let owner = core.rotation.first_unread().filter(|owner| *owner < FIRST_OWNER);
     let socket = owner.and_then(|owner| core.table.socket(SocketIx::of_number(owner)));
     socket.is_some_and(|socket| core.io.has_rings(socket.id))
 }
 
+/// Stands in for the host during a pass. `intake` holds all records for the host, so none of them gets here.
 struct ControlOnly;
 
 impl Handler for ControlOnly {
@@ -52,26 +73,37 @@ impl Handler for ControlOnly {
     }
 }
 
-/// Reads the sockets that have watermarks or peers with credit, from `now` until `end`. If that `is_urgent`, it leaves out the
-/// connections that have ended.
-pub(crate) fn read(core: &mut Core, (now, end): (RealTime, RealTime), is_urgent: bool) {
-    let pass = &core.rotation.begin_ahead(now, end, is_urgent);
+/// Runs the scheduler's read-ahead pass from `now` until `end`. A pass beyond the turn's budget only serves to keep
+/// peers alive, so it skips the connections that have ended.
+pub(crate) fn read(core: &mut Core, (now, end): (RealTime, RealTime), is_beyond_budget: bool) {
+    let scope = if is_beyond_budget { PassScope::SkipEnded } else { PassScope::All };
+    run_pass(core, now, end, scope);
+}
+
+/// Reads the sockets in the read-ahead queue, from `now` until `end`.
+pub(crate) fn run_pass(core: &mut Core, now: RealTime, end: RealTime, scope: PassScope) {
+    let pass = &core.rotation.begin_ahead(now, end, scope);
     let mut records = core.receiving.records.take().unwrap_or_default();
     while let Some(owner) = core.rotation.next_ahead(pass) {
         match owner.checked_sub(FIRST_OWNER) {
             Some(index) => read_session(core, index),
             None => read_socket(core, SocketIx::of_number(owner), &mut records),
         }
+        // Sends what the control records have caused or unblocked.
         intake::flush(core);
     }
     core.receiving.records = Some(records);
 }
 
+/// Reads one socket of the connection table ahead, after setting its watermark if a deadline has requested one.
 fn read_socket(core: &mut Core, index: SocketIx, records: &mut Records) {
     let Some(entry) = core.table.socket(index) else { return };
-    let (id, publisher) = (entry.id, entry.publisher());
+    let id = entry.id;
+    let publisher = entry.publisher();
     if core.rotation.wants_watermark() {
-        core.rotation.note_watermark(core.io.set_watermark(id));
+        let counts_bytes = core.io.set_watermark(id);
+        core.rotation.note_watermark(counts_bytes);
+        // Counting the bytes is a system call, whose time must count against the pass.
         core.rotation.note_time(core.clock.now());
     }
     match publisher {
@@ -80,34 +112,49 @@ fn read_socket(core: &mut Core, index: SocketIx, records: &mut Records) {
     }
 }
 
-/// Holds the frames of a publisher. Only the first is opened, so that the event of a gap keeps its place among them.
+/// Reads a publisher's frames into its hold.
 fn read_published(core: &mut Core, socket: SocketId, index: ConnectionIx, records: &mut Records) {
     let Some(connection) = core.table.get(index) else { return };
     let account = connection.account;
-    // Its shares read to the end before they deliver anything.
+    // A `keep_latest` subscriber needs no pass: its shares already read to the end before they deliver anything.
     if core.topologies.subscribing(connection.topology).is_none_or(|state| state.latest_frames.is_some()) {
-        return core.rotation.leave_to_shares();
+        core.rotation.leave_to_shares();
+        return;
     }
     while core.rotation.may_read() {
-        let reading = core.io.receive(socket, &mut records.inbound);
-        if reading != Reading::Record {
-            intake::note_no_record(core, socket, reading);
-        } else if core.rotation.has_held(account)
-            || subscribing::open_frame(core, index, &mut records.inbound)
-        {
-            if let Offer::Hold(offered) = core.rotation.offer(account, records.inbound.left().bytes, false) {
-                let load = intake::load_of(records.inbound.left());
-                drop(core.rotation.hold_entry(offered, records.take(core.io.pool()), load));
-            }
+        match core.io.receive(socket, &mut records.inbound) {
+            Reading::Record => hold_published(core, index, account, records),
+            other => intake::note_no_record(core, socket, other),
         }
         intake::step_done(core);
     }
 }
 
+/// Holds the frame that was just read from a publisher, unless it is known to have nothing for the host.
+#[inline]
+fn hold_published(core: &mut Core, index: ConnectionIx, account: AccountKey, records: &mut Records) {
+    // Opening a frame checks its sequence numbers, and may queue `Event::Gap`. That event must not overtake held
+    // records, so a frame behind them stays unopened.
+    if !core.rotation.has_held(account) {
+        let is_for_host = subscribing::open_frame(core, index, &mut records.inbound);
+        if !is_for_host {
+            return;
+        }
+    }
+    let can_take = false;
+    if let Offer::Hold(offered) = core.rotation.offer(account, records.inbound.left().bytes, can_take) {
+        let load = intake::load_of(records.inbound.left());
+        drop(core.rotation.hold_entry(offered, records.take(core.io.pool()), load));
+    }
+}
+
+/// Reads a session towards its watermark. A session has no hold, so the bytes wait in its own input buffer.
 fn read_session(core: &mut Core, index: u32) {
     if core.rotation.wants_watermark() {
         core.sessions.links[index].stream.set_watermark(0);
-        core.rotation.note_watermark(true);
+        // Sessions never run on libzmq.
+        let counts_bytes = true;
+        core.rotation.note_watermark(counts_bytes);
         core.rotation.note_time(core.clock.now());
     }
     while core.rotation.may_read() {
@@ -116,23 +163,26 @@ fn read_session(core: &mut Core, index: u32) {
     }
 }
 
-/// Polls for grants and free slots between turns. Without this, a host that sends much and turns seldom would
-/// move only one window in each turn.
+/// Polls for credit grants and writable sockets when a send between turns is blocked. Without this, a host that sends
+/// much and turns seldom would move only one window in each turn.
 #[cold]
 pub(crate) fn poll_for_grants(core: &mut Core) {
     core.sending.is_blocked = false;
     let now = core.clock.now();
-    if now.since(core.sending.polled_at) < GRANT_POLL_INTERVAL || core.io.wait(Some(Duration::ZERO)).is_err()
-    {
+    if now.since(core.sending.polled_at) < GRANT_POLL_INTERVAL {
+        return;
+    }
+    if core.io.wait(Some(Duration::ZERO)).is_err() {
         return;
     }
     core.sending.polled_at = now;
     flushing::flush_full(core);
     intake::take_readable(core);
+    // Renews the shares. Without credit, even the probe of a peer whose share is spent would be held.
     core.rotation.begin(now);
-    read(core, (now, now.plus(core.config.share_time_max)), false);
+    run_pass(core, now, now.plus(core.config.share_time_max), PassScope::All);
     // The next turn must not report these records as its own.
     core.rotation.take_report();
-    // The poll has consumed any earlier wake-up.
+    // The poll has consumed any earlier wake-up. Without a new one, the host could sleep although work waits.
     core.io.shared.poller.wake();
 }

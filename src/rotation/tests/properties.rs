@@ -170,7 +170,7 @@ fn is_ready(world: &World, socket: usize) -> bool {
     world.rotation.socket(world.sockets[socket].key).is_some_and(|socket| socket.neighbours.is_in())
 }
 
-/// Runs the operations and checks the rotation after each. A entry has at most `batch_records` records.
+/// Runs the operations and checks the rotation after each. A batch has at most `batch_records` records.
 fn run(caps: Caps, batch_records: u64, ops: Vec<Op>) -> World {
     let mut world = world(caps);
     world.batch_records = batch_records;
@@ -375,8 +375,8 @@ proptest! {
         }
     }
 
-    /// Checks that a watermark is reached only behind the record that waited before it, whatever other peers send. Every watermark must be
-    /// reached.
+    /// Checks that a watermark is reached only behind the record that waited before it, whatever other peers send.
+    /// Every watermark must be reached.
     #[test]
     fn a_watermark_is_reached_behind_the_record_that_waited_before_it(
         flooders in 1usize..6,

@@ -170,7 +170,7 @@ pub(super) struct World {
     pub(super) peers: Vec<SimPeer>,
     pub(super) clock: u64,
     pub(super) readings: u64,
-    /// How many records of a peer come in one entry.
+    /// How many records of a peer come in one batch.
     pub(super) batch_records: u64,
 }
 
@@ -259,7 +259,7 @@ impl World {
     pub(super) fn has_read(&mut self, peer: usize, watermark: &mut Option<Watermark>) -> bool {
         let (rotation, key) = (&mut self.rotation, self.peers[peer].key);
         let has_read = rotation.has_read(key, watermark);
-        let pass = rotation.begin_ahead(rotation.now(), rotation.now(), false);
+        let pass = rotation.begin_ahead(rotation.now(), rotation.now(), PassScope::All);
         while rotation.next_ahead(&pass).is_some() {
             if rotation.wants_watermark() {
                 rotation.note_watermark(false);
