@@ -1,5 +1,14 @@
-//! The loop over the messages of a batch. It is the only part of a turn that is compiled for each type of host, so that the
-//! handler can be inlined.
+//! The fast path for the messages of a batch. It is the only loop of a turn that is compiled for each type of host, so
+//! that the handler can be inlined.
+//!
+//! A batch often consists of one-part messages with the same head (command and channel). Once one of them has passed
+//! the general checks, the same head means the same again. So the others are delivered in *runs*: a tight loop compares
+//! the head and the size, and calls the handler. Credit and the peer's share are updated once for each run, and the
+//! rotation limits a run so that its caps still hold.
+//!
+//! This is valid only while the handler changes nothing about the connection. One test of the scheduler's pending set
+//! before each message detects that ([`INVALIDATING_TASKS`]). Any record that the fast path does not take is left to
+//! the caller's general path.
 
 use super::events::ToHost;
 use super::panics;
@@ -17,8 +26,8 @@ use crate::task::{Task, Tasks};
 use crate::wire::credit::cost;
 use crate::wire::{Name, Record};
 
-/// A handler that changes what a message means also gives work to one of these: it ends a connection, begins a scan or causes an
-/// event.
+/// The tasks whose announcement ends a run. A handler that changes how the next message must be treated also gives work
+/// to one of them: it ends a connection, begins a scan or causes an event. Any new such change must do so, too.
 const INVALIDATING_TASKS: Tasks =
     Tasks::of(&[Task::Scan, Task::Events, Task::HalfClosed, Task::Closes, Task::Sweep]);
 
@@ -30,33 +39,51 @@ pub(crate) struct Run<'a, 'w> {
     peer: &'a Peer,
     channel: Option<&'a str>,
     head: &'a [u8],
+    /// The largest payload that the topology allows with this head.
     part_bytes_max: usize,
+    /// The run ends when it has reached this many records or bytes.
     limit: Load,
 }
 
+/// What a [`Run`] has delivered.
+pub(crate) struct Delivered {
+    records: u32,
+    bytes: u64,
+    /// Whether the batch has records left.
+    has_more: bool,
+}
+
 impl Run<'_, '_> {
-    /// Returns how many messages the host has got, their bytes, and whether the batch has records left.
+    /// Passes messages to the host until the limit is reached, a record differs, or a handler invalidates the run.
     #[inline]
-    pub(super) fn deliver<H: Host + ?Sized>(self, host: &mut H) -> (u32, u64, bool) {
+    pub(super) fn deliver<H: Host + ?Sized>(self, host: &mut H) -> Delivered {
         let Self { core, walk, index, peer, channel, head, part_bytes_max, limit } = self;
-        let (mut outbox, mut is_first) = (Outbox::in_turn(core), true);
-        walk.take_run(head.len(), (limit.records, limit.bytes), |next, parts| {
-            let is_alike =
-                is_same_head(head, next) && parts.get(0).is_some_and(|part| part.len() <= part_bytes_max);
-            if !(is_alike && (outbox.core.schedule.pending_set.tasks() & INVALIDATING_TASKS).is_empty()) {
-                return false;
-            }
-            records::count_fast_path(outbox.core, index, std::mem::take(&mut is_first));
-            panics::catch(&mut outbox, |outbox| {
-                host.on_event(Event::Message { peer, channel, parts }, outbox);
+        let mut outbox = Outbox::in_turn(core);
+        let mut is_first = true;
+        let (records, bytes, has_more) =
+            walk.take_run(head.len(), (limit.records, limit.bytes), |next, parts| {
+                let is_alike =
+                    is_same_head(head, next) && parts.get(0).is_some_and(|part| part.len() <= part_bytes_max);
+                if !is_alike || is_invalidated(outbox.core) {
+                    return false;
+                }
+                records::count_fast_path(outbox.core, index, std::mem::take(&mut is_first));
+                panics::catch(&mut outbox, |outbox| {
+                    host.on_event(Event::Message { peer, channel, parts }, outbox);
+                });
+                true
             });
-            true
-        })
+        Delivered { records, bytes, has_more }
     }
 }
 
-/// Delivers the next records of a batch while they are messages of one part, like the last one. They are charged in runs,
-/// which costs less. Returns whether the batch has records left.
+#[inline(always)]
+fn is_invalidated(core: &Core) -> bool {
+    !(core.schedule.pending_set.tasks() & INVALIDATING_TASKS).is_empty()
+}
+
+/// Delivers the next records of a batch for as long as they qualify for the fast path, which may be none. Returns
+/// whether the batch has records left. If so, `walk` is at the first of them.
 pub(super) fn serve_fast_path(
     core: &mut Core,
     index: ConnectionIx,
@@ -64,29 +91,36 @@ pub(super) fn serve_fast_path(
     host: &mut ToHost<'_>,
 ) -> bool {
     let head = walk.record().head;
+    // A waiting event or a scan may have to precede the next record, and only the general path sees to that.
     if walk.record().parts.len() != 1 || core.is_in_the_way() {
         return true;
     }
-    let usual = core.table.get(index).filter(|it| {
-        records::takes_fast_path(&core.topologies, it, walk.record()) && !core.is_paused(it.topology)
-    });
-    let Some(account) = usual.map(|it| it.account) else { return true };
+    let Some(connection) = core.table.get(index) else { return true };
+    if !records::takes_fast_path(&core.topologies, connection, walk.record())
+        || core.is_paused(connection.topology)
+    {
+        return true;
+    }
+    let account = connection.account;
     let Some(peer) = core.peer_of(index) else { return true };
     let channel = channel_name(&peer, Record::channel_of(head));
     let part_bytes_max = records::bytes_max(core, index).saturating_sub(head.len());
-    // Only the announcements from now on tell of a change.
+    // Clear the bits, so that a set bit means a change by one of these handlers. They are restored after the loop, or
+    // the scheduler would miss their work.
     let earlier = core.schedule.pending_set.tasks() & INVALIDATING_TASKS;
     core.schedule.pending_set.replace(core.schedule.pending_set.tasks().without(INVALIDATING_TASKS));
     let has_more = loop {
         let limit = core.rotation.run_max(account);
         core.handler.message_from = Some(index);
         let run = Run { core, walk, index, peer: &peer, channel, head, part_bytes_max, limit };
-        let (records, bytes, has_more) = host.host.on_messages(run);
+        let Delivered { records, bytes, has_more } = host.host.on_messages(run);
         core.handler.message_from = None;
         if records > 0 {
-            records::refund_fast_path(core, index, u64::from(records) * cost(0, 1) + bytes);
+            let overhead = u64::from(records) * cost(0, 1);
+            records::refund_fast_path(core, index, overhead + bytes);
             core.rotation.charge_run(account, Load { records, bytes });
         }
+        // An empty run means that the fast path cannot go on. After the batch's last record, the caller ends the step.
         if records == 0 || !has_more {
             break has_more;
         }
@@ -97,6 +131,7 @@ pub(super) fn serve_fast_path(
     has_more
 }
 
+/// Returns the channel of a record as the host sees it.
 #[inline]
 pub(super) fn channel_name<'a>(peer: &'a Peer, channel: Option<Name<'a>>) -> Option<&'a str> {
     match peer.topology() {

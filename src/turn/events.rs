@@ -1,4 +1,15 @@
-//! The host as a turn sees it: passes the waiting events to it, and decides which of them go before a record.
+//! Delivers queued events to the host, and orders them against received records.
+//!
+//! Events such as `Ready` and `Lost` wait in a queue, numbered in order. Records bypass that queue, and go to the
+//! handler straight from their buffers. Draining the queue before each record would let a burst of events starve all
+//! peers. So three rules apply instead:
+//!
+//! 1. **A record never overtakes an event that explains it,** such as the `Ready` of its connection. While that event
+//!    is queued, the peer gives up its share, and other peers go on.
+//! 2. **If the queue was empty when the rotation began, new events go before the next record,** while time is left. An
+//!    older backlog gets only the time of the scheduler's events task.
+//! 3. **Backpressure.** If the queue is very long and a record's handler adds to it, the next record of that peer waits
+//!    for the added events. Otherwise records could cause events faster than the host takes them.
 
 use crate::host::{Completion, Event, Host, Outbox, SessionEvent};
 use crate::protocol::flushing;
@@ -7,15 +18,22 @@ use crate::rotation::AccountKey;
 use crate::state::Core;
 use crate::state::events::{BACKLOG_MAX, HostEvent, SessionNews};
 
-use super::batch::Run;
+use super::batch::{Delivered, Run};
 use super::panics;
 
-/// A host of any type. Only these two functions are compiled for each.
+/// The queue length from which a peer waits for the events that its records cause. Time-outs alone keep up to twice
+/// [`BACKLOG_MAX`] events queued, and their handlers may add more. With a lower threshold, they would throttle harmless
+/// peers. With a higher one, the queue would take more memory and its events would be older.
+const THROTTLE_BACKLOG: usize = 4 * BACKLOG_MAX;
+
+/// A type-erased [`Host`]. Only these two functions are compiled for each type of host, and the rest of a turn only
+/// once.
 pub(crate) trait AnyHost {
     /// Call this within [`panics::catch`]. Catching in here would copy each event once more.
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>);
 
-    fn on_messages(&mut self, run: Run<'_, '_>) -> (u32, u64, bool);
+    /// Delivers a run of messages with a single dynamic call. It catches the handler's panics itself.
+    fn on_messages(&mut self, run: Run<'_, '_>) -> Delivered;
 }
 
 impl<H: Host + ?Sized> AnyHost for &mut H {
@@ -23,7 +41,7 @@ impl<H: Host + ?Sized> AnyHost for &mut H {
         H::on_event(self, event, outbox);
     }
 
-    fn on_messages(&mut self, run: Run<'_, '_>) -> (u32, u64, bool) {
+    fn on_messages(&mut self, run: Run<'_, '_>) -> Delivered {
         run.deliver(*self)
     }
 }
@@ -31,10 +49,9 @@ impl<H: Host + ?Sized> AnyHost for &mut H {
 /// The host during one rotation.
 pub(super) struct ToHost<'a> {
     pub(super) host: &'a mut dyn AnyHost,
-    /// Whether new events go before the next record. Events that were left waiting get only the time of their own task, or
-    /// they could starve all records.
+    /// Whether the queue was empty when the rotation began, so that new events go before the next record (rule 2).
     are_events_first: bool,
-    /// The peer of the next record, if very many events wait.
+    /// The peer of the next record, if the queue has reached [`THROTTLE_BACKLOG`] (rule 3).
     throttled: Option<AccountKey>,
 }
 
@@ -43,11 +60,15 @@ impl<'a> ToHost<'a> {
         Self { host, are_events_first: core.events.is_empty(), throttled: None }
     }
 
-    /// Passes the events that go before the next record of a peer. Ends the peer's share if one is left that explains its
-    /// records, or the time is over. `update` lets its connection follow a scan, which each handler can begin.
+    /// Delivers the events that go before a peer's next record. Ends the peer's share if the record must still wait for
+    /// an event, or the time is over.
+    ///
+    /// `update` applies pending topology changes to the peer's connection. It runs again after each event, because any
+    /// handler can make such a change.
     #[cold]
     pub(super) fn make_way(&mut self, core: &mut Core, account: AccountKey, update: &dyn Fn(&mut Core)) {
         update(core);
+        // Stop at the events queued so far, or a handler that always causes another event would starve the record.
         let last = core.events.last();
         while self.are_events_first && !core.events.is_delivered(last) && has_time(core) {
             deliver_next(core, self.host);
@@ -55,27 +76,29 @@ impl<'a> ToHost<'a> {
             update(core);
         }
         if core.awaits_event(account) {
+            // `yield_share` needs to know whether the rotation's time is over.
             core.rotation.note_time(core.clock.now());
             core.rotation.yield_share(account);
         } else if !core.rotation.has_time() {
             core.rotation.end_share(account);
         }
-        // Time-outs, and the events that their handlers cause, must not reach this alone.
-        self.throttled = (core.events.len() >= 4 * BACKLOG_MAX).then_some(account);
+        self.throttled = (core.events.len() >= THROTTLE_BACKLOG).then_some(account);
     }
 
-    /// Passes a record. If its handler adds to a long queue of events, the next record of its peer waits for them.
+    /// Passes a record to the host. If the peer is throttled, its next record waits for any events that the handler
+    /// causes.
     #[inline(always)]
     pub(super) fn pass(&mut self, core: &mut Core, record: Event<'_>) {
         let before = self.throttled.map(|account| (account, core.events.last()));
         panics::catch(&mut Outbox::in_turn(core), |outbox| self.host.on_event(record, outbox));
-        if let Some((account, _)) = before.filter(|(_, last)| core.events.last() > *last) {
+        let Some((account, last_before)) = before else { return };
+        if core.events.last() > last_before {
             core.rotation.await_event(account, core.events.last());
         }
     }
 }
 
-/// Reads the clock, because the last records may not have been measured.
+/// Returns whether the rotation has time left. Reads the clock, because the last records may not have been measured.
 fn has_time(core: &mut Core) -> bool {
     core.rotation.note_time(core.clock.now());
     core.rotation.has_time()
@@ -96,8 +119,10 @@ pub(super) fn deliver_all(core: &mut Core, host: &mut dyn AnyHost) {
     flushing::flush_open(core);
 }
 
-/// Passes the first event to the host.
+/// Passes the oldest queued event to the host.
 pub(super) fn deliver_next(core: &mut Core, host: &mut dyn AnyHost) {
+    // `Abandoned` stands for all pending requests of a closed session. It stays at the head of the queue and yields one
+    // event for each call, until no request is left.
     let abandoned = match core.events.first() {
         Some(&HostEvent::Abandoned(key)) => closing::end_request(core, key),
         _ => None,
@@ -107,7 +132,8 @@ pub(super) fn deliver_next(core: &mut Core, host: &mut dyn AnyHost) {
         panics::catch(&mut Outbox::in_turn(core), |outbox| host.on_event(event, outbox));
     }
     match &news {
-        // The answer to its upgrade has waited for this, and so has the notice of a drain.
+        // The host may refuse a WebSocket upgrade in this event. So the HTTP response, and any drain notice behind it,
+        // have waited until now.
         HostEvent::Session(SessionNews::Opened(session)) if session.request.is_some() => {
             output::flush_soon(&mut core.sessions, session.id.key);
             scan::follow(core, session.id.key);
@@ -116,6 +142,7 @@ pub(super) fn deliver_next(core: &mut Core, host: &mut dyn AnyHost) {
     }
 }
 
+/// Returns the public form of a queued event, or `None` for a placeholder.
 fn event_of(news: &HostEvent) -> Option<Event<'_>> {
     Some(match news {
         HostEvent::Abandoned(_) => return None,
