@@ -3,11 +3,11 @@
 use crate::task::{PendingSet, Task, Tracked};
 
 /// One step of growth takes at most this part of what is left, so that later connections can grow, too.
-const STEP_PARTS: u64 = 16;
+const GROWTH_DIVISOR: u64 = 16;
 /// No window grows into this part of the budget. It stays for the last records of closing peers.
-const CLOSING_PARTS: u64 = 16;
+const CLOSING_RESERVE_DIVISOR: u64 = 16;
 /// A window has at most this many times what it leaves to others. So busy windows shrink for a pending connection.
-const OWN_TO_LEFT: u64 = 4;
+const OWN_TO_AVAILABLE_MAX: u64 = 4;
 /// A lack of time for reading shrinks the windows only until they have this much together. So a few peers keep theirs.
 const KEPT_WHEN_BEHIND: u64 = 4 << 20;
 
@@ -16,7 +16,7 @@ const KEPT_WHEN_BEHIND: u64 = 4 << 20;
 pub(crate) enum CreditKind {
     Returnable,
     /// Such windows together grow into at most half of the budget.
-    Lasting,
+    Permanent,
 }
 
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(crate) struct Budget {
     /// Unused credit is due back sooner when this falls.
     free: Tracked<u64>,
     /// What the lasting windows have.
-    lasting: u64,
+    permanent: u64,
     /// Whether a strict turn budget has left input unread for too long. The caller sets this before each grant.
     pub(crate) is_reading_behind: bool,
 }
@@ -35,7 +35,7 @@ impl Budget {
         Self {
             total: bytes,
             free: pending_set.track(&[Task::Credit], bytes),
-            lasting: 0,
+            permanent: 0,
             is_reading_behind: false,
         }
     }
@@ -45,7 +45,7 @@ impl Budget {
     }
 
     /// Returns whether so little is free that unused credit should come back at once.
-    pub(crate) fn is_short(&self) -> bool {
+    pub(crate) fn is_low(&self) -> bool {
         *self.free < self.total / 4
     }
 
@@ -56,19 +56,20 @@ impl Budget {
     }
 
     /// Returns the most that a window may have after its next step, if it has `own` now.
-    pub(super) fn share(&self, own: u64, credit_kind: CreditKind) -> u64 {
-        let mut left = self.free.saturating_sub(self.total / CLOSING_PARTS);
-        if credit_kind == CreditKind::Lasting {
-            left = left.min((self.total / 2).saturating_sub(self.lasting));
+    pub(super) fn reservation_max(&self, own: u64, credit_kind: CreditKind) -> u64 {
+        let mut available = self.free.saturating_sub(self.total / CLOSING_RESERVE_DIVISOR);
+        if credit_kind == CreditKind::Permanent {
+            available = available.min((self.total / 2).saturating_sub(self.permanent));
         }
-        (own + left / STEP_PARTS).min((own + left) * OWN_TO_LEFT / (OWN_TO_LEFT + 1))
+        (own + available / GROWTH_DIVISOR)
+            .min((own + available) * OWN_TO_AVAILABLE_MAX / (OWN_TO_AVAILABLE_MAX + 1))
     }
 
     /// Changes the part of one window.
-    pub(super) fn rebook(&mut self, before: u64, after: u64, credit_kind: CreditKind) {
+    pub(super) fn change_reservation(&mut self, before: u64, after: u64, credit_kind: CreditKind) {
         *self.free = *self.free + before - after;
-        if credit_kind == CreditKind::Lasting {
-            self.lasting = self.lasting + after - before;
+        if credit_kind == CreditKind::Permanent {
+            self.permanent = self.permanent + after - before;
         }
     }
 }

@@ -34,32 +34,32 @@ impl Steps {
 
 /// What a connection has carried since its start, and the count of the host's steps.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Carried {
+pub(super) struct Totals {
     pub(super) cost: u64,
     pub(super) frames: u64,
     pub(super) records: u64,
-    pub(super) steps: u64,
+    pub(super) host_frames: u64,
 }
 
 /// Watches the grants of a window that has reached its ceiling.
 #[derive(Debug)]
 pub(super) struct CeilingWatch {
     /// When the period began, and how much had been carried then.
-    began: (ClockTime, Carried),
+    began: (ClockTime, Totals),
     periods: u8,
 }
 
 impl CeilingWatch {
-    pub(super) fn new(now: ClockTime, carried: Carried) -> Self {
-        Self { began: (now, carried), periods: 0 }
+    pub(super) fn new(now: ClockTime, totals: Totals) -> Self {
+        Self { began: (now, totals), periods: 0 }
     }
 
     /// Notes a grant. `round_trip` is the shortest one of the connection. Returns whether the ceiling has limited
     /// the connection for long enough.
-    pub(super) fn note(&mut self, now: ClockTime, carried: Carried, size: u64, round_trip: Duration) -> bool {
+    pub(super) fn note(&mut self, now: ClockTime, totals: Totals, size: u64, round_trip: Duration) -> bool {
         let (began, before) = self.began;
-        let (took, cost) = (now.since(began), carried.cost - before.cost);
-        let (frames, records) = (carried.frames - before.frames, carried.records - before.records);
+        let (took, cost) = (now.since(began), totals.cost - before.cost);
+        let (frames, records) = (totals.frames - before.frames, totals.records - before.records);
         if took < PERIOD.max(round_trip * CYCLES_MIN) {
             return false;
         }
@@ -71,8 +71,8 @@ impl CeilingWatch {
                 && !(cycles * 2 / 3..cycles * 3 / 2).contains(&records)
                 && (size * 2 / 3..size * 4).contains(&(cost / cycles))
         };
-        let is_limited = carries_a_window(carried.steps - before.steps) || carries_a_window(trips);
-        *self = Self { periods: if is_limited { self.periods + 1 } else { 0 }, ..Self::new(now, carried) };
+        let is_limited = carries_a_window(totals.host_frames - before.host_frames) || carries_a_window(trips);
+        *self = Self { periods: if is_limited { self.periods + 1 } else { 0 }, ..Self::new(now, totals) };
         self.periods >= PERIODS
     }
 }

@@ -10,12 +10,12 @@ pub(crate) struct Credit {
     limit: u64,
     consumed: u64,
     /// Whether the closing allowance is in use.
-    pub(super) may_exceed: bool,
+    pub(super) is_closing: bool,
 }
 
 impl Credit {
     pub(super) fn new(limit: u32) -> Self {
-        Self { sent: 0, limit: limit.into(), consumed: 0, may_exceed: false }
+        Self { sent: 0, limit: limit.into(), consumed: 0, is_closing: false }
     }
 
     /// Applies a grant. Returns false if it takes something back, or confirms more than was sent.
@@ -29,7 +29,7 @@ impl Credit {
 
     #[inline]
     pub(super) fn available(&self) -> u64 {
-        let allowance = if self.may_exceed { CLOSING_ALLOWANCE } else { 0 };
+        let allowance = if self.is_closing { CLOSING_ALLOWANCE } else { 0 };
         self.limit.saturating_add(allowance).saturating_sub(self.sent)
     }
 
@@ -47,7 +47,7 @@ impl Credit {
 
     /// Returns whether the next frame may have this cost.
     #[inline]
-    pub(super) fn pays_at_once(&self, cost: u64) -> bool {
+    pub(super) fn covers_frame(&self, cost: u64) -> bool {
         cost <= HEAD_BYTES_MAX as u64 && self.sent + cost <= self.limit || cost <= self.frame_cost_max()
     }
 
@@ -60,7 +60,7 @@ impl Credit {
     /// Returns whether a frame that does not fit should wait whole. More than half of the window is in flight
     /// then, so the receiver owes a grant.
     pub(super) fn is_worth_waiting(&self, cost: u64) -> bool {
-        cost <= self.window() / 2 && !self.may_exceed
+        cost <= self.window() / 2 && !self.is_closing
     }
 
     /// Returns the window of the last grant. A peer can name any limit, so the result has a bound.

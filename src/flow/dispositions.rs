@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 /// How many messages a group has.
-const GROUP: u64 = u64::BITS as u64;
+const GROUP_SIZE: u64 = u64::BITS as u64;
 /// Room for so many groups stays when no message is deferred.
 const GROUPS_KEPT: usize = 256;
 
@@ -20,7 +20,7 @@ pub(crate) struct Dispositions {
     /// The discards that no deferred message holds back.
     discarded: u64,
     /// No message up to this number can be deferred any more.
-    fixed: u64,
+    sealed: u64,
     /// The last deferred messages, which follow each other. A backlog that is settled in order needs no more, however
     /// long it is.
     newest: Range<u64>,
@@ -60,14 +60,14 @@ impl Dispositions {
 
     /// Makes it too late to defer the last message.
     pub(crate) fn fix(&mut self) {
-        self.fixed = self.count;
+        self.sealed = self.count;
     }
 
     /// Leaves the disposition of the last message open, and returns its number. Returns `None` if it is too late for that.
     #[inline]
     pub(crate) fn defer(&mut self) -> Option<u64> {
         let number = self.count;
-        (std::mem::replace(&mut self.fixed, number) < number).then(|| {
+        (std::mem::replace(&mut self.sealed, number) < number).then(|| {
             if self.newest.end != number {
                 self.group_until(self.newest.end);
                 self.newest.start = number;
@@ -88,10 +88,10 @@ impl Dispositions {
             }
             self.group_until(number + 1);
         }
-        let Ok(at) = self.groups.binary_search_by_key(&(number / GROUP), |group| group.index) else {
+        let Ok(at) = self.groups.binary_search_by_key(&(number / GROUP_SIZE), |group| group.index) else {
             return false;
         };
-        let (group, bit) = (&mut self.groups[at], 1 << (number % GROUP));
+        let (group, bit) = (&mut self.groups[at], 1 << (number % GROUP_SIZE));
         if group.open & bit == 0 {
             return false;
         }
@@ -108,9 +108,9 @@ impl Dispositions {
     /// Moves the newest messages below this number into groups.
     fn group_until(&mut self, end: u64) {
         while self.newest.start < end {
-            let (index, from) = (self.newest.start / GROUP, self.newest.start % GROUP);
-            let count = (end - self.newest.start).min(GROUP - from);
-            let open = u64::MAX >> (GROUP - count) << from;
+            let (index, from) = (self.newest.start / GROUP_SIZE, self.newest.start % GROUP_SIZE);
+            let count = (end - self.newest.start).min(GROUP_SIZE - from);
+            let open = u64::MAX >> (GROUP_SIZE - count) << from;
             match self.groups.back_mut().filter(|last| last.index == index) {
                 Some(last) => last.open |= open,
                 None => self.groups.push_back(Group { index, open, ..Group::default() }),
@@ -147,7 +147,7 @@ impl Dispositions {
             Some(first) => {
                 let before = first.open.trailing_zeros();
                 let discards = (first.discarded & ((1 << before) - 1)).count_ones();
-                (first.index * GROUP + u64::from(before) - 1, self.discarded + u64::from(discards))
+                (first.index * GROUP_SIZE + u64::from(before) - 1, self.discarded + u64::from(discards))
             }
             None if self.newest.is_empty() => (self.count, self.discarded),
             None => (self.newest.start - 1, self.discarded),
@@ -156,7 +156,7 @@ impl Dispositions {
     }
 
     /// Returns the same for a grant, which cannot be taken back.
-    pub(crate) fn tell(&mut self) -> (u64, u64) {
+    pub(crate) fn report(&mut self) -> (u64, u64) {
         if !self.has_deferred() {
             self.fix();
         }
@@ -164,9 +164,9 @@ impl Dispositions {
     }
 
     /// Returns the counts for a grant that leaves while the last message is still in its handler, which may yet fail.
-    pub(crate) fn tell_before_last(&self) -> (u64, u64) {
+    pub(crate) fn report_before_last(&self) -> (u64, u64) {
         let (handled, discarded) = self.known();
-        let includes_last = !self.has_deferred() && self.fixed < self.count;
+        let includes_last = !self.has_deferred() && self.sealed < self.count;
         (handled - u64::from(includes_last), discarded)
     }
 
@@ -261,7 +261,7 @@ mod tests {
                             assert!(!dispositions.settle(number, false) && open.remove(&number));
                             handled[number as usize - 1] = is_handled;
                         }
-                        6 => told = dispositions.tell(),
+                        6 => told = dispositions.report(),
                         _ => {}
                     }
                 }

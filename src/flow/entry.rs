@@ -23,7 +23,7 @@ pub(crate) enum Outgoing<'a> {
 pub(crate) enum Refusal {
     NoSlot,
     /// The step has written enough. The payload leaves with the next flush.
-    Later,
+    QuotaSpent,
     Lost,
 }
 
@@ -81,7 +81,7 @@ impl Load {
     }
 
     #[inline]
-    pub(super) fn take(&mut self, other: Self) {
+    pub(super) fn subtract(&mut self, other: Self) {
         self.small -= other.small;
         self.small_bytes -= other.small_bytes;
         self.large -= other.large;
@@ -130,11 +130,11 @@ impl Entry {
     ) -> Result<Option<u64>, Refusal> {
         let (end, records) = (self.bytes.len(), self.records);
         if self.is_batch
-            && credit.is_none_or(|credit| credit.pays_at_once(frame_cost(end - self.at, records)))
+            && credit.is_none_or(|credit| credit.covers_frame(frame_cost(end - self.at, records)))
         {
             return self.send_batch(end, records, transmit);
         }
-        self.send_other(credit, limits, transmit)
+        self.send_slow_path(credit, limits, transmit)
     }
 
     /// Sends the next records of a batch, up to `end`.
@@ -154,7 +154,7 @@ impl Entry {
 
     /// Does the same as [`Entry::send`] for a large record, and for a batch that the credit does not pay for.
     #[inline(never)]
-    fn send_other(
+    fn send_slow_path(
         &mut self,
         credit: Option<&Credit>,
         limits: FrameLimits,
@@ -201,7 +201,7 @@ impl Entry {
         let bytes = if self.at == FIRST_AT {
             rest.len() - self.record_at(FIRST_AT).parts.len()
         } else {
-            let window = if credit.may_exceed { credit.frame_cost_max() } else { credit.window() };
+            let window = if credit.is_closing { credit.frame_cost_max() } else { credit.window() };
             let quarter = window.clamp(WINDOW_MIN.into(), u32::MAX.into()) / 4;
             let cost_max = quarter.min(credit.available().max(WINDOW_MIN.into()));
             rest.len().min(bytes_max).min((cost_max - fragment_cost(0)) as usize)

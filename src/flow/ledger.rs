@@ -85,7 +85,7 @@ pub(crate) struct Ledger {
     /// Application records of the peer that were read, or have begun to arrive in fragments.
     pub(crate) read: u64,
     /// The bytes of the last of them that are still to be read.
-    fragments_missing: usize,
+    fragment_bytes_missing: usize,
     /// The number of the last reply among them that may have had to wait.
     pub(crate) last_reply: u64,
     /// How many records the peer has promised in a `lastCall`.
@@ -137,15 +137,15 @@ impl Ledger {
 
     /// Counts a fragment that was read. The first fragment of a record announces its size and its head.
     pub(crate) fn read_fragment(&mut self, bytes: &[u8], is_awaited: impl FnOnce(&[u8]) -> bool) {
-        if self.fragments_missing == 0 {
+        if self.fragment_bytes_missing == 0 {
             self.read += 1;
             let (head, _, size) = batch::read_preamble(bytes).unwrap_or_default();
-            self.fragments_missing = size;
+            self.fragment_bytes_missing = size;
             if is_awaited(head) {
                 self.last_reply = self.read;
             }
         } else {
-            self.fragments_missing = self.fragments_missing.saturating_sub(bytes.len());
+            self.fragment_bytes_missing = self.fragment_bytes_missing.saturating_sub(bytes.len());
         }
     }
 

@@ -21,8 +21,8 @@ const BATCHES_MAX: usize = 33;
 /// The largest batch for a peer with credit, and the largest record in it. That record fits the credit that
 /// every receiver grants in the end.
 const BATCH_BYTES_MAX: usize = 120 << 10;
-const BATCHED_BYTES_MAX: usize = 24 << 10;
-const _: () = assert!(BATCHED_BYTES_MAX as u64 + 2 * FRAME_CHARGE <= WINDOW_MIN as u64 / 2);
+const BATCHABLE_BYTES_MAX: usize = 24 << 10;
+const _: () = assert!(BATCHABLE_BYTES_MAX as u64 + 2 * FRAME_CHARGE <= WINDOW_MIN as u64 / 2);
 /// Requests wait while their replies find no room, so a queue takes this many times more small replies.
 const REPLY_RECORDS_FACTOR: usize = 16;
 const REPLY_BYTES_FACTOR: usize = 4;
@@ -44,7 +44,7 @@ pub(crate) struct SendQueue {
     /// The largest batch to send; 0 if the peer takes none.
     batch_bytes_max: u32,
     /// The smallest batched size that joins no batch, and the smallest that is not small.
-    batched_end: usize,
+    batchable_end: usize,
     small_end: usize,
     frame_limits: FrameLimits,
     credit: Option<Credit>,
@@ -63,7 +63,7 @@ impl Default for SendQueue {
             bytes: 0,
             bytes_max: u64::MAX,
             batch_bytes_max: 0,
-            batched_end: 0,
+            batchable_end: 0,
             small_end: 0,
             frame_limits: FrameLimits::NONE,
             credit: None,
@@ -103,9 +103,9 @@ impl SendQueue {
     }
 
     fn limit_batches(&mut self, bytes_max: u32) {
-        let most = if self.credit.is_some() { BATCHED_BYTES_MAX } else { SMALL_BYTES_MAX };
+        let most = if self.credit.is_some() { BATCHABLE_BYTES_MAX } else { SMALL_BYTES_MAX };
         let end = (bytes_max as usize).saturating_sub(FIRST_AT - 1);
-        (self.batch_bytes_max, self.batched_end, self.small_end) =
+        (self.batch_bytes_max, self.batchable_end, self.small_end) =
             (bytes_max, end.min(most + 1), end.min(SMALL_BYTES_MAX + 1));
     }
 
@@ -126,8 +126,8 @@ impl SendQueue {
 
     /// Says that the connection closes, and lets the waiting payload use the closing allowance.
     pub(crate) fn hurry(&mut self) {
-        if let Some(credit) = self.credit.as_mut().filter(|credit| !credit.may_exceed) {
-            credit.may_exceed = true;
+        if let Some(credit) = self.credit.as_mut().filter(|credit| !credit.is_closing) {
+            credit.is_closing = true;
             self.controls.insert(Control::Closing);
         }
     }
@@ -197,8 +197,8 @@ impl SendQueue {
     }
 
     /// Returns whether a record of this batched size joins a batch.
-    pub(crate) fn batches(&self, batched: usize) -> bool {
-        batched < self.batched_end
+    pub(crate) fn is_batchable(&self, batched: usize) -> bool {
+        batched < self.batchable_end
     }
 
     fn is_small(&self, batched: usize) -> bool {
@@ -209,7 +209,7 @@ impl SendQueue {
     /// must append it. Otherwise the caller should flush first.
     #[inline]
     pub(crate) fn join(&mut self, batched: usize) -> Option<&mut Vec<u8>> {
-        let (batches, is_small) = (self.batches(batched), self.is_small(batched));
+        let (batches, is_small) = (self.is_batchable(batched), self.is_small(batched));
         let last = self.entries.back_mut()?;
         let joins = last.is_batch
             && batches
@@ -226,8 +226,13 @@ impl SendQueue {
 
     /// Does the same, and also begins a batch in an empty queue. `serial` counts the records of the connection.
     #[inline(always)]
-    pub(crate) fn batch(&mut self, serial: u64, batched: usize, pool: &mut Pool) -> Option<&mut Vec<u8>> {
-        if self.has_payload() || !self.batches(batched) {
+    pub(crate) fn join_or_begin(
+        &mut self,
+        serial: u64,
+        batched: usize,
+        pool: &mut Pool,
+    ) -> Option<&mut Vec<u8>> {
+        if self.has_payload() || !self.is_batchable(batched) {
             return self.join(batched);
         }
         self.add_entry(serial, batched, pool)
@@ -255,7 +260,7 @@ impl SendQueue {
             bytes.reserve_exact(FIRST_AT + batched);
         }
         bytes.extend_from_slice(&batch::BEGINNING);
-        let mut entry = Entry::new(bytes, serial, self.batches(batched));
+        let mut entry = Entry::new(bytes, serial, self.is_batchable(batched));
         entry.count(batched, is_small);
         self.entries.push_back(entry);
         self.load.add(batched, is_small);
@@ -271,8 +276,8 @@ impl SendQueue {
         let Some(batched) = self.entries[at].withdraw(correlation) else { return false };
         let mut load = Load::default();
         load.add(batched, self.is_small(batched));
-        self.entries[at].load.take(load);
-        self.load.take(load);
+        self.entries[at].load.subtract(load);
+        self.load.subtract(load);
         self.bytes -= batched as u64;
         if let Some(entry) = self.entries[at].rest().is_empty().then(|| self.entries.remove(at)).flatten() {
             self.free(entry, pool);
@@ -282,7 +287,7 @@ impl SendQueue {
 
     /// Sends a plain record without a copy into the queue, if nothing waits and credit allows. Returns whether
     /// the record has left.
-    pub(crate) fn pass(
+    pub(crate) fn send_directly(
         &mut self,
         batched: usize,
         transmit: impl FnOnce() -> Result<(), Refusal>,
@@ -296,7 +301,7 @@ impl SendQueue {
         {
             return Ok(false);
         }
-        self.settle(transmit())?;
+        self.note_result(transmit())?;
         if !self.is_socket_full {
             self.spend(cost);
         }
@@ -335,7 +340,7 @@ impl SendQueue {
             if is_payload_first { Ok(()) } else { self.send_payload(transport, &mut transmit) }
         };
         let result = send();
-        self.settle(result)
+        self.note_result(result)
     }
 
     /// Does the same for a queue without control records.
@@ -346,7 +351,7 @@ impl SendQueue {
         mut transmit: impl FnMut(&mut T, Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<(), TransportLost> {
         let result = self.send_payload(transport, &mut transmit);
-        self.settle(result)
+        self.note_result(result)
     }
 
     /// Drops the payload that waits. It is never sent.
@@ -364,7 +369,7 @@ impl SendQueue {
     }
 
     #[inline]
-    fn settle(&mut self, sent: Result<(), Refusal>) -> Result<(), TransportLost> {
+    fn note_result(&mut self, sent: Result<(), Refusal>) -> Result<(), TransportLost> {
         self.is_socket_full = sent == Err(Refusal::NoSlot);
         if sent == Err(Refusal::Lost) { Err(TransportLost) } else { Ok(()) }
     }
@@ -386,7 +391,7 @@ impl SendQueue {
             let before = entry.rest().len();
             let sent =
                 entry.send(self.credit.as_ref(), self.frame_limits, &mut |frame| transmit(transport, frame));
-            let Some(cost) = (if sent == Err(Refusal::Later) { None } else { sent? }) else { break };
+            let Some(cost) = (if sent == Err(Refusal::QuotaSpent) { None } else { sent? }) else { break };
             let left = entry.rest().len();
             self.bytes -= (before - left) as u64;
             self.spend(cost);
@@ -399,7 +404,7 @@ impl SendQueue {
 
     #[inline]
     fn free(&mut self, entry: Entry, pool: &mut Pool) {
-        self.load.take(entry.load);
+        self.load.subtract(entry.load);
         pool.give_back(entry.bytes);
     }
 }

@@ -105,7 +105,7 @@ impl Link {
             self.wire.push_back(decode(head, &slices));
             Ok(())
         };
-        if self.queue.batches(batched) || !self.queue.pass(batched, transmit).unwrap() {
+        if self.queue.is_batchable(batched) || !self.queue.send_directly(batched, transmit).unwrap() {
             self.queue.push(self.accepted, head, &slices, batched, &mut self.pool);
         }
         self.expected.push_back((head.to_vec(), parts));
@@ -197,7 +197,9 @@ impl Link {
     }
 
     fn reclaim(&mut self) {
-        if self.window.is_reclaimable() && self.window.reclaims(self.watch.moment().now, Duration::ZERO) {
+        if self.window.is_reclaimable()
+            && self.window.begin_reclaim_if_idle(self.watch.moment().now, Duration::ZERO)
+        {
             self.queue.controls.insert(Control::Release);
         }
     }
@@ -403,11 +405,11 @@ fn a_window_of_any_size_has_news_only_between_a_record_and_the_next_grant() {
         (Budget::new(BUDGET, &PendingSet::default()), Watch::start(ClockTime::START).moment());
     let mut window = window(4 << 20);
     for _ in 0..8 {
-        assert!(!window.has_news(), "{window:?}");
+        assert!(!window.has_unreported_progress(), "{window:?}");
         window.receive(window.size(), &mut budget).unwrap();
         for cost in [1, window.size() - 1] {
             window.consume(cost);
-            assert!(window.has_news(), "{window:?}");
+            assert!(window.has_unreported_progress(), "{window:?}");
         }
         window.grant(&moment, false, &mut budget);
     }
@@ -415,7 +417,7 @@ fn a_window_of_any_size_has_news_only_between_a_record_and_the_next_grant() {
 }
 
 #[test]
-fn busy_windows_shrink_until_a_newcomer_has_as_much() {
+fn busy_windows_shrink_until_a_new_connection_has_as_much() {
     let mut budget = Budget::new(BUDGET, &PendingSet::default());
     let mut windows: Vec<_> = (0..31).map(|_| window(16 << 20)).collect();
     for busy in [30, 31] {
@@ -431,10 +433,10 @@ fn busy_windows_shrink_until_a_newcomer_has_as_much() {
 fn windows_that_cannot_be_reclaimed_leave_half_of_the_budget() {
     let mut budget = Budget::new(BUDGET, &PendingSet::default());
     for _ in 0..1_000 {
-        let mut lasting = window(896 << 10);
-        lasting.credit_kind = CreditKind::Lasting;
-        (0..8).for_each(|_| use_up(&mut lasting, &mut budget));
-        assert!(!lasting.is_reclaimable());
+        let mut permanent = window(896 << 10);
+        permanent.credit_kind = CreditKind::Permanent;
+        (0..8).for_each(|_| use_up(&mut permanent, &mut budget));
+        assert!(!permanent.is_reclaimable());
     }
     assert!((BUDGET / 2..BUDGET / 2 + 1_024).contains(&budget.free()), "{budget:?}");
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::budget::{Budget, CreditKind};
-use super::ceiling::{Carried, CeilingWatch};
+use super::ceiling::{CeilingWatch, Totals};
 use crate::clock::{ClockTime, Moment, WATCH_STEP};
 use crate::wire::credit::{CLOSING_ALLOWANCE, FRAME_CHARGE, WINDOW_MIN};
 
@@ -42,7 +42,7 @@ pub(crate) struct Window {
     received: u64,
     consumed: u64,
     /// The next grant is due when this much is consumed.
-    due: u64,
+    grant_due_at: u64,
     /// The part of the [`Budget`] that this window has.
     reserved: u64,
     /// When the running measurement began, and how much was consumed then.
@@ -67,12 +67,12 @@ impl Window {
         Self {
             size: SIZE_MIN,
             ceiling: WINDOW_MIN,
-            credit_kind: CreditKind::Lasting,
+            credit_kind: CreditKind::Permanent,
             round_trip: None,
             limit: 0,
             received: 0,
             consumed: 0,
-            due: Self::step(SIZE_MIN),
+            grant_due_at: Self::grant_interval(SIZE_MIN),
             reserved: 0,
             epoch: (ClockTime::START, 0),
             used: (ClockTime::START, 0),
@@ -125,9 +125,9 @@ impl Window {
     pub(crate) fn consume(&mut self, cost: u64) -> bool {
         // Records that a peer sends ahead of its admission are never charged.
         self.consumed = self.received.min(self.consumed + cost);
-        let is_due = self.consumed >= self.due || self.is_closing && self.consumed == self.received;
+        let is_due = self.consumed >= self.grant_due_at || self.is_closing && self.consumed == self.received;
         if is_due {
-            self.due = u64::MAX;
+            self.grant_due_at = u64::MAX;
         }
         is_due
     }
@@ -139,13 +139,13 @@ impl Window {
             self.limit = self.limit.max(self.consumed + self.size);
         }
         self.reserve_promised(budget);
-        self.due = self.consumed + Self::step(self.size);
+        self.grant_due_at = self.consumed + Self::grant_interval(self.size);
         (self.limit, self.consumed)
     }
 
     /// Returns how much is consumed between two grants. Credit that waits here is missing on a long link, so a
     /// large window returns it in smaller shares.
-    fn step(size: u64) -> u64 {
+    fn grant_interval(size: u64) -> u64 {
         (size / 4).min(size / 16 + SIZE_MIN)
     }
 
@@ -165,19 +165,20 @@ impl Window {
         } else {
             self.size
         };
-        self.size = wanted.min(SIZE_MIN + budget.share(self.reserved, self.credit_kind));
+        self.size = wanted.min(SIZE_MIN + budget.reservation_max(self.reserved, self.credit_kind));
         self.epoch = (moment.now, self.consumed);
     }
 
     /// Notes that a grant has left. Returns true once, when the ceiling has limited the connection for seconds.
-    pub(crate) fn watch_ceiling(&mut self, now: ClockTime, (steps, records): (u64, u64)) -> bool {
+    pub(crate) fn watch_ceiling(&mut self, now: ClockTime, (host_frames, records): (u64, u64)) -> bool {
         if self.is_limited || self.size < self.ceiling.into() {
             self.at_ceiling = None;
             return false;
         }
-        let carried = Carried { cost: self.consumed, frames: self.overhead / FRAME_CHARGE, records, steps };
-        let watch = self.at_ceiling.get_or_insert_with(|| CeilingWatch::new(now, carried));
-        self.is_limited = watch.note(now, carried, self.size, self.round_trip.unwrap_or_default());
+        let totals =
+            Totals { cost: self.consumed, frames: self.overhead / FRAME_CHARGE, records, host_frames };
+        let watch = self.at_ceiling.get_or_insert_with(|| CeilingWatch::new(now, totals));
+        self.is_limited = watch.note(now, totals, self.size, self.round_trip.unwrap_or_default());
         self.is_limited
     }
 
@@ -193,7 +194,7 @@ impl Window {
     }
 
     /// Returns whether to ask for the unused credit now: the smallest window has been ample for `idle_time`.
-    pub(crate) fn reclaims(&mut self, now: ClockTime, idle_time: Duration) -> bool {
+    pub(crate) fn begin_reclaim_if_idle(&mut self, now: ClockTime, idle_time: Duration) -> bool {
         if self.received - self.used.1 >= SIZE_MIN / 2 {
             self.used = (now, self.received);
         }
@@ -234,7 +235,7 @@ impl Window {
 
     fn reserve(&mut self, bytes: u64, budget: &mut Budget) {
         let before = std::mem::replace(&mut self.reserved, bytes - SIZE_MIN);
-        budget.rebook(before, self.reserved, self.credit_kind);
+        budget.change_reservation(before, self.reserved, self.credit_kind);
     }
 
     pub(crate) fn size(&self) -> u64 {
@@ -247,8 +248,8 @@ impl Window {
     }
 
     /// Returns whether anything was consumed since the last grant.
-    pub(crate) fn has_news(&self) -> bool {
-        self.due != self.consumed + Self::step(self.size)
+    pub(crate) fn has_unreported_progress(&self) -> bool {
+        self.grant_due_at != self.consumed + Self::grant_interval(self.size)
     }
 
     pub(crate) fn consumed(&self) -> u64 {

@@ -68,12 +68,12 @@ pub(crate) fn send_message(
     to: Target<'_>,
     parts: &[&[u8]],
 ) -> Result<ConnectionIx, SendError> {
-    let named = peer_channel(core, to, parts, false)?;
-    let record = message(to, named.as_ref());
+    let implied_channel = peer_channel(core, to, parts, false)?;
+    let record = message_record(to, implied_channel.as_ref());
     let bytes = size(&record, parts);
     let connection = pick(core, to, parts, bytes, 0)?;
     send_payload(core, connection, &record, parts, bytes, false)
-        .inspect_err(|error| note_refusal(core, to, connection, *error))?;
+        .inspect_err(|error| note_keyed_refusal(core, to, connection, *error))?;
     Ok(connection)
 }
 
@@ -85,8 +85,8 @@ pub(crate) fn join_message(
     to: Target<'_>,
     parts: &[&[u8]],
 ) -> Result<Option<ConnectionIx>, SendError> {
-    let named = peer_channel(core, to, parts, false)?;
-    let record = message(to, named.as_ref());
+    let implied_channel = peer_channel(core, to, parts, false)?;
+    let record = message_record(to, implied_channel.as_ref());
     let bytes = size(&record, parts);
     let index = pick(core, to, parts, bytes, 0)?;
     let picked = core.table.get_mut(index).filter(|_| !core.ends.scan.is_under_way());
@@ -103,15 +103,16 @@ pub(crate) fn send_message_on(
     if core.host.state == HostState::Stopped {
         return Err(SendError::ShuttingDown);
     }
-    let named = peer_channel(core, to, parts, false)?;
-    let record = message(to, named.as_ref());
-    send_any(core, index, &record, parts).inspect_err(|error| note_refusal(core, to, index, *error))
+    let implied_channel = peer_channel(core, to, parts, false)?;
+    let record = message_record(to, implied_channel.as_ref());
+    send_payload_outlined(core, index, &record, parts)
+        .inspect_err(|error| note_keyed_refusal(core, to, index, *error))
 }
 
 #[inline]
-fn message<'a>(to: Target<'a>, named: Option<&'a ChannelName>) -> Record<'a> {
+fn message_record<'a>(to: Target<'a>, implied_channel: Option<&'a ChannelName>) -> Record<'a> {
     to.channel()
-        .or(named)
+        .or(implied_channel)
         .map_or(Record::NodeSend, |channel| Record::ChannelSend { channel: Name::from(channel) })
 }
 
@@ -144,8 +145,8 @@ fn request(
     if core.requests.is_full() {
         return Err(SendError::TooManyRequests);
     }
-    let named = peer_channel(core, to, parts, true)?;
-    let channel = to.channel().or(named.as_ref()).map(Name::from);
+    let implied_channel = peer_channel(core, to, parts, true)?;
+    let channel = to.channel().or(implied_channel.as_ref()).map(Name::from);
     let plain = |correlation| match channel {
         Some(channel) => Record::ChannelRequest { correlation, channel },
         None => Record::NodeRequest { correlation },
@@ -171,11 +172,11 @@ fn request(
         let record = Record::TimedRequest { correlation, millis: millis(timeout), channel };
         send_payload(core, connection, &record, parts, bytes + TIME_BYTES, false)
     } else {
-        send_any(core, connection, &plain(correlation), parts)
+        send_payload_outlined(core, connection, &plain(correlation), parts)
     };
     if let Err(error) = sent {
         core.requests.abandon(request);
-        note_refusal(core, to, connection, error);
+        note_keyed_refusal(core, to, connection, error);
     }
     sent.map(|()| request)
 }
@@ -402,7 +403,7 @@ fn keep_key_order(
 
 /// Notes that the owner of a key had no room. The key may move before that changes.
 #[cold]
-fn note_refusal(core: &mut Core, to: Target<'_>, index: ConnectionIx, error: SendError) {
+fn note_keyed_refusal(core: &mut Core, to: Target<'_>, index: ConnectionIx, error: SendError) {
     if let (SendError::WouldBlock, Some((channel, _)), Some(connection)) =
         (error, to.keyed(), core.table.get(index))
     {
@@ -413,7 +414,7 @@ fn note_refusal(core: &mut Core, to: Target<'_>, index: ConnectionIx, error: Sen
 
 /// Does the same as [`send_payload`], in one copy for the rarer calls.
 #[inline(never)]
-fn send_any(
+fn send_payload_outlined(
     core: &mut Core,
     index: ConnectionIx,
     record: &Record<'_>,
@@ -451,7 +452,7 @@ fn send_payload(
         }
     }
     let (serial, pool) = (connection.ledger.accepted + 1, core.io.pool());
-    if let Some(open) = connection.queue.batch(serial, batched, pool) {
+    if let Some(open) = connection.queue.join_or_begin(serial, batched, pool) {
         batch::put_record(open, record, parts);
         egress::flush_soon(&mut core.sending, connection);
     } else if egress::accept(core, index, *record, parts, batched).is_ok() {

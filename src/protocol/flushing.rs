@@ -16,10 +16,10 @@ use crate::task::Task;
 
 /// How long payload without a slot waits for the next try. Any other call on the socket can consume the
 /// wake-up for the free slot, so the engine uses a timer.
-const SHORT_PAUSE: Duration = Duration::from_millis(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 /// How long a control record without a slot waits for the next try. If no waiting payload has left for 50 ms, it
 /// waits this long, too. The peer may read nothing for many seconds, so these tries are rarer.
-const LONG_PAUSE: Duration = Duration::from_millis(50);
+const SLOW_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Flushes the queues that have got a record or credit since the last flush.
 #[inline]
@@ -148,13 +148,16 @@ pub(super) fn need_of_full(core: &Core) -> Need {
     if full.is_empty() {
         return Need::NONE;
     }
-    let is_moving = core.sending.moved_at.is_none_or(|at| now.since(at) < LONG_PAUSE)
+    let is_moving = core.sending.moved_at.is_none_or(|at| now.since(at) < SLOW_RETRY_INTERVAL)
         && full
             .iter()
             .take(SCANNED_MAX)
             .filter_map(|&id| core.table.find(id))
             .any(|each| each.queue.has_payload());
-    let at =
-        if core.io.has_new_room() { now } else { now.plus(if is_moving { SHORT_PAUSE } else { LONG_PAUSE }) };
-    Need::timer(DueReason::QueueFull, Some(at)).polling().in_pass_if(full.is_in_pass())
+    let at = if core.io.has_new_room() {
+        now
+    } else {
+        now.plus(if is_moving { RETRY_INTERVAL } else { SLOW_RETRY_INTERVAL })
+    };
+    Need::timer(DueReason::QueueFull, Some(at)).in_passes(true, full.is_in_pass())
 }

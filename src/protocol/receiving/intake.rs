@@ -41,12 +41,12 @@ pub(crate) trait Handler {
 /// Takes what a poll or a step of `io` has found: events, new connections, and sockets with input.
 #[inline(never)]
 pub(crate) fn take_input(core: &mut Core) {
-    take_found(core);
+    take_io_results(core);
 }
 
 /// Returns whether that was all.
 #[inline]
-fn take_found(core: &mut Core) -> bool {
+fn take_io_results(core: &mut Core) -> bool {
     if core.io.has_news() {
         monitor::drain_events(core);
         unidentified::take_arrivals(core);
@@ -59,7 +59,7 @@ fn take_found(core: &mut Core) -> bool {
 #[inline]
 pub(crate) fn take_poll(core: &mut Core) {
     core.rotation.begin_poll(core.watch.moment().now);
-    let is_complete = take_found(core) && !core.io.shared.poller.has_more();
+    let is_complete = take_io_results(core) && !core.io.shared.poller.has_more();
     core.rotation.polled(is_complete);
 }
 
@@ -216,12 +216,12 @@ fn offer(
     let walk = match &mut batch {
         Some(walk) => walk,
         None if has_credit => batch.insert(Walk::of_one(records.inbound.content())),
-        None => return offer_plain(core, socket, index, records, handler),
+        None => return offer_without_credit(core, socket, index, records, handler),
     };
     let (account, left) = (connection.account, walk.rest());
     if walk.is_batch() {
         connection.ledger.read += u64::from(left.records);
-    } else if !note_plain(connection, &core.requests, walk.record()) {
+    } else if !count_unbatched(connection, &core.requests, walk.record()) {
         // Under credit, a control record acts at once, even behind held records.
         core.rotation.offer_control(account, walk.record().bytes as u64);
         return handler.handle(core, index, walk.record());
@@ -231,7 +231,7 @@ fn offer(
         let cost = cost_of_batched(left.bytes, left.records);
         if let Err(overrun) = credit::charge(&mut core.sending, &mut core.receiving.budget, connection, cost)
         {
-            return refuse(core, index, left, overrun);
+            return drop_overrun(core, index, left, overrun);
         }
     }
     if let Some(offered) = handle_share(core, index, walk, handler) {
@@ -244,7 +244,7 @@ fn offer(
 
 /// Does the same for a frame that is no batch, from a peer without credit.
 #[inline(never)]
-fn offer_plain(
+fn offer_without_credit(
     core: &mut Core,
     socket: SocketIx,
     index: ConnectionIx,
@@ -260,7 +260,7 @@ fn offer_plain(
         (connection.account, connection.may_bring_work(), connection.has_ended());
     connection.ledger.read += u64::from(may_bring_work && batch::is_application(received.head));
     let (command, is_probed) = (Command::of_head(received.head), connection.check.is_some());
-    if command == Some(Command::Reply) && is_awaited(&core.requests, received.head) {
+    if command == Some(Command::Reply) && is_awaited_reply(&core.requests, received.head) {
         connection.ledger.last_reply = connection.ledger.read;
     }
     let is_paused = core.table.get(index).is_some_and(|connection| egress::is_paused(core, connection));
@@ -291,14 +291,14 @@ fn offer_plain(
 }
 
 /// Counts a frame that is no batch, from a peer with credit. Returns whether it costs credit.
-fn note_plain(connection: &mut Connection, requests: &Requests, received: &Received<'_>) -> bool {
+fn count_unbatched(connection: &mut Connection, requests: &Requests, received: &Received<'_>) -> bool {
     if !connection.may_bring_work() || !is_charged(received.head) || received.is_truncated {
         return false;
     }
     if received.head == FRAGMENT_HEAD {
-        connection
-            .ledger
-            .read_fragment(received.parts.get(0).unwrap_or_default(), |head| is_awaited(requests, head));
+        connection.ledger.read_fragment(received.parts.get(0).unwrap_or_default(), |head| {
+            is_awaited_reply(requests, head)
+        });
     } else {
         connection.ledger.read += 1;
     }
@@ -307,11 +307,11 @@ fn note_plain(connection: &mut Connection, requests: &Requests, received: &Recei
 
 /// Drops a frame that the window does not take.
 #[cold]
-fn refuse(core: &mut Core, index: ConnectionIx, frame: Rest, overrun: Overrun) {
+fn drop_overrun(core: &mut Core, index: ConnectionIx, frame: Rest, overrun: Overrun) {
     let Some(connection) = core.table.get(index) else { return };
     core.rotation.offer_control(connection.account, frame.bytes);
     match overrun {
-        Overrun::Limit => records::broken(core, index, Some(RejectReason::NotAdmitted)),
+        Overrun::Limit => records::protocol_error(core, index, Some(RejectReason::NotAdmitted)),
         Overrun::Budget => core.stats.counters.unadmitted += u64::from(frame.records),
     }
 }
@@ -361,7 +361,7 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
     let awaits_replies = core.requests.has_any(core.table.application_lane_of(index).number());
     let Some(connection) = core.table.get_mut(index) else { return };
     let (account, has_credit) = (connection.account, connection.has_credit());
-    let behind = awaits_replies.then(|| behind_last_reply(&core.requests, records.inbound.walk()));
+    let behind = awaits_replies.then(|| records_behind_last_reply(&core.requests, records.inbound.walk()));
     if let Some(behind) = behind.flatten() {
         connection.ledger.last_reply = connection.ledger.read - behind;
     }
@@ -391,15 +391,15 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
 }
 
 /// Returns whether a record is a reply that comes in time.
-fn is_awaited(requests: &Requests, head: &[u8]) -> bool {
+fn is_awaited_reply(requests: &Requests, head: &[u8]) -> bool {
     Record::replied_to(head).is_some_and(|correlation| requests.is_in_time(correlation))
 }
 
 /// Returns how many records follow the last such reply, if there is one.
-fn behind_last_reply(requests: &Requests, mut walk: Walk<'_>) -> Option<u64> {
+fn records_behind_last_reply(requests: &Requests, mut walk: Walk<'_>) -> Option<u64> {
     let mut behind = None;
     loop {
-        let is_reply = is_awaited(requests, walk.record().head);
+        let is_reply = is_awaited_reply(requests, walk.record().head);
         behind = if is_reply { Some(0) } else { behind.map(|records| records + 1) };
         if !walk.go_on() {
             return behind;

@@ -47,15 +47,15 @@ pub(crate) enum ForHost<'a> {
 /// A protocol error: the record is not allowed in this phase, from this side, or with this content.
 struct Violation;
 
-type Taken<'a> = Result<ForHost<'a>, Violation>;
+type Handled<'a> = Result<ForHost<'a>, Violation>;
 
 /// Handles a record that is not for the host, and has cost no credit.
 pub(super) fn take_control(core: &mut Core, index: ConnectionIx, received: &Received<'_>) {
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.note_record(core.watch.moment().now);
     core.ends.touch(connection);
-    let step = dispatch(core, index, received);
-    debug_assert_eq!(step, ForHost::Nothing);
+    let for_host = dispatch(core, index, received);
+    debug_assert_eq!(for_host, ForHost::Nothing);
 }
 
 /// Counts a record, and handles it if it is a valid application record on a ready connection. Any other must go to [`dispatch`].
@@ -84,17 +84,17 @@ pub(crate) fn take_payload<'a>(
     if !(fits && connection.is_live() && is_allowed(&core.topologies, connection, &record)) {
         return None;
     }
-    let step = application(core, index, &record);
+    let for_host = handle_application(core, index, &record);
     if record.is_message() {
-        note_message(core, index, &step, received.head);
+        note_message(core, index, &for_host, received.head);
     }
-    Some(step)
+    Some(for_host)
 }
 
 /// Counts a message, and remembers its head if the host gets it.
-fn note_message(core: &mut Core, index: ConnectionIx, step: &ForHost<'_>, head: &[u8]) {
+fn note_message(core: &mut Core, index: ConnectionIx, for_host: &ForHost<'_>, head: &[u8]) {
     if let Some(connection) = core.table.get_mut(index) {
-        let is_handled = matches!(step, ForHost::Message(_));
+        let is_handled = matches!(for_host, ForHost::Message(_));
         confirmation::count_message(&mut core.sending, connection, is_handled, core.watch.moment().now);
         if is_handled {
             connection.keep_head(head);
@@ -180,7 +180,7 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         Ok(record) => record,
         Err(error) => {
             core.log_detail(About::Record, format_args!("malformed: {error}"));
-            broken(core, index, RejectReason::for_malformed(received.head, error));
+            protocol_error(core, index, RejectReason::for_malformed(received.head, error));
             return ForHost::Nothing;
         }
     };
@@ -192,23 +192,25 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
             Err(Violation)
         }
         _ if matches!(record, Record::Fragment) => {
-            fragment(core, index, received.parts.get(0).unwrap_or_default(), bytes_max)
+            handle_fragment(core, index, received.parts.get(0).unwrap_or_default(), bytes_max)
         }
-        Phase::Ready | Phase::CompletionAdmitted | Phase::Ending(_) => established(core, index, record),
-        Phase::Admitted { .. } | Phase::AwaitingCompletion => opening(core, index, record),
-        Phase::AwaitingHello => pending_connection(core, index, record),
-        Phase::HelloSent => greeting(core, index, record),
+        Phase::Ready | Phase::CompletionAdmitted | Phase::Ending(_) => {
+            handle_established(core, index, record)
+        }
+        Phase::Admitted { .. } | Phase::AwaitingCompletion => handle_opening(core, index, record),
+        Phase::AwaitingHello => handle_hello(core, index, record),
+        Phase::HelloSent => handle_hello_answer(core, index, record),
         // In `Dialling` the engine has sent no hello, so any record is a protocol error. While a hello is
         // held, its connection must send nothing else.
         Phase::Dialling | Phase::AwaitingRecord | Phase::AwaitingReplacement => Err(Violation),
     };
-    if let (Ok(step), true) = (&taken, record.is_message()) {
-        note_message(core, index, step, received.head);
+    if let (Ok(for_host), true) = (&taken, record.is_message()) {
+        note_message(core, index, for_host, received.head);
     }
     taken.unwrap_or_else(|Violation| {
         // A reject is never answered (WIRE.md).
         let is_reject = matches!(record, Record::Reject(_));
-        broken(core, index, (!is_reject).then_some(RejectReason::NotAdmitted));
+        protocol_error(core, index, (!is_reject).then_some(RejectReason::NotAdmitted));
         ForHost::Nothing
     })
 }
@@ -227,8 +229,8 @@ pub(super) fn count_unadmitted(core: &mut Core, head: &[u8]) {
 /// Returns whether this record may arrive on a connection in use, or on a half-closed one.
 #[inline(always)]
 fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<'_>) -> bool {
-    let has_slot = matches!(connection.side, Side::Loopback)
-        || match record.allowed(topology(topologies, connection), connection.lane, sender(connection)) {
+    let fits_lane = matches!(connection.side, Side::Loopback)
+        || match record.allowed(topology_kind(topologies, connection), connection.lane, sender(connection)) {
             Allowed::Yes => true,
             // The peer sent the record while the pair was opening. The monitor reported the disconnect before the
             // record was read.
@@ -240,7 +242,7 @@ fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<
             }
         };
     // Refuse application records until the opening probe has arrived, even if the transport has already ended.
-    has_slot
+    fits_lane
         && (!record.carries_payload() || connection.has_opened() && connection.assembly.is_none())
         && (!record.needs_credit() || connection.has_credit())
         && (!matches!(record, Record::TimedRequest { .. } | Record::Cancel(_))
@@ -250,7 +252,7 @@ fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<
 }
 
 /// Handles a record on a connection in use, or on a half-closed one.
-fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Taken<'a> {
+fn handle_established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Handled<'a> {
     if core.table.get(index).is_some_and(|connection| !is_allowed(&core.topologies, connection, record)) {
         return Err(Violation);
     }
@@ -259,7 +261,7 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
         Record::LivenessProbe(id) => {
             connection.note_probe();
             connection.control.ack = Some(id);
-            if connection.window.has_news() {
+            if connection.window.has_unreported_progress() {
                 connection.queue.controls.insert(Control::Grant);
             }
             lifecycle::send_control(core, index, Control::Ack);
@@ -287,7 +289,7 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
         }
         Record::Cancel(body) => deadlines::given_up(core, index, body),
         Record::LastCall { revision, records } => last_call::answered(connection, revision, records),
-        Record::Update(ref admission) => return updated(core, index, admission),
+        Record::Update(ref admission) => return handle_update(core, index, admission),
         Record::Reject(reason) => {
             peer_ended(core, index, LostReason::Rejected(reason), Failure::Refused(reason));
         }
@@ -298,14 +300,14 @@ fn established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
         | Record::ChannelSend { .. }
         | Record::ChannelRequest { .. }
         | Record::TimedRequest { .. }
-        | Record::Reply { .. } => return Ok(application(core, index, record)),
+        | Record::Reply { .. } => return Ok(handle_application(core, index, record)),
     }
     Ok(ForHost::Nothing)
 }
 
 /// Handles a message, a request or a reply.
 #[inline]
-fn application<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> ForHost<'a> {
+fn handle_application<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> ForHost<'a> {
     let Some(connection) = core.table.get_mut(index) else { return ForHost::Nothing };
     connection.ledger.taken += u64::from(connection.numbers(record));
     // A pair's requests belong to its application lane, whichever lane brought this record.
@@ -348,7 +350,7 @@ fn application<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) ->
 }
 
 /// Handles a fragment of a large record. The first fragment announces the record, which is checked at once.
-fn fragment<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes_max: usize) -> Taken<'a> {
+fn handle_fragment<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes_max: usize) -> Handled<'a> {
     let connection =
         core.table.get(index).filter(|each| each.has_credit() && each.may_bring_work()).ok_or(Violation)?;
     let mut begun = None;
@@ -411,7 +413,7 @@ fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: R
 /// Handles a record on a connection that is admitted but not ready. If it waits only for this host's
 /// handlers, `established` handles the record. Otherwise the first probe makes the connection ready. A
 /// reject, or an update that says `stopped`, ends the connection. Any other record is a protocol error.
-fn opening<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Taken<'a> {
+fn handle_opening<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Handled<'a> {
     let Some(connection) = core.table.get_mut(index) else { return Ok(ForHost::Nothing) };
     match record {
         Record::LivenessProbe(_) if connection.awaits_readiness() => {
@@ -435,23 +437,23 @@ fn opening<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Tak
                 lifecycle::probed_early(core, index);
                 replacement::refuse_waiting(core, index);
             }
-            established(core, index, record)
+            handle_established(core, index, record)
         }
         // The peer has done its part, but this host still prepares its handlers.
-        _ if connection.waits_for_host() => established(core, index, record),
+        _ if connection.waits_for_host() => handle_established(core, index, record),
         Record::Update(admission) if admission.state() == HostState::Stopped => {
-            updated(core, index, admission)
+            handle_update(core, index, admission)
         }
-        Record::Reject(_) => established(core, index, record),
+        Record::Reject(_) => handle_established(core, index, record),
         _ => Err(Violation),
     }
 }
 
 /// Handles the first record of an accepted connection. Only a hello is allowed.
-fn pending_connection<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Taken<'a> {
+fn handle_hello<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Handled<'a> {
     let Record::Hello(hello) = record else { return Err(Violation) };
     let Some(connection) = core.table.get(index) else { return Ok(ForHost::Nothing) };
-    let judged = match (topology(&core.topologies, connection), connection.lane) {
+    let decision = match (topology_kind(&core.topologies, connection), connection.lane) {
         (TopologyKind::ClientServer, _) => client_server::judge_hello(core, index, hello),
         (TopologyKind::RouteMesh, Lane::Application) => mesh::judge_hello(core, index, hello),
         (TopologyKind::RouteMesh, Lane::Completion) => {
@@ -459,7 +461,7 @@ fn pending_connection<'a>(core: &mut Core, index: ConnectionIx, record: &Record<
             return Ok(ForHost::Nothing);
         }
     };
-    match judged {
+    match decision {
         Ok(existing) => {
             lifecycle::identify(core, index, hello);
             replacement::accept_hello(core, index, existing);
@@ -470,10 +472,10 @@ fn pending_connection<'a>(core: &mut Core, index: ConnectionIx, record: &Record<
 }
 
 /// Handles the answer to our hello.
-fn greeting<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Taken<'a> {
+fn handle_hello_answer<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Handled<'a> {
     let Some(connection) = core.table.get(index) else { return Ok(ForHost::Nothing) };
     match record {
-        Record::Admit(admit) => match (topology(&core.topologies, connection), connection.lane) {
+        Record::Admit(admit) => match (topology_kind(&core.topologies, connection), connection.lane) {
             (TopologyKind::ClientServer, _) => client_server::admitted(core, index, admit),
             (TopologyKind::RouteMesh, Lane::Application) => mesh::admitted(core, index, admit),
             (TopologyKind::RouteMesh, Lane::Completion) => mesh::completion_admit(core, index, admit),
@@ -489,7 +491,7 @@ fn greeting<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Ta
 
 /// Handles a change of the peer's state, weights or extensions. The admission must name the lane that brought
 /// it. A pair keeps the peer's state, weights and extensions on its application lane.
-fn updated<'a>(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) -> Taken<'a> {
+fn handle_update<'a>(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) -> Handled<'a> {
     if core.table.get(index).is_some_and(|connection| connection.lane != admission.lane()) {
         return Err(Violation);
     }
@@ -545,9 +547,9 @@ fn peer_ended(core: &mut Core, index: ConnectionIx, reason: LostReason, failure:
 
 /// Ends a connection whose peer broke the protocol. An accepted connection gets the reason `told`, if there
 /// is one, and is fenced. A dialled connection is closed.
-pub(super) fn broken(core: &mut Core, index: ConnectionIx, told: Option<RejectReason>) {
+pub(super) fn protocol_error(core: &mut Core, index: ConnectionIx, reject: Option<RejectReason>) {
     core.stats.counters.protocol_errors += 1;
-    if let Some(reason) = told {
+    if let Some(reason) = reject {
         lifecycle::reject(core, index, reason);
     }
     lifecycle::end_as(core, index, LostReason::Protocol, Failure::Protocol);
@@ -556,7 +558,7 @@ pub(super) fn broken(core: &mut Core, index: ConnectionIx, told: Option<RejectRe
 
 /// Returns the topology kind of a connection with service records.
 #[inline]
-fn topology(topologies: &Topologies, connection: &Connection) -> TopologyKind {
+fn topology_kind(topologies: &Topologies, connection: &Connection) -> TopologyKind {
     if topologies.get(connection.topology).is_mesh() {
         TopologyKind::RouteMesh
     } else {

@@ -25,14 +25,14 @@ pub(crate) fn count_message(
     connection.ledger.dispositions.add(is_handled);
     if connection.has_credit() {
         connection.ledger.owes_confirmation = true;
-        list(sending, connection, now);
+        start_timer(sending, connection, now);
     } else if let Side::Loopback = connection.side {
         connection.ledger.confirm_own();
     }
 }
 
 #[inline]
-fn list(sending: &mut Sending, connection: &mut Connection, now: ClockTime) {
+fn start_timer(sending: &mut Sending, connection: &mut Connection, now: ClockTime) {
     if !std::mem::replace(&mut connection.listed.confirmations, true) {
         sending.confirmations.push_back((now.plus(DELAY), connection.id));
     }
@@ -42,9 +42,9 @@ fn list(sending: &mut Sending, connection: &mut Connection, now: ClockTime) {
 #[inline]
 pub(crate) fn defer(core: &mut Core, id: ConnectionId) -> Option<Confirmation> {
     let connection = core.table.find_mut(id).filter(|it| it.stands() && it.confirms())?;
-    let has_awaited = connection.awaits_confirmation();
+    let was_awaiting = connection.awaits_confirmation();
     let number = connection.ledger.dispositions.defer()?;
-    core.topologies.get_mut(connection.topology).deferring += usize::from(!has_awaited);
+    core.topologies.get_mut(connection.topology).deferring += usize::from(!was_awaiting);
     if !connection.has_credit() {
         connection.ledger.confirm_own();
     }
@@ -76,7 +76,7 @@ pub(crate) fn settle(core: &mut Core, message: &Confirmation, is_handled: bool) 
     // A node's messages to itself need no grant, but a drain may wait for this turn.
     let now = core.watch.moment().now;
     if let Some(connection) = core.table.find_mut(message.connection) {
-        list(&mut core.sending, connection, now);
+        start_timer(&mut core.sending, connection, now);
     }
     true
 }

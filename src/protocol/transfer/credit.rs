@@ -71,7 +71,7 @@ pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'
         connection.queue.limit_frames(SMALL_FRAMES);
     }
     connection.window.credit_kind =
-        if has(RECLAIM_EXTENSION) { CreditKind::Returnable } else { CreditKind::Lasting };
+        if has(RECLAIM_EXTENSION) { CreditKind::Returnable } else { CreditKind::Permanent };
     connection.window.ceiling = core.tuning.window_ceiling(policy.window_bytes_max, connection.is_ipc);
 
     // A dialler's hello leaves before it is known whether the connection has credit. If the hello has not granted the first

@@ -30,7 +30,7 @@ pub(crate) fn accept(
         flush(core, index)?;
     }
     write_head(&mut core.sending, &record);
-    if pass(core, index, &record, parts, batched)? {
+    if send_directly(core, index, &record, parts, batched)? {
         return Ok(());
     }
     let connection = core.table.get_mut(index).ok_or(TransportLost)?;
@@ -41,7 +41,7 @@ pub(crate) fn accept(
 
 /// Sends a record past the queue, if it is not batched and need not wait. Its head is written. Returns whether it
 /// has left.
-fn pass(
+fn send_directly(
     core: &mut Core,
     index: ConnectionIx,
     record: &Record<'_>,
@@ -49,7 +49,7 @@ fn pass(
     batched: usize,
 ) -> Result<bool, TransportLost> {
     let connection = core.table.get(index).ok_or(TransportLost)?;
-    if connection.queue.batches(batched) {
+    if connection.queue.is_batchable(batched) {
         return Ok(false);
     }
     if let Side::Loopback = connection.side {
@@ -58,7 +58,7 @@ fn pass(
     }
     let socket = core.table.socket(connection.socket).ok_or(TransportLost)?.id;
     let Connection { queue, side, bound_as, .. } = core.table.get_mut(index).ok_or(TransportLost)?;
-    queue.pass(batched, || {
+    queue.send_directly(batched, || {
         core.io.send(socket, side.address(bound_as.as_ref()), &core.sending.head, parts).map_err(refusal)
     })
 }
@@ -125,7 +125,7 @@ impl<'a> Flush<'a> {
                 .map_err(refusal),
             _ => {
                 self.progress.is_cut_short = true;
-                Err(Refusal::Later)
+                Err(Refusal::QuotaSpent)
             }
         }
     }
@@ -148,13 +148,13 @@ impl Progress {
             ends.touch(connection);
         }
         if self.is_cut_short {
-            go_on_soon(sending, connection);
+            resume_flush_soon(sending, connection);
         }
     }
 }
 
 #[cold]
-fn go_on_soon(sending: &mut Sending, connection: &mut Connection) {
+fn resume_flush_soon(sending: &mut Sending, connection: &mut Connection) {
     flush_soon(sending, connection);
 }
 
@@ -164,15 +164,15 @@ fn flush_with_controls(
     index: ConnectionIx,
     socket: SocketId,
 ) -> Result<Controls, TransportLost> {
-    let mut left = Controls::default();
-    let Some(connection) = core.table.get(index) else { return Ok(left) };
+    let mut sent_controls = Controls::default();
+    let Some(connection) = core.table.get(index) else { return Ok(sent_controls) };
     let deferred = deferred(core, connection);
     let is_paused = is_paused(core, connection);
     let is_in_handler = core.handler.message_from == Some(index);
     core.receiving.budget.is_reading_behind =
         core.tuning.strict_budget && core.schedule.is_reading_behind(core.watch.moment().now);
     let Core { table, io, sending, receiving, topologies, watch, ends, .. } = core;
-    let Some(connection) = table.get_mut(index) else { return Ok(left) };
+    let Some(connection) = table.get_mut(index) else { return Ok(sent_controls) };
     let Connection { queue, side, bound_as, control, window, ledger, topology, lane, pair, .. } = connection;
     let greeting = if matches!(side, Side::Dialled { .. }) { Announce::Hello } else { Announce::Admit };
     let mut writer = ControlWriter {
@@ -202,40 +202,40 @@ fn flush_with_controls(
                 io.hurry(socket);
             }
             writer.write(kind, head).ok_or(Refusal::Lost)?;
-            io.send(socket, to, head, &[]).map(|()| left.insert(kind)).map_err(refusal)
+            io.send(socket, to, head, &[]).map(|()| sent_controls.insert(kind)).map_err(refusal)
         }
     })?;
     // After a full socket a probe goes before the payload, and otherwise behind what can leave.
     let behind_probe = if was_socket_full { first_waiting } else { queue.first_serial() };
     flush.progress.note(was_socket_full, sending, ends, connection);
-    note_controls(core, index, left, is_paused, behind_probe);
+    note_controls(core, index, sent_controls, is_paused, behind_probe);
     note_room(core, index);
-    if left.contains(Control::Grant) {
+    if sent_controls.contains(Control::Grant) {
         note_granted(core, index);
     }
-    Ok(left)
+    Ok(sent_controls)
 }
 
 /// Updates the lists and the liveness check after control records have left.
 fn note_controls(
     core: &mut Core,
     index: ConnectionIx,
-    left: Controls,
+    sent_controls: Controls,
     is_paused: bool,
     behind_probe: Option<u64>,
 ) {
     let Core { table, sending, liveness, watch, ends, .. } = core;
-    let Some(connection) = table.get_mut(index).filter(|_| !left.is_empty()) else { return };
+    let Some(connection) = table.get_mut(index).filter(|_| !sent_controls.is_empty()) else { return };
     ends.touch(connection);
     let moment = watch.moment();
     if let (true, Some(key), Some(id)) =
-        (left.contains(Control::Probe), connection.check, connection.control.probe)
+        (sent_controls.contains(Control::Probe), connection.check, connection.control.probe)
     {
         liveness.taken(key, &moment);
         connection.round_trips.asked(id.get(), moment.now);
         connection.ledger.probe_left(id.get(), behind_probe);
     }
-    if left.contains(Control::Cancel) {
+    if sent_controls.contains(Control::Cancel) {
         let sent = connection.control.next_cancels().len();
         connection.control.given_up.drain(..sent);
         if !connection.control.given_up.is_empty() {
@@ -243,10 +243,11 @@ fn note_controls(
             flush_soon(sending, connection);
         }
     }
-    if left.contains(Control::LastCall) {
+    if sent_controls.contains(Control::LastCall) {
         connection.ledger.announced = connection.ledger.accepted;
     }
-    let owes_credit = is_paused && (left.contains(Control::Grant) || left.contains(Control::Greeting));
+    let owes_credit =
+        is_paused && (sent_controls.contains(Control::Grant) || sent_controls.contains(Control::Greeting));
     connection.listed.owed_credit |= owes_credit;
 }
 
@@ -425,8 +426,11 @@ impl ControlWriter<'_> {
             Control::Grant => {
                 let (limit, consumed) = self.window.grant(&self.moment, self.is_paused, self.budget);
                 let dispositions = &mut self.ledger.dispositions;
-                let (handled, discarded) =
-                    if self.is_in_handler { dispositions.tell_before_last() } else { dispositions.tell() };
+                let (handled, discarded) = if self.is_in_handler {
+                    dispositions.report_before_last()
+                } else {
+                    dispositions.report()
+                };
                 self.ledger.owes_confirmation &= self.is_in_handler;
                 Record::Grant(Grant { limit, consumed, handled, discarded }).emit(out);
             }

@@ -13,11 +13,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a sender keeps credit that it does not use. It needs some round trips to get it again.
 const IDLE_TIME: Duration = Duration::from_secs(5);
 /// Takes the place of both while the budget is short.
-const IDLE_TIME_WHEN_SHORT: Duration = Duration::from_millis(50);
+const IDLE_TIME_WHEN_LOW: Duration = Duration::from_millis(50);
 
 /// Returns when [`ask_idle_senders`] has work.
 pub(crate) fn need_of_credit(Core { sending, receiving, watch, .. }: &Core) -> Need {
-    let interval = if receiving.budget.is_short() { IDLE_TIME_WHEN_SHORT } else { INTERVAL };
+    let interval = if receiving.budget.is_low() { IDLE_TIME_WHEN_LOW } else { INTERVAL };
     let at =
         if sending.grown.is_in_pass() { watch.moment().now } else { sending.reclaimed_at.plus(interval) };
     Need::timer(DueReason::Reclaim, (!sending.grown.is_empty()).then_some(at))
@@ -26,7 +26,7 @@ pub(crate) fn need_of_credit(Core { sending, receiving, watch, .. }: &Core) -> N
 /// Asks the next idle senders for their credit.
 pub(crate) fn ask_idle_senders(core: &mut Core) {
     let now = core.watch.moment().now;
-    let idle_time = if core.receiving.budget.is_short() { IDLE_TIME_WHEN_SHORT } else { IDLE_TIME };
+    let idle_time = if core.receiving.budget.is_low() { IDLE_TIME_WHEN_LOW } else { IDLE_TIME };
     if !core.sending.grown.is_in_pass() {
         core.sending.grown.begin_pass();
         core.sending.reclaimed_at = now;
@@ -34,7 +34,7 @@ pub(crate) fn ask_idle_senders(core: &mut Core) {
     for _ in 0..SCANNED_MAX {
         let Some(id) = core.sending.grown.pop() else { return };
         let Some(connection) = core.table.find_mut(id).filter(|each| !each.has_ended()) else { continue };
-        if connection.window.is_reclaimable() && connection.window.reclaims(now, idle_time) {
+        if connection.window.is_reclaimable() && connection.window.begin_reclaim_if_idle(now, idle_time) {
             connection.queue.controls.insert(Control::Reclaim);
             egress::flush_soon(&mut core.sending, connection);
         }

@@ -21,7 +21,7 @@ use crate::state::topology::{handover, selection};
 
 /// How many messages and requests a mesh node may queue to itself for each frame that `queue_frames_max`
 /// allows. These records are never batched, so each needs a place of its own.
-const LOOPBACK_FRAMES: usize = 8;
+const LOOPBACK_CALLS_PER_FRAME: usize = 8;
 
 #[inline]
 pub(crate) fn has_room(
@@ -31,20 +31,20 @@ pub(crate) fn has_room(
     config: &Config,
 ) -> bool {
     match connection.side {
-        Side::Loopback => loopback.calls(connection.id.index()) < own_calls_max(config),
+        Side::Loopback => loopback.calls(connection.id.index()) < loopback_calls_max(config),
         Side::Dialled { .. } | Side::Accepted { .. } => connection.queue.has_room(batched),
     }
 }
 
 fn is_writable(config: &Config, loopback: &Loopback, connection: &Connection) -> bool {
     match connection.side {
-        Side::Loopback => 2 * loopback.calls(connection.id.index()) < own_calls_max(config),
+        Side::Loopback => 2 * loopback.calls(connection.id.index()) < loopback_calls_max(config),
         Side::Dialled { .. } | Side::Accepted { .. } => connection.queue.is_writable(),
     }
 }
 
-fn own_calls_max(config: &Config) -> usize {
-    LOOPBACK_FRAMES * usize::from(config.queue_frames_max)
+fn loopback_calls_max(config: &Config) -> usize {
+    LOOPBACK_CALLS_PER_FRAME * usize::from(config.queue_frames_max)
 }
 
 /// Lists a refused call to a channel. `obstacle` gets the digest of its members.
@@ -65,11 +65,11 @@ pub(crate) fn note_refused(
 
 /// Returns whether a refused call to a channel could have another result now.
 pub(crate) fn need(core: &Core) -> Need {
-    let is_free = core.sending.refused.iter().any(|Refused { topology, channel, obstacles }| {
+    let has_cleared = core.sending.refused.iter().any(|Refused { topology, channel, obstacles }| {
         let digest = OnceCell::new();
-        obstacles.iter().any(|obstacle| !still_stands(core, *topology, channel, &digest, *obstacle))
+        obstacles.iter().any(|obstacle| !still_blocks(core, *topology, channel, &digest, *obstacle))
     });
-    Need::work(is_free).rechecked_if(!core.sending.refused.is_empty())
+    Need::work(has_cleared).rechecked_if(!core.sending.refused.is_empty())
 }
 
 /// Notifies the host of each such channel.
@@ -78,18 +78,18 @@ pub(crate) fn review_refused(core: &mut Core) {
     refused.retain_mut(|Refused { topology, channel, obstacles }| {
         let digest = OnceCell::new();
         obstacles.retain(|obstacle| {
-            let stands = still_stands(core, *topology, channel, &digest, *obstacle);
-            if !stands {
-                report_gone(core, *topology, channel, *obstacle);
+            let blocks = still_blocks(core, *topology, channel, &digest, *obstacle);
+            if !blocks {
+                report_cleared(core, *topology, channel, *obstacle);
             }
-            stands
+            blocks
         });
         !obstacles.is_empty()
     });
     *core.sending.refused = refused;
 }
 
-fn report_gone(core: &mut Core, topology: TopologyIx, channel: &ChannelName, obstacle: Obstacle) {
+fn report_cleared(core: &mut Core, topology: TopologyIx, channel: &ChannelName, obstacle: Obstacle) {
     match obstacle {
         // The owner's own queue may have reported its room already.
         Obstacle::OwnerFull { owner, .. } if core.table.find(owner).is_some() => {
@@ -106,7 +106,7 @@ fn report_gone(core: &mut Core, topology: TopologyIx, channel: &ChannelName, obs
 }
 
 /// The obstacles of one channel share its `digest`, because computing that visits every member.
-fn still_stands(
+fn still_blocks(
     core: &Core,
     topology: TopologyIx,
     channel: &ChannelName,
