@@ -1,4 +1,21 @@
-//! The host's messages, requests and replies: picks the connection, and accepts the record or refuses it.
+//! The send path for the host's messages, requests and replies: picks a connection, and accepts the record into its
+//! queue or refuses it.
+//!
+//! A call is all or nothing: after an error, its record is not queued, and no request is pending. Each `WouldBlock`
+//! leaves a note from which `Event::Writable` follows (`transfer/writable.rs`).
+//!
+//! A message or request passes three stages:
+//!
+//! 1. [`peer_channel`] applies the rules for a call to one peer of ClientServer.
+//! 2. [`pick`] selects the connection. That advances the load balancer, so each call must pick only once.
+//! 3. [`send_payload`] checks size and room, and queues the record. A reply knows its connection, and needs only this.
+//!
+//! The `join` functions are fast paths for a burst of messages. They only append to a batch that is already open, so
+//! they touch no socket. They give way while a *scan* brings a change of the host to all connections, because the
+//! update about that change must precede the records of later calls.
+//!
+//! `bytes` is the size of a record's head and parts, which the peer limits. `batched` adds the length fields of a
+//! batch, and is what the queue counts.
 
 use std::time::Duration;
 
@@ -25,30 +42,50 @@ use crate::wire::{Correlation, DeclineReason, HostState, Name, Outcome, PARTS_MA
 
 const LOST: SendError = SendError::RouteNotConnected(NoRoute::Lost);
 
-/// Accepts a message of a client with one server, if it joins an open batch. Returns whether it has. This is all that most
-/// messages of a burst need.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CallKind {
+    Message,
+    Request,
+}
+
+/// What becomes of a record whose queue is full.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WhenFull {
+    /// The call returns `WouldBlock`.
+    Refuse,
+    /// The record answers the request that is being handled, and a handler cannot wait. So it is queued anyway, if the
+    /// peer has credit. That peer's further requests are then held, which bounds the excess.
+    Overfill,
+}
+
+/// Accepts a message of a client with one server, if it fits the open batch. Most messages of a burst need no more.
+/// Returns false if the caller must take the general path, which also reports any error.
 #[inline]
 pub(crate) fn join_only_server(core: &mut Core, channel: &ChannelName, parts: &[&[u8]]) -> bool {
-    let Some(index) = only_server(core, channel).filter(|_| check_parts(parts, 1).is_ok()) else {
+    let Some(index) = only_server(core, channel) else { return false };
+    if check_parts(parts, 1).is_err() {
         return false;
-    };
+    }
     let Some(only) = core.table.get_mut(index).filter(|it| it.takes_work()) else { return false };
     join(&mut core.sending, only, &Record::ChannelSend { channel: Name::from(channel) }, parts)
 }
 
-/// Returns the connection for a call to a channel with one server, if the host neither leaves nor has news for its peers.
+/// Returns the connection of a channel with exactly one server, if the host may make calls and no scan is under way.
 #[inline]
 fn only_server(core: &mut Core, channel: &ChannelName) -> Option<ConnectionIx> {
-    let may_call = core.host.state.admits() && !core.ends.scan.is_under_way();
-    may_call.then(|| selection::only_server(&mut core.topologies, &core.table, channel))?
+    if !core.host.state.admits() || core.ends.scan.is_under_way() {
+        return None;
+    }
+    selection::only_server(&mut core.topologies, &core.table, channel)
 }
 
-/// Accepts a message if it joins the open batch of a connection. Returns whether it has.
+/// Appends a message to the open batch of a connection. Returns false, and changes nothing, if it does not fit.
 #[inline]
 fn join(sending: &mut Sending, connection: &mut Connection, record: &Record<'_>, parts: &[&[u8]]) -> bool {
     let bytes = size(record, parts);
     let batched = batch::batched_bytes(bytes, parts.len());
 
+    // A record that reaches the queue's bound in bytes needs a flush, which only `send_payload` does.
     let has_room = connection.queue.has_room(batched) && connection.queue.stays_below_bound(batched);
     if !(has_room && check_size(connection, bytes).is_ok()) {
         return false;
@@ -68,29 +105,33 @@ pub(crate) fn send_message(
     to: Target<'_>,
     parts: &[&[u8]],
 ) -> Result<ConnectionIx, SendError> {
-    let implied_channel = peer_channel(core, to, parts, false)?;
+    let implied_channel = peer_channel(core, to, parts, CallKind::Message)?;
     let record = message_record(to, implied_channel.as_ref());
     let bytes = size(&record, parts);
-    let connection = pick(core, to, parts, bytes, 0)?;
-    send_payload(core, connection, &record, parts, bytes, false)
+    let connection = pick(core, to, parts, bytes, CallKind::Message)?;
+    send_payload(core, connection, &record, parts, bytes, WhenFull::Refuse)
         .inspect_err(|error| note_keyed_refusal(core, to, connection, *error))?;
     Ok(connection)
 }
 
-/// Accepts a message if it joins an open batch, which touches no socket. Otherwise returns the connection that was picked
-/// for it.
+/// Picks a connection for a message, and tries to append it to the open batch there. Returns `None` if that has worked.
+/// Otherwise returns the connection, which the caller must pass to [`send_message_on`].
 #[inline(never)]
 pub(crate) fn join_message(
     core: &mut Core,
     to: Target<'_>,
     parts: &[&[u8]],
 ) -> Result<Option<ConnectionIx>, SendError> {
-    let implied_channel = peer_channel(core, to, parts, false)?;
+    let implied_channel = peer_channel(core, to, parts, CallKind::Message)?;
     let record = message_record(to, implied_channel.as_ref());
     let bytes = size(&record, parts);
-    let index = pick(core, to, parts, bytes, 0)?;
-    let picked = core.table.get_mut(index).filter(|_| !core.ends.scan.is_under_way());
-    Ok((!picked.is_some_and(|it| join(&mut core.sending, it, &record, parts))).then_some(index))
+    let index = pick(core, to, parts, bytes, CallKind::Message)?;
+    if core.ends.scan.is_under_way() {
+        return Ok(Some(index));
+    }
+    let Some(picked) = core.table.get_mut(index) else { return Ok(Some(index)) };
+    let has_joined = join(&mut core.sending, picked, &record, parts);
+    Ok(if has_joined { None } else { Some(index) })
 }
 
 /// Sends a message on the connection that [`join_message`] has picked, unless the engine has stopped since.
@@ -103,7 +144,7 @@ pub(crate) fn send_message_on(
     if core.host.state == HostState::Stopped {
         return Err(SendError::ShuttingDown);
     }
-    let implied_channel = peer_channel(core, to, parts, false)?;
+    let implied_channel = peer_channel(core, to, parts, CallKind::Message)?;
     let record = message_record(to, implied_channel.as_ref());
     send_payload_outlined(core, index, &record, parts)
         .inspect_err(|error| note_keyed_refusal(core, to, index, *error))
@@ -124,7 +165,7 @@ pub(crate) fn send_request(
     timeout: Duration,
     called_at: Option<RealTime>,
 ) -> Result<RequestId, SendError> {
-    // The compiler makes a copy for the usual call, without the branches for the others.
+    // Both arms do the same. `request` is inlined, so the first becomes a fast path for the most common call.
     match (to, parts) {
         (Target::Channel(channel), &[part]) => {
             request(core, Target::Channel(channel), &[part], timeout, called_at)
@@ -141,24 +182,27 @@ fn request(
     timeout: Duration,
     called_at: Option<RealTime>,
 ) -> Result<RequestId, SendError> {
-    // Refuse before `pick`, because each pick uses up a turn of the chosen peer.
+    // Refuse before `pick`, or the load balancer would count a call that the chosen peer never gets.
     if core.requests.is_full() {
         return Err(SendError::TooManyRequests);
     }
-    let implied_channel = peer_channel(core, to, parts, true)?;
+    let implied_channel = peer_channel(core, to, parts, CallKind::Request)?;
     let channel = to.channel().or(implied_channel.as_ref()).map(Name::from);
     let plain = |correlation| match channel {
         Some(channel) => Record::ChannelRequest { correlation, channel },
         None => Record::NodeRequest { correlation },
     };
+    // The correlation is not known yet, but all have the same size.
     let bytes = size(&plain(Correlation::new(1).ok_or(SendError::TooManyRequests)?), parts);
-    let connection = pick(core, to, parts, bytes, TIME_BYTES)?;
+    let connection = pick(core, to, parts, bytes, CallKind::Request)?;
     let picked = core.table.get(connection).ok_or(LOST)?;
-    // A request at the peer's limit has no room for its time.
+    // The time-out is sent along if the peer understands it, unless that would exceed the peer's size limit.
     let is_timed = picked.calls.is_extended && check_size(picked, bytes + TIME_BYTES).is_ok();
+    // The reply will come on this connection, and must not wait behind the shares of all the host's own clients.
     if picked.partner.is_none() {
         core.rotation.await_answer(picked.account);
     }
+    // The serial finds the request in the queue, and the number names it in a `cancel` record (`flow/ledger.rs`).
     let serial = picked.ledger.accepted + 1;
     let number = serial - picked.ledger.withdrawn.applied;
     let position = Position { serial, number, is_keyed: to.keyed().is_some(), is_late: false };
@@ -170,7 +214,7 @@ fn request(
     let correlation = Correlation::new(request.correlation()).ok_or(SendError::TooManyRequests)?;
     let sent = if is_timed {
         let record = Record::TimedRequest { correlation, millis: millis(timeout), channel };
-        send_payload(core, connection, &record, parts, bytes + TIME_BYTES, false)
+        send_payload(core, connection, &record, parts, bytes + TIME_BYTES, WhenFull::Refuse)
     } else {
         send_payload_outlined(core, connection, &plain(correlation), parts)
     };
@@ -181,16 +225,18 @@ fn request(
     sent.map(|()| request)
 }
 
-/// Returns the channel of a call to one peer of ClientServer. Refuses what a client cannot take. Messages to a
-/// client leave half of its queue to the replies.
+/// Returns the channel that a call to one peer of ClientServer implies, or `None` for any other call.
+///
+/// Also checks a server's call to its client, which takes no requests, and messages only with the calls extension.
+/// These messages may fill only half of the queue, so that replies still find room.
 #[inline]
 fn peer_channel(
     core: &mut Core,
     to: Target<'_>,
     parts: &[&[u8]],
-    is_request: bool,
+    kind: CallKind,
 ) -> Result<Option<ChannelName>, SendError> {
-    // Every caller sums the sizes next.
+    // Every caller sums the sizes of the parts next, which must not overflow.
     check_addressable(parts)?;
     let Target::Peer(id) = to else { return Ok(None) };
     let Some(connection) = core.table.find_mut(id).filter(|each| each.takes_work()) else { return Ok(None) };
@@ -198,11 +244,12 @@ fn peer_channel(
         return Ok(None);
     };
     if connection.is_accepted() {
-        if is_request || !connection.calls.is_extended {
+        if kind == CallKind::Request || !connection.calls.is_extended {
             return Err(SendError::Unsupported);
         }
         let bytes = size(&Record::ChannelSend { channel: Name::from(channel) }, parts);
         let batched = batch::batched_bytes(bytes, parts.len());
+        // A host that may not call must get `ShuttingDown` from `pick`, instead of waiting for room.
         if !connection.queue.is_half_empty_for(batched) && may_call(core.host.state, to) {
             return Err(would_block(connection));
         }
@@ -210,6 +257,7 @@ fn peer_channel(
     Ok(Some(channel.clone()))
 }
 
+/// Refuses a call for lack of room, and arranges for `Event::Writable`.
 #[cold]
 fn would_block(connection: &mut Connection) -> SendError {
     connection.sent.queue_full += 1;
@@ -230,21 +278,23 @@ pub(crate) fn send_reply(
     let index = ConnectionIx::of_number(owner);
     let connection = core.table.get(index).filter(|it| it.is_live()).ok_or(LOST)?;
     let lane = connection.partner.unwrap_or(index);
-    let is_counted = super::hints::counts_replies(core, connection);
+    let counts_for_hint = super::hints::counts_replies(core, connection);
     let record = Record::Reply { correlation, outcome };
-    send_answer(core, lane, &record, parts, core.replies.is_in_handler(token))?;
-    if is_counted && outcome == Outcome::Reply {
+    let when_full = if core.replies.is_in_handler(token) { WhenFull::Overfill } else { WhenFull::Refuse };
+    send_answer(core, lane, &record, parts, when_full)?;
+    if counts_for_hint && outcome == Outcome::Reply {
         super::hints::note_reply(core, token);
     }
     forget(core, token);
     Ok(())
 }
 
-/// Ends an open request without an answer. Returns whether it was open.
+/// Closes an incoming request, and sends nothing. Returns whether it was open.
 #[inline]
 pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
     let Some((owner, _)) = core.replies.take(token) else { return false };
     if let Some(connection) = core.table.get_mut(ConnectionIx::of_number(owner)) {
+        // A close or a drain may have waited for this request.
         core.ends.touch(connection);
     }
     true
@@ -255,7 +305,7 @@ pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
 pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: DeclineReason) {
     let open =
         core.replies.take(token).map(|(owner, id)| (ConnectionIx::of_number(owner), Correlation::new(id)));
-    // No answer can reach a caller that is gone, so its host has neglected nothing.
+    // No answer could reach a caller that is gone, so this is no mistake of the host, and is not counted.
     if open.is_some_and(|(index, _)| core.table.get(index).is_some_and(Connection::has_ended)) {
         return;
     }
@@ -281,61 +331,63 @@ pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: Dec
 /// Declines the request that is being handled. If the queue to a caller without credit is full, the answer is
 /// dropped. The caller's own time-out then ends the request.
 pub(super) fn decline(core: &mut Core, index: ConnectionIx, correlation: Correlation, kind: DeclineReason) {
-    let (lane, record) =
-        (reply_lane(&core.table, index), Record::Reply { correlation, outcome: Outcome::Failed(kind) });
-    // A request can still arrive after its connection has ended, or has said so.
-    let is_open = |each: &&mut Connection| {
-        !each.has_ended() && each.confirmed_close().is_none_or(|it| !it.says_stopped)
-    };
-    let Some(connection) = core.table.get_mut(lane).filter(is_open) else { return };
+    let lane = reply_lane(&core.table, index);
+    let record = Record::Reply { correlation, outcome: Outcome::Failed(kind) };
+    let Some(connection) = core.table.get_mut(lane) else { return };
+    // A request can still arrive after the end of its connection or our notice of a stop, when no answer gets through.
+    if connection.has_ended() || connection.confirmed_close().is_some_and(|close| close.says_stopped) {
+        return;
+    }
+    // Room is checked here, because a refusal would cause an `Event::Writable` for a call that the host never made.
     if connection.has_credit() || connection.queue.has_room(batch::batched_bytes(record.head_bytes(), 0)) {
-        let _ = send_answer(core, lane, &record, &[], true);
+        let _ = send_answer(core, lane, &record, &[], WhenFull::Overfill);
     } else {
         connection.sent.queue_full += 1;
     }
 }
 
-/// Sends an answer. A peer with credit has a place for the answer to the request that is being handled, because
-/// its next request waits while answers fill the queue.
+/// Sends a reply or a decline. If the queue is full after that, holds the further requests of a peer with credit.
 #[inline(always)]
 fn send_answer(
     core: &mut Core,
     lane: ConnectionIx,
     record: &Record<'_>,
     parts: &[&[u8]],
-    is_in_handler: bool,
+    when_full: WhenFull,
 ) -> Result<(), SendError> {
-    send_payload(core, lane, record, parts, size(record, parts), is_in_handler)?;
+    send_payload(core, lane, record, parts, size(record, parts), when_full)?;
     if core.table.get(lane).is_some_and(|it| it.queue.is_full() && it.has_credit()) {
         egress::hold_requests(&mut core.table, lane);
     }
     Ok(())
 }
 
-/// Selects the connection for a call. It has `time_bytes` more for a peer that takes the time-out of a request.
+/// Checks that a call is allowed, and selects its connection. `bytes` leaves out the time-out of a request, which only
+/// some peers get.
 #[inline]
 fn pick(
     core: &mut Core,
     to: Target<'_>,
     parts: &[&[u8]],
     bytes: usize,
-    time_bytes: usize,
+    kind: CallKind,
 ) -> Result<ConnectionIx, SendError> {
     check_parts(parts, 1)?;
     if !may_call(core.host.state, to) {
         return Err(SendError::ShuttingDown);
     }
     let batched = batch::batched_bytes(bytes, parts.len());
+    let time_bytes = if kind == CallKind::Request { TIME_BYTES } else { 0 };
     let batched_for = move |member: &Connection| batched + time_bytes * usize::from(member.calls.is_extended);
     let only = if let Target::Channel(channel) = to { only_server(core, channel) } else { None };
     match only.and_then(|index| core.table.get(index)) {
         Some(only) if only.takes_work() && only.queue.has_room(batched_for(only)) => Ok(only.id.index()),
-        _ => select(core, (to, time_bytes > 0), bytes, batched_for),
+        _ => select(core, to, kind, bytes, batched_for),
     }
 }
 
-/// A host that leaves makes no new calls, but its accepted work goes on. A relocating host may still call
-/// peers by RID, to move its work there.
+/// Returns whether the host's state allows a new call. A host that leaves makes none, except that a relocating host may
+/// call specific peers, to move its work there.
 #[inline]
 fn may_call(host: HostState, to: Target<'_>) -> bool {
     host.admits()
@@ -343,20 +395,23 @@ fn may_call(host: HostState, to: Target<'_>) -> bool {
             && matches!(to, Target::Node(..) | Target::Server(..) | Target::Peer(_))
 }
 
-/// Selects among several members. `batched_for` returns the batched size of the call for one of them.
+/// The general path of [`pick`], for any target. `batched_for` returns the batched size of the call for one peer.
 #[inline(never)]
 fn select(
     core: &mut Core,
-    (to, is_request): (Target<'_>, bool),
+    to: Target<'_>,
+    kind: CallKind,
     bytes: usize,
     batched_for: impl Fn(&Connection) -> usize,
 ) -> Result<ConnectionIx, SendError> {
     let Core { topologies, table, loopback, config, requests, .. } = core;
-    match selection::select(topologies, table, requests, (to, is_request), |member| {
-        has_room(member, batched_for(member), loopback, config)
-    })? {
+    let is_request = kind == CallKind::Request;
+    let takes_call = |member: &Connection| has_room(member, batched_for(member), loopback, config);
+    match selection::select(topologies, table, requests, (to, is_request), takes_call)? {
         Destination::Connection(connection) => {
-            to.keyed().map_or(Ok(()), |(channel, key)| keep_key_order(core, connection, channel, key))?;
+            if let Some((channel, key)) = to.keyed() {
+                keep_key_order(core, connection, channel, key)?;
+            }
             Ok(connection)
         }
         Destination::Full(member) => Err(refuse_channel_call(core, to, member, bytes)),
@@ -365,10 +420,12 @@ fn select(
     }
 }
 
-/// Notes that no member of a channel has room. `member` is one of them.
+/// Returns the error for a call to a channel whose members are all full. `member` is one of them.
 #[cold]
 fn refuse_channel_call(core: &mut Core, to: Target<'_>, member: ConnectionIx, bytes: usize) -> SendError {
-    let (Some(connection), Some(channel)) = (core.table.get_mut(member), to.channel()) else { return LOST };
+    let Some(connection) = core.table.get_mut(member) else { return LOST };
+    let Some(channel) = to.channel() else { return LOST };
+    // Waiting for room would not help a record that is too large.
     if let Err(error) = check_size(connection, bytes) {
         return error;
     }
@@ -378,7 +435,8 @@ fn refuse_channel_call(core: &mut Core, to: Target<'_>, member: ConnectionIx, by
     SendError::WouldBlock
 }
 
-/// Refuses a call by key while an earlier owner of the key has unfinished calls, if the host has asked for that.
+/// Refuses a call by key while an earlier owner of the key has unfinished calls, which this call could overtake.
+/// Applies only if the host has asked for `keep_key_order`.
 fn keep_key_order(
     core: &mut Core,
     owner: ConnectionIx,
@@ -387,8 +445,8 @@ fn keep_key_order(
 ) -> Result<(), SendError> {
     let Core { table, topologies, requests, .. } = core;
     let owner = table.get(owner).ok_or(LOST)?;
-    let (topology, Topology { policy, end, handovers, .. }) =
-        (owner.topology, topologies.get_mut(owner.topology));
+    let topology = owner.topology;
+    let Topology { policy, end, handovers, .. } = topologies.get_mut(topology);
     if !policy.keeps_key_order {
         return Ok(());
     }
@@ -401,18 +459,19 @@ fn keep_key_order(
     Err(SendError::WouldBlock)
 }
 
-/// Notes that the owner of a key had no room. The key may move before that changes.
+/// Remembers a call by key that has found its owner's queue full. The host must also get `Event::Writable` if the key
+/// moves to another owner before that queue has room.
 #[cold]
 fn note_keyed_refusal(core: &mut Core, to: Target<'_>, index: ConnectionIx, error: SendError) {
-    if let (SendError::WouldBlock, Some((channel, _)), Some(connection)) =
-        (error, to.keyed(), core.table.get(index))
-    {
-        let (topology, owner) = (connection.topology, connection.id);
-        writable::note_refused(core, topology, channel, |members| Obstacle::OwnerFull { owner, members });
+    if !matches!(error, SendError::WouldBlock) {
+        return;
     }
+    let Some((channel, _)) = to.keyed() else { return };
+    let Some(&Connection { topology, id: owner, .. }) = core.table.get(index) else { return };
+    writable::note_refused(core, topology, channel, |members| Obstacle::OwnerFull { owner, members });
 }
 
-/// Does the same as [`send_payload`], in one copy for the rarer calls.
+/// One shared copy of [`send_payload`] for the rarer calls, where inlining it would only enlarge the code.
 #[inline(never)]
 fn send_payload_outlined(
     core: &mut Core,
@@ -420,7 +479,7 @@ fn send_payload_outlined(
     record: &Record<'_>,
     parts: &[&[u8]],
 ) -> Result<(), SendError> {
-    send_payload(core, index, record, parts, size(record, parts), false)
+    send_payload(core, index, record, parts, size(record, parts), WhenFull::Refuse)
 }
 
 /// Accepts a record of `bytes`, unless it exceeds the peer's limit or the queue is full.
@@ -431,9 +490,9 @@ fn send_payload(
     record: &Record<'_>,
     parts: &[&[u8]],
     bytes: usize,
-    is_in_handler: bool,
+    when_full: WhenFull,
 ) -> Result<(), SendError> {
-    // An update goes before the records of later calls.
+    // The scan may not have reached this connection yet, and its update must precede this record.
     if core.ends.scan.is_under_way() {
         notices::follow(core, index);
     }
@@ -443,15 +502,17 @@ fn send_payload(
     if !has_room(connection, batched, &core.loopback, &core.config) {
         // A node's reply to itself always has room, because the number of open requests is bounded.
         let is_own_reply = matches!(connection.side, Side::Loopback) && !record.carries_new_work();
-        // Only credit on both lanes lets the next request wait, which bounds the replies of handlers.
-        let is_bounded =
+        // Further requests are held only if both lanes have credit. Otherwise overfilling would have no bound.
+        let can_hold_requests =
             core.table.pair(index).all(|lane| core.table.get(lane).is_some_and(Connection::has_credit));
+        let may_overfill = is_own_reply || (when_full == WhenFull::Overfill && can_hold_requests);
         connection = core.table.get_mut(index).ok_or(LOST)?;
-        if !(is_own_reply || is_in_handler && is_bounded) {
+        if !may_overfill {
             return Err(would_block(connection));
         }
     }
-    let (serial, pool) = (connection.ledger.accepted + 1, core.io.pool());
+    let serial = connection.ledger.accepted + 1;
+    let pool = core.io.pool();
     if let Some(open) = connection.queue.join_or_begin(serial, batched, pool) {
         batch::put_record(open, record, parts);
         egress::flush_soon(&mut core.sending, connection);
@@ -465,7 +526,8 @@ fn send_payload(
     if connection.numbers(record) {
         connection.ledger.accept(record);
     }
-    // Otherwise an open batch would refuse the rest of a burst, although it could leave.
+    // Without this flush, an open batch at `queue_bytes_max` would refuse the rest of a burst, although it could be
+    // sent.
     if connection.queue.is_at_bound() {
         lifecycle::flush(core, index);
     }
@@ -489,7 +551,8 @@ fn reply_lane(table: &Table, index: ConnectionIx) -> ConnectionIx {
     table.get(index).and_then(|connection| connection.partner).unwrap_or(index)
 }
 
-/// Refuses parts that no buffer could hold together. On 32 bits, parts that share their bytes could overflow a sum of their sizes.
+/// Refuses parts that no buffer could hold together. Parts may share their bytes, so on 32 bits the sum of their sizes
+/// could overflow.
 #[inline]
 pub(super) fn check_addressable(parts: &[&[u8]]) -> Result<(), SendError> {
     let Ok(bytes_max) = u32::try_from(isize::MAX) else { return Ok(()) };
