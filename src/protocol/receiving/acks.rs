@@ -1,4 +1,5 @@
-//! The effect of an ACK: on the peer's deadline, its round trip, and whatever waits for proof that the peer is there.
+//! Handles an ACK, the answer to our probe (heartbeat). It proves that the peer is alive and has read what was sent
+//! ahead of the probe, and it measures the round trip.
 
 use crate::clock::nanos;
 use crate::flow::Control;
@@ -9,7 +10,8 @@ use crate::state::connection::ending::LastProbe;
 use crate::state::ids::ConnectionIx;
 use crate::wire::Record;
 
-/// Keeps the id of an ACK that a pause may hold, so that it can avert a verdict after the pause.
+/// Remembers the id of an ACK that may be held in a pause, behind the records of a peer without credit. Otherwise the
+/// peer could be declared dead just after the pause, although its ACK was read.
 #[cold]
 pub(super) fn note_held(core: &mut Core, index: ConnectionIx, head: &[u8]) {
     if let (Some(connection), Ok(Record::LivenessAck(id))) =
@@ -19,31 +21,38 @@ pub(super) fn note_held(core: &mut Core, index: ConnectionIx, head: &[u8]) {
     }
 }
 
-/// Handles an ACK. Only the first ACK with the awaited id counts. After this ACK, the engine also refuses a
-/// held hello that claims the same RID.
+/// Handles an ACK. Only the first ACK with the awaited id counts as a sign of life.
 pub(crate) fn answered(core: &mut Core, index: ConnectionIx, id: u64) {
     let moment = core.watch.moment();
     let Some(connection) = core.table.get_mut(index) else { return };
-    if let Some(half_closed) = connection.half_closed_mut().filter(|_| id == LastProbe::ID.get()) {
-        half_closed.last_probe = LastProbe::Answered;
+    // This ACK follows the last record of a peer that has stopped. Its probe is no part of the liveness check.
+    if id == LastProbe::ID.get() {
+        if let Some(half_closed) = connection.half_closed_mut() {
+            half_closed.last_probe = LastProbe::Answered;
+        }
     }
     connection.held_ack.take_if(|held| held.get() == id);
     let topology = connection.topology;
     let Some(key) = connection.check else { return };
-    if core.liveness.answer(key, id, &moment) {
-        let trip = connection.round_trips.answered(id, moment.now);
-        let held = connection.waiting_hello.take();
-        connection.probed_again = None;
-        connection.queue.controls.remove(Control::Probe);
-        connection.ledger.probe_answered();
-        (connection.calls.has_missed, connection.calls.timed_out) = (false, 0);
-        if let Some(trip) = trip {
-            core.topologies.get_mut(topology).totals.round_trips.add(nanos(trip));
-            credit::note_round_trip(core, index, trip);
-        }
-        replacement::refuse_held(core, held);
-    } else {
-        // Each repeated probe gets an ACK. If each of those took a whole small budget, the awaited one would never be reached.
+    if !core.liveness.answer(key, id, &moment) {
+        // Each repeated probe gets its own ACK. If each stale one used up a small turn budget, the awaited ACK behind
+        // them would never be reached.
         core.rotation.note_trivial();
+        return;
     }
+    let trip = connection.round_trips.answered(id, moment.now);
+    let rival = connection.waiting_hello.take();
+    connection.probed_again = None;
+    // A repetition of the answered probe may still wait for room in the socket.
+    connection.queue.controls.remove(Control::Probe);
+    connection.ledger.probe_answered();
+    // The selection of peers for calls no longer avoids this one.
+    connection.calls.has_missed = false;
+    connection.calls.timed_out = 0;
+    if let Some(trip) = trip {
+        core.topologies.get_mut(topology).totals.round_trips.add(nanos(trip));
+        credit::note_round_trip(core, index, trip);
+    }
+    // This connection is alive, so a newer one that claims the same RID must not replace it.
+    replacement::refuse_held(core, rival);
 }

@@ -1,10 +1,21 @@
-//! What happens to a frame that was just read from a socket with service records: it is charged to its sender's
-//! credit, and then handled or held.
+//! Reads frames from the sockets of ClientServer and RouteMesh, charges them to their sender's window, and either
+//! handles or holds their records.
 //!
-//! Reading and handling are separate because probes and ACKs travel in the same stream as the records for the host. If the engine
-//! read only as fast as its host handles, a slow handler would make a healthy peer look silent. So the engine reads ahead
-//! for a peer with credit: its window bounds what must be held, and its control records act at once. Nothing bounds a peer
-//! without credit, so its full hold stops the reading of its socket. On libzmq that stops all peers of the listener.
+//! The rotation (fair queueing) picks a socket, and [`read`] *offers* it each record. A record is handled at once if
+//! its peer has some of its *share* (quantum) left, and the host can take it. Otherwise it joins the peer's *hold*, a
+//! FIFO queue that later shares work off. If a share ends after 30 records of a batch of 100, the other 70 are held.
+//! Records for the host never overtake each other.
+//!
+//! Reading and handling are separate because probes and ACKs travel in the same stream as those records. If the engine
+//! read only as fast as its host handles, a slow handler would make a healthy peer look silent.
+//!
+//! * **With credit,** the peer's window bounds its hold. So the engine can always read on, and control records overtake
+//!   the hold.
+//! * **Without credit,** nothing bounds the peer, so a full hold stops the reading of its socket. On libzmq that stops
+//!   all peers of the listener. Only an ACK overtakes the hold.
+//!
+//! This file also passes the results of a poll to the rotation, and decides when the replies of handlers are flushed:
+//! after the first frame of a socket, for latency, and then once per `share_time_max`, for throughput.
 
 use std::time::Duration;
 
@@ -16,7 +27,7 @@ use crate::protocol::handshake::{monitor, routes, unidentified};
 use crate::protocol::session;
 use crate::protocol::transfer::{credit, egress};
 use crate::requests::outgoing::Requests;
-use crate::rotation::{Load, Offer, Offered};
+use crate::rotation::{AccountKey, Load, Offer, Offered};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, SocketIx};
@@ -25,14 +36,16 @@ use crate::state::topology::Topologies;
 use crate::wire::credit::{FRAGMENT_HEAD, Terms, cost_of_batched, is_charged};
 use crate::wire::{Command, Record, RejectReason, batch};
 
-/// Takes the records that need not be held.
+/// Handles the records that are not held. A turn passes them to the host, and reading ahead gets only control records.
 pub(crate) trait Handler {
     fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>);
 
-    /// Does what must come before a record for the host, or ends the share of its peer.
+    /// Delivers the events that must precede the connection's next record. If that is not possible now, ends the peer's
+    /// share, so that the record is held.
     fn make_way(&mut self, _: &mut Core, _: ConnectionIx) {}
 
-    /// Handles the next records of a batch for as long as they are like the last one. Returns whether any are left.
+    /// The fast path for a batch: handles the next messages while they have the same head as the last one. Returns
+    /// whether the batch has records left.
     fn handle_alike(&mut self, _: &mut Core, _: ConnectionIx, _: &mut Walk<'_>) -> bool {
         true
     }
@@ -44,7 +57,7 @@ pub(crate) fn take_input(core: &mut Core) {
     take_io_results(core);
 }
 
-/// Returns whether that was all.
+/// Takes the events, new connections and readable sockets of `io`. Returns false if readable sockets are left.
 #[inline]
 fn take_io_results(core: &mut Core) -> bool {
     if core.io.has_news() {
@@ -55,7 +68,8 @@ fn take_io_results(core: &mut Core) -> bool {
     take_readable(core)
 }
 
-/// Takes what the last poll has found, and notes whether the poll is complete.
+/// Takes what the last poll has found. The rotation learns whether the poll is complete, because only a complete poll
+/// shows that the other sockets are empty.
 #[inline]
 pub(crate) fn take_poll(core: &mut Core) {
     core.rotation.begin_poll(core.watch.moment().now);
@@ -63,7 +77,7 @@ pub(crate) fn take_poll(core: &mut Core) {
     core.rotation.polled(is_complete);
 }
 
-/// Goes on with a poll that is not complete. The next turn reports a failure.
+/// Continues an incomplete poll. An error is ignored here, because the next turn's poll reports it.
 pub(crate) fn poll_on(core: &mut Core) {
     if core.io.shared.poller.has_more() {
         let _ = core.io.wait(Some(Duration::ZERO));
@@ -71,7 +85,7 @@ pub(crate) fn poll_on(core: &mut Core) {
     take_poll(core);
 }
 
-/// Tells the rotation which sockets have input. Returns whether that were all.
+/// Tells the rotation which sockets have input. Returns false if some are left for another step.
 #[inline]
 pub(super) fn take_readable(Core { io, table, rotation, .. }: &mut Core) -> bool {
     io.take_readable(
@@ -84,7 +98,7 @@ pub(super) fn take_readable(Core { io, table, rotation, .. }: &mut Core) -> bool
     )
 }
 
-/// Flushes the open queues while records are received, and counts the time of that at once.
+/// Flushes the send queues during receiving. Writing is slow, so the rotation then gets a new clock reading.
 #[inline]
 pub(crate) fn flush(core: &mut Core) {
     if flushing::has_open(core) {
@@ -93,8 +107,8 @@ pub(crate) fn flush(core: &mut Core) {
     }
 }
 
-/// Sends the answer to the first record of a service at once, because most requests come alone. If the service `ends` here,
-/// its last step counts the time of that.
+/// Flushes after the first frame of a socket. Most requests come alone, so their reply should not wait for others. If
+/// the visit to the socket `ends` here, the clock is about to be read anyway.
 #[inline]
 pub(crate) fn flush_first(core: &mut Core, ends: bool) {
     if flushing::has_open(core) {
@@ -105,7 +119,7 @@ pub(crate) fn flush_first(core: &mut Core, ends: bool) {
     }
 }
 
-/// Lets records wait for further ones from now on, for the time of a share.
+/// Restarts the timer until which outgoing records may wait for more to join their batch.
 #[inline]
 pub(crate) fn delay_flush(core: &mut Core) {
     core.sending.flush_at = core.rotation.now().plus_nanos(core.rotation.share_nanos());
@@ -114,11 +128,11 @@ pub(crate) fn delay_flush(core: &mut Core) {
 /// Reads the socket that is being served, as long as the rotation allows.
 pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, handler: &mut dyn Handler) {
     let Some(entry) = core.table.socket(index) else { return };
-    let (socket, only) = match entry.attached {
-        Attached::Dialled { connection } | Attached::Accepted { connection, .. } => {
-            (entry.id, Some(connection))
-        }
-        _ => (entry.id, None),
+    let socket = entry.id;
+    // A libzmq listener has many connections, and each frame names its own by a route.
+    let only = match entry.attached {
+        Attached::Dialled { connection } | Attached::Accepted { connection, .. } => Some(connection),
+        _ => None,
     };
     let is_completion = matches!(entry.traffic, Traffic::Completion);
     if only.is_none() && core.rotation.may_read() {
@@ -145,18 +159,23 @@ pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, hand
         }
         step_done(core);
     }
-    if let Some(lane) = only.filter(|_| is_completion) {
-        note_lane_bytes(core, lane, socket);
+    if is_completion {
+        if let Some(lane) = only {
+            note_lane_bytes(core, lane, socket);
+        }
     }
 }
 
-/// Counts any new byte as proof that a completion lane works, because one frame can take over 15 s on a slow link. libzmq shows
-/// only whole frames, so a node on libzmq asks for small ones instead.
+/// Counts any new byte as a sign of life of a completion lane, because on a slow link one frame can outlast the
+/// deadline of 15 s. libzmq shows only whole frames, so a node on libzmq asks for small ones instead.
 #[inline(never)]
 fn note_lane_bytes(core: &mut Core, index: ConnectionIx, socket: SocketId) {
-    let (Some(lane), Some(stream)) = (core.table.get_mut(index), core.io.stream(socket.0)) else { return };
-    if let Some(key) = lane.check.filter(|_| stream.position() > lane.bytes_heard) {
-        core.liveness.heard(key, &core.watch.moment());
+    let Some(lane) = core.table.get_mut(index) else { return };
+    let Some(stream) = core.io.stream(socket.0) else { return };
+    if stream.position() > lane.bytes_heard {
+        if let Some(key) = lane.check {
+            core.liveness.heard(key, &core.watch.moment());
+        }
     }
     lane.bytes_heard = stream.position();
 }
@@ -167,13 +186,18 @@ pub(crate) fn note_no_record(core: &mut Core, socket: SocketId, reading: Reading
     match reading {
         Reading::PassedOver => core.rotation.passed_over(),
         Reading::Unfinished => core.rotation.note_part(),
-        _ if core.rotation.emptied() => core.io.clear_watermark(socket),
-        _ => {}
+        _ => {
+            // A stream seems empty at its watermark, until that is cleared.
+            let is_at_watermark = core.rotation.emptied();
+            if is_at_watermark {
+                core.io.clear_watermark(socket);
+            }
+        }
     }
 }
 
-/// Tells the rotation that one step of the socket's service is done. Then sends the unfinished batches that have
-/// waited long enough for more records.
+/// Tells the rotation that one read or record is done. Then flushes the outgoing batches, if they have waited long
+/// enough for more records.
 #[inline(always)]
 pub(crate) fn step_done(core: &mut Core) {
     let clock = &core.clock;
@@ -190,7 +214,7 @@ pub(crate) fn load_of(rest: Rest) -> Load {
     Load { records: rest.records, bytes: rest.bytes }
 }
 
-/// Handles one frame that was read, or holds it until its peer's next share.
+/// Handles the frame in `records.inbound`, or holds it until its peer's next share.
 #[inline]
 fn offer(
     core: &mut Core,
@@ -208,25 +232,33 @@ fn offer(
             &records.inbound.content(),
         );
     };
-    if let (true, Some(key)) = (connection.is_watched_lane, connection.check) {
-        core.liveness.heard(key, &core.watch.moment());
+    // A completion lane gets no probes of its own, so any frame counts as its sign of life.
+    if connection.is_watched_lane {
+        if let Some(key) = connection.check {
+            core.liveness.heard(key, &core.watch.moment());
+        }
     }
     let mut batch = open_batch(&core.topologies, connection, &records.inbound);
+    // A fenced connection has given its window back, so nothing may be charged to it.
     let has_credit = connection.has_credit() && !connection.is_fenced();
     let walk = match &mut batch {
         Some(walk) => walk,
         None if has_credit => batch.insert(Walk::of_one(records.inbound.content())),
         None => return offer_without_credit(core, socket, index, records, handler),
     };
-    let (account, left) = (connection.account, walk.rest());
+    let account = connection.account;
+    let left = walk.rest();
     if walk.is_batch() {
         connection.ledger.read += u64::from(left.records);
-    } else if !count_unbatched(connection, &core.requests, walk.record()) {
+    } else if costs_credit(connection, walk.record()) {
+        count_unbatched(connection, &core.requests, walk.record());
+    } else {
         // Under credit, a control record acts at once, even behind held records.
         core.rotation.offer_control(account, walk.record().bytes as u64);
         return handler.handle(core, index, walk.record());
     }
-    // The whole frame is charged now, because it takes memory whether it is handled or held. Each record refunds its part.
+    // The whole frame is charged now, because it takes memory whether it is handled or held. Each record refunds its
+    // part when it is handled.
     if has_credit {
         let cost = cost_of_batched(left.bytes, left.records);
         if let Err(overrun) = credit::charge(&mut core.sending, &mut core.receiving.budget, connection, cost)
@@ -235,14 +267,15 @@ fn offer(
         }
     }
     if let Some(offered) = handle_share(core, index, walk, handler) {
-        if let Some(rest) = walk.is_batch().then(|| walk.rest()) {
+        if walk.is_batch() {
+            let rest = walk.rest();
             records.inbound.keep(rest);
         }
         hold(core, index, offered, records);
     }
 }
 
-/// Does the same for a frame that is no batch, from a peer without credit.
+/// Handles, holds or drops a frame that is no valid batch, from a fenced peer or one without credit.
 #[inline(never)]
 fn offer_without_credit(
     core: &mut Core,
@@ -256,30 +289,34 @@ fn offer_without_credit(
         handler.make_way(core, index);
     }
     let Some(connection) = core.table.get_mut(index) else { return };
-    let (account, may_bring_work, has_ended) =
-        (connection.account, connection.may_bring_work(), connection.has_ended());
+    let account = connection.account;
+    let may_bring_work = connection.may_bring_work();
+    let has_ended = connection.has_ended();
     connection.ledger.read += u64::from(may_bring_work && batch::is_application(received.head));
-    let (command, is_probed) = (Command::of_head(received.head), connection.check.is_some());
+    let command = Command::of_head(received.head);
+    let is_probed = connection.check.is_some();
     if command == Some(Command::Reply) && is_awaited_reply(&core.requests, received.head) {
         connection.ledger.last_reply = connection.ledger.read;
     }
     let is_paused = core.table.get(index).is_some_and(|connection| egress::is_paused(core, connection));
     if command == Some(Command::LivenessAck) && is_probed && !is_paused {
-        // A verdict waits only until the input is read.
+        // The ACK overtakes the hold, because a verdict waits only until the input is read, not until it is handled.
         core.rotation.offer_control(account, received.bytes as u64);
         return handler.handle(core, index, &received);
     }
     if command == Some(Command::LivenessAck) {
         acks::note_held(core, index, received.head);
     }
-    // While the host is paused, held records count against the bound of the whole socket. So the engine holds
-    // only records that can still reach the host. Control records are handled even during a pause, because
-    // they keep connections alive.
-    let can_take =
-        !((is_paused || core.rotation.is_reading_ahead()) && may_bring_work && is_for_the_host(&received));
+    // A control record need not wait for the host, because it keeps the connection alive. The rotation still holds it
+    // if earlier records are held.
+    let is_host_unavailable = is_paused || core.rotation.is_reading_ahead();
+    let can_take = !(is_host_unavailable && may_bring_work && is_for_the_host(&received));
+    // A record that cannot reach the host is still held for the sake of its handshake. But not in a pause, when it
+    // would count against the bound of the whole socket, and not after the end of its connection.
+    let is_worth_holding = may_bring_work || !(is_paused || has_ended);
     match core.rotation.offer(account, received.bytes as u64, can_take) {
         Offer::Deliver => handler.handle(core, index, &received),
-        Offer::Hold(offered) if may_bring_work || !(is_paused || has_ended) => {
+        Offer::Hold(offered) if is_worth_holding => {
             drop(core.rotation.hold(offered, records.take(core.io.pool())));
         }
         Offer::Hold(offered) => {
@@ -290,25 +327,28 @@ fn offer_without_credit(
     }
 }
 
-/// Counts a frame that is no batch, from a peer with credit. Returns whether it costs credit.
-fn count_unbatched(connection: &mut Connection, requests: &Requests, received: &Received<'_>) -> bool {
-    if !connection.may_bring_work() || !is_charged(received.head) || received.is_truncated {
-        return false;
-    }
+/// Returns whether an unbatched frame is charged to the window: it is an application record or a fragment, and can
+/// reach the host.
+#[inline]
+fn costs_credit(connection: &Connection, received: &Received<'_>) -> bool {
+    connection.may_bring_work() && is_charged(received.head) && !received.is_truncated
+}
+
+/// Counts an unbatched application record or a fragment in the ledger.
+fn count_unbatched(connection: &mut Connection, requests: &Requests, received: &Received<'_>) {
     if received.head == FRAGMENT_HEAD {
-        connection.ledger.read_fragment(received.parts.get(0).unwrap_or_default(), |head| {
-            is_awaited_reply(requests, head)
-        });
+        let fragment = received.parts.get(0).unwrap_or_default();
+        connection.ledger.read_fragment(fragment, |head| is_awaited_reply(requests, head));
     } else {
         connection.ledger.read += 1;
     }
-    true
 }
 
 /// Drops a frame that the window does not take.
 #[cold]
 fn drop_overrun(core: &mut Core, index: ConnectionIx, frame: Rest, overrun: Overrun) {
     let Some(connection) = core.table.get(index) else { return };
+    // The frame still counts against the peer's share, because it was read.
     core.rotation.offer_control(connection.account, frame.bytes);
     match overrun {
         Overrun::Limit => records::protocol_error(core, index, Some(RejectReason::NotAdmitted)),
@@ -331,10 +371,12 @@ fn handle_share(
         }
         // The last handler may have paused the host, filled the queue of replies or closed this connection.
         let connection = core.table.get(index)?;
-        let (account, record) = (connection.account, walk.record());
+        let account = connection.account;
+        let record = walk.record();
         let can_take = !core.rotation.is_reading_ahead()
             && !egress::is_paused(core, connection)
             && !connection.must_hold(record);
+        // The whole frame counts as one read of the socket.
         let offered = if std::mem::take(&mut is_first) {
             core.rotation.offer(account, record.bytes as u64, can_take)
         } else {
@@ -355,33 +397,46 @@ fn handle_share(
     }
 }
 
-/// Holds what is left of the frame that was just offered, as one piece.
+/// Holds the unhandled records of the frame that was just offered.
 #[inline(never)]
 fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Records) {
     let awaits_replies = core.requests.has_any(core.table.application_lane_of(index).number());
     let Some(connection) = core.table.get_mut(index) else { return };
-    let (account, has_credit) = (connection.account, connection.has_credit());
-    let behind = awaits_replies.then(|| records_behind_last_reply(&core.requests, records.inbound.walk()));
-    if let Some(behind) = behind.flatten() {
-        connection.ledger.last_reply = connection.ledger.read - behind;
+    let account = connection.account;
+    let has_credit = connection.has_credit();
+    // A request must not time out while its reply is held, so the ledger notes how far time-outs have to wait.
+    if awaits_replies {
+        if let Some(behind) = records_behind_last_reply(&core.requests, records.inbound.walk()) {
+            connection.ledger.last_reply = connection.ledger.read - behind;
+        }
     }
     if has_credit {
-        // A request's time runs from its arrival, and not from the moment at which its handler gets it.
-        let (now, Connection { calls, window, .. }) =
-            (core.rotation.now().as_clock().max(core.watch.moment().now), connection);
+        // The time limit of a peer's request runs from its arrival, and not from when the handler gets it.
+        let now = core.rotation.now().as_clock().max(core.watch.moment().now);
+        let Connection { calls, window, .. } = connection;
         calls.deadlines.note_held(window.position() + window.held(), window.position(), now);
     }
     let load = load_of(records.inbound.left());
-    if !(has_credit && records.inbound.is_worth_copying(!core.rotation.has_held(account), core.io.pool())) {
-        return drop(core.rotation.hold_entry(offered, records.take(core.io.pool()), load));
+    if has_credit && records.inbound.is_worth_copying(!core.rotation.has_held(account), core.io.pool()) {
+        hold_copies(core, account, &offered, records, load.records);
+    } else {
+        drop(core.rotation.hold_entry(offered, records.take(core.io.pool()), load));
     }
-    let mut left = load.records;
+}
+
+/// Copies the last `count` records of a frame into the hold. The frame itself could keep a much larger read buffer
+/// alive, and the window would then not bound the memory of the hold.
+#[inline]
+fn hold_copies(core: &mut Core, account: AccountKey, offered: &Offered, records: &mut Records, count: u32) {
+    let mut left = count;
     while left > 0 {
         let append = |last: &mut Inbound| load_of(last.append(&mut records.inbound, core.io.pool()));
-        let mut moved = core.rotation.extend_hold(&offered, append);
+        let mut moved = core.rotation.extend_hold(offered, append);
         if moved == 0 {
+            // The hold is empty, or its last entry takes no more. A new entry needs an offer of its own.
             let copy = records.copy(core.io.pool());
-            let (bytes, load) = (copy.walk().record().bytes as u64, load_of(copy.left()));
+            let bytes = copy.walk().record().bytes as u64;
+            let load = load_of(copy.left());
             let Offer::Hold(offered) = core.rotation.offer_more(account, bytes, false) else { return };
             drop(core.rotation.hold_entry(offered, copy, load));
             moved = load.records;
@@ -390,12 +445,12 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
     }
 }
 
-/// Returns whether a record is a reply that comes in time.
+/// Returns whether a record is a reply that arrives in time for its request. A late one must not delay other time-outs.
 fn is_awaited_reply(requests: &Requests, head: &[u8]) -> bool {
     Record::replied_to(head).is_some_and(|correlation| requests.is_in_time(correlation))
 }
 
-/// Returns how many records follow the last such reply, if there is one.
+/// Returns how many records of a frame follow its last awaited reply, or `None` if it has no such reply.
 fn records_behind_last_reply(requests: &Requests, mut walk: Walk<'_>) -> Option<u64> {
     let mut behind = None;
     loop {
@@ -407,14 +462,18 @@ fn records_behind_last_reply(requests: &Requests, mut walk: Walk<'_>) -> Option<
     }
 }
 
-/// Returns the records of a frame, if it is a valid batch by what this host has announced.
+/// Returns a cursor over the records of a frame, if it is a valid batch within the limits that this engine has
+/// announced. Any other batch is then treated as one record, which fails to parse.
 #[inline]
 fn open_batch<'a>(
     topologies: &Topologies,
     connection: &Connection,
     inbound: &'a Inbound,
 ) -> Option<Walk<'a>> {
-    let frame = inbound.as_batch().filter(|_| connection.may_bring_work())?;
+    let frame = inbound.as_batch()?;
+    if !connection.may_bring_work() {
+        return None;
+    }
     let bytes_max = topologies.get(connection.topology).bytes_max;
     let (bytes_max, records_max) = if connection.has_credit() {
         (Terms::own(0, bytes_max).batch_bytes_max, u32::MAX)

@@ -1,4 +1,5 @@
-//! What a frame of ClientServer or RouteMesh causes once it is read.
+//! The receive path of ClientServer and RouteMesh. `intake` reads frames and decides whether to handle or hold them,
+//! `records` applies each record to its connection, and `ahead` reads without running the host's handler.
 
 pub(super) mod acks;
 pub(crate) mod ahead;
