@@ -1,30 +1,47 @@
-//! The memory that all receive windows of an engine may promise beyond their smallest size.
+//! The window budget: the memory that all receive windows of an engine share (`window_budget_bytes`).
+//!
+//! A window is a promise to buffer, so many large windows could exhaust the host's memory. Each connection gets the
+//! smallest window (64 KiB) for free, and must *reserve* anything beyond that here. The reservations and `free` always
+//! add up to `total`.
+//!
+//! The budget is shared by a dynamic threshold, as in the packet buffer of a switch: a window may reserve only a
+//! multiple of what is still available. Busy windows therefore converge on the same size without knowing of each other.
+//! For example, 240 MiB of a budget of 256 MiB are open to growth. 31 busy windows settle at about 7.7 MiB each, which
+//! is four times the 1.9 MiB that stay available. When a 32nd grows into those, the others must shrink.
 
 use crate::task::{PendingSet, Task, Tracked};
 
-/// One step of growth takes at most this part of what is left, so that later connections can grow, too.
+/// One resize takes at most 1/16 of what is available. With a smaller divisor, the first connections would leave little
+/// for later ones. With a larger one, a window would need more resizes to grow.
 const GROWTH_DIVISOR: u64 = 16;
-/// No window grows into this part of the budget. It stays for the last records of closing peers.
+/// No window grows into the last 1/16 of the budget, which is kept for closing peers that exceed their credit. With a
+/// smaller reserve, a busy engine would drop more of their last records. A larger one is missing from the windows.
 const CLOSING_RESERVE_DIVISOR: u64 = 16;
-/// A window has at most this many times what it leaves to others. So busy windows shrink for a pending connection.
+/// A window reserves at most this multiple of what it leaves available. A larger value leaves a new connection less to
+/// start with. A smaller one leaves more of the budget unused when few connections are busy.
 const OWN_TO_AVAILABLE_MAX: u64 = 4;
-/// A lack of time for reading shrinks the windows only until they have this much together. So a few peers keep theirs.
+/// When reading falls behind, windows shrink only until their reservations add up to this number of bytes. Less would
+/// throttle an engine with just a few peers. More would leave more input ahead of the probes.
 const KEPT_WHEN_BEHIND: u64 = 4 << 20;
 
 /// Whether the sender of a window gives unused credit back when it is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CreditKind {
+    /// The sender has the reclaim extension.
     Returnable,
-    /// Such windows together grow into at most half of the budget.
+    /// An idle sender keeps its credit until the connection ends. So that idle senders cannot tie up the whole budget,
+    /// these windows together grow into at most half of it.
     Permanent,
 }
 
+/// The window budget of one engine, in bytes.
 #[derive(Debug)]
 pub(crate) struct Budget {
     total: u64,
-    /// Unused credit is due back sooner when this falls.
+    /// What no window has reserved. A change announces the task that reclaims credit, whose due time depends on
+    /// [`Budget::is_low`].
     free: Tracked<u64>,
-    /// What the lasting windows have.
+    /// The sum of the reservations with [`CreditKind::Permanent`].
     permanent: u64,
     /// Whether a strict turn budget has left input unread for too long. The caller sets this before each grant.
     pub(crate) is_reading_behind: bool,
@@ -44,28 +61,30 @@ impl Budget {
         *self.free
     }
 
-    /// Returns whether so little is free that unused credit should come back at once.
+    /// Returns whether so little is free that idle senders should lose their credit after a much shorter time.
     pub(crate) fn is_low(&self) -> bool {
         *self.free < self.total / 4
     }
 
-    /// Returns whether the windows invite more than the turns can read. Probes lie behind that input, so the engine would soon have
-    /// to overrun its turn budget for them.
+    /// Returns whether the windows let peers send more than the turns can read. Probes wait behind that input, so
+    /// unless the windows shrink, the engine must soon overrun its turn budget to reach them.
     pub(super) fn is_overcommitted(&self) -> bool {
         self.is_reading_behind && self.total - *self.free > KEPT_WHEN_BEHIND
     }
 
-    /// Returns the most that a window may have after its next step, if it has `own` now.
+    /// Returns the most that a window may reserve at its next resize. The result can be less than `own`, the window's
+    /// present reservation.
     pub(super) fn reservation_max(&self, own: u64, credit_kind: CreditKind) -> u64 {
         let mut available = self.free.saturating_sub(self.total / CLOSING_RESERVE_DIVISOR);
         if credit_kind == CreditKind::Permanent {
             available = available.min((self.total / 2).saturating_sub(self.permanent));
         }
-        (own + available / GROWTH_DIVISOR)
-            .min((own + available) * OWN_TO_AVAILABLE_MAX / (OWN_TO_AVAILABLE_MAX + 1))
+        let growth_cap = own + available / GROWTH_DIVISOR;
+        let fairness_cap = (own + available) * OWN_TO_AVAILABLE_MAX / (OWN_TO_AVAILABLE_MAX + 1);
+        growth_cap.min(fairness_cap)
     }
 
-    /// Changes the part of one window.
+    /// Changes the reservation of one window. The caller has checked that an increase fits.
     pub(super) fn change_reservation(&mut self, before: u64, after: u64, credit_kind: CreditKind) {
         *self.free = *self.free + before - after;
         if credit_kind == CreditKind::Permanent {

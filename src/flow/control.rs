@@ -1,23 +1,33 @@
-//! The kinds of control records that can wait for a slot. A queue stores only the kind. The record is written
-//! when it leaves, so it is never out of date and a repetition takes no memory.
+//! The kinds of control records that can wait in a send queue. The queue stores only one bit for each kind, and the
+//! record is encoded when it is sent. So it is never out of date, and a repetition takes no memory.
 
 /// A kind of control record. Earlier kinds leave first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Control {
     /// Our hello, or our admit.
     Greeting,
+    /// Answers the peer's probe.
     Ack,
+    /// Our heartbeat.
     Probe,
+    /// Gives the peer credit, and confirms its messages.
     Grant,
+    /// Asks an idle peer to give its unused credit back.
     Reclaim,
+    /// Answers the peer's reclaim.
     Release,
+    /// Names requests of ours that were cancelled or have timed out.
     Cancel,
+    /// Tells a departing peer the number of our last record.
     LastCall,
+    /// Announces a graceful close, after which we may exceed our credit.
     Closing,
+    /// Announces our state and weights. Keep it last: the peer drops whatever follows the state `stopped`.
     Update,
 }
 
 impl Control {
+    /// All kinds in the order of their declaration, so that the number of a bit in [`Controls`] is an index.
     pub(super) const ALL: [Self; 10] = [
         Self::Greeting,
         Self::Ack,

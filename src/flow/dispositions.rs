@@ -1,42 +1,54 @@
-//! What has become of a peer's one-way messages, and how much of that the peer may be told.
+//! The receiver's account of a peer's one-way messages. The *disposition* of a message is whether it was handled or
+//! discarded.
 //!
-//! A grant confirms the first messages of a connection, without a hole. So a message whose disposition the host has deferred
-//! holds back the dispositions of all later ones.
+//! A grant confirms messages by two counts, as a cumulative acknowledgement: together, they cover the first messages of
+//! the connection without a hole. But the host may *defer* a disposition, and *settle* it later in any order. Until
+//! then the message is *open*, and holds back all later ones. For example, if 1 and 4 were handled, 2 was discarded and
+//! 3 is open, a grant reports one handled and one discarded. Once 3 is settled as handled, it reports three and one.
+//! The reported counts must never fall, because the peer takes that for a protocol error.
+//!
+//! A backlog can have hundreds of thousands of open messages, so there are two representations:
+//!
+//! * The newest consecutive open messages are one range. A backlog that is settled in order needs nothing else.
+//! * All earlier ones are bits in a sparse bitmap, in groups of 64. Settling one takes a binary search. A list of
+//!   ranges would have to split a range, and move all those behind it.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// How many messages a group has.
+/// The messages in one word of the bitmap.
 const GROUP_SIZE: u64 = u64::BITS as u64;
-/// Room for so many groups stays when no message is deferred.
+/// The capacity that an empty bitmap keeps: 8 KiB, for 16,384 messages. More would stay allocated on each connection
+/// that once had a backlog. With less, smaller backlogs would allocate each time.
 const GROUPS_KEPT: usize = 256;
 
 /// The dispositions of the messages on one connection. They are numbered from 1.
 #[derive(Debug, Default)]
 pub(crate) struct Dispositions {
+    /// The number of the last message.
     count: u64,
     /// The messages that the host never got.
     refused: u64,
-    /// The discards that no deferred message holds back.
+    /// The discarded messages that no group counts. They all precede the first open message.
     discarded: u64,
     /// No message up to this number can be deferred any more.
     sealed: u64,
-    /// The last deferred messages, which follow each other. A backlog that is settled in order needs no more, however
-    /// long it is.
+    /// The newest open messages, which are consecutive.
     newest: Range<u64>,
-    /// The earlier ones, by ascending number. The first group has an open message.
+    /// The bitmap of the open messages before `newest`, in ascending order. The first group always has an open message.
     groups: VecDeque<Group>,
-    /// How often a later group has lost its last open message since such groups were removed.
+    /// How often a group behind the first has lost its last open message since the last compaction.
     emptied: usize,
 }
 
-/// The messages with the numbers from `index * GROUP` on, as one bit each.
+/// The 64 messages from number `index * GROUP_SIZE` on, as one bit each. A message with neither bit set was handled,
+/// unless it is in `newest` or has not arrived.
 #[derive(Debug, Default)]
 struct Group {
     index: u64,
     open: u64,
     discarded: u64,
-    /// The discards between this group and the next one.
+    /// The discarded messages of the groups that were removed between this group and the next one.
     discarded_behind: u64,
 }
 
@@ -47,41 +59,51 @@ impl Group {
 }
 
 impl Dispositions {
-    /// Counts the next message.
+    /// Counts a message that goes to the host. It counts as handled, unless it is deferred.
     #[inline]
-    pub(crate) fn add(&mut self, is_handled: bool) {
+    pub(crate) fn add_handled(&mut self) {
         self.count += 1;
-        if !is_handled {
-            self.refused += 1;
-            self.defer();
-            self.settle(self.count, false);
-        }
     }
 
-    /// Makes it too late to defer the last message.
+    /// Counts a message that the engine discards without passing it to the host.
+    #[inline]
+    pub(crate) fn add_refused(&mut self) {
+        self.count += 1;
+        self.refused += 1;
+        // The discard must not be reported ahead of an earlier open message, so it takes the path of a deferred one.
+        self.defer();
+        self.settle(self.count, false);
+    }
+
+    /// Seals the last message: it can no longer be deferred, because its sender may have seen it confirmed.
     pub(crate) fn fix(&mut self) {
         self.sealed = self.count;
     }
 
-    /// Leaves the disposition of the last message open, and returns its number. Returns `None` if it is too late for that.
+    /// Opens the last message, and returns its number. Returns `None` if it is sealed, or was deferred before.
     #[inline]
     pub(crate) fn defer(&mut self) -> Option<u64> {
         let number = self.count;
-        (std::mem::replace(&mut self.sealed, number) < number).then(|| {
-            if self.newest.end != number {
-                self.group_until(self.newest.end);
-                self.newest.start = number;
-            }
-            self.newest.end = number + 1;
-            number
-        })
+        if self.sealed >= number {
+            return None;
+        }
+        self.sealed = number;
+        let extends_newest = self.newest.end == number;
+        if !extends_newest {
+            self.group_until(self.newest.end);
+            self.newest.start = number;
+        }
+        self.newest.end = number + 1;
+        Some(number)
     }
 
-    /// Decides the disposition of a deferred message. Returns whether there is more to tell now.
+    /// Sets the disposition of a message, if it is open. Returns whether it was the oldest open message, so that a
+    /// grant can now confirm more.
     #[inline]
     pub(crate) fn settle(&mut self, number: u64, is_handled: bool) -> bool {
         if self.newest.contains(&number) {
-            if self.groups.is_empty() && number == self.newest.start {
+            let is_in_order = self.groups.is_empty() && number == self.newest.start;
+            if is_in_order {
                 self.newest.start += 1;
                 self.discarded += u64::from(!is_handled);
                 return true;
@@ -91,7 +113,8 @@ impl Dispositions {
         let Ok(at) = self.groups.binary_search_by_key(&(number / GROUP_SIZE), |group| group.index) else {
             return false;
         };
-        let (group, bit) = (&mut self.groups[at], 1 << (number % GROUP_SIZE));
+        let group = &mut self.groups[at];
+        let bit = 1 << (number % GROUP_SIZE);
         if group.open & bit == 0 {
             return false;
         }
@@ -105,12 +128,13 @@ impl Dispositions {
         is_first
     }
 
-    /// Moves the newest messages below this number into groups.
+    /// Moves the messages below the number `end` from `newest` into the bitmap.
     fn group_until(&mut self, end: u64) {
         while self.newest.start < end {
-            let (index, from) = (self.newest.start / GROUP_SIZE, self.newest.start % GROUP_SIZE);
-            let count = (end - self.newest.start).min(GROUP_SIZE - from);
-            let open = u64::MAX >> (GROUP_SIZE - count) << from;
+            let index = self.newest.start / GROUP_SIZE;
+            let first_bit = self.newest.start % GROUP_SIZE;
+            let count = (end - self.newest.start).min(GROUP_SIZE - first_bit);
+            let open = (u64::MAX >> (GROUP_SIZE - count)) << first_bit;
             match self.groups.back_mut().filter(|last| last.index == index) {
                 Some(last) => last.open |= open,
                 None => self.groups.push_back(Group { index, open, ..Group::default() }),
@@ -119,29 +143,34 @@ impl Dispositions {
         }
     }
 
-    /// Removes groups without an open message. Those in the middle go when they may be half of all, so that each costs
-    /// the same in a backlog of any length.
+    /// Removes groups without an open message. Those at the front go at once. Removing the others takes a pass over all
+    /// groups, so it waits until they may be half of them, which keeps the amortised cost constant.
     fn remove_settled(&mut self) {
         while let Some(first) = self.groups.front().filter(|first| first.open == 0) {
             self.discarded += first.discards();
             self.groups.pop_front();
         }
         if self.emptied > self.groups.len() / 2 {
-            // From the back, each group passes its discards on to the one before it.
-            let mut passed = 0;
-            for group in self.groups.iter_mut().rev() {
-                group.discarded_behind += passed;
-                passed = if group.open == 0 { group.discards() } else { 0 };
-            }
-            self.groups.retain(|group| group.open != 0);
-            self.emptied = 0;
+            self.compact();
         }
         if self.groups.is_empty() {
             self.groups.shrink_to(GROUPS_KEPT);
         }
     }
 
-    /// Returns how many of the messages before the first deferred one were handled, and how many were discarded.
+    /// Removes all groups without an open message, and adds their discards to the nearest remaining group before them.
+    /// Otherwise one message that stays open would keep every later group in memory.
+    fn compact(&mut self) {
+        let mut carry = 0;
+        for group in self.groups.iter_mut().rev() {
+            group.discarded_behind += carry;
+            carry = if group.open == 0 { group.discards() } else { 0 };
+        }
+        self.groups.retain(|group| group.open != 0);
+        self.emptied = 0;
+    }
+
+    /// Returns the counts `(handled, discarded)` of the messages before the first open one.
     pub(crate) fn known(&self) -> (u64, u64) {
         let (count, discarded) = match self.groups.front() {
             Some(first) => {
@@ -155,7 +184,8 @@ impl Dispositions {
         (count - discarded, discarded)
     }
 
-    /// Returns the same for a grant, which cannot be taken back.
+    /// Returns the counts `(handled, discarded)` for a grant. A grant cannot be taken back, so this seals the last
+    /// message if the counts include it.
     pub(crate) fn report(&mut self) -> (u64, u64) {
         if !self.has_deferred() {
             self.fix();
@@ -163,7 +193,8 @@ impl Dispositions {
         self.known()
     }
 
-    /// Returns the counts for a grant that leaves while the last message is still in its handler, which may yet fail.
+    /// Returns the counts `(handled, discarded)` for a grant that is sent while the last message is in its handler.
+    /// They leave that message out unless it is sealed, because the handler may still defer it or panic.
     pub(crate) fn report_before_last(&self) -> (u64, u64) {
         let (handled, discarded) = self.known();
         let includes_last = !self.has_deferred() && self.sealed < self.count;
@@ -192,7 +223,7 @@ mod tests {
     fn backlog(count: u64) -> Dispositions {
         let mut dispositions = Dispositions::default();
         for number in 1..=count {
-            dispositions.add(true);
+            dispositions.add_handled();
             assert_eq!(dispositions.defer(), Some(number));
         }
         dispositions
@@ -210,7 +241,7 @@ mod tests {
     fn one_open_message_keeps_no_memory_for_the_settled_ones_behind_it() {
         let mut dispositions = backlog(1);
         for _ in 0..10_000 {
-            dispositions.add(false);
+            dispositions.add_refused();
         }
         assert!(dispositions.groups.capacity() <= 4 && dispositions.settle(1, true));
         assert_eq!(dispositions.known(), (1, 10_000));
@@ -239,7 +270,11 @@ mod tests {
                 let (step, is_handled) = (dice.below(7), dice.below(2) == 0);
                 for _ in 0..dice.pick(&[1, 1, 1, 2, 30, 64, 150]) {
                     if step < 3 {
-                        dispositions.add(is_handled || step > 0);
+                        if is_handled || step > 0 {
+                            dispositions.add_handled();
+                        } else {
+                            dispositions.add_refused();
+                        }
                         handled.push(is_handled || step > 0);
                     }
                     match step {

@@ -1,4 +1,14 @@
-//! An entry of a send queue: a batch or one large record, and how it leaves in frames that fit the credit.
+//! An entry of a send queue, and how it is cut into frames that fit the credit.
+//!
+//! An entry is either a batch of records or one unbatched record. It is sent as one frame if possible. Otherwise a
+//! batch is split between two records, and an unbatched record is sent in fragments, between which probes can pass.
+//! Nothing is split for a peer without credit.
+//!
+//! An entry must never wait for more credit than the receiver is obliged to grant, or both ends would wait for ever.
+//! For example, with a window of 64 KiB of which 20 KiB are available, a record of 30 KiB waits for the next grant. A
+//! record of 40 KiB exceeds half of the window, so it goes in fragments of about 16 KiB.
+//!
+//! The *batched size* of a record, `batched` in the code, is the size of its head, its parts and their length fields.
 
 use smallvec::SmallVec;
 
@@ -21,17 +31,20 @@ pub(crate) enum Outgoing<'a> {
 /// Why the transport took nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refusal {
+    /// The socket is full.
     NoSlot,
-    /// The step has written enough. The payload leaves with the next flush.
+    /// This step has written all that a strict budget allows. The next flush continues.
     QuotaSpent,
+    /// The transport has ended.
     Lost,
 }
 
-/// How a large record is cut under credit, even if the window could take it whole.
+/// Limits on the size of frames under credit, which apply even if the window could take more.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FrameLimits {
     /// The largest record that leaves in one frame.
     pub(crate) whole_bytes: u32,
+    /// The largest fragment, and the largest batch.
     pub(crate) fragment_bytes: u32,
 }
 
@@ -39,29 +52,42 @@ impl FrameLimits {
     pub(super) const NONE: Self = Self { whole_bytes: u32::MAX, fragment_bytes: u32::MAX };
 }
 
-/// An amount of waiting payload.
+/// An amount of queued payload, or the capacity for it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Load {
+    /// The number of small records.
     pub(super) small: u32,
+    /// The batched size of the small records.
     pub(super) small_bytes: u32,
+    /// The number of large records.
     pub(super) large: u32,
+}
+
+/// The capacity of the queue that a record counts against.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum SizeClass {
+    Large,
+    Small,
 }
 
 /// Records in the layout of a batch. A record that may not be batched is alone in its entry.
 #[derive(Debug)]
 pub(super) struct Entry {
+    /// The header of a batch, and from [`FIRST_AT`] on the records.
     pub(super) bytes: Vec<u8>,
-    /// The first byte that has not left.
+    /// The offset of the first unsent byte.
     at: usize,
-    /// The records that have not left.
+    /// The number of unsent records.
     pub(super) records: u32,
-    /// How many records the connection had accepted with the first one of this entry.
+    /// The serial (see `ledger.rs`) of the record that began this entry.
     pub(super) serial: u64,
+    /// What this entry adds to the queue's load. Sent records count until the whole entry is freed.
     pub(super) load: Load,
     pub(super) is_batch: bool,
 }
 
 impl Load {
+    /// Returns the capacity for the small records of `batches` full batches without credit, and for `large` records.
     pub(super) fn of_batches(batches: usize, large: u32) -> Self {
         Self {
             small: batches as u32 * SENT_RECORDS_MAX,
@@ -71,12 +97,13 @@ impl Load {
     }
 
     #[inline]
-    pub(super) fn add(&mut self, batched: usize, is_small: bool) {
-        if is_small {
-            self.small += 1;
-            self.small_bytes += batched as u32;
-        } else {
-            self.large += 1;
+    pub(super) fn add(&mut self, batched: usize, class: SizeClass) {
+        match class {
+            SizeClass::Small => {
+                self.small += 1;
+                self.small_bytes += batched as u32;
+            }
+            SizeClass::Large => self.large += 1,
         }
     }
 
@@ -94,16 +121,24 @@ impl Entry {
         Self { bytes, at: FIRST_AT, records: 0, serial, load: Load::default(), is_batch }
     }
 
-    /// Counts a record that was written.
+    /// Counts a record that the caller appends to `bytes`.
     #[inline]
-    pub(super) fn count(&mut self, batched: usize, is_small: bool) {
+    pub(super) fn count(&mut self, batched: usize, class: SizeClass) {
         self.records += 1;
-        self.load.add(batched, is_small);
+        self.load.add(batched, class);
+    }
+
+    /// Returns whether some fragments of this entry's record were sent, so that the others must follow.
+    fn has_sent_fragments(&self) -> bool {
+        !self.is_batch && self.at > FIRST_AT
     }
 
     /// Removes the request with this correlation, unless it has begun to leave. Returns its batched size.
     pub(super) fn withdraw(&mut self, correlation: Correlation) -> Option<usize> {
-        let mut at = Some(self.at).filter(|at| self.is_batch || *at == FIRST_AT)?;
+        if self.has_sent_fragments() {
+            return None;
+        }
+        let mut at = self.at;
         loop {
             let record = batch::cut(&self.bytes, at)?;
             let end = record.end;
@@ -116,6 +151,7 @@ impl Entry {
         }
     }
 
+    /// Returns the unsent bytes.
     pub(super) fn rest(&self) -> &[u8] {
         &self.bytes[self.at..]
     }
@@ -128,7 +164,8 @@ impl Entry {
         limits: FrameLimits,
         transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<Option<u64>, Refusal> {
-        let (end, records) = (self.bytes.len(), self.records);
+        let end = self.bytes.len();
+        let records = self.records;
         if self.is_batch
             && credit.is_none_or(|credit| credit.covers_frame(frame_cost(end - self.at, records)))
         {
@@ -145,14 +182,15 @@ impl Entry {
         records: u32,
         transmit: &mut impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<Option<u64>, Refusal> {
-        // The bytes before `at` have left, so the beginning of a batch can take their place.
+        // The bytes before `at` are not needed any more. Writing the header over them saves a copy of the records.
         let frame = &mut self.bytes[self.at - FIRST_AT..end];
         frame[..FIRST_AT].copy_from_slice(&batch::BEGINNING);
         transmit(Outgoing::Payload(frame, &[]))?;
         Ok(Some(self.advance(end, records)))
     }
 
-    /// Does the same as [`Entry::send`] for a large record, and for a batch that the credit does not pay for.
+    /// Sends the next frame of an unbatched record, or of a batch that exceeds the credit. Returns the frame's cost, or
+    /// `None` if the entry must wait for credit.
     #[inline(never)]
     fn send_slow_path(
         &mut self,
@@ -162,12 +200,13 @@ impl Entry {
     ) -> Result<Option<u64>, Refusal> {
         if let Some(credit) = credit {
             let cost = frame_cost(self.rest().len(), self.records);
-            let is_in_fragments =
-                !self.is_batch && (self.at > FIRST_AT || self.rest().len() > limits.whole_bytes as usize);
-            if is_in_fragments || cost > credit.frame_cost_max() {
-                // A large part leaves at once, because unused credit is missing on a long link.
-                let splits = credit.available() >= WINDOW_MIN.into();
-                if !is_in_fragments && !splits && credit.is_worth_waiting(cost) {
+            let exceeds_frame_limit = !self.is_batch && self.rest().len() > limits.whole_bytes as usize;
+            let needs_fragments = self.has_sent_fragments() || exceeds_frame_limit;
+            if needs_fragments || cost > credit.frame_cost_max() {
+                // Waiting saves frames, but leaves credit unused, which costs throughput on a long link. So the entry
+                // waits only if little credit is available.
+                let has_little_credit = credit.available() < WINDOW_MIN.into();
+                if !needs_fragments && has_little_credit && credit.is_worth_waiting(cost) {
                     return Ok(None);
                 }
                 if !self.is_batch {
@@ -186,10 +225,12 @@ impl Entry {
     #[inline]
     fn advance(&mut self, end: usize, records: u32) -> u64 {
         let cost = frame_cost(end - self.at, records);
-        (self.at, self.records) = (end, self.records - records);
+        self.at = end;
+        self.records -= records;
         cost
     }
 
+    /// Sends the next fragment of an unbatched record. Returns its cost, or `None` if it must wait for credit.
     fn send_fragment(
         &mut self,
         credit: &Credit,
@@ -199,12 +240,10 @@ impl Entry {
         let fragment_cost = |bytes: usize| credit::cost(FRAGMENT_HEAD.len() + bytes, 1) + FRAME_CHARGE;
         let rest = self.rest();
         let bytes = if self.at == FIRST_AT {
+            // The first fragment has only the lengths and the head, so that the receiver can check the size first.
             rest.len() - self.record_at(FIRST_AT).parts.len()
         } else {
-            let window = if credit.is_closing { credit.frame_cost_max() } else { credit.window() };
-            let quarter = window.clamp(WINDOW_MIN.into(), u32::MAX.into()) / 4;
-            let cost_max = quarter.min(credit.available().max(WINDOW_MIN.into()));
-            rest.len().min(bytes_max).min((cost_max - fragment_cost(0)) as usize)
+            rest.len().min(bytes_max).min((fragment_cost_max(credit) - fragment_cost(0)) as usize)
         };
         if fragment_cost(bytes) > credit.available() {
             return Ok(None);
@@ -214,7 +253,7 @@ impl Entry {
         Ok(Some(fragment_cost(bytes)))
     }
 
-    /// Returns the end and the number of the next records that this much credit pays for.
+    /// Returns the end offset and the count of the next records that fit into a frame of the cost `available`.
     fn fitting(&self, available: u64) -> (usize, u32) {
         let room = usize::try_from(available.saturating_sub(FRAME_CHARGE)).unwrap_or(usize::MAX);
         let (bytes, records) = batch::fitting(self.rest(), room, credit::RECORD_CHARGE as usize);
@@ -226,6 +265,17 @@ impl Entry {
     }
 }
 
+/// Returns the most that the next fragment may cost. If that exceeds the available credit, a full fragment waits.
+fn fragment_cost_max(credit: &Credit) -> u64 {
+    // A closing sender is not bound by the window, and can use fewer, larger fragments.
+    let window = if credit.is_closing { credit.frame_cost_max() } else { credit.window() };
+    // A quarter of the window is safe to wait for, and lets several fragments be in flight.
+    let quarter = window.clamp(WINDOW_MIN.into(), u32::MAX.into()) / 4;
+    // A fragment shrinks to fit the credit, but not below the smallest window. That avoids a stream of tiny frames.
+    quarter.min(credit.available().max(WINDOW_MIN.into()))
+}
+
+/// Returns the credit that a frame costs, whose `records` have the size `batched` together.
 pub(super) fn frame_cost(batched: usize, records: u32) -> u64 {
     credit::cost_of_batched(batched as u64, records) + FRAME_CHARGE
 }

@@ -1,4 +1,16 @@
-//! Counts the application records of one connection in both directions, so that each end knows what arrived.
+//! Counts the application records of one connection in both directions, so that a close knows when it is done and the
+//! host learns what may be lost.
+//!
+//! Records carry no sequence numbers. A connection delivers in order, so both ends simply count. There are two
+//! numberings, both from 1: a *serial* counts all accepted records (messages, requests and replies), and a *message
+//! number* counts only one-way messages.
+//!
+//! The sender has two kinds of evidence:
+//!
+//! * A peer with credit *confirms* messages in its grants. If 10 were sent and a grant reports 7 handled and 2
+//!   discarded, only the tenth is pending.
+//! * Any peer *acknowledges* records by answering a probe that was sent behind them. That proves only that its engine
+//!   has read them, but a peer without credit gives no better sign.
 
 use std::collections::VecDeque;
 
@@ -43,7 +55,7 @@ impl Delivery {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Confirmed {
     count: u64,
-    /// The peer discarded no message outside these numbers: the first is excluded, the second included.
+    /// The bounds `(after, last)` of the message numbers that may have been discarded: `after < number <= last`.
     doubted: (u64, u64),
 }
 
@@ -66,46 +78,56 @@ impl Confirmed {
 /// The counts of one connection since its start.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// Application records that this engine accepted for sending, and the one-way messages among them.
+    // Outgoing records.
+    /// The application records that were accepted for sending, which is also the serial of the last one.
     pub(crate) accepted: u64,
+    /// The one-way messages among the accepted records.
     pub(crate) messages: u64,
-    /// Requests among them that were withdrawn from the queue.
+    /// The accepted requests that were taken out of the queue unsent.
     pub(crate) withdrawn: Withdrawn,
-    /// How many records were accepted when the last `lastCall` left. The peer waits for all of them.
+    /// `accepted` when our last `lastCall` was sent. The peer waits for these records, so none may be withdrawn.
     pub(crate) announced: u64,
-    /// The peer's last word on these messages.
+    /// What the peer's last grant has confirmed.
     pub(crate) confirmed: Confirmed,
+    /// How many of the confirmed messages the peer has discarded.
     peer_discarded: u64,
-    /// The id of the last probe, and how many records had left before it.
-    probed: (u64, u64),
-    /// Records that left before a probe that was answered.
+    /// The id of the last probe that was sent.
+    probe_id: u64,
+    /// The records up to this serial were sent ahead of the probe with `probe_id`.
+    ahead_of_probe: u64,
+    /// The records up to this serial were sent ahead of a probe that the peer has answered.
     acknowledged: u64,
-    /// The number of the last record that is no request. A request needs no confirmation but its own end.
+    /// The serial of the last message or reply. A request needs no acknowledgement, because it ends with an event.
     last_one_way: u64,
-    /// Application records of the peer that were read, or have begun to arrive in fragments.
+
+    // Incoming records.
+    /// The peer's application records that were read, or have begun to arrive in fragments.
     pub(crate) read: u64,
-    /// The bytes of the last of them that are still to be read.
+    /// The unread bytes of a record that is arriving in fragments.
     fragment_bytes_missing: usize,
-    /// The number of the last reply among them that may have had to wait.
+    /// The value of `read` at the last reply that arrived in time and may be held. The time-out of a request waits
+    /// until `taken` has reached it.
     pub(crate) last_reply: u64,
     /// How many records the peer has promised in a `lastCall`.
     pub(crate) promised: u64,
-    /// Messages that were discarded because this host had stopped.
+    /// The messages that were discarded because this host had stopped.
     pub(crate) too_late: u64,
-    /// Application records of the peer that were handled or discarded here.
+    /// The peer's application records that were handled or discarded.
     pub(crate) taken: u64,
-    /// What has become of the one-way messages among them.
+    /// Which of the peer's one-way messages were handled, discarded or deferred.
     pub(crate) dispositions: Dispositions,
-    /// Whether the peer has not been told the disposition of some of them.
+    /// Whether there may be dispositions that no grant has reported yet.
     pub(crate) owes_confirmation: bool,
 }
 
 impl Ledger {
+    /// Counts a record that was accepted for sending.
     #[inline]
     pub(crate) fn accept(&mut self, record: &Record<'_>) {
         self.accepted += 1;
         self.messages += u64::from(record.is_message());
-        if record.is_message() || !record.carries_new_work() {
+        let is_message_or_reply = record.is_message() || !record.carries_new_work();
+        if is_message_or_reply {
             self.last_one_way = self.accepted;
         }
     }
@@ -121,21 +143,28 @@ impl Ledger {
         is_valid
     }
 
-    /// Confirms the messages of a node to itself.
+    /// Confirms the messages of a mesh node to itself. This ledger is both ends of that connection, so it needs no
+    /// grant.
     pub(crate) fn confirm_own(&mut self) {
         let (handled, discarded) = self.dispositions.known();
         self.confirm(handled, discarded);
     }
 
     fn confirm(&mut self, handled: u64, discarded: u64) {
-        let Confirmed { count, doubted } = &mut self.confirmed;
+        let Confirmed { count, doubted: (doubted_after, last_doubted) } = &mut self.confirmed;
+        // The counts do not say which of the newly confirmed messages were discarded, so all of them are in doubt.
         if discarded > self.peer_discarded {
-            *doubted = (if self.peer_discarded == 0 { *count } else { doubted.0 }, handled + discarded);
+            if self.peer_discarded == 0 {
+                *doubted_after = *count;
+            }
+            *last_doubted = handled + discarded;
         }
-        (*count, self.peer_discarded) = (handled + discarded, discarded);
+        *count = handled + discarded;
+        self.peer_discarded = discarded;
     }
 
-    /// Counts a fragment that was read. The first fragment of a record announces its size and its head.
+    /// Counts a fragment that was read. The first fragment of a record announces its size and its head. `is_awaited`
+    /// tells from that head whether the record is a reply that arrives in time.
     pub(crate) fn read_fragment(&mut self, bytes: &[u8], is_awaited: impl FnOnce(&[u8]) -> bool) {
         if self.fragment_bytes_missing == 0 {
             self.read += 1;
@@ -149,7 +178,8 @@ impl Ledger {
         }
     }
 
-    /// Returns how many records of the peer are known, and have not reached the host or were too late for it.
+    /// Returns how many of the records that the peer has sent or promised still wait for the host, or came after its
+    /// stop.
     pub(crate) fn unhandled(&self) -> u64 {
         self.read.max(self.promised).saturating_sub(self.taken) + self.too_late
     }
@@ -158,39 +188,43 @@ impl Ledger {
         Delivery { pending: self.messages - self.confirmed.count, discarded: self.peer_discarded }
     }
 
-    /// Notes that a probe has left, ahead of the records from the serial `behind`. Only the first probe with an id
-    /// counts, because any of them may be the one that is answered.
-    pub(crate) fn probe_left(&mut self, id: u64, behind: Option<u64>) {
-        if self.probed.0 != id {
-            self.probed = (id, behind.map_or(self.accepted, |serial| serial - 1));
+    /// Notes that a probe was sent. `first_behind` is the first serial that it may have overtaken, or `None` if no
+    /// record waited.
+    ///
+    /// A repeated probe has the same id, and an ACK may answer any copy. So only the first copy counts.
+    pub(crate) fn probe_left(&mut self, id: u64, first_behind: Option<u64>) {
+        if self.probe_id != id {
+            self.probe_id = id;
+            self.ahead_of_probe = first_behind.map_or(self.accepted, |serial| serial - 1);
         }
     }
 
     pub(crate) fn probe_answered(&mut self) {
-        self.acknowledged = self.acknowledged.max(self.probed.1);
+        self.acknowledged = self.acknowledged.max(self.ahead_of_probe);
     }
 
-    /// Returns whether an ACK shows that the peer has read every message and reply. A peer without credit
-    /// gives no better sign.
+    /// Returns whether an ACK shows that the peer has read every message and reply.
     pub(crate) fn is_acknowledged(&self) -> bool {
         self.is_acknowledged_until(self.accepted)
     }
 
-    /// Returns the same for the records up to this serial.
+    /// Returns whether an ACK shows that the peer has read every message and reply up to `serial`.
     pub(crate) fn is_acknowledged_until(&self, serial: u64) -> bool {
         self.acknowledged >= self.last_one_way.min(serial)
     }
 }
 
-/// The requests that never left. The peer counts only records that arrive, so each lowers the numbers behind it.
+/// The requests that ended while they were queued, and were never sent.
 ///
-/// A record's *serial* is its place among the accepted records, and never changes. Its number on the wire is the
-/// serial less the withdrawals before it. Recent withdrawals are listed, so that many cost one renumbering.
+/// A `cancel` record names a request by its position among the records that the peer receives. That is its serial, less
+/// the withdrawals before it: if serials 2 and 3 are withdrawn, serial 5 is the peer's third record. Each pending
+/// request stores this number. Renumbering them all at each withdrawal would take quadratic time, so withdrawals are
+/// listed here and applied in bulk.
 #[derive(Debug, Default)]
 pub(crate) struct Withdrawn {
-    /// The withdrawals that the numbers of all pending requests reflect.
+    /// How many withdrawals are already subtracted from the numbers of the pending requests.
     pub(crate) applied: u64,
-    /// The serials of the others, ascending.
+    /// The serials of the withdrawals that are not applied yet, in ascending order.
     recent: VecDeque<u64>,
 }
 

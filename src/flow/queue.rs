@@ -1,30 +1,48 @@
-//! The send queue of one connection: everything that the engine has accepted and the transport has not taken. A
-//! *slot* is a free place in the transport's own queue.
+//! The send queue of one connection: everything that the engine has accepted and the transport has not taken.
 //!
-//! Payload leaves in the order in which it was accepted, as far as credit and slots allow. Control records need
-//! no credit, and one that waits for a slot gets the next one.
+//! *Payload* (messages, requests and replies) is sent in the order in which it was accepted. Each frame needs credit
+//! from the peer, if flow control is agreed, and a *slot*: room in the transport's own queue. Consecutive records are
+//! coalesced into batches, so that they share a frame. `entry.rs` cuts what does not fit the credit.
+//!
+//! Control records need no credit, and overtake payload that has to wait. One that has found the socket full gets the
+//! next slot. Otherwise a busy sender would starve its own probes, and lose a healthy connection.
+//!
+//! The queue is bounded, which gives the host backpressure. Small and large records have separate capacities, so that
+//! an upload does not lock small calls out. By default, a queue under credit takes 128 large records, plus small ones
+//! up to (33 + 128) × 32 = 5,152 records or (33 + 128) × 8 KiB = 1,288 KiB. The caller enforces this with
+//! [`SendQueue::has_room`]. The last record may overshoot a bound in bytes, so an empty queue takes a record of any
+//! size.
+//!
+//! The *batched size* of a record, `batched` in the code, is the size of its head, its parts and their length fields.
 
 use std::collections::VecDeque;
 
 use super::control::{Control, Controls};
 use super::credit::Credit;
-use super::entry::{Entry, FrameLimits, Load, Outgoing, Refusal, frame_cost};
+use super::entry::{Entry, FrameLimits, Load, Outgoing, Refusal, SizeClass, frame_cost};
 use crate::collections::pool::Pool;
 use crate::wire::Correlation;
 use crate::wire::batch::{self, FIRST_AT, SENT_BYTES_MAX, SENT_RECORDS_MAX};
 use crate::wire::credit::{FRAME_CHARGE, Grant, Terms, WINDOW_MIN};
 
-/// The largest batched size of a small record. A queue counts small records and large ones apart.
+/// The largest batched size of a small record. Without credit, only small records are batched, because two larger ones
+/// would not fit [`SENT_BYTES_MAX`]. A lower value makes more records compete with uploads for room.
 const SMALL_BYTES_MAX: usize = 4 << 10;
-/// A queue takes this many batches of [`SENT_RECORDS_MAX`] and [`SENT_BYTES_MAX`], besides the transport's frames.
+/// The base capacity for small records, in batches of [`SENT_RECORDS_MAX`] and [`SENT_BYTES_MAX`]: 32 full batches and
+/// an open one, or about 1,000 records. Less refuses shorter bursts. More takes more memory for each slow peer.
 const BATCHES_MAX: usize = 33;
-/// The largest batch for a peer with credit, and the largest record in it. That record fits the credit that
-/// every receiver grants in the end.
+/// The largest batch for a peer with credit. Smaller batches need more writes. Larger ones need larger buffers, and
+/// keep the first record of a burst waiting longer.
 const BATCH_BYTES_MAX: usize = 120 << 10;
+/// The largest record that joins a batch under credit. Such a record is never fragmented, so it must fit half of the
+/// smallest window, or it could wait for credit for ever. With a lower value, more records need a write of their own.
 const BATCHABLE_BYTES_MAX: usize = 24 << 10;
 const _: () = assert!(BATCHABLE_BYTES_MAX as u64 + 2 * FRAME_CHARGE <= WINDOW_MIN as u64 / 2);
-/// Requests wait while their replies find no room, so a queue takes this many times more small replies.
+/// Multiplies the number of small records in a queue that carries replies. It is generous, because a queue full of
+/// replies holds up the peer's requests. A larger factor lets a caller that does not read tie up more replies.
 const REPLY_RECORDS_FACTOR: usize = 16;
+/// Multiplies the bytes of small records in a queue that carries replies, to about 5 MiB by default. Less holds up the
+/// peer's requests sooner. More lets a caller that does not read tie up more memory.
 const REPLY_BYTES_FACTOR: usize = 4;
 
 /// The transport of the connection has ended. The caller must end the connection.
@@ -34,19 +52,24 @@ pub(crate) struct TransportLost;
 /// The send queue of one connection. See the [module](self).
 #[derive(Debug)]
 pub(crate) struct SendQueue {
+    /// The control records that wait to be sent.
     pub(crate) controls: Controls,
     entries: VecDeque<Entry>,
+    /// The sum of the entries' loads.
     load: Load,
     capacity: Load,
-    /// The batched size of all that has not left, and the size from which no large record is taken.
+    /// The batched size of the unsent payload.
     bytes: u64,
+    /// No large record is accepted while `bytes` is at least this (`queue_bytes_max`).
     bytes_max: u64,
     /// The largest batch to send; 0 if the peer takes none.
     batch_bytes_max: u32,
-    /// The smallest batched size that joins no batch, and the smallest that is not small.
+    /// Records below this batched size are batched.
     batchable_end: usize,
+    /// Records below this batched size are small. If the peer takes no batches, all records count as large.
     small_end: usize,
     frame_limits: FrameLimits,
+    /// `None` unless both ends have agreed on flow control.
     credit: Option<Credit>,
     is_socket_full: bool,
 }
@@ -80,20 +103,23 @@ impl SendQueue {
         }
     }
 
-    /// Lets the queue take the `frames` that its transport has no queue for.
+    /// Adds capacity for `frames` frames, for a transport that has no queue of its own.
     pub(crate) fn widen(&mut self, frames: u16) {
         self.capacity = Load::of_batches(BATCHES_MAX + usize::from(frames), 1 + u32::from(frames));
     }
 
-    /// Puts the queue under credit. Records then wait here, so it also takes the transport's `frames`.
-    pub(crate) fn use_credit(&mut self, terms: Terms, frames: u16, carries_replies: bool) {
+    /// Turns flow control on. Records then wait here and not in the transport, so the queue also gets the capacity of
+    /// the transport's queue, which is `frames`.
+    pub(crate) fn use_credit(&mut self, terms: Terms, frames: u16) {
         self.credit = Some(Credit::new(terms.limit));
         self.limit_batches(terms.batch_bytes_max.min(BATCH_BYTES_MAX as u32));
         self.capacity = Load::of_batches(BATCHES_MAX + usize::from(frames), frames.into());
-        if carries_replies {
-            self.capacity.small *= REPLY_RECORDS_FACTOR as u32;
-            self.capacity.small_bytes *= REPLY_BYTES_FACTOR as u32;
-        }
+    }
+
+    /// Enlarges a queue that carries replies. Call this after [`Self::use_credit`] and before [`Self::bound`].
+    pub(crate) fn widen_for_replies(&mut self) {
+        self.capacity.small *= REPLY_RECORDS_FACTOR as u32;
+        self.capacity.small_bytes *= REPLY_BYTES_FACTOR as u32;
     }
 
     /// Cuts the payload of a queue under credit into smaller frames. A batch gets at most the size of a fragment.
@@ -103,10 +129,12 @@ impl SendQueue {
     }
 
     fn limit_batches(&mut self, bytes_max: u32) {
-        let most = if self.credit.is_some() { BATCHABLE_BYTES_MAX } else { SMALL_BYTES_MAX };
-        let end = (bytes_max as usize).saturating_sub(FIRST_AT - 1);
-        (self.batch_bytes_max, self.batchable_end, self.small_end) =
-            (bytes_max, end.min(most + 1), end.min(SMALL_BYTES_MAX + 1));
+        let batchable_max = if self.credit.is_some() { BATCHABLE_BYTES_MAX } else { SMALL_BYTES_MAX };
+        // The smallest record that does not fit behind the header of a batch.
+        let fitting_end = (bytes_max as usize).saturating_sub(FIRST_AT - 1);
+        self.batch_bytes_max = bytes_max;
+        self.batchable_end = fitting_end.min(batchable_max + 1);
+        self.small_end = fitting_end.min(SMALL_BYTES_MAX + 1);
     }
 
     /// Bounds the queue in bytes. Small records count only their own bytes, so that they get in behind an upload.
@@ -124,7 +152,8 @@ impl SendQueue {
         self.credit.as_mut().is_some_and(|credit| credit.apply(grant))
     }
 
-    /// Says that the connection closes, and lets the waiting payload use the closing allowance.
+    /// Queues the `closing` record, once, which lets the payload exceed its credit by the closing allowance. Does
+    /// nothing for a peer without credit.
     pub(crate) fn hurry(&mut self) {
         if let Some(credit) = self.credit.as_mut().filter(|credit| !credit.is_closing) {
             credit.is_closing = true;
@@ -144,12 +173,12 @@ impl SendQueue {
         !(self.takes_small() && self.takes_large())
     }
 
-    /// Returns whether the payload has reached the bound in bytes, and may find a slot.
+    /// Returns whether the payload has reached `bytes_max` while the socket is not full, so that a flush may make room.
     pub(crate) fn is_at_bound(&self) -> bool {
         self.bytes >= self.bytes_max && !self.is_socket_full
     }
 
-    /// Returns whether the payload is still below that bound with a record of this batched size.
+    /// Returns whether the payload stays below `bytes_max` if a record of this batched size is added.
     pub(crate) fn stays_below_bound(&self, batched: usize) -> bool {
         self.bytes + (batched as u64) < self.bytes_max
     }
@@ -162,12 +191,14 @@ impl SendQueue {
         self.load.large < self.capacity.large && self.bytes < self.bytes_max
     }
 
-    /// Returns whether the queue is at most half full, so that a refused host can send more than one record.
+    /// Returns whether the queue is at most half full. A refused host is notified only then, or it would get an event
+    /// for each record that leaves.
     pub(crate) fn is_writable(&self) -> bool {
         self.is_half_empty_for(usize::MAX)
     }
 
-    /// Returns the same for one record of this batched size. The bound in bytes does not apply to a small one.
+    /// Returns whether the queue is at most half full for a record of this batched size. A small record ignores the
+    /// bytes of large ones.
     pub(crate) fn is_half_empty_for(&self, batched: usize) -> bool {
         let Self { load, capacity, .. } = self;
         let has_small = load.small <= capacity.small / 2 && load.small_bytes <= capacity.small_bytes / 2;
@@ -196,7 +227,7 @@ impl SendQueue {
         self.bytes
     }
 
-    /// Returns whether a record of this batched size joins a batch.
+    /// Returns whether a record of this batched size is sent in a batch.
     pub(crate) fn is_batchable(&self, batched: usize) -> bool {
         batched < self.batchable_end
     }
@@ -205,26 +236,34 @@ impl SendQueue {
         batched < self.small_end
     }
 
-    /// Counts a record of this batched size as part of the last batch, if it joins that. Returns the batch, to which the caller
-    /// must append it. Otherwise the caller should flush first.
+    #[inline]
+    fn size_class(&self, batched: usize) -> SizeClass {
+        if self.is_small(batched) { SizeClass::Small } else { SizeClass::Large }
+    }
+
+    /// Counts a record as part of the last batch, and returns the buffer to which the caller must append it. Returns
+    /// `None` if the record does not fit there. The caller should then flush before it pushes the record.
     #[inline]
     pub(crate) fn join(&mut self, batched: usize) -> Option<&mut Vec<u8>> {
-        let (batches, is_small) = (self.is_batchable(batched), self.is_small(batched));
+        let is_batchable = self.is_batchable(batched);
+        let class = self.size_class(batched);
         let last = self.entries.back_mut()?;
+        // Only a peer with credit takes any number of records in a batch.
         let joins = last.is_batch
-            && batches
+            && is_batchable
             && last.bytes.len() + batched <= self.batch_bytes_max as usize
             && (self.credit.is_some() || last.records < SENT_RECORDS_MAX);
         if !joins {
             return None;
         }
-        last.count(batched, is_small);
-        self.load.add(batched, is_small);
+        last.count(batched, class);
+        self.load.add(batched, class);
         self.bytes += batched as u64;
         Some(&mut last.bytes)
     }
 
-    /// Does the same, and also begins a batch in an empty queue. `serial` counts the records of the connection.
+    /// Counts a record as part of the last batch, or of a new batch if the queue is empty. Returns the buffer to which
+    /// the caller must append it, or `None` if neither is possible. `serial` is the record's number in the ledger.
     #[inline(always)]
     pub(crate) fn join_or_begin(
         &mut self,
@@ -247,23 +286,26 @@ impl SendQueue {
         batched: usize,
         pool: &mut Pool,
     ) {
-        let write = |batch: &mut Vec<u8>| batch::put(batch, head, parts);
-        if self.join(batched).map(write).is_none() {
-            self.add_entry(serial, batched, pool).map(write);
+        if let Some(buffer) = self.join(batched) {
+            batch::put(buffer, head, parts);
+        } else if let Some(buffer) = self.add_entry(serial, batched, pool) {
+            batch::put(buffer, head, parts);
         }
     }
 
+    /// Begins an entry for a record. Always returns the buffer to which the caller must append that record.
     #[inline(always)]
     fn add_entry(&mut self, serial: u64, batched: usize, pool: &mut Pool) -> Option<&mut Vec<u8>> {
-        let (mut bytes, is_small) = (pool.take_for(FIRST_AT + batched), self.is_small(batched));
+        let mut bytes = pool.take_for(FIRST_AT + batched);
+        let class = self.size_class(batched);
         if bytes.capacity() < FIRST_AT + batched {
             bytes.reserve_exact(FIRST_AT + batched);
         }
         bytes.extend_from_slice(&batch::BEGINNING);
         let mut entry = Entry::new(bytes, serial, self.is_batchable(batched));
-        entry.count(batched, is_small);
+        entry.count(batched, class);
         self.entries.push_back(entry);
-        self.load.add(batched, is_small);
+        self.load.add(batched, class);
         self.bytes += batched as u64;
         self.entries.back_mut().map(|entry| &mut entry.bytes)
     }
@@ -275,24 +317,28 @@ impl SendQueue {
         };
         let Some(batched) = self.entries[at].withdraw(correlation) else { return false };
         let mut load = Load::default();
-        load.add(batched, self.is_small(batched));
+        load.add(batched, self.size_class(batched));
         self.entries[at].load.subtract(load);
         self.load.subtract(load);
         self.bytes -= batched as u64;
-        if let Some(entry) = self.entries[at].rest().is_empty().then(|| self.entries.remove(at)).flatten() {
-            self.free(entry, pool);
+        if self.entries[at].rest().is_empty() {
+            if let Some(entry) = self.entries.remove(at) {
+                self.free(entry, pool);
+            }
         }
         true
     }
 
-    /// Sends a plain record without a copy into the queue, if nothing waits and credit allows. Returns whether
-    /// the record has left.
+    /// Sends an unbatched record without copying it into the queue, if nothing must go first and it fits one frame.
+    /// Returns false if the caller must queue the record instead.
     pub(crate) fn send_directly(
         &mut self,
         batched: usize,
         transmit: impl FnOnce() -> Result<(), Refusal>,
     ) -> Result<bool, TransportLost> {
         let cost = frame_cost(batched, 1);
+        // The record must not overtake payload, take the slot that a control record waits for, or use the closing
+        // allowance before the peer knows of the close.
         let is_next =
             !self.has_payload() && !self.is_socket_full && !self.controls.contains(Control::Closing);
         if !is_next
@@ -308,42 +354,28 @@ impl SendQueue {
         Ok(!self.is_socket_full)
     }
 
-    /// Sends what can leave, except the `deferred` control records.
+    /// Sends what credit and slots allow, except the `deferred` control records.
     pub(crate) fn flush<T: AsMut<Pool>>(
         &mut self,
         deferred: Controls,
         transport: &mut T,
         mut transmit: impl FnMut(&mut T, Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<(), TransportLost> {
-        // Older payload goes before a new control record, but payload beyond the limit only after its notice.
+        // Payload normally goes first, because it is older than a new control record. But after a full socket it could
+        // take every free slot. And the peer takes payload beyond its limit only after the `closing` record.
         let is_payload_first = !self.is_socket_full && !self.controls.contains(Control::Closing);
         let mut send = || {
             if is_payload_first {
                 self.send_payload(transport, &mut transmit)?;
             }
-            while let Some(kind) = self.controls.first(deferred) {
-                if kind == Control::Release {
-                    // A sender with waiting payload needs all its credit.
-                    let spare =
-                        self.credit.filter(|_| !self.has_payload()).map_or(0, |credit| credit.spare());
-                    transmit(transport, Outgoing::Release(spare))?;
-                    self.spend(spare);
-                } else {
-                    transmit(transport, Outgoing::Control(kind))?;
-                }
-                self.controls.remove(kind);
-                if kind == Control::Greeting {
-                    // The greeting contained everything that the update would say.
-                    self.controls.remove(Control::Update);
-                }
-            }
+            self.send_controls(deferred, |outgoing| transmit(transport, outgoing))?;
             if is_payload_first { Ok(()) } else { self.send_payload(transport, &mut transmit) }
         };
         let result = send();
         self.note_result(result)
     }
 
-    /// Does the same for a queue without control records.
+    /// Sends the payload that credit and slots allow. This is the fast path for a queue without control records.
     #[inline]
     pub(crate) fn flush_payload<T: AsMut<Pool>>(
         &mut self,
@@ -359,13 +391,17 @@ impl SendQueue {
         for entry in std::mem::take(&mut self.entries) {
             pool.give_back(entry.bytes);
         }
-        (self.load, self.bytes) = (Load::default(), 0);
+        self.load = Load::default();
+        self.bytes = 0;
     }
 
     /// Drops everything that waits.
     pub(crate) fn clear(&mut self) {
-        (self.entries, self.load, self.bytes) = (VecDeque::new(), Load::default(), 0);
-        (self.controls, self.is_socket_full) = (Controls::default(), false);
+        self.entries = VecDeque::new();
+        self.load = Load::default();
+        self.bytes = 0;
+        self.controls = Controls::default();
+        self.is_socket_full = false;
     }
 
     #[inline]
@@ -381,6 +417,32 @@ impl SendQueue {
         }
     }
 
+    /// Sends the control records that are not `deferred`. One that the transport refuses stays queued.
+    fn send_controls(
+        &mut self,
+        deferred: Controls,
+        mut transmit: impl FnMut(Outgoing<'_>) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        while let Some(kind) = self.controls.first(deferred) {
+            if kind == Control::Release {
+                // A sender with waiting payload needs all its credit.
+                let spare = if self.has_payload() { 0 } else { self.credit().map_or(0, Credit::spare) };
+                transmit(Outgoing::Release(spare))?;
+                self.spend(spare);
+            } else {
+                transmit(Outgoing::Control(kind))?;
+            }
+            self.controls.remove(kind);
+            if kind == Control::Greeting {
+                // The greeting contained everything that the update would say.
+                self.controls.remove(Control::Update);
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends payload in order. Running out of credit or of write quota is no error, so control records can still
+    /// follow.
     #[inline]
     fn send_payload<T: AsMut<Pool>>(
         &mut self,
@@ -391,12 +453,18 @@ impl SendQueue {
             let before = entry.rest().len();
             let sent =
                 entry.send(self.credit.as_ref(), self.frame_limits, &mut |frame| transmit(transport, frame));
-            let Some(cost) = (if sent == Err(Refusal::QuotaSpent) { None } else { sent? }) else { break };
-            let left = entry.rest().len();
-            self.bytes -= (before - left) as u64;
+            let cost = match sent {
+                Ok(Some(cost)) => cost,
+                Ok(None) | Err(Refusal::QuotaSpent) => break,
+                Err(refusal) => return Err(refusal),
+            };
+            let unsent = entry.rest().len();
+            self.bytes -= (before - unsent) as u64;
             self.spend(cost);
-            if let Some(entry) = (left == 0).then(|| self.entries.pop_front()).flatten() {
-                self.free(entry, transport.as_mut());
+            if unsent == 0 {
+                if let Some(entry) = self.entries.pop_front() {
+                    self.free(entry, transport.as_mut());
+                }
             }
         }
         Ok(())

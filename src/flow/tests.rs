@@ -42,10 +42,10 @@ fn window(ceiling: u32) -> Window {
 /// Lets the sender use its whole credit, and grants more.
 fn use_up(window: &mut Window, budget: &mut Budget) {
     let moment = Watch::start(ClockTime::START).moment();
-    let (limit, consumed) = window.grant(&moment, false, budget);
+    let (limit, consumed) = window.grant(&moment, budget);
     window.receive(limit - consumed, budget).unwrap();
     window.consume(limit - consumed);
-    window.grant(&moment, false, budget);
+    window.grant(&moment, budget);
 }
 
 struct Link {
@@ -70,7 +70,7 @@ impl Link {
         let mut queue = SendQueue::default();
         queue.allow_batches(16 << 10);
         if has_credit {
-            queue.use_credit(Terms::own(WINDOW_MIN, 0), 128, false);
+            queue.use_credit(Terms::own(WINDOW_MIN, 0), 128);
         }
         Self {
             queue,
@@ -186,8 +186,8 @@ impl Link {
 
     fn grant(&mut self) -> Option<Grant> {
         std::mem::take(&mut self.is_grant_due).then(|| {
-            let (limit, consumed) = self.window.grant(&self.watch.moment(), false, &mut self.budget);
-            self.window.watch_ceiling(self.watch.moment().now, (0, u64::MAX));
+            let (limit, consumed) = self.window.grant(&self.watch.moment(), &mut self.budget);
+            self.window.watch_ceiling(self.watch.moment().now, 0, u64::MAX);
             Grant { limit, consumed, ..Grant::default() }
         })
     }
@@ -411,7 +411,7 @@ fn a_window_of_any_size_has_news_only_between_a_record_and_the_next_grant() {
             window.consume(cost);
             assert!(window.has_unreported_progress(), "{window:?}");
         }
-        window.grant(&moment, false, &mut budget);
+        window.grant(&moment, &mut budget);
     }
     assert_eq!(window.size(), 4 << 20);
 }

@@ -1,7 +1,32 @@
-//! The receiver's side of credit: how much it has promised to hold.
+//! The receiver's side of credit-based flow control: the receive window and its auto-tuning. `credit.rs` is the
+//! sender's side.
 //!
-//! A probe waits behind at most one window of data. So a window follows the rate at which it is consumed, and
-//! holds about a second of traffic besides what its round trip needs, whether the link or the handler sets that rate.
+//! The window is what the receiver promises to buffer. It is counted in *cost*: bytes, plus fixed charges for each
+//! frame and record. A frame is *received* when it is read, and its records are *consumed* when they are handled or
+//! discarded. Each *grant* raises the sender's limit to `consumed + size`. The limit never falls, so a window shrinks
+//! only as its credit is used or given back. `consumed <= received <= limit` holds unless the peer is closing, and
+//! whatever is promised beyond the smallest window is reserved in the engine's [`Budget`].
+//!
+//! # Auto-tuning
+//!
+//! A small window limits throughput. A large one endangers the connection, because a probe (heartbeat) can wait behind
+//! a whole window of data. So the window follows the rate of consumption, whether the link or the handler sets that
+//! rate, and holds roughly a second of traffic besides what the round trip needs. It measures how long three quarters
+//! of its size take to be consumed, not counting one round trip:
+//!
+//! | time | new size |
+//! |---|---|
+//! | up to 375 ms | double, up to the ceiling |
+//! | up to 1.5 s | unchanged |
+//! | longer | half, down to 64 KiB |
+//!
+//! At 400 KB/s on a short link, that time is about 120 ms for a window of 64 KiB, 250 ms for 128 KiB, and 490 ms for
+//! 256 KiB, where the window stays.
+//!
+//! # Reclaiming
+//!
+//! An idle sender uses no credit, so it would keep its part of the budget for ever. The receiver therefore asks for the
+//! credit ([`Window::begin_reclaim_if_idle`]), and counts what the sender releases as consumed ([`Window::take_back`]).
 
 use std::time::Duration;
 
@@ -11,50 +36,67 @@ use crate::clock::{ClockTime, Moment, WATCH_STEP};
 use crate::wire::credit::{CLOSING_ALLOWANCE, FRAME_CHARGE, WINDOW_MIN};
 
 const SIZE_MIN: u64 = WINDOW_MIN as u64;
-/// A window doubles if all of it was consumed within this time. The wait for the sender to get its credit does not count.
+/// A window doubles if the measured rate would consume all of it within this time. A larger value puts more data ahead
+/// of each probe. A smaller one lets shorter delays of a grant stop the growth.
 const GROW_WITHIN: Duration = Duration::from_millis(500);
-/// A window halves if consuming it took longer than this.
+/// A window halves if a measurement takes longer than this. A larger value lets probes wait longer on a link that has
+/// slowed down. A value near [`GROW_WITHIN`] would halve a window that has just doubled.
 const SHRINK_AFTER: Duration = Duration::from_millis(1_500);
-/// A longer round trip counts as this one, so that a probe still passes the window in time.
+/// The longest round trip that a measurement allows for. With more, the window of a long, slow link could grow until
+/// probes come too late. With less, windows would not grow on long links.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 
-/// Why a frame is not held.
+/// Why a window refuses a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Overrun {
-    /// The peer has exceeded its credit.
+    /// The peer has exceeded its credit, which is a protocol error.
     Limit,
-    /// A closing peer uses its allowance, and the budget is spent. This frame and all later ones are dropped,
-    /// so they stay unconfirmed.
+    /// A closing peer exceeds its limit, as it may, but the budget has no memory left. This frame and all later ones
+    /// are dropped, so they stay unconfirmed.
     Budget,
 }
 
-/// The window of one connection. `limit`, `received`, `consumed` and `due` are costs since the start of the
-/// connection.
+/// The value of one of a window's running totals at some time.
+#[derive(Debug, Clone, Copy)]
+struct Sample {
+    at: ClockTime,
+    total: u64,
+}
+
+/// The receive window of one connection. Its totals are costs since the start of the connection.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct Window {
+    /// How far a grant sets the limit ahead of `consumed`.
     size: u64,
+    /// The largest size (`window_bytes_max`).
     pub(crate) ceiling: u32,
     pub(crate) credit_kind: CreditKind,
     /// The shortest round trip to the peer: the delay of the link without a queue.
     round_trip: Option<Duration>,
+    /// The total that the peer may send.
     limit: u64,
+    /// The total that was read.
     received: u64,
+    /// The total that was handled or discarded.
     consumed: u64,
-    /// The next grant is due when this much is consumed.
+    /// The value of `consumed` at which the next grant is due; `u64::MAX` while a due grant waits to be written.
     grant_due_at: u64,
     /// The part of the [`Budget`] that this window has.
     reserved: u64,
-    /// When the running measurement began, and how much was consumed then.
-    epoch: (ClockTime, u64),
-    /// When the sender last needed more than the smallest window, and how much was received then.
-    used: (ClockTime, u64),
+    /// `consumed` at the start of the running measurement.
+    measured_from: Sample,
+    /// `received` when the sender was last found busy, or answered a reclaim.
+    last_busy: Sample,
     /// Whether the peer was asked for its unused credit, and has not answered.
     is_reclaiming: bool,
     /// Whether the peer has said that it closes.
     pub(crate) is_closing: bool,
+    /// Whether a frame was dropped for [`Overrun::Budget`]. No later frame may pass, because confirmations are counts
+    /// and cannot express a gap.
     is_cut_off: bool,
-    /// The costs that return out of order: the charges of frames, and released credit.
+    /// The part of `consumed` that belongs to no record: frame charges and released credit. Both are consumed on
+    /// arrival, ahead of any held records.
     overhead: u64,
     at_ceiling: Option<CeilingWatch>,
     /// Whether the ceiling has limited the connection for seconds.
@@ -74,8 +116,8 @@ impl Window {
             consumed: 0,
             grant_due_at: Self::grant_interval(SIZE_MIN),
             reserved: 0,
-            epoch: (ClockTime::START, 0),
-            used: (ClockTime::START, 0),
+            measured_from: Sample { at: ClockTime::START, total: 0 },
+            last_busy: Sample { at: ClockTime::START, total: 0 },
             is_reclaiming: false,
             is_closing: false,
             is_cut_off: false,
@@ -87,44 +129,56 @@ impl Window {
 
     /// Sets the first limit, which the admission announces.
     pub(crate) fn open(&mut self, limit: u32, now: ClockTime) {
-        (self.limit, self.epoch, self.used) = (limit.into(), (now, 0), (now, 0));
+        self.limit = limit.into();
+        self.measured_from = Sample { at: now, total: 0 };
+        self.last_busy = Sample { at: now, total: 0 };
     }
 
     /// Returns when the window was opened, or its size was last reviewed.
     pub(crate) fn sized_at(&self) -> ClockTime {
-        self.epoch.0
+        self.measured_from.at
     }
 
-    /// Only the shortest round trip counts. A slower probe may have waited in the queue of a shared link, which looks like a longer
-    /// path. A window that grew for it would lengthen that queue, until healthy peers miss their deadline.
+    /// Notes a measured round trip. Only the shortest counts: a slower probe may have waited in the queue of a shared
+    /// link, which looks like a longer path. A window that grew for it would lengthen that queue, until healthy peers
+    /// miss their deadline.
     pub(crate) fn note_round_trip(&mut self, trip: Duration) {
         self.round_trip = Some(trip.min(self.round_trip.unwrap_or(ROUND_TRIP_MAX)));
     }
 
-    /// Counts a frame that was read.
+    /// Counts a frame that was read. `cost` includes the frame charge.
     #[inline]
     pub(crate) fn receive(&mut self, cost: u64, budget: &mut Budget) -> Result<(), Overrun> {
         let received = self.received + cost;
         if received > self.limit || self.is_cut_off {
-            if !self.is_closing || received > self.limit + CLOSING_ALLOWANCE {
-                return Err(Overrun::Limit);
-            }
-            let held = received - self.consumed;
-            self.is_cut_off |= held > SIZE_MIN + self.reserved + budget.free();
-            if self.is_cut_off {
-                return Err(Overrun::Budget);
-            }
-            self.reserve(held.max(self.size), budget);
+            self.reserve_excess(received, budget)?;
         }
-        (self.received, self.overhead) = (received, self.overhead + FRAME_CHARGE);
+        self.received = received;
+        self.overhead += FRAME_CHARGE;
+        Ok(())
+    }
+
+    /// Reserves memory for input beyond the limit, up to the total `received`. Only a closing peer may send that.
+    #[inline]
+    fn reserve_excess(&mut self, received: u64, budget: &mut Budget) -> Result<(), Overrun> {
+        if !self.is_closing || received > self.limit + CLOSING_ALLOWANCE {
+            return Err(Overrun::Limit);
+        }
+        let held = received - self.consumed;
+        self.is_cut_off |= held > SIZE_MIN + self.reserved + budget.free();
+        if self.is_cut_off {
+            return Err(Overrun::Budget);
+        }
+        self.reserve(held.max(self.size), budget);
         Ok(())
     }
 
     /// Counts what was handled or discarded. Returns whether a grant has become due.
     #[inline]
     pub(crate) fn consume(&mut self, cost: u64) -> bool {
-        // Records that a peer sends ahead of its admission are never charged.
+        // Records that were read before credit was agreed were never charged, so `cost` can exceed what is held.
         self.consumed = self.received.min(self.consumed + cost);
+        // A closing peer waits for the confirmation of its last record, so that grant is due at once.
         let is_due = self.consumed >= self.grant_due_at || self.is_closing && self.consumed == self.received;
         if is_due {
             self.grant_due_at = u64::MAX;
@@ -132,33 +186,39 @@ impl Window {
         is_due
     }
 
-    /// Returns the limit and the consumed cost for a grant. A pause keeps the limit where it is.
-    pub(crate) fn grant(&mut self, moment: &Moment, is_paused: bool, budget: &mut Budget) -> (u64, u64) {
-        if !is_paused {
-            self.resize(moment, budget);
-            self.limit = self.limit.max(self.consumed + self.size);
-        }
+    /// Tunes the size and raises the limit. Returns the `(limit, consumed)` of the grant to send.
+    pub(crate) fn grant(&mut self, moment: &Moment, budget: &mut Budget) -> (u64, u64) {
+        self.resize(moment, budget);
+        self.limit = self.limit.max(self.consumed + self.size);
+        self.grant_same_limit(budget)
+    }
+
+    /// Returns the `(limit, consumed)` of a grant that reports progress but adds no credit, as during a pause.
+    pub(crate) fn grant_same_limit(&mut self, budget: &mut Budget) -> (u64, u64) {
         self.reserve_promised(budget);
         self.grant_due_at = self.consumed + Self::grant_interval(self.size);
         (self.limit, self.consumed)
     }
 
-    /// Returns how much is consumed between two grants. Credit that waits here is missing on a long link, so a
-    /// large window returns it in smaller shares.
+    /// Returns how much is consumed between two grants. WIRE.md allows at most a quarter of the window. Credit that
+    /// waits here cannot fill a long link, so a large window waits for a smaller fraction: 120 KiB of 896 KiB.
     fn grant_interval(size: u64) -> u64 {
         (size / 4).min(size / 16 + SIZE_MIN)
     }
 
+    /// If the running measurement is complete, tunes the size by it and begins the next one.
     fn resize(&mut self, moment: &Moment, budget: &Budget) {
-        let (began, consumed) = self.epoch;
-        // A round trip includes a gap between turns, so only the longer of the two is taken off.
-        let idle = moment.gap().min(WATCH_STEP).max(self.round_trip.unwrap_or_default());
-        let took = moment.now.since(began).saturating_sub(idle);
-        let wanted = if took > SHRINK_AFTER {
-            SIZE_MIN.max(self.size / 2)
-        } else if self.consumed - consumed < self.size * 3 / 4 {
+        // The sender's wait for its credit says nothing about the rate. If it counted, no window would grow on a long
+        // link or for a host that turns rarely. A round trip includes a gap between turns, so only the longer of the
+        // two is subtracted.
+        let credit_delay = moment.gap().min(WATCH_STEP).max(self.round_trip.unwrap_or_default());
+        let took = moment.now.since(self.measured_from.at).saturating_sub(credit_delay);
+        let is_too_slow = took > SHRINK_AFTER;
+        let is_mostly_consumed = self.consumed - self.measured_from.total >= self.size * 3 / 4;
+        if !is_too_slow && !is_mostly_consumed {
             return;
-        } else if budget.is_overcommitted() {
+        }
+        let wanted = if is_too_slow || budget.is_overcommitted() {
             SIZE_MIN.max(self.size / 2)
         } else if took <= GROW_WITHIN * 3 / 4 {
             (2 * self.size).min(self.ceiling.into())
@@ -166,11 +226,12 @@ impl Window {
             self.size
         };
         self.size = wanted.min(SIZE_MIN + budget.reservation_max(self.reserved, self.credit_kind));
-        self.epoch = (moment.now, self.consumed);
+        self.measured_from = Sample { at: moment.now, total: self.consumed };
     }
 
-    /// Notes that a grant has left. Returns true once, when the ceiling has limited the connection for seconds.
-    pub(crate) fn watch_ceiling(&mut self, now: ClockTime, (host_frames, records): (u64, u64)) -> bool {
+    /// Feeds the detector of `ceiling.rs` after a grant, with the running totals of host frames and of records read.
+    /// Returns true only once, when it finds that the ceiling limits the connection.
+    pub(crate) fn watch_ceiling(&mut self, now: ClockTime, host_frames: u64, records: u64) -> bool {
         if self.is_limited || self.size < self.ceiling.into() {
             self.at_ceiling = None;
             return false;
@@ -185,45 +246,61 @@ impl Window {
     /// Returns whether the window would shrink if an idle sender were asked for its credit.
     pub(crate) fn is_reclaimable(&self) -> bool {
         self.credit_kind == CreditKind::Returnable
-            && (self.has_spare_credit() || self.reserved > 0 && self.held() == 0)
+            && (self.has_spare_credit() || self.has_empty_reservation())
             && !(self.is_reclaiming || self.is_closing)
     }
 
+    /// Returns whether the window reserves memory, but holds nothing in it.
+    fn has_empty_reservation(&self) -> bool {
+        self.reserved > 0 && self.held() == 0
+    }
+
+    /// Returns whether the sender has more unused credit than the smallest window.
     fn has_spare_credit(&self) -> bool {
         self.limit > self.received + SIZE_MIN
     }
 
-    /// Returns whether to ask for the unused credit now: the smallest window has been ample for `idle_time`.
+    /// Begins a reclaim if the sender has used less than half of the smallest window in `idle_time`. So a trickle does
+    /// not keep a large window. Returns whether the caller must send the `reclaim` record.
+    ///
+    /// Call this only if the window [is reclaimable](Self::is_reclaimable), or it may forget a running reclaim.
     pub(crate) fn begin_reclaim_if_idle(&mut self, now: ClockTime, idle_time: Duration) -> bool {
-        if self.received - self.used.1 >= SIZE_MIN / 2 {
-            self.used = (now, self.received);
+        if self.received - self.last_busy.total >= SIZE_MIN / 2 {
+            self.last_busy = Sample { at: now, total: self.received };
         }
-        self.is_reclaiming = now.since(self.used.0) >= idle_time;
+        self.is_reclaiming = now.since(self.last_busy.at) >= idle_time;
         self.is_reclaiming
     }
 
-    /// Takes back credit that the sender has released. Returns false if it was not asked, or does not have it.
+    /// Takes back credit that the sender has released. Returns false if the sender was not asked, or releases more than
+    /// it has.
     pub(crate) fn take_back(&mut self, cost: u64, now: ClockTime, budget: &mut Budget) -> bool {
-        if !std::mem::take(&mut self.is_reclaiming) || cost > self.limit.saturating_sub(self.received) {
+        let was_asked = std::mem::take(&mut self.is_reclaiming);
+        if !was_asked || cost > self.limit.saturating_sub(self.received) {
             return false;
         }
+        // The limit must not fall, so both ends count the released credit as used.
         self.received += cost;
         self.consumed += cost;
         self.overhead += cost;
-        self.used = (now, self.received);
-        if cost > 0 || !self.has_spare_credit() {
-            (self.size, self.epoch) = (SIZE_MIN, (now, self.consumed));
+        self.last_busy = Sample { at: now, total: self.received };
+        // A sender keeps spare credit only if it has records waiting again.
+        let is_busy_again = cost == 0 && self.has_spare_credit();
+        if !is_busy_again {
+            self.size = SIZE_MIN;
+            self.measured_from = Sample { at: now, total: self.consumed };
             self.reserve_promised(budget);
         }
         true
     }
 
-    /// Returns the window's part of the budget, at the end of the connection.
+    /// Gives the window's reservation back to the budget, at the end of the connection.
     pub(crate) fn release(&mut self, budget: &mut Budget) {
         self.size = SIZE_MIN;
         self.reserve(SIZE_MIN, budget);
     }
 
+    /// Updates the reservation. After a window has shrunk, earlier grants can still promise more than its size.
     fn reserve_promised(&mut self, budget: &mut Budget) {
         self.reserve(self.size.max(self.promised()), budget);
     }
@@ -233,6 +310,7 @@ impl Window {
         self.limit.max(self.received) - self.consumed
     }
 
+    /// Sets the reservation so that the window can hold `bytes`, which must be at least [`SIZE_MIN`].
     fn reserve(&mut self, bytes: u64, budget: &mut Budget) {
         let before = std::mem::replace(&mut self.reserved, bytes - SIZE_MIN);
         budget.change_reservation(before, self.reserved, self.credit_kind);
@@ -256,7 +334,7 @@ impl Window {
         self.consumed
     }
 
-    /// Returns the cost of the records that were consumed, which is a place in their stream.
+    /// Returns how far the host has come in the peer's stream of records, as the cost of the consumed records alone.
     pub(crate) fn position(&self) -> u64 {
         self.consumed.saturating_sub(self.overhead)
     }

@@ -1,24 +1,36 @@
-//! The effect of each service record in each phase of a connection (contract §3, WIRE.md). Service records are all
-//! records that ClientServer and RouteMesh exchange. This file has the rules that ClientServer and RouteMesh
-//! share. `client_server.rs` and `mesh.rs` have the others.
+//! The receiving state machine of ClientServer and RouteMesh: what each record does in each phase of its connection
+//! (contract §3, WIRE.md). This file never calls the host. It returns a [`ForHost`], which the turn delivers.
+//!
+//! A record takes the first of three paths that fits. The first two are only shortcuts, and must accept nothing that
+//! the third would refuse.
+//!
+//! 1. The *fast path*: a message with the same head as the last one needs no parsing ([`takes_fast_path`]).
+//! 2. [`take_payload`] handles any other valid message, request or reply on a live connection.
+//! 3. [`dispatch`] handles everything else by phase. The phases before `Ready` are in [`opening`].
+//!
+//! A record that is malformed, too large or out of place is a protocol error, and ends only its own connection. Any
+//! other application record is refunded and counted exactly once, even if it is discarded. Otherwise the sender would
+//! lose credit, and confirmations and cancels, which name records by their count, would name the wrong ones.
 
+mod opening;
+
+use self::opening::{handle_hello, handle_hello_answer, handle_opening};
 use super::acks;
 use crate::flow::{Assembly, Control, CreditKind};
 use crate::io::Received;
 use crate::logs::About;
-use crate::protocol::handshake::{client_server, mesh, replacement};
+use crate::protocol::handshake::{client_server, mesh};
 use crate::protocol::last_call;
+use crate::protocol::plain::{self, Symptom};
 use crate::protocol::transfer::{confirmation, credit, egress};
 use crate::protocol::{calls, deadlines, lifecycle};
 use crate::requests::deadlines::StatusNanos;
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
-
-use crate::protocol::plain::{self, Symptom};
 use crate::state::Core;
 use crate::state::connection::ending::{Ending, LastProbe};
 use crate::state::connection::phase::Phase;
-use crate::state::connection::{Connection, PeerHandlers, Side};
+use crate::state::connection::{Connection, Side};
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::{Failure, LostReason};
 use crate::state::stats::totals::{DECLINED, REPLIED};
@@ -58,7 +70,8 @@ pub(super) fn take_control(core: &mut Core, index: ConnectionIx, received: &Rece
     debug_assert_eq!(for_host, ForHost::Nothing);
 }
 
-/// Counts a record, and handles it if it is a valid application record on a ready connection. Any other must go to [`dispatch`].
+/// Refunds the credit of any record, and handles it if it is a valid application record on a live connection. If this
+/// returns `None`, the caller must pass the record to [`dispatch`], which refunds nothing.
 #[inline]
 pub(crate) fn take_payload<'a>(
     core: &mut Core,
@@ -91,19 +104,21 @@ pub(crate) fn take_payload<'a>(
     Some(for_host)
 }
 
-/// Counts a message, and remembers its head if the host gets it.
+/// Counts a message for its confirmation. If the host gets it, remembers its head for the fast path.
 fn note_message(core: &mut Core, index: ConnectionIx, for_host: &ForHost<'_>, head: &[u8]) {
-    if let Some(connection) = core.table.get_mut(index) {
-        let is_handled = matches!(for_host, ForHost::Message(_));
-        confirmation::count_message(&mut core.sending, connection, is_handled, core.watch.moment().now);
-        if is_handled {
-            connection.keep_head(head);
-        }
+    let Some(connection) = core.table.get_mut(index) else { return };
+    if matches!(for_host, ForHost::Message(_)) {
+        connection.ledger.dispositions.add_handled();
+        connection.keep_head(head);
+    } else {
+        connection.ledger.dispositions.add_refused();
     }
+    confirmation::schedule(&mut core.sending, connection, core.watch.moment().now);
 }
 
-/// Returns whether a record is a message with the head of the last one. While the connection is in use and the
-/// host takes work, a repeated head always has the same meaning.
+/// Returns whether a record is a message that needs no parsing, because it has the head of the last delivered one. A
+/// head keeps its meaning while neither end closes and the host takes work. It says nothing of the parts, so those are
+/// still checked.
 #[inline]
 pub(crate) fn takes_fast_path(
     topologies: &Topologies,
@@ -118,21 +133,22 @@ pub(crate) fn takes_fast_path(
         && !received.exceeds(topology.bytes_max as usize)
 }
 
-/// Counts such a message. The first of a run lists the confirmation for all.
+/// Counts a message on the fast path. The first of a run of messages starts the confirmation timer for all.
 #[inline]
 pub(crate) fn count_fast_path(core: &mut Core, index: ConnectionIx, is_first: bool) {
-    let (now, Some(connection)) = (core.watch.moment().now, core.table.get_mut(index)) else { return };
+    let now = core.watch.moment().now;
+    let Some(connection) = core.table.get_mut(index) else { return };
     connection.ledger.taken += 1;
+    connection.ledger.dispositions.add_handled();
     if is_first {
         connection.last_received = Some(now);
-        confirmation::count_message(&mut core.sending, connection, true, now);
+        confirmation::schedule(&mut core.sending, connection, now);
     } else {
-        connection.ledger.dispositions.add(true);
         connection.ledger.owes_confirmation = connection.has_credit();
     }
 }
 
-/// Returns the credit for such messages.
+/// Refunds the credit of messages that took the fast path.
 #[inline]
 pub(crate) fn refund_fast_path(core: &mut Core, index: ConnectionIx, cost: u64) {
     if let Some(connection) = core.table.get_mut(index).filter(|it| it.has_credit()) {
@@ -151,23 +167,17 @@ pub(crate) fn bytes_max(core: &Core, index: ConnectionIx) -> usize {
 #[inline(never)]
 pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Received<'a>) -> ForHost<'a> {
     let Some(connection) = core.table.get(index) else { return ForHost::Nothing };
-    let (phase, topology) = (connection.phase(), connection.topology);
+    let phase = connection.phase();
+    let topology = connection.topology;
     let bytes_max = core.topologies.get(topology).bytes_max as usize;
     let parsed = Record::parse(received.head, received.parts.len());
     if let Phase::Ending(ending @ (Ending::AwaitingSweep(_) | Ending::Fenced)) = phase {
-        let has_stopped = core.state_in(connection.topology) == HostState::Stopped;
         count_unadmitted(core, received.head);
-        // After a stop, a reject could overtake the update that says so on the other lane of a pair.
-        if ending == Ending::Fenced && !has_stopped && !matches!(parsed, Ok(Record::Reject(_))) {
-            lifecycle::reject(core, index, RejectReason::NotAdmitted);
-        }
-        // A mesh node may wait for our close, but libzmq's listener stays open until all other peers are done.
-        if has_stopped && matches!(parsed, Ok(Record::LivenessProbe(LastProbe::ID))) {
-            let _ = egress::send_now(core, index, &Record::LivenessAck(LastProbe::ID));
-        }
+        answer_after_end(core, index, ending, parsed.as_ref().ok());
         return ForHost::Nothing;
     }
-    // libzmq can bring the last calls of a connection after its end, as those of an unknown route.
+    // libzmq can deliver the last calls of a connection after its end. Their route is unknown by then, so they look
+    // like a new connection. They are lost, and must be counted.
     if phase == Phase::AwaitingHello
         && (batch::is_batch(received.head) || batch::is_application(received.head))
     {
@@ -184,13 +194,12 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
             return ForHost::Nothing;
         }
     };
-    let taken = match phase {
-        // The admission of a mesh node grows with its channels, and is sent before the limit is known.
-        _ if received.exceeds(bytes_max)
-            && !(received.parts.is_empty() && core.topologies.get(topology).is_mesh()) =>
-        {
-            Err(Violation)
-        }
+    // The admission of a mesh node grows with its channels, and is sent before the limit is known. So in a mesh, the
+    // limit applies only to records with parts.
+    let is_too_large = received.exceeds(bytes_max)
+        && !(received.parts.is_empty() && core.topologies.get(topology).is_mesh());
+    let handled = match phase {
+        _ if is_too_large => Err(Violation),
         _ if matches!(record, Record::Fragment) => {
             handle_fragment(core, index, received.parts.get(0).unwrap_or_default(), bytes_max)
         }
@@ -204,21 +213,39 @@ pub(crate) fn dispatch<'a>(core: &mut Core, index: ConnectionIx, received: &Rece
         // held, its connection must send nothing else.
         Phase::Dialling | Phase::AwaitingRecord | Phase::AwaitingReplacement => Err(Violation),
     };
-    if let (Ok(for_host), true) = (&taken, record.is_message()) {
-        note_message(core, index, for_host, received.head);
-    }
-    taken.unwrap_or_else(|Violation| {
+    let Ok(for_host) = handled else {
         // A reject is never answered (WIRE.md).
         let is_reject = matches!(record, Record::Reject(_));
         protocol_error(core, index, (!is_reject).then_some(RejectReason::NotAdmitted));
-        ForHost::Nothing
-    })
+        return ForHost::Nothing;
+    };
+    if record.is_message() {
+        note_message(core, index, &for_host, received.head);
+    }
+    for_host
 }
 
+/// Answers a record that is dropped because its connection has ended, if the peer needs an answer to close its side.
+/// `record` is `None` if it is malformed.
+fn answer_after_end(core: &mut Core, index: ConnectionIx, ending: Ending, record: Option<&Record<'_>>) {
+    let Some(connection) = core.table.get(index) else { return };
+    if core.state_in(connection.topology) == HostState::Stopped {
+        // A reject could overtake the notice of the stop on the other lane of a pair, so none is sent. But a mesh node
+        // waits for our close or this ACK, and libzmq's listener stays open until all other peers are done.
+        if matches!(record, Some(Record::LivenessProbe(LastProbe::ID))) {
+            let _ = egress::send_now(core, index, &Record::LivenessAck(LastProbe::ID));
+        }
+    } else if ending == Ending::Fenced && !matches!(record, Some(Record::Reject(_))) {
+        lifecycle::reject(core, index, RejectReason::NotAdmitted);
+    }
+}
+
+/// Returns whether the peer seems to be a plain ZeroMQ socket, which does not speak this protocol. Only the log uses
+/// this.
 fn is_of_plain_socket(phase: Phase, head: &[u8]) -> bool {
-    // An echo service returns our own hello.
-    matches!(phase, Phase::AwaitingHello | Phase::Dialling | Phase::HelloSent) && !head.starts_with(&MAGIC)
-        || phase == Phase::HelloSent && Command::of_head(head) == Some(Command::Hello)
+    let awaits_greeting = matches!(phase, Phase::AwaitingHello | Phase::Dialling | Phase::HelloSent);
+    let echoes_our_hello = phase == Phase::HelloSent && Command::of_head(head) == Some(Command::Hello);
+    (awaits_greeting && !head.starts_with(&MAGIC)) || echoes_our_hello
 }
 
 /// Counts the records of a frame that is dropped unopened.
@@ -226,7 +253,7 @@ pub(super) fn count_unadmitted(core: &mut Core, head: &[u8]) {
     core.stats.counters.unadmitted += u64::from(batch::records_in(head));
 }
 
-/// Returns whether this record may arrive on a connection in use, or on a half-closed one.
+/// Returns whether the protocol allows this record on an established connection, which may be half-closed.
 #[inline(always)]
 fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<'_>) -> bool {
     let fits_lane = matches!(connection.side, Side::Loopback)
@@ -235,15 +262,18 @@ fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<
             // The peer sent the record while the pair was opening. The monitor reported the disconnect before the
             // record was read.
             Allowed::BeforeCompletion => connection.half_closed().is_some(),
+            // The calls extension also lets a server send messages to its client.
             Allowed::No => {
                 connection.calls.is_extended
                     && matches!(record, Record::ChannelSend { .. })
                     && connection.lane == Lane::Application
             }
         };
-    // Refuse application records until the opening probe has arrived, even if the transport has already ended.
     fits_lane
+        // Payload must follow the opening probe, even if the transport has ended since, and must not come between the
+        // fragments of another record.
         && (!record.carries_payload() || connection.has_opened() && connection.assembly.is_none())
+        // The records of an extension require that it was agreed: credit, calls and reclaim.
         && (!record.needs_credit() || connection.has_credit())
         && (!matches!(record, Record::TimedRequest { .. } | Record::Cancel(_))
             || connection.calls.is_extended)
@@ -251,7 +281,7 @@ fn is_allowed(topologies: &Topologies, connection: &Connection, record: &Record<
             || connection.window.credit_kind == CreditKind::Returnable)
 }
 
-/// Handles a record on a connection in use, or on a half-closed one.
+/// Handles a record on a connection whose handshake is complete. It may be closing or half-closed.
 fn handle_established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Handled<'a> {
     if core.table.get(index).is_some_and(|connection| !is_allowed(&core.topologies, connection, record)) {
         return Err(Violation);
@@ -261,6 +291,7 @@ fn handle_established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<
         Record::LivenessProbe(id) => {
             connection.note_probe();
             connection.control.ack = Some(id);
+            // Light traffic makes no grant due, so the ACK takes one along.
             if connection.window.has_unreported_progress() {
                 connection.queue.controls.insert(Control::Grant);
             }
@@ -269,14 +300,18 @@ fn handle_established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<
         }
         Record::LivenessAck(id) => acks::answered(core, index, id.get()),
         Record::Grant(ref grant) => {
-            return credit::apply(core, index, grant).then_some(ForHost::Nothing).ok_or(Violation);
+            if !credit::apply(core, index, grant) {
+                return Err(Violation);
+            }
         }
         Record::Reclaim => {
             connection.queue.controls.insert(Control::Release);
             egress::flush_soon(&mut core.sending, connection);
         }
         Record::Release(cost) => {
-            return credit::take_back(core, index, cost).then_some(ForHost::Nothing).ok_or(Violation);
+            if !credit::take_back(core, index, cost) {
+                return Err(Violation);
+            }
         }
         Record::Closing if connection.window.is_closing => {}
         Record::Closing => {
@@ -284,6 +319,7 @@ fn handle_established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<
             credit::grant_soon(&mut core.sending, connection);
             if connection.lane == Lane::Application {
                 last_call::answer(core, index, last_call::CLOSING);
+                // The peer takes no more calls, so the host must not go on waiting for room.
                 egress::emit_writable(core, index);
             }
         }
@@ -293,7 +329,7 @@ fn handle_established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<
         Record::Reject(reason) => {
             peer_ended(core, index, LostReason::Rejected(reason), Failure::Refused(reason));
         }
-        // An admitted connection gets no second greeting.
+        // An admitted connection gets no second greeting. Fragments do not come here.
         Record::Hello(_) | Record::Admit(_) | Record::Fragment => return Err(Violation),
         Record::NodeSend
         | Record::NodeRequest { .. }
@@ -310,13 +346,17 @@ fn handle_established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<
 fn handle_application<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> ForHost<'a> {
     let Some(connection) = core.table.get_mut(index) else { return ForHost::Nothing };
     connection.ledger.taken += u64::from(connection.numbers(record));
+    let topology = connection.topology;
     // A pair's requests belong to its application lane, whichever lane brought this record.
-    let (number, owner) = (connection.topology, core.table.application_lane_of(index));
-    let state = core.state_in(number);
-    if record.carries_new_work() && !state.takes_work() && refuse_work(core, owner, state, *record) {
-        return ForHost::Nothing;
+    let owner = core.table.application_lane_of(index);
+    let state = core.state_in(topology);
+    if record.carries_new_work() && !state.takes_work() {
+        let is_refused = refuse_work(core, owner, state, *record);
+        if is_refused {
+            return ForHost::Nothing;
+        }
     }
-    let topology = core.topologies.get_mut(number);
+    let topology = core.topologies.get_mut(topology);
     if let Some((correlation, channel, millis)) = record.request() {
         if channel.is_none_or(|channel| topology.serves(channel)) {
             return deadlines::open(core, owner, correlation, millis)
@@ -325,6 +365,7 @@ fn handle_application<'a>(core: &mut Core, index: ConnectionIx, record: &Record<
         calls::decline(core, owner, correlation, DeclineReason::NotFound);
         return ForHost::Nothing;
     }
+    // Even a late reply shows that the peer's host is working.
     if let (Record::Reply { .. }, Some(connection)) = (record, core.table.get_mut(owner)) {
         connection.calls.timed_out = 0;
     }
@@ -349,43 +390,48 @@ fn handle_application<'a>(core: &mut Core, index: ConnectionIx, record: &Record<
     ForHost::Nothing
 }
 
-/// Handles a fragment of a large record. The first fragment announces the record, which is checked at once.
+/// Adds a fragment to the large record that is being assembled, or begins one.
 fn handle_fragment<'a>(core: &mut Core, index: ConnectionIx, bytes: &[u8], bytes_max: usize) -> Handled<'a> {
-    let connection =
-        core.table.get(index).filter(|each| each.has_credit() && each.may_bring_work()).ok_or(Violation)?;
-    let mut begun = None;
-    if connection.assembly.is_none() {
+    let connection = core
+        .table
+        .get_mut(index)
+        .filter(|each| each.has_credit() && each.may_bring_work())
+        .ok_or(Violation)?;
+    let is_valid = if let Some(assembly) = &mut connection.assembly {
+        assembly.add(bytes, core.io.pool())
+    } else {
+        // The first fragment announces the record, which is checked before it takes any memory.
         let (head, parts, size) = batch::read_preamble(bytes).ok_or(Violation)?;
         let record = Record::parse(head, parts).map_err(|_| Violation)?;
-        let fits =
-            size.saturating_add(head.len()) <= if bytes_max == 0 { u32::MAX as usize } else { bytes_max };
+        let bytes_max = if bytes_max == 0 { u32::MAX as usize } else { bytes_max };
+        let fits = size.saturating_add(head.len()) <= bytes_max;
         if !fits || !record.carries_payload() || !is_allowed(&core.topologies, connection, &record) {
             return Err(Violation);
         }
-
-        begun = Some(Assembly::begin(bytes, size, record.request().is_some(), core.io.pool()));
-    }
-    let connection = core.table.get_mut(index).ok_or(Violation)?;
-    // No other application record may come between the fragments, so none may skip the check for that.
-    connection.last_head.clear();
-    let assembly = match begun {
-        Some(begun) => connection.assembly.insert(begun),
-        None => connection
-            .assembly
-            .as_mut()
-            .and_then(|it| it.add(bytes, core.io.pool()).then_some(it))
-            .ok_or(Violation)?,
+        connection.assembly = Some(Assembly::begin(bytes, size, record.request().is_some(), core.io.pool()));
+        true
     };
-    Ok(if assembly.is_complete() { ForHost::Assembled } else { ForHost::Nothing })
+    // No other application record may come between the fragments, and the fast path would not check that.
+    connection.last_head.clear();
+    if !is_valid {
+        Err(Violation)
+    } else if connection.assembly.as_ref().is_some_and(Assembly::is_complete) {
+        Ok(ForHost::Assembled)
+    } else {
+        Ok(ForHost::Nothing)
+    }
 }
 
-/// Refuses new work while this host takes none: declines a request, drops a message. Returns false for a message
-/// that was sent before its sender knew that this host leaves.
+/// Refuses new work while this host takes none: declines a request, and drops a message.
+///
+/// Returns false for a message that must still be delivered, because it was sent before its sender knew that this host
+/// leaves. A request needs no such exception, because its caller learns of the refusal.
 #[cold]
 fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: Record<'_>) -> bool {
     let Some(connection) = core.table.get_mut(owner) else { return true };
     connection.ledger.too_late += u64::from(state == HostState::Stopped && record.is_message());
     if state.is_leaving() && last_call::is_earlier_call(connection) {
+        // More such calls may follow, so the drain's quiet time restarts. Later calls cannot prolong a drain.
         let now = core.watch.moment().now;
         if let Some(leaving) = &mut core.host.leaving {
             leaving.quiet_since = now;
@@ -410,85 +456,6 @@ fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: R
     true
 }
 
-/// Handles a record on a connection that is admitted but not ready. If it waits only for this host's
-/// handlers, `established` handles the record. Otherwise the first probe makes the connection ready. A
-/// reject, or an update that says `stopped`, ends the connection. Any other record is a protocol error.
-fn handle_opening<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'a>) -> Handled<'a> {
-    let Some(connection) = core.table.get_mut(index) else { return Ok(ForHost::Nothing) };
-    match record {
-        Record::LivenessProbe(_) if connection.awaits_readiness() => {
-            // A dialler sends its first probe only when its handlers are prepared. Its update follows later.
-            // But a dialler that has served before prepares again, or its next update follows at once.
-            let is_first = connection.is_accepted() && !connection.has_opened();
-            if is_first
-                && connection.peer_state == HostState::Preparing
-                && connection.handlers == PeerHandlers::Unprepared
-            {
-                connection.peer_state = HostState::Serving;
-            }
-            // This probe answers our last admit. Every ACK may wait behind the dialler's payload, and so seem to come from afar.
-            let last_lane = connection.partner.unwrap_or(index);
-            if let Some(lane) = core.table.get(last_lane).filter(|_| is_first) {
-                credit::note_round_trip(core, index, core.watch.moment().now.since(lane.window.sized_at()));
-            }
-            if lifecycle::opened(core, index) {
-                mesh::became_ready(core, index);
-            } else {
-                lifecycle::probed_early(core, index);
-                replacement::refuse_waiting(core, index);
-            }
-            handle_established(core, index, record)
-        }
-        // The peer has done its part, but this host still prepares its handlers.
-        _ if connection.waits_for_host() => handle_established(core, index, record),
-        Record::Update(admission) if admission.state() == HostState::Stopped => {
-            handle_update(core, index, admission)
-        }
-        Record::Reject(_) => handle_established(core, index, record),
-        _ => Err(Violation),
-    }
-}
-
-/// Handles the first record of an accepted connection. Only a hello is allowed.
-fn handle_hello<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Handled<'a> {
-    let Record::Hello(hello) = record else { return Err(Violation) };
-    let Some(connection) = core.table.get(index) else { return Ok(ForHost::Nothing) };
-    let decision = match (topology_kind(&core.topologies, connection), connection.lane) {
-        (TopologyKind::ClientServer, _) => client_server::judge_hello(core, index, hello),
-        (TopologyKind::RouteMesh, Lane::Application) => mesh::judge_hello(core, index, hello),
-        (TopologyKind::RouteMesh, Lane::Completion) => {
-            mesh::completion_hello(core, index, hello);
-            return Ok(ForHost::Nothing);
-        }
-    };
-    match decision {
-        Ok(existing) => {
-            lifecycle::identify(core, index, hello);
-            replacement::accept_hello(core, index, existing);
-        }
-        Err(reason) => lifecycle::refuse_and_watch(core, index, reason),
-    }
-    Ok(ForHost::Nothing)
-}
-
-/// Handles the answer to our hello.
-fn handle_hello_answer<'a>(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Handled<'a> {
-    let Some(connection) = core.table.get(index) else { return Ok(ForHost::Nothing) };
-    match record {
-        Record::Admit(admit) => match (topology_kind(&core.topologies, connection), connection.lane) {
-            (TopologyKind::ClientServer, _) => client_server::admitted(core, index, admit),
-            (TopologyKind::RouteMesh, Lane::Application) => mesh::admitted(core, index, admit),
-            (TopologyKind::RouteMesh, Lane::Completion) => mesh::completion_admit(core, index, admit),
-        },
-        Record::Reject(reason) => {
-            let failure = Failure::Refused(*reason);
-            lifecycle::end_as(core, index, LostReason::Rejected(*reason), failure);
-        }
-        _ => return Err(Violation),
-    }
-    Ok(ForHost::Nothing)
-}
-
 /// Handles a change of the peer's state, weights or extensions. The admission must name the lane that brought
 /// it. A pair keeps the peer's state, weights and extensions on its application lane.
 fn handle_update<'a>(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) -> Handled<'a> {
@@ -500,53 +467,65 @@ fn handle_update<'a>(core: &mut Core, index: ConnectionIx, admission: &Admission
     let earlier = connection.admission.as_ref().ok_or(Violation)?;
     match admission.updates(&earlier.read()) {
         Ok(AdmissionChange::Repeated) => {}
-        Ok(AdmissionChange::Newer) => {
-            let before = connection.peer_state;
-            lifecycle::remember(connection, admission);
-            // The size of the peer's batches applies to both lanes of a pair.
-            let partner = connection.partner;
-            if let Some(completion) = partner.and_then(|partner| core.table.get_mut(partner)) {
-                lifecycle::note_batches(completion, admission);
-            }
-            if admission.state() == HostState::Stopped {
-                peer_ended(core, index, LostReason::Orderly, Failure::Unreachable);
-            } else {
-                client_server::apply_weights(core, index, admission);
-                mesh::apply_weights(core, index, admission);
-                lifecycle::emit_state(core, index, before);
-                if before.takes_work() && !admission.state().takes_work() {
-                    egress::emit_writable(core, index);
-                }
-                if admission.state().is_leaving() {
-                    last_call::answer(core, index, admission.revision().get());
-                }
-            }
-        }
+        Ok(AdmissionChange::Newer) => apply_update(core, index, admission),
         Err(_) => return Err(Violation),
     }
     Ok(ForHost::Nothing)
 }
 
-/// Handles an orderly close or a reject of the peer. Its earlier records are still delivered: under credit this
-/// record may have passed held ones, and in a pair that closes in order the other lane may bring more.
-fn peer_ended(core: &mut Core, index: ConnectionIx, reason: LostReason, failure: Failure) {
-    let index = core.table.application_lane_of(index);
-    let Some(connection) = core.table.get(index) else { return };
-    let mut lanes = core.table.pair(index).filter_map(|lane| core.table.get(lane));
-    let has_more = lanes.any(|lane| lane.has_credit() && core.rotation.has_held(lane.account))
-        || reason == LostReason::Orderly && connection.partner.is_some();
-    // The monitor may have reported the disconnect before this record was read.
-    match connection.half_closed() {
-        Some(earlier) if earlier.reason != LostReason::Transport && connection.has_credit() => {}
-        earlier if has_more && (earlier.is_some() || connection.stands()) => {
-            lifecycle::half_close(core, index, reason);
-        }
-        _ => lifecycle::end_as(core, index, reason, failure),
+/// Applies a valid, newer admission to the application lane `index`.
+fn apply_update(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) {
+    let Some(connection) = core.table.get_mut(index) else { return };
+    let before = connection.peer_state;
+    lifecycle::remember(connection, admission);
+    // The size of the peer's batches applies to both lanes of a pair.
+    let partner = connection.partner;
+    if let Some(completion) = partner.and_then(|partner| core.table.get_mut(partner)) {
+        lifecycle::note_batches(completion, admission);
+    }
+    if admission.state() == HostState::Stopped {
+        peer_ended(core, index, LostReason::Orderly, Failure::Unreachable);
+        return;
+    }
+    client_server::apply_weights(core, index, admission);
+    mesh::apply_weights(core, index, admission);
+    lifecycle::emit_state(core, index, before);
+    if before.takes_work() && !admission.state().takes_work() {
+        // The peer takes no more calls, so the host must not go on waiting for room.
+        egress::emit_writable(core, index);
+    }
+    if admission.state().is_leaving() {
+        last_call::answer(core, index, admission.revision().get());
     }
 }
 
-/// Ends a connection whose peer broke the protocol. An accepted connection gets the reason `told`, if there
-/// is one, and is fenced. A dialled connection is closed.
+/// Handles the peer's notice of a graceful close, or its reject. If that may have overtaken earlier records, the
+/// connection is only half-closed, so that the host still gets them.
+///
+/// The host is told `reason` if the connection was admitted, and `failure` if a dial never got that far.
+fn peer_ended(core: &mut Core, index: ConnectionIx, reason: LostReason, failure: Failure) {
+    let index = core.table.application_lane_of(index);
+    let Some(connection) = core.table.get(index) else { return };
+    // The transport can report its end before the notice is read, and the notice then gives the better reason. But
+    // under credit, a second notice must neither replace the first nor cut off the records that are still held.
+    let half_closed = connection.half_closed();
+    let has_earlier_notice = half_closed.is_some_and(|earlier| earlier.reason != LostReason::Transport);
+    if has_earlier_notice && connection.has_credit() {
+        return;
+    }
+    let mut lanes = core.table.pair(index).filter_map(|lane| core.table.get(lane));
+    let has_overtaken_hold = lanes.any(|lane| lane.has_credit() && core.rotation.has_held(lane.account));
+    let other_lane_may_bring_more = reason == LostReason::Orderly && connection.partner.is_some();
+    let can_deliver = half_closed.is_some() || connection.stands();
+    if can_deliver && (has_overtaken_hold || other_lane_may_bring_more) {
+        lifecycle::half_close(core, index, reason);
+    } else {
+        lifecycle::end_as(core, index, reason, failure);
+    }
+}
+
+/// Ends a connection whose peer broke the protocol. An accepted connection is sent `reject`, if there is one, and is
+/// fenced. A dialled connection is closed.
 pub(super) fn protocol_error(core: &mut Core, index: ConnectionIx, reject: Option<RejectReason>) {
     core.stats.counters.protocol_errors += 1;
     if let Some(reason) = reject {

@@ -1,4 +1,9 @@
-//! Credit between two engines: agrees on it, charges what arrives, and says when a grant is due.
+//! Applies credit-based flow control to a connection: negotiates it in the handshake, charges incoming frames to the
+//! receive window, and queues grants. The arithmetic is in `flow/window.rs` and `flow/credit.rs`.
+//!
+//! Each charge must be refunded exactly once, or the sender runs out of credit for good. For example, a frame with one
+//! record of cost 46 is [charged](charge) 558 when it is read. The frame's own 512 are [refunded](refund) at once, and
+//! the 46 when the record is handled or discarded. When enough is refunded, a grant returns it to the sender.
 
 use std::time::Duration;
 
@@ -7,8 +12,8 @@ use crate::config::{Transport, Tuning};
 use crate::flow::{Budget, Control, CreditKind, FrameLimits, Overrun};
 use crate::io::STEP_BYTES;
 use crate::state::Core;
-use crate::state::connection::Connection;
 use crate::state::connection::sending::Sending;
+use crate::state::connection::{CallState, Connection, PendingControl};
 use crate::state::ids::ConnectionIx;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::calls::CALLS_EXTENSION;
@@ -18,12 +23,16 @@ use crate::wire::credit::{
 };
 use crate::wire::{Admission, Lane, RejectReason, batch, limit};
 
-/// The limits on a completion lane whose receiver sees only whole frames. Each frame must arrive before the lane's deadline, even at
-/// 16 KB/s. An uncut record may have only 10 s left for that. A fragment has all 15 s, because the tiny first fragment restarts the deadline.
-/// Smaller fragments would slow down a host that turns once per step.
+/// The limits on a completion lane (the lane for a mesh's replies) whose receiver uses libzmq, and so sees only whole
+/// frames. Each frame must arrive before the lane's deadline, even at 16 KB/s, or a healthy pair is lost. An uncut
+/// record may have only 10 s left for that. A fragment has all 15 s, because the tiny first fragment restarts the
+/// deadline. Smaller fragments would slow down a host that turns at a fixed rate: 64 KiB halve the rate at 60 Hz.
 const SMALL_FRAMES: FrameLimits = FrameLimits { whole_bytes: 150 << 10, fragment_bytes: 224 << 10 };
+/// The limits under a strict turn budget, where one frame should take about one step to write. Larger frames would
+/// overrun the budget, and smaller ones need more writes.
 const STRICT_FRAMES: FrameLimits =
     FrameLimits { whole_bytes: 2 * STEP_BYTES as u32, fragment_bytes: STEP_BYTES as u32 };
+// `agree` applies only the strict limits if both kinds are wanted.
 const _: () = assert!(STRICT_FRAMES.whole_bytes <= SMALL_FRAMES.whole_bytes);
 
 /// Returns the extensions of this node's admission, by ascending id. `bytes_max` is the topology's limit on records.
@@ -32,12 +41,16 @@ pub(crate) fn extensions(tuning: &Tuning, bytes_max: u32, is_mesh: bool) -> Vec<
     if tuning.flow_control {
         extensions.push((CREDIT_EXTENSION, Terms::own(WINDOW_MIN, bytes_max).to_bytes().into()));
         extensions.extend([CALLS_EXTENSION, RECLAIM_EXTENSION].map(|id| (id, Box::default())));
-        extensions.extend(is_mesh.then(|| (WATCHED_LANE_EXTENSION, Box::default())));
+        if is_mesh {
+            extensions.push((WATCHED_LANE_EXTENSION, Box::default()));
+        }
         if is_mesh && tuning.transport == Transport::Libzmq {
             extensions.push((SMALL_FRAMES_EXTENSION, Box::default()));
         }
     }
-    extensions.extend(limit::announce(bytes_max).filter(|_| is_mesh));
+    if is_mesh {
+        extensions.extend(limit::announce(bytes_max));
+    }
     extensions.sort_unstable();
     extensions
 }
@@ -50,38 +63,42 @@ pub(crate) fn judge_hello(topology: &Topology, hello: &Admission<'_>) -> Result<
     Ok(())
 }
 
-/// Puts a connection under credit if this engine and the peer's greeting both offer it.
+/// Turns on credit, and the extensions that require it, if both this engine and the peer's greeting offer them.
 pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'_>) {
-    let terms = Terms::announced(greeting.extensions()).filter(|_| core.tuning.flow_control);
+    let terms = if core.tuning.flow_control { Terms::announced(greeting.extensions()) } else { None };
     let Some(connection) = core.table.get_mut(index) else { return };
     core.rotation.set_credit(connection.account, terms.is_some());
     let Some(terms) = terms else { return };
     let Topology { end, policy, .. } = core.topologies.get(connection.topology);
     let carries_replies = connection.lane == Lane::Completion || matches!(end, TopologyEnd::Server { .. });
-    connection.queue.use_credit(terms, core.config.queue_frames_max, carries_replies);
+    connection.queue.use_credit(terms, core.config.queue_frames_max);
+    if carries_replies {
+        connection.queue.widen_for_replies();
+    }
     if policy.queue_bytes_max > 0 {
         connection.queue.bound(policy.queue_bytes_max);
     }
-    let has = |wanted| greeting.extensions().any(|(id, content)| id == wanted && content.is_empty());
-    connection.calls.is_extended = has(CALLS_EXTENSION);
-    connection.is_watched_lane = connection.lane == Lane::Completion && has(WATCHED_LANE_EXTENSION);
+    let peer_offers = |wanted| greeting.extensions().any(|(id, content)| id == wanted && content.is_empty());
+    connection.calls.is_extended = peer_offers(CALLS_EXTENSION);
+    connection.is_watched_lane = connection.lane == Lane::Completion && peer_offers(WATCHED_LANE_EXTENSION);
     if core.tuning.strict_budget {
         connection.queue.limit_frames(STRICT_FRAMES);
-    } else if connection.lane == Lane::Completion && has(SMALL_FRAMES_EXTENSION) {
+    } else if connection.lane == Lane::Completion && peer_offers(SMALL_FRAMES_EXTENSION) {
         connection.queue.limit_frames(SMALL_FRAMES);
     }
     connection.window.credit_kind =
-        if has(RECLAIM_EXTENSION) { CreditKind::Returnable } else { CreditKind::Permanent };
+        if peer_offers(RECLAIM_EXTENSION) { CreditKind::Returnable } else { CreditKind::Permanent };
     connection.window.ceiling = core.tuning.window_ceiling(policy.window_bytes_max, connection.is_ipc);
 
-    // A dialler's hello leaves before it is known whether the connection has credit. If the hello has not granted the first
-    // window, a pause that has ended since then could not grant it.
+    // A dialler that was paused has granted nothing in its hello. If the pause has ended since, that has cleared
+    // `owed_credit` without a grant, because credit was not agreed yet. Without this grant, the peer could never send.
     if connection.intent().is_some() && connection.window.promised() == 0 && !connection.listed.owed_credit {
         grant_soon(&mut core.sending, connection);
     }
 }
 
-/// Charges a frame whose records have this cost. The frame's own charge returns at once, because it is read.
+/// Charges a frame whose records have this cost. The frame's own charge pays for reading it, so that part is refunded
+/// at once.
 #[inline]
 pub(crate) fn charge(
     sending: &mut Sending,
@@ -102,6 +119,7 @@ pub(crate) fn refund(sending: &mut Sending, connection: &mut Connection, cost: u
     }
 }
 
+/// Queues a grant for the next flush, if the connection has credit. Its numbers are computed when it is sent.
 #[cold]
 pub(crate) fn grant_soon(sending: &mut Sending, connection: &mut Connection) {
     if connection.has_credit() {
@@ -110,21 +128,23 @@ pub(crate) fn grant_soon(sending: &mut Sending, connection: &mut Connection) {
     }
 }
 
-/// Tells the windows of a connection and its pair how long an answer has taken.
+/// Passes a measured round trip to the window of a connection, and in a mesh to that of the other lane too.
 pub(crate) fn note_round_trip(core: &mut Core, index: ConnectionIx, trip: Duration) {
     for lane in core.table.pair(index) {
-        core.table.get_mut(lane).into_iter().for_each(|it| it.window.note_round_trip(trip));
+        if let Some(connection) = core.table.get_mut(lane) {
+            connection.window.note_round_trip(trip);
+        }
     }
 }
 
-/// Takes back the credit that a peer has released, and grants the smaller window. Returns whether that is valid.
+/// Takes back the credit that a peer has released, and answers with a grant. Returns false for a protocol error.
 pub(crate) fn take_back(core: &mut Core, index: ConnectionIx, cost: u64) -> bool {
     let Some(connection) = core.table.get_mut(index) else { return true };
     grant_soon(&mut core.sending, connection);
     connection.window.take_back(cost, core.watch.moment().now, &mut core.receiving.budget)
 }
 
-/// Applies a grant of the peer. Returns whether it is valid.
+/// Applies the credit and the confirmations in a peer's grant. Returns false for a protocol error.
 pub(crate) fn apply(core: &mut Core, index: ConnectionIx, grant: &Grant) -> bool {
     let Some(connection) = core.table.get_mut(index) else { return true };
     if connection.queue.has_payload() {
@@ -133,14 +153,16 @@ pub(crate) fn apply(core: &mut Core, index: ConnectionIx, grant: &Grant) -> bool
     connection.queue.apply(grant) && connection.ledger.apply(grant)
 }
 
-/// Frees what an ended connection had for flow control.
+/// Frees the window and the buffers of an ended connection. A fenced connection stays in the table until its peer
+/// closes, and must not keep them that long.
 pub(crate) fn release(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.window.release(&mut core.receiving.budget);
     if let Some(bytes) = connection.assembly.take().map(|assembly| assembly.into_bytes(core.io.pool())) {
         core.io.pool().give_back(bytes);
     }
-    (connection.calls, connection.control) = Default::default();
+    connection.calls = CallState::default();
+    connection.control = PendingControl::default();
     connection.sent.note_blocked(false, || core.watch.moment().now);
     connection.listed.owed_credit = false;
     core.rotation.set_credit(connection.account, false);

@@ -1,23 +1,38 @@
-//! Every send to a peer: joins the send queue of a connection to its socket, and writes the control records.
-//! This file changes no phase. It returns [`TransportLost`] to its caller.
+//! The only way out for the records of ClientServer and RouteMesh: moves them from a connection's send queue to its
+//! socket. `flow/queue.rs` decides their order, `protocol/flushing.rs` when to flush, and [`controls`] what a control
+//! record says.
+//!
+//! Nothing searches for unsent records. So whenever a flush leaves payload behind, something must bring the
+//! connection back:
+//!
+//! | the flush ran out of | it continues |
+//! |---|---|
+//! | credit | at the peer's next grant |
+//! | slots (room in the socket) | from the list `sending.full`, which is retried on a timer |
+//! | the write quota of a step, under a strict budget | from the list `sending.open`, in a later step |
+//!
+//! A flush that makes room also resumes whatever waited for it: the host, after a refused call, and the peer's
+//! requests, which are held while replies fill the queue.
+//!
+//! This file changes no phase of a connection. It returns [`TransportLost`], and the caller ends the connection.
 
-use crate::clock::Moment;
-use crate::flow::{Budget, Control, Controls, Ledger, Outgoing, Refusal, TransportLost, Window};
+mod controls;
+
+use self::controls::ControlWriter;
+use crate::flow::{Control, Controls, Outgoing, Refusal, TransportLost};
 use crate::io::{Io, Quota, SendRefused, SocketId};
 use crate::logs::{About, Level, anonymous};
 use crate::state::Core;
-use crate::state::connection::phase::Phase;
 use crate::state::connection::sending::Sending;
-use crate::state::connection::{Connection, PendingControl, Side};
+use crate::state::connection::{Connection, Side};
 use crate::state::ends::Ends;
 use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
 use crate::state::table::Table;
-use crate::state::topology::Topology;
-use crate::wire::credit::{CREDIT_EXTENSION, Grant, Terms, WINDOW_MIN};
-use crate::wire::{Announce, HostState, Lane, Pair, Record, RejectReason};
+use crate::wire::{Announce, Lane, Record, RejectReason};
 
-/// Accepts an application record that joins no open batch. The caller has checked that there is room.
+/// Sends or queues an application record that joins no open batch. `batched` is the size that it would have in a batch.
+/// The caller has checked that there is room, and counts the record in the ledger afterwards.
 #[inline(never)]
 pub(crate) fn accept(
     core: &mut Core,
@@ -26,6 +41,7 @@ pub(crate) fn accept(
     parts: &[&[u8]],
     batched: usize,
 ) -> Result<(), TransportLost> {
+    // Nothing more can join the earlier payload. If all of it leaves now, this record may need no copy.
     if core.table.get(index).ok_or(TransportLost)?.queue.has_payload() {
         flush(core, index)?;
     }
@@ -39,8 +55,8 @@ pub(crate) fn accept(
     Ok(())
 }
 
-/// Sends a record past the queue, if it is not batched and need not wait. Its head is written. Returns whether it
-/// has left.
+/// Sends a record without copying it into the queue, if it is not batched and need not wait. Its head must be in
+/// `sending.head`. Returns false if the caller must queue it.
 fn send_directly(
     core: &mut Core,
     index: ConnectionIx,
@@ -53,7 +69,8 @@ fn send_directly(
         return Ok(false);
     }
     if let Side::Loopback = connection.side {
-        core.loopback.push(index, &core.sending.head, parts, !record.carries_new_work());
+        let is_reply = !record.carries_new_work();
+        core.loopback.push(index, &core.sending.head, parts, is_reply);
         return Ok(true);
     }
     let socket = core.table.socket(connection.socket).ok_or(TransportLost)?.id;
@@ -63,7 +80,7 @@ fn send_directly(
     })
 }
 
-/// Lists a connection for the next flush of all open queues.
+/// Adds a connection to `sending.open`, the list of queues to flush. Until the flush, more records can join its batch.
 #[inline(always)]
 pub(crate) fn flush_soon(sending: &mut Sending, connection: &mut Connection) {
     if !connection.listed.open {
@@ -72,7 +89,7 @@ pub(crate) fn flush_soon(sending: &mut Sending, connection: &mut Connection) {
     }
 }
 
-/// Sends what can leave the queue of a connection. Returns the control records that have left.
+/// Sends as much of a connection's queue as possible. Returns the kinds of control records that were sent.
 pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, TransportLost> {
     let Core { table, io, sending, ends, .. } = core;
     let Some((connection, socket)) =
@@ -83,22 +100,24 @@ pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
     if !connection.queue.controls.is_empty() {
         return flush_with_controls(core, index, socket);
     }
-    let (was_socket_full, Connection { queue, side, bound_as, .. }) =
-        (connection.queue.is_socket_full(), &mut *connection);
+    let was_socket_full = connection.queue.is_socket_full();
+    let Connection { queue, side, bound_as, .. } = &mut *connection;
     let mut flush = Flush::new(io, socket, side.address(bound_as.as_ref()));
     queue.flush_payload(io, |io, outgoing| flush.send(io, outgoing))?;
     flush.progress.note(was_socket_full, sending, ends, connection);
-    let is_awaited =
+    // Most flushes empty a queue that nothing waits for, and can skip `note_room`.
+    let is_room_awaited =
         connection.wants_room || connection.holds_requests || connection.sent.blocked_since.is_some();
-    if is_awaited || connection.queue.has_payload() {
+    if is_room_awaited || connection.queue.has_payload() {
         note_room(core, index);
     }
     Ok(Controls::default())
 }
 
-/// The payload of one flush.
+/// Writes the payload of one flush to a socket, until the quota of the step is spent.
 struct Flush<'a> {
     socket: SocketId,
+    /// The peer's routing id, if the socket needs one.
     to: Option<&'a [u8]>,
     quota: Quota,
     progress: Progress,
@@ -106,7 +125,9 @@ struct Flush<'a> {
 
 #[derive(Clone, Copy, Default)]
 struct Progress {
+    /// Whether the socket has taken any payload.
     has_moved: bool,
+    /// Whether the quota has kept payload back.
     is_cut_short: bool,
 }
 
@@ -119,10 +140,11 @@ impl<'a> Flush<'a> {
     #[inline]
     fn send(&mut self, io: &mut Io, outgoing: Outgoing<'_>) -> Result<(), Refusal> {
         match outgoing {
-            Outgoing::Payload(head, parts) if io.shared.allows(self.quota) => io
-                .send(self.socket, self.to, head, parts)
-                .map(|()| self.progress.has_moved = true)
-                .map_err(refusal),
+            Outgoing::Payload(head, parts) if io.shared.allows(self.quota) => {
+                io.send(self.socket, self.to, head, parts).map_err(refusal)?;
+                self.progress.has_moved = true;
+                Ok(())
+            }
             _ => {
                 self.progress.is_cut_short = true;
                 Err(Refusal::QuotaSpent)
@@ -132,6 +154,7 @@ impl<'a> Flush<'a> {
 }
 
 impl Progress {
+    /// Schedules what must follow the flush.
     #[inline]
     fn note(
         self,
@@ -140,10 +163,12 @@ impl Progress {
         ends: &mut Ends,
         connection: &mut Connection,
     ) {
+        // The peer is reading, so full sockets stay on the short retry interval.
         if was_socket_full && self.has_moved {
             sending.moved_at = None;
         }
-        // Each turn tries a full socket again. If that alone caused work, the turns would never end.
+        // A close or a drain may wait for this payload. But each turn retries a full socket, and if a failed try caused
+        // a review too, there would always be work for another turn.
         if self.has_moved {
             ends.touch(connection);
         }
@@ -153,11 +178,13 @@ impl Progress {
     }
 }
 
+/// Keeps a copy of [`flush_soon`], which is always inlined, out of the fast path.
 #[cold]
 fn resume_flush_soon(sending: &mut Sending, connection: &mut Connection) {
     flush_soon(sending, connection);
 }
 
+/// The slow path of [`flush`], for a queue with control records.
 #[inline(never)]
 fn flush_with_controls(
     core: &mut Core,
@@ -166,7 +193,7 @@ fn flush_with_controls(
 ) -> Result<Controls, TransportLost> {
     let mut sent_controls = Controls::default();
     let Some(connection) = core.table.get(index) else { return Ok(sent_controls) };
-    let deferred = deferred(core, connection);
+    let deferred = controls::deferred(core, connection);
     let is_paused = is_paused(core, connection);
     let is_in_handler = core.handler.message_from == Some(index);
     core.receiving.budget.is_reading_behind =
@@ -178,7 +205,8 @@ fn flush_with_controls(
     let mut writer = ControlWriter {
         topology: topologies.get_mut(*topology),
         greeting,
-        lane: (*lane, *pair),
+        lane: *lane,
+        pair: *pair,
         control,
         window,
         ledger,
@@ -187,9 +215,11 @@ fn flush_with_controls(
         is_paused,
         is_in_handler,
     };
-    let (to, was_socket_full, first_waiting) =
-        (side.address(bound_as.as_ref()), queue.is_socket_full(), queue.first_serial());
-    let (mut flush, head) = (Flush::new(io, socket, to), &mut sending.head);
+    let to = side.address(bound_as.as_ref());
+    let was_socket_full = queue.is_socket_full();
+    let first_waiting = queue.first_serial();
+    let mut flush = Flush::new(io, socket, to);
+    let head = &mut sending.head;
     queue.flush(deferred, io, |io, outgoing| match outgoing {
         Outgoing::Payload(..) => flush.send(io, outgoing),
         Outgoing::Release(cost) => {
@@ -198,17 +228,23 @@ fn flush_with_controls(
             io.send(socket, to, head, &[]).map_err(refusal)
         }
         Outgoing::Control(kind) => {
-            if matches!(kind, Control::Probe | Control::Ack) {
-                io.hurry(socket);
-            }
+            controls::expedite_heartbeat(io, socket, kind);
             writer.write(kind, head).ok_or(Refusal::Lost)?;
-            io.send(socket, to, head, &[]).map(|()| sent_controls.insert(kind)).map_err(refusal)
+            io.send(socket, to, head, &[]).map_err(refusal)?;
+            sent_controls.insert(kind);
+            Ok(())
         }
     })?;
-    // After a full socket a probe goes before the payload, and otherwise behind what can leave.
+    // An ACK proves nothing about the records behind its probe. After a full socket, the probe has overtaken all queued
+    // payload. Otherwise it has followed the payload that could be sent.
     let behind_probe = if was_socket_full { first_waiting } else { queue.first_serial() };
     flush.progress.note(was_socket_full, sending, ends, connection);
-    note_controls(core, index, sent_controls, is_paused, behind_probe);
+    // In a pause, these two records withhold credit, which `pressure.rs` must grant afterwards.
+    connection.listed.owed_credit |=
+        is_paused && (sent_controls.contains(Control::Grant) || sent_controls.contains(Control::Greeting));
+    if !sent_controls.is_empty() {
+        note_controls(core, index, sent_controls, behind_probe);
+    }
     note_room(core, index);
     if sent_controls.contains(Control::Grant) {
         note_granted(core, index);
@@ -216,47 +252,42 @@ fn flush_with_controls(
     Ok(sent_controls)
 }
 
-/// Updates the lists and the liveness check after control records have left.
-fn note_controls(
-    core: &mut Core,
-    index: ConnectionIx,
-    sent_controls: Controls,
-    is_paused: bool,
-    behind_probe: Option<u64>,
-) {
+/// Does the bookkeeping for the control records that were `sent`. `behind_probe` is the serial of the first record that
+/// a probe among them may have overtaken.
+fn note_controls(core: &mut Core, index: ConnectionIx, sent: Controls, behind_probe: Option<u64>) {
     let Core { table, sending, liveness, watch, ends, .. } = core;
-    let Some(connection) = table.get_mut(index).filter(|_| !sent_controls.is_empty()) else { return };
+    let Some(connection) = table.get_mut(index) else { return };
     ends.touch(connection);
     let moment = watch.moment();
-    if let (true, Some(key), Some(id)) =
-        (sent_controls.contains(Control::Probe), connection.check, connection.control.probe)
-    {
-        liveness.taken(key, &moment);
-        connection.round_trips.asked(id.get(), moment.now);
-        connection.ledger.probe_left(id.get(), behind_probe);
+    if sent.contains(Control::Probe) {
+        if let (Some(key), Some(id)) = (connection.check, connection.control.probe) {
+            liveness.taken(key, &moment);
+            connection.round_trips.asked(id.get(), moment.now);
+            connection.ledger.probe_left(id.get(), behind_probe);
+        }
     }
-    if sent_controls.contains(Control::Cancel) {
-        let sent = connection.control.next_cancels().len();
-        connection.control.given_up.drain(..sent);
+    if sent.contains(Control::Cancel) {
+        let cancelled = connection.control.next_cancels().len();
+        connection.control.given_up.drain(..cancelled);
+        // One record names only a limited number of requests.
         if !connection.control.given_up.is_empty() {
             connection.queue.controls.insert(Control::Cancel);
             flush_soon(sending, connection);
         }
     }
-    if sent_controls.contains(Control::LastCall) {
+    if sent.contains(Control::LastCall) {
         connection.ledger.announced = connection.ledger.accepted;
     }
-    let owes_credit =
-        is_paused && (sent_controls.contains(Control::Grant) || sent_controls.contains(Control::Greeting));
-    connection.listed.owed_credit |= owes_credit;
 }
 
-/// Updates the lists and the host after a flush that has left something behind, or has made room.
+/// Acts on the state of a queue after a flush or a withdrawal: lists a full socket for retries, times how long payload
+/// is blocked, and resumes whatever waited for room.
 #[inline(never)]
 pub(crate) fn note_room(core: &mut Core, index: ConnectionIx) {
     let Core { table, sending, clock, watch, .. } = core;
     let Some(connection) = table.get_mut(index) else { return };
-    let (moment, is_blocked) = (watch.moment(), connection.queue.has_payload());
+    let moment = watch.moment();
+    let is_blocked = connection.queue.has_payload();
     if connection.queue.is_socket_full() && !std::mem::replace(&mut connection.listed.full, true) {
         sending.full.push(connection.id);
         sending.moved_at = None;
@@ -264,26 +295,29 @@ pub(crate) fn note_room(core: &mut Core, index: ConnectionIx) {
     sending.is_blocked |= is_blocked;
     connection.sent.note_blocked(is_blocked, || clock.now().as_clock().max(moment.now));
     if (connection.wants_room || connection.holds_requests) && connection.queue.is_writable() {
-        if connection.holds_requests && (connection.partner.is_none() || connection.lane == Lane::Completion)
-        {
+        // Both lanes of a mesh pair have `holds_requests`, but only room on the lane of the replies counts.
+        let carries_replies = connection.partner.is_none() || connection.lane == Lane::Completion;
+        if connection.holds_requests && carries_replies {
             let_requests_pass(core, index);
         }
         emit_writable(core, index);
     }
 }
 
-/// Follows a window after each grant: lists it if it has grown, and tells the host if its ceiling is too low.
+/// After a grant, lists a grown window for `reclaim.rs`, and logs a warning if its ceiling limits the connection.
 fn note_granted(core: &mut Core, index: ConnectionIx) {
     let now = core.watch.moment().now;
     let Some(connection) = core.table.get_mut(index) else { return };
     if connection.window.is_reclaimable() && !std::mem::replace(&mut connection.listed.grown, true) {
+        // The first entry starts the timer. The time of an old pass would make the next one due at once.
         if core.sending.grown.is_empty() {
             core.sending.reclaimed_at = now;
         }
         core.sending.grown.push(connection.id);
     }
-    if connection.window.watch_ceiling(now, (core.sending.steps.count, connection.ledger.read)) {
-        let (name, bytes) = (&core.topologies.get(connection.topology).name, connection.window.ceiling);
+    if connection.window.watch_ceiling(now, core.sending.steps.count, connection.ledger.read) {
+        let name = &core.topologies.get(connection.topology).name;
+        let bytes = connection.window.ceiling;
         let application = core.table.get(core.table.application_lane_of(index));
         let Some(peer) = application.and_then(|it| Some(it.peer.as_ref()?.rid())) else { return };
         core.logs.change(
@@ -296,7 +330,8 @@ fn note_granted(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-/// Lets the requests of a peer wait, because replies have filled the queue of this connection.
+/// Stops the delivery of a peer's requests, because replies have filled the queue of `reply_lane`. A handler's reply is
+/// never refused under credit, so this is what bounds that queue.
 #[cold]
 pub(crate) fn hold_requests(table: &mut Table, reply_lane: ConnectionIx) {
     for lane in table.pair(reply_lane) {
@@ -307,7 +342,7 @@ pub(crate) fn hold_requests(table: &mut Table, reply_lane: ConnectionIx) {
     }
 }
 
-/// Lets the requests of a peer go on: their replies have room again, or are not needed any more.
+/// Resumes the delivery of a peer's requests, because their replies have room again or the connection is ending.
 pub(crate) fn let_requests_pass(core: &mut Core, index: ConnectionIx) {
     for lane in core.table.pair(index) {
         if let Some(connection) = core.table.get_mut(lane) {
@@ -327,15 +362,16 @@ pub(crate) fn emit_writable(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-/// Returns whether the host's pause applies to this connection.
+/// Returns whether the host's pause applies to this connection. It never applies to the completion lane of a mesh.
 pub(crate) fn is_paused(core: &Core, connection: &Connection) -> bool {
     core.is_paused(connection.topology) && connection.lane == Lane::Application
 }
 
-/// Sends the payload and the last confirmation of a connection that is about to end, as far as slots and the
-/// closing allowance go. Drops the rest.
+/// Sends the payload and the last confirmation of a connection that is about to end, as far as slots and the closing
+/// allowance go, and drops the rest. No later step could continue, so this ignores the turn budget.
 pub(crate) fn flush_before_end(core: &mut Core, index: ConnectionIx) {
-    // A handler that closes the connection of its message has acted on that message, and no later grant could say so.
+    // A grant normally leaves out a message that is still in its handler. But a handler that closes the connection has
+    // acted on its message, and no later grant could confirm it.
     core.handler.message_from.take_if(|from| *from == index);
     if let Some(socket) = core.table.get(index).and_then(|connection| core.table.socket(connection.socket)) {
         core.io.allow_last(socket.id);
@@ -356,102 +392,7 @@ pub(crate) fn flush_before_end(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-/// Returns the control records that the phase of a connection does not allow yet (WIRE.md).
-fn deferred(core: &Core, connection: &Connection) -> Controls {
-    let mut deferred = Controls::default();
-
-    if !may_update(core, connection) {
-        deferred.insert(Control::Update);
-    }
-    if !connection.has_opened() {
-        deferred.insert(Control::Grant);
-        deferred.insert(Control::LastCall);
-    }
-    deferred
-}
-
-/// Returns whether an update may be sent on this lane (WIRE.md). In a RouteMesh, updates use the completion
-/// lane. Before that lane is admitted, the application lane may only announce an orderly close.
-fn may_update(core: &Core, connection: &Connection) -> bool {
-    let is_mesh = core.topologies.get(connection.topology).is_mesh();
-    let has_stopped = core.state_in(connection.topology) == HostState::Stopped;
-    // The peer drops every record behind the update that says `stopped`. A ready connection without a close is one
-    // that the stop has not come to yet.
-    let is_live = || {
-        core.table.get(core.table.application_lane_of(connection.id.index())).is_some_and(Connection::is_live)
-    };
-    if has_stopped && connection.confirmed_close().map_or_else(is_live, |close| !close.says_stopped) {
-        return false;
-    }
-    match (connection.lane, is_mesh) {
-        (Lane::Completion, _) => connection.has_opened(),
-        (Lane::Application, true) => connection.phase() == Phase::AwaitingCompletion && has_stopped,
-        // Before its first probe, a dialler may only announce that it stops.
-        (Lane::Application, false) => {
-            let is_open = connection.is_live() || connection.is_accepted();
-            connection.stands() && (is_open || has_stopped)
-        }
-    }
-}
-
-/// All that the control records of one connection are made of.
-struct ControlWriter<'a> {
-    topology: &'a mut Topology,
-    greeting: Announce,
-    lane: (Lane, Pair),
-    control: &'a PendingControl,
-    window: &'a mut Window,
-    ledger: &'a mut Ledger,
-    budget: &'a mut Budget,
-    moment: Moment,
-    is_paused: bool,
-    /// Whether the last message of this connection is still in its handler.
-    is_in_handler: bool,
-}
-
-impl ControlWriter<'_> {
-    fn write(&mut self, kind: Control, out: &mut Vec<u8>) -> Option<()> {
-        let (body, (lane, pair)) = (self.topology.body.as_mut()?, self.lane);
-        out.clear();
-        match kind {
-            Control::Greeting => {
-                let limit = if self.is_paused { 0 } else { WINDOW_MIN };
-                self.window.open(limit, self.moment.now);
-                body.set_extension(CREDIT_EXTENSION, &Terms::own(limit, self.topology.bytes_max).to_bytes());
-                body.emit(self.greeting, lane, pair, out);
-            }
-            Control::Update => body.emit(Announce::Update, lane, pair, out),
-            Control::Ack => Record::LivenessAck(self.control.ack?).emit(out),
-            Control::Probe => Record::LivenessProbe(self.control.probe?).emit(out),
-            Control::Grant => {
-                let (limit, consumed) = self.window.grant(&self.moment, self.is_paused, self.budget);
-                let dispositions = &mut self.ledger.dispositions;
-                let (handled, discarded) = if self.is_in_handler {
-                    dispositions.report_before_last()
-                } else {
-                    dispositions.report()
-                };
-                self.ledger.owes_confirmation &= self.is_in_handler;
-                Record::Grant(Grant { limit, consumed, handled, discarded }).emit(out);
-            }
-            Control::LastCall => {
-                let records = self.ledger.accepted - self.ledger.withdrawn.total();
-                Record::LastCall { revision: self.control.peer_revision, records }.emit(out);
-            }
-            Control::Cancel => {
-                let requests = Some(self.control.next_cancels()).filter(|it| !it.is_empty())?;
-                Record::Cancel(requests.as_flattened()).emit(out);
-            }
-            Control::Closing => Record::Closing.emit(out),
-            Control::Reclaim => Record::Reclaim.emit(out),
-            // The queue knows the amount, and passes it as `Outgoing::Release`.
-            Control::Release => return None,
-        }
-        Some(())
-    }
-}
-
-/// Sends a record that does not wait for a slot: a reject, or an extra probe. What can leave the queue goes
+/// Tries once to send a record that is never queued: a reject, or an extra probe or ACK. Queued payload gets its chance
 /// first, unless the socket is full.
 pub(crate) fn send_now(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Result<(), SendRefused> {
     if core.table.get(index).is_some_and(|each| each.queue.has_payload() && !each.queue.is_socket_full()) {
@@ -463,7 +404,7 @@ pub(crate) fn send_now(core: &mut Core, index: ConnectionIx, record: &Record<'_>
     core.io.send(socket.id, connection.address(), &core.sending.head, &[])
 }
 
-/// Sends a reject to a peer that has no place in the table.
+/// Tries once to send a reject to a peer that has no connection in the table.
 pub(crate) fn send_reject_on(core: &mut Core, socket: SocketId, route: Option<&[u8]>, reason: RejectReason) {
     write_head(&mut core.sending, &Record::Reject(reason));
     let _ = core.io.send(socket, route, &core.sending.head, &[]);

@@ -1,5 +1,5 @@
-//! What every send needs: the queue of a connection joined to its socket, credit, and the pause of the host.
-//! Nothing here changes the phase of a connection.
+//! Connects the flow control of `crate::flow` to the engine's sockets, timers and events: sending, credit,
+//! confirmations, and backpressure in both directions. Nothing here changes the phase of a connection.
 
 pub(crate) mod confirmation;
 pub(crate) mod credit;

@@ -1,4 +1,10 @@
-//! The host's pause (contract §9), of the whole engine or of one registration.
+//! Begins and ends the host's pause (contract §9), for the whole engine or for one registration (a topology).
+//!
+//! In a pause, the rotation holds the records of application lanes, and grants add no credit. A connection whose grant
+//! or greeting has withheld credit is flagged `owed_credit`. It must get a grant after the pause: its sender may have
+//! no credit left, and then no traffic would cause one.
+//!
+//! There can be thousands of connections, so [`set`] only begins a scan, which calls [`follow`] for each in steps.
 
 use smallvec::SmallVec;
 
@@ -11,7 +17,7 @@ use crate::state::ids::{ConnectionIx, SocketIx, TopologyIx};
 use crate::state::table::Traffic;
 use crate::state::topology::TopologyEnd;
 
-/// Sets the pressure of one topology, or without one that of the engine. The scan brings it to the connections.
+/// Sets the pressure of one topology, or with `None` that of the engine.
 pub(crate) fn set(core: &mut Core, topology: Option<TopologyIx>, pressure: Pressure) {
     let setting =
         topology.map_or(&mut core.host.pressure, |index| &mut core.topologies.get_mut(index).pressure);
@@ -25,27 +31,33 @@ pub(crate) fn set(core: &mut Core, topology: Option<TopologyIx>, pressure: Press
             let is_paused = core.is_paused(index);
             core.loopback.set_node(node.loopback, is_paused);
         }
-        // All peers of a listener of libzmq are behind its socket, also those that are yet to come.
-        end.listening().into_iter().flatten().for_each(|socket| follow_socket(core, socket, index));
+        // All peers of a libzmq listener share its socket. The scan would miss a socket that has no connection yet.
+        for socket in end.listening().into_iter().flatten() {
+            follow_socket(core, socket, index);
+        }
     }
     core.ends.scan.begin(core.table.end());
 }
 
-/// Lets a connection follow the pressure of its topology. After a pause it gets the credit that it is owed.
+/// Pauses or resumes a connection, as its topology demands.
 pub(crate) fn follow(core: &mut Core, index: ConnectionIx) {
     let Some(&Connection { socket, topology, .. }) = core.table.get(index) else { return };
     follow_socket(core, socket, topology);
-    let is_paused = core.is_paused(topology);
-    if !is_paused && core.table.get(index).and_then(Connection::half_closed).is_some() {
-        // Its next review has had no time during the pause.
+    if core.is_paused(topology) {
+        return;
+    }
+    let Some(connection) = core.table.get_mut(index) else { return };
+    if connection.half_closed().is_some() {
+        // A pause suspends the periodic reviews that end a half-closed connection, so they must be restarted.
         core.ends.half_closed_at = Some(core.watch.moment().now);
     }
-    if let Some(connection) = core.table.get_mut(index).filter(|it| it.listed.owed_credit && !is_paused) {
+    if connection.listed.owed_credit {
         connection.listed.owed_credit = false;
         credit::grant_soon(&mut core.sending, connection);
     }
 }
 
+/// Pauses or resumes a socket in the rotation. Completion lanes and published records are never paused.
 fn follow_socket(core: &mut Core, socket: SocketIx, topology: TopologyIx) {
     let Some(socket) = core.table.socket(socket).filter(|it| it.traffic == Traffic::Application) else {
         return;

@@ -1,7 +1,17 @@
-//! Whether a queue takes a call, and the event for a host whose call was refused.
+//! Backpressure towards the host: whether a queue takes a call, and when to emit `Event::Writable` after a call has
+//! returned `WouldBlock`.
 //!
-//! A call to one peer waits on its connection (`wants_room`). A call to a channel depends on all members, so its
-//! obstacle is listed, and checked whenever the next turn is planned.
+//! A host may wait for that event and nothing else. So it must come whenever a retry could have another result, even if
+//! that result is an error.
+//!
+//! * A refused call to one peer sets `wants_room` on its connection. `egress.rs` emits the event once the queue is half
+//!   empty.
+//! * A call to a channel depends on all members of the channel, and many changes can unblock it. So the reason of the
+//!   refusal is stored as an [`Obstacle`], and polled whenever the next turn is planned.
+//!
+//! For example, a call by key is refused because server A, the key's owner, has a full queue. Then server B joins, and
+//! may own the key now. The *digest*, a hash of the set of members, shows that change, so the host gets its event
+//! although A is still full.
 
 use std::cell::OnceCell;
 
@@ -15,14 +25,15 @@ use crate::state::connection::loopback::Loopback;
 use crate::state::connection::sending::{Obstacle, Refused};
 use crate::state::connection::{Connection, Side};
 use crate::state::events::HostEvent;
-use crate::state::ids::TopologyIx;
+use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::schedule::Need;
 use crate::state::topology::{handover, selection};
 
-/// How many messages and requests a mesh node may queue to itself for each frame that `queue_frames_max`
-/// allows. These records are never batched, so each needs a place of its own.
+/// How many calls a mesh node may queue to itself for each frame of `queue_frames_max`: 1,024 in all by default. The
+/// factor stands in for batching, which these calls lack. Less refuses shorter bursts, and more takes more memory.
 const LOOPBACK_CALLS_PER_FRAME: usize = 8;
 
+/// Returns whether a connection takes a record whose size in a batch is `batched`.
 #[inline]
 pub(crate) fn has_room(
     connection: &Connection,
@@ -36,6 +47,7 @@ pub(crate) fn has_room(
     }
 }
 
+/// Returns whether a queue is half empty, so that a refused host can send more than one record.
 fn is_writable(config: &Config, loopback: &Loopback, connection: &Connection) -> bool {
     match connection.side {
         Side::Loopback => 2 * loopback.calls(connection.id.index()) < loopback_calls_max(config),
@@ -47,7 +59,7 @@ fn loopback_calls_max(config: &Config) -> usize {
     LOOPBACK_CALLS_PER_FRAME * usize::from(config.queue_frames_max)
 }
 
-/// Lists a refused call to a channel. `obstacle` gets the digest of its members.
+/// Remembers why a call to a channel was refused. `obstacle` is called with the digest of the channel's members.
 pub(crate) fn note_refused(
     core: &mut Core,
     topology: TopologyIx,
@@ -72,7 +84,7 @@ pub(crate) fn need(core: &Core) -> Need {
     Need::work(has_cleared).rechecked_if(!core.sending.refused.is_empty())
 }
 
-/// Notifies the host of each such channel.
+/// Removes the obstacles that have cleared, and notifies the host of each.
 pub(crate) fn review_refused(core: &mut Core) {
     let mut refused = std::mem::take(&mut *core.sending.refused);
     refused.retain_mut(|Refused { topology, channel, obstacles }| {
@@ -91,10 +103,11 @@ pub(crate) fn review_refused(core: &mut Core) {
 
 fn report_cleared(core: &mut Core, topology: TopologyIx, channel: &ChannelName, obstacle: Obstacle) {
     match obstacle {
-        // The owner's own queue may have reported its room already.
+        // This emits nothing if the owner's queue has already reported its room.
         Obstacle::OwnerFull { owner, .. } if core.table.find(owner).is_some() => {
             egress::emit_writable(core, owner.index());
         }
+        // The owner is gone, and its end has emitted the event.
         Obstacle::OwnerFull { .. } => {}
         Obstacle::AllFull | Obstacle::Moved { .. } => {
             core.emit(HostEvent::ChannelWritable(
@@ -105,7 +118,8 @@ fn report_cleared(core: &mut Core, topology: TopologyIx, channel: &ChannelName, 
     }
 }
 
-/// The obstacles of one channel share its `digest`, because computing that visits every member.
+/// Returns whether a retry would meet the same obstacle. `digest` is a cache for all obstacles of the channel, because
+/// computing it visits every member.
 fn still_blocks(
     core: &Core,
     topology: TopologyIx,
@@ -116,6 +130,7 @@ fn still_blocks(
     let (end, table) = (&core.topologies.get(topology).end, &core.table);
     let digest = || *digest.get_or_init(|| selection::digest(end, table, channel));
     match obstacle {
+        // A retry would now fail with `ShuttingDown`, which the host must find out.
         _ if !core.host.state.admits() => false,
         Obstacle::AllFull => selection::are_all(end, table, channel, |member| {
             !is_writable(&core.config, &core.loopback, member)
@@ -129,18 +144,18 @@ fn still_blocks(
     }
 }
 
-/// Notifies the host if a mesh node waits for room in the queue to itself, and room has come.
+/// Notifies the host of each mesh node whose queue to itself has room again after a refusal.
 pub(crate) fn emit_loopbacks(core: &mut Core) {
-    let waiting = |core: &Core| {
-        let mut own =
-            core.topologies.iter().filter_map(|(index, _)| Some(core.topologies.node(index)?.loopback));
-        own.find(|&own| {
-            core.table
-                .get(own)
-                .is_some_and(|own| own.wants_room && is_writable(&core.config, &core.loopback, own))
-        })
-    };
-    while let Some(own) = waiting(core) {
-        egress::emit_writable(core, own);
+    // The loop ends because each event clears `wants_room`.
+    while let Some(index) = next_unblocked_loopback(core) {
+        egress::emit_writable(core, index);
     }
+}
+
+#[inline]
+fn next_unblocked_loopback(core: &Core) -> Option<ConnectionIx> {
+    let is_unblocked = |own: &Connection| own.wants_room && is_writable(&core.config, &core.loopback, own);
+    let mut loopbacks =
+        core.topologies.iter().filter_map(|(index, _)| Some(core.topologies.node(index)?.loopback));
+    loopbacks.find(|&index| core.table.get(index).is_some_and(is_unblocked))
 }
