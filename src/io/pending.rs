@@ -12,7 +12,7 @@ use crate::collections::timer_heap::TimerHeap;
 pub(crate) const PENDING_MAX: usize = 1024;
 /// A dialler that has left its next step undone for this time gives way to a connection that waits. So unauthenticated peers cannot
 /// keep peers out, and a crowd of peers does not push out its own members, however slowly the host turns.
-const SAFE_TIME: Duration = Duration::from_secs(1);
+const IDLE_BEFORE_EVICTION: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PendingConnection {
@@ -63,7 +63,7 @@ impl Acceptors {
             return (true, None);
         };
         let idlest = slots.awaited.first().map(|(idlest, _)| idlest);
-        let safe_until = idlest.map_or(moment.watched, |(since, _)| since).plus(SAFE_TIME);
+        let safe_until = idlest.map_or(moment.watched, |(since, _)| since).plus(IDLE_BEFORE_EVICTION);
         if safe_until <= moment.watched {
             return (true, idlest.map(|(_, who)| who));
         }

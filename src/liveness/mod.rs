@@ -54,7 +54,7 @@ pub const SECOND_LOOK: Duration = Duration::from_millis(50);
 const LATE: Duration = Duration::from_secs(9);
 
 /// The watched time from evidence to the first look. The second is then at the deadline.
-const FIRST_LOOK: Duration = PEER_DEADLINE.saturating_sub(SECOND_LOOK);
+const SUSPECT_AFTER: Duration = PEER_DEADLINE.saturating_sub(SECOND_LOOK);
 /// How many looks a verdict needs if some of the time between them was unwatched.
 const FINAL_READS_ACROSS_GAPS: u8 = 3;
 /// The highest generation of a check. It is not the generation of a peer's process. This limit keeps every
@@ -396,7 +396,7 @@ impl Liveness {
         check.deadline = moment.watched.plus(PEER_DEADLINE);
         check.suspected = None;
         check.final_reads = 0;
-        self.final_reads.set(index, moment.watched.plus(FIRST_LOOK));
+        self.final_reads.set(index, moment.watched.plus(SUSPECT_AFTER));
     }
 
     fn remove(&mut self, index: u32) {

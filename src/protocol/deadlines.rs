@@ -52,8 +52,8 @@ pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> b
 }
 
 /// Ends at most so many pending requests to one peer, because this host leaves it. Returns whether none is left.
-pub(super) fn end_some(core: &mut Core, index: ConnectionIx, why: Unanswered, most: usize) -> bool {
-    for _ in 0..most {
+pub(super) fn end_some(core: &mut Core, index: ConnectionIx, why: Unanswered, requests_max: usize) -> bool {
+    for _ in 0..requests_max {
         let Some((request, position)) = core.requests.next_of(index.number()) else { break };
         core.end_unanswered(request, index.number(), why);
         withdraw(core, index, request, position);
@@ -143,7 +143,7 @@ pub(super) fn open(
     let (policy, status) =
         (&core.topologies.get(connection.topology).policy, status_on(connection, &asked, now));
     let has_rules = policy.skips_expired || policy.request_wait_max.is_some();
-    let reason = match has_rules.then(|| overload(policy, status, &mut core.stats.counters)).flatten() {
+    let reason = match has_rules.then(|| shed_reason(policy, status, &mut core.stats.counters)).flatten() {
         Some(reason) => reason,
         None => match core.replies.open_as(index.number(), correlation.get(), Some(asked)) {
             Ok(mut token) => {
@@ -159,11 +159,11 @@ pub(super) fn open(
 
 /// Returns and counts why a request must reach no handler.
 #[inline(never)]
-fn overload(policy: &Policy, status: StatusNanos, counters: &mut Counters) -> Option<DeclineReason> {
+fn shed_reason(policy: &Policy, status: StatusNanos, counters: &mut Counters) -> Option<DeclineReason> {
     if policy.skips_expired && status.status().is_expired() {
         counters.requests_expired += 1;
         Some(DeclineReason::DeadlineExceeded)
-    } else if policy.request_wait_max.is_some_and(|most| status.status().waited > most) {
+    } else if policy.request_wait_max.is_some_and(|wait_max| status.status().waited > wait_max) {
         counters.requests_shed += 1;
         Some(DeclineReason::CapacityExceeded)
     } else {
@@ -182,7 +182,7 @@ pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
         DeclineReason::ShuttingDown
     } else {
         let policy = &core.topologies.get(connection.topology).policy;
-        let Some(reason) = overload(policy, status_on(connection, &asked, now), &mut core.stats.counters)
+        let Some(reason) = shed_reason(policy, status_on(connection, &asked, now), &mut core.stats.counters)
         else {
             return Some(true);
         };

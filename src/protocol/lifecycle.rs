@@ -293,7 +293,7 @@ pub(super) fn probed_early(core: &mut Core, index: ConnectionIx) {
 
 /// Makes a connection ready: starts its deadline and sends the first probe at once.
 fn make_ready(core: &mut Core, index: ConnectionIx) {
-    withdraw(core, index);
+    stop_liveness_checks(core, index);
     let moment = core.watch.moment();
     let Some(connection) = core.table.get_mut(index) else { return };
     let Some(peer) = connection.peer.clone() else { return };
@@ -334,7 +334,7 @@ pub(super) fn emit_state(core: &mut Core, index: ConnectionIx, before: HostState
 pub(crate) fn transport_lost(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index) else { return };
     let (phase, is_dialled) = (connection.phase(), connection.intent().is_some());
-    let head = core.table.application_lane_of(index);
+    let application = core.table.application_lane_of(index);
     let is_dial = matches!(phase, Phase::Dialling | Phase::HelloSent | Phase::AwaitingRecord);
     match phase {
         _ if is_dial && has_unread_publications(core, index) => {
@@ -344,10 +344,10 @@ pub(crate) fn transport_lost(core: &mut Core, index: ConnectionIx) {
         | Phase::CompletionAdmitted
         | Phase::Ready
         | Phase::Ending(Ending::Confirming(_)) => {
-            if core.table.get(head).is_some_and(Connection::stands) {
-                half_close(core, head, LostReason::Transport);
+            if core.table.get(application).is_some_and(Connection::stands) {
+                half_close(core, application, LostReason::Transport);
             } else {
-                end_as(core, head, LostReason::Transport, Failure::Unreachable);
+                end_as(core, application, LostReason::Transport, Failure::Unreachable);
             }
         }
         Phase::Ending(Ending::HalfClosed(_) | Ending::AwaitingSweep(_)) => {}
@@ -393,7 +393,7 @@ fn enter_end(topologies: &mut Topologies, connection: &mut Connection, ending: E
 
 /// Takes an admitted connection out of use, but still delivers its remaining records.
 pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReason) {
-    withdraw(core, index);
+    stop_liveness_checks(core, index);
     egress::let_requests_pass(core, index);
     let now = core.clock.now();
     let until = core.watch.moment().watched.plus(LAST_READ_TIMEOUT);
@@ -430,10 +430,10 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
 /// Ends a connection and its pair now. Records that still arrive from it are dropped. If this host asked for
 /// the end, the records that it has already sent to the peer still leave.
 pub(crate) fn end(core: &mut Core, index: ConnectionIx, end: End) {
-    let head = core.table.application_lane_of(index);
-    let partner = core.table.get(head).and_then(|connection| connection.partner);
+    let application = core.table.application_lane_of(index);
+    let partner = core.table.get(application).and_then(|connection| connection.partner);
     // The close of a peer is the end that a confirmed close waits for.
-    let end = match (end, core.table.get(head).and_then(Connection::confirmed_close)) {
+    let end = match (end, core.table.get(application).and_then(Connection::confirmed_close)) {
         (End::Lost(LostReason::Transport | LostReason::Orderly | LostReason::Rejected(_)), Some(close)) => {
             End::Lost(close.reason)
         }
@@ -441,8 +441,8 @@ pub(crate) fn end(core: &mut Core, index: ConnectionIx, end: End) {
     };
     let is_requested = matches!(end, End::Lost(LostReason::Closed | LostReason::Retired));
     let linger = if is_requested { Linger::Orderly } else { Linger::None };
-    withdraw(core, head);
-    for (each, end) in [(Some(head), end), (partner, End::Unadmitted)] {
+    stop_liveness_checks(core, application);
+    for (each, end) in [(Some(application), end), (partner, End::Unadmitted)] {
         let Some(each) = each else { continue };
         egress::flush_before_end(core, each);
         let Some(connection) = core.table.get_mut(each) else { continue };
@@ -453,22 +453,22 @@ pub(crate) fn end(core: &mut Core, index: ConnectionIx, end: End) {
             core.ends.closing.push_back(connection.id.index());
         }
     }
-    egress::let_requests_pass(core, head);
+    egress::let_requests_pass(core, application);
 }
 
 /// Ends a connection. The reason is `lost` if the connection was admitted, and `failed` if the engine dialled
 /// it and it was never admitted.
 pub(crate) fn end_as(core: &mut Core, index: ConnectionIx, lost: LostReason, failed: Failure) {
-    let head = core.table.application_lane_of(index);
-    let Some(connection) = core.table.get(head) else { return };
-    end(core, head, connection.ended_as(lost, failed));
+    let application = core.table.application_lane_of(index);
+    let Some(connection) = core.table.get(application) else { return };
+    end(core, application, connection.ended_as(lost, failed));
 }
 
 /// Ends a connection that this host no longer needs.
 pub(crate) fn end_locally(core: &mut Core, index: ConnectionIx, reason: LostReason) {
-    let head = core.table.application_lane_of(index);
-    if let Some(connection) = core.table.get(head) {
-        end(core, head, local_end(connection, reason));
+    let application = core.table.application_lane_of(index);
+    if let Some(connection) = core.table.get(application) {
+        end(core, application, local_end(connection, reason));
     }
 }
 
@@ -547,7 +547,7 @@ pub(crate) fn reject(core: &mut Core, index: ConnectionIx, reason: RejectReason)
 }
 
 /// Stops the probes and the deadlines of a connection and its pair.
-fn withdraw(core: &mut Core, index: ConnectionIx) {
+fn stop_liveness_checks(core: &mut Core, index: ConnectionIx) {
     for lane in core.table.pair(index) {
         if let Some(key) = core.table.get_mut(lane).and_then(|connection| connection.check.take()) {
             core.liveness.end(key);

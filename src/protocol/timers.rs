@@ -126,11 +126,11 @@ pub(super) fn end_handshake(core: &mut Core) {
     // No valid step follows a record for the host, so of the held records only a probe is an excuse.
     let first = rotation.first_held(*account).map(|held| Command::of_head(held.content().head));
     if first.is_some_and(|command| command != Some(Command::LivenessProbe)) {
-        teardown::handshake_over(core, index);
+        teardown::handshake_timed_out(core, index);
     } else if rotation.is_held_back(*account) {
         timers.handshake(&watch.moment(), index);
     } else if first.is_none() && rotation.has_read(*account, watermark) {
-        teardown::handshake_over(core, index);
+        teardown::handshake_timed_out(core, index);
     }
 }
 

@@ -38,7 +38,7 @@ pub(crate) fn begin(core: &mut Core, index: ConnectionIx, reason: LostReason, un
     // A stop can overtake a retirement. It changes the reason, but never gives more time.
     let until = earlier.map_or(until, |earlier| earlier.until.min(until));
     let says_stopped = earlier.is_some_and(|earlier| earlier.says_stopped);
-    set(core, index, Some(ConfirmedClose { reason, until, says_stopped, is_announced: false }));
+    set_pair_close(core, index, Some(ConfirmedClose { reason, until, says_stopped, is_announced: false }));
     if earlier.is_none() && is_settled(core, index, reason) {
         return finish(core, index, reason);
     }
@@ -54,7 +54,7 @@ pub(crate) fn take_back(core: &mut Core, index: ConnectionIx) -> bool {
         .get(index)
         .is_some_and(|each| each.is_live() && each.confirmed_close().is_some_and(|it| !it.is_announced));
     if may {
-        set(core, index, None);
+        set_pair_close(core, index, None);
     }
     may
 }
@@ -71,7 +71,7 @@ fn announce(core: &mut Core, index: ConnectionIx) {
     if close.reason == LostReason::Retired && last_call::is_caller(&core.topologies, connection) {
         last_call::begin_wait(core, index, last_call::CLOSING);
     }
-    set(core, index, Some(ConfirmedClose { is_announced: true, ..close }));
+    set_pair_close(core, index, Some(ConfirmedClose { is_announced: true, ..close }));
     // With little time left, the payload cannot wait for grants.
     let is_hurried = close.until <= core.clock_now().plus(CLOSE_LINGER);
     for lane in core.table.pair(index) {
@@ -84,7 +84,7 @@ fn announce(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-/// Returns whether [`advance`] has a connection to review.
+/// Returns whether [`review_next`] has a connection to review.
 pub(crate) fn has_work(core: &Core, now: ClockTime) -> bool {
     let Ends { confirming, last_calls, touched, .. } = &core.ends;
     touched.is_in_pass()
@@ -94,7 +94,7 @@ pub(crate) fn has_work(core: &Core, now: ClockTime) -> bool {
 
 /// Reviews a connection that an orderly end waits for, and that has changed or whose time has come. Ends it if it is done,
 /// or if its time is over at `now`.
-pub(crate) fn advance(core: &mut Core, now: ClockTime) {
+pub(crate) fn review_next(core: &mut Core, now: ClockTime) {
     let Ends { confirming, last_calls, touched, .. } = &mut core.ends;
     let touched = touched.pop();
     let id = touched.or_else(|| confirming.due(now)).or_else(|| last_calls.due(core.watch.moment().watched));
@@ -120,14 +120,14 @@ pub(crate) fn advance(core: &mut Core, now: ClockTime) {
 }
 
 /// Ends at most so many requests of a connection in each direction. Returns whether none is left.
-pub(super) fn end_requests(core: &mut Core, index: ConnectionIx, most: usize) -> bool {
+pub(super) fn end_requests(core: &mut Core, index: ConnectionIx, requests_max: usize) -> bool {
     let why =
         if core.host.state == HostState::Stopped { Unanswered::Shutdown } else { Unanswered::RouteLost };
-    deadlines::end_some(core, index, why, most)
-        && core.replies.forget_some(index.number(), most.saturating_mul(ITEMS_PER_STEP))
+    deadlines::end_some(core, index, why, requests_max)
+        && core.replies.forget_some(index.number(), requests_max.saturating_mul(ITEMS_PER_STEP))
 }
 
-/// Returns when [`advance`] has work.
+/// Returns when [`review_next`] has work.
 pub(crate) fn need(core: &Core) -> Need {
     let (Ends { confirming, last_calls, touched, .. }, moment) = (&core.ends, core.watch.moment());
     let closes = confirming.earliest().map(|at| (at, DueReason::Closing));
@@ -139,7 +139,7 @@ pub(crate) fn need(core: &Core) -> Need {
 
 pub(crate) fn step(core: &mut Core) {
     core.ends.touched.begin_pass();
-    advance(core, core.watch.moment().now);
+    review_next(core, core.watch.moment().now);
 }
 
 /// Returns whether closing the transport now loses nothing.
@@ -192,7 +192,7 @@ fn say_stopped(core: &mut Core, index: ConnectionIx, reason: LostReason) {
         return;
     }
     if let Some(&close) = connection.confirmed_close() {
-        set(core, index, Some(ConfirmedClose { says_stopped: true, ..close }));
+        set_pair_close(core, index, Some(ConfirmedClose { says_stopped: true, ..close }));
     }
     for lane in core.table.pair(index) {
         lifecycle::send_control(core, lane, Control::Update);
@@ -208,7 +208,7 @@ fn finish(core: &mut Core, index: ConnectionIx, reason: LostReason) {
 }
 
 /// Sets the close of both lanes of a pair, and keeps the list of deadlines.
-fn set(core: &mut Core, index: ConnectionIx, close: Option<ConfirmedClose>) {
+fn set_pair_close(core: &mut Core, index: ConnectionIx, close: Option<ConfirmedClose>) {
     for lane in core.table.pair(index) {
         let Some(connection) = core.table.get_mut(lane) else { continue };
         let before = connection.confirmed_close().copied();

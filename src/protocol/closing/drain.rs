@@ -27,7 +27,7 @@ pub(crate) fn begin(core: &mut Core, index: TopologyIx, until: Option<ClockTime>
     if !core.ends.draining.contains(&index) {
         core.ends.draining.push(index);
     }
-    show_state(core, index);
+    announce_state(core, index);
     scan::after_call(core);
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn begin(core: &mut Core, index: TopologyIx, until: Option<ClockTime>
 pub(crate) fn end(core: &mut Core, index: TopologyIx) {
     core.topologies.get_mut(index).drain = None;
     core.ends.draining.retain(|each| *each != index);
-    show_state(core, index);
+    announce_state(core, index);
     scan::after_call(core);
 }
 
@@ -81,7 +81,7 @@ fn is_finished(core: &Core, index: TopologyIx) -> bool {
 }
 
 /// Gives a topology the state of the host, or that of its own drain. Notifies its peers of a change.
-pub(super) fn show_state(core: &mut Core, index: TopologyIx) {
+pub(super) fn announce_state(core: &mut Core, index: TopologyIx) {
     let topology = core.topologies.get_mut(index);
     let state = if topology.drain.is_some() && core.host.state.admits() {
         HostState::Draining

@@ -159,7 +159,7 @@ fn next_step(core: &Core, now: ClockTime) -> Option<Step> {
     };
     let is_stopping = host.undone.is_some() || !ends.stopping.is_empty();
     Some(match host.leaving {
-        Some(Leaving { until, .. }) if leaves_at(core).is_some_and(|at| at <= now) => Step::Stop(until),
+        Some(Leaving { until, .. }) if stops_at(core).is_some_and(|at| at <= now) => Step::Stop(until),
         _ if may_drain_subscribers(core) => Step::DrainSubscribers,
         _ if is_stopping && !ends.scan.has_reached(ends.stops_scanned) => Step::Scan,
         _ if is_stopping && core.sessions.scan.is_under_way() => Step::ScanSessions,
@@ -191,7 +191,7 @@ pub(crate) fn need(core: &Core) -> Need {
     let has_step =
         next_step(core, core.watch.moment().now).is_some_and(|step| !matches!(step, Step::Stop(_)));
     let publishers = publishing::ends_at(core).map(|at| (at, DueReason::Closing));
-    let due = leaves_at(core).map(|at| (at, DueReason::Leaving)).into_iter().chain(publishers).min();
+    let due = stops_at(core).map(|at| (at, DueReason::Leaving)).into_iter().chain(publishers).min();
     Need::due(due).or_work(has_step).rechecked_if(is_ending(core))
 }
 
@@ -209,7 +209,7 @@ fn take_step(core: &mut Core, step: Step, now: ClockTime) {
             core.ends.touched.begin_pass();
         }
         Step::ScanSessions => sessions::step(core),
-        Step::Close => confirmed_close::advance(core, now),
+        Step::Close => confirmed_close::review_next(core, now),
         Step::Sweep => teardown::sweep(core),
         // One more scan removes the accepted connections in steps, so that closing the listener finds none.
         Step::CloseListeners(at) if !core.ends.stopping[at].is_confirmed => {
@@ -320,7 +320,7 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
         core.host.lost_before_drain = lost_records(core);
     }
     for index in core.topologies.iter().map(|(index, _)| index).collect::<Vec<_>>() {
-        drain::show_state(core, index);
+        drain::announce_state(core, index);
         if until.is_none() {
             draining::take_back(core, index);
         }
@@ -365,7 +365,7 @@ fn has_finished_calls(core: &Core) -> bool {
 }
 
 /// Returns when a leaving host stops, as things stand now.
-fn leaves_at(core: &Core) -> Option<ClockTime> {
+fn stops_at(core: &Core) -> Option<ClockTime> {
     let Leaving { until, quiet_since } =
         core.host.leaving.filter(|_| core.host.state != HostState::Stopped)?;
     let is_finished = core.events.is_empty() && has_finished_calls(core);

@@ -22,11 +22,11 @@ use crate::wire::{HostState, Lane, RejectReason};
 
 /// The engine repeats its update to a peer that still prepares after this many time limits of a handshake,
 /// which is every 5 minutes.
-const LIMITS_PER_UPDATE: u32 = 15;
+const TIME_OUTS_PER_UPDATE: u32 = 15;
 // Keep-alive finds a dead peer only if no update is sent meanwhile. So updates must be rare: nine of ten dead
 // peers are then found.
 const _: () = assert!(
-    HANDSHAKE_TIMEOUT.as_secs() * LIMITS_PER_UPDATE as u64 >= 10 * KEEP_ALIVE_TIMEOUT.as_secs(),
+    HANDSHAKE_TIMEOUT.as_secs() * TIME_OUTS_PER_UPDATE as u64 >= 10 * KEEP_ALIVE_TIMEOUT.as_secs(),
     "the repeated update must leave keep-alive its time"
 );
 
@@ -47,12 +47,12 @@ pub(crate) fn sweep(core: &mut Core) {
 
 fn sweep_one(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
-    let Some(how) = connection.outcome() else { return };
+    let Some(end) = connection.outcome() else { return };
     let waiting_hello = connection.waiting_hello.take();
     let (peer, has_credit) = (connection.peer.clone(), connection.has_credit());
     let (topology, delivery, confirmed) =
         (connection.topology, connection.ledger.delivery(), connection.ledger.confirmed);
-    if how == End::Lost(LostReason::Untrusted) {
+    if end == End::Lost(LostReason::Untrusted) {
         lifecycle::reject(core, index, RejectReason::NotAdmitted);
     }
     credit::release(core, index);
@@ -64,7 +64,7 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
     mesh::departed(core, index);
     // The requests end before `Lost`, so a host that forgets a peer at that event hears nothing more of it.
     confirmed_close::end_requests(core, index, usize::MAX);
-    if let (End::Lost(reason), Some(peer)) = (how, peer) {
+    if let (End::Lost(reason), Some(peer)) = (end, peer) {
         core.count_lost(index, reason);
         core.topologies.get_mut(topology).totals.unconfirmed += delivery.unconfirmed();
         let account = FinalAccount { delivery, confirmed, unhandled: core.unhandled(index) };
@@ -80,20 +80,20 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
         let peer = PeerFacts { account: Some(account), ..PeerFacts::clone(&peer.0) }.into_peer();
         core.emit_end(index, HostEvent::Lost { peer, reason });
     }
-    subscribing::lost(core, index, how);
+    subscribing::lost(core, index, end);
     let intent = core.table.get(index).and_then(Connection::intent);
     // A dialled socket reports its physical close by an event. The held hello waits for that event.
     if let (Some(intent), Some(waiting_hello)) = (intent, waiting_hello) {
         replacement::wait_for_close(core, intent, waiting_hello);
     }
-    close_transport(core, index, how);
+    close_transport(core, index, end);
     if intent.is_none() {
         replacement::accept_waiting_hello(core, waiting_hello);
     }
 }
 
 /// Closes the transport of an ended connection, as far as this side can.
-fn close_transport(core: &mut Core, index: ConnectionIx, how: End) {
+fn close_transport(core: &mut Core, index: ConnectionIx, end: End) {
     let Some(connection) = core.table.get(index) else { return };
     let socket = connection.socket;
     let account = connection.account;
@@ -112,11 +112,11 @@ fn close_transport(core: &mut Core, index: ConnectionIx, how: End) {
     let Some(connection) = core.table.get_mut(index) else { return };
     match connection.side {
         Side::Loopback => {
-            keep_counts(core, index);
+            add_traffic_to_totals(core, index);
             core.table.remove(index);
         }
         Side::Accepted { .. } if connection.remains().transport_is_lost => {
-            keep_counts(core, index);
+            add_traffic_to_totals(core, index);
             core.rotation.remove_peer(account);
             core.table.remove(index);
         }
@@ -125,14 +125,14 @@ fn close_transport(core: &mut Core, index: ConnectionIx, how: End) {
             if lane == Lane::Application && connection.has_closed_gracefully() {
                 core.table.intent_mut(intent).backoff.expect_successor(core.watch.moment().now);
             }
-            keep_counts(core, index);
+            add_traffic_to_totals(core, index);
             core.rotation.remove_peer(account);
             core.table.remove(index);
             if let Some((id, _)) = core.table.close_socket(socket, Some(intent)) {
                 core.io.close_as(id, linger, is_confirmed);
             }
             if lane == Lane::Application {
-                dialling::ended(core, intent, how);
+                dialling::ended(core, intent, end);
             }
         }
     }
@@ -151,7 +151,7 @@ pub(super) fn close_own_socket(core: &mut Core, index: ConnectionIx) {
         linger => linger,
     };
     let Some(id) = core.table.remove_own_socket(socket) else { return };
-    keep_counts(core, index);
+    add_traffic_to_totals(core, index);
     core.stats.counters.unadmitted += u64::from(core.rotation.remove_peer(account).unwrap_or(0));
     core.table.remove(index);
     core.io.close_as(id, linger, is_confirmed);
@@ -160,14 +160,14 @@ pub(super) fn close_own_socket(core: &mut Core, index: ConnectionIx) {
 /// Removes an accepted connection whose listener closes.
 pub(super) fn remove_accepted(core: &mut Core, index: ConnectionIx) {
     close_own_socket(core, index);
-    keep_counts(core, index);
+    add_traffic_to_totals(core, index);
     if let Some(connection) = core.table.remove(index) {
         core.rotation.remove_peer(connection.account);
     }
 }
 
 /// Adds the traffic of a connection to its topology's totals, before the connection is freed.
-pub(crate) fn keep_counts(core: &mut Core, index: ConnectionIx) {
+pub(crate) fn add_traffic_to_totals(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index) else { return };
     let totals = &mut core.topologies.get_mut(connection.topology).totals;
     totals.received.add(&core.rotation.counters(connection.account).unwrap_or_default());
@@ -178,7 +178,7 @@ pub(crate) fn keep_counts(core: &mut Core, index: ConnectionIx) {
 /// prepares its handlers. It also gets more time if the peer has just said that it is prepared, because the
 /// peer's first probe follows later, on another lane. If a held hello shows that the connection is dead, it
 /// gets no more time.
-pub(crate) fn handshake_over(core: &mut Core, index: ConnectionIx) {
+pub(crate) fn handshake_timed_out(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
     let is_accepted = connection.is_accepted();
     let has_just_prepared = connection.handlers == PeerHandlers::JustPrepared;
@@ -195,14 +195,14 @@ pub(crate) fn handshake_over(core: &mut Core, index: ConnectionIx) {
         core.table.intent_mut(intent).backoff.reset();
         plain::suspect(core, topology, Symptom::Silence);
     }
-    if !is_waiting || replacement::is_overtaken(&core.table, index) {
+    if !is_waiting || replacement::is_superseded(&core.table, index) {
         lifecycle::reject(core, index, RejectReason::NotAdmitted);
         return lifecycle::end_as(core, index, LostReason::NeverReady, Failure::TimedOut);
     }
     replacement::refuse_waiting(core, index);
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.extended = connection.extended.wrapping_add(1);
-    if is_accepted && connection.extended % LIMITS_PER_UPDATE == 0 {
+    if is_accepted && connection.extended % TIME_OUTS_PER_UPDATE == 0 {
         // Repeat our update. The send shows whether the peer is still there, even without keep-alive.
         let lane = connection.partner.unwrap_or(index);
         lifecycle::send_control(core, lane, Control::Update);

@@ -281,7 +281,7 @@ fn dial_completion(core: &mut Core, index: ConnectionIx) {
 /// Returns whether the dial of an intent must wait, because the host has not got the `Lost` event of the peer's
 /// last connection yet. The end of that connection makes the completion lane due.
 fn must_await_loss(core: &mut Core, index: ConnectionIx, intent: IntentIx) -> bool {
-    let Some((topology, rid)) = replacement::identity(&core.table, &core.topologies, index) else {
+    let Some((topology, rid)) = replacement::mesh_identity(&core.table, &core.topologies, index) else {
         return false;
     };
     let earlier = core.table.by_rid(topology, &rid).and_then(|earlier| core.table.get_mut(earlier));

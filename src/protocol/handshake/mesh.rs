@@ -175,13 +175,13 @@ fn judge_completion(
     if first.partner.is_some() || first.phase() != Phase::AwaitingCompletion {
         return Err(RejectReason::DuplicateConnection);
     }
-    completes(first, hello)?;
+    judge_same_peer(first, hello)?;
     Ok(application)
 }
 
 /// Checks that the admission of a completion lane equals the admission of its application lane, or is a newer
 /// revision of it.
-fn completes(application: &Connection, admission: &Admission<'_>) -> Result<(), RejectReason> {
+fn judge_same_peer(application: &Connection, admission: &Admission<'_>) -> Result<(), RejectReason> {
     let first = application.admission.as_ref().ok_or(RejectReason::NotAdmitted)?;
     match admission.updates(&first.read()) {
         Ok(_) => Ok(()),
@@ -214,7 +214,9 @@ pub(crate) fn admitted(core: &mut Core, index: ConnectionIx, admit: &Admission<'
         return lifecycle::end(core, index, End::Failed(Failure::Unexpected(reason)));
     }
     lifecycle::identify(core, index, admit);
-    let Some((topology, rid)) = replacement::identity(&core.table, &core.topologies, index) else { return };
+    let Some((topology, rid)) = replacement::mesh_identity(&core.table, &core.topologies, index) else {
+        return;
+    };
     if let Some(other) = core.table.by_rid(topology, &rid) {
         let is_smaller = !core.topologies.get(topology).is_above(rid.as_bytes());
         match core.table.get(other).map(Connection::phase) {
@@ -282,7 +284,7 @@ pub(crate) fn completion_admit(core: &mut Core, index: ConnectionIx, admit: &Adm
     let Some((first, second)) = core.table.get(application).zip(core.table.get(index)) else { return };
     let judged = judge_node(core, first, admit, Lane::Completion, Sender::Acceptor)
         .and_then(|()| authentication::judge_certificate(core, second, admit.rid()))
-        .and_then(|()| completes(first, admit));
+        .and_then(|()| judge_same_peer(first, admit));
     if let Err(reason) = judged {
         return lifecycle::end(core, index, End::Failed(Failure::Unexpected(reason)));
     }
@@ -314,7 +316,9 @@ pub(crate) fn completion_admit(core: &mut Core, index: ConnectionIx, admit: &Adm
 
 /// Makes the peer of a ready pair a target of calls, and ends other dials to the same peer.
 pub(crate) fn became_ready(core: &mut Core, index: ConnectionIx) {
-    let Some((topology, rid)) = replacement::identity(&core.table, &core.topologies, index) else { return };
+    let Some((topology, rid)) = replacement::mesh_identity(&core.table, &core.topologies, index) else {
+        return;
+    };
     let Some(connection) = core.table.get(index) else { return };
     let intent = connection.intent();
     let serves = connection.admission.as_ref().map(|admission| serves(&admission.read()));
@@ -327,7 +331,9 @@ pub(crate) fn became_ready(core: &mut Core, index: ConnectionIx) {
 /// Removes an ended connection as the way to its peer. Some intents needed no connection of their own,
 /// because this connection led to the same peer. The engine now schedules a dial for each of them.
 pub(crate) fn departed(core: &mut Core, index: ConnectionIx) {
-    let Some((topology, rid)) = replacement::identity(&core.table, &core.topologies, index) else { return };
+    let Some((topology, rid)) = replacement::mesh_identity(&core.table, &core.topologies, index) else {
+        return;
+    };
     let is_covered = |entry: &Intent| entry.phase == (IntentPhase::Covered { connection: index });
     let covered = core.table.intents().find(|(_, entry)| is_covered(entry)).map(|(intent, _)| intent);
     if let Some(mesh) = core.topologies.node_mut(topology) {
@@ -342,7 +348,9 @@ pub(crate) fn departed(core: &mut Core, index: ConnectionIx) {
 
 /// Applies the weights that a peer gives to its channels.
 pub(crate) fn apply_weights(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) {
-    let Some((topology, rid)) = replacement::identity(&core.table, &core.topologies, index) else { return };
+    let Some((topology, rid)) = replacement::mesh_identity(&core.table, &core.topologies, index) else {
+        return;
+    };
     let is_live = core.table.get(index).is_some_and(Connection::is_live);
     if let (true, Some(mesh)) = (is_live, core.topologies.node_mut(topology)) {
         mesh.members.reweighed(&rid, serves(admission));

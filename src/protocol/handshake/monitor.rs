@@ -22,7 +22,7 @@ use crate::wire::RejectReason;
 /// Separates two causes of a handshake that was cut off. A peer that rejects our greeting closes the
 /// connection at once. If the connection ends only after this time, no answer came, because the peer's host
 /// runs no turns.
-const CUT_OFF_AT_ONCE: Duration = Duration::from_secs(5);
+const UNANSWERED_AFTER: Duration = Duration::from_secs(5);
 
 /// Handles all monitor events that `io` has read.
 pub(crate) fn drain_events(core: &mut Core) {
@@ -115,13 +115,13 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: SocketEvent) {
 fn has_waited_for_tcp(core: &Core, connection: ConnectionIx) -> bool {
     let dialled_at = core.table.get(connection).and_then(|it| it.dialled_at);
     let since = dialled_at.map(|at| at.max(core.watch.moment().watching_since));
-    since.is_some_and(|at| core.clock.now().as_clock().since(at) >= CUT_OFF_AT_ONCE)
+    since.is_some_and(|at| core.clock.now().as_clock().since(at) >= UNANSWERED_AFTER)
 }
 
 /// Translates a failed ZMTP handshake into a failure of the attempt. `took` is the time since the dial.
 fn failure_of(how: Handshake, has_key: bool, took: Duration) -> Failure {
     match (how, has_key) {
-        (Handshake::CutOff | Handshake::Tls(TlsFailure::CutOff), _) if took >= CUT_OFF_AT_ONCE => {
+        (Handshake::CutOff | Handshake::Tls(TlsFailure::CutOff), _) if took >= UNANSWERED_AFTER => {
             Failure::TimedOut
         }
         (Handshake::Tls(failure), _) => Failure::Tls(failure),

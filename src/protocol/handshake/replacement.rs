@@ -84,7 +84,7 @@ pub(crate) fn accept_waiting_hello(core: &mut Core, held: Option<ConnectionId>) 
 /// Clears the way for a hello: ends our own dials to the same peer if our RID is the larger one. Returns
 /// whether the hello can be admitted now. Otherwise the hello is held.
 fn end_competing_dials(core: &mut Core, index: ConnectionIx) -> bool {
-    let Some((topology, rid)) = identity(&core.table, &core.topologies, index) else { return true };
+    let Some((topology, rid)) = mesh_identity(&core.table, &core.topologies, index) else { return true };
     if core.topologies.get(topology).is_above(rid.as_bytes()) {
         end_dials(core, index);
     }
@@ -100,13 +100,13 @@ fn end_competing_dials(core: &mut Core, index: ConnectionIx) -> bool {
     };
     let closing = core.table.intents().find(|(intent, entry)| is_closing(*intent, entry));
     let Some((intent, _)) = closing else { return true };
-    let Some(id) = wait(core, index) else { return true };
+    let Some(id) = hold_hello(core, index) else { return true };
     wait_for_close(core, intent, id);
     false
 }
 
 /// Holds a hello. Its connection still ends if its transport does.
-fn wait(core: &mut Core, index: ConnectionIx) -> Option<ConnectionId> {
+fn hold_hello(core: &mut Core, index: ConnectionIx) -> Option<ConnectionId> {
     let newer = core.table.get_mut(index)?;
     lifecycle::await_replacement(newer);
     let id = newer.id;
@@ -119,10 +119,10 @@ fn wait(core: &mut Core, index: ConnectionIx) -> Option<ConnectionId> {
 /// Holds a hello until the existing connection of the same RID has ended, and probes that connection at once.
 /// If another hello was already held, the engine refuses that one.
 fn wait_for_end(core: &mut Core, index: ConnectionIx, existing: ConnectionIx) {
-    let Some(id) = wait(core, index) else { return };
+    let Some(id) = hold_hello(core, index) else { return };
     let Some(connection) = core.table.get_mut(existing) else { return };
-    let overtaken = connection.waiting_hello.replace(id);
-    refuse_held(core, overtaken);
+    let displaced = connection.waiting_hello.replace(id);
+    refuse_held(core, displaced);
     probe_again(core, existing);
 }
 
@@ -144,8 +144,8 @@ pub(crate) fn probe_again(core: &mut Core, index: ConnectionIx) {
 /// Holds a hello until the sockets of an intent to the same peer are physically closed. If another hello was
 /// already held, the engine refuses that one.
 pub(crate) fn wait_for_close(core: &mut Core, intent: IntentIx, held: ConnectionId) {
-    let overtaken = core.table.intent_mut(intent).waiting_hello.replace(held);
-    refuse_held(core, overtaken);
+    let displaced = core.table.intent_mut(intent).waiting_hello.replace(held);
+    refuse_held(core, displaced);
     // The last event of those sockets may never come. So the wait has a limit.
     core.timers.retry(core.watch.moment().now.plus(CLOSE_TIMEOUT), intent);
 }
@@ -159,7 +159,7 @@ pub(crate) fn refuse_waiting(core: &mut Core, index: ConnectionIx) {
 /// Returns whether a held hello shows that this connection is dead. It does if it comes from another run of
 /// the peer. It also does if it says that the peer serves, while this connection still waits for the peer's
 /// first probe. A peer that still prepares may have dialled two addresses of this host.
-pub(crate) fn is_overtaken(table: &Table, index: ConnectionIx) -> bool {
+pub(crate) fn is_superseded(table: &Table, index: ConnectionIx) -> bool {
     let Some(connection) = table.get(index) else { return false };
     let held = connection.waiting_hello.and_then(|held| table.find(held));
     let generation = |connection: &Connection| connection.peer.as_ref().map(|peer| peer.generation());
@@ -181,7 +181,7 @@ pub(crate) fn refuse_held(core: &mut Core, held: Option<ConnectionId>) {
 
 /// Ends every other unfinished dial to the peer of this connection.
 pub(crate) fn end_dials(core: &mut Core, index: ConnectionIx) {
-    let Some((topology, rid)) = identity(&core.table, &core.topologies, index) else { return };
+    let Some((topology, rid)) = mesh_identity(&core.table, &core.topologies, index) else { return };
     let rival = |entry: &Intent| {
         let IntentPhase::Connected { connection } = entry.phase else { return None };
         let dial = core.table.get(connection).filter(|dial| dial.id.index() != index)?;
@@ -198,7 +198,7 @@ pub(crate) fn end_dials(core: &mut Core, index: ConnectionIx) {
 
 /// Returns the mesh and the RID of a connection. Returns `None` outside a mesh, and while the peer is
 /// unknown.
-pub(crate) fn identity(
+pub(crate) fn mesh_identity(
     table: &Table,
     topologies: &Topologies,
     index: ConnectionIx,

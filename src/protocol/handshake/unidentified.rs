@@ -14,7 +14,7 @@ use crate::wire::{Lane, Record, RejectReason, batch};
 
 /// The most rejects sent in one `REJECT_INTERVAL` to peers without a slot. Any further peer waits until its
 /// own handshake times out.
-const TURNED_AWAY_MAX: u32 = 100;
+const REJECTS_WITHOUT_SLOT_MAX: u32 = 100;
 
 /// Returns what a new connection of this listener belongs to, or `None` if the table is full.
 pub(super) fn slot_at(core: &Core, listener: SocketIx) -> Option<(TopologyIx, Lane)> {
@@ -105,7 +105,7 @@ fn refuse_without_slot(core: &mut Core, socket: SocketIx, is_hello: bool) -> Opt
     if now.since(*since) >= REJECT_INTERVAL {
         (*since, *told) = (now, 0);
     }
-    if *told >= TURNED_AWAY_MAX {
+    if *told >= REJECTS_WITHOUT_SLOT_MAX {
         return None;
     }
     *told += 1;
