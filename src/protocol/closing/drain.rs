@@ -1,4 +1,17 @@
-//! The state that each topology shows to its peers, and the drain of one registration while the host goes on.
+//! Drains one registration while the rest of the engine keeps running, and sets the state that each topology announces
+//! to its peers. `host_state` drains the whole engine.
+//!
+//! A gateway needs this: it must stop taking calls at its front end, but still forward those that it has accepted.
+//!
+//! 1. The topology announces `Draining`, so its peers stop calling. Calls that cross the announcement are still handled
+//!    or declined, and `last_call` finds the last one of each peer.
+//! 2. The drain is done when those waits are over, [no work is left](is_finished), and no such call has arrived for
+//!    `last_call::QUIET`.
+//! 3. The host gets one `Event::Drained`, then or at the deadline. The event says "complete" only if no work is left
+//!    and no record is known to be lost.
+//!
+//! A drain closes no connection. `Topology::drain` stays set after the event, until [`end`]. `Ends::draining` lists
+//! only the drains that are not reported yet.
 
 use super::scan;
 use crate::clock::ClockTime;
@@ -14,8 +27,11 @@ use crate::wire::HostState;
 
 /// Begins the drain of a registration, or gives it another deadline.
 pub(crate) fn begin(core: &mut Core, index: TopologyIx, until: Option<ClockTime>) {
-    let (quiet_since, topology) = (core.clock_now(), core.topologies.get_mut(index));
-    let drain = Drain { until, quiet_since, has_lost: topology.drain.is_some_and(|it| it.has_lost) };
+    let quiet_since = core.clock_now();
+    let topology = core.topologies.get_mut(index);
+    // A new deadline must not hide an earlier loss.
+    let has_lost = topology.drain.is_some_and(|earlier| earlier.has_lost);
+    let drain = Drain { until, quiet_since, has_lost };
     if topology.drain.replace(drain).is_none() {
         core.logs.line(
             drain.quiet_since,
@@ -42,45 +58,52 @@ pub(crate) fn end(core: &mut Core, index: TopologyIx) {
 /// Tells the host of each drain that is done, or whose deadline has come.
 pub(crate) fn report(core: &mut Core) {
     let now = core.watch.moment().now;
-    while let Some(at) =
-        core.ends.draining.iter().position(|index| ends_at(core, *index).is_some_and(|at| at <= now))
-    {
-        let index = core.ends.draining.remove(at);
+    let is_due = |core: &Core, index| ends_at(core, index).is_some_and(|at| at <= now);
+    while let Some(position) = core.ends.draining.iter().position(|index| is_due(core, *index)) {
+        let index = core.ends.draining.remove(position);
         if let Some(registration) = core.topologies.get(index).registration() {
             let has_lost = core.topologies.get(index).drain.is_some_and(|it| it.has_lost);
             let is_complete = !has_lost && is_finished(core, index);
+            // After a complete drain, the host relies on getting no more messages. After an incomplete one the waits go
+            // on, so that earlier calls can still be delivered.
             if is_complete {
-                notices::await_last_calls(core, index, None);
+                notices::stop_awaiting_last_calls(core, index);
             }
             core.emit(HostEvent::Drained { registration, is_complete });
         }
     }
 }
 
-/// Returns when the first drain is reported, as things stand now.
+/// Returns when [`report`] has work. That depends on state whose changes do not wake this task, so each turn checks
+/// again while a drain is under way.
 pub(crate) fn need(core: &Core) -> Need {
     let at = core.ends.draining.iter().filter_map(|index| ends_at(core, *index)).min();
     Need::timer(DueReason::Leaving, at).rechecked_if(!core.ends.draining.is_empty())
 }
 
+/// Returns when a drain is reported unless something changes: at its deadline, or after the quiet time if it is done.
 fn ends_at(core: &Core, index: TopologyIx) -> Option<ClockTime> {
     let Drain { until, quiet_since, .. } = core.topologies.get(index).drain?;
-    // A peer that does not say where its earlier messages end may bring more, until the wait for it is over.
+    // This is stricter than `is_finished`. A peer without credit cannot name its last call, so it may bring more even
+    // if none of its input waits now.
     let is_done = core.ends.last_calls.of(index).next().is_none() && is_finished(core, index);
     until.into_iter().chain(is_done.then(|| quiet_since.plus(last_call::QUIET))).min()
 }
 
+/// Returns whether a topology has no known work left: no deferred confirmation, no earlier call in flight, and no
+/// unanswered request of a peer.
 fn is_finished(core: &Core, index: TopologyIx) -> bool {
     let is_here =
         |owner| core.table.get(ConnectionIx::of_number(owner)).is_some_and(|it| it.topology == index);
-    // The clean-up of an ended connection shows whether it has lost calls.
+    // Only the sweep shows whether an ended connection has lost calls, so the drain waits for the sweep, too.
     !core.ends.closing.iter().any(|ended| is_here(ended.number()))
         && !confirmation::is_deferred_in(core, index)
         && !last_call::awaits_any(core, index)
         && !core.replies.owners().any(is_here)
 }
 
-/// Gives a topology the state of the host, or that of its own drain. Notifies its peers of a change.
+/// Gives a topology the state of the host, and notifies its peers of a change. The topology's own drain overrides
+/// `Preparing` and `Serving`.
 pub(super) fn announce_state(core: &mut Core, index: TopologyIx) {
     let topology = core.topologies.get_mut(index);
     let state = if topology.drain.is_some() && core.host.state.admits() {
@@ -88,11 +111,13 @@ pub(super) fn announce_state(core: &mut Core, index: TopologyIx) {
     } else {
         core.host.state
     };
+    // Publishers and subscribers have no admission in which to announce a state.
     let Some(body) = &mut topology.body else { return };
     let before = body.state();
     if !body.set_state(state) {
-        // A registration that drains already shows no change when its host stops making calls.
-        return notices::announce(core, index, false);
+        // The peers need no update. But if the registration was draining before its host, the host may have just lost
+        // the right to call, and must be woken if it waits for room.
+        return notices::note_local_change(core, index);
     }
     let revision = body.revision().get();
     notices::announce(core, index, true);
@@ -108,8 +133,8 @@ pub(super) fn announce_state(core: &mut Core, index: TopologyIx) {
     // Only a change from a state in which peers may have called begins a wait for their last calls. A host that has
     // failed may have served just before.
     if !state.is_leaving() {
-        notices::await_last_calls(core, index, None);
+        notices::stop_awaiting_last_calls(core, index);
     } else if before.takes_work() || before == HostState::Error {
-        notices::await_last_calls(core, index, Some(revision));
+        notices::await_last_calls(core, index, revision);
     }
 }

@@ -1,36 +1,50 @@
-//! The state of this host: announces each change to the peers, and ends one topology or the whole engine.
+//! The state of this host, and the graceful shutdown of the engine or of one topology.
+//!
+//! A shutdown first stops the sources of work, then finishes what was accepted, and closes the sockets last:
+//!
+//! 1. **Leaving.** [`enter`] announces `Draining` or `Relocating`, so peers stop calling. With a deadline,
+//!    `host.leaving` is set, and the engine will stop by itself.
+//! 2. **Draining the subscribers,** once all calls are finished.
+//! 3. **Stopping.** [`stop`] runs when nothing is left and no call has come for `last_call::QUIET`, or at the deadline.
+//!    The state is now `Stopped`, and `host.undone` is set. Each connection closes gracefully, and then the listeners
+//!    close. `Engine::stop` begins here, and [`unregister`] does this for one topology.
+//! 4. **Stopped.** [`finish`] queues `Event::Stopped`, behind the ends of all requests and connections.
+//!
+//! For example, a drain with a deadline of 5 s whose last call arrives at 0.3 s and is handled at once begins to stop
+//! at 0.5 s. Its peers then have the remaining 4.5 s to read our last records.
+//!
+//! [`next_step`] derives the next [`Step`] from the present state, so the turn budget can interrupt a shutdown
+//! anywhere. A drain must not claim to be complete after a known loss: whatever gives up on records calls
+//! `Core::note_cut`, and [`finish`] also compares the loss counters with their values at the start.
 
 use super::scan;
 use super::{confirmed_close, drain, teardown};
 use crate::clock::ClockTime;
-
 use crate::error::StateError;
-use crate::io::SocketId;
-use crate::protocol::last_call;
-use crate::protocol::session::scan as sessions;
-use crate::state::ends::Stopping;
-use crate::state::schedule::{DueReason, Need};
-
-use crate::io::CLOSE_LINGER;
+use crate::io::{CLOSE_LINGER, SocketId};
 use crate::logs::{About, Level, anonymous};
 use crate::protocol::fanout::{draining, publishing};
 use crate::protocol::flushing;
+use crate::protocol::last_call;
 use crate::protocol::session::accepting;
+use crate::protocol::session::scan as sessions;
 use crate::protocol::transfer::confirmation;
 use crate::state::Core;
 use crate::state::connection::sending::Sending;
 use crate::state::dial::intents::IntentPhase;
+use crate::state::ends::Stopping;
 use crate::state::events::{HostEvent, Unfinished};
 use crate::state::host::{Handlers, Leaving};
 use crate::state::ids::{ConnectionIx, SocketIx, TopologyIx};
 use crate::state::peer::LostReason;
+use crate::state::schedule::{DueReason, Need};
 use crate::state::sessions::Sessions;
 use crate::state::timers::Timers;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::HostState;
 
-/// Stops an engine whose sockets belong to another process. Notifies neither the peers nor the host, and
-/// touches no socket.
+/// Stops an engine in the child of a `fork`, where its sockets still belong to the parent. Notifies neither the peers
+/// nor the host, and touches no socket.
 pub(crate) fn abandon(core: &mut Core) {
     core.io.abandon();
     // Dropping closes only this process's copies of the descriptors.
@@ -53,50 +67,59 @@ pub(crate) fn abandon(core: &mut Core) {
     }
     while core.requests.next().is_some() {}
     core.ends.forget_all();
+    // No connection is left, so the ordinary stop completes at once and sends nothing.
     stop(core, ClockTime::START);
     core.ends.publishers.clear();
     finish_stops(core, ClockTime::START);
     while core.events.pop().is_some() {}
 }
 
-/// Begins to stop the engine in order: ends the requests, and closes each connection when its peer has taken
-/// everything, or at `until`. The steps of [`next_step`] do the work. A second call can only shorten the time.
+/// Begins to stop the engine gracefully. Later [steps](Step) end the requests, and close each connection when its peer
+/// has read everything, or at `until`. A second call can only shorten the time.
 pub(crate) fn stop(core: &mut Core, until: ClockTime) {
     if core.host.state != HostState::Stopped {
-        flushing::flush_open(core);
-        flushing::flush_full(core);
-        core.host.state = HostState::Stopped;
-        core.stats.counters.unhandled += core.loopback.forget(|_| true);
-        core.host.handlers = Handlers::Prepared;
-        core.host.undone = Some(core.unfinished());
-
-        for (_, intent) in core.table.intents_mut().filter(|(_, intent)| intent.phase != IntentPhase::Retired)
-        {
-            intent.phase = IntentPhase::Off;
-        }
-        let all: Vec<TopologyIx> = core.topologies.iter().map(|(index, _)| index).collect();
-        let last = last_records_until(core, until);
-        for index in all {
-            note_stopped(core, index, LostReason::Stopped, last);
-        }
-        // A publisher that was unregistered may have the deadline of an earlier drain.
-        for (_, own) in core.ends.publishers.iter_mut() {
-            *own = own.map(|own| own.min(last));
-        }
+        enter_stopped(core, until);
     }
+    // This includes the topologies that were unregistered earlier and are still closing.
     for stopping in core.ends.stopping.iter_mut() {
-        (stopping.reason, stopping.until) = (LostReason::Stopped, stopping.until.min(until));
+        stopping.reason = LostReason::Stopped;
+        stopping.until = stopping.until.min(until);
     }
     core.ends.stops_scanned = core.ends.scan.begin(core.table.end());
     sessions::stop(core, until);
 }
 
-/// Returns `until`, or the deadline of a host that leaves if that is later.
+/// Does the part of [`stop`] that happens only once: changes the state, ends all dialling and stops each topology.
+fn enter_stopped(core: &mut Core, until: ClockTime) {
+    flushing::flush_open(core);
+    flushing::flush_full(core);
+    core.host.state = HostState::Stopped;
+    core.stats.counters.unhandled += core.loopback.forget(|_| true);
+    core.host.handlers = Handlers::Prepared;
+    // Count the unfinished requests for `Event::Stopped` before the closes end them.
+    core.host.undone = Some(core.unfinished());
+
+    for (_, intent) in core.table.intents_mut().filter(|(_, intent)| intent.phase != IntentPhase::Retired) {
+        intent.phase = IntentPhase::Off;
+    }
+    let all: Vec<TopologyIx> = core.topologies.iter().map(|(index, _)| index).collect();
+    let latest = last_records_until(core, until);
+    for index in all {
+        note_stopped(core, index, LostReason::Stopped, latest);
+    }
+    // A publisher that was unregistered may have the deadline of an earlier drain, which must not delay this stop.
+    for (_, deadline) in core.ends.publishers.iter_mut() {
+        *deadline = deadline.map(|deadline| deadline.min(latest));
+    }
+}
+
+/// Returns the deadline for a topology's last records: `until`, or the deadline of the host's drain if that is later.
 fn last_records_until(core: &Core, until: ClockTime) -> ClockTime {
     core.host.leaving.map_or(until, |leaving| leaving.until.max(until))
 }
 
-/// Notes that a topology has stopped. Each peer learns it behind the last record of its connection.
+/// Stops one topology, and starts the scan that closes its connections. Each peer learns of the stop behind the last
+/// record of its connection.
 fn note_stopped(core: &mut Core, index: TopologyIx, reason: LostReason, until: ClockTime) {
     publishing::stop(core, index, until);
     core.ends.draining.retain(|each| *each != index);
@@ -106,9 +129,12 @@ fn note_stopped(core: &mut Core, index: TopologyIx, reason: LostReason, until: C
     }
     if let TopologyEnd::Publisher { check, socket, .. } = topology.end {
         core.liveness.end(check);
-        // It has no connection to wait for, and subscribers that dial again must not find it.
+        // A publisher has no connections in the table to wait for, and subscribers that dial again must not find it.
+        // `Ends::publishers` tracks its last records.
         return close_listening(core, socket);
     }
+    // The direct transport refuses new peers from now on. The listeners close later, because that removes their
+    // accepted connections.
     for socket in
         topology.end.listening().into_iter().flatten().filter_map(|socket| core.table.socket(socket))
     {
@@ -124,25 +150,32 @@ fn note_stopped(core: &mut Core, index: TopologyIx, reason: LostReason, until: C
     core.ends.stops_scanned = core.ends.scan.begin(core.table.end());
 }
 
-/// A step towards the end of a topology or of the engine.
+/// One step of a shutdown. If several are possible, the first in this order is taken.
 #[derive(Debug, Clone, Copy)]
 enum Step {
-    /// A host that leaves has finished its work, or its deadline has passed.
+    /// Calls [`stop`] with the deadline of a leaving host, which has finished its work or run out of time.
     Stop(ClockTime),
-    /// A host that leaves has finished its calls, so it needs no further published records.
+    /// Begins to drain the subscribers. The host has finished its calls, so it needs no further published records.
     DrainSubscribers,
+    /// Advances the scan that begins the close of each connection.
     Scan,
+    /// Advances the scan that begins the close of each session.
     ScanSessions,
+    /// Reviews one confirmed close.
     Close,
+    /// Frees one ended connection.
     Sweep,
-    /// The stopped topology at this place has no connection left to wait for.
-    CloseListeners(usize),
+    /// Lets `io` close some of the links that a closed listener has left.
     CloseLinks,
-    /// The publisher at this place has ended, or its time is over.
+    /// Closes the listeners of the topology at this index of `Ends::stopping`, which has no confirmed close left.
+    CloseListeners(usize),
+    /// Stops waiting for the publisher at this index of `Ends::publishers`, which has ended or run out of time.
     EndPublisher(usize),
+    /// Completes the stop of the engine.
     Finish,
 }
 
+/// Returns whether any shutdown is under way.
 fn is_ending(Core { host, ends, .. }: &Core) -> bool {
     host.leaving.is_some()
         || host.undone.is_some()
@@ -150,44 +183,75 @@ fn is_ending(Core { host, ends, .. }: &Core) -> bool {
         || !ends.publishers.is_empty()
 }
 
-/// Returns the next such step that can be taken at `now`.
+/// Returns the next step of a shutdown, or `None` if there is nothing to do at `now` but wait.
+///
+/// The order matters. Before the scan has visited all connections, a topology would seem to have no close to wait for.
+/// And closing a listener before the sweep would remove its connections without `Event::Lost`.
 fn next_step(core: &Core, now: ClockTime) -> Option<Step> {
-    let (ends, host) = (&core.ends, &core.host);
-    let is_confirmed = |it: &Stopping| ends.confirming.of(it.topology).next().is_none();
-    let is_over = |&(socket, until): &(SocketId, Option<ClockTime>)| {
-        until.is_some_and(|until| until <= now) || core.io.owner(socket).is_none()
-    };
-    let is_stopping = host.undone.is_some() || !ends.stopping.is_empty();
-    Some(match host.leaving {
-        Some(Leaving { until, .. }) if stops_at(core).is_some_and(|at| at <= now) => Step::Stop(until),
-        _ if may_drain_subscribers(core) => Step::DrainSubscribers,
-        _ if is_stopping && !ends.scan.has_reached(ends.stops_scanned) => Step::Scan,
-        _ if is_stopping && core.sessions.scan.is_under_way() => Step::ScanSessions,
-        _ if is_stopping && confirmed_close::has_work(core, now) => Step::Close,
-        _ if is_stopping && !ends.closing.is_empty() => Step::Sweep,
-        _ if core.io.is_closing_listeners() => Step::CloseLinks,
-        _ => {
-            let is_done = host.undone.is_some()
-                && ends.stopping.is_empty()
-                && ends.publishers.is_empty()
-                && core.sessions.is_unused();
-            let listeners = ends.stopping.iter().position(is_confirmed).map(Step::CloseListeners);
-            listeners
-                .or_else(|| ends.publishers.iter().position(is_over).map(Step::EndPublisher))
-                .or(is_done.then_some(Step::Finish))?
+    if let Some(Leaving { until, .. }) = core.host.leaving {
+        if stops_at(core).is_some_and(|at| at <= now) {
+            return Some(Step::Stop(until));
         }
-    })
+    }
+    if may_drain_subscribers(core) {
+        return Some(Step::DrainSubscribers);
+    }
+    next_connection_step(core, now)
+        .or_else(|| next_socket_step(core, now))
+        .or_else(|| may_finish(core).then_some(Step::Finish))
 }
 
-/// Takes that step.
+/// Returns the next step that closes connections or sessions during a stop. Each is also a task of its own, but
+/// [`finish_stops`] must work without the scheduler.
+fn next_connection_step(core: &Core, now: ClockTime) -> Option<Step> {
+    let ends = &core.ends;
+    let is_stopping = core.host.undone.is_some() || !ends.stopping.is_empty();
+    if !is_stopping {
+        None
+    } else if !ends.scan.has_reached(ends.stops_scanned) {
+        Some(Step::Scan)
+    } else if core.sessions.scan.is_under_way() {
+        Some(Step::ScanSessions)
+    } else if confirmed_close::has_work(core, now) {
+        Some(Step::Close)
+    } else if !ends.closing.is_empty() {
+        Some(Step::Sweep)
+    } else {
+        None
+    }
+}
+
+/// Returns the next step that closes a listener or a publisher.
+fn next_socket_step(core: &Core, now: ClockTime) -> Option<Step> {
+    if core.io.is_closing_listeners() {
+        return Some(Step::CloseLinks);
+    }
+    let has_no_closes = |stopping: &Stopping| core.ends.confirming.of(stopping.topology).next().is_none();
+    if let Some(position) = core.ends.stopping.iter().position(has_no_closes) {
+        return Some(Step::CloseListeners(position));
+    }
+    let is_overdue_or_gone = |&(socket, until): &(SocketId, Option<ClockTime>)| {
+        until.is_some_and(|until| until <= now) || core.io.owner(socket).is_none()
+    };
+    core.ends.publishers.iter().position(is_overdue_or_gone).map(Step::EndPublisher)
+}
+
+/// Returns whether the engine is stopping, and all topologies and sessions have closed.
+fn may_finish(Core { host, ends, sessions, .. }: &Core) -> bool {
+    host.undone.is_some() && ends.stopping.is_empty() && ends.publishers.is_empty() && sessions.is_unused()
+}
+
+/// Takes one step of `Task::Stop`, if one is possible at `now`.
 pub(crate) fn step(core: &mut Core, now: ClockTime) {
     if let Some(step) = next_step(core, now) {
         take_step(core, step, now);
     }
 }
 
-/// Returns when there is such a step, and why.
+/// Returns when [`step`] has work, and why. A shutdown depends on state whose changes do not wake this task, so each
+/// turn checks again while one is under way.
 pub(crate) fn need(core: &Core) -> Need {
+    // `Step::Stop` is reported as a timer below, so that the host sees `DueReason::Leaving`.
     let has_step =
         next_step(core, core.watch.moment().now).is_some_and(|step| !matches!(step, Step::Stop(_)));
     let publishers = publishing::ends_at(core).map(|at| (at, DueReason::Closing));
@@ -195,9 +259,13 @@ pub(crate) fn need(core: &Core) -> Need {
     Need::due(due).or_work(has_step).rechecked_if(is_ending(core))
 }
 
-/// Returns the deadline of a host that leaves, until it has got its last event.
+/// Returns the deadline of a leaving host. It still applies after the stop, until the host has got its last event.
 pub(crate) fn deadline(core: &Core) -> Option<ClockTime> {
-    core.host.leaving.map(|leaving| leaving.until).or(core.host.left_by.filter(|_| !core.events.is_empty()))
+    match core.host.leaving {
+        Some(leaving) => Some(leaving.until),
+        None if core.events.is_empty() => None,
+        None => core.host.left_by,
+    }
 }
 
 fn take_step(core: &mut Core, step: Step, now: ClockTime) {
@@ -206,6 +274,7 @@ fn take_step(core: &mut Core, step: Step, now: ClockTime) {
         Step::DrainSubscribers => draining::begin(core),
         Step::Scan => {
             scan::step(core);
+            // Let `Step::Close` review the close that this has begun.
             core.ends.touched.begin_pass();
         }
         Step::ScanSessions => sessions::step(core),
@@ -219,7 +288,9 @@ fn take_step(core: &mut Core, step: Step, now: ClockTime) {
         Step::CloseListeners(at) => {
             let Stopping { topology, sockets, .. } = core.ends.stopping.remove(at);
             core.topologies.get_mut(topology).last_subscribing = None;
-            sockets.into_iter().flatten().for_each(|socket| close_listening(core, socket));
+            for socket in sockets.into_iter().flatten() {
+                close_listening(core, socket);
+            }
         }
         Step::CloseLinks => core.io.close_some(),
         Step::EndPublisher(at) => publishing::end(core, at),
@@ -227,7 +298,8 @@ fn take_step(core: &mut Core, step: Step, now: ClockTime) {
     }
 }
 
-/// Takes all steps that can be taken at `now`.
+/// Takes all steps that are possible at `now`, regardless of the turn budget. It never begins the stop of a leaving
+/// host, which is left to a turn.
 pub(crate) fn finish_stops(core: &mut Core, now: ClockTime) {
     scan::after_call(core);
     core.ends.touched.begin_pass();
@@ -236,7 +308,7 @@ pub(crate) fn finish_stops(core: &mut Core, now: ClockTime) {
     }
 }
 
-/// Completes the stop of the engine.
+/// Completes the stop of the engine: frees its buffers, decides whether the drain was complete, and tells the host.
 fn finish(core: &mut Core) {
     // Clear the timers only now, because the sweep adds reminders and retries.
     *core.timers = Timers::default();
@@ -245,6 +317,7 @@ fn finish(core: &mut Core) {
     core.receiving.records = None;
     core.ends.forget_all();
     core.file_descriptors.stop();
+    // At the deadline, closes end without their confirmation, so records may be lost that no counter shows.
     let is_late = core.host.leaving.is_some_and(|leaving| leaving.until <= core.watch.moment().now);
     if is_late || lost_records(core) > core.host.lost_before_drain {
         core.note_cut();
@@ -255,7 +328,8 @@ fn finish(core: &mut Core) {
     }
 }
 
-/// Returns how many records have arrived but not reached the host, or were published and dropped. A replaced one is not lost.
+/// Returns how many records have arrived but not reached the host, or were published and dropped. A record that
+/// `keep_latest` has replaced by a newer one does not count.
 fn lost_records(core: &Core) -> u64 {
     core.stats.counters.unhandled + core.io.dropped().saturating_sub(core.io.shared.replaced)
 }
@@ -281,7 +355,8 @@ pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
     core.stats.counters.unhandled += core.loopback.forget(|node| Some(node) == own);
 
     for (_, intent) in core.table.intents_mut().filter(|(_, intent)| intent.topology == topology) {
-        (intent.phase, intent.waiting_hello) = (IntentPhase::Retired, None);
+        intent.phase = IntentPhase::Retired;
+        intent.waiting_hello = None;
     }
     let Core { timers, table, .. } = core;
     timers.forget_retries(|intent| table.intent(intent).topology == topology);
@@ -292,21 +367,22 @@ pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
     let Topology { name, end, .. } = core.topologies.get(topology);
     let now = core.watch.moment().now;
     core.logs.line(now, About::Topology, Level::Info, anonymous!("{}: {} unregistered", name, end.name()));
-    // Connections that end in later steps still need the subscriber's state, to report their gaps.
-    if let (TopologyEnd::Subscriber(state), Some(_)) =
-        (core.topologies.remove(topology), core.ends.stopping(topology))
-    {
-        core.topologies.get_mut(topology).last_subscribing = Some(Box::new(state));
+    if let TopologyEnd::Subscriber(state) = core.topologies.remove(topology) {
+        // Connections that end in later steps still need the subscriber's state, to report their gaps.
+        if core.ends.stopping(topology).is_some() {
+            core.topologies.get_mut(topology).last_subscribing = Some(Box::new(state));
+        }
     }
 }
 
-/// Changes the state of this host to any state but `Stopped`, and notifies all peers. `until` is the deadline
-/// of a host that leaves. A host that leaves already may get another deadline. The peers do not learn it.
+/// Changes the state of this host to any state but `Stopped`, and notifies all peers. `until` is the deadline of a
+/// leaving host, which the peers do not learn. Entering the same state again can change or remove the deadline.
 pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>) -> Result<(), StateError> {
     if core.host.state == HostState::Stopped {
         return Err(StateError::Stopped);
     }
-    let (now, before) = (core.clock_now(), core.host.state);
+    let now = core.clock_now();
+    let before = core.host.state;
     let changes_deadline = until.is_some() || core.host.leaving.is_some();
     if before == state && !changes_deadline {
         return Err(StateError::Already { state });
@@ -315,12 +391,15 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
         return Err(StateError::DeadlinePassed);
     }
     core.host.state = state;
+    // Losses count from the start of a drain. A new deadline, or a change from relocating to draining, must not hide
+    // them.
     if !before.is_leaving() {
         core.host.is_drain_cut = false;
         core.host.lost_before_drain = lost_records(core);
     }
     for index in core.topologies.iter().map(|(index, _)| index).collect::<Vec<_>>() {
         drain::announce_state(core, index);
+        // Without a deadline the engine will not stop, so its subscribers need their filters back.
         if until.is_none() {
             draining::take_back(core, index);
         }
@@ -347,7 +426,8 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
     Ok(())
 }
 
-/// Returns whether a drain can go on to its subscribers. They come last, because an answer may depend on published records.
+/// Returns whether a drain can go on to its subscribers. They come last, because an answer may depend on published
+/// records.
 fn may_drain_subscribers(core: &Core) -> bool {
     core.host.leaving.is_some()
         && core.host.state != HostState::Stopped
@@ -364,19 +444,24 @@ fn has_finished_calls(core: &Core) -> bool {
         && !core.topologies.iter().any(|(index, _)| confirmation::is_deferred_in(core, index))
 }
 
-/// Returns when a leaving host stops, as things stand now.
+/// Returns when a leaving host stops unless something changes: after the quiet time if its work is done, and otherwise
+/// at its deadline.
 fn stops_at(core: &Core) -> Option<ClockTime> {
-    let Leaving { until, quiet_since } =
-        core.host.leaving.filter(|_| core.host.state != HostState::Stopped)?;
+    let Leaving { until, quiet_since } = core.host.leaving?;
+    if core.host.state == HostState::Stopped {
+        return None;
+    }
+    // The handler of a queued event may still cause work.
     let is_finished = core.events.is_empty() && has_finished_calls(core);
-    // This visits many connections, so it is left for the end.
-    let has_input = || {
-        core.topologies
-            .iter()
-            .any(|(index, _)| last_call::awaits_any(core, index) || draining::awaits_any(core, index))
-    };
     let quiet_at = quiet_since.plus(last_call::QUIET);
-    // Before the quiet time is over, this only plans a turn, which then looks for input.
-    let may_stop_early = is_finished && (quiet_at > core.watch.moment().now || !has_input());
+    // A time in the future only schedules a turn, which asks again. So the costly check for input can wait until then.
+    let may_stop_early = is_finished && (quiet_at > core.watch.moment().now || !awaits_input(core));
     Some(if may_stop_early { until.min(quiet_at) } else { until })
+}
+
+/// Returns whether the last records of any peer or publisher are outstanding. This can visit many connections.
+fn awaits_input(core: &Core) -> bool {
+    core.topologies
+        .iter()
+        .any(|(index, _)| last_call::awaits_any(core, index) || draining::awaits_any(core, index))
 }

@@ -1,8 +1,16 @@
-//! The ends of connections, of topologies and of the engine, and the drains that come before them.
+//! Closing connections, topologies and the engine, and the drains that come before.
 //!
-//! A connection passes the stages of [`Ending`](crate::state::connection::ending::Ending), and each has a file:
-//! `confirmed_close`, `half_close` and `teardown`. Thousands of connections can end at once, so each file works in steps that
-//! the budget of a turn can cut off, and `scan` spreads a call of the host over such steps.
+//! A connection passes through the stages of [`Ending`](crate::state::connection::ending::Ending), in the first three
+//! files. Thousands of connections can end at once, so the work is split into steps that fit the turn budget.
+//!
+//! | file | job |
+//! |---|---|
+//! | `confirmed_close` | waits until the peer has read our last records |
+//! | `half_close` | waits until the host has got the peer's last records |
+//! | `teardown` | reports the end to the host, and frees the connection |
+//! | `scan` | applies a change of a topology to each of its connections |
+//! | `drain` | drains one registration |
+//! | `host_state` | drains and stops the whole engine, and unregisters a topology |
 
 pub(crate) mod confirmed_close;
 pub(crate) mod drain;

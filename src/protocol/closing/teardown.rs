@@ -1,5 +1,16 @@
-//! The last step of every end: notifies the host once, ends the connection's requests, and frees its socket and
-//! its place in the table.
+//! The sweep, which is the last stage of each connection, and the time-out of a handshake.
+//!
+//! `lifecycle::end` only marks a connection, because its caller may be walking the table or running a handler. The
+//! sweep runs where freeing is safe, and keeps this order:
+//!
+//! 1. It releases the connection's credit and RID, and removes the peer as a target of calls.
+//! 2. It ends the pending requests, and then queues `Event::Lost`, once. So a host that forgets a peer at that event
+//!    hears nothing more of it.
+//! 3. It closes the socket and frees the table slot. For a dialled connection, `dialling` plans the next attempt.
+//! 4. It releases a hello of the same peer that was held for this end, so `Lost` precedes the next `Admitted`.
+//!
+//! libzmq cannot close one accepted connection. Such a connection is *fenced* in stage 3: it keeps its slot, and its
+//! records are ignored. It passes the sweep again, without an event, when the peer has closed.
 
 use super::confirmed_close;
 use crate::flow::Control;
@@ -20,18 +31,18 @@ use crate::state::peer::{Failure, FinalAccount, LostReason, PeerFacts};
 use crate::state::schedule::ITEMS_PER_STEP;
 use crate::wire::{HostState, Lane, RejectReason};
 
-/// The engine repeats its update to a peer that still prepares after this many time limits of a handshake,
-/// which is every 5 minutes.
+/// While a connection waits for either end to prepare, the acceptor repeats its update after this number of handshake
+/// time-outs: every 5 minutes. With more, a dead peer would keep its slot longer where TCP keep-alive does not work.
+/// With fewer, updates would disturb keep-alive, which runs only while nothing is unacknowledged.
 const TIME_OUTS_PER_UPDATE: u32 = 15;
-// Keep-alive finds a dead peer only if no update is sent meanwhile. So updates must be rare: nine of ten dead
-// peers are then found.
+// Keep-alive must have the time to find at least nine of ten dead peers between two updates.
 const _: () = assert!(
     HANDSHAKE_TIMEOUT.as_secs() * TIME_OUTS_PER_UPDATE as u64 >= 10 * KEEP_ALIVE_TIMEOUT.as_secs(),
     "the repeated update must leave keep-alive its time"
 );
 
-/// Frees the first ended connection, and notifies the host of its end. If it has many requests, this takes several calls.
-/// The end of a connection can admit a held hello, whose connection may end at once.
+/// Takes one step of `Task::Sweep`: frees the first ended connection. If that has more requests than fit a step, this
+/// only ends some of them. Freeing a connection can end others, which join the queue.
 pub(crate) fn sweep(core: &mut Core) {
     let Some(&index) = core.ends.closing.front() else { return };
     let is_closing = core.table.get(index).is_some_and(Connection::awaits_sweep);
@@ -45,36 +56,38 @@ pub(crate) fn sweep(core: &mut Core) {
     }
 }
 
+/// Reports the end of one connection, and frees or fences it.
 fn sweep_one(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
     let Some(end) = connection.outcome() else { return };
     let waiting_hello = connection.waiting_hello.take();
-    let (peer, has_credit) = (connection.peer.clone(), connection.has_credit());
-    let (topology, delivery, confirmed) =
-        (connection.topology, connection.ledger.delivery(), connection.ledger.confirmed);
+    let peer = connection.peer.clone();
+    let has_credit = connection.has_credit();
+    let topology = connection.topology;
+    let delivery = connection.ledger.delivery();
+    let confirmed = connection.ledger.confirmed;
+    // `close_untrusted` can end many connections in one call, so it leaves their rejects to these budgeted steps.
     if end == End::Lost(LostReason::Untrusted) {
         lifecycle::reject(core, index, RejectReason::NotAdmitted);
     }
-    credit::release(core, index);
-    // A host that waits for room must learn that its next call fails.
-    for lane in core.table.pair(index) {
-        egress::emit_writable(core, lane);
-    }
-    core.table.unbind_rid(index);
-    mesh::departed(core, index);
-    // The requests end before `Lost`, so a host that forgets a peer at that event hears nothing more of it.
-    confirmed_close::end_requests(core, index, usize::MAX);
+    release_resources(core, index);
     if let (End::Lost(reason), Some(peer)) = (end, peer) {
         core.count_lost(index, reason);
         core.topologies.get_mut(topology).totals.unconfirmed += delivery.unconfirmed();
         let account = FinalAccount { delivery, confirmed, unhandled: core.unhandled(index) };
         core.stats.counters.unhandled += account.unhandled;
-        // Without flow control, nothing tells how many records a verdict has left unread.
+
+        // Lost input makes the drain of this registration incomplete, and that of the host. Only `NoAnswer` says that
+        // the socket was read until empty, and without credit nothing tells how many records were left in it.
         let is_unread = matches!(reason, LostReason::Silence(silence) if silence != Silence::NoAnswer);
-        if account.unhandled > 0 || is_unread && !has_credit {
+        let may_have_lost_input = account.unhandled > 0 || is_unread && !has_credit;
+        if may_have_lost_input {
             core.note_loss(topology);
         }
-        if matches!(reason, LostReason::Silence(_)) || has_credit && delivery.pending > 0 {
+        // The host's drain also covers our output. Without credit there are no confirmations to go by.
+        let is_verdict = matches!(reason, LostReason::Silence(_));
+        let may_have_lost_output = is_verdict || has_credit && delivery.pending > 0;
+        if may_have_lost_output {
             core.note_cut();
         }
         let peer = PeerFacts { account: Some(account), ..PeerFacts::clone(&peer.0) }.into_peer();
@@ -92,17 +105,31 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
     }
 }
 
+/// Releases the credit, the RID and the mesh membership of an ended connection, and ends its remaining requests.
+fn release_resources(core: &mut Core, index: ConnectionIx) {
+    credit::release(core, index);
+    // A host that waits for room must learn that its next call fails.
+    for lane in core.table.pair(index) {
+        egress::emit_writable(core, lane);
+    }
+    core.table.unbind_rid(index);
+    mesh::departed(core, index);
+    confirmed_close::end_requests(core, index, usize::MAX);
+}
+
 /// Closes the transport of an ended connection, as far as this side can.
 fn close_transport(core: &mut Core, index: ConnectionIx, end: End) {
     let Some(connection) = core.table.get(index) else { return };
     let socket = connection.socket;
     let account = connection.account;
     let lane = connection.lane;
-    let (linger, is_confirmed) = (core.linger_of(connection), connection.is_confirmed());
+    let linger = core.linger_of(connection);
+    let is_confirmed = connection.is_confirmed();
     let has_own_socket = matches!(connection.side, Side::Accepted { route: None });
     if has_own_socket {
-        // The completion lane is freed next, and closes in the same way.
-        let (ready_at, partner) = (connection.ready_at, connection.partner);
+        // The completion lane is freed next. It has no `ready_at` of its own, and would be closed like a refused peer.
+        let ready_at = connection.ready_at;
+        let partner = connection.partner;
         if let Some(completion) = partner.and_then(|partner| core.table.get_mut(partner)) {
             completion.ready_at = completion.ready_at.or(ready_at);
         }
@@ -122,6 +149,7 @@ fn close_transport(core: &mut Core, index: ConnectionIx, end: End) {
         }
         Side::Accepted { .. } => routes::fence(core, index),
         Side::Dialled { intent } => {
+            // A peer that has stopped gracefully is probably being restarted, so retry at short intervals for a while.
             if lane == Lane::Application && connection.has_closed_gracefully() {
                 core.table.intent_mut(intent).backoff.expect_successor(core.watch.moment().now);
             }
@@ -138,10 +166,13 @@ fn close_transport(core: &mut Core, index: ConnectionIx, end: End) {
     }
 }
 
-/// Frees an accepted connection that has a socket of its own, and closes that socket. The peer's reject gets time to leave.
+/// Frees an accepted connection that has a socket of its own, and closes that socket. The peer's reject gets time to
+/// leave.
 pub(super) fn close_own_socket(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index) else { return };
-    let (socket, account, is_confirmed) = (connection.socket, connection.account, connection.is_confirmed());
+    let socket = connection.socket;
+    let account = connection.account;
+    let is_confirmed = connection.is_confirmed();
     let has_stopped = core.state_in(connection.topology) == HostState::Stopped;
     let is_refused = !has_stopped && connection.ready_at.is_none();
     let linger = match core.linger_of(connection) {
@@ -160,6 +191,8 @@ pub(super) fn close_own_socket(core: &mut Core, index: ConnectionIx) {
 /// Removes an accepted connection whose listener closes.
 pub(super) fn remove_accepted(core: &mut Core, index: ConnectionIx) {
     close_own_socket(core, index);
+    // A connection that shares a listening socket of libzmq is still in the table. For any other, the rest does
+    // nothing.
     add_traffic_to_totals(core, index);
     if let Some(connection) = core.table.remove(index) {
         core.rotation.remove_peer(connection.account);
@@ -174,10 +207,11 @@ pub(crate) fn add_traffic_to_totals(core: &mut Core, index: ConnectionIx) {
     totals.sent.add(&connection.sent, core.watch.moment().now);
 }
 
-/// Ends a connection whose handshake took too long. A connection gets more time while this host or the peer
-/// prepares its handlers. It also gets more time if the peer has just said that it is prepared, because the
-/// peer's first probe follows later, on another lane. If a held hello shows that the connection is dead, it
-/// gets no more time.
+/// Ends a connection whose handshake has timed out, or restarts its timer.
+///
+/// A host may prepare its handlers for any length of time, so the timer restarts while either end does. It restarts
+/// once more if the peer has just said that it is prepared, because the peer's first probe follows later, on another
+/// lane. It never restarts if a held hello shows that the connection is dead.
 pub(crate) fn handshake_timed_out(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
     let is_accepted = connection.is_accepted();
@@ -189,8 +223,8 @@ pub(crate) fn handshake_timed_out(core: &mut Core, index: ConnectionIx) {
     if let (Phase::HelloSent | Phase::AwaitingRecord, Some(intent)) =
         (connection.phase(), connection.intent())
     {
-        // The peer is there, and the attempt has been a long wait itself. A subscriber misses all that a quiet publisher
-        // sends between two attempts.
+        // The transport is up but silent. Reset the back-off: the attempt was a long wait itself, and a subscriber
+        // misses all that a quiet publisher sends between two attempts.
         let topology = connection.topology;
         core.table.intent_mut(intent).backoff.reset();
         plain::suspect(core, topology, Symptom::Silence);
@@ -199,6 +233,7 @@ pub(crate) fn handshake_timed_out(core: &mut Core, index: ConnectionIx) {
         lifecycle::reject(core, index, RejectReason::NotAdmitted);
         return lifecycle::end_as(core, index, LostReason::NeverReady, Failure::TimedOut);
     }
+    // This connection stays, so a hello that is held for its end must not wait any longer.
     replacement::refuse_waiting(core, index);
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.extended = connection.extended.wrapping_add(1);
