@@ -1,6 +1,10 @@
-//! Authentication: decides which public keys may connect, and which RID and security identity the owner of a
-//! key or a certificate may claim (contract §5). A refused client takes no place in the table. The engine counts it, and logs its
-//! key at `Debug`.
+//! Authentication and authorisation of peers, in two stages (contract §5).
+//!
+//! 1. During ZeroMQ's handshake, [`answer_request`] decides whether a key or a secret may connect at all. A client that
+//!    is refused there never takes a slot in the connection table.
+//! 2. The peer's hello or admit then claims an RID (node id) and a security identity. [`judge_key`] and
+//!    [`judge_certificate`] check that its credential allows this claim. Otherwise any authenticated peer could
+//!    impersonate another.
 
 use crate::io::{Answered, Credential};
 use crate::logs::About;
@@ -60,9 +64,13 @@ pub(crate) fn judge_certificate(
     if is_allowed { Ok(()) } else { Err(RejectReason::IdentityMismatch) }
 }
 
-/// Does the same for the publisher of a subscriber's connection. It names no RID, but its descriptor may.
+/// Checks that the certificate of a publisher allows the RID that our intent expects. A publisher sends no admission,
+/// so only its descriptor can name an RID. Any other kind of connection passes.
 pub(crate) fn judge_publisher(core: &Core, connection: &Connection) -> Result<(), RejectReason> {
-    let intent = connection.intent().filter(|_| core.topologies.get(connection.topology).body.is_none());
-    let rid = intent.and_then(|intent| core.table.intent(intent).expected.rid.as_ref());
+    let has_handshake = core.topologies.get(connection.topology).body.is_some();
+    if has_handshake {
+        return Ok(());
+    }
+    let rid = connection.intent().and_then(|intent| core.table.intent(intent).expected.rid.as_ref());
     rid.map_or(Ok(()), |rid| judge_certificate(core, connection, rid.as_bytes()))
 }

@@ -1,5 +1,8 @@
-//! The ClientServer handshake: which clients a server admits, and which server a client accepts (contract §3,
-//! WIRE.md).
+//! The ClientServer handshake: which clients a server admits, and which server a client accepts (contract §3, WIRE.md).
+//!
+//! The client dials and sends a hello, and the server answers with an admit or a reject. The client validates the
+//! admit, too, because another process may have taken over the endpoint. The first check that fails gives the reason
+//! that peers and hosts see, so the order of the checks is observable.
 
 use super::{authentication, replacement};
 use crate::protocol::lifecycle;
@@ -71,13 +74,13 @@ fn judge_admit(core: &Core, index: ConnectionIx, admit: &Admission<'_>) -> Resul
     core.table.intent(intent).expected.judge(admit)
 }
 
-/// Applies the weight that a server gives to itself.
+/// Applies the load-balancing weight that a server announces for itself.
 pub(crate) fn apply_weights(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) {
-    let Some(connection) =
-        core.table.get(index).filter(|each| each.confirmed_close().is_none() && !core.table.is_retired(each))
-    else {
+    let Some(connection) = core.table.get(index) else { return };
+    // If the host has removed this server, setting its weight would put it back into the selector.
+    if connection.confirmed_close().is_some() || core.table.is_retired(connection) {
         return;
-    };
+    }
     let Side::Dialled { intent } = connection.side else { return };
     let topology = connection.topology;
     let weight = admission.channels().find(|(name, _)| *name == admission.name()).map(|(_, weight)| weight);

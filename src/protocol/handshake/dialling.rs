@@ -1,5 +1,18 @@
-//! Dialling: decides when to dial each intent, and opens the sockets. Each attempt starts with fresh sockets and
-//! reuses nothing. An intent needs no dial while another connection leads to the same peer.
+//! Connecting and reconnecting: decides when to dial each intent (a dial target of the host), and opens the sockets.
+//!
+//! An intent alternates between `Waiting` and `Connected`. [`retry`] dials when its timer is due, and [`ended`] sets
+//! the next timer, by exponential back-off. Timers are not cancelled when plans change, so [`retry`] checks whether one
+//! still applies. Each attempt has fresh sockets, so no record or event of an old connection can reach a new one.
+//!
+//! Two rules avoid a second connection to the same peer (contract §5):
+//!
+//! * **Close before dialling.** Sockets close in the background. A dial waits until those of an earlier connection to
+//!   the same endpoint or RID are physically closed, but at most for `CLOSE_TIMEOUT`.
+//! * **Covering.** In a mesh, one connection serves both directions. An intent is `Covered`, and not dialled, while
+//!   another connection [leads to its peer](covering). The end of that connection must [`uncover`] the intent, or the
+//!   peer would never be dialled again.
+
+use std::time::Duration;
 
 use super::replacement;
 use crate::endpoint::Endpoint;
@@ -16,18 +29,18 @@ use crate::state::dial::intents::IntentPhase;
 use crate::state::events::HostEvent;
 use crate::state::ids::{ConnectionIx, IntentIx};
 use crate::state::peer::Failure;
-use crate::state::table::Table;
-use crate::state::table::{Attached, SocketEntry, Traffic};
-use crate::state::topology::Topologies;
-use crate::state::topology::TopologyEnd;
+use crate::state::table::{Attached, SocketEntry, Table, Traffic};
+use crate::state::topology::{Topologies, TopologyEnd};
 use crate::tls;
 use crate::wire::{AdmissionBody, HostState, KeptAdmission, Lane, Pair, RejectReason, limit};
 
 /// How an attempt ends if the peer has another connection to this node already.
 const DUPLICATE: End = End::Failed(Failure::Refused(RejectReason::DuplicateConnection));
+/// How soon a dial checks again whether the scan has begun to close the connections of an earlier registration of the
+/// same name. The value is not critical: less causes more checks, and more delays the first dial.
+const SCAN_WAIT: Duration = Duration::from_millis(5);
 
-/// Plans the next step of an intent after its attempt or its connection has ended. Reports a failed attempt
-/// to the host.
+/// Schedules the next attempt of an intent after its attempt or connection has ended. Reports a failure to the host.
 pub(crate) fn ended(core: &mut Core, intent: IntentIx, end: End) {
     let moment = core.watch.moment();
     let entry = core.table.intent_mut(intent);
@@ -41,8 +54,11 @@ pub(crate) fn ended(core: &mut Core, intent: IntentIx, end: End) {
         entry.phase = IntentPhase::Off;
         return;
     }
-    if let (End::Failed(failure), false) = (end, is_covered) {
-        failed(core, intent, failure);
+    // A failed dial is no outage if another connection reaches the peer.
+    if !is_covered {
+        if let End::Failed(failure) = end {
+            failed(core, intent, failure);
+        }
     }
     if let End::Failed(Failure::Refused(reason) | Failure::Unexpected(reason)) = end {
         if !reason.may_be_retried() && may_be_needless(&core.table, &core.topologies, intent) {
@@ -54,9 +70,9 @@ pub(crate) fn ended(core: &mut Core, intent: IntentIx, end: End) {
     core.timers.retry(entry.back_off(&moment), intent);
 }
 
-/// Returns whether the intent may lead to a node that this node needs no connection to. Only two Object
-/// Clients of a mesh that serve no channel need none. An intent from a descriptor always needs its
-/// connection. If the answer there is `NotRequired`, another process has answered.
+/// Returns whether to believe the answer `NotRequired`, which stops all dialling of an intent. Only two mesh nodes that
+/// both have the role `ObjectRole::Client` and serve no channel need no connection. An intent from a descriptor always
+/// needs its connection, so there the answer must have come from another process.
 fn may_be_needless(table: &Table, topologies: &Topologies, intent: IntentIx) -> bool {
     let entry = table.intent(intent);
     let topology = topologies.get(entry.topology);
@@ -69,7 +85,8 @@ fn failed(core: &mut Core, intent: IntentIx, failure: Failure) {
     let now = core.watch.moment().now;
     let entry = core.table.intent_mut(intent);
     let is_new = entry.outage.failed(failure, now);
-    let (attempt, endpoint) = (entry.outage.attempts, entry.endpoint.clone());
+    let attempt = entry.outage.attempts;
+    let endpoint = entry.endpoint.clone();
     let topology = core.topologies.get_mut(entry.topology);
     match failure {
         Failure::Tls(failure) => topology.totals.tls_failed.count(failure),
@@ -90,10 +107,7 @@ pub(crate) fn cover(core: &mut Core, dialled: ConnectionIx, by: ConnectionIx) {
     lifecycle::end(core, dialled, End::Unadmitted);
 }
 
-/// Makes intents due again after the connection that covered them has ended. If that connection was ready,
-/// each of these intents begins afresh, as after a connection of its own. If that connection was never
-/// admitted, each intent waits only for the shortest time. Why: the peer may be unable to complete its own
-/// pair, so this node must dial before the peer dials again.
+/// Schedules a dial for each intent that this ended connection has covered.
 pub(crate) fn uncover(core: &mut Core, connection: ConnectionIx) {
     let moment = core.watch.moment();
     let ended = core.table.get(connection);
@@ -103,8 +117,11 @@ pub(crate) fn uncover(core: &mut Core, connection: ConnectionIx) {
     for (intent, entry) in core.table.intents_mut() {
         if entry.phase == (IntentPhase::Covered { connection }) {
             if was_ready {
+                // A new outage begins, as after the loss of the intent's own connection.
                 entry.note_ready(moment.now);
             } else if !was_admitted {
+                // The peer may be unable to complete its own pair. Dial soon, before its next attempt covers the intent
+                // again.
                 entry.backoff.reset();
             }
             if has_closed_gracefully {
@@ -115,18 +132,19 @@ pub(crate) fn uncover(core: &mut Core, connection: ConnectionIx) {
     }
 }
 
-/// Forgets that an endpoint has refused us as a duplicate, if the peer of this ended connection advertised
-/// it. Several nodes can advertise the same endpoint. So the refusal may have come from this peer, although
-/// another node covers the intent. Only a new dial shows who is there now.
+/// Withdraws the evidence by which [`covering`] believes an advertised endpoint, when a peer that advertised that
+/// endpoint is lost.
 ///
-/// If the ended connection was never admitted, the refusal is kept, because it cannot have meant that
-/// connection. For example, a peer that dials a second address of this host is refused each time, and its
-/// first connection stays.
+/// Suppose that nodes A and B both advertise endpoint E, and A really listens there. A refuses our dial as a duplicate,
+/// but the intent may be covered by B. After the loss of A, only a new dial shows who is at E.
 pub(crate) fn forget_refusals(core: &mut Core, ended: ConnectionIx) {
     let moment = core.watch.moment();
     let Some(connection) = core.table.get(ended) else { return };
+    // A refusal cannot have meant a connection that was never admitted. For example, a peer that dials a second address
+    // of this host is refused each time, and its first connection stays.
     let Some(End::Lost(_)) = connection.outcome() else { return };
-    let (topology, Some(endpoint)) = (connection.topology, connection.advertised().cloned()) else { return };
+    let Some(endpoint) = connection.advertised().cloned() else { return };
+    let topology = connection.topology;
     for (intent, entry) in core.table.intents_mut() {
         let is_doubtful = entry.topology == topology
             && entry.last_end == Some(DUPLICATE)
@@ -136,6 +154,7 @@ pub(crate) fn forget_refusals(core: &mut Core, ended: ConnectionIx) {
             continue;
         }
         entry.last_end = Some(End::Unadmitted);
+        // `uncover` schedules the intents that `ended` itself has covered.
         if matches!(entry.phase, IntentPhase::Covered { connection } if connection != ended) {
             core.timers.retry(entry.back_off(&moment), intent);
         }
@@ -146,6 +165,7 @@ pub(crate) fn forget_refusals(core: &mut Core, ended: ConnectionIx) {
 /// dialled again.
 pub(super) fn socket_stopped(core: &mut Core, id: SocketId) {
     let Some(intent) = core.table.remove_socket(id) else { return };
+    // A mesh pair has two sockets, and both must be gone.
     if core.table.intent(intent).closed_sockets > 0 {
         return;
     }
@@ -169,6 +189,7 @@ pub(super) fn socket_stopped(core: &mut Core, id: SocketId) {
 pub(crate) fn try_again(core: &mut Core, intent: IntentIx) {
     let moment = core.watch.moment();
     if let IntentPhase::Connected { connection } = core.table.intent(intent).phase {
+        // The answer `NotRequired` may still wait for the sweep. It was given for the old configuration.
         return lifecycle::suppress_failure(&mut core.table, connection);
     }
     core.table.intent_mut(intent).phase = IntentPhase::waiting(moment.now, &moment);
@@ -204,9 +225,6 @@ pub(crate) fn covering(table: &Table, topologies: &Topologies, intent: IntentIx)
     others.find(|(_, connection)| leads_there(connection)).map(|(index, _)| index)
 }
 
-/// How soon a dial checks again whether the scan is done with an earlier registration.
-const SCAN_WAIT: std::time::Duration = std::time::Duration::from_millis(5);
-
 /// Handles an intent whose retry is due. Dials it, unless sockets of an earlier attempt are still closing. If
 /// the current attempt lacks its completion lane, dials that lane.
 pub(crate) fn retry(core: &mut Core, intent: IntentIx) {
@@ -222,9 +240,11 @@ pub(crate) fn retry(core: &mut Core, intent: IntentIx) {
         IntentPhase::Connected { connection } => return dial_completion(core, connection),
         _ => return,
     };
+    // This timer is outdated, or was set only for a held hello.
     if retry > moment.now {
         return;
     }
+    // Until the scan has begun their close, the check below would miss the connections of an earlier registration.
     if core.is_scanning_before(intent) {
         return core.timers.retry(moment.now.plus(SCAN_WAIT), intent);
     }
@@ -240,10 +260,11 @@ pub(crate) fn retry(core: &mut Core, intent: IntentIx) {
     }
 }
 
-/// Dials an intent.
+/// Begins an attempt of an intent by dialling its application lane.
 fn dial(core: &mut Core, intent: IntentIx) {
     let entry = core.table.intent(intent);
-    let (topology, endpoint) = (entry.topology, entry.endpoint.clone());
+    let topology = entry.topology;
+    let endpoint = entry.endpoint.clone();
     // Draw an unpredictable number. If a peer could guess this number from an earlier number, it could claim
     // the completion lane.
     let pair = Pair::new(random()).unwrap_or(Pair::FIRST);
@@ -268,7 +289,7 @@ fn dial_completion(core: &mut Core, index: ConnectionIx) {
     let pair = connection.pair;
     let endpoint = connection.admission.as_ref().and_then(KeptAdmission::completion);
     let endpoint = endpoint.map(|endpoint| endpoint.on_link_of(&core.table.intent(intent).endpoint));
-    if must_await_loss(core, index, intent) {
+    if defer_until_loss(core, index, intent) {
         return;
     }
     let dialled = endpoint.and_then(|endpoint| dial_socket(core, intent, &endpoint, Lane::Completion, pair));
@@ -278,9 +299,9 @@ fn dial_completion(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-/// Returns whether the dial of an intent must wait, because the host has not got the `Lost` event of the peer's
-/// last connection yet. The end of that connection makes the completion lane due.
-fn must_await_loss(core: &mut Core, index: ConnectionIx, intent: IntentIx) -> bool {
+/// Defers the dial of a completion lane if the host has not got `Event::Lost` for the peer's previous connection,
+/// because that must precede the next `Admitted`. Returns whether it did. `mesh::departed` then makes the dial due.
+fn defer_until_loss(core: &mut Core, index: ConnectionIx, intent: IntentIx) -> bool {
     let Some((topology, rid)) = replacement::mesh_identity(&core.table, &core.topologies, index) else {
         return false;
     };
@@ -315,33 +336,19 @@ fn dial_socket(
         Dial::Router => limit::frame_bytes_max(registered.bytes_max),
     };
     let bound_as = (kind == Dial::Router).then_some([lane.bound_identity()]);
-    // The endpoint of the completion lane comes from the peer's admit record. The key always comes from the
-    // intent.
+    // The endpoint of the completion lane comes from the peer's admit. The key always comes from the intent, so that a
+    // peer cannot choose whom we trust.
     let key = core.table.intent(intent).endpoint.key().copied();
     let mechanism = registered.mechanism_to(key.as_ref())?;
-    let socket_id =
-        match core.io.dial(kind, endpoint, Options { owner: socket.number(), frame_bytes_max, mechanism }) {
-            Ok(socket_id) => socket_id,
-            Err(IoError::TooManySockets) => {
-                core.file_descriptors.note_missed();
-                return None;
-            }
-            Err(error) => {
-                // Log this once in an outage, because the host gets one event, too.
-                if core.table.intent(intent).outage.attempts == 0 {
-                    let now = core.watch.moment().now;
-                    core.logs.change(
-                        now,
-                        About::Intent,
-                        Level::Warn,
-                        anonymous!("no socket to connect with: {}", error),
-                        endpoint,
-                    );
-                }
-                return None;
-            }
-        };
-    // The expected name comes from the intent, too.
+    let options = Options { owner: socket.number(), frame_bytes_max, mechanism };
+    let socket_id = match core.io.dial(kind, endpoint, options) {
+        Ok(socket_id) => socket_id,
+        Err(error) => {
+            note_no_socket(core, intent, endpoint, &error);
+            return None;
+        }
+    };
+    // The name that the certificate must show comes from the intent, too.
     if let Some(tls) = registered.tls() {
         core.io.secure(socket_id, tls, tls::Side::dialling(&core.table.intent(intent).endpoint));
     }
@@ -357,10 +364,30 @@ fn dial_socket(
     core.add_socket(SocketEntry { id: socket_id, key: socket_key, attached, traffic }, Some(topology));
     let side = Side::Dialled { intent };
     let mut connection = Connection::new(id, topology, socket, side, Phase::Dialling, account);
-    (connection.lane, connection.bound_as, connection.pair) = (lane, bound_as, pair);
-    (connection.key, connection.dialled_at) = (key, Some(core.watch.moment().now));
+    connection.lane = lane;
+    connection.bound_as = bound_as;
+    connection.pair = pair;
+    connection.key = key;
+    connection.dialled_at = Some(core.watch.moment().now);
     connection.is_ipc = endpoint.is_ipc();
     core.add_connection(connection);
     core.timers.handshake(&core.watch.moment(), id.index());
     Some(id.index())
+}
+
+/// Records why the system has refused a socket for a dial.
+fn note_no_socket(core: &mut Core, intent: IntentIx, endpoint: &Endpoint, error: &IoError) {
+    if let IoError::TooManySockets = error {
+        core.file_descriptors.note_missed();
+    } else if core.table.intent(intent).outage.attempts == 0 {
+        // Log this once in an outage, because the host gets one event, too.
+        let now = core.watch.moment().now;
+        core.logs.change(
+            now,
+            About::Intent,
+            Level::Warn,
+            anonymous!("no socket to connect with: {}", error),
+            endpoint,
+        );
+    }
 }

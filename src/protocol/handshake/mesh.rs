@@ -1,10 +1,20 @@
-//! The RouteMesh handshake: which nodes are admitted on the two lanes of a pair, and when the pair is ready
-//! (contract §3, §5, WIRE.md "Opening").
+//! The RouteMesh handshake: which nodes are admitted, and when their pair is ready (contract §3, §5, WIRE.md
+//! "Opening").
 //!
-//! Two nodes can dial each other. Then the node with the larger RID decides. It may receive the other node's
-//! hello before the pair that it dialled itself is complete. In that case it ends its own dial and admits the
-//! hello. Otherwise it keeps the pair that it dialled. The node with the smaller RID keeps its dial and waits
-//! for that decision.
+//! Two nodes are joined by a *pair* of connections: the application lane for calls, and the completion lane for
+//! replies. The dialler opens one after the other:
+//!
+//! 1. Its hello on the application lane carries a random pair number ([`judge_hello`]).
+//! 2. The admit repeats that number, and names the endpoint of the completion lane ([`admitted`]).
+//! 3. Its hello on the completion lane shows the same number, which links the lanes ([`completion_hello`]).
+//! 4. The second admit completes the pair ([`completion_admit`]), and the dialler's first probe tells the acceptor so.
+//!
+//! The host sees at most one pair for each RID (node id), and gets `Lost` for one before `Admitted` for the next.
+//!
+//! If two nodes dial each other (a simultaneous open), both must keep the same pair. So only the node with the larger
+//! RID decides. If it receives the other's hello before its own pair is complete, it ends its own dial and admits the
+//! hello; see `replacement`. Otherwise it keeps the pair that it dialled. The node with the smaller RID keeps its dial
+//! and waits for that decision.
 
 use super::{authentication, dialling, replacement};
 use crate::config::SERVES_MAX;
@@ -22,8 +32,7 @@ use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::{Failure, LostReason};
 use crate::state::table::Table;
-use crate::state::topology::Topologies;
-use crate::state::topology::Topology;
+use crate::state::topology::{Topologies, Topology};
 use crate::wire::{
     Admission, AdmissionBody, AdmissionChange, HostState, Lane, RejectReason, Sender, TopologyKind,
     UpdateFault,
@@ -109,6 +118,7 @@ pub(crate) fn judge_dialled_rid(
     }
 }
 
+/// Returns the service registry's entry for the node that has sent an admission.
 fn descriptor<'c>(
     topologies: &'c Topologies,
     connection: &Connection,
@@ -159,6 +169,7 @@ pub(crate) fn completion_hello(core: &mut Core, index: ConnectionIx, hello: &Adm
     }
 }
 
+/// Checks the hello of a completion lane, and returns the application lane that it completes.
 fn judge_completion(
     core: &Core,
     index: ConnectionIx,
@@ -169,6 +180,7 @@ fn judge_completion(
     let rid = Rid::new(hello.rid()).map_err(|_| RejectReason::InvalidDescriptor)?;
     let application = core.table.by_rid(connection.topology, &rid).ok_or(RejectReason::NotAdmitted)?;
     let Some(first) = core.table.get(application) else { return Err(RejectReason::NotAdmitted) };
+    // An RID is no secret. The pair number and the key keep another node from attaching here and getting the replies.
     if !first.is_accepted() || first.pair != hello.pair() || first.key != connection.key {
         return Err(RejectReason::NotAdmitted);
     }
@@ -195,12 +207,14 @@ fn judge_same_peer(application: &Connection, admission: &Admission<'_>) -> Resul
     }
 }
 
+/// Stores the admission of a completion lane if the peer has changed its state or weights since the first greeting.
 fn remember_newer(core: &mut Core, application: ConnectionIx, admission: &Admission<'_>) {
     let Some(connection) = core.table.get_mut(application) else { return };
     let change = connection.admission.as_ref().map(|first| admission.updates(&first.read()));
     if let Some(Ok(AdmissionChange::Newer)) = change {
         lifecycle::remember(connection, admission);
-        // A drain that has begun between the two lanes' greetings waits for this answer, and its update will only be a repetition.
+        // The peer has begun to drain between the two greetings, and waits for our last call. Answer now, because its
+        // update will have the same revision, and be ignored as a repetition.
         if admission.state().is_leaving() {
             last_call::answer(core, application, admission.revision().get());
         }
@@ -228,9 +242,11 @@ pub(crate) fn admitted(core: &mut Core, index: ConnectionIx, admit: &Admission<'
                 | Phase::Ready
                 | Phase::Ending(Ending::Confirming(_)),
             ) => {
+                // The other connection stays. This admit suggests that it may be dead, so probe it now.
                 replacement::probe_again(core, other);
                 return dialling::cover(core, index, other);
             }
+            // The other connection has ended. `dialling` delays our completion lane until the host knows that.
             _ => {}
         }
     }
@@ -258,12 +274,14 @@ fn judge_admit(core: &Core, index: ConnectionIx, admit: &Admission<'_>) -> Resul
     }
     let entry = core.table.intent(intent);
     entry.expected.judge(admit)?;
+    // If the registry lists a node at this endpoint, no other node may answer there.
     let described_there = core.topologies.node(topology).and_then(|mesh| {
         mesh.members.descriptors().find(|each| each.endpoint.as_ref() == Some(&entry.endpoint))
     });
     if described_there.is_some_and(|descriptor| descriptor.rid.as_bytes() != admit.rid()) {
         return Err(RejectReason::IdentityMismatch);
     }
+    // A second connection of an RID must not change its security identity.
     let rid = Rid::new(admit.rid()).map_err(|_| RejectReason::InvalidDescriptor)?;
     let another = core.table.by_rid(topology, &rid).and_then(|another| core.table.get(another));
     let before = another.and_then(|another| another.admission.as_ref());
@@ -282,13 +300,15 @@ fn judge_admit(core: &Core, index: ConnectionIx, admit: &Admission<'_>) -> Resul
 pub(crate) fn completion_admit(core: &mut Core, index: ConnectionIx, admit: &Admission<'_>) {
     let application = core.table.application_lane_of(index);
     let Some((first, second)) = core.table.get(application).zip(core.table.get(index)) else { return };
+    // The completion lane has had a TLS handshake of its own, so its certificate needs a check, too.
     let judged = judge_node(core, first, admit, Lane::Completion, Sender::Acceptor)
         .and_then(|()| authentication::judge_certificate(core, second, admit.rid()))
         .and_then(|()| judge_same_peer(first, admit));
     if let Err(reason) = judged {
         return lifecycle::end(core, index, End::Failed(Failure::Unexpected(reason)));
     }
-    let (topology, rid) = (first.topology, first.peer.as_ref().map(|peer| peer.rid().clone()));
+    let topology = first.topology;
+    let rid = first.peer.as_ref().map(|peer| peer.rid().clone());
     remember_newer(core, application, admit);
     credit::agree(core, index, admit);
     if let Some(connection) = core.table.get_mut(index) {
@@ -311,6 +331,7 @@ pub(crate) fn completion_admit(core: &mut Core, index: ConnectionIx, admit: &Adm
     if lifecycle::opened(core, application) {
         became_ready(core, application);
     }
+    // An update may have waited for this lane to be admitted.
     lifecycle::flush(core, index);
 }
 
@@ -341,6 +362,7 @@ pub(crate) fn departed(core: &mut Core, index: ConnectionIx) {
     }
     dialling::forget_refusals(core, index);
     dialling::uncover(core, index);
+    // A new pair to the same node has put off its completion lane until this end.
     if let Some(intent) = core.table.get(index).and_then(|ended| ended.remains().awaited_by) {
         core.timers.complete(intent);
     }
@@ -351,8 +373,11 @@ pub(crate) fn apply_weights(core: &mut Core, index: ConnectionIx, admission: &Ad
     let Some((topology, rid)) = replacement::mesh_identity(&core.table, &core.topologies, index) else {
         return;
     };
-    let is_live = core.table.get(index).is_some_and(Connection::is_live);
-    if let (true, Some(mesh)) = (is_live, core.topologies.node_mut(topology)) {
+    // Before the pair is ready, `became_ready` will take the weights from the stored admission.
+    if !core.table.get(index).is_some_and(Connection::is_live) {
+        return;
+    }
+    if let Some(mesh) = core.topologies.node_mut(topology) {
         mesh.members.reweighed(&rid, serves(admission));
     }
 }

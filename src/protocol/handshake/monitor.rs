@@ -1,6 +1,11 @@
-//! Monitor events of the sockets: passes each event to the connection that it concerns. For a dialled
-//! connection, only such an event shows the physical close (contract §5). The file descriptors in the events match
-//! events to connections. They never identify a peer.
+//! Dispatches socket events, such as connects, disconnects and failed handshakes, to the connections that they concern.
+//! They come from libzmq's socket monitor, and the direct transport produces the same type.
+//!
+//! For a dialled connection, only such an event shows the physical close (contract §5). A listener of libzmq names its
+//! connections by file descriptor. That only matches an event to a connection, and never identifies a peer.
+//!
+//! The transport often cannot say why a dial has failed. This file infers the `Failure` that the host gets from our own
+//! credentials and from the time that the attempt took.
 
 use std::time::Duration;
 
@@ -19,9 +24,11 @@ use crate::state::table::Attached;
 use crate::tls::TlsFailure;
 use crate::wire::RejectReason;
 
-/// Separates two causes of a handshake that was cut off. A peer that rejects our greeting closes the
-/// connection at once. If the connection ends only after this time, no answer came, because the peer's host
-/// runs no turns.
+/// A dial that is cut off after this time or later counts as timed out, and not as refused. A peer that refuses us
+/// closes at once, while a hung or absent one leaves the attempt to a time limit.
+///
+/// With less, a refusal on a slow link would be reported as `TimedOut`. The value must stay below `CONNECT_TIMEOUT`
+/// (7.5 s), or an unanswered TCP connect would be reported as `Unreachable`.
 const UNANSWERED_AFTER: Duration = Duration::from_secs(5);
 
 /// Handles all monitor events that `io` has read.
@@ -31,34 +38,37 @@ pub(crate) fn drain_events(core: &mut Core) {
             SocketEvent::Stopped => dialling::socket_stopped(core, id),
             SocketEvent::Dropped(records) => publishing::keep_dropped(core, id, records),
             event => {
-                let Some(socket) = core.io.owner(id).map(SocketIx::of_number) else { continue };
-                match core.table.socket(socket).map(|entry| &entry.attached) {
-                    Some(&(Attached::Dialled { connection } | Attached::Accepted { connection, .. }))
-                        if event == SocketEvent::Ending =>
-                    {
-                        ending(core, connection);
-                    }
-                    Some(&(Attached::Dialled { connection } | Attached::Accepted { connection, .. }))
-                        if event == SocketEvent::Corrupted =>
-                    {
-                        core.stats.counters.protocol_errors += 1;
-                        lifecycle::end_as(core, connection, LostReason::Protocol, Failure::Protocol);
-                    }
-                    Some(&Attached::Dialled { connection }) => dialled(core, connection, event),
-                    // The end of its transport is the only other event of such a socket.
-                    Some(&Attached::Accepted { connection, .. }) => {
-                        lifecycle::transport_lost(core, connection);
-                    }
-                    Some(Attached::Listener { .. } | Attached::Publisher) => listening(core, socket, event),
-                    Some(Attached::Closed { .. }) | None => {}
+                if let Some(socket) = core.io.owner(id).map(SocketIx::of_number) {
+                    dispatch(core, socket, event);
                 }
             }
         }
     }
 }
 
-/// Stops the use of a connection, and its probes, while its last records are read. In a handshake the end counts only
-/// behind them, because they may say why it has come.
+/// Handles an event according to the role of its socket.
+fn dispatch(core: &mut Core, socket: SocketIx, event: SocketEvent) {
+    let Some(entry) = core.table.socket(socket) else { return };
+    let is_dialled = matches!(entry.attached, Attached::Dialled { .. });
+    let connection = match entry.attached {
+        Attached::Dialled { connection } | Attached::Accepted { connection, .. } => connection,
+        Attached::Listener { .. } | Attached::Publisher => return listening(core, socket, event),
+        Attached::Closed { .. } => return,
+    };
+    match event {
+        SocketEvent::Ending => ending(core, connection),
+        SocketEvent::Corrupted => {
+            core.stats.counters.protocol_errors += 1;
+            lifecycle::end_as(core, connection, LostReason::Protocol, Failure::Protocol);
+        }
+        _ if is_dialled => dialled(core, connection, event),
+        // The end of its transport is the only other event of an accepted socket.
+        _ => lifecycle::transport_lost(core, connection),
+    }
+}
+
+/// Handles a transport that has ended behind unread records. A connection in use is half-closed at once, which stops
+/// calls and probes. One in its handshake ends only after those records, because a reject among them may say why.
 fn ending(core: &mut Core, connection: ConnectionIx) {
     if let Some(ending) = core.table.get(connection) {
         core.rotation.note_ending(ending.account);
@@ -68,6 +78,7 @@ fn ending(core: &mut Core, connection: ConnectionIx) {
     }
 }
 
+/// Handles an event of a dialled socket.
 fn dialled(core: &mut Core, connection: ConnectionIx, event: SocketEvent) {
     // libzmq reports a wrong type only as a disconnect within the handshake.
     if let SocketEvent::HandshakeFailed(Handshake::WrongType | Handshake::CutOff)
@@ -88,17 +99,7 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: SocketEvent) {
         }
         SocketEvent::HandshakeFailed(how) => {
             let Some(dialled) = core.table.get(connection) else { return };
-            let now = core.watch.moment().now;
-            let took = dialled.dialled_at.map(|at| now.since(at)).unwrap_or_default();
-            let topology = core.topologies.get(dialled.topology);
-            // Only a publisher refuses in this way. A foreign listener may have the same status for any failure.
-            let how =
-                if how == Handshake::Full && topology.body.is_some() { Handshake::KeyRefused } else { how };
-            let failure = match (how, &topology.secret) {
-                (Handshake::KeyRefused, Some(_)) => Failure::SecretRefused,
-                (Handshake::Mechanism, Some(_)) => Failure::NoSecret,
-                _ => failure_of(how, dialled.key.is_some(), took),
-            };
+            let failure = failure_of(core, dialled, how);
             lifecycle::end_as(core, connection, LostReason::Transport, failure);
         }
         SocketEvent::Unreachable if has_waited_for_tcp(core, connection) => {
@@ -111,32 +112,46 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: SocketEvent) {
     }
 }
 
-/// Returns whether a dial went unanswered for long, in real time and without a stall. libzmq does not say why one has failed.
+/// Returns whether a TCP connect went unanswered for [`UNANSWERED_AFTER`], because libzmq does not say why one has
+/// failed. Only the time since this host's last stall counts: a prompt refusal may have lain unread during the stall.
 fn has_waited_for_tcp(core: &Core, connection: ConnectionIx) -> bool {
     let dialled_at = core.table.get(connection).and_then(|it| it.dialled_at);
     let since = dialled_at.map(|at| at.max(core.watch.moment().watching_since));
     since.is_some_and(|at| core.clock.now().as_clock().since(at) >= UNANSWERED_AFTER)
 }
 
-/// Translates a failed ZMTP handshake into a failure of the attempt. `took` is the time since the dial.
-fn failure_of(how: Handshake, has_key: bool, took: Duration) -> Failure {
-    match (how, has_key) {
-        (Handshake::CutOff | Handshake::Tls(TlsFailure::CutOff), _) if took >= UNANSWERED_AFTER => {
+/// Infers why an attempt has failed from the way in which its TLS or ZeroMQ handshake ended.
+fn failure_of(core: &Core, dialled: &Connection, how: Handshake) -> Failure {
+    let now = core.watch.moment().now;
+    let took = dialled.dialled_at.map(|at| now.since(at)).unwrap_or_default();
+    let topology = core.topologies.get(dialled.topology);
+    let is_subscriber = topology.body.is_none();
+    let has_secret = topology.secret.is_some();
+    let has_key = dialled.key.is_some();
+    match how {
+        Handshake::CutOff | Handshake::Tls(TlsFailure::CutOff) if took >= UNANSWERED_AFTER => {
             Failure::TimedOut
         }
-        (Handshake::Tls(failure), _) => Failure::Tls(failure),
-        (Handshake::Full, _) => Failure::Refused(RejectReason::ResourceLimit),
-        (Handshake::WrongType, _) => Failure::Unreachable,
-        (Handshake::KeyRefused, true) => Failure::KeyRefused,
-        (Handshake::CutOff, true) => Failure::WrongKey,
-        (Handshake::Mechanism, true) => Failure::NoKeys,
-        (Handshake::Mechanism, false) => Failure::KeysWanted,
-        (Handshake::Broken | Handshake::NotBegun, _) | (Handshake::KeyRefused | Handshake::CutOff, false) => {
-            Failure::NotZeroMq
-        }
+        Handshake::Tls(failure) => Failure::Tls(failure),
+        Handshake::WrongType => Failure::Unreachable,
+        // Only a publisher says that it is full in this way. A foreign listener may use that status for any refusal.
+        Handshake::Full if is_subscriber => Failure::Refused(RejectReason::ResourceLimit),
+        Handshake::KeyRefused | Handshake::Full if has_secret => Failure::SecretRefused,
+        Handshake::KeyRefused | Handshake::Full if has_key => Failure::KeyRefused,
+        Handshake::Mechanism if has_secret => Failure::NoSecret,
+        Handshake::Mechanism if has_key => Failure::NoKeys,
+        Handshake::Mechanism => Failure::KeysWanted,
+        // A listener that cannot decrypt our first message closes without giving a reason.
+        Handshake::CutOff if has_key => Failure::WrongKey,
+        Handshake::Broken
+        | Handshake::NotBegun
+        | Handshake::KeyRefused
+        | Handshake::Full
+        | Handshake::CutOff => Failure::NotZeroMq,
     }
 }
 
+/// Handles an event of a listener or a publisher.
 fn listening(core: &mut Core, socket: SocketIx, event: SocketEvent) {
     match event {
         SocketEvent::Departed { fd } => {
@@ -146,6 +161,7 @@ fn listening(core: &mut Core, socket: SocketIx, event: SocketEvent) {
         }
         SocketEvent::Accepted { fd } => {
             core.file_descriptors.note_use();
+            // The kernel reuses only closed file descriptors, so a connection that still has this one is gone.
             if let Some(gone) = core.table.routes_at(socket).and_then(|routes| routes.accepted(fd)) {
                 lifecycle::transport_lost(core, gone);
             }
@@ -165,27 +181,40 @@ fn listening(core: &mut Core, socket: SocketIx, event: SocketEvent) {
         }
         SocketEvent::Subscribers(count) => publishing::note(core, socket, count),
         SocketEvent::Writable => publishing::note_room(core, socket),
-        SocketEvent::HandshakeFailed(Handshake::Full) => {
+        SocketEvent::UsedDescriptors => core.file_descriptors.note_use(),
+        SocketEvent::HandshakeFailed(how) => count_failed_handshake(core, socket, how),
+        SocketEvent::Connected
+        | SocketEvent::Unreachable
+        | SocketEvent::Disconnected
+        | SocketEvent::Corrupted
+        | SocketEvent::Dropped(_)
+        | SocketEvent::Ending
+        | SocketEvent::Stopped => {}
+    }
+}
+
+/// Counts a handshake that has failed at a listener. Its peer never had a table slot, so there is nothing to end.
+fn count_failed_handshake(core: &mut Core, socket: SocketIx, how: Handshake) {
+    match how {
+        Handshake::Full => {
             core.stats.counters.refused += 1;
             if let Some(topology) = core.topologies.listening_on_mut(socket) {
                 topology.totals.refused.count(RejectReason::ResourceLimit.name());
             }
         }
-        SocketEvent::UsedDescriptors => core.file_descriptors.note_use(),
-        SocketEvent::HandshakeFailed(Handshake::NotBegun) => core.stats.counters.failed_handshakes += 1,
-        SocketEvent::HandshakeFailed(
-            how @ (Handshake::Mechanism | Handshake::CutOff | Handshake::WrongType | Handshake::Broken),
-        ) => {
-            if let (Handshake::WrongType | Handshake::CutOff, Some(topology)) =
-                (how, core.topologies.index_listening_on(socket))
-            {
-                plain::suspect(core, topology, Symptom::WrongType);
+        Handshake::NotBegun => core.stats.counters.failed_handshakes += 1,
+        Handshake::Mechanism | Handshake::CutOff | Handshake::WrongType | Handshake::Broken => {
+            if matches!(how, Handshake::WrongType | Handshake::CutOff) {
+                if let Some(topology) = core.topologies.index_listening_on(socket) {
+                    plain::suspect(core, topology, Symptom::WrongType);
+                }
             }
             core.stats.counters.failed_handshakes += 1;
-            core.stats.counters.secrets_refused +=
-                u64::from(core.topologies.listening_on(socket).is_some_and(|it| it.secret.is_some()));
+            // A peer without any secret fails here, before `authentication` could count it.
+            let wants_secret = core.topologies.listening_on(socket).is_some_and(|it| it.secret.is_some());
+            core.stats.counters.secrets_refused += u64::from(wants_secret);
         }
-        SocketEvent::HandshakeFailed(Handshake::Tls(failure)) => {
+        Handshake::Tls(failure) => {
             core.stats.counters.failed_handshakes += 1;
             core.stats.counters.tls_failures += 1;
             if let Some(topology) = core.topologies.listening_on_mut(socket) {
@@ -197,14 +226,7 @@ fn listening(core: &mut Core, socket: SocketIx, event: SocketEvent) {
                 );
             }
         }
-        // The authentication in `authentication.rs` has already counted a refused key.
-        SocketEvent::HandshakeFailed(Handshake::KeyRefused)
-        | SocketEvent::Connected
-        | SocketEvent::Unreachable
-        | SocketEvent::Disconnected
-        | SocketEvent::Corrupted
-        | SocketEvent::Dropped(_)
-        | SocketEvent::Ending
-        | SocketEvent::Stopped => {}
+        // `authentication::answer_request` has counted this already.
+        Handshake::KeyRefused => {}
     }
 }

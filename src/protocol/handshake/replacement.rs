@@ -1,11 +1,19 @@
 //! Replacement of a connection by a newer one of the same peer (contract §5).
 //!
-//! A hello can arrive while an older connection of the same RID still stands. The engine then holds the hello
-//! and probes the older connection at once. If the older connection answers with an ACK, the engine refuses
-//! the hello. If the older connection ends, the engine admits the hello.
+//! A hello can name an RID (node id) that already has a connection. Either the peer has restarted and the old
+//! connection is half-open, or a second process uses the same RID. Always refusing would delay the restarted peer, and
+//! always admitting would let two processes evict each other for ever. So the engine *holds* the hello without an
+//! answer, and probes the old connection at once, much like TCP's challenge ACK:
 //!
-//! Two mesh nodes can also dial each other. Then the node with the larger RID ends its own dial and admits
-//! the other node's hello, unless its own pair is already complete.
+//! * If the old connection answers, it stays, and the hello is refused as a duplicate.
+//! * If the old connection ends, by a reset or a verdict, the sweep admits the hello. If we had dialled that
+//!   connection, the hello also waits until its sockets are physically closed, at most for `CLOSE_TIMEOUT`.
+//!
+//! So an RID has at most one admitted connection, and no record of the old one follows a record of the new one. Each
+//! connection holds at most one hello, which is the newest.
+//!
+//! Two mesh nodes can also dial each other. Then the node with the larger RID ends its own dial and admits the other
+//! node's hello, unless its own pair is already complete.
 
 use std::time::Duration;
 
@@ -16,16 +24,16 @@ use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::ending::End;
 use crate::state::connection::phase::Phase;
-use crate::state::dial::intents::CLOSE_TIMEOUT;
-use crate::state::dial::intents::{Intent, IntentPhase};
+use crate::state::dial::intents::{CLOSE_TIMEOUT, Intent, IntentPhase};
 use crate::state::ids::{ConnectionIx, IntentIx, TopologyIx};
 use crate::state::peer::ConnectionId;
 use crate::state::table::Table;
 use crate::state::topology::Topologies;
 use crate::wire::{Admission, KeptAdmission, RejectReason, RevisionOrder};
 
-/// The least clock time between two unanswered extra probes. An extra probe is one outside the regular
-/// interval of 5 s.
+/// The least clock time between two unanswered extra probes, which are those outside the regular interval of 5 s. With
+/// less, a flood of hellos could fill the queue to a slow peer with probes. With more, a held hello would more often
+/// have to wait for a regular probe.
 const EXTRA_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the existing connection of the RID that a hello names, if there is one. The hello has to wait for
@@ -48,6 +56,7 @@ fn judge_successor(table: &Table, existing: ConnectionIx, hello: &Admission<'_>)
     if earlier.security() != hello.security() {
         return Err(RejectReason::SecurityIdentityMismatch);
     }
+    // Revisions can be compared only within one run of the peer.
     if earlier.generation() == hello.generation() {
         match hello.revision_order(&earlier) {
             RevisionOrder::Older => return Err(RejectReason::DescriptorRevisionStale),
@@ -58,13 +67,23 @@ fn judge_successor(table: &Table, existing: ConnectionIx, hello: &Admission<'_>)
     Ok(())
 }
 
-/// Admits a valid hello, or holds it until the existing connection of the same peer has ended.
+/// Admits a valid hello, or holds it until the `existing` connection of the same peer, or its last sockets, are gone.
 pub(crate) fn accept_hello(core: &mut Core, index: ConnectionIx, existing: Option<ConnectionIx>) {
-    match existing {
-        Some(existing) => wait_for_end(core, index, existing),
-        None if end_competing_dials(core, index) => lifecycle::send_control(core, index, Control::Greeting),
-        None => {}
+    if let Some(existing) = existing {
+        return wait_for_end(core, index, existing);
     }
+    if let Some((topology, rid)) = mesh_identity(&core.table, &core.topologies, index) {
+        // Only the node with the larger RID gives up its own dials. If both did, no connection would be left.
+        if core.topologies.get(topology).is_above(rid.as_bytes()) {
+            end_dials(core, index);
+        }
+        if let Some(intent) = closing_intent(core, topology, &rid) {
+            if let Some(held) = hold_hello(core, index) {
+                return wait_for_close(core, intent, held);
+            }
+        }
+    }
+    lifecycle::send_control(core, index, Control::Greeting);
 }
 
 /// Admits a held hello. The connection or the sockets that it waited for have ended. If another connection now
@@ -73,7 +92,9 @@ pub(crate) fn accept_waiting_hello(core: &mut Core, held: Option<ConnectionId>) 
     let held =
         held.and_then(|held| core.table.find(held)).filter(|held| held.phase() == Phase::AwaitingReplacement);
     let Some(Connection { id, topology, peer: Some(peer), .. }) = held else { return };
-    let (index, existing) = (id.index(), core.table.by_rid(*topology, peer.rid()));
+    let index = id.index();
+    let existing = core.table.by_rid(*topology, peer.rid());
+    // The host may have begun to drain while the hello was held.
     if core.state_in(*topology).admits() {
         accept_hello(core, index, existing);
     } else {
@@ -81,31 +102,21 @@ pub(crate) fn accept_waiting_hello(core: &mut Core, held: Option<ConnectionId>) 
     }
 }
 
-/// Clears the way for a hello: ends our own dials to the same peer if our RID is the larger one. Returns
-/// whether the hello can be admitted now. Otherwise the hello is held.
-fn end_competing_dials(core: &mut Core, index: ConnectionIx) -> bool {
-    let Some((topology, rid)) = mesh_identity(&core.table, &core.topologies, index) else { return true };
-    if core.topologies.get(topology).is_above(rid.as_bytes()) {
-        end_dials(core, index);
-    }
-    // Sockets of an earlier dial to the same peer may still be closing. The hello waits for them, but only for
-    // a limited time.
+/// Returns an intent whose earlier dial to `rid` has sockets that are still closing, unless that has taken too long.
+/// The intent may belong to an earlier registration of the same mesh.
+fn closing_intent(core: &Core, topology: TopologyIx, rid: &Rid) -> Option<IntentIx> {
     let now = core.watch.moment().now;
-    let is_closing = |intent: IntentIx, entry: &Intent| {
+    let is_closing = |entry: &Intent| {
         core.topologies.share_name(entry.topology, topology)
-            && entry.expected.rid.as_ref() == Some(&rid)
+            && entry.expected.rid.as_ref() == Some(rid)
             && matches!(entry.phase, IntentPhase::Waiting { .. } | IntentPhase::Retired)
             && entry.may_hold_hello(now)
-            && core.table.intent(intent).closed_sockets > 0
+            && entry.closed_sockets > 0
     };
-    let closing = core.table.intents().find(|(intent, entry)| is_closing(*intent, entry));
-    let Some((intent, _)) = closing else { return true };
-    let Some(id) = hold_hello(core, index) else { return true };
-    wait_for_close(core, intent, id);
-    false
+    core.table.intents().find(|(_, entry)| is_closing(entry)).map(|(intent, _)| intent)
 }
 
-/// Holds a hello. Its connection still ends if its transport does.
+/// Holds the hello of a connection, and makes sure that the engine learns if its transport ends meanwhile.
 fn hold_hello(core: &mut Core, index: ConnectionIx) -> Option<ConnectionId> {
     let newer = core.table.get_mut(index)?;
     lifecycle::await_replacement(newer);
@@ -156,18 +167,17 @@ pub(crate) fn refuse_waiting(core: &mut Core, index: ConnectionIx) {
     refuse_held(core, held);
 }
 
-/// Returns whether a held hello shows that this connection is dead. It does if it comes from another run of
-/// the peer. It also does if it says that the peer serves, while this connection still waits for the peer's
-/// first probe. A peer that still prepares may have dialled two addresses of this host.
+/// Returns whether a held hello shows that this connection is dead. This stands in for the probe while the connection
+/// is not ready, and so cannot be probed.
 pub(crate) fn is_superseded(table: &Table, index: ConnectionIx) -> bool {
     let Some(connection) = table.get(index) else { return false };
-    let held = connection.waiting_hello.and_then(|held| table.find(held));
+    let Some(held) = connection.waiting_hello.and_then(|held| table.find(held)) else { return false };
     let generation = |connection: &Connection| connection.peer.as_ref().map(|peer| peer.generation());
-    held.is_some_and(|held| {
-        held.phase() == Phase::AwaitingReplacement
-            && (generation(held) != generation(connection)
-                || connection.waits_for_peer() && held.peer_state.takes_work())
-    })
+    let is_another_run = generation(held) != generation(connection);
+    // A second hello of the same run proves nothing by itself: the peer may have dialled two addresses of this host.
+    // But a peer that serves would have sent its first probe here.
+    let is_probe_missing = connection.waits_for_peer() && held.peer_state.takes_work();
+    held.phase() == Phase::AwaitingReplacement && (is_another_run || is_probe_missing)
 }
 
 /// Refuses a held hello, because the older connection has answered or a newer hello has arrived.

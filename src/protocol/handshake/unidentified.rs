@@ -1,5 +1,8 @@
-//! Accepted connections that have sent no valid record yet. Each gets a slot in the table. If the table is full, the peer
-//! gets a reject.
+//! Gives a table slot to an accepted connection whose peer has not identified itself yet, or turns it away if the table
+//! has `connections_max` entries.
+//!
+//! A peer that is turned away gets a reject to its hello, or it could wait for its whole handshake time-out without
+//! learning why. The engine keeps no state for such peers, so all of them share one fixed-window rate limit.
 
 use crate::config::Config;
 use crate::io::{Arrival, Linger, Reading, Received};
@@ -12,18 +15,21 @@ use crate::state::ids::{SocketIx, TopologyIx};
 use crate::state::table::{Attached, SocketEntry, Table, Traffic};
 use crate::wire::{Lane, Record, RejectReason, batch};
 
-/// The most rejects sent in one `REJECT_INTERVAL` to peers without a slot. Any further peer waits until its
-/// own handshake times out.
+/// The most rejects per `REJECT_INTERVAL` to all peers without a slot. With more, a flood of hellos would cost more
+/// sends. With fewer, more real peers would fail without a reason.
 const REJECTS_WITHOUT_SLOT_MAX: u32 = 100;
 
 /// Returns what a new connection of this listener belongs to, or `None` if the table is full.
 pub(super) fn slot_at(core: &Core, listener: SocketIx) -> Option<(TopologyIx, Lane)> {
-    let topology = core.table.listening_for(listener).filter(|_| !is_full(&core.config, &core.table))?;
+    if is_full(&core.config, &core.table) {
+        return None;
+    }
+    let topology = core.table.listening_for(listener)?;
     let is_completion = core.table.socket(listener)?.traffic == Traffic::Completion;
     Some((topology, if is_completion { Lane::Completion } else { Lane::Application }))
 }
 
-/// Adds the accepted connections that come with sockets of their own.
+/// Adds the connections that the direct transport has accepted. Each has a socket of its own.
 pub(crate) fn take_arrivals(core: &mut Core) {
     while let Some(arrival) = core.io.next_arrival() {
         match slot_at(core, SocketIx::of_number(arrival.listener)) {
@@ -35,9 +41,11 @@ pub(crate) fn take_arrivals(core: &mut Core) {
 
 /// Adds a connection and its socket.
 fn adopt(core: &mut Core, arrival: Arrival, topology: TopologyIx, lane: Lane) {
-    let (listener, remote) = (SocketIx::of_number(arrival.listener), arrival.remote);
+    let listener = SocketIx::of_number(arrival.listener);
+    let remote = arrival.remote;
     let traffic = if lane == Lane::Completion { Traffic::Completion } else { Traffic::Application };
-    let (socket, id) = (core.table.next_socket(), core.table.next_id());
+    let socket = core.table.next_socket();
+    let id = core.table.next_id();
     let (key, account) = core.rotation.add_dedicated(socket.number(), id.index().number());
     core.rotation.expect_greeting(key);
     let attached = Attached::Accepted { connection: id.index(), listener };
@@ -45,7 +53,8 @@ fn adopt(core: &mut Core, arrival: Arrival, topology: TopologyIx, lane: Lane) {
     core.io.adopt(arrival, socket.number());
     let side = Side::Accepted { route: None };
     let mut connection = Connection::new(id, topology, socket, side, Phase::AwaitingHello, account);
-    (connection.lane, connection.remote) = (lane, remote);
+    connection.lane = lane;
+    connection.remote = remote;
     connection.is_ipc = remote.is_none();
     core.add_connection(connection);
 }
@@ -54,21 +63,20 @@ fn adopt(core: &mut Core, arrival: Arrival, topology: TopologyIx, lane: Lane) {
 #[cold]
 fn turn_away(core: &mut Core, Arrival { socket, listener, .. }: Arrival) {
     let mut records = core.receiving.records.take().unwrap_or_default();
-    // A first record that is too large to be there yet is taken for a hello.
+    // A large first record may not have arrived in full. Assume that it is a hello.
     let is_whole = core.io.receive(socket, &mut records.inbound) == Reading::Record;
     let is_hello = !is_whole || is_hello(&records.inbound.content());
     core.receiving.records = Some(records);
     core.stats.counters.unadmitted += 1;
-    let reason = refuse_without_slot(core, SocketIx::of_number(listener), is_hello);
+    let reason = if is_hello { count_refusal(core, SocketIx::of_number(listener)) } else { None };
     if let Some(reason) = reason {
         egress::send_reject_on(core, socket, None, reason);
     }
     core.io.close_as(socket, if reason.is_some() { Linger::Refusal } else { Linger::None }, true);
 }
 
-/// Rejects the hello of a peer that has no slot in the table: the table is full, or the peer has taken over
-/// the route of another connection. Without a slot there is no memory of earlier rejects, so all such peers
-/// share one limit.
+/// Handles a record whose sender has no table slot, for example because the table is full or `routes` does not accept
+/// its route. Only a hello is answered.
 pub(crate) fn reject_without_slot(
     core: &mut Core,
     socket: SocketIx,
@@ -76,8 +84,11 @@ pub(crate) fn reject_without_slot(
     received: &Received<'_>,
 ) {
     core.stats.counters.unadmitted += u64::from(batch::records_in(received.head));
-    let reason = refuse_without_slot(core, socket, is_hello(received));
-    if let Some((reason, id)) = reason.zip(core.table.socket(socket).map(|entry| entry.id)) {
+    if !is_hello(received) {
+        return;
+    }
+    let Some(reason) = count_refusal(core, socket) else { return };
+    if let Some(id) = core.table.socket(socket).map(|entry| entry.id) {
         egress::send_reject_on(core, id, route, reason);
     }
 }
@@ -86,11 +97,8 @@ fn is_hello(received: &Received<'_>) -> bool {
     matches!(Record::parse(received.head, received.parts.len()), Ok(Record::Hello(_)))
 }
 
-/// Counts a hello without a slot. Returns the reason to send, if its peer gets a reject.
-fn refuse_without_slot(core: &mut Core, socket: SocketIx, is_hello: bool) -> Option<RejectReason> {
-    if !is_hello {
-        return None;
-    }
+/// Counts a hello that is refused without a slot. Returns the reason to send, unless the rate limit forbids a reject.
+fn count_refusal(core: &mut Core, socket: SocketIx) -> Option<RejectReason> {
     let reason = if is_full(&core.config, &core.table) {
         RejectReason::ResourceLimit
     } else {
@@ -101,14 +109,15 @@ fn refuse_without_slot(core: &mut Core, socket: SocketIx, is_hello: bool) -> Opt
         core.topologies.get_mut(topology).totals.refused.count(reason.name());
     }
     let now = core.watch.moment().now;
-    let (since, told) = &mut core.receiving.table_full_rejects;
-    if now.since(*since) >= REJECT_INTERVAL {
-        (*since, *told) = (now, 0);
+    let (window_start, sent) = &mut core.receiving.table_full_rejects;
+    if now.since(*window_start) >= REJECT_INTERVAL {
+        *window_start = now;
+        *sent = 0;
     }
-    if *told >= REJECTS_WITHOUT_SLOT_MAX {
+    if *sent >= REJECTS_WITHOUT_SLOT_MAX {
         return None;
     }
-    *told += 1;
+    *sent += 1;
     Some(reason)
 }
 
