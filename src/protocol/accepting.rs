@@ -1,4 +1,9 @@
-//! Accepting connections, for the direct transport and for sessions, and the end of pending connections that give way or take too long.
+//! Accepts connections for the direct transport and for sessions, and evicts or times out *pending connections*: those
+//! whose handshake is incomplete. `io::pending` has their slots and deadlines, and chooses whom to evict.
+//!
+//! A pending connection may only seem idle, because its input has arrived but no poll has reported it yet. So none is
+//! evicted or timed out without a [final read](final_read) of what has arrived. A watermark bounds that read, so a peer
+//! cannot keep its slot by trickling bytes.
 
 use super::session;
 use crate::collections::slots::Key;
@@ -7,7 +12,14 @@ use crate::io::{Owner, PENDING_MAX, PendingConnection};
 use crate::state::Core;
 use crate::state::schedule::{DueReason, Need};
 
-/// Lets a listener accept one connection, if it has a slot or a pending connection gives way.
+/// Why a pending connection is about to be closed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    Eviction,
+    TimeOut,
+}
+
+/// Lets a listener accept one connection, if it has a free slot or can evict an idle pending connection.
 pub(super) fn accept(core: &mut Core, acceptor: Key) {
     let Some(owner) = core.io.shared.acceptors.begin(acceptor) else { return };
     let slots = match owner {
@@ -16,23 +28,37 @@ pub(super) fn accept(core: &mut Core, acceptor: Key) {
     };
     let find_slot =
         |core: &mut Core| core.io.shared.acceptors.find_slot(acceptor, slots, &core.watch.moment());
-    let (has_slot, idlest) = find_slot(core);
-    if idlest.is_some_and(|who| !has_read(core, who, false) || find_slot(core).1 != idlest) {
-        return core.io.shared.acceptors.wake(acceptor);
+    let vacancy = find_slot(core);
+    if let Some(idlest) = vacancy.evictable() {
+        let is_read = final_read(core, idlest, Cause::Eviction);
+        // If the read is unfinished, or has advanced or ended that handshake, choose again in another step.
+        if !is_read || find_slot(core) != vacancy {
+            return core.io.shared.acceptors.wake(acceptor);
+        }
     }
+    let has_slot = vacancy.has_slot();
     let has_accepted = match owner {
-        Owner::Sockets(listener) => has_slot && core.io.accept(listener),
+        Owner::Sockets(_) if !has_slot => false,
+        Owner::Sockets(listener) => core.io.accept(listener),
         Owner::Sessions(group) => session::accepting::step(core, group, has_slot),
     };
-    let Some(idlest) = idlest.filter(|_| has_accepted) else { return };
+    // Evict last, because only a successful accept shows that another connection needs the slot.
+    if has_accepted {
+        if let Some(idlest) = vacancy.evictable() {
+            evict(core, idlest);
+        }
+    }
+}
+
+fn evict(core: &mut Core, who: PendingConnection) {
     core.stats.counters.evictions += 1;
-    match idlest {
+    match who {
         PendingConnection::Link(key) => core.io.cut_off(key),
         PendingConnection::Session(key) => session::handshake::drop_bad(core, key),
     }
 }
 
-/// Returns when the time of the first pending connection is over.
+/// Returns when [`time_out`] has work: at the earliest deadline of a pending connection.
 pub(super) fn need(core: &Core) -> Need {
     Need::due(core.io.shared.acceptors.first_pending().map(|first| {
         let reason =
@@ -41,13 +67,13 @@ pub(super) fn need(core: &Core) -> Need {
     }))
 }
 
-/// Ends that pending connection, unless what has arrived takes it further.
+/// Times out the pending connection with the earliest deadline, after its final read.
 pub(super) fn time_out(core: &mut Core) {
     let Some(who) = core.io.shared.acceptors.first_pending().map(|first| first.who) else { return };
     let now = core.watch.moment().watched;
-    if has_read(core, who, true)
-        && core.io.shared.acceptors.pending_connection(who).is_some_and(|it| it.until <= now)
-    {
+    let is_read = final_read(core, who, Cause::TimeOut);
+    // The read may have completed the handshake, or moved its deadline.
+    if is_read && core.io.shared.acceptors.pending_connection(who).is_some_and(|it| it.until <= now) {
         match who {
             PendingConnection::Link(key) => core.io.time_out(key),
             PendingConnection::Session(key) => session::handshake::time_out(core, key),
@@ -55,23 +81,24 @@ pub(super) fn time_out(core: &mut Core) {
     }
 }
 
-/// Takes a step with the input of a pending connection that is about to end, whether or not a poll has reported it. Returns whether that
-/// input is read up to its watermark, or is of no use.
-fn has_read(core: &mut Core, who: PendingConnection, is_late: bool) -> bool {
-    let Some((before, watermark)) = stream(core, who).map(|stream| {
-        let watermark = core.io.shared.acceptors.pending_connection(who).and_then(|it| it.watermark);
-        (stream.position(), watermark.unwrap_or_else(|| stream.watermark()))
-    }) else {
-        return true;
-    };
+/// Takes one step of the final read of a pending connection, whether or not a poll has reported input. The first step
+/// sets the watermark. Returns whether the read is finished.
+fn final_read(core: &mut Core, who: PendingConnection, cause: Cause) -> bool {
+    let Some(input) = stream(core, who) else { return true };
+    let before = input.position();
+    let earlier = core.io.shared.acceptors.pending_connection(who).and_then(|entry| entry.watermark);
+    let watermark = earlier.unwrap_or_else(|| input.watermark());
     match who {
-        PendingConnection::Link(key) => core.io.step_pending(key, is_late),
+        // After the deadline, `io` does not begin a TLS handshake, which would cost a signature and complete nothing.
+        PendingConnection::Link(key) => core.io.step_pending(key, cause == Cause::TimeOut),
         PendingConnection::Session(key) => session::accepting::step_pending(core, key),
     }
-    let is_left =
-        stream(core, who).is_some_and(|stream| (before + 1..watermark).contains(&stream.position()));
-    core.io.shared.acceptors.set_watermark(who, is_left.then_some(watermark));
-    !is_left
+    // A step that consumes nothing ends the read, too. Otherwise input that the handshake cannot use would keep it
+    // going for ever.
+    let after = stream(core, who).map(Stream::position);
+    let is_unfinished = after.is_some_and(|after| before < after && after < watermark);
+    core.io.shared.acceptors.set_watermark(who, is_unfinished.then_some(watermark));
+    !is_unfinished
 }
 
 fn stream(core: &Core, who: PendingConnection) -> Option<&Stream> {
