@@ -35,7 +35,8 @@ pub(super) enum Duty {
     Beacon,
     /// Waits for a publisher's records.
     Hear,
-    /// Waits for records on a completion lane. The probes of the check at this index cause them, and both checks end together.
+    /// Waits for records on a completion lane. The probes of the check at this index cause them, and both checks end
+    /// together.
     Lane(u32),
     /// Probes a connection at each grid point and waits for the answers.
     Probe(Probe),
@@ -52,7 +53,7 @@ impl Duty {
 pub(super) struct Check {
     /// The earliest watched time at which this check can get a verdict.
     pub(super) deadline: WatchTime,
-    /// The time at which the wait for the next look started. Set after a look that found no evidence. The
+    /// The time at which the wait for the next final read started. Set after a final read that found no evidence. The
     /// check is a suspect exactly while this is set.
     pub(super) suspected: Option<ClockTime>,
     /// How long the first unanswered probe waited for this engine's budget. The peer gets that much more time.
@@ -70,9 +71,9 @@ pub(super) struct Check {
     /// Since the last evidence: whether some probe was still unsent at the next grid point, because the
     /// transport had refused it.
     pub(super) refused: bool,
-    /// Since the last evidence: the number of looks that count. The first look counts. A later look counts
-    /// only if unwatched time lies between it and the look before it. Without unwatched time, the second look
-    /// is enough for a verdict and needs no count.
+    /// Since the last evidence: the number of final reads that count. The first counts. A later one counts only if
+    /// unwatched time lies between it and the one before. Without unwatched time, the second is enough for a verdict
+    /// and needs no count.
     pub(super) final_reads: u8,
 }
 
@@ -119,8 +120,8 @@ impl Check {
         }
     }
 
-    /// Hands out an extra probe if the deadline has passed with too few. Long gaps between turns skip grid points and cause this.
-    /// It counts towards the verdict once the transport takes it, and never counts as missed.
+    /// Hands out an extra probe if the deadline has passed with too few. Long gaps between turns skip grid points and
+    /// cause this. It counts towards the verdict once the transport takes it, and never counts as missed.
     pub(super) fn lacking_probe(&mut self, moment: &Moment) -> Option<u64> {
         let Duty::Probe(last @ (Probe::Answered | Probe::Taken { .. })) = self.duty else { return None };
         (moment.watched >= self.deadline && self.probed < PROBES_BEFORE_VERDICT).then(|| {

@@ -1,7 +1,7 @@
 //! Decides when to probe a peer, when its silence counts, and when silence becomes a verdict (contract §2).
 //! Clients and servers, mesh nodes, publishers and subscribers all use this module. It knows no socket, no
 //! record and no host. Its caller sends the probes and reports whether the transport took them. The caller
-//! also looks at the sockets and reports the results.
+//! also reads the sockets and reports the results.
 //!
 //! A [`Check`] is for one of four things:
 //!
@@ -13,19 +13,20 @@
 //! Sending follows clock time. A check that sends probes or beacons sends one every 5 s from its start. These
 //! times are its grid points. All such checks are in a heap, the grid, by their next grid point.
 //!
-//! Judging follows watched time. Shortly before a check's deadline, the engine looks for unread evidence. If this first
-//! look brings none, the check is a suspect. Only a second look in a later turn makes a verdict. If some of the time
-//! between the two looks was unwatched, a verdict needs a third look.
+//! Judging follows watched time. Shortly before a check's deadline, the engine does a *final read*: it reads all that
+//! has arrived from the peer, in case evidence lies unread. If that brings none, the check is a suspect. Only a second
+//! final read in a later turn makes a verdict. The public name for that is the "second look", and [`SECOND_LOOK`] is
+//! the least time between the two. If some of that time was unwatched, a verdict needs a third.
 //!
 //! These rules guarantee the following to a host, at any pace of its turns:
 //!
 //! * A peer that answers each probe before the host's next turn is never judged.
-//! * If the host turns when [`Liveness::probes_at`] and [`Liveness::final_reads`] say, a silent peer is judged at 15.0 s. Otherwise the
-//!   verdict comes after 15 s of watched time and at most four more turns. A turn that comes less than 50 ms
-//!   ([`SECOND_LOOK`]) after the last counted turn is not counted.
+//! * If the host turns when [`Liveness::probes_at`] and [`Liveness::final_reads`] say, a silent peer is judged at
+//!   15.0 s. Otherwise the verdict comes after 15 s of watched time and at most four more turns. A turn that comes less
+//!   than 50 ms ([`SECOND_LOOK`]) after the last counted turn is not counted.
 //!
-//! In both guarantees, "turn" means a turn in which the engine completes a look at the peer's socket. A look
-//! may take several turns.
+//! In both guarantees, "turn" means a turn in which the engine completes a final read of the peer's socket. A final
+//! read may take several turns.
 
 mod check;
 #[cfg(test)]
@@ -53,9 +54,9 @@ pub const SECOND_LOOK: Duration = Duration::from_millis(50);
 /// then at least 6 s old: an interval and a watch step. So an answer or a beacon is missing.
 const LATE: Duration = Duration::from_secs(9);
 
-/// The watched time from evidence to the first look. The second is then at the deadline.
+/// The watched time from evidence to the first final read. The second is then at the deadline.
 const SUSPECT_AFTER: Duration = PEER_DEADLINE.saturating_sub(SECOND_LOOK);
-/// How many looks a verdict needs if some of the time between them was unwatched.
+/// How many final reads a verdict needs if some of the time between them was unwatched.
 const FINAL_READS_ACROSS_GAPS: u8 = 3;
 /// The highest generation of a check. It is not the generation of a peer's process. This limit keeps every
 /// probe id below 2^63.
@@ -94,16 +95,16 @@ pub(crate) enum Due {
     Verdict { owner: u32, silence: Silence },
 }
 
-/// This turn's look at the socket that would bring a check's evidence.
+/// This turn's final read of the socket that would bring a check's evidence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FinalRead {
-    /// The look needs more turns.
+    /// The final read needs more turns.
     Begun,
     /// All that had arrived when it began was read.
     Empty,
     /// The peer's own backlog keeps the socket from being read.
     Unread,
-    /// The host's pause does so.
+    /// The host's pause keeps the socket from being read.
     Paused,
 }
 
@@ -124,7 +125,8 @@ pub enum Silence {
     NotAskable,
     /// The publisher sent no record for 15 s of watched time.
     NoRecord,
-    /// A mesh node answers probes, but its completion lane, which carries the replies, brought nothing for 15 s of watched time.
+    /// A mesh node answers probes, but its completion lane, which carries the replies, brought nothing for 15 s of
+    /// watched time.
     NoCompletionLane,
 }
 
@@ -164,9 +166,10 @@ impl Standing {
 pub(crate) struct Liveness {
     checks: Slab<Check>,
     generation: u32,
-    /// The next grid point of each check that sends probes or beacons, and its generation, which puts older checks first.
+    /// The next grid point of each check that sends probes or beacons, and its generation, which puts older checks
+    /// first.
     grid: TimerHeap<(ClockTime, u32)>,
-    /// The next look of each check with a deadline.
+    /// The next final read of each check with a deadline.
     final_reads: DeadlineQueue,
 }
 
@@ -189,7 +192,8 @@ impl Liveness {
         self.insert(owner, Duty::Hear, moment)
     }
 
-    /// Adds a check for the completion lane of a pair that became ready. The caller must end it with that of the `probes`.
+    /// Adds a check for the completion lane of a pair that became ready. The caller must end it with that of the
+    /// `probes`.
     pub(crate) fn begin_lane(&mut self, owner: u32, probes: CheckKey, moment: &Moment) -> CheckKey {
         self.insert(owner, Duty::Lane(probes.index), moment)
     }
@@ -210,7 +214,7 @@ impl Liveness {
     }
 
     /// Notes that the transport took the probe. If this is the third probe, and it was queued until now, the
-    /// wait for the next look starts again. So the peer has time to answer.
+    /// wait for the next final read starts again. So the peer has time to answer.
     pub(crate) fn taken(&mut self, key: CheckKey, moment: &Moment) {
         let Some(check) = self.find_mut(key) else { return };
         let Duty::Probe(probe @ (Probe::Handed { .. } | Probe::Owed { .. })) = check.duty else { return };
@@ -305,9 +309,10 @@ impl Liveness {
         &self.final_reads
     }
 
-    /// Takes the next look that is due, after the probes of the turn. A first look makes a suspect, a second look a verdict.
+    /// Takes the next final read that is due, after the probes of the turn. The first makes a suspect, the second a
+    /// verdict.
     ///
-    /// `final_read` gets the owner, and whether it goes on with a look that has [begun](FinalRead::Begun).
+    /// `final_read` gets the owner, and whether it goes on with a final read that has [begun](FinalRead::Begun).
     pub(crate) fn judge(
         &mut self,
         moment: &Moment,
@@ -322,12 +327,13 @@ impl Liveness {
         }
         let check = &mut self.checks[index as usize];
         let (owner, seen) = (check.owner, final_read(check.owner, has_begun));
-        // The second look covers all that the first would, so only the first need not be complete.
+        // The second final read covers all that the first would, so only the first need not be complete.
         if seen == FinalRead::Begun && check.suspected.is_some() {
             return None;
         }
-        // If unwatched time lies between two looks, the whole process may have been stopped, and libzmq's I/O thread may still
-        // have the answer. That excuses a limited number of looks, so that a host with only slow turns gets its verdicts, too.
+        // If unwatched time lies between two final reads, the whole process may have been stopped, and libzmq's I/O
+        // thread may still have the answer. So the final read is repeated, but only a limited number of times, so that
+        // a host with only slow turns gets its verdicts, too.
         let is_watched = check.suspected.is_some_and(|at| at >= moment.watching_since);
         check.final_reads = check.final_reads.saturating_add(u8::from(!is_watched));
         if (is_watched || check.final_reads >= FINAL_READS_ACROSS_GAPS) && check.may_be_judged(moment.watched)
@@ -342,7 +348,7 @@ impl Liveness {
         probe
     }
 
-    /// Makes a check a suspect after a look without evidence. The wait for the next look starts now.
+    /// Makes a check a suspect after a final read without evidence. The wait for the next final read starts now.
     fn suspect(&mut self, index: u32, moment: &Moment) {
         self.checks[index as usize].suspected = Some(moment.now);
         self.final_reads.set(index, moment.watched.plus(SECOND_LOOK));
