@@ -1,4 +1,5 @@
-//! The warnings about this host's own certificates and authorities. They decide nothing.
+//! Logs warnings about this host's own TLS certificates and authorities, such as an expiry that is near. An operator
+//! would otherwise learn of the problem only when peers fail to connect. The warnings affect no connection.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -8,24 +9,27 @@ use crate::logs::{About, Anonymous, Level, Logs, anonymous};
 use crate::state::Core;
 use crate::tls::{Tls, Warning};
 
-/// Certificates follow the wall clock, which can jump.
+/// The longest time between two reviews. Certificates expire by the wall clock, which can jump, while timers follow the
+/// monotonic clock. This generous bound limits how late a warning comes after such a jump.
 const REVIEW_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 
-/// Reviews the settings that a registration has just got.
+/// Reviews the TLS settings that a registration has just got, and brings the next review forward if they need that.
 pub(crate) fn review_new(core: &mut Core, name: &(impl Anonymous + Display), tls: &Tls) {
     let now = core.clock_now();
-    core.timers.review_at =
-        review(&mut core.logs, now, name, tls).into_iter().chain(core.timers.review_at).min();
+    let next = review(&mut core.logs, now, name, tls);
+    core.timers.review_at = next.into_iter().chain(core.timers.review_at).min();
 }
 
+/// Reviews the TLS settings of all topologies and session groups, and schedules the next review.
 pub(super) fn review_all(Core { topologies, sessions, logs, watch, timers, .. }: &mut Core) {
     let now = watch.moment().now;
-    let first = topologies.iter().filter_map(|(_, it)| review(logs, now, &it.name, it.tls()?)).min();
-    let others = sessions.registered().filter_map(|(_, it)| review(logs, now, &it.channel, it.tls.as_ref()?));
-    timers.review_at = others.chain(first).min();
+    let of_topologies = topologies.iter().filter_map(|(_, it)| review(logs, now, &it.name, it.tls()?)).min();
+    let of_sessions =
+        sessions.registered().filter_map(|(_, it)| review(logs, now, &it.channel, it.tls.as_ref()?));
+    timers.review_at = of_sessions.chain(of_topologies).min();
 }
 
-/// Returns the time of the next review, if one can still bring a warning.
+/// Logs the warnings that are due for one registration. Returns the time of the next review, if that can bring more.
 fn review(
     logs: &mut Logs,
     now: ClockTime,

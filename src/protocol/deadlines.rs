@@ -1,5 +1,15 @@
-//! A caller's time-out travels with its request: tells a peer of requests that were given up, and keeps such
-//! requests from a host that does not want them.
+//! Deadline propagation, cancellation and load shedding for requests. Without them, an overloaded server can spend all
+//! its time on answers that nobody waits for.
+//!
+//! **The caller** [gives up](give_up) a request when it is cancelled or times out. If the request is still in the send
+//! queue, it is *withdrawn*, and the peer never sees it. Otherwise the peer gets a cancel record.
+//!
+//! A cancel record names a request by its number among the records that the peer receives, so both ends must count
+//! alike. If records 1 to 5 are queued and 2 is withdrawn, the record with the *serial* 5 arrives as *number* 4.
+//!
+//! **The receiver** gets the time-out with the request, as a duration, so the clocks need not agree. [`open`] counts it
+//! from the request's arrival. If the host's `Policy` asks for that, a request that has expired or waited too long is
+//! declined before it reaches the handler.
 
 use super::calls;
 use super::transfer::egress;
@@ -16,19 +26,21 @@ use crate::state::topology::Policy;
 use crate::wire::calls::{GivenUp, time_left};
 use crate::wire::{Correlation, DeclineReason};
 
-/// A connection lists this many withdrawn requests more than it has pending ones, before it renumbers those.
+/// By how many a connection's listed withdrawals may outnumber its pending requests, before those are renumbered and
+/// the list is cleared. Renumbering visits each pending request, so this keeps its amortised cost constant. The value
+/// is not critical: a smaller one renumbers more often, and a larger one keeps a longer list.
 const RECENT_WITHDRAWALS: usize = 64;
 
 /// Ends a request of this host that was cancelled or has timed out. Returns whether it was pending.
 pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> bool {
-    let (Some((owner, position)), Some(_)) =
-        (core.requests.position_of(request), core.requests.cancel(request))
-    else {
+    let Some((owner, position)) = core.requests.position_of(request) else { return false };
+    if core.requests.cancel(request).is_none() {
         return false;
-    };
+    }
     core.end_unanswered(request, owner, why);
     let index = ConnectionIx::of_number(owner);
     let Some(connection) = core.table.get_mut(index) else { return true };
+    // A graceful close may have waited for this request.
     core.ends.touch(connection);
     let number = position.number - connection.ledger.withdrawn.before(position.serial);
     let entry = GivenUp::new(number, why == Unanswered::TimedOut);
@@ -37,21 +49,26 @@ pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> b
         return true;
     }
     connection.calls.timed_out += u32::from(entry.has_timed_out());
-    if withdraw(core, index, request, position) {
-        return true;
-    }
-    let Some(connection) = core.table.get_mut(index) else { return true };
-    let (has_ended, waiting) = (connection.has_ended(), &mut connection.control.given_up);
-    if connection.calls.is_extended && !has_ended {
-        if waiting.is_empty() {
-            core.sending.cancelling.push_back(connection.id);
-        }
-        waiting.push_back(entry.to_bytes());
+    if !withdraw(core, index, request, position) {
+        queue_cancel(core, index, entry);
     }
     true
 }
 
-/// Ends at most so many pending requests to one peer, because this host leaves it. Returns whether none is left.
+/// Adds an entry to the next cancel record of a connection, if its peer understands such records.
+fn queue_cancel(core: &mut Core, index: ConnectionIx, entry: GivenUp) {
+    let Some(connection) = core.table.get_mut(index) else { return };
+    if !connection.calls.is_extended || connection.has_ended() {
+        return;
+    }
+    // With earlier entries, the connection is listed already, or its cancel record is queued.
+    if connection.control.given_up.is_empty() {
+        core.sending.cancelling.push_back(connection.id);
+    }
+    connection.control.given_up.push_back(entry.to_bytes());
+}
+
+/// Ends up to `requests_max` pending requests of a closing connection. Returns whether none is left.
 pub(super) fn end_some(core: &mut Core, index: ConnectionIx, why: Unanswered, requests_max: usize) -> bool {
     for _ in 0..requests_max {
         let Some((request, position)) = core.requests.next_of(index.number()) else { break };
@@ -61,17 +78,16 @@ pub(super) fn end_some(core: &mut Core, index: ConnectionIx, why: Unanswered, re
     !core.requests.has_any(index.number())
 }
 
-/// Takes an ended request out of the queue, unless it has begun to leave or its peer waits for it. Returns whether
-/// it did.
+/// Takes an ended request out of the send queue, if that is still possible. Returns whether it did.
 fn withdraw(core: &mut Core, index: ConnectionIx, request: RequestId, position: Position) -> bool {
-    let (Some(connection), Some(correlation)) =
-        (core.table.get_mut(index), Correlation::new(request.correlation()))
-    else {
+    let Some(connection) = core.table.get_mut(index) else { return false };
+    let Some(correlation) = Correlation::new(request.correlation()) else { return false };
+    // Our `lastCall` has counted this request. A draining peer would wait in vain for the announced number of records.
+    if position.serial <= connection.ledger.announced {
         return false;
-    };
-    if position.serial <= connection.ledger.announced
-        || !connection.queue.withdraw(position.serial, correlation, core.io.pool())
-    {
+    }
+    let was_unsent = connection.queue.withdraw(position.serial, correlation, core.io.pool());
+    if !was_unsent {
         return false;
     }
     let withdrawn = &mut connection.ledger.withdrawn;
@@ -80,8 +96,9 @@ fn withdraw(core: &mut Core, index: ConnectionIx, request: RequestId, position: 
         core.requests.renumber(index.number(), |serial| withdrawn.before(serial));
         withdrawn.note_applied();
     }
-    // What waited behind the request may leave now. The queue has room even if its socket is full, and gets no flush.
+    // Records that waited behind the request may leave now.
     egress::flush_soon(&mut core.sending, connection);
+    // A full socket gets no flush, which would report the new room in the queue. So report it here.
     egress::note_room(core, index);
     true
 }
@@ -91,7 +108,7 @@ pub(crate) fn send_cancels(core: &mut Core) {
     let Some(connection) = core.sending.cancelling.pop_front().and_then(|id| core.table.find_mut(id)) else {
         return;
     };
-    // The peer keeps them in ascending order.
+    // The peer stores the entries in ascending order, which is cheapest if they arrive in that order.
     connection.control.given_up.make_contiguous().sort_unstable();
     if !connection.control.given_up.is_empty() {
         connection.queue.controls.insert(Control::Cancel);
@@ -99,11 +116,14 @@ pub(crate) fn send_cancels(core: &mut Core) {
     egress::flush_soon(&mut core.sending, connection);
 }
 
-/// Handles the body of a cancel record.
+/// Handles the body of a cancel record: stores which requests the peer has given up. A cancel record can overtake its
+/// request, so an entry can be for a request that is still to come.
 pub(super) fn given_up(core: &mut Core, index: ConnectionIx, body: &[u8]) {
     let Some(connection) = core.table.get_mut(index) else { return };
-    let (owner, taken, deadlines) =
-        (index.number(), connection.ledger.taken, &mut connection.calls.deadlines);
+    let owner = index.number();
+    let taken = connection.ledger.taken;
+    let deadlines = &mut connection.calls.deadlines;
+    // Requests before the oldest open one are answered already, and need no entry.
     let oldest = core.replies.oldest(owner).map_or(taken + 1, |asked| asked.record);
     for request in GivenUp::each(body).filter(|request| request.record() >= oldest) {
         deadlines.give_up(request, oldest);
@@ -112,11 +132,12 @@ pub(super) fn given_up(core: &mut Core, index: ConnectionIx, body: &[u8]) {
         Side::Loopback => core.loopback.calls(index),
         _ => connection.ledger.unhandled() as usize,
     };
+    // A peer can name any number of requests, so keep the entries in proportion to those that can exist.
     deadlines.bound(taken, core.replies.count(owner) + waiting, core.replies.records_of(owner));
 }
 
-/// Opens the request that is being handled, or declines it: it has expired, it has waited too long, or too many
-/// wait for an answer already.
+/// Opens the incoming request that is being handled, and returns its reply token and status. `millis` is its time-out
+/// as on the wire. Declines the request if the policy sheds it, or if too many wait for an answer already.
 #[inline]
 pub(super) fn open(
     core: &mut Core,
@@ -124,9 +145,10 @@ pub(super) fn open(
     correlation: Correlation,
     millis: u32,
 ) -> Option<(ReplyToken, StatusNanos)> {
-    let (now, connection) = (core.watch.moment().now, core.table.get_mut(index)?);
+    let now = core.watch.moment().now;
+    let connection = core.table.get_mut(index)?;
     let arrived = if let Side::Loopback = connection.side {
-        // A node's own request arrived when it was made: its time-out before its deadline.
+        // A node's request to itself arrived when it was made, which is its deadline minus its time-out.
         let own = core.requests.deadline_of(correlation.get()).zip(time_left(millis));
         own.map(|(deadline, left)| {
             ClockTime::START.plus_nanos(deadline.nanos_since(ClockTime::START.plus_nanos(left)))
@@ -134,16 +156,19 @@ pub(super) fn open(
     } else {
         connection.calls.deadlines.arrival(connection.window.position())
     };
+    // Arrival times are stored only for held records. Without one, the request counts as read in this turn.
     let arrived = arrived.unwrap_or(now);
     let asked = Asked {
         record: connection.ledger.taken,
         arrived,
         deadline: time_left(millis).map(|left| arrived.plus_nanos(left)),
     };
-    let (policy, status) =
-        (&core.topologies.get(connection.topology).policy, status_on(connection, &asked, now));
+    let policy = &core.topologies.get(connection.topology).policy;
+    let status = status_on(connection, &asked, now);
+    // Testing for rules here keeps the call of `shed_reason` off the fast path.
     let has_rules = policy.skips_expired || policy.request_wait_max.is_some();
-    let reason = match has_rules.then(|| shed_reason(policy, status, &mut core.stats.counters)).flatten() {
+    let shed = if has_rules { shed_reason(policy, status, &mut core.stats.counters) } else { None };
+    let reason = match shed {
         Some(reason) => reason,
         None => match core.replies.open_as(index.number(), correlation.get(), Some(asked)) {
             Ok(mut token) => {
@@ -157,7 +182,7 @@ pub(super) fn open(
     None
 }
 
-/// Returns and counts why a request must reach no handler.
+/// Returns the reason to decline a request if the host's policy sheds it, and counts that request.
 #[inline(never)]
 fn shed_reason(policy: &Policy, status: StatusNanos, counters: &mut Counters) -> Option<DeclineReason> {
     if policy.skips_expired && status.status().is_expired() {
@@ -171,11 +196,13 @@ fn shed_reason(policy: &Policy, status: StatusNanos, counters: &mut Counters) ->
     }
 }
 
-/// Declines an open request of a peer if it would be declined on its arrival now. Returns whether it may be handled, and
-/// `None` if there is no such request.
+/// Checks a request again that has waited in a queue of the host, and declines it if it would be declined on arrival
+/// now. Returns whether it may be handled, or `None` if the token is for no open request of a peer.
 pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
-    let ((owner, asked), (_, correlation)) = (core.replies.asked(token)?, core.replies.peek(token)?);
-    let (index, now) = (ConnectionIx::of_number(owner), core.clock_now());
+    let (owner, asked) = core.replies.asked(token)?;
+    let (_, correlation) = core.replies.peek(token)?;
+    let index = ConnectionIx::of_number(owner);
+    let now = core.clock_now();
     let connection = core.table.get(index)?;
     let reason = if core.state_in(connection.topology).is_shutting_down() {
         core.stats.counters.work_refused += 1;
@@ -196,12 +223,14 @@ pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
 /// Returns the status of an open request at the time `now`.
 pub(crate) fn status(core: &Core, token: &ReplyToken, now: ClockTime) -> Option<RequestStatus> {
     let Some((owner, asked)) = core.replies.asked(token) else {
+        // The requests of sessions carry no deadline.
         return core.sessions.replies.peek(token).map(|_| RequestStatus::default());
     };
     Some(status_on(core.table.get(ConnectionIx::of_number(owner))?, &asked, now).status())
 }
 
-/// No answer can reach a caller whose connection has ended, so it has no time left.
+/// Returns the status of a request on its connection. If that has ended, no answer can reach the caller, so the request
+/// has no time left.
 #[inline]
 fn status_on(connection: &Connection, asked: &Asked, now: ClockTime) -> StatusNanos {
     let mut status = connection.calls.deadlines.status(asked, now);

@@ -1,8 +1,20 @@
-//! The life of a connection. Only this module changes a connection's phase.
+//! The state machine of a connection. Only this file changes a phase; `state::connection::phase` lists the allowed
+//! transitions.
 //!
-//! Nothing here frees a connection or calls the host, because any send can show that a transport is lost, also in the middle
-//! of a walk over the table or within a handler. [`end`] only marks the connection and stops its liveness check.
-//! `closing::teardown` does the rest at the end of the turn. The two lanes of a pair end together.
+//! **Opening.** The dialler sends a hello, the acceptor answers with an admit, and the dialler's first probe
+//! (heartbeat) makes the connection ready. Hello and admit are both called *greetings*, and each carries an
+//! *admission*: the sender's identity, state and limits. `handshake` decides whom to admit. A subscriber has no
+//! handshake, and is ready with its publisher's first record.
+//!
+//! **Ending.** [`half_close`] takes a connection out of use, but still delivers what has arrived. [`end`] drops that,
+//! too. Both only mark the connection, and `closing::teardown` frees it later (mark and sweep).
+//!
+//! Two rules hold throughout:
+//!
+//! * Nothing here frees a connection or calls the host. Any send can show that a transport is lost, even during a walk
+//!   over the table or within a handler. For the same reason, a caller must check the phase again after a send.
+//! * The two lanes of a mesh pair end together. The application lane stands for the pair: it has the peer, the requests
+//!   and the events. The completion lane, which carries the replies, ends without an event.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,16 +39,18 @@ use crate::state::topology::{Topologies, TopologyEnd};
 use crate::wire::batch;
 use crate::wire::{Admission, HostState, KeptAdmission, Lane, ProbeId, Record, RejectReason};
 
-/// The longest watched time for which the engine reads a half-closed connection whose transport is still up.
-/// It equals the peer deadline.
+/// The longest watched time for which the engine reads a half-closed connection whose transport is still up. With less,
+/// a network delay that a ready connection survives would cut off the last records. With more, a peer that keeps
+/// sending would delay its `Event::Lost` and its own successor for longer.
 pub(super) const LAST_READ_TIMEOUT: Duration = PEER_DEADLINE;
 
-/// How long a half-closed connection must deliver nothing before it ends, in real time. libzmq's I/O thread
-/// reports the end before it hands over the last records. The kernel can preempt the thread between these two
-/// steps. With four busy loops on two processors, a pause of 5 ms lost the last records in 16 of 160 runs of
-/// one test. A pause of 25 ms lost none in 80 runs.
+/// How long a half-closed connection must deliver nothing before it ends, in real time. libzmq's I/O thread reports the
+/// end before it hands over the last records, and the kernel can preempt the thread in between. With four busy loops on
+/// two processors, a wait of 5 ms loses the last records in 16 of 160 runs of one test, and 25 ms in none of 80. A
+/// longer wait delays `Event::Lost`.
 pub(super) const HALF_CLOSED_PAUSE: Duration = Duration::from_millis(25);
-/// The least clock time between two rejects to the same connection.
+/// The least clock time between two rejects to the same connection. With less, a flood of invalid records would draw
+/// more answers. With more, a peer whose reject was dropped would learn later that its connection has ended.
 pub(crate) const REJECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Flushes the queue of a connection, and changes its phase if the greeting has left or the transport is gone.
@@ -49,7 +63,7 @@ pub(crate) fn flush(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-/// Sends a control record, now or as soon as a slot and the connection's phase allow.
+/// Sends a control record, now or as soon as the socket has room and the connection's phase allows it.
 pub(crate) fn send_control(core: &mut Core, index: ConnectionIx, kind: Control) {
     if let Some(connection) = core.table.get_mut(index) {
         connection.queue.controls.insert(kind);
@@ -57,7 +71,8 @@ pub(crate) fn send_control(core: &mut Core, index: ConnectionIx, kind: Control) 
     }
 }
 
-/// Sends a probe that is due, now or in the next free slot.
+/// Sends a probe that is due. If the socket is full, the probe stays queued, and `liveness` learns that the peer has
+/// not been asked yet.
 pub(crate) fn send_probe(core: &mut Core, index: ConnectionIx, id: u64) {
     let Some(connection) = core.table.get_mut(index) else { return };
     let Some(key) = connection.check else { return };
@@ -68,34 +83,41 @@ pub(crate) fn send_probe(core: &mut Core, index: ConnectionIx, id: u64) {
     }
 }
 
-/// Sends a probe outside the regular interval. Without a free slot the probe is dropped.
+/// Sends a probe outside the regular interval, past the send queue. If the socket is full, the probe is dropped.
 pub(super) fn send_extra_probe(core: &mut Core, index: ConnectionIx, id: u64) {
-    let (Some(probe), Some(connection)) = (ProbeId::new(id), core.table.get_mut(index)) else { return };
+    let Some(probe) = ProbeId::new(id) else { return };
+    let Some(connection) = core.table.get_mut(index) else { return };
+    // The probe may overtake any record from serial 1 on, so its ACK must confirm none.
     connection.ledger.probe_left(id, Some(1));
     if egress::send_now(core, index, &Record::LivenessProbe(probe)) == Err(SendRefused::NoRoute) {
         transport_lost(core, index);
     }
 }
 
+/// Returns the partner of an application lane that is admitted and has not ended.
 fn completion_lane(core: &Core, index: ConnectionIx) -> Option<&Connection> {
-    core.table.get(core.table.get(index).filter(|it| it.stands())?.partner?)
+    let application = core.table.get(index).filter(|connection| connection.stands())?;
+    core.table.get(application.partner?)
 }
 
-/// Answers a probe on the completion lane of a pair, too. An idle lane would fail unseen, and a NAT would forget it.
+/// Sends a grant on the completion lane in answer to a probe on the application lane. A completion lane has no probes,
+/// so without this an idle one would fail unseen, and a NAT would forget it.
 pub(super) fn grant_on_completion(core: &mut Core, index: ConnectionIx) {
     if let Some(lane) = completion_lane(core, index).filter(|lane| lane.has_credit()) {
         send_control(core, lane.id.index(), Control::Grant);
     }
 }
 
-/// Keeps a completion lane without credit alive. An update can be large, so it goes with our own probes, and no peer can cause it.
+/// Keeps a completion lane without credit alive by repeating our update. An update can be large, so it is sent with our
+/// own probes and not in answer to the peer's, which could otherwise amplify traffic.
 pub(super) fn repeat_update_on_completion(core: &mut Core, index: ConnectionIx) {
     if let Some(lane) = completion_lane(core, index).filter(|lane| !lane.has_credit()) {
         send_control(core, lane.id.index(), Control::Update);
     }
 }
 
-/// Starts the deadline of a pair's completion lane, if the peer has promised such records.
+/// Starts the liveness deadline of a pair's completion lane, if the peer has promised to answer each probe there.
+/// `probes` is the check of the application lane.
 fn watch_completion(core: &mut Core, index: ConnectionIx, probes: CheckKey) {
     let completion = core.table.get(index).and_then(|connection| connection.partner);
     if let Some(lane) = completion.and_then(|it| core.table.get_mut(it)).filter(|it| it.is_watched_lane) {
@@ -110,12 +132,13 @@ pub(crate) fn connected(core: &mut Core, index: ConnectionIx) {
         return;
     }
     connection.enter(Phase::HelloSent);
+    let topology = connection.topology;
+    let needs_identity = connection.bound_as.is_some();
     // Fanout has no handshake, so a publisher gets no hello.
-    let (topology, needs_identity) = (connection.topology, connection.bound_as.is_some());
     if core.topologies.get(topology).body.is_some() {
         send_control(core, index, Control::Greeting);
     }
-    // A plain ROUTER lacks the identity by which a mesh node addresses its hello.
+    // A plain ROUTER lacks the identity by which a mesh node addresses its hello, so that send ends the connection.
     if needs_identity && core.table.get(index).is_some_and(Connection::has_ended) {
         plain::suspect(core, topology, Symptom::WrongType);
     }
@@ -130,14 +153,13 @@ pub(crate) fn identify(core: &mut Core, index: ConnectionIx, admission: &Admissi
         Side::Accepted { .. } | Side::Loopback => None,
     };
     let topology = core.topologies.get(connection.topology).name.clone();
-    let (generation, key) = (admission.generation(), connection.key);
     let peer = PeerFacts {
         connection: connection.id,
         topology,
         rid,
-        generation,
+        generation: admission.generation(),
         endpoint,
-        key,
+        key: connection.key,
         certificate: core.certificate(connection),
         remote: connection.remote,
         account: None,
@@ -167,6 +189,7 @@ pub(crate) fn remember(connection: &mut Connection, admission: &Admission<'_>) {
     let has_waited = connection.waits_for_peer();
     connection.admission = Some(KeptAdmission::new(admission));
     connection.peer_state = admission.state();
+    // `JustPrepared` restarts the handshake timer once more, because the peer's first probe is still to come.
     if admission.state().takes_work() {
         connection.handlers = match connection.handlers {
             _ if has_waited => PeerHandlers::JustPrepared,
@@ -179,7 +202,11 @@ pub(crate) fn remember(connection: &mut Connection, admission: &Admission<'_>) {
 /// Moves an accepted connection to its next phase after our admit was sent.
 fn greeting_sent(core: &mut Core, index: ConnectionIx) {
     let moment = core.watch.moment();
-    if !core.table.get(index).is_some_and(Connection::is_accepted) || !watch_transport(core, index) {
+    if !core.table.get(index).is_some_and(Connection::is_accepted) {
+        return;
+    }
+    let is_transport_up = watch_transport(core, index);
+    if !is_transport_up {
         return;
     }
     let Some(connection) = core.table.get_mut(index) else { return };
@@ -188,12 +215,14 @@ fn greeting_sent(core: &mut Core, index: ConnectionIx) {
         (Lane::Application, true) => await_completion(connection),
         (Lane::Completion, _) => admit_completion(connection),
     }
-    let (phase, peer) = (connection.phase(), connection.peer.clone());
+    let phase = connection.phase();
+    let peer = connection.peer.clone();
     if let Some(peer) = &peer {
         core.table.bind_rid(index, peer.rid());
     }
     match (phase, peer) {
         (Phase::Admitted { .. }, Some(peer)) => core.explain(index, HostEvent::Admitted(peer)),
+        // The handshake timer of the application lane covers the whole pair.
         (Phase::CompletionAdmitted, _) => return pair_admitted(core, index),
         _ => {}
     }
@@ -238,7 +267,10 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
     let moment = core.watch.moment();
     let Some(connection) = core.table.get(index) else { return };
     let Side::Dialled { intent } = connection.side else { return };
-    let TopologyName::Fanout(channel) = &core.topologies.get(connection.topology).name else { return };
+    let subscriber = core.topologies.get(connection.topology);
+    let TopologyName::Fanout(channel) = &subscriber.name else { return };
+    let keeps_latest =
+        matches!(&subscriber.end, TopologyEnd::Subscriber(state) if state.latest_frames.is_some());
     let wanted = core.table.intent(intent);
     let source = Arc::new(PublisherInfo {
         channel: channel.clone(),
@@ -246,11 +278,12 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
         rid: wanted.expected.rid.clone(),
         generation: wanted.expected.generation,
         certificate: core.certificate(connection),
-        keeps_latest: matches!(&core.topologies.get(connection.topology).end, TopologyEnd::Subscriber(it) if it.latest_frames.is_some()),
+        keeps_latest,
     });
     core.table.intent_mut(intent).note_ready(moment.now);
     let Some(connection) = core.table.get_mut(index) else { return };
-    let (topology, is_lost) = (connection.topology, connection.phase() == Phase::AwaitingRecord);
+    let topology = connection.topology;
+    let is_lost = connection.phase() == Phase::AwaitingRecord;
     connection.enter(Phase::Ready);
     connection.ready_at = Some(moment.now);
     connection.check = Some(core.liveness.begin_passive(index.number(), &moment));
@@ -258,6 +291,7 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
     core.topologies.get_mut(topology).totals.opened += 1;
     let has_filter = core.topologies.subscribing(topology).is_some_and(|state| !state.filters.is_empty());
     core.explain(index, HostEvent::PublisherReady { source, has_filter });
+    // `transport_lost` has put off the end until this record. Now the connection can half-close, and deliver the rest.
     if is_lost {
         transport_lost(core, index);
     }
@@ -293,6 +327,7 @@ pub(super) fn probed_early(core: &mut Core, index: ConnectionIx) {
 
 /// Makes a connection ready: starts its deadline and sends the first probe at once.
 fn make_ready(core: &mut Core, index: ConnectionIx) {
+    // `probed_early` may have started a passive check.
     stop_liveness_checks(core, index);
     let moment = core.watch.moment();
     let Some(connection) = core.table.get_mut(index) else { return };
@@ -311,20 +346,32 @@ fn make_ready(core: &mut Core, index: ConnectionIx) {
         core.explain(index, HostEvent::Admitted(peer.clone()));
     }
     core.explain(index, HostEvent::Ready(peer));
+    // The host assumes that a ready peer serves, unless it is told otherwise.
     emit_state(core, index, HostState::Serving);
     watch_completion(core, index, key);
-    // Where `liveness` judges, TCP must not.
-    for lane in core.table.pair(index).filter_map(|it| core.table.get(it)).filter(|it| it.check.is_some()) {
-        core.table.socket(lane.socket).inspect(|socket| core.io.note_judged(socket.id));
-    }
+    note_judged_sockets(core, index);
     send_probe(core, index, id);
+}
+
+/// Tells `io` which lanes have a liveness deadline. Under the cap of `retransmission`, TCP could otherwise give up on
+/// the peer before that deadline.
+fn note_judged_sockets(core: &mut Core, index: ConnectionIx) {
+    let lanes = core.table.pair(index).filter_map(|lane| core.table.get(lane));
+    for lane in lanes.filter(|lane| lane.check.is_some()) {
+        if let Some(socket) = core.table.socket(lane.socket) {
+            core.io.note_judged(socket.id);
+        }
+    }
 }
 
 /// Notifies this host if the state of a ready peer is no longer `before`.
 pub(super) fn emit_state(core: &mut Core, index: ConnectionIx, before: HostState) {
     let Some(connection) = core.table.get(index).filter(|connection| connection.is_live()) else { return };
-    let (peer, state) = (connection.peer.clone(), connection.peer_state);
-    if let Some(peer) = peer.filter(|_| state != before) {
+    let state = connection.peer_state;
+    if state == before {
+        return;
+    }
+    if let Some(peer) = connection.peer.clone() {
         core.explain(index, HostEvent::StateChanged { peer, state });
     }
 }
@@ -333,17 +380,22 @@ pub(super) fn emit_state(core: &mut Core, index: ConnectionIx, before: HostState
 /// before the host is notified.
 pub(crate) fn transport_lost(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index) else { return };
-    let (phase, is_dialled) = (connection.phase(), connection.intent().is_some());
+    let phase = connection.phase();
+    let is_dialled = connection.intent().is_some();
     let application = core.table.application_lane_of(index);
-    let is_dial = matches!(phase, Phase::Dialling | Phase::HelloSent | Phase::AwaitingRecord);
     match phase {
-        _ if is_dial && has_unread_publications(core, index) => {
-            core.table.get_mut(index).into_iter().for_each(|it| it.enter(Phase::AwaitingRecord));
+        Phase::Dialling | Phase::HelloSent | Phase::AwaitingRecord
+            if has_unread_publications(core, index) =>
+        {
+            if let Some(connection) = core.table.get_mut(index) {
+                connection.enter(Phase::AwaitingRecord);
+            }
         }
         Phase::Admitted { .. }
         | Phase::CompletionAdmitted
         | Phase::Ready
         | Phase::Ending(Ending::Confirming(_)) => {
+            // A completion lane can be admitted while its application lane is not. Such a pair has nothing to deliver.
             if core.table.get(application).is_some_and(Connection::stands) {
                 half_close(core, application, LostReason::Transport);
             } else {
@@ -356,15 +408,17 @@ pub(crate) fn transport_lost(core: &mut Core, index: ConnectionIx) {
         {
             end(core, index, End::Failed(Failure::Unreachable));
         }
+        // An accepted connection that was never admitted, or a fenced one, which the sweep can now free.
         _ => end(core, index, End::Unadmitted),
     }
+    // Only this lane's transport is known to be gone. The sweep must still close or fence its partner.
     if let Some(remains) = core.table.get_mut(index).and_then(Connection::remains_mut) {
         remains.transport_is_lost = true;
     }
 }
 
-/// Returns whether libzmq holds records of a publisher. If its connection ends before the first of them was read, that
-/// record still decides whether the publisher was ready.
+/// Returns whether a subscriber's socket has unread records. libzmq can report a disconnect before the first of them is
+/// read. Failing the dial then would lose all that a short-lived publisher has sent.
 fn has_unread_publications(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(connection) = core.table.get(index) else { return false };
     let is_fanout = matches!(core.topologies.get(connection.topology).name, TopologyName::Fanout(_));
@@ -385,23 +439,26 @@ pub(super) fn set_close(connection: &mut Connection, close: Option<ConfirmedClos
     }
 }
 
-/// Enters a stage in which no confirmation can reach the peer any more. So no drain may go on waiting for one.
+/// Enters a stage in which no confirmation can reach the peer any more. Removes the connection from the topology's
+/// count of those with deferred confirmations, or a drain would go on waiting for it.
 fn enter_end(topologies: &mut Topologies, connection: &mut Connection, ending: Ending) {
     topologies.get_mut(connection.topology).deferring -= usize::from(connection.awaits_confirmation());
     connection.enter(Phase::Ending(ending));
 }
 
-/// Takes an admitted connection out of use, but still delivers its remaining records.
+/// Takes an admitted connection and its partner out of use, but still delivers their remaining records.
+/// `closing::half_close` decides when the last one has come. A second call only replaces the reason.
 pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReason) {
     stop_liveness_checks(core, index);
+    // Requests that are held until their replies have room would now wait for ever.
     egress::let_requests_pass(core, index);
     let now = core.clock.now();
     let until = core.watch.moment().watched.plus(LAST_READ_TIMEOUT);
-    let soon = core.watch.moment().now.plus(HALF_CLOSED_PAUSE);
+    let review_at = core.watch.moment().now.plus(HALF_CLOSED_PAUSE);
     for each in core.table.pair(index) {
         let Some(connection) = core.table.get_mut(each) else { continue };
         if let Some(half_closed) = connection.half_closed_mut() {
-            // The peer's own word was among its last records, and says more than the end of the transport.
+            // A later reason is better informed. For example, the peer's notice of its stop was among its last records.
             half_closed.reason = reason;
             continue;
         }
@@ -418,10 +475,11 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
             is_over: false,
             is_reported: false,
         };
+        // A watermark left by a verdict or a handshake time-out may lie before the last records.
         connection.watermark = None;
         enter_end(&mut core.topologies, connection, Ending::HalfClosed(half_closed));
         core.ends.half_closed.push(each);
-        core.ends.half_closed_at = Some(soon.min(core.ends.half_closed_at.unwrap_or(soon)));
+        core.ends.half_closed_at = Some(review_at.min(core.ends.half_closed_at.unwrap_or(review_at)));
         core.ends.touch(connection);
         egress::emit_writable(core, each);
     }
@@ -432,7 +490,7 @@ pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReaso
 pub(crate) fn end(core: &mut Core, index: ConnectionIx, end: End) {
     let application = core.table.application_lane_of(index);
     let partner = core.table.get(application).and_then(|connection| connection.partner);
-    // The close of a peer is the end that a confirmed close waits for.
+    // During a confirmed close, the peer's close is the expected answer. The host gets the reason for our own close.
     let end = match (end, core.table.get(application).and_then(Connection::confirmed_close)) {
         (End::Lost(LostReason::Transport | LostReason::Orderly | LostReason::Rejected(_)), Some(close)) => {
             End::Lost(close.reason)
@@ -442,18 +500,24 @@ pub(crate) fn end(core: &mut Core, index: ConnectionIx, end: End) {
     let is_requested = matches!(end, End::Lost(LostReason::Closed | LostReason::Retired));
     let linger = if is_requested { Linger::Orderly } else { Linger::None };
     stop_liveness_checks(core, application);
-    for (each, end) in [(Some(application), end), (partner, End::Unadmitted)] {
-        let Some(each) = each else { continue };
-        egress::flush_before_end(core, each);
-        let Some(connection) = core.table.get_mut(each) else { continue };
-        if !connection.awaits_sweep() {
-            core.ends.forget(connection);
-            let sweep = Sweep { end, linger, remains: connection.remains() };
-            enter_end(&mut core.topologies, connection, Ending::AwaitingSweep(sweep));
-            core.ends.closing.push_back(connection.id.index());
-        }
+    queue_for_sweep(core, application, end, linger);
+    if let Some(completion) = partner {
+        // The host gets one event for the pair.
+        queue_for_sweep(core, completion, End::Unadmitted, linger);
     }
     egress::let_requests_pass(core, application);
+}
+
+/// Flushes one lane for the last time, and marks it for the sweep. If it is marked already, its first `end` stays.
+fn queue_for_sweep(core: &mut Core, index: ConnectionIx, end: End, linger: Linger) {
+    egress::flush_before_end(core, index);
+    let Some(connection) = core.table.get_mut(index) else { return };
+    if !connection.awaits_sweep() {
+        core.ends.forget(connection);
+        let sweep = Sweep { end, linger, remains: connection.remains() };
+        enter_end(&mut core.topologies, connection, Ending::AwaitingSweep(sweep));
+        core.ends.closing.push_back(connection.id.index());
+    }
 }
 
 /// Ends a connection. The reason is `lost` if the connection was admitted, and `failed` if the engine dialled
@@ -517,12 +581,15 @@ pub(crate) fn refuse_and_watch(core: &mut Core, index: ConnectionIx, reason: Rej
     watch_transport(core, index);
 }
 
-/// Makes sure that the engine learns when the transport of an accepted connection ends. Returns false if it has ended. Only
-/// a connection with a route needs this: a socket of its own reports its end.
+/// Makes sure that the engine learns when the transport of an accepted connection ends. Returns false if it has ended.
+///
+/// A listener of libzmq reports a disconnect only by file descriptor, so this binds the connection to its descriptor. A
+/// connection with a socket of its own needs nothing.
 pub(crate) fn watch_transport(core: &mut Core, index: ConnectionIx) -> bool {
     if core.table.get(index).is_none_or(|connection| connection.remains().transport_is_lost) {
         return false;
     }
+    // Binding can show that this connection is gone, or an older one that had the same file descriptor.
     let gone = core.table.routes_of(index).and_then(|routes| routes.bind(index));
     if let Some(gone) = gone {
         transport_lost(core, gone);
@@ -565,17 +632,24 @@ pub(crate) fn close(core: &mut Core, index: ConnectionIx) {
     end(core, index, End::Lost(LostReason::Closed));
 }
 
-/// Ends a connection or a pair after a verdict.
+/// Ends a connection or a pair after a verdict: `liveness` has declared its peer dead.
 pub(crate) fn deadline_passed(core: &mut Core, index: ConnectionIx, silence: Silence) {
     let index = core.table.application_lane_of(index);
     let Some(connection) = core.table.get_mut(index) else { return };
-    if let Some(key) = connection.check.filter(|_| connection.is_silenced()) {
-        core.liveness.end(key);
-        connection.check = Some(core.liveness.begin_passive(index.number(), &core.watch.moment()));
-        return;
+    // A plain PUB socket has no beacons, so it must fall silent once our drain has cancelled its filters. A verdict
+    // would report a loss where there is none, so restart the deadline.
+    if connection.is_silenced() {
+        if let Some(key) = connection.check {
+            core.liveness.end(key);
+            connection.check = Some(core.liveness.begin_passive(index.number(), &core.watch.moment()));
+            return;
+        }
     }
-    let (is_live, topology) = (connection.is_live(), connection.topology);
-    if connection.source.is_some() && !connection.has_beacon && connection.run.is_none() {
+    let is_live = connection.is_live();
+    let topology = connection.topology;
+    let may_be_plain_publisher =
+        connection.source.is_some() && !connection.has_beacon && connection.run.is_none();
+    if may_be_plain_publisher {
         plain::suspect(core, topology, Symptom::Silence);
     }
     reject(core, index, RejectReason::NotAdmitted);

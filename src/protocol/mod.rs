@@ -1,4 +1,8 @@
-//! The transport protocol. Each folder has one subject, and each file in it one step.
+//! The protocol logic: how records, sends and timers change the engine's state. The data is in `state`, and the sockets
+//! are in `io`.
+//!
+//! To follow a connection, read `handshake`, `lifecycle` and `closing`. To follow a record, read `calls` and `transfer`
+//! for the way out, and `receiving` for the way in. `tasks` lists all work that a turn schedules.
 //!
 //! `tests/source_rules/main.rs` keeps the files in an order: a file imports only from files before it.
 

@@ -1,15 +1,19 @@
-//! The log line for a peer that looks like a plain ZeroMQ socket. It changes nothing about the connection.
+//! Warns of a common mistake: the peer seems to be a plain ZeroMQ socket, which does not speak wakeful's protocol. This
+//! only writes a log line, and changes nothing about the connection.
 
 use crate::logs::{About, Level, anonymous};
 use crate::state::Core;
 use crate::state::ids::TopologyIx;
 
-/// What a plain socket does. No symptom is a proof, so each text names the other cause.
+/// A sign of a plain socket. None is a proof, so the log text also names other causes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Symptom {
+    /// The peer's first record is not one of wakeful's, or is the echo of our own hello.
     NoGreeting,
-    /// The side that first sees the mismatch closes, and may not have named its own type.
+    /// The peer has left ZeroMQ's handshake. The side that first sees a mismatch of socket types closes, and may not
+    /// have named its own type.
     WrongType,
+    /// The peer has completed ZeroMQ's handshake, but sends no admit or no beacons.
     Silence,
 }
 
@@ -19,9 +23,11 @@ pub(crate) fn suspect(core: &mut Core, topology: TopologyIx, symptom: Symptom) {
     let topology = core.topologies.get_mut(topology);
     // With credentials, a handshake has likelier reasons to fail.
     let has_credentials = topology.secret.is_some() || topology.keys.is_some() || topology.tls.is_some();
-    if matches!(symptom, Symptom::WrongType) && has_credentials
-        || std::mem::replace(&mut topology.plain_symptoms[symptom as usize], true)
-    {
+    if matches!(symptom, Symptom::WrongType) && has_credentials {
+        return;
+    }
+    let was_logged = std::mem::replace(&mut topology.plain_symptoms[symptom as usize], true);
+    if was_logged {
         return;
     }
     let what: &'static str = match symptom {
