@@ -16,28 +16,30 @@
 //! * The two lanes of a mesh pair end together. The application lane stands for the pair: it has the peer, the requests
 //!   and the events. The completion lane, which carries the replies, ends without an event.
 
+mod admission;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::transfer::{credit, egress};
+pub(crate) use self::admission::{identify, note_batches, remember};
+use super::transfer::egress;
 use crate::flow::{Control, TransportLost};
 use crate::io::{Linger, SendRefused};
 use crate::liveness::{CheckKey, PEER_DEADLINE, Silence};
 use crate::logs::About;
-use crate::name::{Rid, TopologyName};
+use crate::name::TopologyName;
 use crate::protocol::plain::{self, Symptom};
 use crate::state::Core;
 use crate::state::connection::ending::{ConfirmedClose, End, Ending, HalfClosed, LastProbe, Remains, Sweep};
 use crate::state::connection::phase::Phase;
-use crate::state::connection::{Connection, PeerHandlers, Side};
+use crate::state::connection::{Connection, Side};
 use crate::state::events::HostEvent;
 use crate::state::host::Handlers;
 use crate::state::ids::ConnectionIx;
-use crate::state::peer::{Failure, LostReason, PeerFacts, PublisherInfo};
+use crate::state::peer::{Failure, LostReason, PublisherInfo};
 use crate::state::table::Table;
 use crate::state::topology::{Topologies, TopologyEnd};
-use crate::wire::batch;
-use crate::wire::{Admission, HostState, KeptAdmission, Lane, ProbeId, Record, RejectReason};
+use crate::wire::{HostState, Lane, ProbeId, Record, RejectReason};
 
 /// The longest watched time for which the engine reads a half-closed connection whose transport is still up. With less,
 /// a network delay that a ready connection survives would cut off the last records. With more, a peer that keeps
@@ -141,61 +143,6 @@ pub(crate) fn connected(core: &mut Core, index: ConnectionIx) {
     // A plain ROUTER lacks the identity by which a mesh node addresses its hello, so that send ends the connection.
     if needs_identity && core.table.get(index).is_some_and(Connection::has_ended) {
         plain::suspect(core, topology, Symptom::WrongType);
-    }
-}
-
-/// Stores the peer's identity from its admission.
-pub(crate) fn identify(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>) {
-    let Some(connection) = core.table.get(index) else { return };
-    let Ok(rid) = Rid::new(admission.rid()) else { return };
-    let endpoint = match connection.side {
-        Side::Dialled { intent } => Some(core.table.intent(intent).endpoint.clone()),
-        Side::Accepted { .. } | Side::Loopback => None,
-    };
-    let topology = core.topologies.get(connection.topology).name.clone();
-    let peer = PeerFacts {
-        connection: connection.id,
-        topology,
-        rid,
-        generation: admission.generation(),
-        endpoint,
-        key: connection.key,
-        certificate: core.certificate(connection),
-        remote: connection.remote,
-        account: None,
-    }
-    .into_peer();
-    let Some(connection) = core.table.get_mut(index) else { return };
-    connection.peer = Some(peer);
-    // The dialler chooses the number that links the two lanes of a pair, and sends it in its hello. So only
-    // an accepted connection takes the number from its peer.
-    if connection.is_accepted() {
-        connection.pair = admission.pair();
-    }
-    remember(connection, admission);
-    credit::agree(core, index, admission);
-}
-
-/// Stores the largest record and batch that the peer accepts on a lane. A batch is one frame with several
-/// records.
-pub(crate) fn note_batches(connection: &mut Connection, admission: &Admission<'_>) {
-    connection.set_peer_limit(admission.max_message());
-    connection.queue.allow_batches(batch::announced(admission.extensions()).unwrap_or_default());
-}
-
-/// Stores the peer's newest admission.
-pub(crate) fn remember(connection: &mut Connection, admission: &Admission<'_>) {
-    note_batches(connection, admission);
-    let has_waited = connection.waits_for_peer();
-    connection.admission = Some(KeptAdmission::new(admission));
-    connection.peer_state = admission.state();
-    // `JustPrepared` restarts the handshake timer once more, because the peer's first probe is still to come.
-    if admission.state().takes_work() {
-        connection.handlers = match connection.handlers {
-            _ if has_waited => PeerHandlers::JustPrepared,
-            PeerHandlers::Unprepared => PeerHandlers::Prepared,
-            before => before,
-        };
     }
 }
 
