@@ -344,7 +344,7 @@ fn dial_socket(
     let socket_id = match core.io.dial(kind, endpoint, options) {
         Ok(socket_id) => socket_id,
         Err(error) => {
-            note_no_socket(core, intent, endpoint, &error);
+            note_no_socket(core, intent, endpoint, error);
             return None;
         }
     };
@@ -376,7 +376,7 @@ fn dial_socket(
 }
 
 /// Records why the system has refused a socket for a dial.
-fn note_no_socket(core: &mut Core, intent: IntentIx, endpoint: &Endpoint, error: &IoError) {
+fn note_no_socket(core: &mut Core, intent: IntentIx, endpoint: &Endpoint, error: IoError) {
     if let IoError::TooManySockets = error {
         core.file_descriptors.note_missed();
     } else if core.table.intent(intent).outage.attempts == 0 {
