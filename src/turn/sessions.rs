@@ -25,7 +25,7 @@ pub(super) fn serve(core: &mut Core, index: u32, host: &mut ToHost<'_>) {
     let Some((key, link)) = core.sessions.links.entry_at(index) else { return };
     let mut scratch = core.sessions.scratch.take().unwrap_or_else(|| Box::new([0; READ_BYTES]));
     if link.open().is_none() || core.sessions.scan.is_under_way() {
-        open(core, key, &mut *scratch);
+        advance_handshake(core, key, &mut *scratch);
     }
     serve_frames(core, key, &mut *scratch, host);
     core.sessions.scratch = Some(scratch);
@@ -34,8 +34,8 @@ pub(super) fn serve(core: &mut Core, index: u32, host: &mut ToHost<'_>) {
 
 /// Takes the steps of a link that is no open session.
 #[cold]
-fn open(core: &mut Core, key: Key, scratch: &mut [u8]) {
-    update(core, key);
+fn advance_handshake(core: &mut Core, key: Key, scratch: &mut [u8]) {
+    close_if_removed(core, key);
     while core.rotation.may_read() && core.sessions.links.get(key).is_some_and(|it| it.awaited().is_some()) {
         if !handshake::advance(core, key, scratch) {
             core.rotation.emptied();
@@ -47,7 +47,7 @@ fn open(core: &mut Core, key: Key, scratch: &mut [u8]) {
 
 /// Closes a link whose listener or dialler is gone, if the scan has not come to it yet.
 #[inline]
-fn update(core: &mut Core, key: Key) {
+fn close_if_removed(core: &mut Core, key: Key) {
     let is_removed = |sessions: &Sessions| {
         sessions
             .links
@@ -77,16 +77,16 @@ fn serve_frames(core: &mut Core, key: Key, scratch: &mut [u8], host: &mut ToHost
         if !core.rotation.may_read() || !is_emptied && bytes_read >= core.config.share_bytes_max {
             break;
         }
-        let (bytes, place) = if is_emptied { (0, 0..0) } else { read(core, key, scratch, &mut is_emptied) };
+        let (bytes, range) = if is_emptied { (0, 0..0) } else { read(core, key, scratch, &mut is_emptied) };
         if bytes == 0 {
-            return emptied(core, key, has_rest);
+            return end_share(core, key, has_rest);
         }
         bytes_read += bytes as u64;
-        let new = &scratch[place];
+        let new = &scratch[range];
         // New bytes that continue an earlier rest must join it first.
         let used = if has_rest { 0 } else { handle_frames(core, key, session, (new, is_emptied), host) };
         if is_emptied && used == new.len() && !has_rest {
-            return emptied(core, key, false);
+            return end_share(core, key, false);
         }
         has_rest |= keep_rest(core, key, new, used);
     }
@@ -97,7 +97,7 @@ fn serve_frames(core: &mut Core, key: Key, scratch: &mut [u8], host: &mut ToHost
 fn keep_rest(core: &mut Core, key: Key, new: &[u8], used: usize) -> bool {
     let Some(link) = core.sessions.links.get_mut(key) else { return count_lost(core, &new[used..]) };
     link.input.append(&new[used..], core.io.pool());
-    input::reserve(core, key, 0);
+    input::update_reservation(core, key, 0);
     // A read that has completed no frame is charged to nobody, but its time counts.
     if used == 0 {
         core.rotation.note_unknown_sender();
@@ -137,7 +137,7 @@ fn handle_rest(core: &mut Core, key: Key, session: Option<&Session>, host: &mut 
     }
     let has_rest = !rest.is_empty();
     core.sessions.links[key.index()].input = rest;
-    input::reserve(core, key, used);
+    input::update_reservation(core, key, used);
     has_rest
 }
 
@@ -164,7 +164,7 @@ fn take_heartbeats(core: &mut Core, key: Key, rest: &mut Backlog) {
 
 /// Ends a share that has nothing more to read.
 #[inline]
-fn emptied(core: &mut Core, key: Key, has_rest: bool) {
+fn end_share(core: &mut Core, key: Key, has_rest: bool) {
     if has_rest && !note_rest(core, key) {
         return;
     }
@@ -194,8 +194,8 @@ fn note_rest(core: &mut Core, key: Key) -> bool {
 #[inline]
 fn read(core: &mut Core, key: Key, mut into: &mut [u8], is_emptied: &mut bool) -> (usize, Range<usize>) {
     let Some(mut link) = core.sessions.links.get_mut(key) else { return (0, 0..0) };
-    if link.reading.is_rationed {
-        into = &mut into[..input::allowed(core, key)];
+    if link.reading.is_throttled {
+        into = &mut into[..input::read_limit(core, key)];
         link = &mut core.sessions.links[key.index()];
         if into.is_empty() {
             return (0, 0..0);
@@ -204,7 +204,7 @@ fn read(core: &mut Core, key: Key, mut into: &mut [u8], is_emptied: &mut bool) -
     // All that came before the end of a WebSocket is handled by now, unless it is held.
     let end = link.websocket.as_ref().and_then(|websocket| websocket.end());
     if let (Some(End::Broken(text)), false) = (end, link.is_holding()) {
-        frames::broken(core, key, text);
+        frames::protocol_error(core, key, text);
         let Some(again) = core.sessions.links.get_mut(key) else { return (0, 0..0) };
         link = again;
     }
@@ -219,13 +219,13 @@ fn read(core: &mut Core, key: Key, mut into: &mut [u8], is_emptied: &mut bool) -
     };
     let end_follows = link.reading.end != InputEnd::Unknown;
     *is_emptied = bytes < into.len() && !end_follows && !link.stream.holds_input();
-    let (place, websocket) =
+    let (range, websocket) =
         (link.decode(&mut into[..bytes], core.watch.moment().watched), link.websocket.as_deref());
     *is_emptied &= websocket.is_none_or(|websocket| websocket.end().is_none());
     if websocket.is_some_and(WebSocket::owes_pong) {
         output::websocket_pong(core, key);
     }
-    (bytes, place)
+    (bytes, range)
 }
 
 /// Handles the whole frames of `input` while the share lasts. Returns how many bytes are used up. If that is all, and
@@ -243,14 +243,14 @@ fn handle_frames(
         if !core.events.is_empty() || core.sessions.scan.is_under_way() {
             // The host may close this session or its listener during the waiting events.
             let Some(link) = core.sessions.links.get(key) else { break };
-            host.make_way(core, link.account, &|core| update(core, key));
+            host.make_way(core, link.account, &|core| close_if_removed(core, key));
             if !core.rotation.may_read() {
                 break;
             }
         }
         let Some(link) = core.sessions.links.get(key) else { break };
         let Some(session) = session.filter(|_| link.session.is_some()) else {
-            pass_over(core, link.account, input.len() - used);
+            charge_discarded(core, link.account, input.len() - used);
             return input.len();
         };
         let (account, payload_bytes_max) = (link.account, link.limits.payload_bytes_max);
@@ -272,7 +272,7 @@ fn handle_frames(
             }
             Err(text) => {
                 let text = handshake::note_unwanted_tls(core, key, &input[used..]).unwrap_or(text);
-                frames::broken(core, key, text);
+                frames::protocol_error(core, key, text);
                 return input.len();
             }
         }
@@ -282,7 +282,7 @@ fn handle_frames(
 
 /// Charges bytes that are no longer read as frames.
 #[cold]
-fn pass_over(core: &mut Core, account: AccountKey, bytes: usize) {
+fn charge_discarded(core: &mut Core, account: AccountKey, bytes: usize) {
     core.rotation.charge_read(account, bytes as u64);
     step_done(core);
 }

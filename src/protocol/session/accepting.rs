@@ -20,7 +20,7 @@ pub(crate) fn wake_listeners(core: &mut Core) {
 }
 
 /// Opens a listener's port, or begins to close it, if its health checks must see the state of the host.
-pub(super) fn follow_state(core: &mut Core, key: Key) {
+pub(super) fn update_port(core: &mut Core, key: Key) {
     let group = &core.sessions.groups[key.index()];
     let is_wanted = !group.limits.has_tcp_checks || group.state(core.host.state).takes_work();
     if is_wanted {
@@ -46,13 +46,13 @@ fn reopen(core: &mut Core, key: Key) {
     let now = core.watch.moment().now;
     match core.io.tcp().listen(*address, key) {
         Ok((socket, _)) => {
-            (port.socket, port.is_taken) = (Some(socket), false);
+            (port.socket, port.has_logged_bind_error) = (Some(socket), false);
             if tls.is_some() {
                 core.io.shared.acceptors.secure(socket);
             }
         }
         Err(error) => {
-            if !std::mem::replace(&mut port.is_taken, true) {
+            if !std::mem::replace(&mut port.has_logged_bind_error, true) {
                 core.logs.change(
                     now,
                     About::Session,

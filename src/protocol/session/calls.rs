@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use super::output::{self, Shared};
+use super::output::{self, SharedPush};
 use crate::clock::RealTime;
 use crate::collections::slots::Key;
 use crate::error::{NoRoute, SendError};
@@ -36,7 +36,7 @@ pub(crate) enum Earlier {
 
 pub(crate) fn push_latest(core: &mut Core, id: SessionId, packet: &Packet<'_>) -> Result<(), SendError> {
     packet.check_name().and(packet.check_metadata())?;
-    let mut shared = Shared::new(packet, core);
+    let mut shared = SharedPush::new(packet, core);
     let pushed = push_shared(core, core.sessions.key(id), &mut shared, Earlier::IsReplaced);
     shared.release(core);
     pushed
@@ -50,7 +50,7 @@ pub(crate) fn push_many(
     earlier: Earlier,
 ) -> Result<usize, SendError> {
     packet.check_name().and(packet.check_metadata())?;
-    let (mut shared, mut accepted, mut too_large) = (Shared::new(packet, core), 0, None);
+    let (mut shared, mut accepted, mut too_large) = (SharedPush::new(packet, core), 0, None);
     for id in ids {
         match push_shared(core, core.sessions.key(id), &mut shared, earlier) {
             Ok(()) => accepted += 1,
@@ -65,12 +65,12 @@ pub(crate) fn push_many(
 fn push_shared(
     core: &mut Core,
     key: Key,
-    shared: &mut Shared<'_>,
+    shared: &mut SharedPush<'_>,
     earlier: Earlier,
 ) -> Result<(), SendError> {
     let is_latest = earlier == Earlier::IsReplaced;
     let has_room = output::has_room(core, key)
-        || is_latest && output::fits_in_place(&mut core.sessions, key, shared.packet);
+        || is_latest && output::fits_as_replacement(&mut core.sessions, key, shared.packet);
     if admit(&mut core.sessions, key, shared.packet.payload().len(), has_room)? {
         output::queue_ping(core, key);
         shared.flush(core, key);
@@ -81,7 +81,7 @@ fn push_shared(
 
 pub(crate) fn mark_logged_in(sessions: &mut Sessions, id: SessionId) -> bool {
     let open = sessions.links.get_mut(sessions.key(id)).and_then(SessionLink::open_mut);
-    open.map(|open| open.anonymous_since = None).is_some()
+    open.map(|open| open.awaits_login_since = None).is_some()
 }
 
 pub(crate) fn request(
@@ -100,7 +100,7 @@ pub(crate) fn request(
     if group.is_listener() {
         return Err(SendError::Unsupported);
     }
-    link.open_mut().ok_or(LOST)?.has_asked = true;
+    link.open_mut().ok_or(LOST)?.has_sent_request = true;
     core.rotation.set_awaited(link.socket, true);
     let request =
         core.sessions.requests.begin(key.index(), deadline).map_err(|_| SendError::TooManyRequests)?;
@@ -114,7 +114,7 @@ pub(crate) fn request(
 }
 
 pub(crate) fn reply(core: &mut Core, token: &ReplyToken, packet: &Packet<'_>) -> Result<(), SendError> {
-    let (key, sequence) = asked(&core.sessions, token)?;
+    let (key, sequence) = request_of(&core.sessions, token)?;
     send(core, key, Kind::Response(sequence), packet, core.sessions.replies.is_in_handler(token))?;
     forget(core, token);
     Ok(())
@@ -126,7 +126,7 @@ pub(crate) fn fail(
     error_code: &str,
     message: &str,
 ) -> Result<(), SendError> {
-    let (key, sequence) = asked(&core.sessions, token)?;
+    let (key, sequence) = request_of(&core.sessions, token)?;
     send_error(core, key, sequence, (error_code, message), core.sessions.replies.is_in_handler(token))?;
     forget(core, token);
     Ok(())
@@ -154,7 +154,7 @@ pub(crate) fn answer(
 /// Fails a request that the host neither answered nor claimed.
 pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: DeclineReason) {
     core.stats.counters.unclaimed += 1;
-    if let Ok((key, sequence)) = asked(&core.sessions, token) {
+    if let Ok((key, sequence)) = request_of(&core.sessions, token) {
         decline(core, key, sequence, reason);
     }
     forget(core, token);
@@ -162,7 +162,7 @@ pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: Dec
 
 /// Fails an open request if its listener drains. Returns whether it may be handled, and `None` if there is no such request.
 pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
-    let (key, sequence) = asked(&core.sessions, token).ok()?;
+    let (key, sequence) = request_of(&core.sessions, token).ok()?;
     let state = core.sessions.groups.get(core.sessions.links.get(key)?.group)?.state(core.host.state);
     let is_refused = state.is_shutting_down();
     if is_refused {
@@ -183,20 +183,20 @@ pub(crate) fn holds_request(core: &mut Core, key: Key, input: &[u8]) -> bool {
             session::parse(input, link.limits.payload_bytes_max),
             Ok(Some(Frame { kind: Kind::Request(_), .. }))
         );
-    if !may_wait || !overdraws(&mut core.sessions, key, 0) || output::has_room(core, key) {
+    if !may_wait || !charge_overdraft(&mut core.sessions, key, 0) || output::has_room(core, key) {
         return false;
     }
     let link = &mut core.sessions.links[key.index()];
     let Some(open) = link.open_mut() else { return false };
     open.is_holding = open.overdraft >= OVERDRAFT_MAX;
     open.overdraft = open.overdraft.saturating_add(REQUEST_COST);
-    link.reading.is_rationed |= link.is_holding();
+    link.reading.is_throttled |= link.is_holding();
     link.is_holding()
 }
 
 /// Counts an answer that goes beyond a full queue. Returns whether the session may have one.
 #[cold]
-fn overdraws(sessions: &mut Sessions, key: Key, bytes: usize) -> bool {
+fn charge_overdraft(sessions: &mut Sessions, key: Key, bytes: usize) -> bool {
     let link = sessions.open(key).filter(|(link, group)| group.is_listener() && link.takes_frames());
     let open = link.and_then(|(link, _)| link.open_mut());
     open.map(|open| open.overdraft = open.overdraft.saturating_add(bytes as u32)).is_some()
@@ -204,7 +204,7 @@ fn overdraws(sessions: &mut Sessions, key: Key, bytes: usize) -> bool {
 
 /// Fails the request that is being handled, for the host.
 pub(super) fn decline(core: &mut Core, key: Key, sequence: NonZeroU64, reason: DeclineReason) {
-    if overdraws(&mut core.sessions, key, 0) || output::has_room(core, key) {
+    if charge_overdraft(&mut core.sessions, key, 0) || output::has_room(core, key) {
         let _ = send_error(core, key, sequence, (reason.name(), reason.name()), true);
     }
 }
@@ -222,7 +222,7 @@ pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
 }
 
 #[inline]
-fn asked(sessions: &Sessions, token: &ReplyToken) -> Result<(Key, NonZeroU64), SendError> {
+fn request_of(sessions: &Sessions, token: &ReplyToken) -> Result<(Key, NonZeroU64), SendError> {
     let (owner, sequence) = sessions.replies.peek(token).ok_or(SendError::RequestGone)?;
     sessions.links.key_at(owner).zip(NonZeroU64::new(sequence)).ok_or(SendError::RequestGone)
 }
@@ -263,7 +263,7 @@ fn send(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>, is_owed: boo
             group.totals.sent.count(bytes);
             link.output.note_payload(bytes);
         }
-        _ => make_way(core, key, (bytes, session::frame_bytes(kind, packet)), is_owed)?,
+        _ => admit_slow_path(core, key, (bytes, session::frame_bytes(kind, packet)), is_owed)?,
     }
     output::queue(core, key, kind, packet);
     Ok(())
@@ -271,13 +271,14 @@ fn send(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>, is_owed: boo
 
 /// Counts a payload of `bytes` that may meet a limit, or refuses it.
 #[inline(never)]
-fn make_way(
+fn admit_slow_path(
     core: &mut Core,
     key: Key,
     (bytes, frame_bytes): (usize, usize),
     is_owed: bool,
 ) -> Result<(), SendError> {
-    let has_room = output::has_room(core, key) || is_owed && overdraws(&mut core.sessions, key, frame_bytes);
+    let has_room =
+        output::has_room(core, key) || is_owed && charge_overdraft(&mut core.sessions, key, frame_bytes);
     if admit(&mut core.sessions, key, bytes, has_room)? {
         output::queue_ping(core, key);
     }
@@ -306,7 +307,7 @@ fn admit(sessions: &mut Sessions, key: Key, bytes: usize, has_room: bool) -> Res
 pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> bool {
     let link =
         core.sessions.requests.position_of(request).and_then(|(owner, _)| core.sessions.links.at(owner));
-    let is_pending = link.and_then(SessionLink::open).is_some_and(|open| open.has_asked);
+    let is_pending = link.and_then(SessionLink::open).is_some_and(|open| open.has_sent_request);
     if is_pending {
         core.sessions.requests.cancel(request);
         core.emit(HostEvent::Session(SessionNews::Ended(request, why)));

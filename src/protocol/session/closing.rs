@@ -39,7 +39,7 @@ pub(crate) fn reset(core: &mut Core, key: Key) -> bool {
     link.output.clear(core.io.pool());
     link.reading.is_stopped = true;
     if !close_as(core, key, (SessionEnd::Closed(CloseReason::TransportError), "".into()), Some(true)) {
-        give_up(core, key, true);
+        abort(core, key, true);
     }
     true
 }
@@ -53,7 +53,7 @@ fn close_as(
 ) -> bool {
     let (now, watched) = (core.clock_now(), core.watch.moment().watched);
     let Some((link, group)) = core.sessions.open(key) else { return false };
-    let (Some(session), Some(&Open { opened_at, has_asked, notice, .. })) =
+    let (Some(session), Some(&Open { opened_at, has_sent_request, notice, .. })) =
         (link.session.clone(), link.open())
     else {
         return false;
@@ -73,7 +73,7 @@ fn close_as(
         websocket.note_broken(&text);
     }
     link.open_mut().into_iter().for_each(|open| open.wants_room = false);
-    let at_once = if has_asked { REQUESTS_AT_ONCE_MAX } else { 0 };
+    let at_once = if has_sent_request { REQUESTS_AT_ONCE_MAX } else { 0 };
     group.open -= 1;
     group.totals.closed.count(end.name());
     if let Role::Dialler { backoff, .. } = &mut group.role {
@@ -95,7 +95,7 @@ fn close_as(
     }
     core.sessions.replies.forget(key.index());
     if let Some(resets) = is_given_up {
-        give_up(core, key, resets);
+        abort(core, key, resets);
     } else {
         if let Some(reason) = reason_of(end, session.is_dialled).filter(|_| !has_notice) {
             send_notice(core, key, reason, &text);
@@ -160,8 +160,8 @@ pub(super) fn close_timeout(link: &mut SessionLink, end: SessionEnd, now: WatchT
         }
         _ => LINGER,
     };
-    link.count_progress(now);
-    let time = pause + link.limits.transit(link.unread());
+    link.update_progress(now);
+    let time = pause + link.limits.transit_time(link.unread());
     if link.writing.full_since.is_some() { time.max(link.limits.write_time()) } else { time }
 }
 
@@ -170,7 +170,7 @@ pub(super) fn close_timeout(link: &mut SessionLink, end: SessionEnd, now: WatchT
 pub(super) fn send_notice(core: &mut Core, key: Key, reason: CloseReason, text: &str) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     let subprotocol = link.session.as_ref().and_then(|session| session.subprotocol());
-    let is_unanswered = link.output.is_only(http::acceptance_bytes(subprotocol));
+    let is_unanswered = link.output.is_unwritten_with_len(http::acceptance_bytes(subprotocol));
     if link.websocket.take_if(|websocket| is_unanswered && !websocket.is_client()).is_some() {
         link.output.clear(core.io.pool());
         link.session = None;
@@ -186,11 +186,11 @@ pub(super) fn send_notice(core: &mut Core, key: Key, reason: CloseReason, text: 
 /// Begins the wait for the other end's close. The caller keeps it in the stage of the link.
 pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) -> Linger {
     let (until, moment) = (core.watched_now().plus(time), core.watch.moment());
-    core.sessions.set_limit(key, core.clock_now().plus(LINGER));
+    core.sessions.set_link_timer(key, core.clock_now().plus(LINGER));
     let link = &mut core.sessions.links[key.index()];
     link.reading.watermark = None;
     if core.rotation.is_empty(link.account) && !link.reading.is_stopped {
-        link.reading.reached = [link.stream.position(); 2];
+        link.reading.watermark_positions = [link.stream.position(); 2];
     }
     if link.output.is_empty() {
         link.note_last_write(moment.watched);
@@ -198,7 +198,7 @@ pub(super) fn await_close(core: &mut Core, key: Key, time: Duration) -> Linger {
     if link.is_holding() {
         core.rotation.note_readable(link.socket);
     }
-    Linger { until, leaves_much: link.unread() > LEFTOVER_BYTES_MAX, ..Linger::default() }
+    Linger { until, has_much_in_flight: link.unread() > LEFTOVER_BYTES_MAX, ..Linger::default() }
 }
 
 /// Keeps the socket of a link that has queued its last frame, until the other end closes it or `time` is over.
@@ -217,12 +217,12 @@ pub(super) fn linger(core: &mut Core, key: Key, time: Duration) {
         output::flush(core, key);
     }
     let link = &mut core.sessions.links[key.index()];
-    link.reading.is_rationed = true;
+    link.reading.is_throttled = true;
     if link.reading.is_stopped {
         core.rotation.note_readable(link.socket);
     }
-    if output::is_written_out(link) && link.reading.end == InputEnd::Read || is_crowded {
-        cut_off(core, key);
+    if output::shut_down_if_flushed(link) && link.reading.end == InputEnd::Read || is_crowded {
+        flush_and_remove(core, key);
     }
 }
 
@@ -238,24 +238,24 @@ pub(super) fn check_linger(core: &mut Core, key: Key) {
     let Some(&mut Linger { mut until, late_bytes, .. }) = link.linger().filter(|_| !is_over) else {
         return remove(core, key);
     };
-    link.count_progress(moment.watched);
+    link.update_progress(moment.watched);
     if link.output.is_empty() {
         until = until.min(link.reads_until());
     }
     let takes_backlog = link.open().is_some() && late_bytes < IN_FLIGHT_BYTES_MAX;
     if takes_backlog {
-        until = until.plus(link.limits.transit(late_bytes));
+        until = until.plus(link.limits.transit_time(late_bytes));
     }
     let has_stopped_reading = link.has_stopped_reading(link.limits.write_time().max(LINGER), moment.watched);
     if moment.watched < until && !has_stopped_reading {
         link.reading.watermark = None;
-        core.sessions.set_limit(key, moment.watches(until).min(moment.now.plus(WATCH_STEP)));
-    } else if takes_backlog && !input::has_handled_all(link, &mut core.rotation, WatchTime::START) {
+        core.sessions.set_link_timer(key, moment.watches(until).min(moment.now.plus(WATCH_STEP)));
+    } else if takes_backlog && !input::has_handled_backlog(link, &mut core.rotation, WatchTime::START) {
         // A full socket needs a round trip or more to refill.
-        core.sessions.set_limit(key, moment.now.plus(WATCH_STEP));
+        core.sessions.set_link_timer(key, moment.now.plus(WATCH_STEP));
     } else {
         close(core, key, SessionEnd::Drained, "".into());
-        give_up(core, key, false);
+        abort(core, key, false);
     }
 }
 
@@ -274,7 +274,7 @@ pub(crate) fn input_ended(core: &mut Core, key: Key) {
 }
 
 /// Closes the socket of a link that gets no more steps, after writing all that it takes.
-pub(super) fn cut_off(core: &mut Core, key: Key) {
+pub(super) fn flush_and_remove(core: &mut Core, key: Key) {
     core.unbudgeted(|core| output::flush(core, key));
     remove(core, key);
 }
@@ -282,23 +282,24 @@ pub(super) fn cut_off(core: &mut Core, key: Key) {
 /// Does the same when the time of a stop is over. If the last bytes have waited only for the budget, the other end gets the
 /// time to read them: any input after the close would reset the connection.
 pub(super) fn end_at_stop(core: &mut Core, key: Key) {
-    output::note_step(core, key);
+    output::note_deferred_write(core, key);
     core.unbudgeted(|core| output::flush(core, key));
     let written =
         core.sessions.links.get(key).filter(|link| link.output.is_empty() && core.io.shared.is_strict());
-    let until = written.and_then(|link| link.writing.stepped_at).map(|at| at.plus(io::CLOSE_LINGER));
+    let until = written.and_then(|link| link.writing.deferred_write_at).map(|at| at.plus(io::CLOSE_LINGER));
     match until.filter(|until| *until > core.watch.moment().now) {
-        Some(until) => core.sessions.limits.set(key.index(), (until, key)),
+        Some(until) => core.sessions.link_timers.set(key.index(), (until, key)),
         None => remove(core, key),
     }
 }
 
 /// Closes the socket of an end that has had its time. A reset frees what the kernel still holds for it.
-fn give_up(core: &mut Core, key: Key, resets: bool) {
+fn abort(core: &mut Core, key: Key, resets: bool) {
     core.unbudgeted(|core| output::flush(core, key));
     let Some(link) = core.sessions.links.get_mut(key) else { return };
-    let leaves_much = link.linger().is_some_and(|linger| std::mem::take(&mut linger.leaves_much));
-    if resets || leaves_much || !link.output.is_empty() {
+    let has_much_in_flight =
+        link.linger().is_some_and(|linger| std::mem::take(&mut linger.has_much_in_flight));
+    if resets || has_much_in_flight || !link.output.is_empty() {
         link.stream.limit_leftovers(Duration::ZERO);
     }
     remove(core, key);
@@ -310,11 +311,12 @@ pub(super) fn remove(core: &mut Core, key: Key) {
     core.io.shared.acceptors.leave(PendingConnection::Session(key));
     // A dialler needs no guard against a crowd that does not read, and a slow server may still be working through its packets.
     let is_dialled = link.session.as_ref().is_some_and(|session| session.is_dialled);
-    if !is_dialled && link.linger().is_some_and(|linger| linger.leaves_much) {
+    if !is_dialled && link.linger().is_some_and(|linger| linger.has_much_in_flight) {
         // Only the kernel sees whether the bytes that it holds still move. A client that drains closes its half first, and its
         // window opens only when it has handled much of its socket.
         let is_half_closed = link.reading.end == InputEnd::Read;
-        let reading_time = if is_half_closed { link.limits.transit(link.unread()) } else { Duration::ZERO };
+        let reading_time =
+            if is_half_closed { link.limits.transit_time(link.unread()) } else { Duration::ZERO };
         link.stream.limit_leftovers(link.limits.write_time().max(LINGER).saturating_add(reading_time));
     }
     // Only a host or a listener that leaves cuts sessions that have done no wrong. A flood must not cost a serving host
@@ -323,7 +325,7 @@ pub(super) fn remove(core: &mut Core, key: Key) {
     let is_counted =
         link.session.is_some() && !group.map_or(core.host.state, |it| it.state(core.host.state)).admits();
     if link.session.is_some() {
-        core.stats.counters.unhandled += count_whole(link, core.io.pool()).0;
+        core.stats.counters.unhandled += drop_whole_frames(link, core.io.pool()).0;
     }
     if is_counted && (link.reading.is_stopped || !core.rotation.is_empty(link.account)) {
         // A handler may be reading the bytes that come before those in the socket.
@@ -333,7 +335,7 @@ pub(super) fn remove(core: &mut Core, key: Key) {
         core.stats.counters.unhandled += packets;
         if let Some(bytes) = counted {
             core.sessions.set_stage(key, Stage::Counting(bytes));
-            return core.sessions.set_limit(key, core.watch.moment().now);
+            return core.sessions.set_link_timer(key, core.watch.moment().now);
         }
     }
     input::discard(core, key);
@@ -350,7 +352,7 @@ fn count_unread(link: &mut SessionLink, most: u64, pool: &mut Pool) -> (u64, Opt
     let (mut scratch, mut packets, mut counted) = ([0; 4 << 10], 0, before);
     link.stream.clear_watermark();
     loop {
-        let (whole, is_valid) = count_whole(link, pool);
+        let (whole, is_valid) = drop_whole_frames(link, pool);
         packets += whole;
         if !is_valid || u64::from(counted) >= IN_FLIGHT_BYTES_MAX {
             return (packets, None);
@@ -366,7 +368,7 @@ fn count_unread(link: &mut SessionLink, most: u64, pool: &mut Pool) -> (u64, Opt
 }
 
 /// Drops the whole frames of a link's input. Returns the number of packets among them, and whether a frame may follow.
-fn count_whole(link: &mut SessionLink, pool: &mut Pool) -> (u64, bool) {
+fn drop_whole_frames(link: &mut SessionLink, pool: &mut Pool) -> (u64, bool) {
     let (packets, bytes, is_valid) =
         session::count_packets(link.input.bytes(), link.limits.payload_bytes_max);
     link.input.consume(bytes, pool);

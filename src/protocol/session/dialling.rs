@@ -19,15 +19,15 @@ pub(super) fn dial(core: &mut Core, key: Key) {
     match core.io.tcp().connect(to, core.sessions.links.next_key().index()) {
         Ok(Some(stream)) => {
             let link = opening::add(core, key, stream, to);
-            core.sessions.set_limit(link, core.watch.moment().now.plus(DIAL_TIME_MAX));
+            core.sessions.set_link_timer(link, core.watch.moment().now.plus(DIAL_TIME_MAX));
         }
-        Ok(None) if core.io.has_descriptors(1) => failed(core, key, Failure::Unreachable),
-        Ok(None) | Err(_) => failed(core, key, Failure::NoSocket),
+        Ok(None) if core.io.has_descriptors(1) => record_failure(core, key, Failure::Unreachable),
+        Ok(None) | Err(_) => record_failure(core, key, Failure::NoSocket),
     }
 }
 
 /// Goes on with a dialled link if it is connected, or ends the attempt if it has failed or `is_late`.
-pub(super) fn check(core: &mut Core, key: Key, is_late: bool) {
+pub(super) fn check_connect(core: &mut Core, key: Key, is_late: bool) {
     let Some(link) = core.sessions.links.get(key) else { return };
     match link.stream.is_connected() {
         Some(true) if core.sessions.groups[link.group.index()].tls.is_some() => {
@@ -48,7 +48,7 @@ pub(super) fn connected(core: &mut Core, key: Key) {
         if link.stream.was_asked() {
             output::queue_ping(core, key);
             output::flush(core, key);
-            return opening::wait_for(core, key, Awaited::Answer);
+            return opening::wait_for(core, key, Awaited::CertificateAccepted);
         }
         return opening::open(core, key, None);
     };
@@ -67,11 +67,11 @@ pub(super) fn connected(core: &mut Core, key: Key) {
 /// Ends the attempt of this link.
 pub(super) fn fail(core: &mut Core, key: Key, failure: Failure) {
     let Some(link) = core.sessions.links.get(key) else { return };
-    failed(core, link.group, failure);
+    record_failure(core, link.group, failure);
     closing::remove(core, key);
 }
 
-pub(super) fn failed(core: &mut Core, key: Key, failure: Failure) {
+pub(super) fn record_failure(core: &mut Core, key: Key, failure: Failure) {
     let Some(Group { role: Role::Dialler { backoff, has_failed, .. }, channel, totals, .. }) =
         core.sessions.groups.get_mut(key)
     else {

@@ -22,33 +22,33 @@ const HELD_TIME_MAX: Duration = Duration::from_secs(20);
 /// Ends a listed session.
 pub(crate) fn end_listed(core: &mut Core) {
     if let Some(key) = core.sessions.draining.pop_last() {
-        end_if_read(core, key);
+        notify_if_read(core, key);
     }
 }
 
 /// Ends a session whose input is read. Any other is listed then, and gets at most until its next ping.
-pub(super) fn end_if_read(core: &mut Core, key: Key) {
+pub(super) fn notify_if_read(core: &mut Core, key: Key) {
     let is_done =
         core.sessions.is_leaving(key, core.host.state) && !core.sessions.replies.has_any(key.index());
     let link = core.sessions.links.get_mut(key).filter(|_| is_done);
-    if link.is_some_and(|link| input::has_handled(link, &mut core.rotation, WatchTime::START)) {
-        end(core, key);
+    if link.is_some_and(|link| input::has_handled_to_watermark(link, &mut core.rotation, WatchTime::START)) {
+        notify_if_answered(core, key);
     }
 }
 
 /// Returns when the first drain of a listener is reported.
 pub(crate) fn need(Core { sessions, watch, .. }: &Core) -> Need {
-    Need::timer(DueReason::Session, ends(sessions, watch).flatten().min())
+    Need::timer(DueReason::Session, report_times(sessions, watch).flatten().min())
         .rechecked_if(!sessions.drains.is_empty())
 }
 
 /// Sends the notice to an accepted session of a leaving host or listener, unless it has an open request.
-pub(super) fn end(core: &mut Core, key: Key) {
+pub(super) fn notify_if_answered(core: &mut Core, key: Key) {
     if !core.sessions.is_leaving(key, core.host.state) || core.sessions.replies.has_any(key.index()) {
         return;
     }
     // The answer to an upgrade must leave first, or the notice would replace it.
-    if output::withholds_answer(core, key) {
+    if output::withholds_upgrade_response(core, key) {
         return;
     }
     output::flush(core, key);
@@ -63,14 +63,14 @@ pub(super) fn end(core: &mut Core, key: Key) {
 }
 
 /// Returns whether a session is dialled and open, and the engine stops with the remaining time of a drain.
-pub(super) fn reads_on_at_stop(core: &Core, link: &SessionLink) -> bool {
+pub(super) fn stays_open_at_stop(core: &Core, link: &SessionLink) -> bool {
     let is_dialled = link.open().is_some() && link.session.as_ref().is_some_and(|it| it.is_dialled);
     let deadline = core.host.leaving.map(|leaving| leaving.until);
     is_dialled && core.sessions.closes_at == deadline && deadline > Some(core.watch.moment().now)
 }
 
 /// Sends the notice to the server of a dialled session, unless it has one. The server may close until the drain's deadline.
-pub(super) fn end_dialled(core: &mut Core, key: Key) {
+pub(super) fn notify_dialled(core: &mut Core, key: Key) {
     let has_no_notice = core.sessions.links.get(key).is_some_and(SessionLink::takes_frames);
     if let Some(deadline) = core.sessions.closes_at.filter(|_| has_no_notice) {
         give_notice(core, key, CloseReason::ClientClose, deadline.since(core.watch.moment().now));
@@ -97,7 +97,7 @@ fn give_notice(core: &mut Core, key: Key, reason: CloseReason, time: Duration) {
 pub(crate) fn report(core: &mut Core) {
     let now = core.watch.moment().now;
     let first_due =
-        |core: &Core| ends(&core.sessions, &core.watch).position(|at| at.is_some_and(|at| at <= now));
+        |core: &Core| report_times(&core.sessions, &core.watch).position(|at| at.is_some_and(|at| at <= now));
     while let Some(at) = first_due(core) {
         let (key, _) = core.sessions.drains.remove(at);
         if let Some(Group { channel, open, is_drain_cut, .. }) = core.sessions.groups.get(key) {
@@ -110,7 +110,7 @@ pub(crate) fn report(core: &mut Core) {
 }
 
 /// Returns when each drain of a listener is reported, as things stand now.
-fn ends(sessions: &Sessions, watch: &Watch) -> impl Iterator<Item = Option<ClockTime>> {
+fn report_times(sessions: &Sessions, watch: &Watch) -> impl Iterator<Item = Option<ClockTime>> {
     sessions.drains.iter().map(|&(key, until)| {
         let has_sessions = sessions.groups.get(key).is_some_and(|group| group.open > 0);
         if has_sessions { until } else { Some(watch.moment().now) }

@@ -28,13 +28,13 @@ pub(crate) fn take(core: &mut Core, key: Key, frame: &Frame<'_>) -> Option<ForHo
     let state = group.state(core.host.state);
     let state = if open.notice.is_some() && state.takes_work() { HostState::Draining } else { state };
     let (now, is_dialled) = (core.watch.moment().watched, !group.is_listener());
-    (progress.heard_at, open.pings, open.unfinished_since) = (now, 0, None);
+    (progress.heard_at, open.unanswered_pings, open.unfinished_since) = (now, 0, None);
     if frame.kind != Kind::Control {
-        open.used_at = now;
+        open.active_at = now;
         group.totals.received.count(frame.packet.payload().len());
     }
     match frame.kind {
-        Kind::Control => control(core, key, frame.packet.name(), frame.packet.payload()),
+        Kind::Control => take_control(core, key, frame.packet.name(), frame.packet.payload()),
         // A client learns of a drain only by the closing notice.
         Kind::Send if state.takes_work() || state.is_leaving() || is_dialled => {
             return Some(ForHost::Message);
@@ -92,26 +92,26 @@ pub(crate) fn is_heartbeat(frame: &Frame<'_>) -> bool {
 }
 
 #[cold]
-fn control(core: &mut Core, key: Key, name: &str, payload: &[u8]) {
+fn take_control(core: &mut Core, key: Key, name: &str, payload: &[u8]) {
     let (link, now) = (&mut core.sessions.links[key.index()], core.watch.moment().watched);
     match name {
-        PING | PONG if !payload.is_empty() => broken(core, key, "a heartbeat has a payload"),
+        PING | PONG if !payload.is_empty() => protocol_error(core, key, "a heartbeat has a payload"),
         PING => output::pong(core, key),
         PONG => link.note_pong(&core.watch.moment()),
         CLOSING => match session::parse_closing(payload) {
             Some((reason, text)) => {
                 closing::close(core, key, SessionEnd::PeerClosed(reason), text.to_owned().into());
             }
-            None => broken(core, key, "the closing notice is not valid"),
+            None => protocol_error(core, key, "the closing notice is not valid"),
         },
         // It may be large, so it must spend a stranger's time like any other packet.
-        _ => link.open_mut().into_iter().for_each(|open| open.used_at = now),
+        _ => link.open_mut().into_iter().for_each(|open| open.active_at = now),
     }
 }
 
 /// Closes a session whose other end has broken the protocol. Its further input is not read as frames.
 #[cold]
-pub(crate) fn broken(core: &mut Core, key: Key, text: &'static str) {
+pub(crate) fn protocol_error(core: &mut Core, key: Key, text: &'static str) {
     core.stats.counters.protocol_errors +=
         u64::from(closing::close(core, key, SessionEnd::Protocol, text.into()));
     input::discard(core, key);

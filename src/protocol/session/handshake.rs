@@ -36,7 +36,7 @@ fn identify(core: &mut Core, key: Key, client: Option<SocketAddr>) {
     link.remote = client.unwrap_or(link.remote);
     link.remote.set_ip(link.remote.ip().to_canonical());
     if let Some((port, max)) = group.port().zip(client.and(link.limits.sessions_per_address_max)) {
-        link.claim = port.addresses.claim(link.remote.ip(), max, &[Claim::Admitted, Claim::Leaving]);
+        link.claim = port.addresses.claim(link.remote.ip(), max, &[Claim::Admitted, Claim::Closing]);
         if link.claim.is_none() {
             return drop_bad(core, key);
         }
@@ -44,19 +44,19 @@ fn identify(core: &mut Core, key: Key, client: Option<SocketAddr>) {
     if group.tls.is_some() {
         wait_for(core, key, Awaited::Tls { is_check: client.is_none() });
     } else {
-        go_on(core, key, client.is_none());
+        transport_ready(core, key, client.is_none());
     }
 }
 
 /// Goes on when an accepted link can carry the bytes of a session.
-pub(super) fn go_on(core: &mut Core, key: Key, is_check: bool) {
+pub(super) fn transport_ready(core: &mut Core, key: Key, is_check: bool) {
     let link = &core.sessions.links[key.index()];
     let group = &core.sessions.groups[link.group.index()];
-    match (link.claim == Some(Claim::Leaving), group.scheme.is_websocket()) {
+    match (link.claim == Some(Claim::Closing), group.scheme.is_websocket()) {
         (true, true) => opening::refuse(core, key, Status::TooManyRequests, TOO_MANY),
         (true, false) => wait_for(core, key, Awaited::Refusal),
         (false, true) => wait_for(core, key, Awaited::Request),
-        (false, false) if link.limits.has_tcp_checks || is_check => wait_for(core, key, Awaited::Sign),
+        (false, false) if link.limits.has_tcp_checks || is_check => wait_for(core, key, Awaited::FirstByte),
         (false, false) => admit(core, key),
     }
 }
@@ -71,7 +71,7 @@ fn admit(core: &mut Core, key: Key) {
         }
         port.next_refusal_at = moment.now.plus(REFUSAL_WAIT);
     }
-    if opening::is_welcome(core, key) {
+    if opening::admit_or_refuse(core, key) {
         opening::open(core, key, None);
     }
 }
@@ -111,7 +111,7 @@ pub(crate) fn note_unwanted_tls(core: &mut Core, key: Key, bytes: &[u8]) -> Opti
         count_tls_failure(core, group, TlsFailure::TlsWanted);
         return None;
     }
-    dialling::failed(core, group, Failure::Tls(TlsFailure::TlsWanted));
+    dialling::record_failure(core, group, Failure::Tls(TlsFailure::TlsWanted));
     Some("it wants TLS, at a tls:// endpoint")
 }
 
@@ -127,23 +127,23 @@ pub(crate) fn advance(core: &mut Core, key: Key, scratch: &mut [u8]) -> bool {
         }
         // What follows the header may belong to TLS, so it must stay in the socket.
         Awaited::ProxyHeader => link.stream.peek(&mut scratch[..proxy::HEADER_BYTES_MAX]),
-        Awaited::Sign if !link.stream.is_secured() => link.stream.peek(&mut scratch[..1]),
-        Awaited::Sign | Awaited::Answer | Awaited::Request | Awaited::Response { .. } => {
+        Awaited::FirstByte if !link.stream.is_secured() => link.stream.peek(&mut scratch[..1]),
+        Awaited::FirstByte | Awaited::CertificateAccepted | Awaited::Request | Awaited::Response { .. } => {
             link.stream.read(scratch)
         }
     };
     match (read, awaited) {
         (Some(0), _) | (Some(_), Awaited::Refusal) => return false,
-        (None, Awaited::Response { .. } | Awaited::Answer) => {
+        (None, Awaited::Response { .. } | Awaited::CertificateAccepted) => {
             let failure = link.stream.failure().map_or(Failure::Unreachable, Failure::Tls);
             dialling::fail(core, key, failure);
         }
         (None, _) => closing::remove(core, key),
-        (Some(bytes), Awaited::Sign | Awaited::Answer) => {
+        (Some(bytes), Awaited::FirstByte | Awaited::CertificateAccepted) => {
             if link.stream.is_secured() {
                 link.input.append(&scratch[..bytes], core.io.pool());
             }
-            if awaited == Awaited::Sign { admit(core, key) } else { opening::open(core, key, None) }
+            if awaited == Awaited::FirstByte { admit(core, key) } else { opening::open(core, key, None) }
         }
         (Some(bytes), Awaited::ProxyHeader) => match proxy::parse(&scratch[..bytes]) {
             Ok(Some(header)) => {
@@ -177,8 +177,8 @@ fn take_head(core: &mut Core, key: Key, awaited: Awaited, new: &mut [u8]) {
             };
             let behind = new.len() - (all - length);
             let frames = &mut new[behind..];
-            let place = websocket.decode(frames);
-            input.append(&frames[place], core.io.pool());
+            let range = websocket.decode(frames);
+            input.append(&frames[range], core.io.pool());
         }
     }
 }
@@ -201,7 +201,7 @@ fn take_request(core: &mut Core, key: Key, head: &[u8]) -> Option<usize> {
             closing::linger(core, key, closing::LINGER);
         }
         Ok(Some((Request::Upgrade(upgrade), length))) => {
-            if opening::is_welcome(core, key) {
+            if opening::admit_or_refuse(core, key) {
                 output::append(core, key, |_, out| http::emit_acceptance(&upgrade, out));
                 core.sessions.links[key.index()].websocket = Some(Box::new(WebSocket::new(None)));
                 let request = HttpRequest {
@@ -238,11 +238,13 @@ pub(crate) fn time_out(core: &mut Core, key: Key) {
     let link = &core.sessions.links[key.index()];
     let Some(awaited) = link.awaited() else { return };
     match awaited {
-        Awaited::Refusal if link.claim == Some(Claim::Leaving) => {
+        Awaited::Refusal if link.claim == Some(Claim::Closing) => {
             opening::refuse(core, key, Status::TooManyRequests, TOO_MANY);
         }
-        Awaited::Sign | Awaited::Refusal => admit(core, key),
-        Awaited::Response { .. } | Awaited::Answer => dialling::fail(core, key, Failure::TimedOut),
+        Awaited::FirstByte | Awaited::Refusal => admit(core, key),
+        Awaited::Response { .. } | Awaited::CertificateAccepted => {
+            dialling::fail(core, key, Failure::TimedOut)
+        }
         Awaited::Tls { .. } => fail_tls(core, key, TlsFailure::CutOff, Failure::TimedOut),
         Awaited::Request if !link.input.is_empty() => {
             opening::refuse(core, key, Status::RequestTimeout, "the request stayed unfinished");

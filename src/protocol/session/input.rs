@@ -22,7 +22,7 @@ const LATE_BYTES_MAX: u64 = 4 << 20;
 
 /// Returns how many bytes the next read of a rationed link may bring. With none, the link waits until it is noted as readable again.
 #[inline(never)]
-pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
+pub(crate) fn read_limit(core: &mut Core, key: Key) -> usize {
     let Sessions { links, groups, closes_at, .. } = &mut core.sessions;
     let Some(link) = links.get_mut(key) else { return 0 };
     let is_holding = link.is_holding();
@@ -42,10 +42,10 @@ pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
         }
         if bytes == 0 && link.is_closing() && room == 0 {
             discard(core, key);
-            return allowed(core, key);
+            return read_limit(core, key);
         }
     }
-    link.reading.is_rationed = is_holding || link.is_closing() || link.limits.input_budget_bytes.is_some();
+    link.reading.is_throttled = is_holding || link.is_closing() || link.limits.input_budget_bytes.is_some();
     link.reading.is_stopped = bytes == 0;
     // The socket will seem empty, but a stopped read reaches no watermark.
     link.reading.watermark.take_if(|_| bytes == 0);
@@ -55,7 +55,7 @@ pub(crate) fn allowed(core: &mut Core, key: Key) -> usize {
 /// Follows a change of a link's input, of which so many bytes were `used`. What is free goes to the smallest frames first, and
 /// before them to connections that have ended, which need it only for a moment. One of these may exceed the budget. But
 /// when a whole budget has overtaken the frame that has waited longest, that one is next.
-pub(crate) fn reserve(core: &mut Core, key: Key, used: usize) {
+pub(crate) fn update_reservation(core: &mut Core, key: Key, used: usize) {
     let Sessions { links, groups, .. } = &mut core.sessions;
     let Some((link, budget)) =
         links.get_mut(key).and_then(|it| it.limits.input_budget_bytes.map(|max| (it, max)))
@@ -73,22 +73,23 @@ pub(crate) fn reserve(core: &mut Core, key: Key, used: usize) {
         port.oldest.remove(key.index());
     } else {
         link.reading.reserved = kept.min(whole);
-        let since = port.oldest.get(key.index()).unwrap_or(port.waits);
-        port.waits += 1;
+        let since = port.oldest.get(key.index()).unwrap_or(port.next_ticket);
+        port.next_ticket += 1;
         let is_brief = link.reading.end != InputEnd::Unknown && !link.is_holding();
         port.oldest.set(key.index(), since);
         port.smallest.set(key.index(), (if is_brief { 0 } else { link.reading.wanted }, since));
     }
     port.input_memory = others + link.reading.reserved as u64;
     while let Some((((rank, _), smallest), (_, oldest))) = port.smallest.first().zip(port.oldest.first()) {
-        let index = if rank > 0 && port.overtaken >= budget { oldest } else { smallest };
+        let index = if rank > 0 && port.overtaken_bytes >= budget { oldest } else { smallest };
         let next = &mut links[index];
         let memory = port.input_memory - next.reading.reserved as u64 + next.reading.wanted as u64;
         if memory > budget && (rank > 0 || port.input_memory > budget) {
             break;
         }
         (port.input_memory, next.reading.reserved) = (memory, next.reading.wanted);
-        port.overtaken = if index == oldest { 0 } else { port.overtaken + next.reading.wanted as u64 };
+        port.overtaken_bytes =
+            if index == oldest { 0 } else { port.overtaken_bytes + next.reading.wanted as u64 };
         port.smallest.remove(index);
         port.oldest.remove(index);
         core.rotation.note_readable(next.socket);
@@ -100,34 +101,34 @@ pub(super) fn discard(core: &mut Core, key: Key) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     (link.session, link.progress.pong_at) = (None, None);
     link.input.clear(core.io.pool());
-    reserve(core, key, 0);
+    update_reservation(core, key, 0);
 }
 
 /// Returns whether the host has had all that had arrived at the first call for this `deadline`.
-pub(super) fn has_handled(
+pub(super) fn has_handled_to_watermark(
     link: &mut SessionLink,
     rotation: &mut Rotation<Inbound>,
     deadline: WatchTime,
 ) -> bool {
-    let Reading { watermark, watermark_for, is_stopped, .. } = &mut link.reading;
-    watermark.take_if(|_| *watermark_for != deadline);
-    *watermark_for = deadline;
+    let Reading { watermark, watermark_deadline, is_stopped, .. } = &mut link.reading;
+    watermark.take_if(|_| *watermark_deadline != deadline);
+    *watermark_deadline = deadline;
     let is_handled = !*is_stopped && rotation.has_read(link.account, watermark);
     watermark.take_if(|_| is_handled).is_some()
 }
 
 /// Returns the same, unless the last two watermarks have brought so much that the socket may have been full. Then another follows.
 /// One small watermark shows nothing: a kernel frees its memory in large pieces, so the last bytes of one can keep a socket full.
-pub(super) fn has_handled_all(
+pub(super) fn has_handled_backlog(
     link: &mut SessionLink,
     rotation: &mut Rotation<Inbound>,
     deadline: WatchTime,
 ) -> bool {
-    if !has_handled(link, rotation, deadline) {
+    if !has_handled_to_watermark(link, rotation, deadline) {
         return false;
     }
-    let ([before, last], position) = (link.reading.reached, link.stream.position());
-    link.reading.reached = [last, position];
+    let ([before, last], position) = (link.reading.watermark_positions, link.stream.position());
+    link.reading.watermark_positions = [last, position];
     position - before < link.stream.full_bytes() as u64
 }
 
@@ -135,7 +136,8 @@ pub(super) fn has_handled_all(
 /// shows whether its input needs the handler.
 pub(crate) fn read_ahead(core: &mut Core, index: u32) {
     let link = &mut core.sessions.links[index];
-    let is_asking = link.open().is_some_and(|open| open.has_asked) && core.sessions.requests.has_any(index);
+    let is_asking =
+        link.open().is_some_and(|open| open.has_sent_request) && core.sessions.requests.has_any(index);
     let bytes = if is_asking && !link.is_full() { READ_BYTES } else { link.input.is_empty().into() };
     if bytes == 0 {
         core.rotation.leave_to_shares();
@@ -160,7 +162,7 @@ pub(super) fn read_into_input(
     pool: &mut Pool,
 ) -> bool {
     let Some(bytes @ 1..) = link.stream.read(scratch) else { return false };
-    let place = link.decode(&mut scratch[..bytes], now);
-    link.input.append(&scratch[place], pool);
+    let range = link.decode(&mut scratch[..bytes], now);
+    link.input.append(&scratch[range], pool);
     true
 }

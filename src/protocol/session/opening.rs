@@ -18,7 +18,7 @@ use crate::wire::session::CloseReason;
 use crate::wire::session::http::{self, Status};
 
 /// A connection that lasts this long without a byte is no health check, but a client that waits for the server.
-const CHECK_TIME_MAX: Duration = Duration::from_millis(250);
+const HEALTH_CHECK_TIME_MAX: Duration = Duration::from_millis(250);
 /// Some clients dial again at once if a connection was accepted, however it ended. So a refusal over TCP that soon
 /// follows another waits this long. A refusal in HTTP is a failed dial, after which clients wait by themselves.
 pub(super) const REFUSAL_WAIT: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ pub(super) fn add(core: &mut Core, group: Key, stream: Stream, remote: SocketAdd
         socket,
         account,
         input: Backlog::default(),
-        reading: Reading { is_rationed: limits.input_budget_bytes.is_some(), ..Reading::default() },
+        reading: Reading { is_throttled: limits.input_budget_bytes.is_some(), ..Reading::default() },
         output: Output::default(),
         writing: Writing::default(),
         progress: Progress::new(moment.watched),
@@ -51,7 +51,7 @@ pub(super) fn add(core: &mut Core, group: Key, stream: Stream, remote: SocketAdd
 pub(super) fn wait_for(core: &mut Core, key: Key, awaited: Awaited) {
     let (link, who) = (&core.sessions.links[key.index()], PendingConnection::Session(key));
     let time = match awaited {
-        Awaited::Sign => Some(CHECK_TIME_MAX),
+        Awaited::FirstByte => Some(HEALTH_CHECK_TIME_MAX),
         Awaited::Refusal => Some(REFUSAL_WAIT),
         _ if core.sessions.groups[link.group.index()].is_listener() => None,
         _ => Some(link.limits.handshake_time_max),
@@ -65,11 +65,11 @@ pub(super) fn wait_for(core: &mut Core, key: Key, awaited: Awaited) {
         Awaited::Tls { .. } => queue_tls(core, key),
         _ => {}
     }
-    await_step(core, key);
+    await_peer(core, key);
 }
 
 /// Notes that the next step is the other end's.
-pub(super) fn await_step(core: &mut Core, key: Key) {
+pub(super) fn await_peer(core: &mut Core, key: Key) {
     let used = core.clock.now().since(core.schedule.polled_at);
     core.io.shared.acceptors.await_step(PendingConnection::Session(key), &core.watch.moment(), used);
 }
@@ -83,7 +83,7 @@ pub(super) fn queue_tls(core: &mut Core, key: Key) {
 }
 
 /// Refuses an accepted connection if its listener takes no session now. Returns whether it may open.
-pub(super) fn is_welcome(core: &mut Core, key: Key) -> bool {
+pub(super) fn admit_or_refuse(core: &mut Core, key: Key) -> bool {
     let group = core.sessions.links.get(key).and_then(|link| core.sessions.groups.get(link.group));
     let Some(text) = group.and_then(|group| group.refusal(core.host.state)) else { return true };
     refuse(core, key, Status::Unavailable, text);
@@ -105,9 +105,10 @@ pub(super) fn refuse(core: &mut Core, key: Key, status: Status, text: &str) {
 
 pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
     let (moment, id) = (core.watch.moment(), SessionId { key, engine: core.sessions.engine });
-    let (opened_at, used_at) = (moment.now, moment.watched);
+    let (opened_at, active_at) = (moment.now, moment.watched);
     let position = core.sessions.links[key.index()].stream.position();
-    let open = Open { opened_at, position, used_at, anonymous_since: Some(used_at), ..Open::default() };
+    let open =
+        Open { opened_at, position, active_at, awaits_login_since: Some(active_at), ..Open::default() };
     core.sessions.set_stage(key, Stage::Open(open));
     core.io.shared.acceptors.leave(PendingConnection::Session(key));
     let Some((link, group)) = core.sessions.open(key) else { return };

@@ -69,7 +69,7 @@ fn emit_message(websocket: Option<&mut WebSocket>, kind: Kind, packet: &Packet<'
 }
 
 /// A push that is encoded once, when the first session takes it.
-pub(super) struct Shared<'a> {
+pub(super) struct SharedPush<'a> {
     pub(super) packet: &'a Packet<'a>,
     /// A WebSocket server's header, and from `frame_at` on the frame.
     bytes: Vec<u8>,
@@ -80,7 +80,7 @@ pub(super) struct Shared<'a> {
     quota: Quota,
 }
 
-impl<'a> Shared<'a> {
+impl<'a> SharedPush<'a> {
     pub(super) fn new(packet: &'a Packet<'a>, core: &Core) -> Self {
         // Otherwise the first sessions of each call would go before those that wait for a strict budget.
         let quota = if core.sessions.unflushed.is_in_pass() { Quota::NONE } else { core.io.shared.quota() };
@@ -128,7 +128,7 @@ impl<'a> Shared<'a> {
 }
 
 /// Writes a push, and queues only what the socket does not take, or what the call may not write.
-pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut Shared<'_>, is_latest: bool) {
+pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut SharedPush<'_>, is_latest: bool) {
     let (Sessions { links, groups, .. }, io) = (&mut core.sessions, &mut core.io.shared);
     let Some(link) = links.get_mut(key) else { return };
     let (name, may_write) = (shared.packet.name(), io.allows(shared.quota));
@@ -179,25 +179,25 @@ fn write(link: &mut SessionLink, frame: Option<&[u8]>, io: &mut io::Shared) -> O
 /// given to fewer sessions add up, so they shrink to nothing as all queues approach three times the budget.
 #[inline]
 pub(super) fn fits(link: &SessionLink, group: &Group, queued: usize) -> bool {
-    fits_as(link, group, queued, link.writing.memory)
+    fits_with_memory(link, group, queued, link.writing.memory)
 }
 
 /// Returns whether a full queue takes a payload because it is small, and the rest is bulk.
 #[cold]
 pub(super) fn fits_behind_bulk(link: &SessionLink, group: &Group, payload_bytes: usize) -> bool {
     let queued = link.output.len_for(payload_bytes);
-    queued < link.output.len() && fits_as(link, group, queued, 0)
+    queued < link.output.len() && fits_with_memory(link, group, queued, 0)
 }
 
 #[inline]
-fn fits_as(link: &SessionLink, group: &Group, queued: usize, memory: u64) -> bool {
+fn fits_with_memory(link: &SessionLink, group: &Group, queued: usize, memory: u64) -> bool {
     let is_within = || {
         let budget = link.limits.queue_budget();
         let shared = (3 * budget).saturating_sub(group.queue_memory).min(budget);
         group.queue_memory < budget
             || memory.max(queued as u64) * u64::from(group.open) < shared
             || link.writing.memory > 0
-                && link.writing.is_latecomer
+                && link.writing.may_use_reserve
                 && group.late_memory < link.limits.queue_reserve()
     };
     link.takes_frames() && (queued == 0 || queued < link.limits.queue_bytes_max as usize && is_within())
@@ -222,7 +222,7 @@ fn make_room(core: &mut Core, key: Key) -> bool {
 }
 
 /// Returns whether a full queue takes a push in the place of the one that it replaces.
-pub(super) fn fits_in_place(sessions: &mut Sessions, key: Key, packet: &Packet<'_>) -> bool {
+pub(super) fn fits_as_replacement(sessions: &mut Sessions, key: Key, packet: &Packet<'_>) -> bool {
     let Some((link, group)) = sessions.open(key).filter(|(link, _)| link.takes_frames()) else {
         return false;
     };
@@ -233,18 +233,18 @@ pub(super) fn fits_in_place(sessions: &mut Sessions, key: Key, packet: &Packet<'
 
 /// Sends the ping of a heartbeat. A queue that is always full still holds one, or a client that only answers would seem silent.
 pub(super) fn ping(core: &mut Core, key: Key) {
-    if withholds_answer(core, key) {
+    if withholds_upgrade_response(core, key) {
         return;
     }
-    pay_pongs(core, key);
+    send_owed_pongs(core, key);
     let has_room = has_room(core, key);
     let Some((link, _)) = core.sessions.open(key) else { return };
-    if link.open().is_some_and(|open| open.pings == 0) {
-        link.await_input();
+    if link.open().is_some_and(|open| open.unanswered_pings == 0) {
+        link.begin_silence();
     }
-    link.open_mut().into_iter().for_each(|open| open.pings += 1);
-    if has_room || !link.output.holds_ping() {
-        link.progress.stopwatch.note_beat(core.watch.moment().now);
+    link.open_mut().into_iter().for_each(|open| open.unanswered_pings += 1);
+    if has_room || !link.output.has_queued_ping() {
+        link.progress.stopwatch.note_heartbeat(core.watch.moment().now);
         queue_ping(core, key);
     }
 }
@@ -262,10 +262,10 @@ pub(super) fn pong(core: &mut Core, key: Key) {
     if let Some(open) = core.sessions.links.get_mut(key).and_then(SessionLink::open_mut) {
         open.pongs_owed = open.pongs_owed.saturating_add(1);
     }
-    pay_pongs(core, key);
+    send_owed_pongs(core, key);
 }
 
-fn pay_pongs(core: &mut Core, key: Key) {
+fn send_owed_pongs(core: &mut Core, key: Key) {
     let owes = |link: &SessionLink| link.open().is_some_and(|open| open.pongs_owed > 0);
     while core.sessions.links.get(key).is_some_and(owes) && has_room(core, key) {
         core.sessions.links[key.index()].open_mut().into_iter().for_each(|open| open.pongs_owed -= 1);
@@ -315,17 +315,17 @@ pub(crate) fn flush_old(core: &mut Core, quota: Quota) {
         let Some(key) = core.io.shared.allows(quota).then(|| core.sessions.unflushed.pop()).flatten() else {
             return;
         };
-        note_step(core, key);
+        note_deferred_write(core, key);
         flush_listed(core, key);
     }
 }
 
 /// Notes that the output of a session, if it has any, has waited for a strict budget until now.
-pub(super) fn note_step(core: &mut Core, key: Key) {
+pub(super) fn note_deferred_write(core: &mut Core, key: Key) {
     let link =
         core.sessions.links.get_mut(key).filter(|link| core.io.shared.is_strict() && !link.output.is_empty());
     if let Some(link) = link {
-        link.writing.stepped_at = Some(core.watch.moment().now);
+        link.writing.deferred_write_at = Some(core.watch.moment().now);
     }
 }
 
@@ -343,7 +343,7 @@ pub(super) fn flush(core: &mut Core, key: Key) {
 
 #[inline]
 fn write_queue(core: &mut Core, key: Key, unlists: bool) {
-    let is_withheld = !core.events.is_empty() && withholds_answer(core, key);
+    let is_withheld = !core.events.is_empty() && withholds_upgrade_response(core, key);
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     link.writing.is_unflushed &= !unlists;
     if link.output.is_empty() || is_withheld {
@@ -365,10 +365,10 @@ fn write_queue(core: &mut Core, key: Key, unlists: bool) {
 
 /// Returns whether the answer to an upgrade waits until the host has heard of the session, because the host may refuse it.
 #[cold]
-pub(super) fn withholds_answer(core: &Core, key: Key) -> bool {
+pub(super) fn withholds_upgrade_response(core: &Core, key: Key) -> bool {
     core.sessions.links.get(key).is_some_and(|link| {
         let is_accepted = link.websocket.as_ref().is_some_and(|websocket| !websocket.is_client());
-        is_accepted && link.output.is_unbegun() && core.awaits_event(link.account)
+        is_accepted && link.output.has_written_nothing() && core.awaits_event(link.account)
     })
 }
 
@@ -429,7 +429,7 @@ fn note_flushed(core: &mut Core, key: Key) {
     if link.linger().is_some() && link.output.is_empty() {
         link.note_last_write(moment.watched);
     }
-    let is_over = is_written_out(link) && link.is_over();
+    let is_over = shut_down_if_flushed(link) && link.is_over();
     // A queue begins in the largest spare buffer. That saves its growth, but must not use up the budget.
     if link.writing.memory == 0
         && core
@@ -444,7 +444,7 @@ fn note_flushed(core: &mut Core, key: Key) {
         charge(&mut core.sessions, key);
     }
     if is_over {
-        core.sessions.set_limit(key, moment.now);
+        core.sessions.set_link_timer(key, moment.now);
     }
     let has_room = |(link, group): &(&mut SessionLink, &mut Group)| fits(link, group, link.output.len());
     let Some((link, _)) = core.sessions.open(key).filter(has_room) else { return };
@@ -464,7 +464,7 @@ fn note_flushed(core: &mut Core, key: Key) {
 /// Ends the writing of a link whose last frame has left, and returns whether it has. A browser drops the messages that
 /// it has not sent yet when its connection ends, so an accepted WebSocket stays open in a drain.
 #[inline]
-pub(super) fn is_written_out(link: &mut SessionLink) -> bool {
+pub(super) fn shut_down_if_flushed(link: &mut SessionLink) -> bool {
     let may_end =
         |link: &SessionLink| link.is_closing() || link.websocket.as_ref().is_none_or(|it| it.is_client());
     let is_done = link.linger().is_some() && link.output.is_empty() && may_end(link);

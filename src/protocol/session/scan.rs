@@ -30,17 +30,17 @@ pub(crate) fn follow(core: &mut Core, key: Key) -> bool {
     match link.stage {
         Stage::Connecting | Stage::Opening { .. } if is_removed => closing::remove(core, key),
         Stage::Closing(_) if link.reading.is_stopped => core.rotation.note_readable(link.socket),
-        _ if draining::reads_on_at_stop(core, link) => draining::end_dialled(core, key),
+        _ if draining::stays_open_at_stop(core, link) => draining::notify_dialled(core, key),
         _ if is_removed => {
             closing::close(core, key, SessionEnd::Stopped, "".into());
             output::flush(core, key);
         }
-        _ if is_leaving => draining::end_if_read(core, key),
+        _ if is_leaving => draining::notify_if_read(core, key),
         _ => {}
     }
     match core.sessions.closes_at.filter(|_| core.sessions.links.get(key).is_some()) {
         Some(at) if at <= core.watch.moment().now => closing::end_at_stop(core, key),
-        Some(at) => core.sessions.set_limit(key, at),
+        Some(at) => core.sessions.set_link_timer(key, at),
         None => return is_removed || is_leaving,
     }
     true
@@ -48,14 +48,14 @@ pub(crate) fn follow(core: &mut Core, key: Key) -> bool {
 
 /// Removes the chosen listeners and diallers, and ends their sessions. Returns whether there was one.
 pub(crate) fn unregister(core: &mut Core, is_chosen: impl Fn(&Group) -> bool) -> bool {
-    let was_there = remove(core, is_chosen);
+    let was_there = mark_removed(core, is_chosen);
     while core.sessions.scan.is_under_way() && !core.io.shared.is_strict() {
         step(core);
     }
     was_there
 }
 
-fn remove(core: &mut Core, is_chosen: impl Fn(&Group) -> bool) -> bool {
+fn mark_removed(core: &mut Core, is_chosen: impl Fn(&Group) -> bool) -> bool {
     let chosen: Vec<Key> =
         core.sessions.registered().filter(|(_, it)| is_chosen(it)).map(|(key, _)| key).collect();
     for key in &chosen {
@@ -78,5 +78,5 @@ fn remove(core: &mut Core, is_chosen: impl Fn(&Group) -> bool) -> bool {
 pub(crate) fn stop(core: &mut Core, until: ClockTime) {
     core.sessions.closes_at = Some(core.sessions.closes_at.map_or(until, |earlier| earlier.min(until)));
     core.sessions.draining.clear();
-    remove(core, |_| true);
+    mark_removed(core, |_| true);
 }

@@ -10,7 +10,7 @@ use crate::tls::Side;
 
 /// The most plain text that is encrypted before the socket has taken the earlier: one record. Later pushes stay in the
 /// queue, where they can be replaced.
-const BATCH_BYTES: usize = 16 << 10;
+const TLS_RECORD_BYTES: usize = 16 << 10;
 
 pub(crate) fn step(core: &mut Core, key: Key) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
@@ -32,14 +32,14 @@ pub(crate) fn step(core: &mut Core, key: Key) {
             (Role::Listener(_), None) => return closing::remove(core, key),
             (Role::Listener(_), Some(_)) => Side::Listener,
         };
-        secured = link.stream.secure(tls, side, BATCH_BYTES);
+        secured = link.stream.secure(tls, side, TLS_RECORD_BYTES);
     }
     match secured.and_then(|()| link.stream.step_handshake()) {
         Ok(false) => {
             let holds_input = link.stream.holds_input();
             // A handshake of TLS has few answers, and each follows a whole step of the other end.
             if link.stream.take_written() {
-                opening::await_step(core, key);
+                opening::await_peer(core, key);
             }
             if holds_input {
                 opening::queue_tls(core, key);
@@ -49,7 +49,7 @@ pub(crate) fn step(core: &mut Core, key: Key) {
             // Input may have come with the end of the handshake.
             core.rotation.note_readable(link.socket);
             if group.is_listener() {
-                handshake::go_on(core, key, is_check);
+                handshake::transport_ready(core, key, is_check);
             } else {
                 dialling::connected(core, key);
             }

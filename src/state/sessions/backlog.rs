@@ -7,7 +7,7 @@ use crate::collections::pool::{MAPPED_BYTES, Pool};
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     buffer: Vec<u8>,
-    at: usize,
+    start: usize,
 }
 
 /// How a buffer is sized for its bytes.
@@ -30,15 +30,15 @@ impl Fit {
 
 impl Backlog {
     pub(crate) fn bytes(&self) -> &[u8] {
-        &self.buffer[self.at..]
+        &self.buffer[self.start..]
     }
 
     pub(super) fn bytes_mut(&mut self) -> &mut [u8] {
-        &mut self.buffer[self.at..]
+        &mut self.buffer[self.start..]
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.buffer.len() - self.at
+        self.buffer.len() - self.start
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -54,8 +54,8 @@ impl Backlog {
     pub(super) fn tail(&mut self, pool: &mut Pool) -> &mut Vec<u8> {
         if self.buffer.capacity() == 0 {
             self.buffer = pool.take();
-        } else if self.at > self.buffer.len() / 2 {
-            self.buffer.drain(..std::mem::take(&mut self.at));
+        } else if self.start > self.buffer.len() / 2 {
+            self.buffer.drain(..std::mem::take(&mut self.start));
         }
         &mut self.buffer
     }
@@ -85,13 +85,13 @@ impl Backlog {
     pub(super) fn move_to(&mut self, size: usize, pool: &mut Pool) {
         let mut buffer = pool.take_exact(size);
         buffer.extend_from_slice(self.bytes());
-        pool.give_back(std::mem::replace(self, Self { buffer, at: 0 }).buffer);
+        pool.give_back(std::mem::replace(self, Self { buffer, start: 0 }).buffer);
     }
 
     #[inline]
     pub(crate) fn consume(&mut self, bytes: usize, pool: &mut Pool) {
-        self.at += bytes;
-        if bytes > 0 && self.at == self.buffer.len() {
+        self.start += bytes;
+        if bytes > 0 && self.start == self.buffer.len() {
             pool.give_back(std::mem::take(self).buffer);
         }
     }
@@ -101,7 +101,7 @@ impl Backlog {
     }
 
     /// Removes bytes that are not the first.
-    pub(crate) fn cut_out(&mut self, place: Range<usize>) {
-        self.buffer.drain(self.at + place.start..self.at + place.end);
+    pub(crate) fn cut_out(&mut self, range: Range<usize>) {
+        self.buffer.drain(self.start + range.start..self.start + range.end);
     }
 }

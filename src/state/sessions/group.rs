@@ -18,7 +18,7 @@ use crate::tls::Tls;
 use crate::wire::HostState;
 
 /// So few bytes ahead of a ping need no time of their own.
-const FREE_BYTES: u64 = 4 << 10;
+const NEGLIGIBLE_BYTES: u64 = 4 << 10;
 
 /// The settings of a listener or dialler. Its builder documents them.
 #[derive(Debug, Clone, Copy)]
@@ -47,9 +47,9 @@ impl Limits {
     pub(crate) const SILENCE: Duration = Duration::from_secs(5);
 
     /// Returns how long these bytes may take to reach the other end.
-    pub(crate) fn transit(&self, bytes: u64) -> Duration {
+    pub(crate) fn transit_time(&self, bytes: u64) -> Duration {
         let rate = u64::from(self.bytes_per_second_min);
-        Duration::from_millis(bytes.saturating_sub(FREE_BYTES).saturating_mul(1_000) / rate)
+        Duration::from_millis(bytes.saturating_sub(NEGLIGIBLE_BYTES).saturating_mul(1_000) / rate)
     }
 
     /// An end that may be silent may also stop reading.
@@ -59,7 +59,8 @@ impl Limits {
 
     /// Returns how long a session may be silent if the most data lies ahead of its next ping.
     pub(crate) fn longest_silence(&self) -> Duration {
-        self.silence_time_max + self.transit(super::output::PING_DISTANCE + u64::from(self.payload_bytes_max))
+        self.silence_time_max
+            + self.transit_time(super::output::PING_DISTANCE + u64::from(self.payload_bytes_max))
     }
 
     #[inline]
@@ -153,7 +154,7 @@ pub(crate) struct Port {
     /// While the port is about to close: how many more of the waiting connections it accepts.
     pub(crate) last_accepts: Option<u8>,
     /// Whether the log says that the port cannot be opened again.
-    pub(crate) is_taken: bool,
+    pub(crate) has_logged_bind_error: bool,
     /// Until then, a refusal over TCP is put off.
     pub(crate) next_refusal_at: ClockTime,
     pub(crate) addresses: Addresses,
@@ -164,16 +165,16 @@ pub(crate) struct Port {
     pub(crate) smallest: TimerHeap<(usize, u64)>,
     pub(crate) oldest: TimerHeap<u64>,
     /// The number of the next wait.
-    pub(crate) waits: u64,
+    pub(crate) next_ticket: u64,
     /// How much others have reserved ahead of the oldest.
-    pub(crate) overtaken: u64,
+    pub(crate) overtaken_bytes: u64,
 }
 
 impl Port {
     pub(crate) fn new(socket: Key, subprotocols: Vec<Box<str>>) -> Self {
         Self {
             socket: Some(socket),
-            is_taken: false,
+            has_logged_bind_error: false,
             last_accepts: None,
             next_refusal_at: ClockTime::START,
             addresses: Addresses::default(),
@@ -181,8 +182,8 @@ impl Port {
             input_memory: 0,
             smallest: TimerHeap::new(),
             oldest: TimerHeap::new(),
-            waits: 0,
-            overtaken: 0,
+            next_ticket: 0,
+            overtaken_bytes: 0,
         }
     }
 }
@@ -192,7 +193,7 @@ impl Port {
 pub(crate) enum Claim {
     Admitted = 0,
     /// It is beyond the limit, or has ended. Its last frames are on their way.
-    Leaving = 1,
+    Closing = 1,
 }
 
 /// The connections of each address, by their [`Claim`].
@@ -201,12 +202,12 @@ pub(crate) struct Addresses(HashMap<IpAddr, [u32; 2]>);
 
 impl Addresses {
     /// An address may have as many leaving connections as admitted ones, and so many more.
-    const LEAVING_BEYOND_MAX: u32 = 64;
+    const EXTRA_CLOSING_MAX: u32 = 64;
 
     /// Counts a connection with the first of these claims that has room.
     pub(crate) fn claim(&mut self, address: IpAddr, admitted_max: u32, claims: &[Claim]) -> Option<Claim> {
         let counts = self.0.entry(Self::network(address)).or_default();
-        let max = [admitted_max, admitted_max + Self::LEAVING_BEYOND_MAX];
+        let max = [admitted_max, admitted_max + Self::EXTRA_CLOSING_MAX];
         let claim = *claims.iter().find(|claim| counts[**claim as usize] < max[**claim as usize])?;
         counts[claim as usize] += 1;
         Some(claim)

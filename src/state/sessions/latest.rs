@@ -10,7 +10,7 @@ use super::backlog::{Backlog, Fit};
 use crate::collections::pool::Pool;
 
 /// An empty queue keeps room for so many.
-const KEPT: usize = 4;
+const SPARE_ENTRIES: usize = 4;
 
 type Name = SmallVec<[u8; 32]>;
 
@@ -20,17 +20,17 @@ struct Entry {
     position: u64,
     bytes: usize,
     /// The place in `newer` of the push that replaces it.
-    newer: Option<Range<usize>>,
+    replacement: Option<Range<usize>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Latest {
     /// In the order of their positions. They are numbered, and so many have left.
     entries: VecDeque<Entry>,
-    left: u64,
+    first_number: u64,
     /// The number of the last entry of each name. It may have left.
     numbers: HashMap<Name, u64>,
-    pub(super) newer: Backlog,
+    pub(super) replacements: Backlog,
     /// The position of the first entry that may have a newer push, and how many bytes all of those add to the queue.
     pub(super) first_stale: Option<u64>,
     pub(super) growth: isize,
@@ -40,11 +40,11 @@ pub(super) struct Latest {
 
 impl Latest {
     pub(super) fn memory(&self) -> usize {
-        self.newer.capacity() + self.entries.len() * (size_of::<Entry>() + size_of::<(Name, u64)>())
+        self.replacements.capacity() + self.entries.len() * (size_of::<Entry>() + size_of::<(Name, u64)>())
     }
 
     fn next_number(&self) -> u64 {
-        self.left + self.entries.len() as u64
+        self.first_number + self.entries.len() as u64
     }
 
     pub(super) fn note_ping(&mut self) {
@@ -53,31 +53,31 @@ impl Latest {
 
     pub(super) fn add(&mut self, name: &str, position: u64, bytes: usize) {
         let number = self.next_number();
-        self.entries.push_back(Entry { position, bytes, newer: None });
+        self.entries.push_back(Entry { position, bytes, replacement: None });
         if let Some(earlier) = self.numbers.get_mut(name.as_bytes()) {
             *earlier = number;
             return;
         }
-        if self.numbers.len() >= 2 * self.entries.len() + KEPT {
-            self.numbers.retain(|_, number| *number >= self.left);
+        if self.numbers.len() >= 2 * self.entries.len() + SPARE_ENTRIES {
+            self.numbers.retain(|_, number| *number >= self.first_number);
         }
         self.numbers.insert(SmallVec::from_slice(name.as_bytes()), number);
     }
 
     /// Returns the index and the length of the push of this name.
     pub(super) fn find(&self, name: &str) -> Option<(usize, usize)> {
-        let index = self.numbers.get(name.as_bytes())?.checked_sub(self.left)? as usize;
+        let index = self.numbers.get(name.as_bytes())?.checked_sub(self.first_number)? as usize;
         let entry = &self.entries[index];
-        Some((index, entry.newer.as_ref().map_or(entry.bytes, Range::len)))
+        Some((index, entry.replacement.as_ref().map_or(entry.bytes, Range::len)))
     }
 
     /// Forgets the pushes that begin before this position.
     pub(super) fn forget_before(&mut self, position: u64) {
         while self.entries.front().is_some_and(|first| first.position < position) {
             self.entries.pop_front();
-            self.left += 1;
+            self.first_number += 1;
         }
-        if self.entries.is_empty() && self.entries.capacity() > KEPT {
+        if self.entries.is_empty() && self.entries.capacity() > SPARE_ENTRIES {
             *self = Self::default();
         }
     }
@@ -92,23 +92,24 @@ impl Latest {
         pool: &mut Pool,
     ) -> isize {
         let entry = &mut self.entries[index];
-        let growth = frame.len() as isize - entry.newer.as_ref().map_or(entry.bytes, Range::len) as isize;
-        match entry.newer.clone() {
+        let growth =
+            frame.len() as isize - entry.replacement.as_ref().map_or(entry.bytes, Range::len) as isize;
+        match entry.replacement.clone() {
             None if growth == 0 => {
                 queue.bytes_mut()[(entry.position - start) as usize..][..frame.len()].copy_from_slice(frame);
             }
-            Some(place) if growth == 0 => self.newer.bytes_mut()[place].copy_from_slice(frame),
+            Some(range) if growth == 0 => self.replacements.bytes_mut()[range].copy_from_slice(frame),
             _ => {
-                entry.newer = Some(self.newer.len()..self.newer.len() + frame.len());
-                self.newer.append_as(Fit::Tight, frame, pool);
+                entry.replacement = Some(self.replacements.len()..self.replacements.len() + frame.len());
+                self.replacements.append_as(Fit::Tight, frame, pool);
                 self.first_stale = Some(self.first_stale.map_or(entry.position, |it| it.min(entry.position)));
             }
         }
         self.growth += growth;
-        if self.newer.len() > queue.len() {
+        if self.replacements.len() > queue.len() {
             self.rebuild((queue, start), pool);
         }
-        if self.left + (index as u64) < self.before_ping { growth } else { 0 }
+        if self.first_number + (index as u64) < self.before_ping { growth } else { 0 }
     }
 
     /// Lets the newer pushes take their places.
@@ -119,15 +120,15 @@ impl Latest {
         for entry in &mut self.entries {
             let at = (entry.position - start) as usize;
             entry.position = start + (new.len() + at - copied) as u64;
-            if let Some(place) = entry.newer.take() {
+            if let Some(range) = entry.replacement.take() {
                 new.extend_from_slice(&old.bytes()[copied..at]);
-                (copied, entry.bytes) = (at + entry.bytes, place.len());
-                new.extend_from_slice(&self.newer.bytes()[place]);
+                (copied, entry.bytes) = (at + entry.bytes, range.len());
+                new.extend_from_slice(&self.replacements.bytes()[range]);
             }
         }
         new.extend_from_slice(&old.bytes()[copied..]);
         old.clear(pool);
-        self.newer.clear(pool);
+        self.replacements.clear(pool);
         (self.first_stale, self.growth) = (None, 0);
     }
 }

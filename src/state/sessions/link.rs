@@ -46,13 +46,13 @@ pub(crate) struct Open {
     /// The position of its stream then.
     pub(crate) position: u64,
     /// How many pings were due since its last bytes.
-    pub(crate) pings: u32,
+    pub(crate) unanswered_pings: u32,
     /// Pings of the other end that have met a full queue. It counts the pongs, so they follow later.
     pub(crate) pongs_owed: u8,
     /// When it last brought a packet, had an open or held request, or waited for an event.
-    pub(crate) used_at: WatchTime,
+    pub(crate) active_at: WatchTime,
     /// Since when it waits for the host's word that it has logged in.
-    pub(crate) anonymous_since: Option<WatchTime>,
+    pub(crate) awaits_login_since: Option<WatchTime>,
     /// Since when the first frame of its input waits for its end.
     pub(crate) unfinished_since: Option<WatchTime>,
     /// What requests and their answers have cost since its queue last had room.
@@ -63,7 +63,7 @@ pub(crate) struct Open {
     /// Whether a call was refused, and the host waits for room.
     pub(crate) wants_room: bool,
     /// Whether the host has sent a request on it. Until then, those of its slot belong to an earlier session.
-    pub(crate) has_asked: bool,
+    pub(crate) has_sent_request: bool,
     /// Set when a drain has sent its closing notice. The host still gets the messages that cross it.
     pub(crate) notice: Option<Linger>,
 }
@@ -75,7 +75,7 @@ pub(crate) struct Linger {
     /// How many bytes have arrived meanwhile.
     pub(crate) late_bytes: u64,
     /// Whether the kernel may hold many of its bytes when the socket closes.
-    pub(crate) leaves_much: bool,
+    pub(crate) has_much_in_flight: bool,
 }
 
 /// What a connection waits for before it is a session.
@@ -87,9 +87,9 @@ pub(crate) enum Awaited {
         is_check: bool,
     },
     /// The first bytes of a listener that has asked this dialler for a certificate. They show that it was accepted.
-    Answer,
+    CertificateAccepted,
     /// Input, or a little time. A health check over TCP ends before both.
-    Sign,
+    FirstByte,
     /// The HTTP request of a WebSocket client.
     Request,
     /// The answer to a dialler's request, whose key follows from the seed.
@@ -117,7 +117,7 @@ pub(crate) struct Reading {
     pub(crate) reserved: usize,
     pub(crate) wanted: usize,
     /// Whether its reads may have a limit, and whether that has stopped the last one.
-    pub(crate) is_rationed: bool,
+    pub(crate) is_throttled: bool,
     pub(crate) is_stopped: bool,
     /// So many bytes at the front of the input are whole frames that were searched for heartbeats or responses.
     pub(crate) scanned: usize,
@@ -126,9 +126,9 @@ pub(crate) struct Reading {
     pub(crate) last_response: u64,
     /// What had arrived at a deadline, and that deadline.
     pub(crate) watermark: Option<Watermark>,
-    pub(crate) watermark_for: WatchTime,
+    pub(crate) watermark_deadline: WatchTime,
     /// The position of the stream at the last two watermarks that others could follow, older first, or at a notice that found it empty.
-    pub(crate) reached: [u64; 2],
+    pub(crate) watermark_positions: [u64; 2],
 }
 
 /// How much the kernel may hold unsent of a link.
@@ -149,10 +149,10 @@ pub(crate) struct Writing {
     /// Since when the socket has taken nothing of the output.
     pub(crate) full_since: Option<WatchTime>,
     /// When output last left that had waited for a strict budget.
-    pub(crate) stepped_at: Option<ClockTime>,
+    pub(crate) deferred_write_at: Option<ClockTime>,
     /// Its part of the group's `queue_memory`, and whether the budget was short when its queue began to wait.
     pub(crate) memory: u64,
-    pub(crate) is_latecomer: bool,
+    pub(crate) may_use_reserve: bool,
     pub(crate) unsent: Unsent,
 }
 
@@ -227,11 +227,11 @@ impl SessionLink {
     pub(crate) fn charge(&mut self, group: &mut Group, memory: u64) {
         let before = std::mem::replace(&mut self.writing.memory, memory);
         if before == 0 {
-            self.writing.is_latecomer =
+            self.writing.may_use_reserve =
                 group.queue_memory + self.limits.queue_reserve() >= self.limits.queue_budget();
         }
         group.queue_memory = group.queue_memory - before + memory;
-        if self.writing.is_latecomer {
+        if self.writing.may_use_reserve {
             group.late_memory = group.late_memory - before + memory;
         }
     }
@@ -243,13 +243,13 @@ impl SessionLink {
         if let Some(linger) = self.linger() {
             linger.late_bytes += all.end as u64;
         }
-        let place = self.websocket.as_mut().map_or(all, |websocket| websocket.decode(bytes));
+        let range = self.websocket.as_mut().map_or(all, |websocket| websocket.decode(bytes));
         // A proxy may send pings of WebSocket for a client that is dead.
-        if !place.is_empty() {
+        if !range.is_empty() {
             self.progress.heard_at = now;
-            self.open_mut().into_iter().for_each(|open| open.pings = 0);
+            self.open_mut().into_iter().for_each(|open| open.unanswered_pings = 0);
         }
-        place
+        range
     }
 
     /// Searches the input of a dialler for responses that come in time.

@@ -48,7 +48,7 @@ pub(crate) struct Sessions {
     /// The next ping of each open session.
     pub(crate) pings: Tracked<TimerHeap<(ClockTime, Key)>>,
     /// The time limit of each link that dials, or waits for the other end's close.
-    pub(crate) limits: Tracked<TimerHeap<(ClockTime, Key)>>,
+    pub(crate) link_timers: Tracked<TimerHeap<(ClockTime, Key)>>,
     /// When each dialler dials, and each listener opens or closes its port.
     pub(crate) wakes: Tracked<TimerHeap<(ClockTime, Key)>>,
     /// Once the engine stops: when all sockets close.
@@ -83,7 +83,7 @@ impl Sessions {
             ),
             replies: Replies::new(config.replies_max, engine),
             pings: pending_set.track(&[Task::Pings], TimerHeap::new()),
-            limits: pending_set.track(&[Task::Pings, Task::SessionLimits], TimerHeap::new()),
+            link_timers: pending_set.track(&[Task::Pings, Task::SessionLimits], TimerHeap::new()),
             wakes: pending_set.track(&[Task::Ports], TimerHeap::new()),
             closes_at: None,
             scan: pending_set.list(&[Task::SessionScan]),
@@ -104,7 +104,7 @@ impl Sessions {
     pub(crate) fn reserve(&mut self, count: usize) {
         self.links.reserve(count);
         self.pings.reserve(count);
-        self.limits.reserve(count);
+        self.link_timers.reserve(count);
         self.unflushed.reserve(count);
     }
 
@@ -154,7 +154,7 @@ impl Sessions {
         self.closing -= usize::from(link.is_closing());
         link.stage = stage;
         self.closing += usize::from(link.is_closing());
-        if link.is_closing() { self.pings.remove(key.index()) } else { self.limits.remove(key.index()) }
+        if link.is_closing() { self.pings.remove(key.index()) } else { self.link_timers.remove(key.index()) }
     }
 
     /// Frees the place of a link that has queued its last frame. Returns whether its socket may wait for the other
@@ -168,7 +168,7 @@ impl Sessions {
             }
             let max = link.limits.sessions_per_address_max.filter(|_| link.claim == Some(Claim::Admitted));
             if let Some((port, max)) = group.port().zip(max) {
-                link.claim = port.addresses.claim(link.remote.ip(), max, &[Claim::Leaving]);
+                link.claim = port.addresses.claim(link.remote.ip(), max, &[Claim::Closing]);
                 port.addresses.release(link.remote.ip(), Claim::Admitted);
                 is_within_address = link.claim.is_some();
             }
@@ -182,7 +182,7 @@ impl Sessions {
         self.set_stage(key, Stage::Counting(0));
         let mut link = self.links.remove(key)?;
         self.closing -= 1;
-        self.limits.remove(key.index());
+        self.link_timers.remove(key.index());
         if let Some(group) = self.groups.get_mut(link.group) {
             link.charge(group, 0);
 
@@ -194,8 +194,8 @@ impl Sessions {
     }
 
     /// Sets when a link that is not open, or has its closing notice, must be checked next.
-    pub(crate) fn set_limit(&mut self, key: Key, at: ClockTime) {
-        self.limits.set(key.index(), (self.closes_at.map_or(at, |latest| at.min(latest)), key));
+    pub(crate) fn set_link_timer(&mut self, key: Key, at: ClockTime) {
+        self.link_timers.set(key.index(), (self.closes_at.map_or(at, |latest| at.min(latest)), key));
     }
 
     /// Lets a dialler dial, or a listener open or close its port, at this time, unless a time is set already.

@@ -19,7 +19,7 @@ pub(crate) struct Output {
     /// How many bytes the pushes add that wait beside the backlog.
     growth: isize,
     /// The position behind the first byte of the last ping, and the most bytes that have been between two.
-    pinged_at: u64,
+    ping_position: u64,
     distance_max: u64,
     /// About the position behind the last frame of bulk.
     bulk_end: u64,
@@ -52,11 +52,11 @@ impl Output {
     /// Returns the bytes to write next.
     #[inline]
     pub(crate) fn front(&mut self, pool: &mut Pool) -> &[u8] {
-        if self.latest.is_some() { self.up_to_date(pool) } else { self.backlog.bytes() }
+        if self.latest.is_some() { self.front_with_replacements(pool) } else { self.backlog.bytes() }
     }
 
     #[inline(never)]
-    fn up_to_date(&mut self, pool: &mut Pool) -> &[u8] {
+    fn front_with_replacements(&mut self, pool: &mut Pool) -> &[u8] {
         let Some(latest) = &mut self.latest else { return self.backlog.bytes() };
         if latest.first_stale == Some(self.written) {
             latest.rebuild((&mut self.backlog, self.written), pool);
@@ -75,12 +75,12 @@ impl Output {
     }
 
     /// Returns whether the socket has taken nothing yet.
-    pub(crate) fn is_unbegun(&self) -> bool {
+    pub(crate) fn has_written_nothing(&self) -> bool {
         self.written == 0
     }
 
     /// Returns whether the stream so far has this length, and the socket has taken none of it.
-    pub(crate) fn is_only(&self, bytes: usize) -> bool {
+    pub(crate) fn is_unwritten_with_len(&self, bytes: usize) -> bool {
         self.written == 0 && self.len() == bytes
     }
 
@@ -113,7 +113,7 @@ impl Output {
     pub(crate) fn clear(&mut self, pool: &mut Pool) {
         (self.written, self.growth) = (self.end(), 0);
         if let Some(mut latest) = self.latest.take() {
-            latest.newer.clear(pool);
+            latest.replacements.clear(pool);
         }
         self.backlog.clear(pool);
     }
@@ -141,11 +141,12 @@ impl Output {
     pub(crate) fn replace_latest(&mut self, index: usize, frame: &[u8], pool: &mut Pool) {
         let Some(latest) = &mut self.latest else { return };
         let growth = latest.replace(index, frame, (&mut self.backlog, self.written), pool);
-        (self.pinged_at, self.growth) = (self.pinged_at.saturating_add_signed(growth as i64), latest.growth);
+        (self.ping_position, self.growth) =
+            (self.ping_position.saturating_add_signed(growth as i64), latest.growth);
     }
 
     fn since_ping(&self) -> u64 {
-        self.end() - self.pinged_at
+        self.end() - self.ping_position
     }
 
     /// Returns whether a ping must come before the next frame.
@@ -155,15 +156,15 @@ impl Output {
 
     /// Notes that a ping is appended next.
     pub(crate) fn note_ping(&mut self) {
-        (self.distance_max, self.pinged_at) = (self.ping_distance(), self.end() + 1);
+        (self.distance_max, self.ping_position) = (self.ping_distance(), self.end() + 1);
         if let Some(latest) = &mut self.latest {
             latest.note_ping();
         }
     }
 
     /// Returns whether a ping waits here.
-    pub(crate) fn holds_ping(&self) -> bool {
-        self.pinged_at > self.written
+    pub(crate) fn has_queued_ping(&self) -> bool {
+        self.ping_position > self.written
     }
 
     /// Returns the most bytes that the other end may have to read before it meets a ping or the end.
@@ -218,7 +219,7 @@ mod tests {
                 }
                 let bytes_from = |first| model.range(first..).map(|each| each.1.len()).sum::<usize>();
                 let ping = model.iter().rposition(|each| each.0.as_deref() == Some(""));
-                prop_assert_eq!((output.len(), output.holds_ping()), (bytes_from(0), ping.is_some()));
+                prop_assert_eq!((output.len(), output.has_queued_ping()), (bytes_from(0), ping.is_some()));
                 prop_assert!(ping.is_none_or(|ping| output.since_ping() + 1 == bytes_from(ping) as u64));
             }
             prop_assert!(model.is_empty());

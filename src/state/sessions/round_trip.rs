@@ -12,16 +12,16 @@ pub(crate) struct Stopwatch {
     unanswered: u32,
     /// When the timed ping was sent, and how many pongs come before its own.
     timed: Option<(ClockTime, u32)>,
-    pongs_since_beat: u32,
+    pongs_since_heartbeat: u32,
     /// The last samples in microseconds, the newest first, or 0.
     samples: [u32; 5],
 }
 
 impl Stopwatch {
     /// Notes that the next ping is that of a heartbeat. The others lie behind much data.
-    pub(crate) fn note_beat(&mut self, now: ClockTime) {
+    pub(crate) fn note_heartbeat(&mut self, now: ClockTime) {
         // Some clients answer many pings with one pong. They then seem to lag, although they answer each beat.
-        if std::mem::take(&mut self.pongs_since_beat) == 1
+        if std::mem::take(&mut self.pongs_since_heartbeat) == 1
             && self.timed.take_if(|(at, _)| now.since(*at) >= ROUND_TRIP_MAX).is_some()
         {
             self.unanswered = 0;
@@ -36,7 +36,7 @@ impl Stopwatch {
     /// Returns the round trip, if this pong shows one.
     pub(crate) fn note_pong(&mut self, now: ClockTime) -> Option<Duration> {
         self.unanswered = self.unanswered.saturating_sub(1);
-        self.pongs_since_beat = self.pongs_since_beat.saturating_add(1);
+        self.pongs_since_heartbeat = self.pongs_since_heartbeat.saturating_add(1);
         let (at, before) = self.timed?;
         self.timed = before.checked_sub(1).map(|before| (at, before));
         Some(now.since(at)).filter(|time| before == 0 && *time < ROUND_TRIP_MAX)
@@ -63,7 +63,7 @@ mod tests {
         for millis in 0..20_000 {
             let now = ClockTime::START.plus(Duration::from_millis(millis));
             if millis % interval == 0 {
-                stopwatch.note_beat(now);
+                stopwatch.note_heartbeat(now);
                 stopwatch.note_ping();
                 pongs.extend(answer(millis));
             }
