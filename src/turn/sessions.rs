@@ -1,5 +1,13 @@
-//! A session's share of the rotation. Frames are handled where they were read. Only what is left at the end of the
-//! share is copied.
+//! Serves one session for its share of the rotation: reads its socket, parses frames, and passes them to the host.
+//!
+//! All sessions read into one scratch buffer, and frames are handled there without a copy. Only the *rest* is copied to
+//! the link's own input buffer: an incomplete frame, frames beyond the share, or a request that is held for a full send
+//! queue with all that follows it. For example, if a read brings two and a half frames, only the half is copied.
+//!
+//! * The rest is handled before newer bytes, so frames keep their order. Only pings and pongs overtake a held request.
+//! * The poller is edge-triggered. So the rotation is told that a socket is empty only if it is, or if reading has
+//!   stopped for a reason whose end marks the socket as readable again.
+//! * A handler can close or reset any session, so the link is looked up again after each call of the host.
 
 use std::ops::Range;
 
@@ -16,10 +24,41 @@ use crate::state::Core;
 use crate::state::session_view::Session;
 use crate::state::sessions::Sessions;
 use crate::state::sessions::{Backlog, Fit, InputEnd, READ_BYTES, Stage};
-use crate::wire::session::websocket::{End, WebSocket};
+use crate::wire::session::websocket::End;
 use crate::wire::session::{self, Frame};
 
-/// Serves the connection with this index.
+/// The result of one read.
+struct Read {
+    /// How many bytes the stream has returned. 0 if it is empty, has ended, or may not be read now.
+    bytes: usize,
+    /// The part of the buffer that holds session frames, once WebSocket's framing is stripped.
+    frames: Range<usize>,
+    /// Whether another read would find nothing, so that its system call can be saved.
+    is_last: bool,
+}
+
+impl Read {
+    const NOTHING: Self = Self { bytes: 0, frames: 0..0, is_last: true };
+}
+
+/// Input that begins at a frame boundary.
+#[derive(Clone, Copy)]
+struct Chunk<'a> {
+    input: &'a [u8],
+    /// Whether the share is known to end after this input.
+    is_last: bool,
+}
+
+/// The state of a link's rest when nothing more can be read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rest {
+    /// It needs more bytes, memory, or room for a reply.
+    Waits,
+    /// Its held request has got room during this share. The link must stay readable, or that wake-up would be lost.
+    Ready,
+}
+
+/// Gives the link with this index its share.
 #[inline(never)]
 pub(super) fn serve(core: &mut Core, index: u32, host: &mut ToHost<'_>) {
     let Some((key, link)) = core.sessions.links.entry_at(index) else { return };
@@ -32,7 +71,8 @@ pub(super) fn serve(core: &mut Core, index: u32, host: &mut ToHost<'_>) {
     step_done(core);
 }
 
-/// Takes the steps of a link that is no open session.
+/// The slow path before a share: closes a link whose group is removed, and advances a handshake as far as its input
+/// allows.
 #[cold]
 fn advance_handshake(core: &mut Core, key: Key, scratch: &mut [u8]) {
     close_if_removed(core, key);
@@ -40,12 +80,14 @@ fn advance_handshake(core: &mut Core, key: Key, scratch: &mut [u8]) {
         if !handshake::advance(core, key, scratch) {
             core.rotation.emptied();
         }
+        // A handshake has no frames to charge, but its time counts.
         core.rotation.note_unknown_sender();
         step_done(core);
     }
 }
 
-/// Closes a link whose listener or dialler is gone, if the scan has not come to it yet.
+/// Closes a link whose listener or dialler has been removed, if the scan has not reached it yet. Otherwise the host
+/// would get packets after `unregister_sessions`.
 #[inline]
 fn close_if_removed(core: &mut Core, key: Key) {
     let is_removed = |sessions: &Sessions| {
@@ -54,13 +96,14 @@ fn close_if_removed(core: &mut Core, key: Key) {
             .get(key)
             .filter(|link| !link.is_closing())
             .and_then(|link| sessions.groups.get(link.group))
-            .is_some_and(|it| it.is_removed)
+            .is_some_and(|group| group.is_removed)
     };
     if core.sessions.scan.is_under_way() && is_removed(&core.sessions) {
         scan::follow(core, key);
     }
 }
 
+/// Reads and handles frames until the share is used up or nothing more can be read.
 #[inline]
 fn serve_frames(core: &mut Core, key: Key, scratch: &mut [u8], host: &mut ToHost<'_>) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
@@ -73,29 +116,41 @@ fn serve_frames(core: &mut Core, key: Key, scratch: &mut [u8], host: &mut ToHost
         if has_rest {
             has_rest = handle_rest(core, key, session, host);
         }
-        // The rotation is charged only for whole frames, and one frame can be larger than a share.
-        if !core.rotation.may_read() || !is_emptied && bytes_read >= core.config.share_bytes_max {
+        if !core.rotation.may_read() {
             break;
         }
-        let (bytes, range) = if is_emptied { (0, 0..0) } else { read(core, key, scratch, &mut is_emptied) };
-        if bytes == 0 {
-            return end_share(core, key, has_rest);
+        // The rotation is charged only for whole frames, so it would not stop the reads of one huge frame.
+        if !is_emptied && bytes_read >= core.config.share_bytes_max {
+            break;
         }
+        let Read { bytes, frames, is_last } =
+            if is_emptied { Read::NOTHING } else { read(core, key, scratch) };
+        if bytes == 0 {
+            if has_rest && note_rest(core, key) == Rest::Ready {
+                return;
+            }
+            return end_share(core, key);
+        }
+        is_emptied = is_last;
         bytes_read += bytes as u64;
-        let new = &scratch[range];
-        // New bytes that continue an earlier rest must join it first.
-        let used = if has_rest { 0 } else { handle_frames(core, key, session, (new, is_emptied), host) };
+        let new = &scratch[frames];
+        // Behind a rest, the new bytes are only appended. The next iteration handles both.
+        let used =
+            if has_rest { 0 } else { handle_frames(core, key, session, Chunk { input: new, is_last }, host) };
         if is_emptied && used == new.len() && !has_rest {
-            return end_share(core, key, false);
+            return end_share(core, key);
         }
         has_rest |= keep_rest(core, key, new, used);
     }
 }
 
-/// Keeps the bytes of a read that are not `used`. Returns whether there are any.
+/// Copies what follows the first `used` bytes of a read to the link's input buffer. Returns whether it has kept any.
 #[inline(never)]
 fn keep_rest(core: &mut Core, key: Key, new: &[u8], used: usize) -> bool {
-    let Some(link) = core.sessions.links.get_mut(key) else { return count_lost(core, &new[used..]) };
+    let Some(link) = core.sessions.links.get_mut(key) else {
+        count_lost(core, &new[used..]);
+        return false;
+    };
     link.input.append(&new[used..], core.io.pool());
     input::update_reservation(core, key, 0);
     // A read that has completed no frame is charged to nobody, but its time counts.
@@ -106,20 +161,24 @@ fn keep_rest(core: &mut Core, key: Key, new: &[u8], used: usize) -> bool {
     used < new.len()
 }
 
-/// Counts the packets that were read for a session whose socket a handler has closed. Returns that no bytes are left.
+/// Counts the packets in `rest` as unhandled, because their link was removed during its share.
 #[cold]
-fn count_lost(core: &mut Core, rest: &[u8]) -> bool {
-    core.stats.counters.unhandled += session::count_packets(rest, u32::MAX).0;
-    false
+fn count_lost(core: &mut Core, rest: &[u8]) {
+    let (packets, ..) = session::count_packets(rest, u32::MAX);
+    core.stats.counters.unhandled += packets;
 }
 
 /// Handles the frames that earlier reads have left. Returns whether bytes are still left.
 #[inline(never)]
 fn handle_rest(core: &mut Core, key: Key, session: Option<&Session>, host: &mut ToHost<'_>) -> bool {
     let Some(link) = core.sessions.links.get_mut(key) else { return false };
+    // The host borrows packets from this buffer while it may change or remove the link.
     let mut rest = std::mem::take(&mut link.input);
-    link.open_mut().into_iter().for_each(|open| open.is_holding = false);
-    let used = handle_frames(core, key, session, (rest.bytes(), false), host);
+    // A held request is tried again, and sets the flag again if it still finds no room.
+    if let Some(open) = link.open_mut() {
+        open.is_holding = false;
+    }
+    let used = handle_frames(core, key, session, Chunk { input: rest.bytes(), is_last: false }, host);
     rest.consume(used, core.io.pool());
     let Some(link) = core.sessions.links.get_mut(key) else {
         count_lost(core, rest.bytes());
@@ -128,7 +187,8 @@ fn handle_rest(core: &mut Core, key: Key, session: Option<&Session>, host: &mut 
     };
     link.reading.scanned = link.reading.scanned.saturating_sub(used);
     link.reading.taken += used as u64;
-    // Shrinking copies the rest, so it pays only when most of the buffer is free.
+    // Memory that returns to the input budget must really be freed. Shrinking copies the rest, so it pays only when
+    // most of the buffer has been handled.
     if used > rest.len() && link.limits.input_budget_bytes.is_some() {
         rest.shrink(Fit::Tight, core.io.pool());
     }
@@ -141,7 +201,8 @@ fn handle_rest(core: &mut Core, key: Key, session: Option<&Session>, host: &mut 
     has_rest
 }
 
-/// Acts on the pings and pongs behind a held request while the share lasts, and takes them out of the input.
+/// Handles the pings and pongs behind a held request while the share lasts, and removes them from `rest`. The pongs
+/// show that a slow client still reads, which keeps it from being closed as `NotReading`.
 #[cold]
 fn take_heartbeats(core: &mut Core, key: Key, rest: &mut Backlog) {
     while core.rotation.may_read() {
@@ -162,86 +223,100 @@ fn take_heartbeats(core: &mut Core, key: Key, rest: &mut Backlog) {
     }
 }
 
-/// Ends a share that has nothing more to read.
+/// Ends a share that has nothing more to read. If the socket only seemed empty at a watermark, clears that watermark,
+/// and the link stays readable.
 #[inline]
-fn end_share(core: &mut Core, key: Key, has_rest: bool) {
-    if has_rest && !note_rest(core, key) {
-        return;
-    }
+fn end_share(core: &mut Core, key: Key) {
+    // A drain's closing notice waits until the input is handled.
     if core.sessions.is_leaving(key, core.host.state) {
         core.sessions.draining.insert(key);
     }
-    if core.rotation.emptied() {
-        core.sessions.links.get_mut(key).into_iter().for_each(|link| link.stream.clear_watermark());
+    let has_reached_watermark = core.rotation.emptied();
+    if has_reached_watermark {
+        if let Some(link) = core.sessions.links.get_mut(key) {
+            link.stream.clear_watermark();
+        }
     }
 }
 
-/// Notes that input waits in a link. A frame's time runs only while the engine would read its rest. Returns false if a held
-/// request has just got room.
+/// Shrinks the buffer of a rest that outlasts the share, and starts or stops the timer for an unfinished frame.
 #[inline(never)]
-fn note_rest(core: &mut Core, key: Key) -> bool {
-    let Some(link) = core.sessions.links.get_mut(key) else { return true };
+fn note_rest(core: &mut Core, key: Key) -> Rest {
+    let Some(link) = core.sessions.links.get_mut(key) else { return Rest::Waits };
     link.input.shrink(Fit::Mapped, core.io.pool());
-    let Stage::Open(open) = &mut link.stage else { return true };
-    let since = open.unfinished_since.unwrap_or(core.watch.moment().watched);
-    open.unfinished_since = (!open.is_holding && !link.reading.is_stopped).then_some(since);
+    let Stage::Open(open) = &mut link.stage else { return Rest::Waits };
+    // The timer runs only while the delay is the peer's.
+    if open.is_holding || link.reading.is_stopped {
+        open.unfinished_since = None;
+    } else {
+        open.unfinished_since.get_or_insert(core.watch.moment().watched);
+    }
+    // A flush that makes room clears the overdraft.
     let has_got_room = open.is_holding && open.overdraft == 0;
-    !has_got_room
+    if has_got_room { Rest::Ready } else { Rest::Waits }
 }
 
-/// Reads once. Returns how many bytes came, and the place of the session's own among them. A short read has emptied
-/// the socket, unless the end of the input follows.
+/// Reads once, within the link's limit, and strips WebSocket's framing. At the end of the input, closes the session.
+/// The caller must have handled all earlier whole frames, except those that are held.
 #[inline]
-fn read(core: &mut Core, key: Key, mut into: &mut [u8], is_emptied: &mut bool) -> (usize, Range<usize>) {
-    let Some(mut link) = core.sessions.links.get_mut(key) else { return (0, 0..0) };
+fn read(core: &mut Core, key: Key, mut into: &mut [u8]) -> Read {
+    let Some(mut link) = core.sessions.links.get_mut(key) else { return Read::NOTHING };
     if link.reading.is_throttled {
         into = &mut into[..input::read_limit(core, key)];
         link = &mut core.sessions.links[key.index()];
         if into.is_empty() {
-            return (0, 0..0);
+            return Read::NOTHING;
         }
     }
-    // All that came before the end of a WebSocket is handled by now, unless it is held.
-    let end = link.websocket.as_ref().and_then(|websocket| websocket.end());
-    if let (Some(End::Broken(text)), false) = (end, link.is_holding()) {
-        frames::protocol_error(core, key, text);
-        let Some(again) = core.sessions.links.get_mut(key) else { return (0, 0..0) };
-        link = again;
-    }
-    // Held requests put off the close, so until then a broken WebSocket only brings no more.
-    let has_ended = end.is_some_and(|end| end == End::Closed || link.is_holding());
-    let Some(bytes) = (if has_ended { None } else { link.stream.read(into) }) else {
+    // A Close frame or a WebSocket error in an earlier read takes effect only now, after the frames before it.
+    let websocket_end = link.websocket.as_ref().and_then(|websocket| websocket.end());
+    let has_ended = match websocket_end {
+        None => false,
+        Some(End::Broken(text)) if !link.is_holding() => {
+            frames::protocol_error(core, key, text);
+            let Some(lingering) = core.sessions.links.get_mut(key) else { return Read::NOTHING };
+            link = lingering;
+            // The link reads on, to find the peer's close.
+            false
+        }
+        Some(End::Broken(_) | End::Closed) => true,
+    };
+    let bytes = if has_ended { None } else { link.stream.read(into) };
+    let Some(bytes) = bytes else {
+        // Held requests must still be answered, so they postpone the close. A later read finds the end again.
         link.reading.is_stopped = link.is_holding();
         if !link.is_holding() {
             closing::input_ended(core, key);
         }
-        return (0, 0..0);
+        return Read::NOTHING;
     };
+    // A short read has emptied the socket. But no new poller event announces an end that is already known, or input
+    // that the stream holds back, so these need another read.
     let end_follows = link.reading.end != InputEnd::Unknown;
-    *is_emptied = bytes < into.len() && !end_follows && !link.stream.holds_input();
-    let (range, websocket) =
-        (link.decode(&mut into[..bytes], core.watch.moment().watched), link.websocket.as_deref());
-    *is_emptied &= websocket.is_none_or(|websocket| websocket.end().is_none());
-    if websocket.is_some_and(WebSocket::owes_pong) {
-        output::websocket_pong(core, key);
+    let mut is_last = bytes < into.len() && !end_follows && !link.stream.holds_input();
+    let frames = link.decode(&mut into[..bytes], core.watch.moment().watched);
+    if let Some(websocket) = &link.websocket {
+        is_last &= websocket.end().is_none();
+        if websocket.owes_pong() {
+            output::websocket_pong(core, key);
+        }
     }
-    (bytes, range)
+    Read { bytes, frames, is_last }
 }
 
-/// Handles the whole frames of `input` while the share lasts. Returns how many bytes are used up. If that is all, and
-/// the input `is_last`, the step of the last frame ends with the service.
+/// Handles whole frames until the share ends or a request is held. Returns how many bytes were handled or discarded.
 #[inline(always)]
 fn handle_frames(
     core: &mut Core,
     key: Key,
     session: Option<&Session>,
-    (input, is_last): (&[u8], bool),
+    Chunk { input, is_last }: Chunk<'_>,
     host: &mut ToHost<'_>,
 ) -> usize {
     let mut used = 0;
     while used < input.len() && core.rotation.may_read() {
         if !core.events.is_empty() || core.sessions.scan.is_under_way() {
-            // The host may close this session or its listener during the waiting events.
+            // Events such as this session's `Opened` go first. Their handlers may close the session or its listener.
             let Some(link) = core.sessions.links.get(key) else { break };
             host.make_way(core, link.account, &|core| close_if_removed(core, key));
             if !core.rotation.may_read() {
@@ -249,11 +324,14 @@ fn handle_frames(
             }
         }
         let Some(link) = core.sessions.links.get(key) else { break };
-        let Some(session) = session.filter(|_| link.session.is_some()) else {
+        // `session` dates from the start of the share. The link drops its own copy when it stops parsing input.
+        let parsed_session = if link.session.is_some() { session } else { None };
+        let Some(session) = parsed_session else {
             charge_discarded(core, link.account, input.len() - used);
             return input.len();
         };
-        let (account, payload_bytes_max) = (link.account, link.limits.payload_bytes_max);
+        let account = link.account;
+        let payload_bytes_max = link.limits.payload_bytes_max;
         if !link.output.is_empty() && calls::holds_request(core, key, &input[used..]) {
             break;
         }
@@ -264,9 +342,11 @@ fn handle_frames(
                 used += frame.bytes;
                 handle(core, session, frame, host);
                 let is_first = used == frame.bytes;
+                // The step of the share's last frame is ended by `serve`.
                 if !is_last || used < input.len() {
                     step_done(core);
                 } else if is_first {
+                    // The frame came alone, so no other reply could share the write of its reply.
                     flush_first(core, true);
                 }
             }
@@ -280,16 +360,18 @@ fn handle_frames(
     used
 }
 
-/// Charges bytes that are no longer read as frames.
+/// Charges discarded input to the link's share, so that a flood on a closed session cannot take the whole turn.
 #[cold]
 fn charge_discarded(core: &mut Core, account: AccountKey, bytes: usize) {
     core.rotation.charge_read(account, bytes as u64);
     step_done(core);
 }
 
+/// Acts on one frame, and passes its event to the host. Declines a request that the handler neither answers nor claims.
 #[inline(always)]
 fn handle(core: &mut Core, session: &Session, frame: Frame<'_>, host: &mut ToHost<'_>) {
-    let (packet, mut slot) = (frame.packet, None);
+    let packet = frame.packet;
+    let mut slot = None;
     let event = match frames::take(core, session.id.key, &frame) {
         None => return,
         Some(ForHost::Message) => SessionEvent::Message { session, packet },

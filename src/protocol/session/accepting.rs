@@ -1,4 +1,8 @@
-//! A listener of sessions: when its port is open, and the connections that it accepts.
+//! Accepts the connections of a session listener, and opens and closes its port.
+//!
+//! A TCP health check only connects, so the one way to fail it is a closed port. With `tcp_health_checks`, the port is
+//! therefore open only while the listener takes work. Closing a port resets the connections in the kernel's accept
+//! queue, so some of them are accepted first, to be refused with a reason.
 
 use super::{handshake, opening, securing};
 use crate::collections::slots::Key;
@@ -8,10 +12,12 @@ use crate::logs::{About, Level, anonymous};
 use crate::state::Core;
 use crate::state::sessions::{Awaited, Group, READ_BYTES, Role};
 
-/// Before a port closes, so many of the connections that wait there get their refusal.
+/// The most connections that a listener still accepts before it closes its port. With fewer, more waiting clients get a
+/// reset instead of a reason. With more, a stream of new clients keeps the port open for longer.
 const LAST_ACCEPTS: u8 = 64;
 
-/// Lets every listener follow the host's state.
+/// Schedules [`update_port`] for each listener with TCP health checks, after the state of the host or a listener has
+/// changed.
 pub(crate) fn wake_listeners(core: &mut Core) {
     let checked = core.sessions.registered().filter(|(_, it)| it.is_listener() && it.limits.has_tcp_checks);
     for key in checked.map(|(key, _)| key).collect::<Vec<_>>() {
@@ -19,7 +25,7 @@ pub(crate) fn wake_listeners(core: &mut Core) {
     }
 }
 
-/// Opens a listener's port, or begins to close it, if its health checks must see the state of the host.
+/// Opens a listener's port, or begins to close it if its health checks must fail. [`step`] completes the close.
 pub(super) fn update_port(core: &mut Core, key: Key) {
     let group = &core.sessions.groups[key.index()];
     let is_wanted = !group.limits.has_tcp_checks || group.state(core.host.state).takes_work();
@@ -27,13 +33,17 @@ pub(super) fn update_port(core: &mut Core, key: Key) {
         reopen(core, key);
     }
     let Some(port) = core.sessions.groups[key.index()].port() else { return };
-    port.last_accepts = port.socket.filter(|_| !is_wanted).map(|socket| {
-        core.io.shared.acceptors.wake(socket);
-        LAST_ACCEPTS
-    });
+    match port.socket {
+        Some(socket) if !is_wanted => {
+            // `step` must run even if no connection waits.
+            core.io.shared.acceptors.wake(socket);
+            port.last_accepts = Some(LAST_ACCEPTS);
+        }
+        _ => port.last_accepts = None,
+    }
 }
 
-/// Opens a closed port. Another program may have taken it meanwhile.
+/// Opens a closed port. Another program may have taken it meanwhile, so a failure is logged once and retried.
 fn reopen(core: &mut Core, key: Key) {
     let Group { role: Role::Listener(port), address, channel, tls, .. } =
         &mut core.sessions.groups[key.index()]
@@ -46,7 +56,8 @@ fn reopen(core: &mut Core, key: Key) {
     let now = core.watch.moment().now;
     match core.io.tcp().listen(*address, key) {
         Ok((socket, _)) => {
-            (port.socket, port.has_logged_bind_error) = (Some(socket), false);
+            port.socket = Some(socket);
+            port.has_logged_bind_error = false;
             if tls.is_some() {
                 core.io.shared.acceptors.secure(socket);
             }
@@ -66,7 +77,8 @@ fn reopen(core: &mut Core, key: Key) {
     }
 }
 
-/// Accepts one connection, if the listener `has_slot` for it. Returns whether it has.
+/// Accepts one connection if the listener `has_slot` for another pending connection, and closes a port that has had its
+/// last accept. Returns whether a connection was accepted.
 pub(crate) fn step(core: &mut Core, key: Key, has_slot: bool) -> bool {
     let accepted = if has_slot { accept(core, key) } else { Err(Unaccepted::Empty) };
     if accepted == Err(Unaccepted::Exhausted) {
@@ -75,14 +87,18 @@ pub(crate) fn step(core: &mut Core, key: Key, has_slot: bool) -> bool {
     let has_more = matches!(accepted, Ok(()) | Err(Unaccepted::Gone));
     let Some(port) = core.sessions.groups[key.index()].port() else { return false };
     port.last_accepts = port.last_accepts.map(|left| if has_more { left - 1 } else { 0 });
-    if let Some(socket) = port.last_accepts.take_if(|left| *left == 0).and_then(|_| port.socket.take()) {
-        core.io.tcp().close_listener(socket);
+    if port.last_accepts == Some(0) {
+        port.last_accepts = None;
+        if let Some(socket) = port.socket.take() {
+            core.io.tcp().close_listener(socket);
+        }
     }
     accepted.is_ok()
 }
 
 fn accept(core: &mut Core, key: Key) -> Result<(), Unaccepted> {
-    let (moment, group) = (core.watch.moment(), &mut core.sessions.groups[key.index()]);
+    let moment = core.watch.moment();
+    let group = &mut core.sessions.groups[key.index()];
     let until = moment.watched.plus(group.limits.handshake_time_max);
     let socket = group.port().and_then(|port| port.socket).ok_or(Unaccepted::Empty)?;
     let (stream, remote) =
@@ -93,7 +109,8 @@ fn accept(core: &mut Core, key: Key) -> Result<(), Unaccepted> {
     Ok(())
 }
 
-/// Takes a step with what has arrived of a link that is no session yet.
+/// Advances the handshake of a pending connection outside the rotation. This runs before a time-out or an eviction, so
+/// that input which has arrived in time still counts.
 pub(crate) fn step_pending(core: &mut Core, key: Key) {
     core.rotation.note_readable(core.sessions.links[key.index()].socket);
     securing::step(core, key);

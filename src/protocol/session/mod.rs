@@ -1,5 +1,17 @@
 //! STREAM sessions: requests, replies and pushes over TCP or WebSocket, with a heartbeat of their own. They share the
-//! poller, the rotation and the host's state with the other connections, and nothing else.
+//! poller, the rotation and the host's state with the other connections, but no protocol.
+//!
+//! A *link* is one TCP connection, and a *group* is its listener or dialler. `state/sessions` has their data, and
+//! `turn/sessions.rs` reads the sockets.
+//!
+//! | part of a link's life | files |
+//! |---|---|
+//! | connecting | `accepting`, `dialling` |
+//! | becoming a session | `handshake`, `securing` (TLS), `opening` |
+//! | receiving | `input` (how much to read), `frames` (what a frame does) |
+//! | sending | `calls` (from the host), `output` (queueing and writing) |
+//! | heartbeats and time limits | `timers` |
+//! | ending | `closing`, `draining`, `scan` (many links at once) |
 
 pub(crate) mod accepting;
 pub(crate) mod calls;

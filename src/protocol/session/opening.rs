@@ -1,4 +1,8 @@
-//! The start of a link, its waits, and the moment when it becomes a session or is refused.
+//! The transitions of a link before it is a session: it is added, waits for each part of its handshake, and is then
+//! opened or refused. `handshake.rs` and `dialling.rs` choose among them.
+//!
+//! During those waits the link is a *pending connection* of the engine's acceptors, which time it out. A listener with
+//! too many pending connections may also evict one that waits for its peer.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,14 +21,18 @@ use crate::state::sessions::{
 use crate::wire::session::CloseReason;
 use crate::wire::session::http::{self, Status};
 
-/// A connection that lasts this long without a byte is no health check, but a client that waits for the server.
+/// A connection that stays open this long without a byte is not a TCP health check, but a client that waits for the
+/// server to speak first. A longer time delays such clients. With a shorter one, slow checks become sessions.
 const HEALTH_CHECK_TIME_MAX: Duration = Duration::from_millis(250);
-/// Some clients dial again at once if a connection was accepted, however it ended. So a refusal over TCP that soon
-/// follows another waits this long. A refusal in HTTP is a failed dial, after which clients wait by themselves.
+/// The delay of a refusal that soon follows another. Some clients redial at once if their connection was accepted,
+/// however it ended, so a shorter delay lets them spin faster. A longer one keeps their sockets open for longer. An
+/// HTTP refusal needs no delay: it is a failed dial, after which clients back off.
 pub(super) const REFUSAL_WAIT: Duration = Duration::from_secs(1);
 
+/// Adds the link for a new `stream`, which must be registered with the poller under the next link index.
 pub(super) fn add(core: &mut Core, group: Key, stream: Stream, remote: SocketAddr) -> Key {
-    let (sessions, moment) = (&mut core.sessions, core.watch.moment());
+    let sessions = &mut core.sessions;
+    let moment = core.watch.moment();
     let owner = FIRST_OWNER + sessions.links.next_key().index();
     let (socket, account) = core.rotation.add_dedicated(owner, owner);
     let limits = &sessions.groups[group.index()].limits;
@@ -47,34 +55,40 @@ pub(super) fn add(core: &mut Core, group: Key, stream: Stream, remote: SocketAdd
     })
 }
 
-/// Lets a link wait for the next thing that comes before its session. The steps of an accepted link share one time limit.
+/// Lets a link wait for the next part of its handshake.
 pub(super) fn wait_for(core: &mut Core, key: Key, awaited: Awaited) {
-    let (link, who) = (&core.sessions.links[key.index()], PendingConnection::Session(key));
-    let time = match awaited {
+    let link = &core.sessions.links[key.index()];
+    let pending = PendingConnection::Session(key);
+    let new_timeout = match awaited {
         Awaited::FirstByte => Some(HEALTH_CHECK_TIME_MAX),
         Awaited::Refusal => Some(REFUSAL_WAIT),
+        // The PROXY header, TLS and the upgrade share the time limit that began at the accept.
         _ if core.sessions.groups[link.group.index()].is_listener() => None,
+        // A dialler's limit restarts, so that a late turn of its own does not use up the server's time.
         _ => Some(link.limits.handshake_time_max),
     };
-    if let Some(time) = time {
-        core.io.shared.acceptors.set_time(who, None, core.watch.moment().watched.plus(time));
+    if let Some(timeout) = new_timeout {
+        core.io.shared.acceptors.set_time(pending, None, core.watch.moment().watched.plus(timeout));
     }
     core.sessions.set_stage(key, Stage::Opening { awaited, is_queued: false });
     match awaited {
-        Awaited::Refusal => return core.io.shared.acceptors.await_nobody(who),
-        Awaited::Tls { .. } => queue_tls(core, key),
-        _ => {}
+        // This delay is the engine's own, so the link must not be evicted as slow.
+        Awaited::Refusal => core.io.shared.acceptors.await_nobody(pending),
+        Awaited::Tls { .. } => {
+            queue_tls(core, key);
+            await_peer(core, key);
+        }
+        _ => await_peer(core, key),
     }
-    await_peer(core, key);
 }
 
-/// Notes that the next step is the other end's.
+/// Notes that the handshake now waits for the peer. The time that this turn has already used is not the peer's delay.
 pub(super) fn await_peer(core: &mut Core, key: Key) {
     let used = core.clock.now().since(core.schedule.polled_at);
     core.io.shared.acceptors.await_step(PendingConnection::Session(key), &core.watch.moment(), used);
 }
 
-/// Lets a link wait among the handshakes of TLS.
+/// Puts a link in the queue of TLS handshake steps, unless it is there already.
 pub(super) fn queue_tls(core: &mut Core, key: Key) {
     if let Stage::Opening { is_queued: is_queued @ false, .. } = &mut core.sessions.links[key.index()].stage {
         *is_queued = true;
@@ -103,12 +117,18 @@ pub(super) fn refuse(core: &mut Core, key: Key, status: Status, text: &str) {
     closing::linger(core, key, closing::LINGER);
 }
 
+/// Makes a link a session, starts its heartbeat, and queues `Opened`. `request` is the upgrade request of a WebSocket.
 pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
-    let (moment, id) = (core.watch.moment(), SessionId { key, engine: core.sessions.engine });
-    let (opened_at, active_at) = (moment.now, moment.watched);
+    let moment = core.watch.moment();
+    let id = SessionId { key, engine: core.sessions.engine };
     let position = core.sessions.links[key.index()].stream.position();
-    let open =
-        Open { opened_at, position, active_at, awaits_login_since: Some(active_at), ..Open::default() };
+    let open = Open {
+        opened_at: moment.now,
+        position,
+        active_at: moment.watched,
+        awaits_login_since: Some(moment.watched),
+        ..Open::default()
+    };
     core.sessions.set_stage(key, Stage::Open(open));
     core.io.shared.acceptors.leave(PendingConnection::Session(key));
     let Some((link, group)) = core.sessions.open(key) else { return };
@@ -121,7 +141,8 @@ pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
         certificate: link.stream.certificate(),
         round_trip: SharedTime::default(),
     });
-    (link.session, link.progress.heard_at) = (Some(session.clone()), moment.watched);
+    link.session = Some(session.clone());
+    link.progress.heard_at = moment.watched;
     if let Some(bytes) = link.limits.unsent_bytes_max {
         link.stream.limit_unsent(bytes);
         link.writing.unsent = Unsent::Limited;
@@ -131,8 +152,10 @@ pub(super) fn open(core: &mut Core, key: Key, request: Option<HttpRequest>) {
     if let Role::Dialler { has_failed, .. } = &mut group.role {
         *has_failed = false;
     }
-    let (at, account) = (moment.now.plus(group.limits.ping_interval), link.account);
-    core.sessions.pings.set(key.index(), (at, key));
+    let first_ping_at = moment.now.plus(group.limits.ping_interval);
+    let account = link.account;
+    core.sessions.pings.set(key.index(), (first_ping_at, key));
     core.emit(HostEvent::Session(SessionNews::Opened(session)));
+    // The host must get `Opened` before the session's first packet.
     core.rotation.await_event(account, core.events.last());
 }

@@ -1,4 +1,23 @@
-//! The bytes on their way to a session's socket.
+//! Queues and writes a session's output, and decides when its send queue is full.
+//!
+//! # Writing
+//!
+//! Most frames are [appended](append) to the queue, and the link joins the *flush list*, so that several frames share
+//! one system call. Broadcasts and replaceable pushes are [written through](write_through) instead: they are encoded
+//! once, and only what the socket does not take is copied. Bytes bypass a queue only if it is empty, which keeps their
+//! order. Under a strict turn budget, a [`Quota`] limits what one step writes, and the rest stays on the flush list.
+//!
+//! # Backpressure
+//!
+//! A queue takes frames while it is shorter than `queue_bytes_max`. All queues of a listener also share a memory
+//! budget. When clients that do not read have used that up, healthy clients must still be served. So a queue then takes
+//! a frame in three cases:
+//!
+//! * It is empty.
+//! * It has less than an equal part of the budget: 256 KiB, if 1,024 sessions share 256 MiB.
+//! * It began to fill only when the budget was nearly used up, and the reserve for such queues has room.
+//!
+//! After a refused send, the host gets `Writable` once the queue has room and is at most half full.
 
 use crate::clock::WatchTime;
 use crate::collections::pool::Pool;
@@ -12,12 +31,29 @@ use crate::state::sessions::{Group, InputEnd, SessionLink, Sessions, Stage, Unse
 use crate::wire::session::websocket::{self, WebSocket};
 use crate::wire::session::{self, Kind, PING, PONG, Packet};
 
-/// At most this many sessions wait for the next flush, so that the spare buffers suffice.
+/// When this many links have joined the flush list, they are flushed early. Each holds a buffer until then, so a larger
+/// limit would exhaust the pool's spare buffers. With a smaller one, fewer frames share a write.
 const UNFLUSHED_MAX: usize = 256;
-/// What the kernel may hold unsent of a session with replaceable pushes. Nothing there can be replaced.
+/// The limit on unsent bytes in the kernel for a session that uses `push_latest`, unless the host has set one. Those
+/// bytes cannot be replaced, so a larger limit gives a slow client older state. A smaller one needs more writes.
 const LATEST_UNSENT_BYTES: u32 = 16 << 10;
 
-/// Appends bytes, whatever the size of the queue. They leave with the next flush.
+/// What a push does to a queued replaceable push of the same name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Earlier {
+    Stays,
+    /// The new push replaces it, and is itself replaceable.
+    IsReplaced,
+}
+
+/// What the caller of a flush has done with the link's entry on the flush list.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ListEntry {
+    Popped,
+    Untouched,
+}
+
+/// Lets `fill` append bytes to a link's queue, without checking for room. They are written with the next flush.
 #[inline]
 pub(super) fn append(core: &mut Core, key: Key, fill: impl FnOnce(Option<&mut WebSocket>, &mut Vec<u8>)) {
     if core.sessions.unflushed.new_entries() >= UNFLUSHED_MAX {
@@ -26,6 +62,7 @@ pub(super) fn append(core: &mut Core, key: Key, fill: impl FnOnce(Option<&mut We
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     let is_first = link.output.is_empty();
     fill(link.websocket.as_deref_mut(), link.output.tail(core.io.pool()));
+    // A queue that had bytes already waits for a flush, or for the poller to report room.
     if is_first {
         if !std::mem::replace(&mut link.writing.is_unflushed, true) {
             core.sessions.unflushed.push(key);
@@ -35,19 +72,16 @@ pub(super) fn append(core: &mut Core, key: Key, fill: impl FnOnce(Option<&mut We
     }
 }
 
-/// Lists a session for the next flush.
+/// Puts a link on the flush list, unless it is there already.
 #[inline]
 pub(crate) fn flush_soon(sessions: &mut Sessions, key: Key) {
-    if sessions
-        .links
-        .get_mut(key)
-        .is_some_and(|link| !std::mem::replace(&mut link.writing.is_unflushed, true))
-    {
+    let Some(link) = sessions.links.get_mut(key) else { return };
+    if !std::mem::replace(&mut link.writing.is_unflushed, true) {
         sessions.unflushed.push(key);
     }
 }
 
-/// Appends a frame. Over WebSocket it is one message, which is what existing clients need.
+/// Appends a frame, without checking for room. Over WebSocket, clients expect exactly one frame in each message.
 #[inline]
 pub(super) fn queue(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>) {
     append(core, key, |websocket, out| match websocket {
@@ -56,6 +90,7 @@ pub(super) fn queue(core: &mut Core, key: Key, kind: Kind, packet: &Packet<'_>) 
     });
 }
 
+/// Appends a ping, pong or closing notice, without checking for room.
 pub(super) fn queue_control(core: &mut Core, key: Key, name: &str, payload: &[u8]) {
     append(core, key, |websocket, out| {
         emit_message(websocket, Kind::Control, &Packet::new(name, payload), out);
@@ -68,25 +103,28 @@ fn emit_message(websocket: Option<&mut WebSocket>, kind: Kind, packet: &Packet<'
     websocket.emit(session::frame_bytes(kind, packet), out, |out| session::emit(kind, packet, out));
 }
 
-/// A push that is encoded once, when the first session takes it.
+/// A push for any number of sessions. It is encoded once, when the first session takes it.
 pub(super) struct SharedPush<'a> {
     pub(super) packet: &'a Packet<'a>,
-    /// A WebSocket server's header, and from `frame_at` on the frame.
+    /// A WebSocket server's message header, followed by the frame.
     bytes: Vec<u8>,
+    /// The offset of the frame in `bytes`. Sessions without WebSocket are sent only that part.
     frame_at: usize,
-    /// A WebSocket client masks each message anew.
+    /// The buffer for a dialled WebSocket, which must mask each message with a new key.
     masked: Vec<u8>,
-    /// How much the call may write.
+    /// How much the host's call may write, over all its sessions.
     quota: Quota,
 }
 
 impl<'a> SharedPush<'a> {
     pub(super) fn new(packet: &'a Packet<'a>, core: &Core) -> Self {
-        // Otherwise the first sessions of each call would go before those that wait for a strict budget.
+        // While older output waits for a strict budget, this call only queues. Otherwise the first sessions of each
+        // broadcast would always go before the others.
         let quota = if core.sessions.unflushed.is_in_pass() { Quota::NONE } else { core.io.shared.quota() };
         Self { packet, bytes: Vec::new(), frame_at: 0, masked: Vec::new(), quota }
     }
 
+    /// Returns the push as a link with this framing must send it.
     fn bytes_for(&mut self, websocket: Option<&mut WebSocket>, pool: &mut Pool) -> &[u8] {
         if self.bytes.is_empty() {
             self.bytes = pool.take();
@@ -116,7 +154,7 @@ impl<'a> SharedPush<'a> {
         }
     }
 
-    /// Ends the call. What it could not write waits behind all earlier output.
+    /// Returns the buffers to the pool. Links that the quota did not cover are flushed after those that already wait.
     pub(super) fn release(self, core: &mut Core) {
         if !core.io.shared.allows(self.quota) {
             core.sessions.unflushed.begin_pass();
@@ -127,18 +165,23 @@ impl<'a> SharedPush<'a> {
     }
 }
 
-/// Writes a push, and queues only what the socket does not take, or what the call may not write.
-pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut SharedPush<'_>, is_latest: bool) {
-    let (Sessions { links, groups, .. }, io) = (&mut core.sessions, &mut core.io.shared);
+/// Writes a push straight to the socket if the queue is empty and the quota allows, and queues whatever is left. The
+/// caller has checked for room.
+pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut SharedPush<'_>, earlier: Earlier) {
+    let Sessions { links, groups, .. } = &mut core.sessions;
+    let io = &mut core.io.shared;
     let Some(link) = links.get_mut(key) else { return };
-    let (name, may_write) = (shared.packet.name(), io.allows(shared.quota));
+    let is_latest = earlier == Earlier::IsReplaced;
+    let name = shared.packet.name();
+    let may_write = io.allows(shared.quota);
     let payload_bytes = shared.packet.payload().len();
     let frame = shared.bytes_for(link.websocket.as_deref_mut(), &mut io.pool);
     if is_latest {
         link.writing.unsent = link.writing.unsent.max(Unsent::ToBeLimited);
     }
     let is_next = link.output.is_empty();
-    if !is_latest || link.output.find_latest(name).is_none() {
+    let is_replacement = is_latest && link.output.find_latest(name).is_some();
+    if !is_replacement {
         link.output.note_payload(payload_bytes);
     }
     let written = if is_next && may_write { write(link, Some(frame), io).unwrap_or(0) } else { 0 };
@@ -146,22 +189,27 @@ pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut SharedPush<'
     if written == frame.len() {
         return;
     }
+    // A frame that is partly written can no longer be replaced.
     if !is_latest || written > 0 {
         link.output.tail(&mut io.pool).extend_from_slice(&frame[written..]);
-    } else if let Some((index, _)) = link.output.find_latest(name) {
-        link.output.replace_latest(index, frame, &mut io.pool);
+    } else if let Some(old) = link.output.find_latest(name) {
+        link.output.replace_latest(old.index, frame, &mut io.pool);
         groups[link.group.index()].totals.replaced += 1;
     } else {
         link.output.append_latest(name, frame, &mut io.pool);
     }
-    match (is_next, may_write) {
-        (true, true) => flush(core, key),
-        (true, false) => flush_soon(&mut core.sessions, key),
-        (false, _) => charge(&mut core.sessions, key),
+    if !is_next {
+        charge(&mut core.sessions, key);
+    } else if may_write {
+        // The write fell short. A flush finds out whether the socket is full or broken, and records that.
+        flush(core, key);
+    } else {
+        flush_soon(&mut core.sessions, key);
     }
 }
 
-/// Writes a step of `frame`, or of the queue.
+/// Writes `frame`, or else the front of the queue, up to the bytes of one step. Returns how many bytes the socket has
+/// taken, or `None` if the connection has ended.
 #[inline]
 fn write(link: &mut SessionLink, frame: Option<&[u8]>, io: &mut io::Shared) -> Option<usize> {
     if link.writing.unsent == Unsent::ToBeLimited {
@@ -174,36 +222,43 @@ fn write(link: &mut SessionLink, frame: Option<&[u8]>, io: &mut io::Shared) -> O
     written
 }
 
-/// Returns whether a queue of this length takes another frame. An empty one always does. Those who hold the budget pay when it is
-/// used up: a queue still grows to an equal share of it, and one that has come after them may use a reserve. Shares that were
-/// given to fewer sessions add up, so they shrink to nothing as all queues approach three times the budget.
+/// Returns whether a link with `queued` bytes in its queue takes another frame. The frame's size does not matter, so a
+/// payload that is larger than `queue_bytes_max` can be sent too.
 #[inline]
 pub(super) fn fits(link: &SessionLink, group: &Group, queued: usize) -> bool {
     fits_with_memory(link, group, queued, link.writing.memory)
 }
 
-/// Returns whether a full queue takes a payload because it is small, and the rest is bulk.
+/// Returns whether a full queue still takes a small payload, so that a download cannot keep other packets out. Only the
+/// bytes behind the last large payload count, against both the queue's limit and the budget.
 #[cold]
 pub(super) fn fits_behind_bulk(link: &SessionLink, group: &Group, payload_bytes: usize) -> bool {
     let queued = link.output.len_for(payload_bytes);
     queued < link.output.len() && fits_with_memory(link, group, queued, 0)
 }
 
+/// Applies the module's rules of backpressure to a queue that counts as `queued` bytes in `memory` bytes of buffers.
 #[inline]
 fn fits_with_memory(link: &SessionLink, group: &Group, queued: usize, memory: u64) -> bool {
-    let is_within = || {
+    let is_within_budget = || {
         let budget = link.limits.queue_budget();
-        let shared = (3 * budget).saturating_sub(group.queue_memory).min(budget);
-        group.queue_memory < budget
-            || memory.max(queued as u64) * u64::from(group.open) < shared
-            || link.writing.memory > 0
-                && link.writing.may_use_reserve
-                && group.late_memory < link.limits.queue_reserve()
+        // Early sessions keep the larger parts that they got when there were fewer, so the parts add up to more than
+        // the budget. To bound the sum, they shrink to nothing as it goes from two budgets to three.
+        let divisible = (3 * budget).saturating_sub(group.queue_memory).min(budget);
+        let is_below_equal_part = || memory.max(queued as u64) * u64::from(group.open) < divisible;
+        group.queue_memory < budget || is_below_equal_part() || fits_in_reserve(link, group)
     };
-    link.takes_frames() && (queued == 0 || queued < link.limits.queue_bytes_max as usize && is_within())
+    link.takes_frames()
+        && (queued == 0 || (queued < link.limits.queue_bytes_max as usize && is_within_budget()))
 }
 
-/// Returns whether an open session's queue takes another frame.
+/// Returns whether a queue may grow into its listener's reserve. `may_use_reserve` is valid only for a charged queue.
+#[inline]
+fn fits_in_reserve(link: &SessionLink, group: &Group) -> bool {
+    link.writing.memory > 0 && link.writing.may_use_reserve && group.late_memory < link.limits.queue_reserve()
+}
+
+/// Returns whether an open session's queue takes another frame. A full queue is flushed first.
 #[inline]
 pub(super) fn has_room(core: &mut Core, key: Key) -> bool {
     let is_empty = |link: &SessionLink| link.takes_frames() && link.output.is_empty();
@@ -215,24 +270,28 @@ fn make_room(core: &mut Core, key: Key) -> bool {
     let fits = |core: &mut Core| {
         core.sessions.open(key).is_some_and(|(link, group)| fits(link, group, link.output.len()))
     };
-    fits(core) || {
-        flush(core, key);
-        fits(core)
+    if fits(core) {
+        return true;
     }
+    flush(core, key);
+    fits(core)
 }
 
-/// Returns whether a full queue takes a push in the place of the one that it replaces.
+/// Returns whether a full queue takes `packet` because it replaces a queued push: either the new frame is no larger, or
+/// the queue has room without the old one.
 pub(super) fn fits_as_replacement(sessions: &mut Sessions, key: Key, packet: &Packet<'_>) -> bool {
     let Some((link, group)) = sessions.open(key).filter(|(link, _)| link.takes_frames()) else {
         return false;
     };
-    link.output.find_latest(packet.name()).is_some_and(|(_, old)| {
-        session::frame_bytes(Kind::Send, packet) <= old || fits(link, group, link.output.len() - old)
+    link.output.find_latest(packet.name()).is_some_and(|old| {
+        session::frame_bytes(Kind::Send, packet) <= old.bytes
+            || fits(link, group, link.output.len() - old.bytes)
     })
 }
 
-/// Sends the ping of a heartbeat. A queue that is always full still holds one, or a client that only answers would seem silent.
+/// Queues the ping of a heartbeat, and any pongs that are owed.
 pub(super) fn ping(core: &mut Core, key: Key) {
+    // With a ping behind it, the response could no longer be replaced by an HTTP refusal.
     if withholds_upgrade_response(core, key) {
         return;
     }
@@ -242,7 +301,10 @@ pub(super) fn ping(core: &mut Core, key: Key) {
     if link.open().is_some_and(|open| open.unanswered_pings == 0) {
         link.begin_silence();
     }
-    link.open_mut().into_iter().for_each(|open| open.unanswered_pings += 1);
+    if let Some(open) = link.open_mut() {
+        open.unanswered_pings += 1;
+    }
+    // Even a full queue must contain one ping, or a client that only answers pings would seem silent.
     if has_room || !link.output.has_queued_ping() {
         link.progress.stopwatch.note_heartbeat(core.watch.moment().now);
         queue_ping(core, key);
@@ -257,7 +319,8 @@ pub(super) fn queue_ping(core: &mut Core, key: Key) {
     queue_control(core, key, PING, &[]);
 }
 
-/// Answers a ping, now or when the queue has room. Frames that fill it are a sign of life, too.
+/// Answers a ping. If the queue is full, the pong is only counted and sent later, so a peer that pings and never reads
+/// cannot grow the queue. Meanwhile the queued frames show the peer that this end is alive.
 pub(super) fn pong(core: &mut Core, key: Key) {
     if let Some(open) = core.sessions.links.get_mut(key).and_then(SessionLink::open_mut) {
         open.pongs_owed = open.pongs_owed.saturating_add(1);
@@ -268,24 +331,31 @@ pub(super) fn pong(core: &mut Core, key: Key) {
 fn send_owed_pongs(core: &mut Core, key: Key) {
     let owes = |link: &SessionLink| link.open().is_some_and(|open| open.pongs_owed > 0);
     while core.sessions.links.get(key).is_some_and(owes) && has_room(core, key) {
-        core.sessions.links[key.index()].open_mut().into_iter().for_each(|open| open.pongs_owed -= 1);
+        if let Some(open) = core.sessions.links[key.index()].open_mut() {
+            open.pongs_owed -= 1;
+        }
         queue_control(core, key, PONG, &[]);
     }
 }
 
-/// Answers the newest ping of WebSocket itself.
+/// Answers the newest WebSocket Ping frame, if the queue has room. This is not the session's heartbeat.
 pub(crate) fn websocket_pong(core: &mut Core, key: Key) {
     if has_room(core, key) {
         append_control(core, key, WebSocket::emit_pong);
     }
 }
 
-/// Appends a control frame of WebSocket.
+/// Appends a WebSocket control frame. The link must be a WebSocket.
 pub(super) fn append_control(core: &mut Core, key: Key, emit: fn(&mut WebSocket, &mut Vec<u8>)) {
-    append(core, key, |websocket, out| websocket.map_or((), |websocket| emit(websocket, out)));
+    append(core, key, |websocket, out| {
+        if let Some(websocket) = websocket {
+            emit(websocket, out);
+        }
+    });
 }
 
-/// Counts the memory of a queue against its listener's budget while the socket is full, or the queue waits for its step.
+/// Updates what a queue counts against its listener's budget: its memory while it waits for a full socket or on the
+/// flush list, and otherwise nothing.
 #[inline(never)]
 fn charge(sessions: &mut Sessions, key: Key) {
     let Some(link) = sessions.links.get_mut(key) else { return };
@@ -299,76 +369,86 @@ fn charge(sessions: &mut Sessions, key: Key) {
     }
 }
 
-/// Flushes the sessions that were listed since the last flush, as far as `quota` allows.
+/// Flushes the links that have joined the flush list since the last flush, as far as `quota` allows. The others are
+/// left to [`flush_old`].
 #[inline]
 pub(crate) fn flush_new(core: &mut Core, quota: Quota) {
-    while let Some(key) = core.io.shared.allows(quota).then(|| core.sessions.unflushed.pop_new()).flatten() {
+    while core.io.shared.allows(quota) {
+        let Some(key) = core.sessions.unflushed.pop_new() else { break };
         flush_listed(core, key);
     }
     core.sessions.unflushed.begin_pass();
 }
 
-/// Does the same for those that have waited longest.
+/// Flushes the links on the flush list, oldest first, as far as `quota` allows.
 pub(crate) fn flush_old(core: &mut Core, quota: Quota) {
     loop {
         core.sessions.unflushed.begin_pass();
-        let Some(key) = core.io.shared.allows(quota).then(|| core.sessions.unflushed.pop()).flatten() else {
+        if !core.io.shared.allows(quota) {
             return;
-        };
+        }
+        let Some(key) = core.sessions.unflushed.pop() else { return };
         note_deferred_write(core, key);
         flush_listed(core, key);
     }
 }
 
-/// Notes that the output of a session, if it has any, has waited for a strict budget until now.
+/// Notes that a strict budget has delayed a link's output until now. A stop then gives the peer time to read it.
 pub(super) fn note_deferred_write(core: &mut Core, key: Key) {
-    let link =
-        core.sessions.links.get_mut(key).filter(|link| core.io.shared.is_strict() && !link.output.is_empty());
-    if let Some(link) = link {
+    let Some(link) = core.sessions.links.get_mut(key) else { return };
+    if core.io.shared.is_strict() && !link.output.is_empty() {
         link.writing.deferred_write_at = Some(core.watch.moment().now);
     }
 }
 
 #[inline]
 fn flush_listed(core: &mut Core, key: Key) {
+    // A visit uses quota even if it writes nothing, so that a long list cannot make a long step.
     core.io.shared.count_work(io::VISIT_BYTES);
-    write_queue(core, key, true);
+    write_queue(core, key, ListEntry::Popped);
 }
 
-/// Writes what the socket takes, or for one step. A full socket wakes the poller when it has room.
+/// Writes a link's queue until it is empty, the socket is full, or the quota of one step is used. The poller reports
+/// when a full socket has room again.
 #[inline(never)]
 pub(super) fn flush(core: &mut Core, key: Key) {
-    write_queue(core, key, false);
+    write_queue(core, key, ListEntry::Untouched);
 }
 
 #[inline]
-fn write_queue(core: &mut Core, key: Key, unlists: bool) {
+fn write_queue(core: &mut Core, key: Key, entry: ListEntry) {
     let is_withheld = !core.events.is_empty() && withholds_upgrade_response(core, key);
     let Some(link) = core.sessions.links.get_mut(key) else { return };
-    link.writing.is_unflushed &= !unlists;
+    if entry == ListEntry::Popped {
+        link.writing.is_unflushed = false;
+    }
     if link.output.is_empty() || is_withheld {
         return;
     }
-    let (quota, now) = (core.io.shared.quota(), core.watch.moment().watched);
-    // Most queues need one write, so that stays outside the loop.
-    let waits_for_step = write_front(link, &mut core.io.shared, &mut core.rotation, now)
-        && !link.output.is_empty()
-        && write_more(link, (&mut core.io.shared, quota), &mut core.rotation, now);
-    if waits_for_step && !std::mem::replace(&mut link.writing.is_unflushed, true) {
-        core.sessions.unflushed.push(key);
+    let quota = core.io.shared.quota();
+    let now = core.watch.moment().watched;
+    // Most queues need one write, so the first stays outside the loop in `write_more`.
+    let has_written = write_front(link, &mut core.io.shared, &mut core.rotation, now);
+    if has_written && !link.output.is_empty() {
+        let is_out_of_quota = write_more(link, &mut core.io.shared, quota, &mut core.rotation, now);
+        // The poller will not report a socket that was never full, so the link must be on the flush list.
+        if is_out_of_quota && !std::mem::replace(&mut link.writing.is_unflushed, true) {
+            core.sessions.unflushed.push(key);
+        }
     }
-    let is_plain = link.open().is_some_and(|it| it.notice.is_none() && !it.wants_room && it.overdraft == 0);
-    if !is_plain || link.writing.full_since.is_some() || link.writing.memory > 0 {
+    let is_flush_awaited =
+        link.open().is_none_or(|open| open.notice.is_some() || open.wants_room || open.overdraft > 0);
+    if is_flush_awaited || link.writing.full_since.is_some() || link.writing.memory > 0 {
         note_flushed(core, key);
     }
 }
 
-/// Returns whether the answer to an upgrade waits until the host has heard of the session, because the host may refuse it.
+/// Returns whether the acceptance of a WebSocket upgrade must stay in the queue. It stays until the host has taken
+/// `Opened`, because the host may refuse the client there, and an HTTP error then replaces the acceptance.
 #[cold]
 pub(super) fn withholds_upgrade_response(core: &Core, key: Key) -> bool {
     core.sessions.links.get(key).is_some_and(|link| {
-        let is_accepted = link.websocket.as_ref().is_some_and(|websocket| !websocket.is_client());
-        is_accepted && link.output.has_written_nothing() && core.awaits_event(link.account)
+        link.is_websocket_server() && link.output.has_written_nothing() && core.awaits_event(link.account)
     })
 }
 
@@ -384,6 +464,7 @@ fn write_front(
         None => note_broken(link, rotation, &mut io.pool),
         Some(0) => {
             link.writing.full_since.get_or_insert(now);
+            // TLS may already have encrypted the start of the first frame, which must then not be replaced.
             if link.stream.has_output() {
                 link.output.pin_first();
             }
@@ -397,11 +478,12 @@ fn write_front(
     false
 }
 
-/// Writes on while the quota lasts. Returns whether only the quota has ended that.
+/// Keeps writing while the quota lasts. Returns whether output is left only because the quota is used up.
 #[inline(never)]
 fn write_more(
     link: &mut SessionLink,
-    (io, quota): (&mut io::Shared, Quota),
+    io: &mut io::Shared,
+    quota: Quota,
     rotation: &mut Rotation<Inbound>,
     now: WatchTime,
 ) -> bool {
@@ -413,7 +495,8 @@ fn write_more(
     !link.output.is_empty()
 }
 
-/// Drops the queue after a failed write. The last input may name the reason, so the reader ends the session.
+/// Drops the queue after a failed write. The session ends only when its input is read, because that may still have
+/// packets and the peer's closing notice.
 #[cold]
 fn note_broken(link: &mut SessionLink, rotation: &mut Rotation<Inbound>, pool: &mut Pool) {
     link.reading.end = link.reading.end.max(InputEnd::Reported);
@@ -422,37 +505,44 @@ fn note_broken(link: &mut SessionLink, rotation: &mut Rotation<Inbound>, pool: &
     link.output.clear(pool);
 }
 
-/// Follows a flush of a link that is ending, or has been short of room.
+/// The slow path after a flush: advances a close, updates the budget, and resumes whatever has waited for room.
 #[inline(never)]
 fn note_flushed(core: &mut Core, key: Key) {
-    let (moment, Some(link)) = (core.watch.moment(), core.sessions.links.get_mut(key)) else { return };
+    let moment = core.watch.moment();
+    let Some(link) = core.sessions.links.get_mut(key) else { return };
     if link.linger().is_some() && link.output.is_empty() {
         link.note_last_write(moment.watched);
     }
-    let is_over = shut_down_if_flushed(link) && link.is_over();
-    // A queue begins in the largest spare buffer. That saves its growth, but must not use up the budget.
-    if link.writing.memory == 0
-        && core
-            .sessions
-            .groups
-            .get(link.group)
-            .is_some_and(|it| it.queue_memory > it.limits.queue_budget() / 2)
-    {
+    let is_shut_down = shut_down_if_flushed(link);
+    let is_over = is_shut_down && link.is_over();
+    // A queue begins in a large spare buffer, so that it need not grow. But the budget counts capacity, so once half of
+    // it is used, a queue shrinks before it is first charged.
+    let is_budget_half_used = |group: &Group| group.queue_memory > group.limits.queue_budget() / 2;
+    if link.writing.memory == 0 && core.sessions.groups.get(link.group).is_some_and(is_budget_half_used) {
         link.output.shrink(core.io.pool());
     }
     if link.writing.full_since.is_some() || link.writing.memory > 0 {
         charge(&mut core.sessions, key);
     }
+    // Callers go on using the link after a flush, so its removal is left to the timer.
     if is_over {
         core.sessions.set_link_timer(key, moment.now);
     }
-    let has_room = |(link, group): &(&mut SessionLink, &mut Group)| fits(link, group, link.output.len());
-    let Some((link, _)) = core.sessions.open(key).filter(has_room) else { return };
+    resume_if_room(core, key);
+}
+
+/// If a session's queue has room again, resumes its held requests and tells a waiting host.
+fn resume_if_room(core: &mut Core, key: Key) {
+    let Some((link, group)) = core.sessions.open(key) else { return };
+    if !fits(link, group, link.output.len()) {
+        return;
+    }
     let Stage::Open(open) = &mut link.stage else { return };
     open.overdraft = 0;
     if open.is_holding {
         core.rotation.note_readable(link.socket);
     }
+    // Hysteresis: without the wait for half a queue, the host could get one event for each frame.
     if open.wants_room && link.output.len() <= link.limits.queue_bytes_max as usize / 2 {
         open.wants_room = false;
         if let Some(session) = link.session.clone() {
@@ -461,13 +551,13 @@ fn note_flushed(core: &mut Core, key: Key) {
     }
 }
 
-/// Ends the writing of a link whose last frame has left, and returns whether it has. A browser drops the messages that
-/// it has not sent yet when its connection ends, so an accepted WebSocket stays open in a drain.
+/// Shuts down the socket's writing half if the link's last frame is written. Returns whether that half is shut down.
 #[inline]
 pub(super) fn shut_down_if_flushed(link: &mut SessionLink) -> bool {
-    let may_end =
-        |link: &SessionLink| link.is_closing() || link.websocket.as_ref().is_none_or(|it| it.is_client());
-    let is_done = link.linger().is_some() && link.output.is_empty() && may_end(link);
+    let has_written_last_frame = link.linger().is_some() && link.output.is_empty();
+    // A browser drops its unsent messages when the connection ends. So in a drain, an accepted WebSocket keeps both
+    // halves until its session closes.
+    let is_done = has_written_last_frame && (link.is_closing() || !link.is_websocket_server());
     if is_done {
         link.stream.end_writing();
     }

@@ -1,5 +1,8 @@
-//! The scan over all sessions. A drain, a stop or the removal of a listener counts at once. The scan then brings each link
-//! up to date, in steps.
+//! Applies a drain, a stop or the removal of a listener or dialler to all links, in steps.
+//!
+//! To close thousands of sessions in one call would exceed the turn budget. So the call changes only the state of the
+//! host or of the *group* (the listener or dialler), and begins a scan, which calls [`follow`] for each link. Other
+//! code calls [`follow`] for a link that cannot wait for the scan, so it must be safe to repeat.
 
 use super::{closing, draining, output};
 use crate::clock::ClockTime;
@@ -9,7 +12,7 @@ use crate::state::Core;
 use crate::state::session_view::SessionEnd;
 use crate::state::sessions::{Group, Stage};
 
-/// Goes on to the next link that is not up to date. At the end, frees the listeners and diallers that were removed.
+/// Advances the scan until one link has needed work. At the end, frees the removed groups that have no open session.
 pub(crate) fn step(core: &mut Core) {
     for _ in 0..SCANNED_MAX {
         let Some(index) = core.sessions.scan.next() else { break };
@@ -22,13 +25,14 @@ pub(crate) fn step(core: &mut Core) {
     }
 }
 
-/// Brings one link up to date. Returns whether it may not have been.
+/// Brings one link up to date with its group and the host. Returns whether a removal, drain or stop applies to it.
 pub(crate) fn follow(core: &mut Core, key: Key) -> bool {
     let Some(link) = core.sessions.links.get(key) else { return false };
     let is_removed = core.sessions.groups.get(link.group).is_some_and(|group| group.is_removed);
     let is_leaving = core.sessions.is_leaving(key, core.host.state);
     match link.stage {
         Stage::Connecting | Stage::Opening { .. } if is_removed => closing::remove(core, key),
+        // A stop lifts the limit on input after a close, so reading can go on to the peer's close.
         Stage::Closing(_) if link.reading.is_stopped => core.rotation.note_readable(link.socket),
         _ if draining::stays_open_at_stop(core, link) => draining::notify_dialled(core, key),
         _ if is_removed => {
@@ -38,15 +42,22 @@ pub(crate) fn follow(core: &mut Core, key: Key) -> bool {
         _ if is_leaving => draining::notify_if_read(core, key),
         _ => {}
     }
-    match core.sessions.closes_at.filter(|_| core.sessions.links.get(key).is_some()) {
-        Some(at) if at <= core.watch.moment().now => closing::end_at_stop(core, key),
-        Some(at) => core.sessions.set_link_timer(key, at),
-        None => return is_removed || is_leaving,
+    let deadline = match core.sessions.closes_at {
+        Some(deadline) if core.sessions.links.get(key).is_some() => deadline,
+        _ => return is_removed || is_leaving,
+    };
+    if deadline <= core.watch.moment().now {
+        closing::end_at_stop(core, key);
+    } else {
+        // The stop's deadline replaces the link's own time-out even if it is later. So a slow peer can use all the time
+        // that a drain has left to read the last frames.
+        core.sessions.set_link_timer(key, deadline);
     }
     true
 }
 
-/// Removes the chosen listeners and diallers, and ends their sessions. Returns whether there was one.
+/// Removes the chosen listeners and diallers, and returns whether there was one. Their sessions end within this call,
+/// or under a strict budget in later steps.
 pub(crate) fn unregister(core: &mut Core, is_chosen: impl Fn(&Group) -> bool) -> bool {
     let was_there = mark_removed(core, is_chosen);
     while core.sessions.scan.is_under_way() && !core.io.shared.is_strict() {
@@ -55,6 +66,7 @@ pub(crate) fn unregister(core: &mut Core, is_chosen: impl Fn(&Group) -> bool) ->
     was_there
 }
 
+/// Stops the chosen groups from accepting and dialling, and begins the scan. Returns whether there was one.
 fn mark_removed(core: &mut Core, is_chosen: impl Fn(&Group) -> bool) -> bool {
     let chosen: Vec<Key> =
         core.sessions.registered().filter(|(_, it)| is_chosen(it)).map(|(key, _)| key).collect();
@@ -68,6 +80,7 @@ fn mark_removed(core: &mut Core, is_chosen: impl Fn(&Group) -> bool) -> bool {
     }
     core.sessions.drains.retain(|(key, _)| !chosen.contains(key));
     core.sessions.begin_scan();
+    // Without links, the scan may have no step that would free the groups.
     if core.sessions.links.is_empty() {
         core.sessions.groups.retain(|group| !group.is_removed);
     }

@@ -1,4 +1,7 @@
-//! Sessions under TLS: the steps of their handshakes, and whether their other ends are still trusted.
+//! Drives the TLS handshakes of sessions, and closes the links whose certificates are no longer trusted.
+//!
+//! A handshake takes much processor time. So a readable link only joins a queue, and a scheduler task calls [`step`]
+//! for one link at a time, within the turn budget.
 
 use super::{closing, dialling, handshake, opening};
 use crate::collections::slots::Key;
@@ -8,21 +11,21 @@ use crate::state::session_view::SessionEnd;
 use crate::state::sessions::{Awaited, Role, SessionLink, Stage};
 use crate::tls::Side;
 
-/// The most plain text that is encrypted before the socket has taken the earlier: one record. Later pushes stay in the
-/// queue, where they can be replaced.
+/// The most plaintext that is encrypted ahead of the socket: one full TLS record. More would take pushes out of the
+/// queue, where they can still be replaced. Less would need more records and more writes.
 const TLS_RECORD_BYTES: usize = 16 << 10;
 
+/// Takes one step of a link's TLS handshake, if it is in one.
 pub(crate) fn step(core: &mut Core, key: Key) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
-    let (Stage::Opening { awaited: Awaited::Tls { is_check }, is_queued }, Some(group)) =
-        (&mut link.stage, core.sessions.groups.get(link.group))
-    else {
-        return;
-    };
-    let is_check = *is_check;
+    let Stage::Opening { awaited: Awaited::Tls { purpose }, is_queued } = &mut link.stage else { return };
+    let Some(group) = core.sessions.groups.get(link.group) else { return };
+    let purpose = *purpose;
     *is_queued = false;
     let mut secured = Ok(());
-    if let Some(tls) = group.tls.as_ref().filter(|_| !link.stream.is_secured()) {
+    // The first step creates the TLS state. A listener waits for a byte, so that a health check allocates nothing.
+    let settings_to_apply = if link.stream.is_secured() { None } else { group.tls.as_ref() };
+    if let Some(tls) = settings_to_apply {
         let side = match (&group.role, link.stream.peek(&mut [0])) {
             (Role::Dialler { host_name, .. }, _) => {
                 Side::Dialler { host: host_name.as_deref(), address: Some(group.address.ip()) }
@@ -35,12 +38,15 @@ pub(crate) fn step(core: &mut Core, key: Key) {
         secured = link.stream.secure(tls, side, TLS_RECORD_BYTES);
     }
     match secured.and_then(|()| link.stream.step_handshake()) {
+        // The handshake needs further steps.
         Ok(false) => {
             let holds_input = link.stream.holds_input();
-            // A handshake of TLS has few answers, and each follows a whole step of the other end.
+            // This end writes only after a whole flight of the peer's messages. So a write shows real progress, which a
+            // peer cannot fake by trickling bytes.
             if link.stream.take_written() {
                 opening::await_peer(core, key);
             }
+            // The poller will not report this input again.
             if holds_input {
                 opening::queue_tls(core, key);
             }
@@ -49,7 +55,7 @@ pub(crate) fn step(core: &mut Core, key: Key) {
             // Input may have come with the end of the handshake.
             core.rotation.note_readable(link.socket);
             if group.is_listener() {
-                handshake::transport_ready(core, key, is_check);
+                handshake::transport_ready(core, key, purpose);
             } else {
                 dialling::connected(core, key);
             }
@@ -58,7 +64,7 @@ pub(crate) fn step(core: &mut Core, key: Key) {
     }
 }
 
-/// Ends every link that the present settings would not let in. Returns how many of them were sessions.
+/// Ends every link whose peer the present TLS settings would reject. Returns how many of them were open sessions.
 #[cfg_attr(not(feature = "tls"), allow(dead_code))]
 pub(crate) fn close_untrusted(core: &mut Core) -> usize {
     let is_untrusted = |link: &SessionLink| {
@@ -71,6 +77,7 @@ pub(crate) fn close_untrusted(core: &mut Core) -> usize {
         if closing::close(core, key, SessionEnd::Untrusted, "the certificate is no longer trusted".into()) {
             count += 1;
         } else {
+            // The link was still in its handshake, so no close has scheduled a dialler's next attempt.
             closing::remove(core, key);
             core.sessions.wake_group(group, core.watch.moment().now);
         }

@@ -1,4 +1,5 @@
-//! Bytes that wait, in a buffer that is borrowed only meanwhile.
+//! A first-in, first-out byte buffer for a session's input or output. It borrows its memory from the engine's pool and
+//! returns it when the last byte is consumed, so an idle session holds none.
 
 use std::ops::Range;
 
@@ -7,15 +8,17 @@ use crate::collections::pool::{MAPPED_BYTES, Pool};
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     buffer: Vec<u8>,
+    /// The offset of the first byte that is not consumed yet.
     start: usize,
 }
 
 /// How a buffer is sized for its bytes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Fit {
-    /// Any but a small one is mapped by itself, so that the system gets its memory back. Only the pages that were used take any.
+    /// For more than 4 KiB, the buffer is large enough for the allocator to map it separately. Only its used pages are
+    /// then resident, and freeing it returns them to the system.
     Mapped,
-    /// It has less than twice their size, because a budget counts it.
+    /// The next power of two, and at least 1 KiB. For memory that a budget limits.
     Tight,
 }
 
@@ -55,12 +58,13 @@ impl Backlog {
         if self.buffer.capacity() == 0 {
             self.buffer = pool.take();
         } else if self.start > self.buffer.len() / 2 {
+            // Compacting only when most bytes are consumed keeps the amortised cost of a byte constant.
             self.buffer.drain(..std::mem::take(&mut self.start));
         }
         &mut self.buffer
     }
 
-    /// Appends input, which may wait for long.
+    /// Appends input. It may wait for long, so its buffer is sized as [`Fit::Mapped`].
     pub(crate) fn append(&mut self, new: &[u8], pool: &mut Pool) {
         self.append_as(Fit::Mapped, new, pool);
     }
@@ -69,19 +73,21 @@ impl Backlog {
         if new.is_empty() {
             return;
         }
+        // A buffer that is already mapped grows by reallocation instead.
         if self.capacity() < MAPPED_BYTES && self.buffer.len() + new.len() > self.capacity() {
             self.move_to(fit.size_for(self.len() + new.len()), pool);
         }
         self.tail(pool).extend_from_slice(new);
     }
 
-    /// Gives up a buffer that is far too large for its bytes.
+    /// Moves the bytes to a smaller buffer if the present one is more than twice as large as `fit` asks for.
     pub(crate) fn shrink(&mut self, fit: Fit, pool: &mut Pool) {
         if !self.is_empty() && self.capacity() > 2 * fit.size_for(self.len()) {
             self.move_to(fit.size_for(self.len()), pool);
         }
     }
 
+    /// Moves the bytes to a new buffer with room for `size` bytes.
     pub(super) fn move_to(&mut self, size: usize, pool: &mut Pool) {
         let mut buffer = pool.take_exact(size);
         buffer.extend_from_slice(self.bytes());
@@ -100,7 +106,7 @@ impl Backlog {
         self.consume(self.len(), pool);
     }
 
-    /// Removes bytes that are not the first.
+    /// Removes a `range` of [`Self::bytes`]. Some bytes must remain, because only `consume` returns the buffer.
     pub(crate) fn cut_out(&mut self, range: Range<usize>) {
         self.buffer.drain(self.start + range.start..self.start + range.end);
     }

@@ -1,4 +1,5 @@
-//! A group of sessions, which is one listener or dialler: its settings, its counts, and what it knows of its clients' addresses.
+//! A *group* is one listener or dialler of sessions. It has what its links share: the settings, the memory budgets, the
+//! counts by client address, and the totals for metrics.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -17,7 +18,8 @@ use crate::state::stats::traffic::Sent;
 use crate::tls::Tls;
 use crate::wire::HostState;
 
-/// So few bytes ahead of a ping need no time of their own.
+/// This many bytes are assumed to arrive in no time. Without that, every small push would stretch the configured
+/// time-outs. A larger value would take time away from clients on slow networks.
 const NEGLIGIBLE_BYTES: u64 = 4 << 10;
 
 /// The settings of a listener or dialler. Its builder documents them.
@@ -46,13 +48,14 @@ impl Limits {
     /// The default of `silence_time_max`.
     pub(crate) const SILENCE: Duration = Duration::from_secs(5);
 
-    /// Returns how long these bytes may take to reach the other end.
+    /// Returns how long `bytes` take on the slowest supported network.
     pub(crate) fn transit_time(&self, bytes: u64) -> Duration {
         let rate = u64::from(self.bytes_per_second_min);
         Duration::from_millis(bytes.saturating_sub(NEGLIGIBLE_BYTES).saturating_mul(1_000) / rate)
     }
 
-    /// An end that may be silent may also stop reading.
+    /// Returns how long the socket may refuse all output. By default that is at least the allowed silence, because a
+    /// client that pauses also stops reading.
     pub(crate) fn write_time(&self) -> Duration {
         self.write_time_max.unwrap_or(self.silence_time_max.max(Duration::from_secs(10)))
     }
@@ -63,12 +66,14 @@ impl Limits {
             + self.transit_time(super::output::PING_DISTANCE + u64::from(self.payload_bytes_max))
     }
 
+    /// Returns the memory that all send queues may take before they are limited to equal parts.
     #[inline]
     pub(crate) fn queue_budget(&self) -> u64 {
         self.queue_budget_bytes.unwrap_or_else(|| (4 * u64::from(self.queue_bytes_max)).max(256 << 20))
     }
 
-    /// Returns how much more the queues may take that begin to wait when the budget is short.
+    /// Returns the extra memory for queues that begin to fill when the budget is nearly used up. It lets a healthy
+    /// client take a burst while stuck clients hold the budget.
     pub(crate) fn queue_reserve(&self) -> u64 {
         self.queue_budget() / 8
     }
@@ -86,11 +91,11 @@ pub(crate) struct Group {
     pub(crate) tls: Option<Tls>,
     /// Its links share them, because a closing link can outlive its group.
     pub(crate) limits: Arc<Limits>,
-    /// Its sessions that are open.
+    /// The number of open sessions.
     pub(crate) open: u32,
-    /// The memory of the queues whose sockets are full.
+    /// The memory of the send queues that wait for a full socket or for a strict turn budget.
     pub(crate) queue_memory: u64,
-    /// The part of it in queues that began to wait when the budget was short.
+    /// The part of `queue_memory` in queues that may use [`Limits::queue_reserve`].
     pub(crate) late_memory: u64,
 
     /// Whether the host has removed it. It stays until the scan has closed its sessions.
@@ -98,12 +103,13 @@ pub(crate) struct Group {
     pub(crate) totals: SessionTotals,
     /// Whether the host drains this listener alone.
     pub(crate) is_draining: bool,
-    /// Whether that drain has given up a session whose client had not closed.
+    /// Whether a session has ended during this listener's drain in a way that may have lost incoming packets.
     pub(crate) is_drain_cut: bool,
 }
 
 impl Group {
-    /// Returns the state that its sessions meet, if the host is in this one.
+    /// Returns the host state that applies to this group's sessions: `Draining` if the listener drains alone, and
+    /// otherwise `host`.
     #[inline]
     pub(crate) fn state(&self, host: HostState) -> HostState {
         if self.is_draining && host.admits() { HostState::Draining } else { host }
@@ -138,7 +144,7 @@ pub(crate) enum Role {
     Listener(Box<Port>),
     Dialler {
         backoff: Backoff,
-        /// Whether the host knows of the present outage.
+        /// Whether the host has got `Failed` for the present outage, which is reported only once.
         has_failed: bool,
         /// The path and query that it asks a WebSocket server for.
         target: Box<str>,
@@ -149,24 +155,27 @@ pub(crate) enum Role {
 /// What only a listener has.
 #[derive(Debug)]
 pub(crate) struct Port {
-    /// Its key among the acceptors. There is none while a health check must find the port closed.
+    /// The listening socket's key among the acceptors. `None` while the port is closed, as it is to fail health checks.
     pub(crate) socket: Option<Key>,
     /// While the port is about to close: how many more of the waiting connections it accepts.
     pub(crate) last_accepts: Option<u8>,
-    /// Whether the log says that the port cannot be opened again.
+    /// Whether the failure to reopen the port has been logged, so that the retries stay quiet.
     pub(crate) has_logged_bind_error: bool,
-    /// Until then, a refusal over TCP is put off.
+    /// Before this time, a refusal without HTTP is delayed, to slow down clients that redial at once.
     pub(crate) next_refusal_at: ClockTime,
     pub(crate) addresses: Addresses,
-    /// The subprotocols of WebSocket that it accepts.
+    /// The accepted WebSocket subprotocols.
     pub(crate) subprotocols: Vec<Box<str>>,
-    /// What its links have reserved of the budget for input. Those that wait are ordered by a rank, and by their wait.
+    /// The sum of the links' reservations from the input budget. `protocol/session/input.rs` explains that budget.
     pub(crate) input_memory: u64,
+    /// The links that wait for a reservation, ordered by the bytes that they want and then by ticket. A link whose
+    /// connection has ended counts as wanting 0 bytes, unless it holds a request.
     pub(crate) smallest: TimerHeap<(usize, u64)>,
+    /// The links that wait for a reservation, ordered by ticket.
     pub(crate) oldest: TimerHeap<u64>,
-    /// The number of the next wait.
+    /// The ticket for the next link that begins to wait. Tickets give the order of arrival.
     pub(crate) next_ticket: u64,
-    /// How much others have reserved ahead of the oldest.
+    /// The bytes granted to younger waiters since the oldest waiter was last served.
     pub(crate) overtaken_bytes: u64,
 }
 
@@ -188,11 +197,12 @@ impl Port {
     }
 }
 
-/// How a connection counts for its client's address.
+/// How a connection counts against `sessions_per_address_max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Claim {
+    /// A session, or a handshake that may become one.
     Admitted = 0,
-    /// It is beyond the limit, or has ended. Its last frames are on their way.
+    /// A connection that is being refused or whose session has ended. It still takes a file descriptor.
     Closing = 1,
 }
 
@@ -201,7 +211,9 @@ pub(crate) enum Claim {
 pub(crate) struct Addresses(HashMap<IpAddr, [u32; 2]>);
 
 impl Addresses {
-    /// An address may have as many leaving connections as admitted ones, and so many more.
+    /// An address may have this many more closing connections than its limit of sessions. Further ones are closed at
+    /// once. A larger value lets one address hold more file descriptors. With a smaller one, fewer clients behind one
+    /// address get a paced refusal with a reason.
     const EXTRA_CLOSING_MAX: u32 = 64;
 
     /// Counts a connection with the first of these claims that has room.
@@ -222,7 +234,7 @@ impl Addresses {
         }
     }
 
-    /// One IPv6 host can use every address of its /64.
+    /// Returns the key under which an address is counted. For IPv6 that is its /64, all of which one machine can use.
     fn network(address: IpAddr) -> IpAddr {
         match address {
             IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

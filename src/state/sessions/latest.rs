@@ -1,5 +1,12 @@
-//! The replaceable pushes in a session's queue. A push of another size would move all bytes behind it. So it waits beside the
-//! queue, and all such pushes take their places at once: when the first is to leave, or they are as large as the queue.
+//! Conflation for `push_latest`: finds the queued push of a name, and replaces it in its position.
+//!
+//! The send queue is one contiguous buffer. A replacement of the same size overwrites the old frame. One of another
+//! size would move all later bytes, so it is deferred: the new frame waits in a side buffer, and the old one is
+//! *stale*. One rebuild of the queue then applies all replacements. It happens when the first stale frame is next to be
+//! written, or when the side buffer outgrows the queue. The caller must never write beyond `first_stale`.
+//!
+//! For example, the queue has A, B and C of 100 bytes each, and B is replaced by 120 bytes. Now `first_stale` is 100
+//! and `growth` is 20. Once A is written, the rebuild puts the new B at position 100 and C at 220.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -9,30 +16,51 @@ use smallvec::SmallVec;
 use super::backlog::{Backlog, Fit};
 use crate::collections::pool::Pool;
 
-/// An empty queue keeps room for so many.
+/// Tables for up to this many entries are kept when the queue empties. With fewer, a session with a few names would
+/// allocate again and again. With more, idle sessions would keep more memory.
 const SPARE_ENTRIES: usize = 4;
 
 type Name = SmallVec<[u8; 32]>;
 
+/// A queued push that can still be replaced.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct QueuedPush {
+    /// Identifies the push until the next write.
+    pub(crate) index: usize,
+    /// The encoded length of its newest version.
+    pub(crate) bytes: usize,
+}
+
 /// A replaceable push of which the socket has taken nothing.
 #[derive(Debug)]
 struct Entry {
+    /// The frame's offset from the start of the stream, without the effect of pending replacements.
     position: u64,
+    /// The length of the frame in the queue, which may be stale.
     bytes: usize,
-    /// The place in `newer` of the push that replaces it.
+    /// The range of `Latest::replacements` that holds the newest version, if the frame is stale.
     replacement: Option<Range<usize>>,
+}
+
+impl Entry {
+    fn newest_len(&self) -> usize {
+        self.replacement.as_ref().map_or(self.bytes, Range::len)
+    }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Latest {
-    /// In the order of their positions. They are numbered, and so many have left.
+    /// Ordered by position, and numbered consecutively.
     entries: VecDeque<Entry>,
+    /// The number of `entries[0]`. Unlike an index, a number stays valid when earlier entries are written.
     first_number: u64,
-    /// The number of the last entry of each name. It may have left.
+    /// The number of each name's last entry. A number below `first_number` is obsolete.
     numbers: HashMap<Name, u64>,
+    /// The side buffer, with the frames that wait for the next rebuild.
     pub(super) replacements: Backlog,
-    /// The position of the first entry that may have a newer push, and how many bytes all of those add to the queue.
+    /// The position of the first stale frame.
     pub(super) first_stale: Option<u64>,
+    /// By how many bytes the next rebuild changes the length of the queue.
     pub(super) growth: isize,
     /// The entries below this number are ahead of the last ping.
     before_ping: u64,
@@ -58,20 +86,21 @@ impl Latest {
             *earlier = number;
             return;
         }
+        // Obsolete names are purged only when they are the majority, so the amortised cost of a push is constant.
         if self.numbers.len() >= 2 * self.entries.len() + SPARE_ENTRIES {
             self.numbers.retain(|_, number| *number >= self.first_number);
         }
         self.numbers.insert(SmallVec::from_slice(name.as_bytes()), number);
     }
 
-    /// Returns the index and the length of the push of this name.
-    pub(super) fn find(&self, name: &str) -> Option<(usize, usize)> {
+    /// Returns the queued push of this name, if it can still be replaced.
+    pub(super) fn find(&self, name: &str) -> Option<QueuedPush> {
         let index = self.numbers.get(name.as_bytes())?.checked_sub(self.first_number)? as usize;
         let entry = &self.entries[index];
-        Some((index, entry.replacement.as_ref().map_or(entry.bytes, Range::len)))
+        Some(QueuedPush { index, bytes: entry.newest_len() })
     }
 
-    /// Forgets the pushes that begin before this position.
+    /// Makes the pushes that begin before `position` irreplaceable, because their first bytes have been written.
     pub(super) fn forget_before(&mut self, position: u64) {
         while self.entries.front().is_some_and(|first| first.position < position) {
             self.entries.pop_front();
@@ -82,18 +111,19 @@ impl Latest {
         }
     }
 
-    /// Replaces a push in `queue`, which begins at the position `start`. Returns how many bytes that adds ahead of the last ping.
+    /// Replaces a push in `queue`, whose first byte has the position `start`. Returns by how many bytes that moves the
+    /// last ping.
     #[expect(clippy::cast_possible_wrap, reason = "no slice is longer than `isize::MAX`")]
     pub(super) fn replace(
         &mut self,
         index: usize,
         frame: &[u8],
-        (queue, start): (&mut Backlog, u64),
+        queue: &mut Backlog,
+        start: u64,
         pool: &mut Pool,
     ) -> isize {
         let entry = &mut self.entries[index];
-        let growth =
-            frame.len() as isize - entry.replacement.as_ref().map_or(entry.bytes, Range::len) as isize;
+        let growth = frame.len() as isize - entry.newest_len() as isize;
         match entry.replacement.clone() {
             None if growth == 0 => {
                 queue.bytes_mut()[(entry.position - start) as usize..][..frame.len()].copy_from_slice(frame);
@@ -106,15 +136,19 @@ impl Latest {
             }
         }
         self.growth += growth;
+        // Superseded versions stay in the side buffer, which would grow without bound while the socket is full.
         if self.replacements.len() > queue.len() {
-            self.rebuild((queue, start), pool);
+            self.rebuild(queue, start, pool);
         }
-        if self.first_number + (index as u64) < self.before_ping { growth } else { 0 }
+        let is_before_ping = self.first_number + (index as u64) < self.before_ping;
+        if is_before_ping { growth } else { 0 }
     }
 
-    /// Lets the newer pushes take their places.
-    pub(super) fn rebuild(&mut self, (queue, start): (&mut Backlog, u64), pool: &mut Pool) {
-        let (mut old, mut copied) = (std::mem::take(queue), 0);
+    /// Copies `queue`, whose first byte has the position `start`, to a new buffer with all replacements applied.
+    pub(super) fn rebuild(&mut self, queue: &mut Backlog, start: u64, pool: &mut Pool) {
+        let mut old = std::mem::take(queue);
+        // The bytes of `old` before this offset have been copied or replaced.
+        let mut copied = 0;
         queue.move_to(Fit::Tight.size_for(old.len().saturating_add_signed(self.growth)), pool);
         let new = queue.tail(pool);
         for entry in &mut self.entries {
@@ -122,13 +156,15 @@ impl Latest {
             entry.position = start + (new.len() + at - copied) as u64;
             if let Some(range) = entry.replacement.take() {
                 new.extend_from_slice(&old.bytes()[copied..at]);
-                (copied, entry.bytes) = (at + entry.bytes, range.len());
+                copied = at + entry.bytes;
+                entry.bytes = range.len();
                 new.extend_from_slice(&self.replacements.bytes()[range]);
             }
         }
         new.extend_from_slice(&old.bytes()[copied..]);
         old.clear(pool);
         self.replacements.clear(pool);
-        (self.first_stale, self.growth) = (None, 0);
+        self.first_stale = None;
+        self.growth = 0;
     }
 }

@@ -1,4 +1,9 @@
-//! All STREAM sessions of one engine, with their listeners and diallers. An idle session holds no buffer.
+//! The data of all STREAM sessions of one engine, with their listeners, diallers and timers. `protocol/session` acts on
+//! it.
+//!
+//! A *group* is one listener or dialler. A *link* is one TCP connection of a group, and is a *session* while its stage
+//! is [`Stage::Open`]. A group stays in its table until its last session has closed, but a closing link can outlive its
+//! group. Buffers are borrowed from the engine's pool, so an idle session holds none.
 
 mod backlog;
 mod group;
@@ -12,7 +17,9 @@ use std::collections::BTreeSet;
 
 pub(crate) use self::backlog::{Backlog, Fit};
 pub(crate) use self::group::{Claim, Group, Limits, Port, Role, SessionTotals};
-pub(crate) use self::link::{Awaited, InputEnd, Linger, Open, Reading, SessionLink, Stage, Unsent, Writing};
+pub(crate) use self::link::{
+    Awaited, InputEnd, Linger, Open, Purpose, Reading, SessionLink, Stage, Unsent, Writing,
+};
 pub(crate) use self::output::Output;
 pub(crate) use self::progress::{IN_FLIGHT_BYTES_MAX, Progress};
 use super::session_view::SessionId;
@@ -27,12 +34,14 @@ use crate::requests::outgoing::Requests;
 use crate::task::{PendingSet, Task, Tracked};
 use crate::wire::HostState;
 
-/// The rotation knows a session by its index plus this number, and a socket of the table by a lower one.
+/// The rotation identifies a link by its index plus this offset. Lower numbers belong to the engine's other sockets.
 pub(crate) const FIRST_OWNER: u32 = 1 << 31;
-/// The most bytes of one read.
+/// The size of one read. Smaller reads need more system calls. Larger ones leave more to copy when a share ends, and
+/// need more headroom in the input budget.
 pub(crate) const READ_BYTES: usize = 16 << 10;
-/// The most sockets that wait for the other end's close without the place of a session. Clients that are refused
-/// again and again must not use up the file descriptors.
+/// How many closing links may wait for their peer's close, besides those that use a free session slot. With a larger
+/// limit, clients that are refused again and again hold more file descriptors. With a smaller one, more sockets close
+/// at once, and their peers may miss the last frames.
 const LINGERING_MAX: usize = 1_024;
 
 #[derive(Debug)]
@@ -41,31 +50,34 @@ pub(crate) struct Sessions {
     pub(crate) links: Slots<SessionLink>,
     /// How many of the links are closing.
     pub(crate) closing: usize,
-    /// Sessions have a number of their own, so their requests and tokens are never taken for those of peers.
+    /// Tags the ids and tokens of sessions. It differs from the number that tags those of service peers, so the two
+    /// kinds are never confused.
     pub(crate) engine: EngineNumber,
+    /// The requests that the host has sent, by link index.
     pub(crate) requests: Tracked<Requests>,
+    /// The requests that the host has yet to answer, by link index.
     pub(crate) replies: Replies,
-    /// The next ping of each open session.
+    /// The next heartbeat of each open session, which also checks the session's time limits.
     pub(crate) pings: Tracked<TimerHeap<(ClockTime, Key)>>,
-    /// The time limit of each link that dials, or waits for the other end's close.
+    /// The next check of each link that is connecting or waits for its peer's close.
     pub(crate) link_timers: Tracked<TimerHeap<(ClockTime, Key)>>,
     /// When each dialler dials, and each listener opens or closes its port.
     pub(crate) wakes: Tracked<TimerHeap<(ClockTime, Key)>>,
-    /// Once the engine stops: when all sockets close.
+    /// The deadline by which all sockets close. Set when the engine begins to stop.
     pub(crate) closes_at: Option<ClockTime>,
     /// The scan that brings each link up to date with its listener or dialler, and with the host.
     pub(crate) scan: Tracked<Scan>,
-    /// Sessions whose output will be written soon.
+    /// The flush list: links whose output waits for a write.
     pub(crate) unflushed: Tracked<Worklist<Key>>,
-    /// Sessions that a leaving host closes now, unless they have an open request or unread input.
+    /// Draining sessions that may have become ready for their closing notice.
     pub(crate) draining: Tracked<BTreeSet<Key>>,
-    /// Listeners that the host drains, with their deadlines, until it has heard that they are done.
+    /// The listeners that the host drains one by one, each with its deadline, until `Drained` is reported.
     pub(crate) drains: Tracked<Vec<(Key, Option<ClockTime>)>>,
 
-    /// Whether the host has ever drained a listener.
+    /// Whether the host has ever drained a listener. Until then, `is_leaving` needs no look-up in a serving host.
     pub(crate) has_drained: bool,
 
-    /// Every socket is read into this buffer.
+    /// The read buffer that all links share. Allocated on first use.
     pub(crate) scratch: Option<Box<[u8; READ_BYTES]>>,
 }
 
@@ -117,7 +129,7 @@ impl Sessions {
         self.scan.begin(self.links.end());
     }
 
-    /// Returns the key of a session of this engine.
+    /// Returns the link key in `id`. For an id of another engine, returns a key that matches no link.
     #[inline]
     pub(crate) fn key(&self, id: SessionId) -> Key {
         if id.engine == self.engine { id.key } else { Key::NOTHING }
@@ -132,7 +144,8 @@ impl Sessions {
         Some((link, group))
     }
 
-    /// Returns whether a session was accepted, its host or its listener leaves, and it has no closing notice yet.
+    /// Returns whether a drain still owes this session its closing notice. That applies to the accepted sessions of a
+    /// host or listener that drains or relocates.
     #[inline]
     pub(crate) fn is_leaving(&self, key: Key, host: HostState) -> bool {
         if host.admits() && !self.has_drained {
@@ -140,7 +153,7 @@ impl Sessions {
         }
         let link = self.links.get(key).filter(|link| link.takes_frames());
         let group = link.and_then(|link| self.groups.get(link.group));
-        group.is_some_and(|it| it.is_listener() && it.state(host).is_leaving())
+        group.is_some_and(|group| group.is_listener() && group.state(host).is_leaving())
     }
 
     /// Returns whether any listener has an open session.
@@ -148,7 +161,7 @@ impl Sessions {
         self.groups.iter().any(|(_, group)| group.is_listener() && group.open > 0)
     }
 
-    /// Moves a link on, and keeps the counts by stage.
+    /// Changes a link's stage, keeps `closing` up to date, and cancels the timer that the new stage does not use.
     pub(crate) fn set_stage(&mut self, key: Key, stage: Stage) {
         let Some(link) = self.links.get_mut(key) else { return };
         self.closing -= usize::from(link.is_closing());
@@ -157,28 +170,35 @@ impl Sessions {
         if link.is_closing() { self.pings.remove(key.index()) } else { self.link_timers.remove(key.index()) }
     }
 
-    /// Frees the place of a link that has queued its last frame. Returns whether its socket may wait for the other
-    /// end's close. A session may do so in a free place of its listener, so a whole match can end at once.
+    /// Moves a link that has queued its last frame to [`Stage::Closing`]. Returns whether the limits on file
+    /// descriptors let its socket wait for the peer's close.
     pub(crate) fn begin_closing(&mut self, key: Key, linger: Linger) -> bool {
         let Some(link) = self.links.get_mut(key) else { return false };
-        let (mut places, mut is_within_address) = (LINGERING_MAX, true);
+        let mut closing_max = LINGERING_MAX;
+        let mut is_within_address_limit = true;
         if let Some(group) = self.groups.get_mut(link.group) {
+            // A former session may also wait in a free slot of its listener. So the host can close thousands of
+            // sessions at once without losing their last frames.
             if link.open().is_some() {
-                places += group.free_slots();
+                closing_max += group.free_slots();
             }
-            let max = link.limits.sessions_per_address_max.filter(|_| link.claim == Some(Claim::Admitted));
-            if let Some((port, max)) = group.port().zip(max) {
+            // Release the address's admitted slot now, so that the client can reconnect.
+            if let (Some(Claim::Admitted), Some(port), Some(max)) =
+                (link.claim, group.port(), link.limits.sessions_per_address_max)
+            {
                 link.claim = port.addresses.claim(link.remote.ip(), max, &[Claim::Closing]);
                 port.addresses.release(link.remote.ip(), Claim::Admitted);
-                is_within_address = link.claim.is_some();
+                is_within_address_limit = link.claim.is_some();
             }
         }
         self.set_stage(key, Stage::Closing(linger));
-        self.closing <= places && is_within_address
+        self.closing <= closing_max && is_within_address_limit
     }
 
-    /// Takes a link that is not open out of every count.
+    /// Removes a link, and releases its timers, its queue memory and its address claim. A session must have been closed
+    /// first, because that updates `Group::open`.
     pub(crate) fn remove(&mut self, key: Key) -> Option<SessionLink> {
+        // Whatever its stage was, the link now counts in `closing` and has no heartbeat.
         self.set_stage(key, Stage::Counting(0));
         let mut link = self.links.remove(key)?;
         self.closing -= 1;
@@ -193,7 +213,8 @@ impl Sessions {
         Some(link)
     }
 
-    /// Sets when a link that is not open, or has its closing notice, must be checked next.
+    /// Schedules the next check of a link that is connecting or waits for its peer's close. While the engine stops, the
+    /// check comes no later than `closes_at`.
     pub(crate) fn set_link_timer(&mut self, key: Key, at: ClockTime) {
         self.link_timers.set(key.index(), (self.closes_at.map_or(at, |latest| at.min(latest)), key));
     }

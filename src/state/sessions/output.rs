@@ -1,13 +1,23 @@
-//! The bytes that wait for a session's socket, and the pings among them. A *position* counts the bytes of the stream from its
-//! beginning. This module must not know a socket.
+//! A session's send queue: encoded frames that wait for the socket, in one contiguous buffer. This module must not know
+//! a socket.
+//!
+//! The queue keeps no list of frames. It remembers a few *positions*, which are byte offsets from the start of the
+//! stream:
+//!
+//! * The last ping, so that pings can be spread through a long download.
+//! * The end of the last large payload, so that small packets still find room behind a download.
+//! * Each push that `push_latest` may replace ([`Latest`]). A frame is never changed once its first byte is written.
 
 use super::backlog::{Backlog, Fit};
-use super::latest::Latest;
+use super::latest::{Latest, QueuedPush};
 use crate::collections::pool::Pool;
 
-/// A ping comes before the next frame after so many bytes. So a client that reads sends pongs, however much is ahead of it.
+/// After this many bytes without a ping, one is inserted before the next frame. So a client that reads sends pongs,
+/// however long its backlog is. A larger distance delays the detection of a frozen client, which is allowed the time to
+/// read this much (8 s by default). A smaller one costs more pings and pongs.
 pub(super) const PING_DISTANCE: u64 = 256 << 10;
-/// A larger payload is bulk, which must leave room for the others.
+/// A larger payload is *bulk*, which must not keep small packets out of the queue. Downloads are often sent in packets
+/// of exactly 4 KiB, so a higher limit would miss them. With a lower one, fewer packets find room behind a download.
 const SMALL_BYTES_MAX: usize = (4 << 10) - 1;
 
 #[derive(Debug, Default)]
@@ -15,13 +25,16 @@ pub(crate) struct Output {
     backlog: Backlog,
     /// The position of the first byte that waits.
     written: u64,
+    /// Allocated when the first replaceable push is queued.
     latest: Option<Box<Latest>>,
-    /// How many bytes the pushes add that wait beside the backlog.
+    /// By how much the pending replacements will change the length of `backlog`. A copy of `Latest::growth`, so that
+    /// `len` need not follow a pointer.
     growth: isize,
-    /// The position behind the first byte of the last ping, and the most bytes that have been between two.
+    /// The position just after the first byte of the last ping, or 0 if there was none.
     ping_position: u64,
+    /// The most bytes that have ever been between two pings.
     distance_max: u64,
-    /// About the position behind the last frame of bulk.
+    /// The position where the last bulk frame ends. It is approximate: its header and later replacements are ignored.
     bulk_end: u64,
 }
 
@@ -31,7 +44,8 @@ impl Output {
         self.backlog.len().wrapping_add_signed(self.growth)
     }
 
-    /// Returns how many of the waiting bytes count against a payload of this size: for a small one, only those behind all bulk.
+    /// Returns how many queued bytes count against a new payload: all for bulk, and for a small payload only those
+    /// behind the last bulk frame.
     pub(crate) fn len_for(&self, payload_bytes: usize) -> usize {
         let from = if payload_bytes > SMALL_BYTES_MAX { 0 } else { self.bulk_end };
         self.end().saturating_sub(from.max(self.written)) as usize
@@ -55,21 +69,24 @@ impl Output {
         if self.latest.is_some() { self.front_with_replacements(pool) } else { self.backlog.bytes() }
     }
 
+    /// Returns the bytes before the first outdated push. If that push is next, applies the pending replacements first.
     #[inline(never)]
     fn front_with_replacements(&mut self, pool: &mut Pool) -> &[u8] {
         let Some(latest) = &mut self.latest else { return self.backlog.bytes() };
         if latest.first_stale == Some(self.written) {
-            latest.rebuild((&mut self.backlog, self.written), pool);
+            latest.rebuild(&mut self.backlog, self.written, pool);
             self.growth = 0;
         }
         let bytes = self.backlog.bytes();
         latest.first_stale.map_or(bytes, |stale| &bytes[..(stale - self.written) as usize])
     }
 
+    /// Returns the buffer to append frames to.
     pub(crate) fn tail(&mut self, pool: &mut Pool) -> &mut Vec<u8> {
         self.backlog.tail(pool)
     }
 
+    /// Returns the allocated memory, which is what the queue budget counts.
     pub(crate) fn memory(&self) -> usize {
         self.backlog.capacity() + self.latest.as_ref().map_or(0, |latest| latest.memory())
     }
@@ -79,16 +96,18 @@ impl Output {
         self.written == 0
     }
 
-    /// Returns whether the stream so far has this length, and the socket has taken none of it.
+    /// Returns whether the socket has never taken anything, and exactly `bytes` are queued.
     pub(crate) fn is_unwritten_with_len(&self, bytes: usize) -> bool {
         self.written == 0 && self.len() == bytes
     }
 
+    /// Returns the position after the last queued byte.
     pub(super) fn end(&self) -> u64 {
         self.written + self.len() as u64
     }
 
-    /// Notes bytes that the socket has taken without their waiting here.
+    /// Advances the position by `bytes` that were written straight to the socket. The queue must be empty, or they
+    /// would have overtaken it.
     #[inline]
     pub(crate) fn bypass(&mut self, bytes: usize) {
         debug_assert!(bytes == 0 || self.is_empty());
@@ -111,14 +130,16 @@ impl Output {
 
     /// Drops all that waits.
     pub(crate) fn clear(&mut self, pool: &mut Pool) {
-        (self.written, self.growth) = (self.end(), 0);
+        self.written = self.end();
+        self.growth = 0;
         if let Some(mut latest) = self.latest.take() {
             latest.replacements.clear(pool);
         }
         self.backlog.clear(pool);
     }
 
-    /// Keeps the first byte of the front as it is, because it is encrypted already.
+    /// Makes the first queued frame irreplaceable. TLS may already have encrypted its first byte, although it reports
+    /// that byte as unwritten.
     pub(crate) fn pin_first(&mut self) {
         if let Some(latest) = &mut self.latest {
             latest.forget_before(self.written + 1);
@@ -132,17 +153,18 @@ impl Output {
         self.tail(pool).extend_from_slice(frame);
     }
 
-    /// Returns the index and the length of the replaceable push of this name.
-    pub(crate) fn find_latest(&self, name: &str) -> Option<(usize, usize)> {
+    /// Returns the queued push of this name, if it can still be replaced.
+    pub(crate) fn find_latest(&self, name: &str) -> Option<QueuedPush> {
         self.latest.as_ref()?.find(name)
     }
 
-    /// The new push keeps the place of the old one. At the end of the queue, it could be put back for ever.
+    /// Replaces the push at `index` by `frame`, in the same position. If each new version went to the end of the queue,
+    /// a frequently updated push might never be sent.
     pub(crate) fn replace_latest(&mut self, index: usize, frame: &[u8], pool: &mut Pool) {
         let Some(latest) = &mut self.latest else { return };
-        let growth = latest.replace(index, frame, (&mut self.backlog, self.written), pool);
-        (self.ping_position, self.growth) =
-            (self.ping_position.saturating_add_signed(growth as i64), latest.growth);
+        let ping_shift = latest.replace(index, frame, &mut self.backlog, self.written, pool);
+        self.ping_position = self.ping_position.saturating_add_signed(ping_shift as i64);
+        self.growth = latest.growth;
     }
 
     fn since_ping(&self) -> u64 {
@@ -156,18 +178,19 @@ impl Output {
 
     /// Notes that a ping is appended next.
     pub(crate) fn note_ping(&mut self) {
-        (self.distance_max, self.ping_position) = (self.ping_distance(), self.end() + 1);
+        self.distance_max = self.ping_distance();
+        self.ping_position = self.end() + 1;
         if let Some(latest) = &mut self.latest {
             latest.note_ping();
         }
     }
 
-    /// Returns whether a ping waits here.
+    /// Returns whether the queue has a ping of which nothing is written yet.
     pub(crate) fn has_queued_ping(&self) -> bool {
         self.ping_position > self.written
     }
 
-    /// Returns the most bytes that the other end may have to read before it meets a ping or the end.
+    /// Returns the most bytes that the peer may have to read before it reaches a ping or the end of the output.
     pub(super) fn ping_distance(&self) -> u64 {
         self.distance_max.max(self.since_ping())
     }
@@ -208,7 +231,7 @@ mod tests {
                         model.retain(|each| !each.1.is_empty());
                     }
                     output.consume(length.min(front.len()), &mut pool);
-                } else if let Some((index, bytes)) = output.find_latest(&name) {
+                } else if let Some(QueuedPush { index, bytes }) = output.find_latest(&name) {
                     output.replace_latest(index, &frame, &mut pool);
                     let old = &mut model.iter_mut().find(|each| each.0.as_ref() == Some(&name)).unwrap().1;
                     prop_assert_eq!(std::mem::replace(old, frame).len(), bytes);

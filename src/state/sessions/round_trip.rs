@@ -1,48 +1,68 @@
-//! Times one ping of a session at a time. Pongs have no id, so they are matched to pings by their count.
+//! Measures a session's round-trip time for the host, as the median of five samples. No time-out depends on it.
+//!
+//! One ping is timed at a time. Pongs have no id, so they are matched by count: if two pings are unanswered when the
+//! timed one is sent, the third pong from then on answers it.
 
 use std::time::Duration;
 
 use crate::clock::ClockTime;
 
-/// A longer wait shows a stall or a backlog, and not the delay of the link.
+/// Samples of this length or more are dropped, because they show a stall or a backlog rather than the network's delay.
+/// A smaller limit would leave distant clients without a measurement.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
+
+/// The ping whose round trip is being measured.
+#[derive(Debug, Clone, Copy)]
+struct TimedPing {
+    sent_at: ClockTime,
+    /// How many pongs for earlier pings come first.
+    pongs_before: u32,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Stopwatch {
+    /// The pings whose pongs are still expected.
     unanswered: u32,
-    /// When the timed ping was sent, and how many pongs come before its own.
-    timed: Option<(ClockTime, u32)>,
+    timed: Option<TimedPing>,
     pongs_since_heartbeat: u32,
-    /// The last samples in microseconds, the newest first, or 0.
+    /// The last samples in microseconds, newest first. 0 stands for no sample.
     samples: [u32; 5],
 }
 
 impl Stopwatch {
-    /// Notes that the next ping is that of a heartbeat. The others lie behind much data.
+    /// Starts to time the next ping, unless one is being timed. Only the periodic pings are timed, because the others
+    /// follow much data.
     pub(crate) fn note_heartbeat(&mut self, now: ClockTime) {
-        // Some clients answer many pings with one pong. They then seem to lag, although they answer each beat.
-        if std::mem::take(&mut self.pongs_since_heartbeat) == 1
-            && self.timed.take_if(|(at, _)| now.since(*at) >= ROUND_TRIP_MAX).is_some()
-        {
+        // Some clients answer many pings with one pong, which leaves `unanswered` too high for ever. Such a client
+        // seems to lag although it sends one pong for each heartbeat. The count then starts again.
+        let keeps_pace = std::mem::take(&mut self.pongs_since_heartbeat) == 1;
+        if keeps_pace && self.timed.is_some_and(|ping| now.since(ping.sent_at) >= ROUND_TRIP_MAX) {
+            self.timed = None;
             self.unanswered = 0;
         }
-        self.timed.get_or_insert((now, self.unanswered));
+        self.timed.get_or_insert(TimedPing { sent_at: now, pongs_before: self.unanswered });
     }
 
     pub(crate) fn note_ping(&mut self) {
         self.unanswered = self.unanswered.saturating_add(1);
     }
 
-    /// Returns the round trip, if this pong shows one.
+    /// Counts a pong. Returns a sample if it answers the timed ping within [`ROUND_TRIP_MAX`].
     pub(crate) fn note_pong(&mut self, now: ClockTime) -> Option<Duration> {
         self.unanswered = self.unanswered.saturating_sub(1);
         self.pongs_since_heartbeat = self.pongs_since_heartbeat.saturating_add(1);
-        let (at, before) = self.timed?;
-        self.timed = before.checked_sub(1).map(|before| (at, before));
-        Some(now.since(at)).filter(|time| before == 0 && *time < ROUND_TRIP_MAX)
+        let ping = self.timed.as_mut()?;
+        if ping.pongs_before > 0 {
+            ping.pongs_before -= 1;
+            return None;
+        }
+        let round_trip = now.since(ping.sent_at);
+        self.timed = None;
+        (round_trip < ROUND_TRIP_MAX).then_some(round_trip)
     }
 
-    /// Adds a sample, and returns the median of the last ones in microseconds. An average would remember one pause for long.
+    /// Adds a sample, and returns the median of the last ones in microseconds. One pause of the client would distort a
+    /// moving average for many pings.
     pub(crate) fn median_with(&mut self, sample: Duration) -> u32 {
         self.samples.rotate_right(1);
         self.samples[0] = (sample.as_micros() as u32).max(1);
