@@ -3,7 +3,7 @@
 use super::handshake::{Awaited, Handshake};
 use super::input::Unread;
 use super::link::{Link, Stage};
-use super::securing::BATCH_BYTES;
+use super::securing::TLS_WRITE_BYTES_MAX;
 use super::{Direct, SMALL_READ_BYTES, id_of_listener};
 use crate::clock::WATCH_STEP;
 use crate::collections::slots::Key;
@@ -22,10 +22,10 @@ impl Direct {
         let accepted =
             shared.acceptors.accept(self.listeners.get(key)?.acceptor()?, self.moment.now, &shared.network);
         if !matches!(accepted, Err(Unaccepted::Empty | Unaccepted::Gone)) {
-            self.heard.push_back((id_of_listener(key), SocketEvent::UsedDescriptors));
+            self.events.push_back((id_of_listener(key), SocketEvent::UsedDescriptors));
         }
         let (stream, remote) = accepted.ok()?;
-        let link = self.begin_opening(shared, key, stream)?;
+        let link = self.add_pending_link(shared, key, stream)?;
         self.links.all[link].remote = remote.map(|remote| remote.ip().to_canonical());
         // The first byte has usually come by now, and waiting for the next poll would cost a fixed-step host a step.
         if self.links.all[link].awaited() == Some(Awaited::FirstByte) {
@@ -42,11 +42,11 @@ impl Direct {
     }
 
     /// Makes a link of an accepted connection, and returns its index.
-    fn begin_opening(&mut self, shared: &mut Shared, key: Key, mut stream: Stream) -> Option<u32> {
+    fn add_pending_link(&mut self, shared: &mut Shared, key: Key, mut stream: Stream) -> Option<u32> {
         let listener = &mut self.listeners[key.index()];
         let mut handshake = Handshake::new(listener.own, None);
         if let Some(tls) = &listener.tls {
-            stream.secure(tls, Side::Listener, BATCH_BYTES).ok()?;
+            stream.secure(tls, Side::Listener, TLS_WRITE_BYTES_MAX).ok()?;
             handshake.awaited = Awaited::Tls;
         } else {
             handshake.begin(&mut self.links.out);
@@ -54,11 +54,11 @@ impl Direct {
         // The first record must be a hello, which is only a head. One that is a little too large gets its reason.
         let mut link =
             Link::new(Stage::Handshaking(handshake), listener.frame_bytes_max.min(2 * HEAD_BYTES_MAX as u32));
-        (link.listener, link.is_opening) = (Some(key), true);
+        (link.listener, link.is_pending) = (Some(key), true);
         stream.set_options(KEEP_ALIVE);
         let link = self.links.insert(shared, link, stream).inspect_err(|_| self.links.out.clear()).ok()?;
-        self.links.put(shared, link.index());
-        listener.opening += 1;
+        self.links.write_out(shared, link.index());
+        listener.pending_links += 1;
         shared.acceptors.set_time(
             PendingConnection::Link(link),
             listener.acceptor(),
@@ -84,14 +84,14 @@ impl Direct {
 
     /// Reads on in a first record that the caller has begun. Only a whole one is the dialler's step.
     fn read_large_record(&mut self, shared: &mut Shared, index: u32) {
-        self.links.turn_to(shared, index);
+        self.links.switch_reader(shared, index);
         let link = &mut self.links.all[index];
         link.input.unread = link.input.unread.max(Unread::Maybe);
         if let Ok(Decoded::Needs(needed)) = link.input.decode(link.frame_bytes_max) {
             link.read(shared, needed, SMALL_READ_BYTES);
         }
         if let Ok(Decoded::Message(_)) = link.input.decode(link.frame_bytes_max) {
-            self.await_nobody(shared, index);
+            self.await_engine(shared, index);
         }
         self.links.schedule(index);
     }
@@ -110,7 +110,7 @@ impl Direct {
 
     /// Notes that the next step of a link's handshake is its dialler's.
     pub(super) fn await_dialler(&mut self, shared: &mut Shared, index: u32) {
-        if let Some((key, link)) = self.links.all.entry_at(index).filter(|(_, link)| link.is_opening) {
+        if let Some((key, link)) = self.links.all.entry_at(index).filter(|(_, link)| link.is_pending) {
             link.awaits_dialler = true;
             shared.acceptors.await_step(
                 PendingConnection::Link(key),
@@ -121,7 +121,7 @@ impl Direct {
     }
 
     /// Notes that the next step is this engine's.
-    pub(super) fn await_nobody(&mut self, shared: &mut Shared, index: u32) {
+    pub(super) fn await_engine(&mut self, shared: &mut Shared, index: u32) {
         if let Some((key, link)) = self.links.all.entry_at(index) {
             link.awaits_dialler = false;
             shared.acceptors.await_nobody(PendingConnection::Link(key));
@@ -129,14 +129,14 @@ impl Direct {
     }
 
     /// Frees the place of a link among the handshakes of its listener.
-    pub(super) fn opened(&mut self, shared: &mut Shared, index: u32) {
-        let Some((key, link)) = self.links.all.entry_at(index).filter(|(_, link)| link.is_opening) else {
+    pub(super) fn release_pending_slot(&mut self, shared: &mut Shared, index: u32) {
+        let Some((key, link)) = self.links.all.entry_at(index).filter(|(_, link)| link.is_pending) else {
             return;
         };
-        link.is_opening = false;
+        link.is_pending = false;
         shared.acceptors.leave(PendingConnection::Link(key));
         if let Some(listener) = link.listener.and_then(|key| self.listeners.get_mut(key)) {
-            listener.opening -= 1;
+            listener.pending_links -= 1;
             link.frame_bytes_max = listener.frame_bytes_max;
         }
     }

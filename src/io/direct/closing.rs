@@ -11,7 +11,7 @@ use crate::io::shared::Shared;
 
 use super::handshake::{Awaited, Handshake};
 use super::input::{Filled, Unread};
-use super::link::{Link, Listing, Stage, Writing};
+use super::link::{Link, Listing, Shutdown, Stage};
 use super::listener::{Listener, Port};
 use super::publisher::Publisher;
 use super::{Direct, id_of_listener, key_of_listener};
@@ -39,35 +39,37 @@ impl Direct {
         let event = match stage {
             Stage::Handshaking(Handshake { awaited: Awaited::Connection, .. }) => SocketEvent::Unreachable,
             Stage::Handshaking(_) => SocketEvent::HandshakeFailed(failure),
-            Stage::Silent(_) if link.is_corrupt() => SocketEvent::HandshakeFailed(Failure::Broken),
+            Stage::AwaitingFirstRecord(_) if link.is_corrupt() => {
+                SocketEvent::HandshakeFailed(Failure::Broken)
+            }
             _ if link.is_corrupt() => SocketEvent::Corrupted,
             _ => SocketEvent::Disconnected,
         };
         if owner.is_some() {
-            self.opened(shared, index);
+            self.release_pending_slot(shared, index);
             self.links.disconnect(shared, index);
-            return self.heard.push_back((SocketId(key), event));
+            return self.events.push_back((SocketId(key), event));
         }
         if let (Some(listener), SocketEvent::HandshakeFailed(_)) = (listener, event) {
-            self.heard.push_back((id_of_listener(*listener), event));
+            self.events.push_back((id_of_listener(*listener), event));
         }
         self.remove(shared, index);
     }
 
     /// Frees a link. The caller gets the last event of a dialled one.
     pub(super) fn remove(&mut self, shared: &mut Shared, index: u32) {
-        self.opened(shared, index);
-        if let Stage::Closing { writing: Writing::Waiting, .. } = self.links.all[index].stage {
-            self.refused -= 1;
+        self.release_pending_slot(shared, index);
+        if let Stage::Closing { shutdown: Shutdown::LeftToPeer, .. } = self.links.all[index].stage {
+            self.lingering_refusals -= 1;
         }
-        self.closing.remove(index);
+        self.linger_deadlines.remove(index);
         self.links.disconnect(shared, index);
         self.unsubscribe(shared, index);
         let Some((key, link)) = self.links.all.key_at(index).zip(self.links.all.remove_at(index)) else {
             return;
         };
         let Some(listener) = link.listener else {
-            return self.heard.push_back((SocketId(key), SocketEvent::Stopped));
+            return self.events.push_back((SocketId(key), SocketEvent::Stopped));
         };
         self.remove_if_done(listener);
     }
@@ -87,15 +89,15 @@ impl Direct {
     fn remove_if_done(&mut self, key: Key) {
         let is_done = self.listeners.get(key).is_some_and(|listener| {
             listener.acceptor().is_none()
-                && listener.opening == 0
+                && listener.pending_links == 0
                 && listener.publisher.as_ref().is_none_or(|publisher| !publisher.has_links())
         });
         if is_done {
             if let Some(publisher) = self.listeners.remove(key).and_then(|listener| listener.publisher) {
                 self.dropped += publisher.dropped;
-                self.heard.push_back((id_of_listener(key), SocketEvent::Dropped(publisher.dropped)));
+                self.events.push_back((id_of_listener(key), SocketEvent::Dropped(publisher.dropped)));
             }
-            self.heard.push_back((id_of_listener(key), SocketEvent::Stopped));
+            self.events.push_back((id_of_listener(key), SocketEvent::Stopped));
         }
     }
 
@@ -113,7 +115,7 @@ impl Direct {
         let listener = self.listeners.get_mut(key_of_listener(socket)).filter(|it| it.acceptor().is_none());
         let Some(listener) = listener else { return false };
         listener.port = Port::GivenUp;
-        self.scan.begin(self.links.all.end());
+        self.close_scan.begin(self.links.all.end());
         true
     }
 
@@ -148,7 +150,7 @@ impl Direct {
         (listener.path, listener.port) = (None, Port::Closed((linger != Linger::None).then_some(until)));
         self.remove_if_done(key);
         if self.listeners.contains(key) {
-            self.scan.begin(self.links.all.end());
+            self.close_scan.begin(self.links.all.end());
         }
     }
 
@@ -160,7 +162,7 @@ impl Direct {
 
     /// Returns whether a closed listener may have links that [`Direct::close_some`] has not come to.
     pub(in crate::io) fn is_closing_listeners(&self) -> bool {
-        self.scan.is_under_way()
+        self.close_scan.is_under_way()
     }
 
     /// Closes the next link of a closed listener that the caller does not know.
@@ -168,10 +170,10 @@ impl Direct {
         let port_of = |link: &Link| {
             let listener = self
                 .listeners
-                .get(link.listener.filter(|_| link.is_opening || link.subscriber.is_some())?)?;
+                .get(link.listener.filter(|_| link.is_pending || link.subscriber.is_some())?)?;
             Some(listener.port).filter(|_| listener.acceptor().is_none())
         };
-        let mut indexes = self.scan.by_ref().take(SCANNED_MAX);
+        let mut indexes = self.close_scan.by_ref().take(SCANNED_MAX);
         let Some((index, port)) =
             indexes.find_map(|index| Some((index, port_of(self.links.all.at(index)?)?)))
         else {
@@ -187,18 +189,18 @@ impl Direct {
         match port {
             Port::Closed(Some(until)) => self.close_link(shared, index, Linger::Orderly, until, false),
             Port::Closed(None) => self.remove(shared, index),
-            Port::GivenUp if shared.is_strict() => self.end_soon(shared, index),
-            Port::Open(_) | Port::GivenUp => self.cut_off(shared, index),
+            Port::GivenUp if shared.is_strict() => self.shorten_linger(shared, index),
+            Port::Open(_) | Port::GivenUp => self.force_close(shared, index),
         }
     }
 
     /// Leaves a link to [`Direct::end_overdue`]: at once, or after the time to read if its last bytes have left.
-    fn end_soon(&mut self, shared: &mut Shared, index: u32) {
+    fn shorten_linger(&mut self, shared: &mut Shared, index: u32) {
         let now = self.clock.now();
         self.close_link(shared, index, Linger::Orderly, now.plus(CLOSE_LINGER), false);
-        if let Some(until) = self.closing.get(index) {
-            let time = if is_finishing(&self.links.all[index]) { Duration::ZERO } else { CLOSE_LINGER };
-            self.closing.set(index, until.min(now.plus(time)));
+        if let Some(until) = self.linger_deadlines.get(index) {
+            let time = if has_output_left(&self.links.all[index]) { Duration::ZERO } else { CLOSE_LINGER };
+            self.linger_deadlines.set(index, until.min(now.plus(time)));
         }
     }
 
@@ -210,38 +212,38 @@ impl Direct {
         until: RealTime,
         is_confirmed: bool,
     ) {
-        self.opened(shared, index);
+        self.release_pending_slot(shared, index);
         let link = &mut self.links.all[index];
         match link.stage {
             Stage::Closing { .. } => return,
             // Unauthenticated peers can be refused without end, so only a bounded number of them keeps a file descriptor.
-            _ if linger == Linger::Refusal && self.refused >= PENDING_MAX => {
+            _ if linger == Linger::Refusal && self.lingering_refusals >= PENDING_MAX => {
                 return self.remove(shared, index);
             }
             Stage::Open(_) | Stage::Poisoned(_) | Stage::Subscribed if linger != Linger::None => {}
             _ => return self.remove(shared, index),
         }
-        let writing = if linger == Linger::Refusal { Writing::Waiting } else { Writing::Finishing };
-        self.refused += usize::from(writing == Writing::Waiting);
-        (link.stage, link.listing) = (Stage::Closing { writing, is_confirmed }, Listing::Quiet);
+        let shutdown = if linger == Linger::Refusal { Shutdown::LeftToPeer } else { Shutdown::AfterOutput };
+        self.lingering_refusals += usize::from(shutdown == Shutdown::LeftToPeer);
+        (link.stage, link.listing) = (Stage::Closing { shutdown, is_confirmed }, Listing::Quiet);
         link.owner = link.owner.filter(|_| link.listener.is_none());
         link.input.unread = link.input.unread.max(Unread::Maybe);
         link.stream_mut().map(Stream::clear_watermark);
-        self.closing.set(index, until);
-        self.go_on_closing(shared, index);
+        self.linger_deadlines.set(index, until);
+        self.step_close(shared, index);
     }
 
-    pub(super) fn go_on_closing(&mut self, shared: &mut Shared, index: u32) {
-        let is_drained = self.drain(shared, index);
+    pub(super) fn step_close(&mut self, shared: &mut Shared, index: u32) {
+        let is_drained = self.write_queued(shared, index);
         let link = &mut self.links.all[index];
-        if let (Stage::Closing { writing: writing @ Writing::Finishing, .. }, true) =
+        if let (Stage::Closing { shutdown: shutdown @ Shutdown::AfterOutput, .. }, true) =
             (&mut link.stage, is_drained)
         {
-            *writing = Writing::Shut;
+            *shutdown = Shutdown::Done;
             link.stream_mut().map(Stream::end_writing);
             // The last bytes may have waited only for the budget, and any input after the close would reset the connection.
-            if let Some(until) = self.closing.get(index).filter(|_| shared.is_strict()) {
-                self.closing.set(index, until.max(self.clock.now().plus(CLOSE_LINGER)));
+            if let Some(until) = self.linger_deadlines.get(index).filter(|_| shared.is_strict()) {
+                self.linger_deadlines.set(index, until.max(self.clock.now().plus(CLOSE_LINGER)));
             }
         }
         match self.discard_input(shared, index) {
@@ -261,13 +263,13 @@ impl Direct {
     /// Returns when the time of the first closing link is over.
     #[inline]
     pub(in crate::io) fn closes_at(&self) -> Option<RealTime> {
-        self.closing.first().map(|(at, _)| at)
+        self.linger_deadlines.first().map(|(at, _)| at)
     }
 
     /// Ends a closing link whose time is over. It gets a last step, because the host may have stood still, and writes all that
     /// its socket takes.
-    fn cut_off(&mut self, shared: &mut Shared, index: u32) {
-        shared.with_steps_of(usize::MAX, |shared| self.go_on_closing(shared, index));
+    fn force_close(&mut self, shared: &mut Shared, index: u32) {
+        shared.with_steps_of(usize::MAX, |shared| self.step_close(shared, index));
         if self.links.all.at(index).is_some() {
             self.remove(shared, index);
         }
@@ -275,17 +277,17 @@ impl Direct {
 
     /// Ends the first closing link. If its last bytes have waited only for the budget, its peer gets the time to read them.
     pub(in crate::io) fn end_overdue(&mut self, shared: &mut Shared) {
-        let Some((_, index)) = self.closing.first() else { return };
+        let Some((_, index)) = self.linger_deadlines.first() else { return };
 
-        if shared.is_strict() && is_finishing(&self.links.all[index]) {
-            shared.with_steps_of(usize::MAX, |shared| self.go_on_closing(shared, index));
+        if shared.is_strict() && has_output_left(&self.links.all[index]) {
+            shared.with_steps_of(usize::MAX, |shared| self.step_close(shared, index));
             match self.links.all.at(index) {
-                Some(link) if is_finishing(link) => self.remove(shared, index),
-                Some(_) => self.closing.set(index, self.clock.now().plus(CLOSE_LINGER)),
+                Some(link) if has_output_left(link) => self.remove(shared, index),
+                Some(_) => self.linger_deadlines.set(index, self.clock.now().plus(CLOSE_LINGER)),
                 None => {}
             }
         } else {
-            self.cut_off(shared, index);
+            self.force_close(shared, index);
         }
     }
 
@@ -296,14 +298,14 @@ impl Direct {
             self.close_some(shared);
         }
         self.flush_old(shared, shared.quota());
-        (0..self.links.busy.len()).for_each(|_| self.next_step(shared));
+        (0..self.links.step_queue.len()).for_each(|_| self.next_step(shared));
         while self.closes_at().is_some_and(|at| at <= self.clock.now()) {
             self.end_overdue(shared);
         }
         let is_done = |link: &Link| {
             matches!(
                 link.stage,
-                Stage::Closing { writing: Writing::Shut | Writing::Waiting, is_confirmed: true }
+                Stage::Closing { shutdown: Shutdown::Done | Shutdown::LeftToPeer, is_confirmed: true }
             ) && !link.is_busy
         };
         let done: Vec<Key> =
@@ -315,6 +317,6 @@ impl Direct {
     }
 }
 
-fn is_finishing(link: &Link) -> bool {
-    matches!(link.stage, Stage::Closing { writing: Writing::Finishing, .. })
+fn has_output_left(link: &Link) -> bool {
+    matches!(link.stage, Stage::Closing { shutdown: Shutdown::AfterOutput, .. })
 }

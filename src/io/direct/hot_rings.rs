@@ -21,7 +21,7 @@ impl Direct {
             self.hot_rings.push(index);
         }
         let has_ended = event.is_read_closed() || event.is_error();
-        self.note_readiness(index, if has_ended { Unread::ToTheEnd } else { Unread::Maybe }, true);
+        self.note_readiness(index, if has_ended { Unread::UntilEof } else { Unread::Maybe }, true);
     }
 
     #[inline]

@@ -9,12 +9,12 @@ use crate::io::stream::Stream;
 use crate::wire::zmtp::{Decoded, Decoder, Fault, Message};
 
 /// So few bytes move to the front of their buffer before each read.
-const MOVED_BYTES_MAX: usize = 4 << 10;
+const COMPACT_BYTES_MAX: usize = 4 << 10;
 /// A read of messages of this size ends just behind one, so that little is left to move.
-const LARGE_BYTES: usize = 16 << 10;
-const HEADERS_BYTES: usize = 256;
+const LARGE_MESSAGE_BYTES: usize = 16 << 10;
+const NEXT_HEADERS_BYTES: usize = 256;
 /// One step moves at most so many bytes of a message that has outgrown its buffer.
-const MOVED_AT_ONCE_MAX: usize = 128 << 10;
+const GROWTH_STEP_BYTES: usize = 128 << 10;
 
 /// The result of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(super) enum Unread {
     Nothing,
     Maybe,
     /// The connection has ended, and the poller will not say so again.
-    ToTheEnd,
+    UntilEof,
 }
 
 #[derive(Default)]
@@ -44,10 +44,10 @@ pub(super) struct Input {
     at: usize,
     end: usize,
     /// The larger buffer that a large message is moving to, and how much has moved.
-    moving: Option<Box<(ReadBuffer, usize)>>,
+    growth: Option<Box<(ReadBuffer, usize)>>,
     decoder: Decoder,
     /// The size of the last message.
-    last: usize,
+    largest_message: usize,
     pub(super) unread: Unread,
 }
 
@@ -62,7 +62,7 @@ impl Input {
     }
 
     /// Returns whether nothing is left here or in the socket.
-    pub(super) fn is_used_up(&self) -> bool {
+    pub(super) fn is_exhausted(&self) -> bool {
         self.buffer.is_none() && self.unread == Unread::Nothing
     }
 
@@ -76,7 +76,12 @@ impl Input {
 
     /// Passes on the next message if it is a single frame that has come whole, as a batch is. Returns whether it has.
     #[inline]
-    pub(super) fn hand_over_whole(&mut self, frame_bytes_max: u32, to: &mut Framed, pool: &mut Pool) -> bool {
+    pub(super) fn hand_over_single_frame(
+        &mut self,
+        frame_bytes_max: u32,
+        to: &mut Framed,
+        pool: &mut Pool,
+    ) -> bool {
         let message = self.decoder.single(self.bytes(), frame_bytes_max);
         message.map(|message| self.hand_over(message, to, pool)).is_some()
     }
@@ -85,7 +90,7 @@ impl Input {
     #[inline(always)]
     pub(super) fn hand_over(&mut self, message: Message, to: &mut Framed, pool: &mut Pool) {
         let at = self.at;
-        (self.at, self.last) = (at + message.encoded, self.last.max(message.encoded));
+        (self.at, self.largest_message) = (at + message.encoded, self.largest_message.max(message.encoded));
         if self.at < self.end {
             if let Some(buffer) = &self.buffer {
                 to.share(buffer, at, message, pool);
@@ -120,22 +125,25 @@ impl Input {
         (size_min, most): (usize, usize),
         pool: &mut Pool,
     ) -> Filled {
-        let have = self.end - self.at;
-        if needed > have
-            && have > MOVED_AT_ONCE_MAX
-            && self.buffer.as_ref().is_some_and(|it| it.len() == have)
+        let buffered = self.end - self.at;
+        if needed > buffered
+            && buffered > GROWTH_STEP_BYTES
+            && self.buffer.as_ref().is_some_and(|it| it.len() == buffered)
         {
-            return self.move_on(needed, pool).map_or(Filled::Ended, Filled::Bytes);
+            return self.grow_in_steps(needed, pool).map_or(Filled::Ended, Filled::Bytes);
         }
-        let stride = if needed >= LARGE_BYTES { needed } else { std::mem::take(&mut self.last) };
-        let Some(room) = self.make_room(needed.max(have + 1), size_min, pool) else { return Filled::Ended };
-        let span = span(have, room.len().min(most), stride);
-        let read = stream.read(&mut room[..span]);
+        let stride =
+            if needed >= LARGE_MESSAGE_BYTES { needed } else { std::mem::take(&mut self.largest_message) };
+        let Some(room) = self.make_room(needed.max(buffered + 1), size_min, pool) else {
+            return Filled::Ended;
+        };
+        let read_len = aligned_read_len(buffered, room.len().min(most), stride);
+        let read = stream.read(&mut room[..read_len]);
         self.end += read.unwrap_or(0);
         // A short read has emptied the socket. That saves the read which would only say so. But the rest of a message may have
         // waited for the receive window that this read has opened.
-        let is_short =
-            read.is_none_or(|bytes| bytes == 0 || (needed.saturating_sub(have)..span).contains(&bytes));
+        let is_short = read
+            .is_none_or(|bytes| bytes == 0 || (needed.saturating_sub(buffered)..read_len).contains(&bytes));
         let is_cut_short = is_short && stream.holds_input();
         if is_short && !is_cut_short && self.unread == Unread::Maybe {
             self.unread = Unread::Nothing;
@@ -158,16 +166,16 @@ impl Input {
             self.buffer = Some(pool.take_read(size_min)?);
             return Some(Arc::get_mut(self.buffer.as_mut()?)?);
         }
-        let have = self.end - self.at;
-        let size_min = size_min.max(have + 1);
+        let buffered = self.end - self.at;
+        let size_min = size_min.max(buffered + 1);
         let is_usable = |buffer: &ReadBuffer| buffer.len() >= size_min && Arc::strong_count(buffer) == 1;
         if !self.buffer.as_ref().is_some_and(is_usable) {
-            self.move_to(wanted.min(have.saturating_mul(BUFFER_PARTS)).max(size_min), pool)?;
+            self.move_to(wanted.min(buffered.saturating_mul(BUFFER_PARTS)).max(size_min), pool)?;
         }
         let buffer = Arc::get_mut(self.buffer.as_mut()?)?;
-        if self.at > 0 && (have <= MOVED_BYTES_MAX || wanted > buffer.len() - self.at) {
+        if self.at > 0 && (buffered <= COMPACT_BYTES_MAX || wanted > buffer.len() - self.at) {
             buffer.copy_within(self.at..self.end, 0);
-            (self.at, self.end) = (0, have);
+            (self.at, self.end) = (0, buffered);
         }
         Some(&mut buffer[self.end..])
     }
@@ -175,28 +183,32 @@ impl Input {
     /// Moves a part of a message that fills its buffer to a larger one. Returns how many bytes, or `None` if there is no
     /// memory.
     #[cold]
-    fn move_on(&mut self, needed: usize, pool: &mut Pool) -> Option<usize> {
-        let mut moving = match self.moving.take() {
-            Some(moving) => moving,
+    fn grow_in_steps(&mut self, needed: usize, pool: &mut Pool) -> Option<usize> {
+        let mut growth = match self.growth.take() {
+            Some(growth) => growth,
             None => Box::new((pool.take_read(needed.min(self.end.saturating_mul(BUFFER_PARTS)))?, 0)),
         };
-        let (larger, moved) = &mut *moving;
-        let part = *moved..self.end.min(*moved + MOVED_AT_ONCE_MAX);
+        let (larger, moved) = &mut *growth;
+        let part = *moved..self.end.min(*moved + GROWTH_STEP_BYTES);
         Arc::get_mut(larger)?[part.clone()].copy_from_slice(&self.bytes()[part.clone()]);
         *moved = part.end;
         if part.end < self.end {
-            self.moving = Some(moving);
+            self.growth = Some(growth);
         } else {
-            self.replace(Some(moving.0), self.end, pool);
+            self.replace(Some(growth.0), self.end, pool);
         }
-        Some(MOVED_AT_ONCE_MAX)
+        Some(GROWTH_STEP_BYTES)
     }
 
     /// Moves the unused bytes to a smaller buffer, unless they fill a good part of theirs.
     pub(super) fn shrink(&mut self, pool: &mut Pool) {
-        let have = self.end - self.at;
-        if self.buffer.as_ref().is_some_and(|buffer| have.max(1 << 10) < buffer.len() / (BUFFER_PARTS + 1)) {
-            self.move_to(have, pool);
+        let buffered = self.end - self.at;
+        if self
+            .buffer
+            .as_ref()
+            .is_some_and(|buffer| buffered.max(1 << 10) < buffer.len() / (BUFFER_PARTS + 1))
+        {
+            self.move_to(buffered, pool);
         }
     }
 
@@ -217,8 +229,8 @@ impl Input {
         if let Some(before) = std::mem::replace(&mut self.buffer, buffer) {
             pool.give_back_read(before);
         }
-        if let Some(moving) = self.moving.take() {
-            pool.give_back_read(moving.0);
+        if let Some(growth) = self.growth.take() {
+            pool.give_back_read(growth.0);
         }
         (self.at, self.end) = (0, end);
     }
@@ -227,10 +239,14 @@ impl Input {
 /// Returns how much of the `room` behind `have` unused bytes a read may fill, if messages have `stride` bytes. That is
 /// at least one byte of it.
 #[inline]
-fn span(have: usize, room: usize, stride: usize) -> usize {
-    if stride < LARGE_BYTES {
+fn aligned_read_len(buffered: usize, room: usize, stride: usize) -> usize {
+    if stride < LARGE_MESSAGE_BYTES {
         return room;
     }
-    let behind_last_message = (have + room) % stride;
-    if behind_last_message < room { room - behind_last_message.saturating_sub(HEADERS_BYTES) } else { room }
+    let behind_last_message = (buffered + room) % stride;
+    if behind_last_message < room {
+        room - behind_last_message.saturating_sub(NEXT_HEADERS_BYTES)
+    } else {
+        room
+    }
 }

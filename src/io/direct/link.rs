@@ -31,7 +31,7 @@ pub(super) const READ_BYTES_MAX: usize = 1 << 20;
 pub(super) enum Stage {
     Handshaking(Handshake),
     /// Accepted and past ZeroMQ's handshake. The first record has not come.
-    Silent(PeerInfo),
+    AwaitingFirstRecord(PeerInfo),
     /// The caller receives its records.
     Open(PeerInfo),
     /// Like `Open`, but a message has exceeded a bound, so the input has no meaning any more.
@@ -42,19 +42,19 @@ pub(super) enum Stage {
     Ended,
     /// The caller has closed the socket. The last output leaves, and input is discarded until the peer closes, too.
     Closing {
-        writing: Writing,
+        shutdown: Shutdown,
         is_confirmed: bool,
     },
 }
 
 /// What becomes of the writing of a closing link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Writing {
+pub(super) enum Shutdown {
     /// It is shut down when the last output has left.
-    Finishing,
-    Shut,
+    AfterOutput,
+    Done,
     /// It stays open, because the peer shall close first.
-    Waiting,
+    LeftToPeer,
 }
 
 /// Whether the caller knows that an open link may have input.
@@ -69,7 +69,7 @@ pub(super) enum Listing {
 #[derive(Default)]
 struct Output {
     /// Bytes that the socket has not taken, from `at` on.
-    rest: Vec<u8>,
+    buffered: Vec<u8>,
     at: usize,
     /// Whether the poller reports room.
     wants_room: bool,
@@ -78,7 +78,7 @@ struct Output {
     /// A write has failed. All further output is dropped.
     is_broken: bool,
     /// How many more messages may wait behind the rest, because the link is about to close.
-    last_slots: u16,
+    extra_messages: u16,
 }
 
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
@@ -98,19 +98,19 @@ pub(super) struct Link {
     /// What the peer has shown under TLS. It outlasts the socket.
     pub(super) certificate: Option<Arc<PeerCertificate>>,
     /// Whether it counts among the handshakes of its listener.
-    pub(super) is_opening: bool,
+    pub(super) is_pending: bool,
     /// Whether the next step of its handshake is the dialler's.
     pub(super) awaits_dialler: bool,
     /// The number of the last long gap between turns before its last read, and how much it may still read ahead for that.
-    pub(super) gap: u16,
+    pub(super) long_gaps_seen: u16,
     pub(super) prefetch_bytes: u32,
     pub(super) listing: Listing,
     /// Whether it waits for a step, among the busy links or the handshakes of TLS.
     pub(super) is_busy: bool,
     /// Whether the caller has heard that the unread input is the last.
-    pub(super) is_end_told: bool,
+    pub(super) is_ending_reported: bool,
     /// Whether the engine probes its peer, so that TCP need not give that peer up.
-    pub(super) is_judged: bool,
+    pub(super) has_peer_deadline: bool,
 }
 
 impl Link {
@@ -126,14 +126,14 @@ impl Link {
             subscriber: None,
             remote: None,
             certificate: None,
-            is_opening: false,
+            is_pending: false,
             awaits_dialler: false,
-            gap: 0,
+            long_gaps_seen: 0,
             prefetch_bytes: 0,
             listing: Listing::Quiet,
             is_busy: false,
-            is_end_told: false,
-            is_judged: false,
+            is_ending_reported: false,
+            has_peer_deadline: false,
         }
     }
 
@@ -164,7 +164,7 @@ impl Link {
     }
 
     pub(super) fn has_rest(&self) -> bool {
-        !self.output.rest.is_empty()
+        !self.output.buffered.is_empty()
     }
 
     /// Returns how many of the last written bytes TLS still keeps for a full socket.
@@ -198,15 +198,15 @@ impl Link {
 
     /// Lists an open link for the caller, unless the caller knows it.
     #[inline]
-    pub(super) fn list(&mut self, listed: &mut Vec<u32>, index: u32) {
+    pub(super) fn list(&mut self, readable: &mut Vec<u32>, index: u32) {
         if self.listing == Listing::Quiet {
             self.listing = Listing::Listed;
-            listed.push(index);
+            readable.push(index);
         }
     }
 
     pub(super) fn allow_last(&mut self, slots: u16) {
-        self.output.last_slots = slots;
+        self.output.extra_messages = slots;
     }
 }
 
@@ -216,9 +216,9 @@ pub(super) struct Links {
     /// What the next call of [`Links::put`] writes.
     pub(super) out: Vec<u8>,
     /// Open links that may have input. An index may be out of date.
-    pub(super) listed: Vec<u32>,
+    pub(super) readable: Vec<u32>,
     /// Other links with a step to take. An index may be out of date.
-    pub(super) busy: Tracked<VecDeque<u32>>,
+    pub(super) step_queue: Tracked<VecDeque<u32>>,
     /// Links with output that their socket may take. An index may be out of date.
     pub(super) writers: Tracked<Worklist<u32>>,
     /// The only link that may keep a large buffer for few bytes.
@@ -239,8 +239,8 @@ impl Links {
             all: Slots::new(),
 
             out: Vec::new(),
-            listed: Vec::new(),
-            busy: pending_set.list(&[Task::Links]),
+            readable: Vec::new(),
+            step_queue: pending_set.list(&[Task::Links]),
             writers: pending_set.list(&[Task::Writes]),
             last_reader: 0,
             is_reader_repeated: false,
@@ -271,7 +271,7 @@ impl Links {
             stream.close(shared.registry());
         }
         link.input.discard(&mut shared.pool);
-        shared.pool.give_back(mem::take(&mut link.output).rest);
+        shared.pool.give_back(mem::take(&mut link.output).buffered);
         (link.stage, link.listing, link.input.unread) = (Stage::Ended, Listing::Quiet, Unread::Nothing);
     }
 
@@ -280,13 +280,13 @@ impl Links {
     pub(super) fn schedule(&mut self, index: u32) {
         let link = &mut self.all[index];
         match link.stage {
-            Stage::Open(_) => link.list(&mut self.listed, index),
+            Stage::Open(_) => link.list(&mut self.readable, index),
             Stage::Poisoned(_) | Stage::Ended => {}
             _ if link.is_busy => {}
 
             _ => {
                 link.is_busy = true;
-                self.busy.push_back(index);
+                self.step_queue.push_back(index);
             }
         }
     }
@@ -305,7 +305,7 @@ impl Links {
 
     /// Notes that the input of this link is about to be used. The link that was used before gives up its buffer.
     #[inline]
-    pub(super) fn turn_to(&mut self, shared: &mut Shared, index: u32) {
+    pub(super) fn switch_reader(&mut self, shared: &mut Shared, index: u32) {
         let before = mem::replace(&mut self.last_reader, index);
         self.is_reader_repeated = before == index;
         if let Some(link) =
@@ -336,17 +336,17 @@ impl Links {
     ) -> Result<(), SendRefused> {
         let link = &mut self.all[index];
         if link.has_rest() || !parts.is_empty() || head.len() > COPIED_BYTES_MAX {
-            return self.send_any(shared, index, head, parts);
+            return self.send_slow(shared, index, head, parts);
         }
         zmtp::put_message(&mut self.out, head, &[]);
         if let Err(written) = write_all(link, &mut self.out, shared) {
-            self.put_rest(shared, index, written);
+            self.buffer_unwritten(shared, index, written);
         }
         Ok(())
     }
 
     #[inline(never)]
-    fn send_any(
+    fn send_slow(
         &mut self,
         shared: &mut Shared,
         index: u32,
@@ -355,14 +355,14 @@ impl Links {
     ) -> Result<(), SendRefused> {
         let is_behind = self.all[index].has_rest() && !self.flush(shared, index);
         if is_behind {
-            let slots = &mut self.all[index].output.last_slots;
+            let slots = &mut self.all[index].output.extra_messages;
             *slots = slots.checked_sub(1).ok_or(SendRefused::WouldBlock)?;
         }
         if is_behind {
-            zmtp::put_message(&mut self.all[index].output.rest, head, parts);
+            zmtp::put_message(&mut self.all[index].output.buffered, head, parts);
         } else if head.len() + parts.iter().map(|part| part.len()).sum::<usize>() <= COPIED_BYTES_MAX {
             zmtp::put_message(&mut self.out, head, parts);
-            self.put(shared, index);
+            self.write_out(shared, index);
         } else {
             self.send_large(shared, index, head, parts);
         }
@@ -385,13 +385,13 @@ impl Links {
         let slices = || slices_of(&out, frames());
         let mut skipped = self.write(shared, index, slices());
         if skipped < total + out.len() {
-            let mut rest = shared.pool.take_for(total + out.len() - skipped);
-            rest.reserve(total + out.len() - skipped);
+            let mut buffered = shared.pool.take_for(total + out.len() - skipped);
+            buffered.reserve(total + out.len() - skipped);
             for slice in slices() {
-                rest.extend_from_slice(slice.get(skipped..).unwrap_or_default());
+                buffered.extend_from_slice(slice.get(skipped..).unwrap_or_default());
                 skipped = skipped.saturating_sub(slice.len());
             }
-            self.all[index].output.rest = rest;
+            self.all[index].output.buffered = buffered;
             self.want_room(shared, index, true);
         }
         out.clear();
@@ -400,7 +400,7 @@ impl Links {
 
     /// Writes the bytes in `out` behind all earlier output. The link keeps what its socket does not take.
     #[inline]
-    pub(super) fn put(&mut self, shared: &mut Shared, index: u32) {
+    pub(super) fn write_out(&mut self, shared: &mut Shared, index: u32) {
         let link = &mut self.all[index];
         if self.out.is_empty() {
             return;
@@ -408,14 +408,14 @@ impl Links {
         if let Err(written) =
             if link.has_rest() { Err(Some(0)) } else { write_all(link, &mut self.out, shared) }
         {
-            self.put_rest(shared, index, written);
+            self.buffer_unwritten(shared, index, written);
         }
     }
 
     /// Writes a listener's READY from `out` with an offer of shared memory, if one is possible. [`Links::put`] must follow.
     pub(super) fn offer_rings(&mut self, shared: &mut Shared, index: u32) {
         let Link { stream: Some(stream), output, .. } = &mut self.all[index] else { return };
-        if output.rest.is_empty() {
+        if output.buffered.is_empty() {
             let written = stream.write_with_offer(&self.out, &shared.memory_budget);
             self.out.drain(..written.unwrap_or(0));
         }
@@ -423,38 +423,38 @@ impl Links {
 
     /// Keeps what a write has left in `out`, unless the link is broken.
     #[cold]
-    fn put_rest(&mut self, shared: &mut Shared, index: u32, written: Option<usize>) {
+    fn buffer_unwritten(&mut self, shared: &mut Shared, index: u32, written: Option<usize>) {
         let Some(written) = written else {
             self.out.clear();
             return self.schedule(index);
         };
         self.out.drain(..written);
-        self.keep(shared, index);
+        self.buffer_out(shared, index);
         self.want_room(shared, index, true);
     }
 
     /// Keeps the bytes in `out` for the next flush.
-    pub(super) fn keep(&mut self, shared: &mut Shared, index: u32) {
+    pub(super) fn buffer_out(&mut self, shared: &mut Shared, index: u32) {
         let output = &mut self.all[index].output;
-        if output.rest.is_empty() {
-            output.rest = shared.pool.take();
-        } else if output.at > output.rest.len() / 2 {
-            output.rest.drain(..mem::take(&mut output.at));
+        if output.buffered.is_empty() {
+            output.buffered = shared.pool.take();
+        } else if output.at > output.buffered.len() / 2 {
+            output.buffered.drain(..mem::take(&mut output.at));
         }
-        output.rest.append(&mut self.out);
+        output.buffered.append(&mut self.out);
     }
 
     /// Writes the rest. Returns whether none is left.
     pub(super) fn flush(&mut self, shared: &mut Shared, index: u32) -> bool {
         let output = &mut self.all[index].output;
-        let (rest, mut at) = (mem::take(&mut output.rest), mem::take(&mut output.at));
-        at = at.saturating_add(self.write(shared, index, std::iter::once(&rest[at..])));
-        if at >= rest.len() {
-            shared.pool.give_back(rest);
+        let (buffered, mut at) = (mem::take(&mut output.buffered), mem::take(&mut output.at));
+        at = at.saturating_add(self.write(shared, index, std::iter::once(&buffered[at..])));
+        if at >= buffered.len() {
+            shared.pool.give_back(buffered);
             return true;
         }
         let output = &mut self.all[index].output;
-        (output.rest, output.at) = (rest, at);
+        (output.buffered, output.at) = (buffered, at);
         self.want_room(shared, index, true);
         false
     }
@@ -507,7 +507,7 @@ impl Links {
             return;
         }
         if stream.want_room(shared.registry(), token(index), wants_room).is_err() {
-            (output.is_broken, input.unread) = (true, Unread::ToTheEnd);
+            (output.is_broken, input.unread) = (true, Unread::UntilEof);
             self.schedule(index);
         } else if wants_room && stream.has_rings() {
             // The poller would report room that is there already. For a ring, only another write finds that.
@@ -533,7 +533,7 @@ fn write_all(link: &mut Link, out: &mut Vec<u8>, shared: &mut Shared) -> Result<
 fn write_once(link: &mut Link, write: impl FnOnce(&mut Stream) -> Option<usize>) -> Option<usize> {
     let written = link.stream.as_mut().filter(|_| !link.output.is_broken).and_then(write);
     if written.is_none() {
-        (link.output.is_broken, link.input.unread) = (true, Unread::ToTheEnd);
+        (link.output.is_broken, link.input.unread) = (true, Unread::UntilEof);
     }
     written
 }

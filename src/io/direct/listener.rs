@@ -27,7 +27,7 @@ pub(super) struct Listener {
     pub(super) own: Own,
     pub(super) frame_bytes_max: u32,
     /// How many links are opening.
-    pub(super) opening: usize,
+    pub(super) pending_links: usize,
     pub(super) publisher: Option<Publisher>,
     /// The settings for the next connections.
     pub(super) tls: Option<Tls>,

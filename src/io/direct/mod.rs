@@ -68,20 +68,20 @@ pub(super) struct Direct {
     moment: Moment,
     turn_begun: RealTime,
     /// How many long gaps there were between turns. It may wrap.
-    gaps: u16,
+    long_gaps: u16,
     /// Publishers that have work now or at a set time.
     pub(super) scheduled: Tracked<DeadlineQueue>,
     /// The scan over all links that follows the close of a listener.
-    scan: Tracked<Scan>,
+    close_scan: Tracked<Scan>,
     /// What the caller has not taken yet.
-    heard: Tracked<VecDeque<(SocketId, SocketEvent)>>,
+    events: Tracked<VecDeque<(SocketId, SocketEvent)>>,
     arrivals: Tracked<VecDeque<Arrival>>,
     /// Links that wait for the decision about their password.
-    undecided: Tracked<VecDeque<Key>>,
+    auth_requests: Tracked<VecDeque<Key>>,
     /// When each closing link ends at the latest.
-    closing: Tracked<TimerHeap<RealTime>>,
+    linger_deadlines: Tracked<TimerHeap<RealTime>>,
     /// How many of them wait for a refused peer to close first.
-    refused: usize,
+    lingering_refusals: usize,
     /// How many records the publishers have dropped that are gone.
     dropped: u64,
     /// Publishers with a batch.
@@ -105,14 +105,14 @@ impl Direct {
             clock,
             moment,
             turn_begun: RealTime::START,
-            gaps: 0,
+            long_gaps: 0,
             scheduled: pending_set.list(&[Task::Publishers]),
-            scan: pending_set.list(&[Task::Stop]),
-            heard: pending_set.list(&[Task::Polling]),
+            close_scan: pending_set.list(&[Task::Stop]),
+            events: pending_set.list(&[Task::Polling]),
             arrivals: pending_set.list(&[Task::Polling]),
-            undecided: pending_set.list(&[Task::Authentication]),
-            closing: pending_set.track(&[Task::ClosedLinks], TimerHeap::new()),
-            refused: 0,
+            auth_requests: pending_set.list(&[Task::Authentication]),
+            linger_deadlines: pending_set.track(&[Task::ClosedLinks], TimerHeap::new()),
+            lingering_refusals: 0,
             dropped: 0,
             unflushed: pending_set.list(&[Task::Writes]),
             served: 0,
@@ -124,7 +124,7 @@ impl Direct {
 
     pub(super) fn reserve(&mut self, count: usize) {
         self.links.all.reserve(count);
-        self.closing.reserve(count);
+        self.linger_deadlines.reserve(count);
     }
 
     pub(super) fn resets(&self) -> u64 {
@@ -139,7 +139,7 @@ impl Direct {
     /// Handles one wake-up from the poller.
     #[inline]
     pub(super) fn woken(&mut self, event: &Event) {
-        let (index, Links { all, listed, .. }) = (event.token().0 as u32, &mut self.links);
+        let (index, Links { all, readable, .. }) = (event.token().0 as u32, &mut self.links);
         if let Some(stream) = all.at_mut(index).and_then(link::Link::stream_mut) {
             stream.woken(event.is_readable(), event.is_writable());
             if stream.answer_doorbell(event) {
@@ -151,20 +151,20 @@ impl Direct {
         match all.at_mut(index).filter(|link| is_input && matches!(link.stage, Stage::Open(_))) {
             Some(link) => {
                 link.input.unread = link.input.unread.max(Unread::Maybe);
-                link.list(listed, index);
+                link.list(readable, index);
             }
-            None => self.woken_otherwise(index, event),
+            None => self.woken_slow(index, event),
         }
     }
 
     #[inline(never)]
-    fn woken_otherwise(&mut self, index: u32, event: &Event) {
+    fn woken_slow(&mut self, index: u32, event: &Event) {
         let Some(link) = self.links.all.at_mut(index) else { return };
         if event.is_error() {
             link.stream_mut().map(Stream::note_reset);
         }
         let unread = match (event.is_read_closed() || event.is_error(), event.is_readable()) {
-            (true, _) => Unread::ToTheEnd,
+            (true, _) => Unread::UntilEof,
             (false, true) => Unread::Maybe,
             (false, false) => Unread::Nothing,
         };
@@ -179,8 +179,8 @@ impl Direct {
         if unread != Unread::Nothing {
             self.links.schedule(index);
         }
-        if unread == Unread::ToTheEnd {
-            self.tell_end(index);
+        if unread == Unread::UntilEof {
+            self.report_ending(index);
         }
     }
 
@@ -196,13 +196,13 @@ impl Direct {
 
     /// Tells the caller once that the unread input of an open link is the last. Its turn to be read may be far away.
     #[cold]
-    fn tell_end(&mut self, index: u32) {
+    fn report_ending(&mut self, index: u32) {
         let (key, link) = (self.links.all.key_at(index), &mut self.links.all[index]);
         if matches!(link.stage, Stage::Open(_))
-            && !link.is_opening
-            && !mem::replace(&mut link.is_end_told, true)
+            && !link.is_pending
+            && !mem::replace(&mut link.is_ending_reported, true)
         {
-            self.heard.extend(key.map(|key| (SocketId(key), SocketEvent::Ending)));
+            self.events.extend(key.map(|key| (SocketId(key), SocketEvent::Ending)));
         }
     }
 
@@ -210,16 +210,16 @@ impl Direct {
     #[inline]
     pub(super) fn begin_turn(&mut self, moment: &Moment, begun: RealTime) {
         (self.moment, self.turn_begun) = (*moment, begun);
-        self.gaps = self.gaps.wrapping_add((moment.gap_nanos >= nanos(CLOSE_LINGER)).into());
+        self.long_gaps = self.long_gaps.wrapping_add((moment.gap_nanos >= nanos(CLOSE_LINGER)).into());
     }
 
     pub(super) fn has_steps(&self) -> bool {
-        !self.links.busy.is_empty()
+        !self.links.step_queue.is_empty()
     }
 
     /// Takes the step of the link that has waited longest.
     pub(super) fn next_step(&mut self, shared: &mut Shared) {
-        let Some(index) = self.links.busy.pop_front() else { return };
+        let Some(index) = self.links.step_queue.pop_front() else { return };
         if self.links.all.at_mut(index).is_some_and(|link| mem::take(&mut link.is_busy)) {
             self.step(shared, index);
         }
@@ -230,14 +230,14 @@ impl Direct {
         if self.links.all[index].is_securing() {
             return self.queue_tls(shared, index);
         }
-        self.links.turn_to(shared, index);
+        self.links.switch_reader(shared, index);
         if let Stage::Handshaking(_) = self.links.all[index].stage {
             self.step_handshake(shared, index);
         }
         match self.links.all.at(index).map(|link| &link.stage) {
-            Some(Stage::Silent(_)) => self.await_record(shared, index),
+            Some(Stage::AwaitingFirstRecord(_)) => self.await_first_record(shared, index),
             Some(Stage::Subscribed) => self.serve_subscriber(shared, index),
-            Some(Stage::Closing { .. }) => self.go_on_closing(shared, index),
+            Some(Stage::Closing { .. }) => self.step_close(shared, index),
             _ => {}
         }
     }
@@ -264,10 +264,10 @@ impl Direct {
             (false, Some(_)) => {}
         }
         if mem::take(&mut publisher.has_new_room) {
-            self.heard.push_back((id_of_listener(key), SocketEvent::Writable));
+            self.events.push_back((id_of_listener(key), SocketEvent::Writable));
         }
         let changes = publisher.changes.drain(..);
-        self.heard.extend(changes.map(|count| (id_of_listener(key), SocketEvent::Subscribers(count))));
+        self.events.extend(changes.map(|count| (id_of_listener(key), SocketEvent::Subscribers(count))));
     }
 
     pub(super) fn stream(&self, link: Key) -> Option<&Stream> {
@@ -284,7 +284,7 @@ impl Direct {
 
     pub(super) fn note_judged(&mut self, socket: SocketId) {
         if let Some(link) = self.links.all.get_mut(socket.0) {
-            link.is_judged = true;
+            link.has_peer_deadline = true;
         }
     }
 
@@ -301,7 +301,7 @@ impl Direct {
         if publisher.zip(link.subscriber).is_some_and(|(it, number)| !it.wants_beacons(number)) {
             return false;
         }
-        let deadline = link.is_judged.then_some(PEER_DEADLINE);
+        let deadline = link.has_peer_deadline.then_some(PEER_DEADLINE);
         if let Some(stream) = link.stream_mut() {
             stream.review_cap(PEER_DEADLINE, deadline);
         }
@@ -309,12 +309,12 @@ impl Direct {
     }
 
     pub(super) fn has_requests(&self) -> bool {
-        !self.undecided.is_empty()
+        !self.auth_requests.is_empty()
     }
 
     #[inline]
     pub(super) fn has_news(&self) -> bool {
-        !(self.heard.is_empty() && self.arrivals.is_empty())
+        !(self.events.is_empty() && self.arrivals.is_empty())
     }
 
     /// Returns whether a socket is listed.
@@ -322,22 +322,22 @@ impl Direct {
     pub(super) fn has_listed(&self) -> bool {
         let is_listed =
             |index: &u32| self.links.all.at(*index).is_some_and(|link| link.listing == Listing::Listed);
-        self.links.listed.iter().any(is_listed)
+        self.links.readable.iter().any(is_listed)
     }
 
     #[inline]
     pub(super) fn take_readable(&mut self, mut found: impl FnMut(u32)) {
-        for &index in &self.links.listed {
+        for &index in &self.links.readable {
             if let Some(link) = self.links.all.at_mut(index).filter(|link| link.listing == Listing::Listed) {
                 link.listing = Listing::Taken;
                 link.owner.map(&mut found);
             }
         }
-        self.links.listed.clear();
+        self.links.readable.clear();
     }
 
     pub(super) fn next_event(&mut self) -> Option<(SocketId, SocketEvent)> {
-        self.heard.pop_front()
+        self.events.pop_front()
     }
 
     #[inline]
@@ -369,7 +369,8 @@ impl Direct {
             return;
         };
         link.input.unread = link.input.unread.max(Unread::Maybe);
-        let (is_after_gap, prefetch_bytes) = (link.gap != self.gaps, link.prefetch_bytes as usize);
+        let (is_after_gap, prefetch_bytes) =
+            (link.long_gaps_seen != self.long_gaps, link.prefetch_bytes as usize);
         let Some(stream) = link.stream_mut() else { return };
         // The watermark must not cut a prefetch short.
         let will_prefetch = is_after_gap && stream.watermark() - stream.position() >= FULL_BYTES as u64;
@@ -391,7 +392,7 @@ impl Direct {
 
     pub(super) fn has_input_left(&self, socket: SocketId) -> bool {
         let link = self.links.all.get(socket.0);
-        link.is_some_and(|link| matches!(link.stage, Stage::Open(_)) && !link.input.is_used_up())
+        link.is_some_and(|link| matches!(link.stage, Stage::Open(_)) && !link.input.is_exhausted())
     }
 
     pub(super) fn is_within_record(&self, socket: SocketId) -> bool {
@@ -405,7 +406,7 @@ impl Direct {
 
     pub(super) fn silent(&self) -> usize {
         let routers = self.listeners.iter().filter(|(_, listener)| listener.publisher.is_none());
-        routers.map(|(_, listener)| listener.opening).sum()
+        routers.map(|(_, listener)| listener.pending_links).sum()
     }
 
     pub(super) fn subscribers(

@@ -91,7 +91,7 @@ impl Direct {
         // Whether the system refuses at once or later makes no difference to the caller.
         link.stage = Stage::Ended;
         let socket = SocketId(self.links.all.insert(link));
-        self.heard.push_back((socket, SocketEvent::Unreachable));
+        self.events.push_back((socket, SocketEvent::Unreachable));
         Ok(socket)
     }
 
@@ -143,7 +143,7 @@ impl Direct {
             owner,
             own,
             frame_bytes_max: limit_of(frame_bytes_max),
-            opening: 0,
+            pending_links: 0,
             publisher,
             tls: None,
         });
@@ -161,9 +161,9 @@ impl Direct {
             }
         }
         let before = self.links.all[index].awaited();
-        let stepped = self.take_handshake(shared, index);
+        let stepped = self.read_handshake(shared, index);
         match self.links.all[index].awaited() {
-            Some(Awaited::Decision) => self.await_nobody(shared, index),
+            Some(Awaited::Decision) => self.await_engine(shared, index),
             awaited if awaited != before || matches!(stepped, Ok(Some(_))) => {
                 self.await_dialler(shared, index);
             }
@@ -175,19 +175,19 @@ impl Direct {
         {
             self.links.offer_rings(shared, index);
         }
-        self.links.put(shared, index);
+        self.links.write_out(shared, index);
         let is_flushed = self.links.flush(shared, index);
         self.links.want_room(shared, index, !is_flushed);
         match stepped {
             Ok(None) => {}
-            Ok(Some(peer_info)) => self.peer_info(shared, index, peer_info),
+            Ok(Some(peer_info)) => self.complete_handshake(shared, index, peer_info),
             Err(failure) => self.end(shared, index, failure),
         }
     }
 
     /// Takes what has come of a handshake. The answers gather in `links.out`. A handshake has at most three
     /// commands, so the loop is short.
-    fn take_handshake(&mut self, shared: &mut Shared, index: u32) -> Result<Option<PeerInfo>, Failure> {
+    fn read_handshake(&mut self, shared: &mut Shared, index: u32) -> Result<Option<PeerInfo>, Failure> {
         loop {
             let key = self.links.all.key_at(index);
             let Link { stage: Stage::Handshaking(handshake), input, listener, .. } =
@@ -225,7 +225,7 @@ impl Direct {
                         )?;
                         if handshake.awaited == Awaited::Decision {
                             // The password stays in the input until the engine asks for it.
-                            self.undecided.extend(key);
+                            self.auth_requests.extend(key);
                             return Ok(None);
                         }
                         self.links.consume(shared, index, used);
@@ -248,7 +248,7 @@ impl Direct {
     }
 
     /// Moves a link on whose handshake is complete.
-    fn peer_info(&mut self, shared: &mut Shared, index: u32, peer_info: PeerInfo) {
+    fn complete_handshake(&mut self, shared: &mut Shared, index: u32, peer_info: PeerInfo) {
         let Some(key) = self.links.all.key_at(index) else { return };
         let link = &mut self.links.all[index];
         let Some(listener) = link.listener else {
@@ -256,62 +256,62 @@ impl Direct {
             link.stream().inspect(|stream| stream.limit_unacknowledged(None));
             link.stream_mut().map(Stream::expect_no_offer);
             link.stage = Stage::Open(peer_info);
-            self.heard.push_back((SocketId(key), SocketEvent::Connected));
+            self.events.push_back((SocketId(key), SocketEvent::Connected));
             if !link.input.is_empty() || link.may_have_input() {
                 self.links.schedule(index);
             }
             return;
         };
         let Some(publisher) = self.listeners.get_mut(listener).and_then(|it| it.publisher.as_mut()) else {
-            link.stage = Stage::Silent(peer_info);
+            link.stage = Stage::AwaitingFirstRecord(peer_info);
             return;
         };
         (link.stage, link.subscriber) = (Stage::Subscribed, Some(publisher.add(index, self.moment.watched)));
-        self.opened(shared, index);
+        self.release_pending_slot(shared, index);
         self.schedule(listener);
     }
 
     /// Reads a silent link until its first record is there, or is known to be large. Then offers it to the caller.
-    pub(super) fn await_record(&mut self, shared: &mut Shared, index: u32) {
+    pub(super) fn await_first_record(&mut self, shared: &mut Shared, index: u32) {
         for _ in 0..COMMANDS_PER_STEP_MAX {
             let link = &mut self.links.all[index];
             match link.input.decode(link.frame_bytes_max) {
                 Ok(Decoded::Command { body, used }) => {
-                    if self.obey(shared, index, body, used).is_err() {
+                    if self.handle_command(shared, index, body, used).is_err() {
                         return self.end(shared, index, Failure::Broken);
                     }
                 }
                 Ok(Decoded::Needs(needed)) if needed <= SMALL_READ_BYTES => {
                     match self.links.read(shared, index, needed, SMALL_READ_BYTES) {
                         Filled::Bytes(_) => {}
-                        Filled::Empty => return self.flush_quiet(shared, index),
+                        Filled::Empty => return self.flush_and_watch(shared, index),
                         Filled::Ended => return self.end(shared, index, Failure::CutOff),
                     }
                 }
-                Ok(_) => return self.arrive(shared, index),
+                Ok(_) => return self.report_arrival(shared, index),
                 Err(_) => return self.end(shared, index, Failure::Broken),
             }
         }
         self.links.schedule(index);
     }
 
-    fn flush_quiet(&mut self, shared: &mut Shared, index: u32) {
+    fn flush_and_watch(&mut self, shared: &mut Shared, index: u32) {
         let is_flushed = self.links.flush(shared, index);
         self.links.want_room(shared, index, !is_flushed);
     }
 
-    fn arrive(&mut self, shared: &mut Shared, index: u32) {
+    fn report_arrival(&mut self, shared: &mut Shared, index: u32) {
         let Some(key) = self.links.all.key_at(index) else { return };
         let link = &mut self.links.all[index];
         let listener = link.listener.and_then(|listener| self.listeners.get(listener));
-        if let (Stage::Silent(peer_info), Some(listener)) = (&link.stage, listener) {
+        if let (Stage::AwaitingFirstRecord(peer_info), Some(listener)) = (&link.stage, listener) {
             link.stage = Stage::Open(*peer_info);
             self.arrivals.push_back(Arrival {
                 socket: SocketId(key),
                 listener: listener.owner,
                 remote: link.remote,
             });
-            self.await_nobody(shared, index);
+            self.await_engine(shared, index);
         }
     }
 
@@ -320,7 +320,7 @@ impl Direct {
         shared: &mut Shared,
         is_let_in: impl FnOnce(u32, &Credential<'_>) -> bool,
     ) -> Option<Answered> {
-        let key = self.undecided.pop_front()?;
+        let key = self.auth_requests.pop_front()?;
         let Some(Link { stage: Stage::Handshaking(handshake), input, listener: Some(listener), .. }) =
             self.links.all.get_mut(key)
         else {
@@ -335,7 +335,7 @@ impl Direct {
             Ok(Command::Hello { password, .. }) if is_let_in(listener.owner, &Credential::Secret(password)));
         handshake.decide(is_let_in, &mut self.links.out);
         self.links.consume(shared, key.index(), used);
-        self.links.put(shared, key.index());
+        self.links.write_out(shared, key.index());
         if !is_let_in {
             self.end(shared, key.index(), Failure::KeyRefused);
             return Some(Answered::WrongSecret);

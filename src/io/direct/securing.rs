@@ -8,7 +8,7 @@ use crate::io::shared::Shared;
 
 use super::handshake::Awaited;
 use super::input::Unread;
-use super::link::{Link, Stage, Writing};
+use super::link::{Link, Shutdown, Stage};
 use super::{Direct, key_of_listener};
 use crate::clock::RealTime;
 use crate::collections::slots::Key;
@@ -17,7 +17,7 @@ use crate::io::stream::Stream;
 use crate::tls::{PeerCertificate, Side, Tls};
 
 /// The most plain text that is encrypted for one call of the system.
-pub(super) const BATCH_BYTES: usize = 128 << 10;
+pub(super) const TLS_WRITE_BYTES_MAX: usize = 128 << 10;
 
 impl Direct {
     /// Puts a socket that was just dialled under TLS, or all further connections of a listener.
@@ -27,7 +27,9 @@ impl Direct {
             listener.acceptor().into_iter().for_each(|acceptor| shared.acceptors.secure(acceptor));
         }
         let Some(link) = self.links.all.get_mut(socket.0) else { return };
-        if let Some(Err(failure)) = link.stream_mut().map(|stream| stream.secure(tls, side, BATCH_BYTES)) {
+        if let Some(Err(failure)) =
+            link.stream_mut().map(|stream| stream.secure(tls, side, TLS_WRITE_BYTES_MAX))
+        {
             await_tls(link);
             self.end(shared, socket.0.index(), Failure::Tls(failure));
         }
@@ -107,8 +109,8 @@ impl Direct {
         for index in untrusted {
             if self.unsubscribe(shared, index) {
                 subscribers += 1;
-                self.links.all[index].stage = Stage::Closing { writing: Writing::Shut, is_confirmed: true };
-                self.closing.set(index, RealTime::START);
+                self.links.all[index].stage = Stage::Closing { shutdown: Shutdown::Done, is_confirmed: true };
+                self.linger_deadlines.set(index, RealTime::START);
             } else {
                 self.remove(shared, index);
             }

@@ -16,21 +16,21 @@ use crate::io::socket::{FULL_BYTES, Handshake as Failure, SocketEvent, SocketId}
 use crate::wire::zmtp::{self, Command, Decoded, Fault, Message};
 
 /// The size of the buffer for records. It takes two of the largest batches, or one of the largest fragments.
-const READ_BYTES: usize = 256 << 10;
+const READ_BUFFER_BYTES: usize = 256 << 10;
 /// A receive that has taken this many commands returns without a record.
 const RECEIVED_COMMANDS_MAX: usize = 16;
 /// One step takes so many filters of a subscriber. A ping and a read count as several.
 const FILTERS_PER_STEP: usize = 64;
-const PING_FILTERS: usize = 16;
-const READ_FILTERS: usize = 4;
+const PING_COST: usize = 16;
+const READ_COST: usize = 4;
 /// How far a link reads ahead after a long gap. That covers the default window of TCP.
 pub(super) const PREFETCH_BYTES: usize = 1 << 20;
 /// What the caller gets in place of bytes that break ZMTP. It ends the connection as after any invalid record.
-const BROKEN: Message = Message { encoded: 0, bytes: 0, last: 0, parts: 0, is_truncated: true };
+const INVALID_MESSAGE: Message = Message { encoded: 0, bytes: 0, last: 0, parts: 0, is_truncated: true };
 
 /// A strict step fills only a part of a buffer, and a new one must be cleared.
-fn read_bytes(shared: &Shared) -> usize {
-    if shared.is_strict() { READ_BYTES / 2 } else { READ_BYTES }
+fn read_buffer_bytes(shared: &Shared) -> usize {
+    if shared.is_strict() { READ_BUFFER_BYTES / 2 } else { READ_BUFFER_BYTES }
 }
 
 impl Direct {
@@ -43,7 +43,7 @@ impl Direct {
     ) -> Reading {
         let (index, into) = (key.index(), into.begin_framed());
         match self.links.all.get_mut(key).filter(|link| matches!(link.stage, Stage::Open(_))) {
-            Some(link) if link.input.is_used_up() && link.prefetch_bytes == 0 && !link.is_opening => {
+            Some(link) if link.input.is_exhausted() && link.prefetch_bytes == 0 && !link.is_pending => {
                 link.listing = Listing::Quiet;
             }
             Some(link) => {
@@ -57,36 +57,36 @@ impl Direct {
     }
 
     fn read_record(&mut self, shared: &mut Shared, index: u32, into: &mut Framed) -> Reading {
-        self.links.turn_to(shared, index);
+        self.links.switch_reader(shared, index);
         let link = &mut self.links.all[index];
         let mut bytes = 0;
         // Most reads find no earlier input, and bring whole records.
         if link.input.is_empty() && link.prefetch_bytes == 0 {
             into.clear(&mut shared.pool);
-            match link.read(shared, 1, read_bytes(shared)) {
-                Filled::Bytes(read) if link.gap == self.gaps => bytes = read,
+            match link.read(shared, 1, read_buffer_bytes(shared)) {
+                Filled::Bytes(read) if link.long_gaps_seen == self.long_gaps => bytes = read,
                 filled => {
                     self.note_filled(shared, index, filled);
                     let Filled::Bytes(read) = filled else { return Reading::Nothing };
-                    return self.read_on(shared, index, read, into);
+                    return self.read_record_slow(shared, index, read, into);
                 }
             }
-        } else if link.gap != self.gaps
+        } else if link.long_gaps_seen != self.long_gaps
             && !link.input.is_empty()
             && (link.input.unread != Unread::Nothing || link.input.bytes().len() >= FULL_BYTES)
         {
             // A spinning wait may have read these bytes just before the gap, or just after it.
             self.note_filled(shared, index, Filled::Bytes(FULL_BYTES));
-            return self.read_on(shared, index, 0, into);
+            return self.read_record_slow(shared, index, 0, into);
         }
-        let is_plain = link.prefetch_bytes == 0 && !link.is_opening && link.input.unread != Unread::ToTheEnd;
-        if is_plain && link.input.hand_over_whole(link.frame_bytes_max, into, &mut shared.pool) {
-            if link.input.is_used_up() {
+        let is_plain = link.prefetch_bytes == 0 && !link.is_pending && link.input.unread != Unread::UntilEof;
+        if is_plain && link.input.hand_over_single_frame(link.frame_bytes_max, into, &mut shared.pool) {
+            if link.input.is_exhausted() {
                 (link.listing, into.is_last) = (Listing::Quiet, true);
             }
             Reading::Record
         } else {
-            self.read_on(shared, index, bytes, into)
+            self.read_record_slow(shared, index, bytes, into)
         }
     }
 
@@ -98,16 +98,18 @@ impl Direct {
         }
         let index = self.links.is_reader_repeated.then_some(self.links.last_reader)?;
         let link = self.links.all.at_mut(index).filter(|link| {
-            matches!(link.stage, Stage::Open(_)) && link.listing == Listing::Quiet && link.input.is_used_up()
+            matches!(link.stage, Stage::Open(_))
+                && link.listing == Listing::Quiet
+                && link.input.is_exhausted()
         })?;
         if self.hot_rings.contains(&index) && link.has_rings() {
             return Some(false);
         }
         link.input.unread = Unread::Maybe;
-        match link.read(shared, 1, read_bytes(shared)) {
+        match link.read(shared, 1, read_buffer_bytes(shared)) {
             Filled::Empty => return Some(false),
             Filled::Bytes(_) => {}
-            Filled::Ended => link.input.unread = Unread::ToTheEnd,
+            Filled::Ended => link.input.unread = Unread::UntilEof,
         }
         self.links.schedule(index);
         Some(true)
@@ -115,7 +117,13 @@ impl Direct {
 
     /// Reads until a record is whole, or the step is over. It has cost `bytes` so far.
     #[inline(never)]
-    fn read_on(&mut self, shared: &mut Shared, index: u32, mut bytes: usize, into: &mut Framed) -> Reading {
+    fn read_record_slow(
+        &mut self,
+        shared: &mut Shared,
+        index: u32,
+        mut bytes: usize,
+        into: &mut Framed,
+    ) -> Reading {
         let (mut commands, bytes_max) = (0, shared.step_bytes.min(READ_BYTES_MAX));
 
         loop {
@@ -127,15 +135,16 @@ impl Direct {
                 }
                 link = &mut self.links.all[index];
             }
-            let decoded = link.input.decode(link.frame_bytes_max).unwrap_or(Decoded::Message(BROKEN));
+            let decoded =
+                link.input.decode(link.frame_bytes_max).unwrap_or(Decoded::Message(INVALID_MESSAGE));
             if let Decoded::Message(message) = decoded {
                 link.input.hand_over(message, into, &mut shared.pool);
-                let is_last = link.input.unread == Unread::ToTheEnd;
-                if message.is_truncated || link.is_opening {
+                let is_last = link.input.unread == Unread::UntilEof;
+                if message.is_truncated || link.is_pending {
                     self.note_special(shared, index, message.is_truncated);
                 }
                 if is_last {
-                    self.tell_end(index);
+                    self.report_ending(index);
                 }
                 return Reading::Record;
             }
@@ -150,15 +159,15 @@ impl Direct {
                 return Reading::PassedOver;
             }
             let filled = match decoded {
-                Decoded::Needs(needed) => self.links.read(shared, index, needed, read_bytes(shared)),
-                Decoded::Command { body, used } => match self.obey(shared, index, body, used) {
+                Decoded::Needs(needed) => self.links.read(shared, index, needed, read_buffer_bytes(shared)),
+                Decoded::Command { body, used } => match self.handle_command(shared, index, body, used) {
                     Ok(()) => {
                         commands += 1;
                         Filled::Bytes(0)
                     }
                     Err(Fault::Refusal) => Filled::Ended,
                     Err(_) => {
-                        into.message = BROKEN;
+                        into.message = INVALID_MESSAGE;
                         self.note_special(shared, index, true);
                         return Reading::Record;
                     }
@@ -180,14 +189,16 @@ impl Direct {
         let link = &mut self.links.all[index];
         match filled {
             Filled::Bytes(read) => {
-                if std::mem::replace(&mut link.gap, self.gaps) != self.gaps && read >= FULL_BYTES {
+                if std::mem::replace(&mut link.long_gaps_seen, self.long_gaps) != self.long_gaps
+                    && read >= FULL_BYTES
+                {
                     (link.prefetch_bytes, link.input.unread) =
                         (PREFETCH_BYTES as u32, link.input.unread.max(Unread::Maybe));
                 }
             }
             Filled::Empty => {
                 link.listing = Listing::Quiet;
-                if link.is_opening && !link.awaits_dialler {
+                if link.is_pending && !link.awaits_dialler {
                     self.await_dialler(shared, index);
                 }
             }
@@ -225,7 +236,7 @@ impl Direct {
     /// Notes the first record of an accepted link, or one that exceeds a bound.
     #[cold]
     fn note_special(&mut self, shared: &mut Shared, index: u32, is_truncated: bool) {
-        self.opened(shared, index);
+        self.release_pending_slot(shared, index);
         let link = &mut self.links.all[index];
         if let (Stage::Open(peer_info), true) = (&link.stage, is_truncated) {
             (link.stage, link.listing) = (Stage::Poisoned(*peer_info), Listing::Quiet);
@@ -235,7 +246,7 @@ impl Direct {
 
     /// Acts on a command that has come after the handshake, and removes it from the input.
     #[cold]
-    pub(super) fn obey(
+    pub(super) fn handle_command(
         &mut self,
         shared: &mut Shared,
         index: u32,
@@ -257,7 +268,7 @@ impl Direct {
             _ => {}
         }
         self.links.consume(shared, index, used);
-        self.links.put(shared, index);
+        self.links.write_out(shared, index);
         Ok(())
     }
 
@@ -306,7 +317,7 @@ impl Direct {
                 if !link.has_rest() {
                     self.links.list_writer(socket.0.index());
                 }
-                self.links.keep(shared, socket.0.index());
+                self.links.buffer_out(shared, socket.0.index());
             }
             _ => return false,
         }
@@ -316,7 +327,7 @@ impl Direct {
     /// Takes some filters of a subscriber.
     pub(super) fn serve_subscriber(&mut self, shared: &mut Shared, index: u32) {
         let listener = self.links.all[index].listener;
-        let result = self.take_filters(shared, index);
+        let result = self.read_filters(shared, index);
         let publisher = listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
         if let Some((publisher, number)) = publisher.zip(self.links.all[index].subscriber) {
             // A later step would let records or counts get between the change and its marker.
@@ -329,7 +340,7 @@ impl Direct {
         if let Some(listener) =
             listener.filter(|_| result.is_err() || result == Ok(false) && self.links.all[index].is_corrupt())
         {
-            self.heard.push_back((id_of_listener(listener), SocketEvent::BadSubscriber));
+            self.events.push_back((id_of_listener(listener), SocketEvent::BadSubscriber));
         }
         if !result.is_ok_and(|is_up| is_up) {
             self.end(shared, index, Failure::Broken);
@@ -337,7 +348,7 @@ impl Direct {
     }
 
     /// Returns whether the link is still up.
-    fn take_filters(&mut self, shared: &mut Shared, index: u32) -> Result<bool, Fault> {
+    fn read_filters(&mut self, shared: &mut Shared, index: u32) -> Result<bool, Fault> {
         let mut left = FILTERS_PER_STEP;
         while left > 0 {
             let link = &mut self.links.all[index];
@@ -345,18 +356,18 @@ impl Direct {
                 Decoded::Command { body, used } => {
                     let is_ping =
                         matches!(Command::parse(&link.input.bytes()[body.clone()]), Ok(Command::Ping { .. }));
-                    self.obey(shared, index, body, used)?;
-                    if is_ping { PING_FILTERS } else { 1 }
+                    self.handle_command(shared, index, body, used)?;
+                    if is_ping { PING_COST } else { 1 }
                 }
                 Decoded::Message(message) if message.is_truncated => return Err(Fault::TooLarge),
                 Decoded::Message(message) => {
-                    self.take_subscription(index)?;
+                    self.apply_filter_message(index)?;
                     self.links.consume(shared, index, message.encoded);
                     1 + usize::from(message.parts) / 16
                 }
                 Decoded::Needs(needed) if needed > SMALL_READ_BYTES => return Err(Fault::TooLarge),
                 Decoded::Needs(needed) => match self.links.read(shared, index, needed, SMALL_READ_BYTES) {
-                    Filled::Bytes(_) => READ_FILTERS,
+                    Filled::Bytes(_) => READ_COST,
                     Filled::Empty => return Ok(true),
                     Filled::Ended => return Ok(false),
                 },
@@ -368,7 +379,7 @@ impl Direct {
     }
 
     /// Takes the message that begins the input of a subscriber. Only its first frame can be a filter.
-    fn take_subscription(&mut self, index: u32) -> Result<(), Fault> {
+    fn apply_filter_message(&mut self, index: u32) -> Result<(), Fault> {
         let link = &self.links.all[index];
         let publisher = link.listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
         let command =

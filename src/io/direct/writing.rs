@@ -76,7 +76,7 @@ impl Direct {
     pub(in crate::io) fn flush_new(&mut self, shared: &mut Shared, quota: Quota) {
         while shared.allows(quota) {
             if let Some(key) = self.unflushed.pop_new() {
-                self.write_batch(shared, key, quota);
+                self.write_staged(shared, key, quota);
             } else if let Some(index) = self.links.writers.pop_new() {
                 self.write_link(shared, index);
             } else {
@@ -96,7 +96,7 @@ impl Direct {
             }
             self.unflushed.begin_pass();
             if let Some(key) = self.unflushed.pop() {
-                self.write_batch(shared, key, quota);
+                self.write_staged(shared, key, quota);
             }
         }
         self.unflushed.begin_pass();
@@ -109,7 +109,7 @@ impl Direct {
         (self.served, (publishers.map(Publisher::readers).sum::<usize>() + self.links.writers.len()) as u64)
     }
 
-    fn write_batch(&mut self, shared: &mut Shared, key: Key, quota: Quota) {
+    fn write_staged(&mut self, shared: &mut Shared, key: Key, quota: Quota) {
         let Some(publisher) = self.listeners.get_mut(key).and_then(|it| it.publisher.as_mut()) else {
             return;
         };
@@ -134,17 +134,19 @@ impl Direct {
         match link.stage {
             Stage::Open(_) | Stage::Poisoned(_) => {
                 let was_full = link.wants_room();
-                let has_room = self.drain(shared, index);
+                let has_room = self.write_queued(shared, index);
                 self.has_new_room |= was_full && has_room;
             }
-            Stage::Subscribed => _ = self.drain(shared, index),
-            Stage::Closing { .. } => self.go_on_closing(shared, index),
-            Stage::Handshaking(_) | Stage::Silent(_) | Stage::Ended => self.links.schedule(index),
+            Stage::Subscribed => _ = self.write_queued(shared, index),
+            Stage::Closing { .. } => self.step_close(shared, index),
+            Stage::Handshaking(_) | Stage::AwaitingFirstRecord(_) | Stage::Ended => {
+                self.links.schedule(index)
+            }
         }
     }
 
     /// Writes what is queued on a link. Returns whether nothing is left.
-    pub(super) fn drain(&mut self, shared: &mut Shared, index: u32) -> bool {
+    pub(super) fn write_queued(&mut self, shared: &mut Shared, index: u32) -> bool {
         let Link { listener, subscriber, .. } = self.links.all[index];
         let publisher = listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
         let is_drained = match publisher.zip(subscriber) {

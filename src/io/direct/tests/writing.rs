@@ -85,7 +85,7 @@ fn a_link_writes_what_it_has_accepted_wherever_the_socket_cuts_it() {
                         let bytes = dice.size(&SIZES[..6]);
                         links.out.extend_from_slice(dice.text(bytes));
                         expected.extend_from_slice(&links.out);
-                        if kind == 7 { links.keep(shared, link) } else { links.put(shared, link) }
+                        if kind == 7 { links.buffer_out(shared, link) } else { links.write_out(shared, link) }
                     }
                     if kind == 7 {
                         links.flush(shared, link);
@@ -163,7 +163,7 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
                 3 | 4 => publisher.flush(shared, &mut links, shared.quota()),
                 5 if !publisher.has_queue(*number) && !links.all[peer.link].has_rest() => {
                     links.out.extend_from_slice(&pong);
-                    links.put(shared, peer.link);
+                    links.write_out(shared, peer.link);
                 }
                 kind => {
                     while kind == 10 && publisher.readers() > 0 {
