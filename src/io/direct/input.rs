@@ -1,5 +1,18 @@
-//! The bytes that were read from one socket and are not used yet. Messages are handed out where they lie. This module
-//! must not know what a message means.
+//! The read buffer of one link: bytes that were read from the socket and are not consumed yet. This module must not
+//! know what a message means.
+//!
+//! Messages are handed out without a copy, as ranges of a reference-counted buffer. So a message must be contiguous,
+//! and a buffer that a record still shares cannot be read into. These rules keep memory, copying and system calls low:
+//!
+//! * **An idle link has no buffer.** The buffer returns to the pool when its last byte is consumed.
+//! * **A buffer grows only when it is full,** about fourfold ([`BUFFER_PARTS`]). So a peer cannot claim memory merely
+//!   by announcing a large frame.
+//! * **Reads of large messages end near a message boundary.** With messages of 100 KiB and room for 256 KiB, a read
+//!   takes 200 KiB and 256 bytes. Filling the buffer would leave 56 KiB of the third message to be copied to the front.
+//! * **A short read counts as an empty socket,** which saves the read that would only return `WouldBlock`.
+//!
+//! The poller is edge-triggered, so the invariant is: [`Input::unread`] is `Nothing` only if the poller will report any
+//! further input.
 
 use std::sync::Arc;
 
@@ -8,45 +21,73 @@ use crate::io::framed::{BUFFER_PARTS, Framed};
 use crate::io::stream::Stream;
 use crate::wire::zmtp::{Decoded, Decoder, Fault, Message};
 
-/// So few bytes move to the front of their buffer before each read.
+/// Up to this many buffered bytes are always copied to the front before a read. With more, reads would often pay for a
+/// large copy. With less, they would more often get only the tail of the buffer.
 const COMPACT_BYTES_MAX: usize = 4 << 10;
-/// A read of messages of this size ends just behind one, so that little is left to move.
+/// From this message size on, reads are aligned to messages. With less, reads would be shortened to save a cheap copy.
+/// With more, larger partial messages would be copied.
 const LARGE_MESSAGE_BYTES: usize = 16 << 10;
+/// How far an aligned read extends into the next message, so that the decoder learns its size. This is a generous bound
+/// for a head and frame headers. It must stay small, because these bytes are copied.
 const NEXT_HEADERS_BYTES: usize = 256;
-/// One step moves at most so many bytes of a message that has outgrown its buffer.
+/// The most that one call copies of a message that has outgrown its buffer. With more, the copy could overrun a small
+/// turn budget. With less, a large message would take more steps.
 const GROWTH_STEP_BYTES: usize = 128 << 10;
+/// The pool has no smaller read buffer, so shrinking further would save nothing.
+const BUFFER_BYTES_MIN: usize = 1 << 10;
+
+/// The sizes for one read.
+#[derive(Clone, Copy)]
+pub(super) struct ReadSizes {
+    /// The least size of the buffer.
+    pub(super) buffer_min: usize,
+    /// The most bytes to read.
+    pub(super) read_max: usize,
+}
+
+/// A copy to a larger buffer that is under way.
+struct Growth {
+    larger: ReadBuffer,
+    copied: usize,
+}
 
 /// The result of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Filled {
-    /// Bytes have come. The number is what the read has cost, which under TLS can be more than their count.
+    /// The read has made progress at this cost, which is normally the number of bytes read. A step of growth reports
+    /// its copy instead, and a short read from a stream that [holds input](Stream::holds_input) counts as a full one.
     Bytes(usize),
+    /// The socket has no input now, or has reached its read watermark.
     Empty,
     /// No more input will come, or there is no memory for it.
     Ended,
 }
 
-/// What is known of the input in the socket.
+/// What is known about unread input in the socket. The variants are ordered, so that an update with `max` never forgets
+/// an end.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Unread {
     /// There is none, and the poller reports any new input.
     #[default]
     Nothing,
+    /// There may be input that the poller will not report again.
     Maybe,
-    /// The connection has ended, and the poller will not say so again.
+    /// The connection has ended, and the poller will not say so again. Reading must continue even after a short read.
     UntilEof,
 }
 
 #[derive(Default)]
 pub(super) struct Input {
-    /// `None` while no byte is unused.
+    /// `None` while no byte is buffered.
     buffer: Option<ReadBuffer>,
+    /// The offset of the first unconsumed byte.
     at: usize,
+    /// The offset behind the last byte read.
     end: usize,
-    /// The larger buffer that a large message is moving to, and how much has moved.
-    growth: Option<Box<(ReadBuffer, usize)>>,
+    /// Boxed, because it is rare and every link has this field.
+    growth: Option<Box<Growth>>,
     decoder: Decoder,
-    /// The size of the last message.
+    /// The size of the largest message since a read last used this value. It predicts the size of the next messages.
     largest_message: usize,
     pub(super) unread: Unread,
 }
@@ -61,11 +102,12 @@ impl Input {
         self.buffer.is_none()
     }
 
-    /// Returns whether nothing is left here or in the socket.
+    /// Returns whether both the buffer and the socket are known to be empty.
     pub(super) fn is_exhausted(&self) -> bool {
         self.buffer.is_none() && self.unread == Unread::Nothing
     }
 
+    /// Decodes the next message or command. It stays in the buffer until it is handed over or consumed.
     #[inline]
     pub(super) fn decode(&mut self, frame_bytes_max: u32) -> Result<Decoded, Fault> {
         match &self.buffer {
@@ -74,7 +116,7 @@ impl Input {
         }
     }
 
-    /// Passes on the next message if it is a single frame that has come whole, as a batch is. Returns whether it has.
+    /// The fast path: hands over the next message if it is one complete frame, as a batch is. Returns whether it did.
     #[inline]
     pub(super) fn hand_over_single_frame(
         &mut self,
@@ -82,15 +124,18 @@ impl Input {
         to: &mut Framed,
         pool: &mut Pool,
     ) -> bool {
-        let message = self.decoder.single(self.bytes(), frame_bytes_max);
-        message.map(|message| self.hand_over(message, to, pool)).is_some()
+        let Some(message) = self.decoder.single(self.bytes(), frame_bytes_max) else { return false };
+        self.hand_over(message, to, pool);
+        true
     }
 
-    /// Passes on the message that was just decoded.
+    /// Hands over and consumes the message that was just decoded. The record shares the buffer, or takes it if no bytes
+    /// are left.
     #[inline(always)]
     pub(super) fn hand_over(&mut self, message: Message, to: &mut Framed, pool: &mut Pool) {
         let at = self.at;
-        (self.at, self.largest_message) = (at + message.encoded, self.largest_message.max(message.encoded));
+        self.at = at + message.encoded;
+        self.largest_message = self.largest_message.max(message.encoded);
         if self.at < self.end {
             if let Some(buffer) = &self.buffer {
                 to.share(buffer, at, message, pool);
@@ -104,62 +149,69 @@ impl Input {
     #[inline]
     pub(super) fn consume(&mut self, bytes: usize, pool: &mut Pool) {
         self.at += bytes;
+        self.release_if_empty(pool);
+    }
+
+    #[inline]
+    fn release_if_empty(&mut self, pool: &mut Pool) {
         if self.at == self.end {
             self.replace(None, 0, pool);
         }
     }
 
-    /// Drops all unused bytes.
+    /// Drops all buffered bytes, and the decoder's progress in them.
     pub(super) fn discard(&mut self, pool: &mut Pool) {
         self.decoder = Decoder::default();
         self.replace(None, 0, pool);
     }
 
-    /// Reads once, at most `most` bytes, into a buffer of at least `size_min`. The next message has at least `needed` bytes, which may have
-    /// come already.
+    /// Reads once, or takes a step of growing the buffer instead. `needed` is the least size of the next message,
+    /// including its buffered bytes. It may be less than what is buffered, as in a prefetch.
     #[inline(always)]
     pub(super) fn read(
         &mut self,
         stream: &mut Stream,
         needed: usize,
-        (size_min, most): (usize, usize),
+        ReadSizes { buffer_min, read_max }: ReadSizes,
         pool: &mut Pool,
     ) -> Filled {
         let buffered = self.end - self.at;
-        if needed > buffered
+        let has_outgrown_large_buffer = needed > buffered
             && buffered > GROWTH_STEP_BYTES
-            && self.buffer.as_ref().is_some_and(|it| it.len() == buffered)
-        {
+            && self.buffer.as_ref().is_some_and(|buffer| buffer.len() == buffered);
+        if has_outgrown_large_buffer {
             return self.grow_in_steps(needed, pool).map_or(Filled::Ended, Filled::Bytes);
         }
-        let stride =
+        let message_bytes =
             if needed >= LARGE_MESSAGE_BYTES { needed } else { std::mem::take(&mut self.largest_message) };
-        let Some(room) = self.make_room(needed.max(buffered + 1), size_min, pool) else {
+        let Some(room) = self.make_room(needed.max(buffered + 1), buffer_min, pool) else {
             return Filled::Ended;
         };
-        let read_len = aligned_read_len(buffered, room.len().min(most), stride);
+        let read_len = aligned_read_len(buffered, room.len().min(read_max), message_bytes);
         let read = stream.read(&mut room[..read_len]);
         self.end += read.unwrap_or(0);
-        // A short read has emptied the socket. That saves the read which would only say so. But the rest of a message may have
-        // waited for the receive window that this read has opened.
-        let is_short = read
+        // A short read that leaves the message incomplete does not count. The remainder may have waited for the receive
+        // window that this very read has opened.
+        let seems_empty = read
             .is_none_or(|bytes| bytes == 0 || (needed.saturating_sub(buffered)..read_len).contains(&bytes));
-        let is_cut_short = is_short && stream.holds_input();
-        if is_short && !is_cut_short && self.unread == Unread::Maybe {
+        // TLS or a read watermark can stop a read early, and the poller will not report what is left.
+        let has_stopped_early = seems_empty && stream.holds_input();
+        if seems_empty && !has_stopped_early && self.unread == Unread::Maybe {
             self.unread = Unread::Nothing;
         }
-        self.consume(0, pool);
+        self.release_if_empty(pool);
         match read {
             Some(0) if self.unread == Unread::Nothing || stream.has_watermark() => Filled::Empty,
+            // Once the connection is known to have ended, an empty socket is the end: no wake-up would follow.
             None | Some(0) => Filled::Ended,
-            Some(_) if is_cut_short => Filled::Bytes(size_min.min(most)),
+            // TLS may have processed much ciphertext for few bytes, so this counts as a full read.
+            Some(_) if has_stopped_early => Filled::Bytes(buffer_min.min(read_max)),
             Some(bytes) => Filled::Bytes(bytes),
         }
     }
 
-    /// Returns the room behind the unused bytes, which is never empty, or `None` if there is no memory. `wanted` is more
-    /// than their number. The buffer grows only when it is full, so memory follows the bytes that have come and not the
-    /// length that was announced.
+    /// Returns the free space behind the buffered bytes, which is never empty, or `None` if there is no memory.
+    /// `wanted` is how many contiguous bytes the next message needs, and must exceed what is buffered.
     #[inline(always)]
     fn make_room(&mut self, wanted: usize, size_min: usize, pool: &mut Pool) -> Option<&mut [u8]> {
         if self.buffer.is_none() {
@@ -173,46 +225,46 @@ impl Input {
             self.move_to(wanted.min(buffered.saturating_mul(BUFFER_PARTS)).max(size_min), pool)?;
         }
         let buffer = Arc::get_mut(self.buffer.as_mut()?)?;
+        // Compact if that is cheap, or if the message would run past the end of the buffer.
         if self.at > 0 && (buffered <= COMPACT_BYTES_MAX || wanted > buffer.len() - self.at) {
             buffer.copy_within(self.at..self.end, 0);
-            (self.at, self.end) = (0, buffered);
+            self.at = 0;
+            self.end = buffered;
         }
         Some(&mut buffer[self.end..])
     }
 
-    /// Moves a part of a message that fills its buffer to a larger one. Returns how many bytes, or `None` if there is no
-    /// memory.
+    /// Copies the next part of a message to a larger buffer, and switches to that buffer after the last part. The
+    /// message fills its present buffer, so `at` is 0. Returns the cost in bytes, or `None` if there is no memory.
     #[cold]
     fn grow_in_steps(&mut self, needed: usize, pool: &mut Pool) -> Option<usize> {
+        let size = needed.min(self.end.saturating_mul(BUFFER_PARTS));
         let mut growth = match self.growth.take() {
             Some(growth) => growth,
-            None => Box::new((pool.take_read(needed.min(self.end.saturating_mul(BUFFER_PARTS)))?, 0)),
+            None => Box::new(Growth { larger: pool.take_read(size)?, copied: 0 }),
         };
-        let (larger, moved) = &mut *growth;
-        let part = *moved..self.end.min(*moved + GROWTH_STEP_BYTES);
-        Arc::get_mut(larger)?[part.clone()].copy_from_slice(&self.bytes()[part.clone()]);
-        *moved = part.end;
+        let part = growth.copied..self.end.min(growth.copied + GROWTH_STEP_BYTES);
+        Arc::get_mut(&mut growth.larger)?[part.clone()].copy_from_slice(&self.bytes()[part.clone()]);
+        growth.copied = part.end;
         if part.end < self.end {
             self.growth = Some(growth);
         } else {
-            self.replace(Some(growth.0), self.end, pool);
+            self.replace(Some(growth.larger), self.end, pool);
         }
         Some(GROWTH_STEP_BYTES)
     }
 
-    /// Moves the unused bytes to a smaller buffer, unless they fill a good part of theirs.
+    /// Moves the buffered bytes to a smaller buffer if they fill less than a fifth of the present one. A buffer that
+    /// has just grown is a quarter full, and must not shrink again.
     pub(super) fn shrink(&mut self, pool: &mut Pool) {
+        let Some(buffer) = &self.buffer else { return };
         let buffered = self.end - self.at;
-        if self
-            .buffer
-            .as_ref()
-            .is_some_and(|buffer| buffered.max(1 << 10) < buffer.len() / (BUFFER_PARTS + 1))
-        {
+        if buffered.max(BUFFER_BYTES_MIN) < buffer.len() / (BUFFER_PARTS + 1) {
             self.move_to(buffered, pool);
         }
     }
 
-    /// Moves the unused bytes to another buffer of at least this size. Returns `None` if there is no memory.
+    /// Moves the buffered bytes to another buffer of at least `size` bytes. Returns `None` if there is no memory.
     #[inline(never)]
     fn move_to(&mut self, size: usize, pool: &mut Pool) -> Option<()> {
         let mut other = pool.take_read(size)?;
@@ -224,29 +276,32 @@ impl Input {
         Some(())
     }
 
+    /// Switches to `buffer`, which holds `end` bytes. Releases the old buffer, and cancels any growth.
     #[inline]
     fn replace(&mut self, buffer: Option<ReadBuffer>, end: usize, pool: &mut Pool) {
         if let Some(before) = std::mem::replace(&mut self.buffer, buffer) {
             pool.give_back_read(before);
         }
         if let Some(growth) = self.growth.take() {
-            pool.give_back_read(growth.0);
+            pool.give_back_read(growth.larger);
         }
-        (self.at, self.end) = (0, end);
+        self.at = 0;
+        self.end = end;
     }
 }
 
-/// Returns how much of the `room` behind `have` unused bytes a read may fill, if messages have `stride` bytes. That is
-/// at least one byte of it.
+/// Returns how much of `room` a read should fill to end just behind a message, if every message has `message_bytes`.
+/// The result is at least 1, and at most `room`.
 #[inline]
-fn aligned_read_len(buffered: usize, room: usize, stride: usize) -> usize {
-    if stride < LARGE_MESSAGE_BYTES {
+fn aligned_read_len(buffered: usize, room: usize, message_bytes: usize) -> usize {
+    if message_bytes < LARGE_MESSAGE_BYTES {
         return room;
     }
-    let behind_last_message = (buffered + room) % stride;
+    let behind_last_message = (buffered + room) % message_bytes;
     if behind_last_message < room {
         room - behind_last_message.saturating_sub(NEXT_HEADERS_BYTES)
     } else {
+        // No message ends within the room, so there is nothing to align to.
         room
     }
 }

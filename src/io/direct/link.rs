@@ -1,5 +1,30 @@
-//! Links: one socket each, with its unused input and the output that it has not taken. This module reads and writes,
-//! and lists the links that need attention. It must not know a listener, or what a record means.
+//! A *link* is one non-blocking socket with its input and output buffers. This module reads and writes links, and lists
+//! those that need attention. It must not know a listener, or what a record means. "The caller" is the engine above
+//! `io`.
+//!
+//! # Output
+//!
+//! A send writes straight to the socket, and accepts a message whole or not at all. If the socket takes only 60 KiB of
+//! 100 KiB, the link buffers the other 40 KiB and refuses further messages until they are written. So the backlog stays
+//! in the caller's send queue, where control records can still overtake it.
+//!
+//! * Nothing is written ahead of buffered output, because that would corrupt the stream.
+//! * A link with buffered output is listed as a writer or has asked the poller to report room. Otherwise nothing would
+//!   ever write that output.
+//! * A failed write does not end the link, because the peer's last records may still be unread. Further output is
+//!   dropped, and the end is reported when reading reaches it.
+//!
+//! # Work lists
+//!
+//! The poller is edge-triggered, so [`Links`] remembers unfinished work in three lists of indexes. A flag in the link
+//! prevents duplicates. A freed link stays on the lists and its index may be reused, so whoever takes an index must
+//! check the flag.
+//!
+//! | list | flag | work |
+//! |---|---|---|
+//! | `readable` | `Link::listing` | The caller receives from an open link. |
+//! | `step_queue` | `Link::is_busy` | A handshake, a subscriber's input or a close takes a step. |
+//! | `writers` | `Output::is_listed` | Waiting output is written. |
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -11,7 +36,7 @@ use crate::io::shared::Shared;
 use mio::Token;
 
 use super::handshake::{Awaited, Handshake, PeerInfo};
-use super::input::{Filled, Input, Unread};
+use super::input::{Filled, Input, ReadSizes, Unread};
 use crate::collections::slots::{Key, Slots};
 use crate::collections::worklist::Worklist;
 use crate::io::error::SendRefused;
@@ -20,49 +45,60 @@ use crate::task::{PendingSet, Task, Tracked};
 use crate::tls::PeerCertificate;
 use crate::wire::zmtp;
 
-/// A frame up to this size is copied behind its header. That costs less than a slice of its own in the write.
+/// A frame up to this size is copied behind its header, and a larger one gets its own slice in a vectored write. With
+/// less, small frames would pay more for the slice than for the copy. With more, large frames would be copied
+/// needlessly.
 const COPIED_BYTES_MAX: usize = 2 << 10;
-/// The most slices of one write.
+/// The most slices of one vectored write. With fewer, a long queue would need more system calls. With more, each write
+/// would initialise a larger array on the stack.
 const SLICES_MAX: usize = 64;
-/// The most bytes of one read.
+/// The most bytes of one read. A receive also yields once it has read this much without completing a record. With more,
+/// a large record would delay other links for longer. With less, it would take more system calls and rotations.
 pub(super) const READ_BYTES_MAX: usize = 1 << 20;
 
+/// The stage of a link. After the handshake, a dialled link is `Open`. An accepted link is `Subscribed` at a publisher,
+/// and otherwise `AwaitingFirstRecord` and then `Open`.
 #[repr(u8)]
 pub(super) enum Stage {
+    /// Connecting, or in the TLS or ZMTP handshake.
     Handshaking(Handshake),
-    /// Accepted and past ZeroMQ's handshake. The first record has not come.
+    /// Accepted and past the ZMTP handshake. The caller does not know the link yet.
     AwaitingFirstRecord(PeerInfo),
-    /// The caller receives its records.
+    /// The caller sends and receives records.
     Open(PeerInfo),
-    /// Like `Open`, but a message has exceeded a bound, so the input has no meaning any more.
+    /// A message was invalid or too large, so the input cannot be decoded any more. The caller can still send.
     Poisoned(PeerInfo),
-    /// It leads to a subscriber, and brings filters.
+    /// A publisher's link to a subscriber. Its input is filter changes, which the caller never sees.
     Subscribed,
     /// The stream is gone, and all its input was read. The caller still has to close the link.
     Ended,
     /// The caller has closed the socket. The last output leaves, and input is discarded until the peer closes, too.
     Closing {
         shutdown: Shutdown,
+        /// Whether the peer has confirmed all records, so that a dropped engine need not wait for the peer's close.
         is_confirmed: bool,
     },
 }
 
-/// What becomes of the writing of a closing link.
+/// When a closing link shuts down its sending side.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shutdown {
-    /// It is shut down when the last output has left.
+    /// As soon as the remaining output is written.
     AfterOutput,
+    /// The shutdown is done or not needed. The link only waits for the peer's close or its deadline.
     Done,
-    /// It stays open, because the peer shall close first.
+    /// Not while the link lingers. The peer was refused, and should read the reason and close first.
     LeftToPeer,
 }
 
 /// Whether the caller knows that an open link may have input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Listing {
+    /// No input is known. New input lists the link.
     Quiet,
+    /// The link is in [`Links::readable`].
     Listed,
-    /// The socket belongs to the caller, who has not yet found it empty.
+    /// The caller knows, and keeps receiving until it finds the link empty. New input need not list the link.
     Taken,
 }
 
@@ -70,46 +106,51 @@ pub(super) enum Listing {
 struct Output {
     /// Bytes that the socket has not taken, from `at` on.
     buffered: Vec<u8>,
+    /// How many bytes of `buffered` are written already.
     at: usize,
-    /// Whether the poller reports room.
+    /// Whether the poller was asked to report when the socket is writable.
     wants_room: bool,
-    /// Whether it is on the list of writers.
+    /// Whether the link is in [`Links::writers`].
     is_listed: bool,
     /// A write has failed. All further output is dropped.
     is_broken: bool,
-    /// How many more messages may wait behind the rest, because the link is about to close.
+    /// How many more messages may be buffered behind unwritten output. It is 0 until the link is about to close.
     extra_messages: u16,
 }
 
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct Link {
+    /// `None` once the link has ended.
     stream: Option<Stream>,
     pub(super) stage: Stage,
     pub(super) input: Input,
     output: Output,
+    /// The largest frame that the peer may send.
     pub(super) frame_bytes_max: u32,
-    /// The caller's number. An accepted link has none before it is adopted, and none after it is closed.
+    /// The number by which the caller knows the link. An accepted link has one only from its adoption until its close.
     pub(super) owner: Option<u32>,
-    /// The listener that accepted it.
+    /// The listener that accepted the link, or `None` if we dialled.
     pub(super) listener: Option<Key>,
-    /// Its place among the subscribers of that listener.
+    /// The link's index among the subscribers of that listener.
     pub(super) subscriber: Option<u32>,
+    /// The peer's address, if the link was accepted over TCP.
     pub(super) remote: Option<IpAddr>,
-    /// What the peer has shown under TLS. It outlasts the socket.
+    /// The peer's TLS certificate. It is kept here to outlast the stream.
     pub(super) certificate: Option<Arc<PeerCertificate>>,
-    /// Whether it counts among the handshakes of its listener.
+    /// Whether the link holds one of its listener's slots for [pending connections](super::accepting).
     pub(super) is_pending: bool,
-    /// Whether the next step of its handshake is the dialler's.
+    /// Whether a pending connection waits for its dialler, and not for this engine. Only then can it time out.
     pub(super) awaits_dialler: bool,
-    /// The number of the last long gap between turns before its last read, and how much it may still read ahead for that.
+    /// The value of `Direct::long_gaps` when records were last read. If they differ, a prefetch may be due.
     pub(super) long_gaps_seen: u16,
+    /// How much the running [prefetch](super::transfer) may still read, or 0 if none runs.
     pub(super) prefetch_bytes: u32,
     pub(super) listing: Listing,
-    /// Whether it waits for a step, among the busy links or the handshakes of TLS.
+    /// Whether the link is in [`Links::step_queue`] or in the queue of TLS handshakes.
     pub(super) is_busy: bool,
-    /// Whether the caller has heard that the unread input is the last.
+    /// Whether `SocketEvent::Ending` was reported for this link.
     pub(super) is_ending_reported: bool,
-    /// Whether the engine probes its peer, so that TCP need not give that peer up.
+    /// Whether the engine probes the peer and has its own deadline for it. TCP must then not give up sooner.
     pub(super) has_peer_deadline: bool,
 }
 
@@ -145,29 +186,32 @@ impl Link {
         self.stream.as_mut()
     }
 
-    /// Returns what its handshake waits for, while it has one.
+    /// Returns what the handshake waits for, or `None` after the handshake.
     pub(super) fn awaited(&self) -> Option<Awaited> {
         if let Stage::Handshaking(handshake) = &self.stage { Some(handshake.awaited) } else { None }
     }
 
-    /// Returns whether its handshake of TLS is still to be completed.
+    /// Returns whether the link has an unfinished TLS handshake.
     pub(super) fn is_securing(&self) -> bool {
         self.stream().is_some_and(Stream::is_handshaking)
     }
 
+    /// Returns whether the bytes move through rings in shared memory.
     pub(super) fn has_rings(&self) -> bool {
         self.stream().is_some_and(Stream::has_rings)
     }
 
+    /// Returns whether the peer has corrupted the counters of the shared memory.
     pub(super) fn is_corrupt(&self) -> bool {
         self.stream().is_some_and(Stream::is_corrupt)
     }
 
+    /// Returns whether the link buffers output that its socket has not taken yet.
     pub(super) fn has_rest(&self) -> bool {
         !self.output.buffered.is_empty()
     }
 
-    /// Returns how many of the last written bytes TLS still keeps for a full socket.
+    /// Returns how many bytes count as written, but still wait in the TLS layer for room in the socket.
     pub(super) fn unsent(&self) -> usize {
         self.stream().map_or(0, Stream::unsent)
     }
@@ -176,27 +220,30 @@ impl Link {
         self.output.wants_room
     }
 
-    /// Returns whether its socket has refused bytes, and has not reported room since.
+    /// Returns whether the socket has refused bytes and has not reported room since. A listed writer is not full: it
+    /// only waits for its step.
     pub(super) fn is_full(&self) -> bool {
         self.output.wants_room && !self.output.is_listed
     }
 
-    /// Returns whether there may be input that nobody has looked at.
+    /// Returns whether the socket may have unread input, or the caller has yet to find the link empty.
     pub(super) fn may_have_input(&self) -> bool {
         self.input.unread != Unread::Nothing || self.listing != Listing::Quiet
     }
 
+    /// Reads once, unless the socket is known to be empty. `needed` is the least size of the next message, and
+    /// `size_min` the least size of the buffer.
     #[inline(always)]
     pub(super) fn read(&mut self, shared: &mut Shared, needed: usize, size_min: usize) -> Filled {
-        let most = shared.step_bytes.min(READ_BYTES_MAX);
+        let sizes = ReadSizes { buffer_min: size_min, read_max: shared.step_bytes.min(READ_BYTES_MAX) };
         match &mut self.stream {
             None => Filled::Ended,
             Some(_) if self.input.unread == Unread::Nothing => Filled::Empty,
-            Some(stream) => self.input.read(stream, needed, (size_min, most), &mut shared.pool),
+            Some(stream) => self.input.read(stream, needed, sizes, &mut shared.pool),
         }
     }
 
-    /// Lists an open link for the caller, unless the caller knows it.
+    /// Lists an open link as readable, unless it is listed already or the caller is receiving from it.
     #[inline]
     pub(super) fn list(&mut self, readable: &mut Vec<u32>, index: u32) {
         if self.listing == Listing::Quiet {
@@ -205,25 +252,27 @@ impl Link {
         }
     }
 
-    pub(super) fn allow_last(&mut self, slots: u16) {
-        self.output.extra_messages = slots;
+    /// Lets a link that is about to close buffer up to `messages` more messages behind a full socket.
+    pub(super) fn allow_last(&mut self, messages: u16) {
+        self.output.extra_messages = messages;
     }
 }
 
+/// All links of an engine, and their work lists. A link's index is also its token in the poller.
 pub(super) struct Links {
     pub(super) all: Slots<Link>,
-
-    /// What the next call of [`Links::put`] writes.
+    /// A scratch buffer for encoding, shared by all links. Whoever fills it must call [`Links::write_out`] or
+    /// [`Links::buffer_out`] next, or the bytes would go to another link.
     pub(super) out: Vec<u8>,
-    /// Open links that may have input. An index may be out of date.
+    /// Open links that may have input.
     pub(super) readable: Vec<u32>,
-    /// Other links with a step to take. An index may be out of date.
+    /// Links in other stages that have a step to take.
     pub(super) step_queue: Tracked<VecDeque<u32>>,
-    /// Links with output that their socket may take. An index may be out of date.
+    /// Links with output that their socket may take.
     pub(super) writers: Tracked<Worklist<u32>>,
-    /// The only link that may keep a large buffer for few bytes.
+    /// The link that was read last. Only this link may keep a large buffer for few bytes.
     pub(super) last_reader: u32,
-    /// Whether that link was also the one before.
+    /// Whether `last_reader` was read twice in a row, which makes it the likely source of the next input.
     pub(super) is_reader_repeated: bool,
     /// How many links of subscribers were reset.
     pub(super) resets: u64,
@@ -237,7 +286,6 @@ impl Links {
     pub(super) fn new(pending_set: &PendingSet) -> Self {
         Self {
             all: Slots::new(),
-
             out: Vec::new(),
             readable: Vec::new(),
             step_queue: pending_set.list(&[Task::Links]),
@@ -248,13 +296,14 @@ impl Links {
         }
     }
 
-    /// Adds a link with its socket. The poller reports room to a socket that is still connecting.
+    /// Adds a link, and registers its socket with the poller.
     pub(super) fn insert(
         &mut self,
         shared: &mut Shared,
         mut link: Link,
         mut stream: Stream,
     ) -> std::io::Result<Key> {
+        // A dialled socket shows that it has connected by becoming writable.
         link.output.wants_room = link.listener.is_none();
         stream.watch(&mut shared.poller, token(self.all.next_key().index()), link.output.wants_room)?;
         link.stream = Some(stream);
@@ -272,10 +321,12 @@ impl Links {
         }
         link.input.discard(&mut shared.pool);
         shared.pool.give_back(mem::take(&mut link.output).buffered);
-        (link.stage, link.listing, link.input.unread) = (Stage::Ended, Listing::Quiet, Unread::Nothing);
+        link.stage = Stage::Ended;
+        link.listing = Listing::Quiet;
+        link.input.unread = Unread::Nothing;
     }
 
-    /// Lists a link for the caller if it is open, and otherwise for a step.
+    /// Makes sure that a link's input is read: by the caller if the link is open, and otherwise in a step.
     #[inline(never)]
     pub(super) fn schedule(&mut self, index: u32) {
         let link = &mut self.all[index];
@@ -283,7 +334,6 @@ impl Links {
             Stage::Open(_) => link.list(&mut self.readable, index),
             Stage::Poisoned(_) | Stage::Ended => {}
             _ if link.is_busy => {}
-
             _ => {
                 link.is_busy = true;
                 self.step_queue.push_back(index);
@@ -298,24 +348,25 @@ impl Links {
         }
     }
 
-    /// Returns whether an index that was taken off the list of writers still stands for one.
+    /// Clears the flag of a link whose index was taken from `writers`. Returns false if the index was stale.
     pub(super) fn unlist_writer(&mut self, index: u32) -> bool {
         self.all.at_mut(index).is_some_and(|link| mem::take(&mut link.output.is_listed))
     }
 
-    /// Notes that the input of this link is about to be used. The link that was used before gives up its buffer.
+    /// Notes that this link is about to be read, and shrinks the buffer of the previous one. Otherwise every link with
+    /// a few bytes of a partial message would keep a full-sized buffer.
     #[inline]
     pub(super) fn switch_reader(&mut self, shared: &mut Shared, index: u32) {
-        let before = mem::replace(&mut self.last_reader, index);
-        self.is_reader_repeated = before == index;
-        if let Some(link) =
-            (before != index).then(|| self.all.at_mut(before)).flatten().filter(|link| !link.input.is_empty())
-        {
-            link.input.shrink(&mut shared.pool);
+        let previous = mem::replace(&mut self.last_reader, index);
+        self.is_reader_repeated = previous == index;
+        if previous != index {
+            if let Some(link) = self.all.at_mut(previous).filter(|link| !link.input.is_empty()) {
+                link.input.shrink(&mut shared.pool);
+            }
         }
     }
 
-    /// Reads once, unless the socket is known to be empty.
+    /// Calls [`Link::read`] without inlining it, for everything but the fast path.
     #[inline(never)]
     pub(super) fn read(&mut self, shared: &mut Shared, index: u32, needed: usize, size_min: usize) -> Filled {
         self.all[index].read(shared, needed, size_min)
@@ -325,7 +376,8 @@ impl Links {
         self.all[index].input.consume(bytes, &mut shared.pool);
     }
 
-    /// Sends a message, whole or not at all. The link keeps what its socket does not take at once.
+    /// Sends a message, whole or not at all, and buffers what the socket does not take. The fast path covers one small
+    /// frame on a link without buffered output.
     #[inline]
     pub(super) fn send(
         &mut self,
@@ -339,12 +391,13 @@ impl Links {
             return self.send_slow(shared, index, head, parts);
         }
         zmtp::put_message(&mut self.out, head, &[]);
-        if let Err(written) = write_all(link, &mut self.out, shared) {
-            self.buffer_unwritten(shared, index, written);
+        if let Err(short_write) = write_all(link, &mut self.out, shared) {
+            self.buffer_unwritten(shared, index, short_write);
         }
         Ok(())
     }
 
+    /// Sends any message. Refuses it if earlier output cannot be written first, unless the link is about to close.
     #[inline(never)]
     fn send_slow(
         &mut self,
@@ -355,11 +408,9 @@ impl Links {
     ) -> Result<(), SendRefused> {
         let is_behind = self.all[index].has_rest() && !self.flush(shared, index);
         if is_behind {
-            let slots = &mut self.all[index].output.extra_messages;
-            *slots = slots.checked_sub(1).ok_or(SendRefused::WouldBlock)?;
-        }
-        if is_behind {
-            zmtp::put_message(&mut self.all[index].output.buffered, head, parts);
+            let output = &mut self.all[index].output;
+            output.extra_messages = output.extra_messages.checked_sub(1).ok_or(SendRefused::WouldBlock)?;
+            zmtp::put_message(&mut output.buffered, head, parts);
         } else if head.len() + parts.iter().map(|part| part.len()).sum::<usize>() <= COPIED_BYTES_MAX {
             zmtp::put_message(&mut self.out, head, parts);
             self.write_out(shared, index);
@@ -369,27 +420,30 @@ impl Links {
         Ok(())
     }
 
-    /// Writes the large frames of a message from where they are.
+    /// Sends a message with a vectored write, so that large frames are copied only as far as they stay unwritten. The
+    /// link must have no buffered output.
     fn send_large(&mut self, shared: &mut Shared, index: u32, head: &[u8], parts: &[&[u8]]) {
         let frames = || std::iter::once(head).chain(parts.iter().copied());
         let mut out = mem::take(&mut self.out);
-        let mut total = 0;
+        let mut uncopied_bytes = 0;
         for (number, frame) in frames().enumerate() {
             zmtp::put_frame_header(&mut out, frame.len(), number < parts.len());
             if frame.len() <= COPIED_BYTES_MAX {
                 out.extend_from_slice(frame);
             } else {
-                total += frame.len();
+                uncopied_bytes += frame.len();
             }
         }
         let slices = || slices_of(&out, frames());
-        let mut skipped = self.write(shared, index, slices());
-        if skipped < total + out.len() {
-            let mut buffered = shared.pool.take_for(total + out.len() - skipped);
-            buffered.reserve(total + out.len() - skipped);
+        let written = self.write(shared, index, slices());
+        let total = uncopied_bytes + out.len();
+        if written < total {
+            let mut buffered = shared.pool.take_for(total - written);
+            buffered.reserve(total - written);
+            let mut to_skip = written;
             for slice in slices() {
-                buffered.extend_from_slice(slice.get(skipped..).unwrap_or_default());
-                skipped = skipped.saturating_sub(slice.len());
+                buffered.extend_from_slice(slice.get(to_skip..).unwrap_or_default());
+                to_skip = to_skip.saturating_sub(slice.len());
             }
             self.all[index].output.buffered = buffered;
             self.want_room(shared, index, true);
@@ -398,21 +452,23 @@ impl Links {
         self.out = out;
     }
 
-    /// Writes the bytes in `out` behind all earlier output. The link keeps what its socket does not take.
+    /// Writes `out` behind all earlier output, and buffers what the socket does not take. It never refuses, so the code
+    /// that fills `out` must bound these bytes.
     #[inline]
     pub(super) fn write_out(&mut self, shared: &mut Shared, index: u32) {
         let link = &mut self.all[index];
         if self.out.is_empty() {
             return;
         }
-        if let Err(written) =
-            if link.has_rest() { Err(Some(0)) } else { write_all(link, &mut self.out, shared) }
-        {
-            self.buffer_unwritten(shared, index, written);
+        if link.has_rest() {
+            self.buffer_unwritten(shared, index, ShortWrite::Partial { written: 0 });
+        } else if let Err(short_write) = write_all(link, &mut self.out, shared) {
+            self.buffer_unwritten(shared, index, short_write);
         }
     }
 
-    /// Writes a listener's READY from `out` with an offer of shared memory, if one is possible. [`Links::put`] must follow.
+    /// Writes a listener's READY from `out` with an offer of shared memory, if one is possible. [`Links::write_out`]
+    /// must follow, for any bytes that are left.
     pub(super) fn offer_rings(&mut self, shared: &mut Shared, index: u32) {
         let Link { stream: Some(stream), output, .. } = &mut self.all[index] else { return };
         if output.buffered.is_empty() {
@@ -421,10 +477,10 @@ impl Links {
         }
     }
 
-    /// Keeps what a write has left in `out`, unless the link is broken.
+    /// Buffers what a write has left in `out`. A broken link drops it, and is scheduled so that a read finds the end.
     #[cold]
-    fn buffer_unwritten(&mut self, shared: &mut Shared, index: u32, written: Option<usize>) {
-        let Some(written) = written else {
+    fn buffer_unwritten(&mut self, shared: &mut Shared, index: u32, short_write: ShortWrite) {
+        let ShortWrite::Partial { written } = short_write else {
             self.out.clear();
             return self.schedule(index);
         };
@@ -433,53 +489,60 @@ impl Links {
         self.want_room(shared, index, true);
     }
 
-    /// Keeps the bytes in `out` for the next flush.
+    /// Appends `out` to the link's buffered output without writing. The link must also be listed as a writer or ask for
+    /// room.
     pub(super) fn buffer_out(&mut self, shared: &mut Shared, index: u32) {
         let output = &mut self.all[index].output;
         if output.buffered.is_empty() {
             output.buffered = shared.pool.take();
         } else if output.at > output.buffered.len() / 2 {
+            // Compacting only when over half is written keeps the total cost of copying linear.
             output.buffered.drain(..mem::take(&mut output.at));
         }
         output.buffered.append(&mut self.out);
     }
 
-    /// Writes the rest. Returns whether none is left.
+    /// Writes buffered output for one step. Returns whether none is left, which also holds for a broken link.
     pub(super) fn flush(&mut self, shared: &mut Shared, index: u32) -> bool {
         let output = &mut self.all[index].output;
-        let (buffered, mut at) = (mem::take(&mut output.buffered), mem::take(&mut output.at));
+        let buffered = mem::take(&mut output.buffered);
+        let mut at = mem::take(&mut output.at);
         at = at.saturating_add(self.write(shared, index, std::iter::once(&buffered[at..])));
         if at >= buffered.len() {
             shared.pool.give_back(buffered);
             return true;
         }
         let output = &mut self.all[index].output;
-        (output.buffered, output.at) = (buffered, at);
+        output.buffered = buffered;
+        output.at = at;
         self.want_room(shared, index, true);
         false
     }
 
-    /// Writes slices until the socket is full, or for one step. Returns how many bytes it took. A broken socket takes all,
-    /// and the result is `usize::MAX`.
+    /// Writes `slices` until they end, the socket is full, or the step is used up. Returns how many bytes were written.
+    /// A broken link returns `usize::MAX`, so that nothing is buffered for it.
     pub(super) fn write<'a>(
         &mut self,
         shared: &mut Shared,
         index: u32,
         slices: impl Iterator<Item = &'a [u8]>,
     ) -> usize {
-        let (mut slices, mut total, quota) = (slices.filter(|slice| !slice.is_empty()), 0, shared.quota());
-        // A little more than a step goes along, so that the head of a full batch takes no write of its own.
-        let most = shared.step_bytes.saturating_add(COPIED_BYTES_MAX);
+        let mut slices = slices.filter(|slice| !slice.is_empty());
+        let quota = shared.quota();
+        // Without this margin, a payload of exactly one step would need a second write because of its headers.
+        let total_max = shared.step_bytes.saturating_add(COPIED_BYTES_MAX);
+        let mut total = 0;
         loop {
-            let mut some = [IoSlice::new(&[]); SLICES_MAX];
-            let (mut count, mut bytes) = (0, 0);
-            while let Some(slice) =
-                (count < SLICES_MAX && total + bytes < most).then(|| slices.next()).flatten()
-            {
-                some[count] = IoSlice::new(&slice[..slice.len().min(most - total - bytes)]);
-                (count, bytes) = (count + 1, bytes + some[count].len());
+            let mut gathered = [IoSlice::new(&[]); SLICES_MAX];
+            let mut count = 0;
+            let mut bytes = 0;
+            while count < SLICES_MAX && total + bytes < total_max {
+                let Some(slice) = slices.next() else { break };
+                gathered[count] = IoSlice::new(&slice[..slice.len().min(total_max - total - bytes)]);
+                bytes += gathered[count].len();
+                count += 1;
             }
-            let written = match &some[..count] {
+            let written = match &gathered[..count] {
                 [] => return total,
                 [only] => write_once(&mut self.all[index], |stream| stream.write(only)),
                 several => write_once(&mut self.all[index], |stream| stream.write_slices(several)),
@@ -490,39 +553,54 @@ impl Links {
             };
             shared.count_write(written);
             total += written;
-            if written < bytes || count < SLICES_MAX && total < most {
+            let is_socket_full = written < bytes;
+            let is_out_of_slices = count < SLICES_MAX && total < total_max;
+            if is_socket_full || is_out_of_slices {
                 return total;
             }
             if !shared.allows(quota) {
+                // The socket is not full, so no wake-up would continue this write.
                 self.list_writer(index);
                 return total;
             }
         }
     }
 
-    /// Sets whether the poller reports room. A Unix socket would otherwise wake the host whenever its peer reads.
+    /// Sets whether the poller reports that the socket is writable. If that stayed on, a Unix socket would wake the
+    /// host whenever its peer reads.
     pub(super) fn want_room(&mut self, shared: &mut Shared, index: u32, wants_room: bool) {
         let Link { stream: Some(stream), output, input, .. } = &mut self.all[index] else { return };
         if mem::replace(&mut output.wants_room, wants_room) == wants_room {
             return;
         }
         if stream.want_room(shared.registry(), token(index), wants_room).is_err() {
-            (output.is_broken, input.unread) = (true, Unread::UntilEof);
+            // The output could wait for ever, so this counts as a failed write.
+            output.is_broken = true;
+            input.unread = Unread::UntilEof;
             self.schedule(index);
         } else if wants_room && stream.has_rings() {
-            // The poller would report room that is there already. For a ring, only another write finds that.
+            // For a socket, the poller now reports room that is already there. In a ring, only another write finds it.
             self.list_writer(index);
         }
     }
 }
 
-/// Writes `out` and empties it. Otherwise returns the result of the write.
+/// Why a write has not taken all its bytes.
+#[derive(Clone, Copy)]
+enum ShortWrite {
+    /// The link can write no more.
+    Broken,
+    /// The remainder must wait for room.
+    Partial { written: usize },
+}
+
+/// Makes one write, and clears `out` if the socket has taken all of it.
 #[inline]
-fn write_all(link: &mut Link, out: &mut Vec<u8>, shared: &mut Shared) -> Result<(), Option<usize>> {
+fn write_all(link: &mut Link, out: &mut Vec<u8>, shared: &mut Shared) -> Result<(), ShortWrite> {
     shared.count_write(out.len());
-    let written = write_once(link, |stream| stream.write(out));
-    if written != Some(out.len()) {
-        return Err(written);
+    let written = write_once(link, |stream| stream.write(out)).ok_or(ShortWrite::Broken)?;
+    if written != out.len() {
+        return Err(ShortWrite::Partial { written });
     }
     out.clear();
     Ok(())
@@ -531,16 +609,27 @@ fn write_all(link: &mut Link, out: &mut Vec<u8>, shared: &mut Shared) -> Result<
 /// Makes one write. Returns `None` if the link can write no more. Its end is reported when its input is read.
 #[inline]
 fn write_once(link: &mut Link, write: impl FnOnce(&mut Stream) -> Option<usize>) -> Option<usize> {
-    let written = link.stream.as_mut().filter(|_| !link.output.is_broken).and_then(write);
+    let written = match &mut link.stream {
+        Some(stream) if !link.output.is_broken => write(stream),
+        _ => None,
+    };
     if written.is_none() {
-        (link.output.is_broken, link.input.unread) = (true, Unread::UntilEof);
+        link.output.is_broken = true;
+        link.input.unread = Unread::UntilEof;
     }
     written
 }
 
-/// Returns the bytes of a message in order. `copied` has all its headers and its small frames.
+/// Returns the slices of an encoded message in wire order. `copied` holds all frame headers and the small frames. Each
+/// large frame is inserted behind its header.
+///
+/// For a small head, a large part and a small part, the slices are `[header, head, header]`, `[large part]` and
+/// `[header, small part]`, followed by an empty one.
 fn slices_of<'a>(copied: &'a [u8], frames: impl Iterator<Item = &'a [u8]>) -> impl Iterator<Item = &'a [u8]> {
-    let (mut from, mut to) = (0, 0);
+    // `copied[from..to]` has been passed but not yielded yet.
+    let mut from = 0;
+    let mut to = 0;
+    // The final `None` yields what follows the last large frame.
     let pairs = frames.map(Some).chain([None]).filter_map(move |frame| {
         let Some(frame) = frame else { return Some([&copied[from..], &[]]) };
         to += zmtp::header_bytes(frame.len());
@@ -548,7 +637,9 @@ fn slices_of<'a>(copied: &'a [u8], frames: impl Iterator<Item = &'a [u8]>) -> im
             to += frame.len();
             return None;
         }
-        Some([&copied[mem::replace(&mut from, to)..to], frame])
+        let before_frame = &copied[from..to];
+        from = to;
+        Some([before_frame, frame])
     });
     pairs.flatten()
 }

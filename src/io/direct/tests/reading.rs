@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::{connection, frame, frames};
 use crate::collections::pool::Pool;
-use crate::io::direct::input::{Filled, Input, Unread};
+use crate::io::direct::input::{Filled, Input, ReadSizes, Unread};
 use crate::io::stream::Stream;
 use crate::io::{Inbound, Records};
 use crate::model::{Dice, Memory, with_seeds};
@@ -89,7 +89,8 @@ impl Reader {
             return;
         }
         let before = self.input.bytes().len();
-        let filled = self.input.read(&mut self.stream, needed, (size_min, self.most), &mut self.pool);
+        let sizes = ReadSizes { buffer_min: size_min, read_max: self.most };
+        let filled = self.input.read(&mut self.stream, needed, sizes, &mut self.pool);
         assert_ne!(filled, Filled::Ended);
         // A message that has outgrown its buffer moves to a larger one before more is read.
         let may_move = before > 128 << 10 && needed > before && filled != Filled::Empty;
@@ -157,9 +158,7 @@ fn the_read_buffer_has_the_unused_bytes_of_the_stream_under_any_cuts_sizes_and_c
         }
         assert_eq!((reader.used, reader.pings), (reader.bytes.len(), 0));
         reader.wire.input().is_closed = true;
-        assert_eq!(
-            reader.input.read(&mut reader.stream, 1, (SIZES_MIN[0], usize::MAX), &mut reader.pool),
-            Filled::Ended
-        );
+        let sizes = ReadSizes { buffer_min: SIZES_MIN[0], read_max: usize::MAX };
+        assert_eq!(reader.input.read(&mut reader.stream, 1, sizes, &mut reader.pool), Filled::Ended);
     });
 }
