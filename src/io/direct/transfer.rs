@@ -1,4 +1,28 @@
-//! What open links carry: records in both directions, filters, and the commands between them.
+//! The traffic of a link after its handshake: records in both directions, subscription filters, and ZMTP commands such
+//! as PING. "The caller" is the engine above `io`.
+//!
+//! # Receiving
+//!
+//! [`Direct::receive`] returns at most one record. One read usually buffers many, and they are handed out without a
+//! copy. The fast path covers a complete message of one frame. The slow path decodes and reads in a loop, which is
+//! bounded in bytes and in commands, so that no peer can occupy the turn.
+//!
+//! The poller is edge-triggered. So `receive` may report an open link as empty only if both its buffer has no complete
+//! message and its socket is empty or at a read watermark. Otherwise the remaining input would wait for ever.
+//!
+//! # Prefetch after a long gap
+//!
+//! A peer that closes gracefully may linger for as little as 200 ms (`CLOSE_LINGER`). If our host is away for longer
+//! and our socket is full, the peer's last records stay in the peer's kernel, behind a closed socket. They still arrive
+//! as we read. But if we write anything, even a grant of credit, that kernel resets the connection and discards them.
+//!
+//! So after a gap of 200 ms between turns, a link whose socket may have been full first reads up to [`PREFETCH_BYTES`]
+//! into memory. Only then does it hand out a record, which could cause an answer. For example, a peer sends 240 KiB and
+//! exits, and our socket holds 128 KiB. The first read exceeds [`FULL_BYTES`], so the prefetch also takes the other
+//! 112 KiB.
+//!
+//! This is best effort. The prefetch does not wait for bytes in transit, and it holds back no write that has another
+//! cause.
 
 use std::ops::Range;
 
@@ -15,25 +39,45 @@ use crate::io::inbound::{Inbound, Reading};
 use crate::io::socket::{FULL_BYTES, Handshake as Failure, SocketEvent, SocketId};
 use crate::wire::zmtp::{self, Command, Decoded, Fault, Message};
 
-/// The size of the buffer for records. It takes two of the largest batches, or one of the largest fragments.
+/// The size of the read buffer for records. It holds two of the largest batches that this engine sends. With less, a
+/// stream would need more system calls. With more, each new buffer would cost more memory and more time to zero.
 const READ_BUFFER_BYTES: usize = 256 << 10;
-/// A receive that has taken this many commands returns without a record.
+/// A receive returns without a record once it has handled more commands than this. Each PING costs a write, so with
+/// more, a flood of them would take more of the turn. The bound is generous for ordinary heartbeats.
 const RECEIVED_COMMANDS_MAX: usize = 16;
-/// One step takes so many filters of a subscriber. A ping and a read count as several.
+/// The work of one step on a subscriber's input, in filter changes. With more, a busy subscriber would delay other
+/// links and overrun a small turn budget. With less, a large set of filters would take more steps.
 const FILTERS_PER_STEP: usize = 64;
+/// The rough cost of a PING, in filter changes. Its PONG takes a system call, so a step answers at most four.
 const PING_COST: usize = 16;
+/// The rough cost of a read, in filter changes. Without it, bytes that trickle in could prolong a step.
 const READ_COST: usize = 4;
-/// How far a link reads ahead after a long gap. That covers the default window of TCP.
+/// Skipping this many extra frames of a subscriber's message counts as one filter change.
+const FRAMES_PER_FILTER: usize = 16;
+/// The most that a link prefetches after a long gap, and the size of the buffer for that. It covers the default
+/// flow-control window over TCP, 896 KiB, which bounds what a peer with credit has in flight. With less, a closed
+/// peer's last records could be lost. With more, each busy link would take more memory and time after a long gap.
 pub(super) const PREFETCH_BYTES: usize = 1 << 20;
-/// What the caller gets in place of bytes that break ZMTP. It ends the connection as after any invalid record.
+/// What the caller gets instead of bytes that violate ZMTP. The caller then ends the connection with a protocol error,
+/// as after any invalid record.
 const INVALID_MESSAGE: Message = Message { encoded: 0, bytes: 0, last: 0, parts: 0, is_truncated: true };
 
-/// A strict step fills only a part of a buffer, and a new one must be cleared.
+/// The state of a subscriber's stream after a step of reading filters.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FilterStream {
+    Open,
+    Ended,
+}
+
+/// Returns the size of the read buffer for records. Under a strict budget a read takes at most 64 KiB, so zeroing a
+/// new buffer of the full size would waste time.
 fn read_buffer_bytes(shared: &Shared) -> usize {
     if shared.is_strict() { READ_BUFFER_BYTES / 2 } else { READ_BUFFER_BYTES }
 }
 
 impl Direct {
+    /// Receives at most one record. After [`Reading::Nothing`] or a record marked `is_last`, the caller stops asking
+    /// until the link is listed as readable again.
     #[inline(always)]
     pub(in crate::io) fn receive(
         &mut self,
@@ -41,8 +85,11 @@ impl Direct {
         SocketId(key): SocketId,
         into: &mut Inbound,
     ) -> Reading {
-        let (index, into) = (key.index(), into.begin_framed());
+        let index = key.index();
+        let into = into.begin_framed();
         match self.links.all.get_mut(key).filter(|link| matches!(link.stage, Stage::Open(_))) {
+            // Even without input, a prefetch must be finished, and a pending connection must note that it waits for its
+            // dialler again.
             Some(link) if link.input.is_exhausted() && link.prefetch_bytes == 0 && !link.is_pending => {
                 link.listing = Listing::Quiet;
             }
@@ -56,42 +103,48 @@ impl Direct {
         Reading::Nothing
     }
 
+    /// Hands out the next record of an open link by the fast path, or falls back to [`Direct::read_record_slow`].
     fn read_record(&mut self, shared: &mut Shared, index: u32, into: &mut Framed) -> Reading {
         self.links.switch_reader(shared, index);
         let link = &mut self.links.all[index];
-        let mut bytes = 0;
-        // Most reads find no earlier input, and bring whole records.
+        let mut cost = 0;
         if link.input.is_empty() && link.prefetch_bytes == 0 {
+            // Release the previous record first, so that this read can reuse its buffer.
             into.clear(&mut shared.pool);
             match link.read(shared, 1, read_buffer_bytes(shared)) {
-                Filled::Bytes(read) if link.long_gaps_seen == self.long_gaps => bytes = read,
+                Filled::Bytes(read) if link.long_gaps_seen == self.long_gaps => cost = read,
+                // Nothing was read, or this is the first read after a long gap.
                 filled => {
                     self.note_filled(shared, index, filled);
                     let Filled::Bytes(read) = filled else { return Reading::Nothing };
                     return self.read_record_slow(shared, index, read, into);
                 }
             }
-        } else if link.long_gaps_seen != self.long_gaps
-            && !link.input.is_empty()
-            && (link.input.unread != Unread::Nothing || link.input.bytes().len() >= FULL_BYTES)
-        {
-            // A spinning wait may have read these bytes just before the gap, or just after it.
-            self.note_filled(shared, index, Filled::Bytes(FULL_BYTES));
+        } else if link.long_gaps_seen != self.long_gaps && may_have_backlog_behind_buffer(link) {
+            link.long_gaps_seen = self.long_gaps;
+            begin_prefetch(link);
             return self.read_record_slow(shared, index, 0, into);
         }
-        let is_plain = link.prefetch_bytes == 0 && !link.is_pending && link.input.unread != Unread::UntilEof;
-        if is_plain && link.input.hand_over_single_frame(link.frame_bytes_max, into, &mut shared.pool) {
+        // Only the slow path prefetches, frees the slot of a pending connection, and reports that the peer has closed.
+        let is_fast_path =
+            link.prefetch_bytes == 0 && !link.is_pending && link.input.unread != Unread::UntilEof;
+        if is_fast_path && link.input.hand_over_single_frame(link.frame_bytes_max, into, &mut shared.pool) {
             if link.input.is_exhausted() {
-                (link.listing, into.is_last) = (Listing::Quiet, true);
+                // This saves the caller a receive that would find nothing.
+                link.listing = Listing::Quiet;
+                into.is_last = true;
             }
             Reading::Record
         } else {
-            self.read_record_slow(shared, index, bytes, into)
+            self.read_record_slow(shared, index, cost, into)
         }
     }
 
-    /// Scans the hot rings. Then reads the link that has brought the last two records, if it has nothing else to read.
-    /// The caller has just polled.
+    /// Checks for input without a poll, which saves a spinning wait one system call. Scans the [hot
+    /// rings](super::hot_rings), then reads the last link if it was read twice in a row and is idle now.
+    ///
+    /// Returns whether there is input, or `None` if no link is likely to have some. The caller must have polled
+    /// recently, because this sees no other socket.
     pub(in crate::io) fn read_likely(&mut self, shared: &mut Shared) -> Option<bool> {
         if self.has_hot_rings() && self.scan_hot_rings() {
             return Some(true);
@@ -102,6 +155,7 @@ impl Direct {
                 && link.listing == Listing::Quiet
                 && link.input.is_exhausted()
         })?;
+        // The scan above has covered this link. The index alone may be stale, and belong to a plain socket by now.
         if self.hot_rings.contains(&index) && link.has_rings() {
             return Some(false);
         }
@@ -109,23 +163,25 @@ impl Direct {
         match link.read(shared, 1, read_buffer_bytes(shared)) {
             Filled::Empty => return Some(false),
             Filled::Bytes(_) => {}
+            // The next receive finds the end again, and reports it.
             Filled::Ended => link.input.unread = Unread::UntilEof,
         }
         self.links.schedule(index);
         Some(true)
     }
 
-    /// Reads until a record is whole, or the step is over. It has cost `bytes` so far.
+    /// Decodes and reads until a record is complete, the socket is empty, or the step is used up. `cost` is what the
+    /// step has spent so far, in bytes.
     #[inline(never)]
     fn read_record_slow(
         &mut self,
         shared: &mut Shared,
         index: u32,
-        mut bytes: usize,
+        mut cost: usize,
         into: &mut Framed,
     ) -> Reading {
-        let (mut commands, bytes_max) = (0, shared.step_bytes.min(READ_BYTES_MAX));
-
+        let cost_max = shared.step_bytes.min(READ_BYTES_MAX);
+        let mut commands = 0;
         loop {
             let mut link = &mut self.links.all[index];
             if link.prefetch_bytes > 0 {
@@ -139,23 +195,28 @@ impl Direct {
                 link.input.decode(link.frame_bytes_max).unwrap_or(Decoded::Message(INVALID_MESSAGE));
             if let Decoded::Message(message) = decoded {
                 link.input.hand_over(message, into, &mut shared.pool);
-                let is_last = link.input.unread == Unread::UntilEof;
-                if message.is_truncated || link.is_pending {
-                    self.note_special(shared, index, message.is_truncated);
+                let has_peer_closed = link.input.unread == Unread::UntilEof;
+                if message.is_truncated {
+                    self.poison(shared, index);
+                } else if link.is_pending {
+                    self.note_first_record(shared, index);
                 }
-                if is_last {
+                // The close may be unreported: a write may have found it, or the link was still pending.
+                if has_peer_closed {
                     self.report_ending(index);
                 }
                 return Reading::Record;
             }
-            // The last record may share the buffer that is about to be filled.
+            // The previous record may share the read buffer. The next read would then have to copy to another one.
             into.clear(&mut shared.pool);
-            // If the decoder has passed a command within a message, that must be obeyed now or never.
+            // The decoder reports a command between the frames of a message only once, so stopping would lose it.
             let may_stop = !matches!(decoded, Decoded::Command { used: 0, .. });
-            if may_stop && commands == 0 && (bytes_max..READ_BYTES_MAX).contains(&bytes) {
+            // A strict budget has interrupted a large record. The rotation may continue with this link at once.
+            if may_stop && commands == 0 && (cost_max..READ_BYTES_MAX).contains(&cost) {
                 return Reading::Unfinished;
             }
-            if may_stop && (bytes >= bytes_max || commands > RECEIVED_COMMANDS_MAX) {
+            // The link has spent its step on commands, or has read `READ_BYTES_MAX`. Other links should go first.
+            if may_stop && (cost >= cost_max || commands > RECEIVED_COMMANDS_MAX) {
                 return Reading::PassedOver;
             }
             let filled = match decoded {
@@ -165,39 +226,43 @@ impl Direct {
                         commands += 1;
                         Filled::Bytes(0)
                     }
+                    // An ERROR command is a valid way to end the connection, and no protocol error.
                     Err(Fault::Refusal) => Filled::Ended,
                     Err(_) => {
                         into.message = INVALID_MESSAGE;
-                        self.note_special(shared, index, true);
+                        self.poison(shared, index);
                         return Reading::Record;
                     }
                 },
+                // Not reached: a message has returned above.
                 Decoded::Message(_) => Filled::Ended,
             };
             self.note_filled(shared, index, filled);
             match filled {
                 Filled::Bytes(0) => {}
-                Filled::Bytes(read) => bytes += read.max(CALL_BYTES),
+                // Even a tiny read costs a system call. Otherwise a trickle could make one step take dozens of reads.
+                Filled::Bytes(read) => cost += read.max(CALL_BYTES),
                 Filled::Empty | Filled::Ended => return Reading::Nothing,
             }
         }
     }
 
-    /// Acts on the result of a read for records.
+    /// Updates an open link after a read: begins a prefetch, marks the link as quiet, or ends it.
     #[inline(never)]
     fn note_filled(&mut self, shared: &mut Shared, index: u32, filled: Filled) {
         let link = &mut self.links.all[index];
         match filled {
             Filled::Bytes(read) => {
-                if std::mem::replace(&mut link.long_gaps_seen, self.long_gaps) != self.long_gaps
-                    && read >= FULL_BYTES
-                {
-                    (link.prefetch_bytes, link.input.unread) =
-                        (PREFETCH_BYTES as u32, link.input.unread.max(Unread::Maybe));
+                let is_first_read_after_gap = link.long_gaps_seen != self.long_gaps;
+                link.long_gaps_seen = self.long_gaps;
+                // A socket that was not full has held nothing back in the peer's kernel.
+                if is_first_read_after_gap && read >= FULL_BYTES {
+                    begin_prefetch(link);
                 }
             }
             Filled::Empty => {
                 link.listing = Listing::Quiet;
+                // The dialler owes the rest of a large first record, so it can time out or be evicted again.
                 if link.is_pending && !link.awaits_dialler {
                     self.await_dialler(shared, index);
                 }
@@ -206,16 +271,15 @@ impl Direct {
         }
     }
 
-    /// Reads ahead for one step. Returns whether the socket is empty, or enough is read. The peer may have closed while this
-    /// host stood still, with its last records in its kernel. Any answer to the first record would then reset the
-    /// connection, and destroy them.
+    /// Prefetches for one step. Returns whether the prefetch is complete: the socket has no more input, the buffer
+    /// holds [`PREFETCH_BYTES`], or the reads have cost that much.
     #[cold]
     fn prefetch(&mut self, shared: &mut Shared, index: u32) -> bool {
         let mut cost = 0;
         while cost < shared.step_bytes {
             let filled = self.links.read(shared, index, 1, PREFETCH_BYTES);
             let Link { input, prefetch_bytes, .. } = &mut self.links.all[index];
-            // A read makes room for more, so a short one proves nothing. An end is found again behind the records.
+            // Each read opens TCP's receive window, so more may follow even a short read.
             input.unread = input.unread.max(Unread::Maybe);
             match filled {
                 Filled::Bytes(bytes)
@@ -224,6 +288,7 @@ impl Direct {
                     cost += bytes.max(CALL_BYTES);
                     *prefetch_bytes -= bytes as u32;
                 }
+                // If the stream has ended, a later read finds that again, after the buffered records are delivered.
                 _ => {
                     *prefetch_bytes = 0;
                     return true;
@@ -233,18 +298,27 @@ impl Direct {
         false
     }
 
-    /// Notes the first record of an accepted link, or one that exceeds a bound.
+    /// Notes the first complete record of an accepted link, which thereby stops being a pending connection.
     #[cold]
-    fn note_special(&mut self, shared: &mut Shared, index: u32, is_truncated: bool) {
+    fn note_first_record(&mut self, shared: &mut Shared, index: u32) {
+        self.release_pending_slot(shared, index);
+    }
+
+    /// Stops reading a link after an invalid or oversized message, because the start of the next message is unknown.
+    /// The caller can still send on the link, and must close it.
+    #[cold]
+    fn poison(&mut self, shared: &mut Shared, index: u32) {
         self.release_pending_slot(shared, index);
         let link = &mut self.links.all[index];
-        if let (Stage::Open(peer_info), true) = (&link.stage, is_truncated) {
-            (link.stage, link.listing) = (Stage::Poisoned(*peer_info), Listing::Quiet);
+        if let Stage::Open(peer_info) = link.stage {
+            link.stage = Stage::Poisoned(peer_info);
+            link.listing = Listing::Quiet;
             link.input.discard(&mut shared.pool);
         }
     }
 
-    /// Acts on a command that has come after the handshake, and removes it from the input.
+    /// Handles a ZMTP command after the handshake, and consumes `used` bytes. `body` is the command's range in the
+    /// input.
     #[cold]
     pub(super) fn handle_command(
         &mut self,
@@ -257,11 +331,13 @@ impl Direct {
         let publisher = link.listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
         let is_large = body.len() > link.frame_bytes_max as usize;
         match (Command::parse(&link.input.bytes()[body])?, publisher.zip(link.subscriber)) {
-            // A peer for which output waits is not reading. When it does, that output shows that we are there.
+            // No PONG is sent while output waits. It could land within a partly written message of the publisher's
+            // queue, or pile up for a peer that never reads. The waiting output shows just as well that we are alive.
             (Command::Ping { .. }, Some((publisher, number))) if publisher.has_queue(number) => {}
             (Command::Ping { context, .. }, _) if !link.has_rest() => {
                 Command::Pong { context }.emit(&mut self.links.out);
             }
+            // The decoder applies the frame limit only to messages, but it must hold for both forms of a filter.
             (Command::Subscribe(_) | Command::Cancel(_), _) if is_large => return Err(Fault::TooLarge),
             (Command::Error { .. }, _) => return Err(Fault::Refusal),
             (command, Some((publisher, number))) => publisher.filter(number, command, self.moment.watched)?,
@@ -272,6 +348,7 @@ impl Direct {
         Ok(())
     }
 
+    /// Sends one record, whole or not at all. `to` is the identity by which a dialling ROUTER addresses its listener.
     #[inline]
     pub(in crate::io) fn send(
         &mut self,
@@ -295,6 +372,7 @@ impl Direct {
             (Stage::Ended, _) => return Err(SendRefused::NoRoute),
             _ => return Err(SendRefused::NoSocket),
         }
+        // Without a working poller, nothing would report the answer. So each send also causes a read.
         if self.has_poll_failed {
             link.input.unread = link.input.unread.max(Unread::Maybe);
             self.links.schedule(socket.0.index());
@@ -302,6 +380,8 @@ impl Direct {
         self.links.send(shared, socket.0.index(), head, parts)
     }
 
+    /// Subscribes to `prefix` at the publisher behind a dialled link, or cancels that if not `is_wanted`. The change is
+    /// buffered, so that many share one write. Returns false if the link is neither open nor in its handshake.
     pub(in crate::io) fn filter(
         &mut self,
         shared: &mut Shared,
@@ -314,6 +394,7 @@ impl Direct {
             Stage::Handshaking(handshake) => handshake.keep_filter(prefix, is_wanted),
             Stage::Open(PeerInfo { greeting, .. }) => {
                 zmtp::put_filter(&mut self.links.out, *greeting, prefix, is_wanted);
+                // A link with buffered output is already listed, or waits for room.
                 if !link.has_rest() {
                     self.links.list_writer(socket.0.index());
                 }
@@ -324,31 +405,36 @@ impl Direct {
         true
     }
 
-    /// Takes some filters of a subscriber.
+    /// Applies a subscriber's filter changes for one step. Ends the link if the subscriber has closed or broken the
+    /// protocol.
     pub(super) fn serve_subscriber(&mut self, shared: &mut Shared, index: u32) {
         let listener = self.links.all[index].listener;
         let result = self.read_filters(shared, index);
         let publisher = listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
         if let Some((publisher, number)) = publisher.zip(self.links.all[index].subscriber) {
-            // A later step would let records or counts get between the change and its marker.
+            // The marker acknowledges the changes. If a later step sent it, records or counts could get in between.
             publisher.send_marker(shared, &mut self.links, number);
             publisher.list_replay(number);
         }
         if let Some(listener) = listener {
             self.schedule(listener);
+            let has_broken_protocol = match result {
+                Ok(FilterStream::Open) => false,
+                // To a read, corrupt shared memory looks like the end of the stream.
+                Ok(FilterStream::Ended) => self.links.all[index].is_corrupt(),
+                Err(_) => true,
+            };
+            if has_broken_protocol {
+                self.events.push_back((id_of_listener(listener), SocketEvent::BadSubscriber));
+            }
         }
-        if let Some(listener) =
-            listener.filter(|_| result.is_err() || result == Ok(false) && self.links.all[index].is_corrupt())
-        {
-            self.events.push_back((id_of_listener(listener), SocketEvent::BadSubscriber));
-        }
-        if !result.is_ok_and(|is_up| is_up) {
+        if result != Ok(FilterStream::Open) {
             self.end(shared, index, Failure::Broken);
         }
     }
 
-    /// Returns whether the link is still up.
-    fn read_filters(&mut self, shared: &mut Shared, index: u32) -> Result<bool, Fault> {
+    /// Reads and applies up to [`FILTERS_PER_STEP`] filter changes. Queues another step if input may be left.
+    fn read_filters(&mut self, shared: &mut Shared, index: u32) -> Result<FilterStream, Fault> {
         let mut left = FILTERS_PER_STEP;
         while left > 0 {
             let link = &mut self.links.all[index];
@@ -363,22 +449,24 @@ impl Direct {
                 Decoded::Message(message) => {
                     self.apply_filter_message(index)?;
                     self.links.consume(shared, index, message.encoded);
-                    1 + usize::from(message.parts) / 16
+                    1 + usize::from(message.parts) / FRAMES_PER_FILTER
                 }
+                // No filter is this large, and a subscriber must not make its buffer grow.
                 Decoded::Needs(needed) if needed > SMALL_READ_BYTES => return Err(Fault::TooLarge),
                 Decoded::Needs(needed) => match self.links.read(shared, index, needed, SMALL_READ_BYTES) {
                     Filled::Bytes(_) => READ_COST,
-                    Filled::Empty => return Ok(true),
-                    Filled::Ended => return Ok(false),
+                    Filled::Empty => return Ok(FilterStream::Open),
+                    Filled::Ended => return Ok(FilterStream::Ended),
                 },
             };
             left = left.saturating_sub(work);
         }
         self.links.schedule(index);
-        Ok(true)
+        Ok(FilterStream::Open)
     }
 
-    /// Takes the message that begins the input of a subscriber. Only its first frame can be a filter.
+    /// Applies the message at the start of a subscriber's input, if its first frame is a filter change. ZMTP 3.0 sends
+    /// these as messages, and ZMTP 3.1 as commands.
     fn apply_filter_message(&mut self, index: u32) -> Result<(), Fault> {
         let link = &self.links.all[index];
         let publisher = link.listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
@@ -389,4 +477,20 @@ impl Direct {
         };
         publisher.filter(number, command, self.moment.watched)
     }
+}
+
+/// Returns whether a link has buffered input, and its socket may have been full during a long gap.
+///
+/// Such a link could hand out a record without the read that would begin a prefetch. If the bytes were read before the
+/// gap, the socket may have filled since. If a spinning wait read them just after the gap, their number tells.
+#[inline(always)]
+fn may_have_backlog_behind_buffer(link: &Link) -> bool {
+    !link.input.is_empty() && (link.input.unread != Unread::Nothing || link.input.bytes().len() >= FULL_BYTES)
+}
+
+/// Makes a link prefetch before its next record, even if its last read seemed to empty the socket.
+#[cold]
+fn begin_prefetch(link: &mut Link) {
+    link.prefetch_bytes = PREFETCH_BYTES as u32;
+    link.input.unread = link.input.unread.max(Unread::Maybe);
 }
