@@ -1,8 +1,29 @@
-//! How links and listeners end.
+//! How links and listeners end. A link *ends* when its peer or the network breaks it off, and is *closed* by the
+//! caller, which is the engine above `io`.
 //!
-//! Input at a closed socket resets the connection, and that can destroy the last records on their way. So a link
-//! that closes in order writes its rest, shuts down its writing, and discards input until the peer closes, too, or
-//! its time is over.
+//! # Lingering close
+//!
+//! If a socket is closed with unread input, or input arrives later, the kernel resets the connection and discards the
+//! output that it has not delivered. One probe from the peer could thus destroy our last records. So a graceful close
+//! lingers, in the states of [`Shutdown`]:
+//!
+//! 1. `AfterOutput`: write the remaining output, then shut down the sending side.
+//! 2. `Done`: wait for the peer to close too, then free the link.
+//!
+//! A link to a refused peer stays in `LeftToPeer` instead, and does not shut down first. Input is discarded in all
+//! three states. Every closing link has an entry in `linger_deadlines`, so no peer can keep it open for ever.
+//!
+//! # The turn budget must not cause loss
+//!
+//! Under a strict budget, output can miss its deadline although the socket has room. So at the deadline a link writes
+//! all that its socket takes. And whenever the last byte is written under that budget, the peer gets at least
+//! [`CLOSE_LINGER`] to read it. For example, a link with a deadline at 200 ms that writes its last byte at 190 ms stays
+//! until 390 ms. If its socket still refuses output at 200 ms, the peer is too slow, and that output is dropped.
+//!
+//! # Listeners
+//!
+//! The caller closes the links that it has adopted. A closed listener's subscribers and other pending connections may
+//! be thousands, so a scan closes them, one per step. The listener is freed after the last of them.
 
 use std::time::Duration;
 
@@ -19,44 +40,51 @@ use crate::clock::RealTime;
 use crate::collections::slots::Key;
 use crate::io::pending::PENDING_MAX;
 use crate::io::socket::{CLOSE_LINGER, Handshake as Failure, Linger, SocketEvent, SocketId};
-use crate::io::stream::Stream;
 use crate::tls::TlsFailure;
 
-/// The most input that one step of a closing link discards.
+/// About the most input that one step of a closing link discards. With more, a flooding peer would make steps longer.
+/// With less, it would take more steps to find the peer's close behind its input.
 const DISCARDED_BYTES_MAX: usize = 64 << 10;
 
+/// How a link is to be closed.
+#[derive(Clone, Copy)]
+struct CloseTerms {
+    linger: Linger,
+    /// The linger deadline.
+    until: RealTime,
+    /// Whether the peer has confirmed all records, so that a dropped engine need not wait for the peer's close.
+    is_confirmed: bool,
+}
+
+impl CloseTerms {
+    /// Returns the terms for the link to a subscriber, which never confirms records.
+    const fn for_subscriber(until: RealTime) -> Self {
+        Self { linger: Linger::Orderly, until, is_confirmed: false }
+    }
+}
+
 impl Direct {
-    /// Ends a link that the caller has not closed, and reports that to whom it concerns. `failure` counts only
-    /// during ZeroMQ's handshake.
+    /// Ends a link that the caller has not closed. `failure` is reported only if the link is in its ZMTP handshake.
     #[cold]
     pub(in crate::io) fn end(&mut self, shared: &mut Shared, index: u32, failure: Failure) {
         let Some(key) = self.links.all.key_at(index) else { return };
-        let link @ Link { stage, owner, listener, .. } = &self.links.all[index];
-        let of_tls =
-            link.stream().and_then(Stream::failure).or(link.is_securing().then_some(TlsFailure::CutOff));
-        let is_health_check = listener.is_some() && link.stream().is_some_and(Stream::has_ended_before_tls);
-        let failure = if is_health_check { Failure::NotBegun } else { of_tls.map_or(failure, Failure::Tls) };
-        let event = match stage {
-            Stage::Handshaking(Handshake { awaited: Awaited::Connection, .. }) => SocketEvent::Unreachable,
-            Stage::Handshaking(_) => SocketEvent::HandshakeFailed(failure),
-            Stage::AwaitingFirstRecord(_) if link.is_corrupt() => {
-                SocketEvent::HandshakeFailed(Failure::Broken)
-            }
-            _ if link.is_corrupt() => SocketEvent::Corrupted,
-            _ => SocketEvent::Disconnected,
-        };
-        if owner.is_some() {
+        let link = &self.links.all[index];
+        let event = end_event(link, failure);
+        if link.owner.is_some() {
+            // The caller holds the id, so the link stays in the table until the caller closes it.
             self.release_pending_slot(shared, index);
             self.links.disconnect(shared, index);
-            return self.events.push_back((SocketId(key), event));
+            self.events.push_back((SocketId(key), event));
+            return;
         }
-        if let (Some(listener), SocketEvent::HandshakeFailed(_)) = (listener, event) {
-            self.events.push_back((id_of_listener(*listener), event));
+        // The caller does not know this link. Only a failed handshake is reported, as an event of the listener.
+        if let (Some(listener), SocketEvent::HandshakeFailed(_)) = (link.listener, event) {
+            self.events.push_back((id_of_listener(listener), event));
         }
         self.remove(shared, index);
     }
 
-    /// Frees a link. The caller gets the last event of a dialled one.
+    /// Closes a link's socket at once and frees the link. Only a dialled link reports [`SocketEvent::Stopped`].
     pub(super) fn remove(&mut self, shared: &mut Shared, index: u32) {
         self.release_pending_slot(shared, index);
         if let Stage::Closing { shutdown: Shutdown::LeftToPeer, .. } = self.links.all[index].stage {
@@ -68,13 +96,14 @@ impl Direct {
         let Some((key, link)) = self.links.all.key_at(index).zip(self.links.all.remove_at(index)) else {
             return;
         };
-        let Some(listener) = link.listener else {
-            return self.events.push_back((SocketId(key), SocketEvent::Stopped));
-        };
-        self.remove_if_done(listener);
+        match link.listener {
+            Some(listener) => self.remove_if_done(listener),
+            None => self.events.push_back((SocketId(key), SocketEvent::Stopped)),
+        }
     }
 
-    /// Takes a link from its publisher. Returns whether it had one.
+    /// Removes a link from its publisher, which counts the queued records as dropped. Returns whether the link led to a
+    /// subscriber.
     pub(super) fn unsubscribe(&mut self, shared: &mut Shared, index: u32) -> bool {
         let link = &mut self.links.all[index];
         let Some((listener, number)) = link.listener.zip(link.subscriber.take()) else { return false };
@@ -85,7 +114,8 @@ impl Direct {
         true
     }
 
-    /// Frees a closed listener that has no handshakes and no subscribers left.
+    /// Frees a closed listener once it has no pending connections and no subscribers. Only then is a publisher's count
+    /// of dropped records final.
     fn remove_if_done(&mut self, key: Key) {
         let is_done = self.listeners.get(key).is_some_and(|listener| {
             listener.acceptor().is_none()
@@ -101,6 +131,8 @@ impl Direct {
         }
     }
 
+    /// Lets a link or publisher that is about to close accept its last messages although its sockets are full. There
+    /// will be no later chance to send them.
     pub(in crate::io) fn allow_last(&mut self, shared: &mut Shared, socket: SocketId) {
         if let Some(link) = self.links.all.get_mut(socket.0) {
             link.allow_last(self.limits.hwm);
@@ -111,6 +143,8 @@ impl Direct {
         }
     }
 
+    /// Stops waiting for the subscribers of a closed publisher: the scan visits them again and ends their linger.
+    /// Returns false if the listener is still open or already freed.
     pub(in crate::io) fn give_up(&mut self, socket: SocketId) -> bool {
         let listener = self.listeners.get_mut(key_of_listener(socket)).filter(|it| it.acceptor().is_none());
         let Some(listener) = listener else { return false };
@@ -123,12 +157,14 @@ impl Direct {
         self.listeners.get_mut(key_of_listener(socket))?.publisher.as_mut()
     }
 
+    /// Makes the kernel refuse new connections to a listener that is about to close.
     pub(in crate::io) fn shut_port(&self, shared: &mut Shared, socket: SocketId) {
         if let Some(acceptor) = self.listeners.get(key_of_listener(socket)).and_then(Listener::acceptor) {
             shared.acceptors.shut(shared.poller.registry(), acceptor);
         }
     }
 
+    /// Closes a link or a listener. [`CloseTerms`] explains `is_confirmed`. Closing twice changes nothing.
     pub(in crate::io) fn close(
         &mut self,
         shared: &mut Shared,
@@ -138,121 +174,161 @@ impl Direct {
     ) {
         let until = self.clock.now().plus(linger.time());
         if self.links.all.contains(socket.0) {
-            return self.close_link(shared, socket.0.index(), linger, until, is_confirmed);
+            self.close_link(shared, socket.0.index(), CloseTerms { linger, until, is_confirmed });
+        } else {
+            self.close_listener(shared, key_of_listener(socket), linger, until);
         }
-        let key = key_of_listener(socket);
-        let Some((acceptor, listener)) =
-            self.listeners.get_mut(key).and_then(|it| Some((it.acceptor()?, it)))
-        else {
-            return;
-        };
+    }
+
+    /// Closes a listening socket, and begins the scan if the listener has links left.
+    fn close_listener(&mut self, shared: &mut Shared, key: Key, linger: Linger, until: RealTime) {
+        let Some(listener) = self.listeners.get_mut(key) else { return };
+        let Some(acceptor) = listener.acceptor() else { return };
         shared.acceptors.close(shared.poller.registry(), acceptor);
-        (listener.path, listener.port) = (None, Port::Closed((linger != Linger::None).then_some(until)));
+        listener.path = None;
+        listener.port = if linger == Linger::None { Port::Closed } else { Port::Lingering { until } };
         self.remove_if_done(key);
         if self.listeners.contains(key) {
             self.close_scan.begin(self.links.all.end());
         }
     }
 
+    /// Frees a listener that was just opened and has no links yet. No event follows.
     pub(in crate::io) fn discard(&mut self, shared: &mut Shared, socket: SocketId) {
         if let Some(acceptor) = self.listeners.remove(key_of_listener(socket)).and_then(|it| it.acceptor()) {
             shared.acceptors.close(shared.poller.registry(), acceptor);
         }
     }
 
-    /// Returns whether a closed listener may have links that [`Direct::close_some`] has not come to.
+    /// Returns whether a closed listener may have links that [`Direct::close_some`] has not visited yet.
     pub(in crate::io) fn is_closing_listeners(&self) -> bool {
         self.close_scan.is_under_way()
     }
 
-    /// Closes the next link of a closed listener that the caller does not know.
+    /// Takes one step of the scan: closes at most one subscriber or pending connection of a closed listener.
     pub(in crate::io) fn close_some(&mut self, shared: &mut Shared) {
-        let port_of = |link: &Link| {
-            let listener = self
-                .listeners
-                .get(link.listener.filter(|_| link.is_pending || link.subscriber.is_some())?)?;
-            Some(listener.port).filter(|_| listener.acceptor().is_none())
-        };
-        let mut indexes = self.close_scan.by_ref().take(SCANNED_MAX);
-        let Some((index, port)) =
-            indexes.find_map(|index| Some((index, port_of(self.links.all.at(index)?)?)))
-        else {
-            return;
-        };
+        let Some((index, port)) = self.next_link_of_closed_listener() else { return };
         let link = &self.links.all[index];
         let publisher = link.listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
         match publisher.zip(link.subscriber) {
+            // A closing link writes only the subscriber's queue, so staged messages must be written or queued first.
             Some((publisher, number)) => publisher.serve(shared, &mut self.links, number, true),
+            // The caller has adopted this pending connection, and will close it.
             None if link.owner.is_some() => return,
             None => return self.remove(shared, index),
         }
         match port {
-            Port::Closed(Some(until)) => self.close_link(shared, index, Linger::Orderly, until, false),
-            Port::Closed(None) => self.remove(shared, index),
+            Port::Lingering { until } => self.close_link(shared, index, CloseTerms::for_subscriber(until)),
+            Port::Closed => self.remove(shared, index),
+            // The output may have waited only for the budget, so the subscriber still needs time to read it.
             Port::GivenUp if shared.is_strict() => self.shorten_linger(shared, index),
             Port::Open(_) | Port::GivenUp => self.force_close(shared, index),
         }
     }
 
-    /// Leaves a link to [`Direct::end_overdue`]: at once, or after the time to read if its last bytes have left.
+    /// Advances the scan by at most [`SCANNED_MAX`] links, to a subscriber or pending connection of a closed listener.
+    /// Returns the link's index and its listener's state, which is never `Open`.
+    fn next_link_of_closed_listener(&mut self) -> Option<(u32, Port)> {
+        self.close_scan.by_ref().take(SCANNED_MAX).find_map(|index| {
+            let link = self.links.all.at(index)?;
+            if !link.is_pending && link.subscriber.is_none() {
+                return None;
+            }
+            let listener = self.listeners.get(link.listener?)?;
+            listener.acceptor().is_none().then_some((index, listener.port))
+        })
+    }
+
+    /// Closes a subscriber's link if necessary, and brings its deadline forward. With output left, the deadline is now,
+    /// so [`Direct::end_overdue`] makes the last write. Otherwise the subscriber gets at most [`CLOSE_LINGER`] to read.
     fn shorten_linger(&mut self, shared: &mut Shared, index: u32) {
         let now = self.clock.now();
-        self.close_link(shared, index, Linger::Orderly, now.plus(CLOSE_LINGER), false);
+        self.close_link(shared, index, CloseTerms::for_subscriber(now.plus(CLOSE_LINGER)));
         if let Some(until) = self.linger_deadlines.get(index) {
             let time = if has_output_left(&self.links.all[index]) { Duration::ZERO } else { CLOSE_LINGER };
             self.linger_deadlines.set(index, until.min(now.plus(time)));
         }
     }
 
-    fn close_link(
-        &mut self,
-        shared: &mut Shared,
-        index: u32,
-        linger: Linger,
-        until: RealTime,
-        is_confirmed: bool,
-    ) {
+    /// Begins a lingering close, or frees the link at once if it need not or may not linger.
+    fn close_link(&mut self, shared: &mut Shared, index: u32, terms: CloseTerms) {
+        let CloseTerms { linger, until, is_confirmed } = terms;
         self.release_pending_slot(shared, index);
         let link = &mut self.links.all[index];
-        match link.stage {
+        let can_carry_records = match link.stage {
             Stage::Closing { .. } => return,
-            // Unauthenticated peers can be refused without end, so only a bounded number of them keeps a file descriptor.
-            _ if linger == Linger::Refusal && self.lingering_refusals >= PENDING_MAX => {
-                return self.remove(shared, index);
-            }
-            Stage::Open(_) | Stage::Poisoned(_) | Stage::Subscribed if linger != Linger::None => {}
-            _ => return self.remove(shared, index),
+            Stage::Open(_) | Stage::Poisoned(_) | Stage::Subscribed => true,
+            Stage::Handshaking(_) | Stage::AwaitingFirstRecord(_) | Stage::Ended => false,
+        };
+        let may_linger = match linger {
+            Linger::None => false,
+            // Unauthenticated peers can cause any number of refusals, which must not use up the file descriptors.
+            Linger::Refusal => self.lingering_refusals < PENDING_MAX,
+            Linger::Orderly | Linger::For(_) => true,
+        };
+        if !(can_carry_records && may_linger) {
+            return self.remove(shared, index);
         }
-        let shutdown = if linger == Linger::Refusal { Shutdown::LeftToPeer } else { Shutdown::AfterOutput };
-        self.lingering_refusals += usize::from(shutdown == Shutdown::LeftToPeer);
-        (link.stage, link.listing) = (Stage::Closing { shutdown, is_confirmed }, Listing::Quiet);
-        link.owner = link.owner.filter(|_| link.listener.is_none());
+        let shutdown = if linger == Linger::Refusal {
+            // If we shut down first, a peer on libzmq would report the end and not read why it was refused.
+            self.lingering_refusals += 1;
+            Shutdown::LeftToPeer
+        } else {
+            Shutdown::AfterOutput
+        };
+        link.stage = Stage::Closing { shutdown, is_confirmed };
+        link.listing = Listing::Quiet;
+        // An accepted link has no further event, so the caller forgets it now.
+        if link.listener.is_some() {
+            link.owner = None;
+        }
+        // All input must be discarded, also if no poll has reported it or a read watermark hides it.
         link.input.unread = link.input.unread.max(Unread::Maybe);
-        link.stream_mut().map(Stream::clear_watermark);
+        if let Some(stream) = link.stream_mut() {
+            stream.clear_watermark();
+        }
         self.linger_deadlines.set(index, until);
         self.step_close(shared, index);
     }
 
+    /// Takes one step of a lingering close: writes output, discards input, and frees the link if the peer has closed.
     pub(super) fn step_close(&mut self, shared: &mut Shared, index: u32) {
-        let is_drained = self.write_queued(shared, index);
-        let link = &mut self.links.all[index];
-        if let (Stage::Closing { shutdown: shutdown @ Shutdown::AfterOutput, .. }, true) =
-            (&mut link.stage, is_drained)
-        {
-            *shutdown = Shutdown::Done;
-            link.stream_mut().map(Stream::end_writing);
-            // The last bytes may have waited only for the budget, and any input after the close would reset the connection.
-            if let Some(until) = self.linger_deadlines.get(index).filter(|_| shared.is_strict()) {
-                self.linger_deadlines.set(index, until.max(self.clock.now().plus(CLOSE_LINGER)));
-            }
+        let is_flushed = self.write_queued(shared, index);
+        if is_flushed {
+            self.shut_down_after_output(shared, index);
         }
         match self.discard_input(shared, index) {
+            // The poller does not report the remaining input again.
             Filled::Bytes(_) if self.links.all[index].may_have_input() => self.links.schedule(index),
             Filled::Bytes(_) | Filled::Empty => {}
             Filled::Ended => self.remove(shared, index),
         }
     }
 
+    /// Shuts down the sending side of a link that has written all its output, if it was waiting for that.
+    fn shut_down_after_output(&mut self, shared: &Shared, index: u32) {
+        let link = &mut self.links.all[index];
+        let Stage::Closing { shutdown: shutdown @ Shutdown::AfterOutput, .. } = &mut link.stage else {
+            return;
+        };
+        *shutdown = Shutdown::Done;
+        if let Some(stream) = link.stream_mut() {
+            stream.end_writing();
+        }
+        // The budget may have delayed the last write until just before the deadline. The peer needs time to read it.
+        if shared.is_strict() {
+            if let Some(until) = self.linger_deadlines.get(index) {
+                self.linger_deadlines.set(index, until.max(self.clock.now().plus(CLOSE_LINGER)));
+            }
+        }
+    }
+
+    /// Takes a step of the close that writes all that the socket takes, whatever the budget.
+    fn step_close_unbudgeted(&mut self, shared: &mut Shared, index: u32) {
+        shared.with_steps_of(usize::MAX, |shared| self.step_close(shared, index));
+    }
+
+    /// Drops the buffered input, reads once, and drops those bytes too.
     fn discard_input(&mut self, shared: &mut Shared, index: u32) -> Filled {
         self.links.all[index].input.discard(&mut shared.pool);
         let filled = self.links.read(shared, index, 1, DISCARDED_BYTES_MAX);
@@ -260,56 +336,56 @@ impl Direct {
         filled
     }
 
-    /// Returns when the time of the first closing link is over.
+    /// Returns the earliest linger deadline.
     #[inline]
     pub(in crate::io) fn closes_at(&self) -> Option<RealTime> {
         self.linger_deadlines.first().map(|(at, _)| at)
     }
 
-    /// Ends a closing link whose time is over. It gets a last step, because the host may have stood still, and writes all that
-    /// its socket takes.
+    /// Frees a link whose linger is over. It gets a last write first, because the socket may have gained room while the
+    /// host was away.
     fn force_close(&mut self, shared: &mut Shared, index: u32) {
-        shared.with_steps_of(usize::MAX, |shared| self.step_close(shared, index));
+        self.step_close_unbudgeted(shared, index);
         if self.links.all.at(index).is_some() {
             self.remove(shared, index);
         }
     }
 
-    /// Ends the first closing link. If its last bytes have waited only for the budget, its peer gets the time to read them.
+    /// Handles the earliest linger deadline, which must have passed. Frees the link, unless its last output has waited
+    /// only for the budget.
     pub(in crate::io) fn end_overdue(&mut self, shared: &mut Shared) {
         let Some((_, index)) = self.linger_deadlines.first() else { return };
-
-        if shared.is_strict() && has_output_left(&self.links.all[index]) {
-            shared.with_steps_of(usize::MAX, |shared| self.step_close(shared, index));
-            match self.links.all.at(index) {
-                Some(link) if has_output_left(link) => self.remove(shared, index),
-                Some(_) => self.linger_deadlines.set(index, self.clock.now().plus(CLOSE_LINGER)),
-                None => {}
-            }
-        } else {
-            self.force_close(shared, index);
+        let may_have_waited_for_budget = shared.is_strict() && has_output_left(&self.links.all[index]);
+        if !may_have_waited_for_budget {
+            return self.force_close(shared, index);
+        }
+        self.step_close_unbudgeted(shared, index);
+        match self.links.all.at(index) {
+            // Even without the budget, the output has not all left.
+            Some(link) if has_output_left(link) => self.remove(shared, index),
+            // The peer gets time to read. This happens only once, because no output is left.
+            Some(_) => self.linger_deadlines.set(index, self.clock.now().plus(CLOSE_LINGER)),
+            // The peer has closed.
+            None => {}
         }
     }
 
-    /// Continues the closing links of an engine that is being dropped. Those whose peers have confirmed everything
-    /// need not wait. Returns how long a poll may wait for the others.
+    /// Advances all closing links of an engine that is being dropped, and so gets no more turns. Returns the time until
+    /// the next linger deadline, or zero if no link lingers.
     pub(in crate::io) fn wind_down(&mut self, shared: &mut Shared) -> Duration {
         while self.is_closing_listeners() {
             self.close_some(shared);
         }
         self.flush_old(shared, shared.quota());
-        (0..self.links.step_queue.len()).for_each(|_| self.next_step(shared));
+        // One step per link. A flooded link queues itself again, so the queue might never become empty.
+        for _ in 0..self.links.step_queue.len() {
+            self.next_step(shared);
+        }
         while self.closes_at().is_some_and(|at| at <= self.clock.now()) {
             self.end_overdue(shared);
         }
-        let is_done = |link: &Link| {
-            matches!(
-                link.stage,
-                Stage::Closing { shutdown: Shutdown::Done | Shutdown::LeftToPeer, is_confirmed: true }
-            ) && !link.is_busy
-        };
         let done: Vec<Key> =
-            self.links.all.iter().filter(|(_, link)| is_done(link)).map(|(key, _)| key).collect();
+            self.links.all.iter().filter(|(_, link)| may_skip_linger(link)).map(|(key, _)| key).collect();
         for key in done {
             self.remove(shared, key.index());
         }
@@ -317,6 +393,38 @@ impl Direct {
     }
 }
 
+/// Returns whether a closing link still has output to write before its shutdown.
 fn has_output_left(link: &Link) -> bool {
     matches!(link.stage, Stage::Closing { shutdown: Shutdown::AfterOutput, .. })
+}
+
+/// Returns whether a dropped engine may free a link without waiting for the peer's close. A link that is queued for a
+/// step may have unread input, so closing its socket now could reset the connection.
+fn may_skip_linger(link: &Link) -> bool {
+    let is_confirmed = matches!(link.stage, Stage::Closing { is_confirmed: true, .. });
+    is_confirmed && !has_output_left(link) && !link.is_busy
+}
+
+/// Returns the event that reports the end of a link in its present stage.
+fn end_event(link: &Link, failure: Failure) -> SocketEvent {
+    match link.stage {
+        Stage::Handshaking(Handshake { awaited: Awaited::Connection, .. }) => SocketEvent::Unreachable,
+        Stage::Handshaking(_) => SocketEvent::HandshakeFailed(failure_below_zmtp(link).unwrap_or(failure)),
+        Stage::AwaitingFirstRecord(_) if link.is_corrupt() => SocketEvent::HandshakeFailed(Failure::Broken),
+        _ if link.is_corrupt() => SocketEvent::Corrupted,
+        _ => SocketEvent::Disconnected,
+    }
+}
+
+/// Returns what the TLS layer knows about a failed handshake. ZMTP sees any failure of TLS only as the end of input.
+fn failure_below_zmtp(link: &Link) -> Option<Failure> {
+    let stream = link.stream()?;
+    let is_health_check = link.listener.is_some() && stream.has_ended_before_tls();
+    if is_health_check {
+        Some(Failure::NotBegun)
+    } else if let Some(failure) = stream.failure() {
+        Some(Failure::Tls(failure))
+    } else {
+        stream.is_handshaking().then_some(Failure::Tls(TlsFailure::CutOff))
+    }
 }

@@ -1,4 +1,5 @@
-//! A listener. This module must not know what a link carries.
+//! The state of a listener, and the settings that its accepted links inherit. This module must not know what a link
+//! carries.
 
 use super::handshake::Own;
 use super::publisher::Publisher;
@@ -7,33 +8,40 @@ use crate::collections::slots::Key;
 use crate::io::ipc::TemporaryPath;
 use crate::tls::Tls;
 
-/// How far a listener is from its end.
+/// Whether a listener is open, and otherwise what becomes of its subscribers. A closed listener stays in the table
+/// until its subscribers and pending connections are gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Port {
-    /// It has the socket with this key among the acceptors.
+    /// Listening. The key names the listening socket in `Shared::acceptors`.
     Open(Key),
-    /// The socket is closed. A publisher stays until its subscribers have their last messages. They have until this time
-    /// for that, or none at all.
-    Closed(Option<RealTime>),
-    /// That time is over.
+    /// Closed without linger: subscribers are disconnected, and their queues dropped.
+    Closed,
+    /// Closed gracefully: subscribers have until this time to take their last messages.
+    Lingering { until: RealTime },
+    /// Closed, and the engine has stopped waiting: each subscriber gets one last write.
     GivenUp,
 }
 
 pub(super) struct Listener {
     pub(super) port: Port,
-    /// The place of a socket that listens at `ipc://*`.
+    /// The path that was chosen for `ipc://*`. Dropping this removes the socket file.
     pub(super) path: Option<TemporaryPath>,
+    /// The number by which the engine knows this listener.
     pub(super) owner: u32,
+    /// How this end presents itself in ZMTP handshakes.
     pub(super) own: Own,
+    /// The frame limit of an accepted link once it is no longer pending.
     pub(super) frame_bytes_max: u32,
-    /// How many links are opening.
+    /// How many of its links are [pending connections](super::accepting).
     pub(super) pending_links: usize,
+    /// `None` for a ROUTER.
     pub(super) publisher: Option<Publisher>,
-    /// The settings for the next connections.
+    /// The TLS settings for connections that are accepted from now on.
     pub(super) tls: Option<Tls>,
 }
 
 impl Listener {
+    /// Returns the key of the listening socket, or `None` once the listener is closed.
     pub(super) fn acceptor(&self) -> Option<Key> {
         if let Port::Open(acceptor) = self.port { Some(acceptor) } else { None }
     }
