@@ -1,4 +1,15 @@
-//! Accepted links until their first record, while they are [pending connections](crate::io::pending).
+//! Accepted links while they are [pending connections](crate::io::pending): until their first complete record, or for a
+//! subscriber, until the end of the ZMTP handshake.
+//!
+//! Anybody can connect and then stall. So a pending connection takes one of its listener's 1,024 slots, and has
+//! [`HANDSHAKE_TIMEOUT`] to finish. If all slots are taken, a new connection evicts one that has made no progress for
+//! 1 s. `protocol/accepting.rs` makes those decisions, and this file supplies the facts.
+//!
+//! This engine's own delay must not cost a dialler its connection, so:
+//!
+//! * Each link records whether it waits for the dialler or for this engine. Only a link that waits for its dialler can
+//!   time out or be evicted.
+//! * Before either happens, [`Direct::step_pending`] reads what has arrived, even if no poll has reported it.
 
 use super::handshake::{Awaited, Handshake};
 use super::input::Unread;
@@ -16,32 +27,40 @@ use crate::tls::Side;
 use crate::wire::HEAD_BYTES_MAX;
 use crate::wire::zmtp::Decoded;
 
+/// The frame limit of a pending connection. Its first record must be a hello, which is only a head. The factor lets a
+/// slightly oversized hello be rejected with a reason. With more, an unauthenticated peer could occupy more memory.
+const PENDING_FRAME_BYTES_MAX: u32 = 2 * HEAD_BYTES_MAX as u32;
+
 impl Direct {
-    /// Accepts one connection, and returns its link.
+    /// Accepts one connection at the listener `key`, and returns the index of the new link.
     pub(in crate::io) fn accept(&mut self, shared: &mut Shared, key: Key) -> Option<u32> {
         let accepted =
             shared.acceptors.accept(self.listeners.get(key)?.acceptor()?, self.moment.now, &shared.network);
+        // A file descriptor was taken, or may have been lacking. The engine should check how many are left.
         if !matches!(accepted, Err(Unaccepted::Empty | Unaccepted::Gone)) {
             self.events.push_back((id_of_listener(key), SocketEvent::UsedDescriptors));
         }
         let (stream, remote) = accepted.ok()?;
         let link = self.add_pending_link(shared, key, stream)?;
         self.links.all[link].remote = remote.map(|remote| remote.ip().to_canonical());
-        // The first byte has usually come by now, and waiting for the next poll would cost a fixed-step host a step.
+        // The first byte has usually arrived by now. Waiting for the next poll would cost a fixed-rate host a whole
+        // frame.
         if self.links.all[link].awaited() == Some(Awaited::FirstByte) {
             self.step_unpolled(shared, link);
         }
         Some(link)
     }
 
-    /// Takes a link's next step, also with input that no poll has reported yet. Polling a crowd can take many turns.
+    /// Takes a link's next step, and reads even if no poll has reported input. Under a small budget, polling thousands
+    /// of sockets takes several turns.
     fn step_unpolled(&mut self, shared: &mut Shared, index: u32) {
         let input = &mut self.links.all[index].input;
         input.unread = input.unread.max(Unread::Maybe);
         self.step(shared, index);
     }
 
-    /// Makes a link of an accepted connection, and returns its index.
+    /// Creates the link for an accepted stream, and starts its handshake and its time limit. Returns the link's index,
+    /// or `None` if TLS or the poller fails, which closes the stream.
     fn add_pending_link(&mut self, shared: &mut Shared, key: Key, mut stream: Stream) -> Option<u32> {
         let listener = &mut self.listeners[key.index()];
         let mut handshake = Handshake::new(listener.own, None);
@@ -51,12 +70,16 @@ impl Direct {
         } else {
             handshake.begin(&mut self.links.out);
         }
-        // The first record must be a hello, which is only a head. One that is a little too large gets its reason.
-        let mut link =
-            Link::new(Stage::Handshaking(handshake), listener.frame_bytes_max.min(2 * HEAD_BYTES_MAX as u32));
-        (link.listener, link.is_pending) = (Some(key), true);
+        let frame_bytes_max = listener.frame_bytes_max.min(PENDING_FRAME_BYTES_MAX);
+        let mut link = Link::new(Stage::Handshaking(handshake), frame_bytes_max);
+        link.listener = Some(key);
+        link.is_pending = true;
         stream.set_options(KEEP_ALIVE);
-        let link = self.links.insert(shared, link, stream).inspect_err(|_| self.links.out.clear()).ok()?;
+        let Ok(link) = self.links.insert(shared, link, stream) else {
+            // All links share `out`, so the greeting would otherwise go to another peer.
+            self.links.out.clear();
+            return None;
+        };
         self.links.write_out(shared, link.index());
         listener.pending_links += 1;
         shared.acceptors.set_time(
@@ -71,18 +94,26 @@ impl Direct {
         Some(link.index())
     }
 
+    /// Takes a step with the input of a pending connection that is about to time out (`is_late`) or to be evicted.
     pub(in crate::io) fn step_pending(&mut self, shared: &mut Shared, key: Key, is_late: bool) {
-        let (index, link) = (key.index(), &self.links.all[key.index()]);
-        match link.stage {
-            // A first flight of TLS completes nothing, and its answer would cost a signature.
-            _ if is_late && link.stream().is_some_and(Stream::awaits_hello) => {}
-            _ if link.is_securing() => self.step_tls(shared, index),
-            Stage::Open(_) if link.awaits_dialler => self.read_large_record(shared, index),
-            _ => self.step_unpolled(shared, index),
+        let index = key.index();
+        let link = &self.links.all[index];
+        // Answering a TLS ClientHello cannot complete the handshake in time, and costs a signature. Many time-outs at
+        // once would compute dozens of signatures in one turn, outside the time limit for TLS.
+        if is_late && link.stream().is_some_and(Stream::awaits_hello) {
+            return;
+        }
+        if link.is_securing() {
+            self.step_tls(shared, index);
+        } else if matches!(link.stage, Stage::Open(_)) && link.awaits_dialler {
+            self.read_large_record(shared, index);
+        } else {
+            self.step_unpolled(shared, index);
         }
     }
 
-    /// Reads on in a first record that the caller has begun. Only a whole one is the dialler's step.
+    /// Reads more of a large first record, whose link is already open, and lists the link as readable. Only the
+    /// complete record counts as progress, or a trickle of bytes would prevent eviction.
     fn read_large_record(&mut self, shared: &mut Shared, index: u32) {
         self.links.switch_reader(shared, index);
         let link = &mut self.links.all[index];
@@ -96,6 +127,8 @@ impl Direct {
         self.links.schedule(index);
     }
 
+    /// Ends a pending connection whose time is over. If it waits for this engine, it gets another [`WATCH_STEP`]
+    /// instead.
     pub(in crate::io) fn time_out(&mut self, shared: &mut Shared, key: Key) {
         if self.links.all[key.index()].awaits_dialler {
             self.end(shared, key.index(), Failure::CutOff);
@@ -108,7 +141,9 @@ impl Direct {
         }
     }
 
-    /// Notes that the next step of a link's handshake is its dialler's.
+    /// Notes that a pending connection has made progress and now waits for its dialler. This restarts the time after
+    /// which it can be evicted. What the turn has used so far is passed along, so that a slow handler does not shorten
+    /// that time.
     pub(super) fn await_dialler(&mut self, shared: &mut Shared, index: u32) {
         if let Some((key, link)) = self.links.all.entry_at(index).filter(|(_, link)| link.is_pending) {
             link.awaits_dialler = true;
@@ -120,7 +155,7 @@ impl Direct {
         }
     }
 
-    /// Notes that the next step is this engine's.
+    /// Notes that a pending connection waits for this engine, which protects it from eviction and from its time-out.
     pub(super) fn await_engine(&mut self, shared: &mut Shared, index: u32) {
         if let Some((key, link)) = self.links.all.entry_at(index) {
             link.awaits_dialler = false;
@@ -128,7 +163,8 @@ impl Direct {
         }
     }
 
-    /// Frees the place of a link among the handshakes of its listener.
+    /// Frees the slot and the timer of a link that is established or ends, and gives it the listener's full frame
+    /// limit. Does nothing unless the link is pending.
     pub(super) fn release_pending_slot(&mut self, shared: &mut Shared, index: u32) {
         let Some((key, link)) = self.links.all.entry_at(index).filter(|(_, link)| link.is_pending) else {
             return;

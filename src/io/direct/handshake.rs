@@ -1,4 +1,17 @@
-//! The steps of ZeroMQ's own handshake, under the mechanisms NULL and PLAIN. This module must not know a socket.
+//! The ZMTP 3 handshake as a state machine, for the mechanisms NULL and PLAIN. It takes the peer's bytes or commands,
+//! and appends its answers to `out`. This module must not know a socket, because the bridge of `wakeful-cli` uses it
+//! too.
+//!
+//! Both ends first send a greeting of 64 bytes, which names the mechanism. Commands follow:
+//!
+//! ```text
+//!   NULL     dialler: READY                    listener: READY
+//!   PLAIN    dialler: HELLO with a password    listener: WELCOME
+//!            dialler: INITIATE                 listener: READY
+//! ```
+//!
+//! READY and INITIATE carry the socket type and identity. A listener refuses by sending ERROR instead of its command.
+//! ZMTP's HELLO is unrelated to the engine's hello record, which follows this handshake.
 
 pub use crate::io::socket::Handshake as Failure;
 use crate::io::socket::{FULL_STATUS, REFUSED_STATUS};
@@ -6,21 +19,25 @@ use crate::secret::Secret;
 use crate::tls::{self, TlsFailure};
 use crate::wire::zmtp::{self, Command, GREETING_BEGINNING, Greeting, Mechanism, Metadata, SocketType};
 
+/// PLAIN requires a user name. The listener checks only the password.
 const USER: &[u8] = b"wakeful";
 
-/// What one end is, as far as its handshakes say it.
+/// How this end presents itself and behaves in a handshake.
 #[derive(Debug, Clone, Copy)]
 pub struct Own {
     pub socket_type: SocketType,
     pub mechanism: Mechanism,
+    /// The identity by which a dialling ROUTER addresses this end.
     pub identity: Option<u8>,
+    /// Whether this end is the listener.
     pub listens: bool,
-    /// Whether a listener's READY waits for the dialler's. Only then can it refuse a dialler for lack of a place, or offer shared memory.
+    /// Whether a listener under NULL sends its READY only after the dialler's. It needs that to refuse a dialler when
+    /// it is full, or to offer shared memory.
     pub defers_ready: bool,
 }
 
 impl Own {
-    /// Returns whether its READY follows its greeting at once, which saves the dialler a step.
+    /// Returns whether READY is sent together with the greeting, which saves the dialler a round trip.
     fn is_ready_at_once(self) -> bool {
         self.listens && self.mechanism == Mechanism::Null && !self.defers_ready
     }
@@ -29,17 +46,23 @@ impl Own {
 /// What a handshake waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Awaited {
+    /// The socket's connection. Nothing has been sent yet.
     Connection,
-    /// The end of the handshake of TLS.
+    /// The end of the TLS handshake.
     Tls,
     /// Any byte of the dialler. A listener with a secret holds back the rest of its greeting until then.
     FirstByte,
+    /// The peer's complete greeting.
     Greeting,
+    /// The dialler's HELLO, under PLAIN.
     Hello,
     /// The engine's decision about the password in the HELLO.
     Decision,
+    /// The listener's WELCOME, under PLAIN.
     Welcome,
+    /// The dialler's INITIATE, which completes a listener's handshake under PLAIN.
     Initiate,
+    /// The peer's READY, which completes every other handshake.
     Ready,
 }
 
@@ -47,21 +70,24 @@ pub enum Awaited {
 #[derive(Debug, Clone, Copy)]
 pub struct PeerInfo {
     pub greeting: Greeting,
-    /// Its identity, if that has one byte.
+    /// The peer's identity, if it is one byte long, as those of the engine's listeners are.
     pub identity: Option<u8>,
-    /// Whether it has asked for shared memory.
+    /// Whether the peer has asked for shared memory.
     pub wants_rings: bool,
 }
 
+/// One end of a handshake in progress.
 pub struct Handshake {
     own: Own,
     /// The password of a dialler.
     secret: Option<Secret>,
     pub awaited: Awaited,
+    /// The peer's greeting, once it has arrived.
     greeting: Greeting,
-    /// The changes of a subscriber's filters so far, as messages of ZMTP 3.0.
+    /// A subscriber's filter changes so far. The peer's version may be unknown yet, so they are stored as ZMTP 3.0
+    /// messages, and encoded again at the end.
     filters: Vec<u8>,
-    /// An identity of any length, for an end without one of a single byte.
+    /// An identity of any length, which is sent if [`Own::identity`] is `None`.
     pub name: Box<[u8]>,
     /// Whether this dialler asks for shared memory.
     pub(super) wants_rings: bool,
@@ -81,23 +107,21 @@ impl Handshake {
         }
     }
 
-    /// Writes what leaves as soon as the connection is up.
+    /// Writes the first bytes, once the connection is up.
     ///
-    /// libzmq closes as soon as it reads a whole greeting with another mechanism, even before it has sent a byte. A dialler
-    /// could then not say why, and a listener with a secret would take the attempt for a health check. So these two send only
-    /// the beginning of their greeting. Any other listener sends all that it can.
+    /// libzmq closes as soon as it reads a whole greeting with another mechanism, even before it has sent a byte. Our
+    /// dialler could then not report the mismatch, and our listener with a secret would take the attempt for a health
+    /// check. So both stop their greeting before the mechanism, until they have heard from the peer.
     pub fn begin(&mut self, out: &mut Vec<u8>) {
         let greeting = zmtp::greeting(self.own.mechanism, self.own.listens);
-        let (bytes, awaited) = match (self.own.listens, self.own.mechanism) {
-            (true, Mechanism::Null) => (greeting.len(), Awaited::Greeting),
-            (true, Mechanism::Plain) => (GREETING_BEGINNING, Awaited::FirstByte),
-            (false, _) => (GREETING_BEGINNING, Awaited::Greeting),
-        };
+        let is_plain = self.own.mechanism == Mechanism::Plain;
+        let withholds_mechanism = !self.own.listens || is_plain;
+        let bytes = if withholds_mechanism { GREETING_BEGINNING } else { greeting.len() };
         out.extend_from_slice(&greeting[..bytes]);
         if self.own.is_ready_at_once() {
             Command::Ready(self.metadata()).emit(out);
         }
-        self.awaited = awaited;
+        self.awaited = if self.own.listens && is_plain { Awaited::FirstByte } else { Awaited::Greeting };
     }
 
     /// Writes the rest of the greeting that [`Handshake::begin`] has cut short.
@@ -106,9 +130,11 @@ impl Handshake {
         self.awaited = Awaited::Greeting;
     }
 
-    /// Takes the peer's greeting from the beginning of `input`. Returns whether it is complete.
+    /// Parses the peer's greeting at the start of `input`, and answers it. Returns whether the greeting is complete.
+    /// The caller must then remove it from the input.
     pub fn greet(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<bool, Failure> {
         let read = zmtp::read_greeting(input, self.own.mechanism);
+        // A dialler completes its greeting even after a mismatch, so that the listener learns the reason too.
         if !self.own.listens && matches!(read, Ok(Some(_)) | Err(zmtp::Fault::Mechanism)) {
             self.complete_greeting(out);
         }
@@ -119,22 +145,23 @@ impl Handshake {
             Err(_) if tls::begins(input) => return Err(Failure::Tls(TlsFailure::TlsWanted)),
             Err(_) => return Err(Failure::Broken),
         };
-        self.awaited = match (&self.secret, self.own.listens) {
-            (_, true) if self.own.mechanism == Mechanism::Plain => Awaited::Hello,
-            (_, true) => Awaited::Ready,
-            (None, false) => {
-                Command::Ready(self.metadata()).emit(out);
-                Awaited::Ready
+        self.awaited = if self.own.listens {
+            match self.own.mechanism {
+                Mechanism::Plain => Awaited::Hello,
+                Mechanism::Null => Awaited::Ready,
             }
-            (Some(secret), false) => {
-                Command::Hello { user: USER, password: secret.presented().as_bytes() }.emit(out);
-                Awaited::Welcome
-            }
+        } else if let Some(secret) = &self.secret {
+            Command::Hello { user: USER, password: secret.presented().as_bytes() }.emit(out);
+            Awaited::Welcome
+        } else {
+            Command::Ready(self.metadata()).emit(out);
+            Awaited::Ready
         };
         Ok(true)
     }
 
-    /// Takes a command. A listener that `is_full` refuses the dialler in the end. Returns what is known of the peer if the handshake is complete.
+    /// Handles a command of the peer, and returns [`PeerInfo`] if that completes the handshake. A listener that
+    /// `is_full` answers the dialler's last command with ERROR. So `out` must be sent even after a failure.
     pub fn take(
         &mut self,
         command: Command<'_>,
@@ -157,6 +184,7 @@ impl Handshake {
                 }
                 return Ok(Some(self.finish(peer, out)));
             }
+            // ZeroMQ's authentication refuses with the status 300, 400 or 500. A full publisher uses 500.
             (_, Command::Error { reason: FULL_STATUS }) if !self.own.listens => return Err(Failure::Full),
             (_, Command::Error { reason: [b'3'..=b'5', b'0', b'0'] }) if !self.own.listens => {
                 return Err(Failure::KeyRefused);
@@ -166,7 +194,8 @@ impl Handshake {
         Ok(None)
     }
 
-    /// Tells the dialler the engine's decision about its password.
+    /// Answers the dialler's HELLO with WELCOME if it `is_let_in`. Otherwise writes ERROR, and the caller must end the
+    /// connection: this state machine would still accept an INITIATE.
     pub fn decide(&mut self, is_let_in: bool, out: &mut Vec<u8>) {
         if is_let_in {
             Command::Welcome.emit(out);
@@ -180,11 +209,12 @@ impl Handshake {
         zmtp::put_error(out, self.own.mechanism, reason);
     }
 
-    /// Keeps a change of a filter until the handshake is complete.
+    /// Stores a subscription to `prefix`, or its cancellation if not `is_wanted`, to be sent after the handshake.
     pub fn keep_filter(&mut self, prefix: &[u8], is_wanted: bool) {
         zmtp::put_filter(&mut self.filters, Greeting { has_commands: false }, prefix, is_wanted);
     }
 
+    /// Writes a listener's deferred READY, and a subscriber's stored filters in the form of the peer's ZMTP version.
     fn finish(&mut self, peer: Metadata<'_>, out: &mut Vec<u8>) -> PeerInfo {
         if self.own.listens && !self.own.is_ready_at_once() {
             Command::Ready(self.metadata()).emit(out);

@@ -1,4 +1,18 @@
-//! How links begin: dialling, listening, ZeroMQ's handshake, and the wait for the first record.
+//! How links begin: dialling, listening, and driving the [ZMTP handshake](super::handshake) over a socket.
+//!
+//! What follows the handshake depends on the link. "The caller" is the engine above `io`.
+//!
+//! | link | next stage | what the caller gets |
+//! |---|---|---|
+//! | dialled | `Open` | [`SocketEvent::Connected`] |
+//! | accepted by a publisher | `Subscribed` | only a new count of subscribers, later |
+//! | accepted by a ROUTER | `AwaitingFirstRecord`, then `Open` | an [`Arrival`], with the first record |
+//!
+//! So a peer that connects and sends no record takes no entry in the engine's table of connections. Such a peer may be
+//! unauthenticated, so it gets only a buffer of [`SMALL_READ_BYTES`] and bounded work in each step.
+//!
+//! One read can bring bytes of the next stage too, and the edge-triggered poller does not report them again. So after
+//! each change of stage, the link must continue at once or be scheduled.
 
 use crate::io::shared::Shared;
 
@@ -21,8 +35,12 @@ use crate::io::socket::{
 use crate::io::stream::{self, Stream};
 use crate::wire::zmtp::{self, Command, Decoded, GREETING_BYTES, SocketType};
 
-/// The most commands that one step takes from a link that has brought no record yet.
+/// The most commands and reads in one step of a link that awaits its first record. With more, a flood of PINGs would
+/// make steps longer. An ordinary first record needs two rounds: one to read it, and one to decode it.
 const COMMANDS_PER_STEP_MAX: usize = 4;
+
+/// The frame limit during the handshake, when only commands are valid. They have their own limit.
+const COMMANDS_ONLY: u32 = 0;
 
 fn mechanism_of(mechanism: Mechanism<'_>) -> Result<zmtp::Mechanism, IoError> {
     match mechanism {
@@ -32,6 +50,7 @@ fn mechanism_of(mechanism: Mechanism<'_>) -> Result<zmtp::Mechanism, IoError> {
     }
 }
 
+/// Fails if another socket would leave the host fewer than [`DESCRIPTORS_SPARED`] file descriptors.
 fn check_descriptors(shared: &Shared) -> Result<(), IoError> {
     if has_descriptors(shared.registry(), 1 + DESCRIPTORS_SPARED) {
         Ok(())
@@ -40,6 +59,7 @@ fn check_descriptors(shared: &Shared) -> Result<(), IoError> {
     }
 }
 
+/// Converts a configured frame limit, in which 0 means no limit.
 fn limit_of(frame_bytes_max: u32) -> u32 {
     if frame_bytes_max == 0 { u32::MAX } else { frame_bytes_max }
 }
@@ -48,7 +68,36 @@ fn path_of(endpoint: &str) -> &str {
     endpoint.strip_prefix("ipc://").unwrap_or(endpoint)
 }
 
+/// Creates the publisher of a listener, or returns `None` for a ROUTER.
+fn publisher_of(kind: Listen) -> Option<Publisher> {
+    let Listen::Pub {
+        channel,
+        frames,
+        filters_max,
+        subscribers_max,
+        latest_frames,
+        retained_bytes,
+        source,
+        ..
+    } = kind
+    else {
+        return None;
+    };
+    let mut publisher = Publisher::new(channel, frames, filters_max, subscribers_max);
+    if let Some(frames_max) = latest_frames {
+        publisher = publisher.keep_latest(frames_max);
+    }
+    if let Some(bytes_max) = retained_bytes {
+        publisher = publisher.retain_latest(bytes_max);
+    }
+    if let Some(source) = source {
+        publisher = publisher.numbered(source);
+    }
+    Some(publisher)
+}
+
 impl Direct {
+    /// Opens a link and begins to connect it. A [`SocketEvent`] reports the result.
     pub(in crate::io) fn dial(
         &mut self,
         shared: &mut Shared,
@@ -88,13 +137,14 @@ impl Direct {
             stream.limit_unacknowledged(Some(CONNECT_TIMEOUT));
             return Ok(SocketId(self.links.insert(shared, link, stream)?));
         }
-        // Whether the system refuses at once or later makes no difference to the caller.
+        // The connect has failed at once. Report that like a later failure, so that the caller has only one case.
         link.stage = Stage::Ended;
         let socket = SocketId(self.links.all.insert(link));
         self.events.push_back((socket, SocketEvent::Unreachable));
         Ok(socket)
     }
 
+    /// Opens a listener. Returns its id and its endpoint, with a wildcard port or path filled in.
     pub(in crate::io) fn listen(
         &mut self,
         shared: &mut Shared,
@@ -103,26 +153,11 @@ impl Direct {
         Options { owner, frame_bytes_max, mechanism }: Options<'_>,
     ) -> Result<(SocketId, BindEndpoint), IoError> {
         let may_be_full = matches!(kind, Listen::Pub { subscribers_max: Some(_), .. });
-        let (socket_type, identity, publisher) = match kind {
-            Listen::Router { identity } => (SocketType::Router, Some(identity), None),
-            Listen::Pub {
-                channel,
-                frames,
-                filters_max,
-                subscribers_max,
-                latest_frames,
-                retained_bytes,
-                source,
-                ..
-            } => {
-                let publisher = Publisher::new(channel, frames, filters_max, subscribers_max);
-                let publisher = latest_frames.into_iter().fold(publisher, Publisher::keep_latest);
-                let publisher = retained_bytes.into_iter().fold(publisher, Publisher::retain_latest);
-                let publisher = source.into_iter().fold(publisher, Publisher::numbered);
-                (SocketType::Pub, None, Some(publisher))
-            }
-        };
+        let identity = if let Listen::Router { identity } = kind { Some(identity) } else { None };
+        let publisher = publisher_of(kind);
+        let socket_type = if publisher.is_some() { SocketType::Pub } else { SocketType::Router };
         let may_share = shared.memory_budget.is_on() && endpoint.socket_addr().is_none();
+        // A refusal replaces our READY, and an offer of shared memory accompanies it. Both follow the dialler's READY.
         let defers_ready = may_be_full || may_share;
         let own =
             Own { socket_type, mechanism: mechanism_of(mechanism)?, identity, listens: true, defers_ready };
@@ -150,34 +185,35 @@ impl Direct {
         Ok((id_of_listener(key), bound))
     }
 
-    /// Continues ZeroMQ's handshake with the input that has come.
+    /// Continues the ZMTP handshake with the input that has arrived, and writes the answers.
     pub(super) fn step_handshake(&mut self, shared: &mut Shared, index: u32) {
         let link = &mut self.links.all[index];
         if link.awaited() == Some(Awaited::Connection) {
-            match (link.stream().and_then(Stream::is_connected), &mut link.stage) {
-                (Some(true), Stage::Handshaking(handshake)) => handshake.begin(&mut self.links.out),
-                (Some(_), _) => return self.end(shared, index, Failure::CutOff),
-                (None, _) => return,
+            let Some(is_connected) = link.stream().and_then(Stream::is_connected) else { return };
+            match &mut link.stage {
+                Stage::Handshaking(handshake) if is_connected => handshake.begin(&mut self.links.out),
+                _ => return self.end(shared, index, Failure::CutOff),
             }
         }
         let before = self.links.all[index].awaited();
         let stepped = self.read_handshake(shared, index);
-        match self.links.all[index].awaited() {
-            Some(Awaited::Decision) => self.await_engine(shared, index),
-            awaited if awaited != before || matches!(stepped, Ok(Some(_))) => {
-                self.await_dialler(shared, index);
-            }
-            _ => {}
+        let awaited = self.links.all[index].awaited();
+        // Mere input is no progress. Otherwise a dialler could avoid eviction by trickling bytes.
+        let has_progressed = awaited != before || matches!(stepped, Ok(Some(_)));
+        if awaited == Some(Awaited::Decision) {
+            self.await_engine(shared, index);
+        } else if has_progressed {
+            self.await_dialler(shared, index);
         }
-        if matches!(stepped, Ok(Some(PeerInfo { wants_rings: true, .. })))
-            && self.links.all[index].listener.is_some()
-            && shared.memory_budget.is_on()
-        {
+        // An offer takes from the memory budget, so only a dialler that has asked gets one.
+        let has_dialler_asked = matches!(stepped, Ok(Some(PeerInfo { wants_rings: true, .. })))
+            && self.links.all[index].listener.is_some();
+        if has_dialler_asked && shared.memory_budget.is_on() {
             self.links.offer_rings(shared, index);
         }
+        // The answers are written even after a failure, because they may tell the peer why.
         self.links.write_out(shared, index);
-        let is_flushed = self.links.flush(shared, index);
-        self.links.want_room(shared, index, !is_flushed);
+        self.flush_and_watch(shared, index);
         match stepped {
             Ok(None) => {}
             Ok(Some(peer_info)) => self.complete_handshake(shared, index, peer_info),
@@ -185,8 +221,8 @@ impl Direct {
         }
     }
 
-    /// Takes what has come of a handshake. The answers gather in `links.out`. A handshake has at most three
-    /// commands, so the loop is short.
+    /// Feeds input to the handshake until it must wait, fails, or completes with a [`PeerInfo`]. The answers gather in
+    /// `links.out`. A handshake accepts only a few small commands, so the loop needs no other bound.
     fn read_handshake(&mut self, shared: &mut Shared, index: u32) -> Result<Option<PeerInfo>, Failure> {
         loop {
             let key = self.links.all.key_at(index);
@@ -210,11 +246,12 @@ impl Direct {
                     }
                     GREETING_BYTES
                 }
-                // No message may come yet. Nor may its beginning, behind which commands could follow without end.
+                // No message may begin yet. The decoder would report commands between its frames as if they stood
+                // alone.
                 _ if input.bytes().first().is_some_and(|flags| !zmtp::is_command(*flags)) => {
                     return Err(Failure::Broken);
                 }
-                _ => match input.decode(0) {
+                _ => match input.decode(COMMANDS_ONLY) {
                     Ok(Decoded::Needs(needed)) => needed,
                     Ok(Decoded::Command { body, used }) => {
                         let command = Command::parse(&input.bytes()[body]).map_err(|_| Failure::Broken)?;
@@ -237,6 +274,7 @@ impl Direct {
                     Ok(Decoded::Message(_)) | Err(_) => return Err(Failure::Broken),
                 },
             };
+            // An accepted connection that closes without a byte is probably a health check, and is reported apart.
             let is_greeted = !matches!(handshake.awaited, Awaited::FirstByte | Awaited::Greeting);
             let has_begun = listener.is_none() || is_greeted || !input.is_empty();
             match self.links.read(shared, index, needed, SMALL_READ_BYTES) {
@@ -247,14 +285,17 @@ impl Direct {
         }
     }
 
-    /// Moves a link on whose handshake is complete.
+    /// Moves a link to the stage that follows its handshake. [`Direct::step`] then continues an accepted link at once.
     fn complete_handshake(&mut self, shared: &mut Shared, index: u32, peer_info: PeerInfo) {
         let Some(key) = self.links.all.key_at(index) else { return };
         let link = &mut self.links.all[index];
         let Some(listener) = link.listener else {
-            // That limit would also end a live peer that does not read.
-            link.stream().inspect(|stream| stream.limit_unacknowledged(None));
-            link.stream_mut().map(Stream::expect_no_offer);
+            if let Some(stream) = link.stream_mut() {
+                // Lift `CONNECT_TIMEOUT`, or TCP would also end a live peer that merely does not read.
+                stream.limit_unacknowledged(None);
+                // An offer of shared memory comes with the listener's READY or not at all.
+                stream.expect_no_offer();
+            }
             link.stage = Stage::Open(peer_info);
             self.events.push_back((SocketId(key), SocketEvent::Connected));
             if !link.input.is_empty() || link.may_have_input() {
@@ -266,12 +307,14 @@ impl Direct {
             link.stage = Stage::AwaitingFirstRecord(peer_info);
             return;
         };
-        (link.stage, link.subscriber) = (Stage::Subscribed, Some(publisher.add(index, self.moment.watched)));
+        link.stage = Stage::Subscribed;
+        link.subscriber = Some(publisher.add(index, self.moment.watched));
         self.release_pending_slot(shared, index);
         self.schedule(listener);
     }
 
-    /// Reads a silent link until its first record is there, or is known to be large. Then offers it to the caller.
+    /// Reads until the first record is complete or known to exceed [`SMALL_READ_BYTES`], and then offers the link to
+    /// the caller. So a peer gets a larger buffer only once it counts against the caller's limit of connections.
     pub(super) fn await_first_record(&mut self, shared: &mut Shared, index: u32) {
         for _ in 0..COMMANDS_PER_STEP_MAX {
             let link = &mut self.links.all[index];
@@ -295,11 +338,14 @@ impl Direct {
         self.links.schedule(index);
     }
 
+    /// Writes a link's buffered output, and asks the poller to report room only if some is left.
     fn flush_and_watch(&mut self, shared: &mut Shared, index: u32) {
         let is_flushed = self.links.flush(shared, index);
         self.links.want_room(shared, index, !is_flushed);
     }
 
+    /// Opens an accepted link, and queues it for the caller to adopt. It stays pending until its first record is
+    /// received.
     fn report_arrival(&mut self, shared: &mut Shared, index: u32) {
         let Some(key) = self.links.all.key_at(index) else { return };
         let link = &mut self.links.all[index];
@@ -315,6 +361,7 @@ impl Direct {
         }
     }
 
+    /// Asks `is_let_in` about the next waiting password, and answers the dialler. Returns `None` if no password waits.
     pub(in crate::io) fn answer_authentication(
         &mut self,
         shared: &mut Shared,
@@ -326,13 +373,14 @@ impl Direct {
         else {
             return Some(Answered::Closed);
         };
-        let (Ok(Decoded::Command { body, used }), Some(listener)) =
-            (input.decode(0), self.listeners.get(*listener))
-        else {
+        let Ok(Decoded::Command { body, used }) = input.decode(COMMANDS_ONLY) else {
             return Some(Answered::Closed);
         };
-        let is_let_in = matches!(Command::parse(&input.bytes()[body]),
-            Ok(Command::Hello { password, .. }) if is_let_in(listener.owner, &Credential::Secret(password)));
+        let Some(listener) = self.listeners.get(*listener) else { return Some(Answered::Closed) };
+        let is_let_in = match Command::parse(&input.bytes()[body]) {
+            Ok(Command::Hello { password, .. }) => is_let_in(listener.owner, &Credential::Secret(password)),
+            _ => false,
+        };
         handshake.decide(is_let_in, &mut self.links.out);
         self.links.consume(shared, key.index(), used);
         self.links.write_out(shared, key.index());
@@ -341,6 +389,7 @@ impl Direct {
             return Some(Answered::WrongSecret);
         }
         self.await_dialler(shared, key.index());
+        // Nothing was read while the decision was outstanding, and the poller does not report that input again.
         let link = &self.links.all[key.index()];
         if !link.input.is_empty() || link.may_have_input() {
             self.links.schedule(key.index());

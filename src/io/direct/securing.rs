@@ -1,6 +1,9 @@
-//! Links under TLS: the steps of their handshakes, and whether their peers are still trusted.
+//! Links under TLS: their TLS handshakes, and closing them when their peers are no longer trusted.
+//!
+//! The TLS handshake precedes the ZMTP handshake. One of its steps can take a millisecond, so these steps wait in a
+//! separate queue, which is shared with sessions and gets a limited time in each turn. After the handshake, [`Stream`]
+//! encrypts transparently.
 
-use std::mem;
 use std::sync::Arc;
 
 use crate::io::acceptor::TlsStep;
@@ -16,42 +19,51 @@ use crate::io::socket::{Handshake as Failure, SocketId};
 use crate::io::stream::Stream;
 use crate::tls::{PeerCertificate, Side, Tls};
 
-/// The most plain text that is encrypted for one call of the system.
+/// The most plaintext that is encrypted for one system call. With less, a full batch would take several writes. With
+/// more, each link would keep more ciphertext in memory while its socket is full.
 pub(super) const TLS_WRITE_BYTES_MAX: usize = 128 << 10;
 
 impl Direct {
-    /// Puts a socket that was just dialled under TLS, or all further connections of a listener.
+    /// Enables TLS for a link that was just dialled, or for all further connections of a listener.
     pub(in crate::io) fn secure(&mut self, shared: &mut Shared, socket: SocketId, tls: &Tls, side: Side<'_>) {
         if let Some(listener) = self.listeners.get_mut(key_of_listener(socket)) {
             listener.tls = Some(tls.clone());
-            listener.acceptor().into_iter().for_each(|acceptor| shared.acceptors.secure(acceptor));
+            if let Some(acceptor) = listener.acceptor() {
+                shared.acceptors.secure(acceptor);
+            }
         }
         let Some(link) = self.links.all.get_mut(socket.0) else { return };
-        if let Some(Err(failure)) =
-            link.stream_mut().map(|stream| stream.secure(tls, side, TLS_WRITE_BYTES_MAX))
-        {
+        let Some(stream) = link.stream_mut() else { return };
+        if let Err(failure) = stream.secure(tls, side, TLS_WRITE_BYTES_MAX) {
+            // A link that still awaits its connection would be reported as unreachable, which hides the reason.
             await_tls(link);
             self.end(shared, socket.0.index(), Failure::Tls(failure));
         }
     }
 
-    /// Lets a link wait among the handshakes of TLS.
+    /// Queues the next step of a link's TLS handshake, unless the link already waits for a step.
     pub(super) fn queue_tls(&mut self, shared: &mut Shared, index: u32) {
-        let key = self.links.all.key_at(index);
-        if let Some(key) = key.filter(|_| !mem::replace(&mut self.links.all[index].is_busy, true)) {
+        let Some((key, link)) = self.links.all.entry_at(index) else { return };
+        if !link.is_busy {
+            link.is_busy = true;
             shared.acceptors.queue_handshake(TlsStep::Link(key));
         }
     }
 
-    /// Takes the step for which a link has waited.
+    /// Takes the step that [`Direct::queue_tls`] has queued, if the link still exists.
     pub(in crate::io) fn step_queued_tls(&mut self, shared: &mut Shared, key: Key) {
-        if self.links.all.get_mut(key).is_some_and(|link| mem::take(&mut link.is_busy)) {
+        let Some(link) = self.links.all.get_mut(key) else { return };
+        if link.is_busy {
+            link.is_busy = false;
             self.step_tls(shared, key.index());
         }
     }
 
+    /// Takes one step of a TLS handshake. After the last one, begins the ZMTP handshake.
     pub(super) fn step_tls(&mut self, shared: &mut Shared, index: u32) {
         let link = &mut self.links.all[index];
+        // The final read before a time-out or eviction may have completed the handshake while the link was queued.
+        // Wake-ups since then have queued nothing, so the link needs an ordinary step.
         if !link.is_securing() {
             return self.links.schedule(index);
         }
@@ -64,9 +76,11 @@ impl Direct {
         }
         let Some(stream) = link.stream_mut() else { return };
         let stepped = stream.step_handshake();
-        let (certificate, holds_input, has_output) =
-            (stream.certificate(), stream.holds_input(), stream.has_output());
-        // A handshake of TLS has few answers, and each follows a whole step of the dialler.
+        let certificate = stream.certificate();
+        let holds_input = stream.holds_input();
+        let has_output = stream.has_output();
+        // TLS answers only a complete flight of the dialler, and only a few times. So a write shows real progress,
+        // which protects from eviction. Mere input would not, because a dialler could trickle it.
         if stream.take_written() || stepped == Ok(true) {
             self.await_dialler(shared, index);
         }
@@ -75,11 +89,14 @@ impl Direct {
             (Err(failure), _) => self.end(shared, index, Failure::Tls(failure)),
             (Ok(true), Stage::Handshaking(handshake)) => {
                 handshake.begin(&mut self.links.out);
-                (link.certificate, link.input.unread) = (certificate, link.input.unread.max(Unread::Maybe));
+                link.certificate = certificate;
+                // The peer's greeting may have arrived with its last flight, and no further wake-up would report it.
+                link.input.unread = link.input.unread.max(Unread::Maybe);
                 self.step(shared, index);
             }
             (Ok(_), _) => {
                 self.links.want_room(shared, index, has_output);
+                // A step reads a bounded amount, and the poller does not report the remainder again.
                 if holds_input {
                     self.queue_tls(shared, index);
                 }
@@ -91,17 +108,18 @@ impl Direct {
         self.links.all.get(socket.0)?.certificate.clone()
     }
 
+    /// Returns whether `tls`, which may be newer than the link, trusts the link's peer.
     pub(in crate::io) fn is_trusted(&self, socket: SocketId, tls: &Tls) -> bool {
         self.links.all.get(socket.0).is_none_or(|link| is_trusted(link, tls))
     }
 
-    /// Closes each accepted link that the caller does not know, and whose peer its listener no longer trusts. Returns
-    /// how many of them were subscribers. Those get no further record, and a later step closes their sockets.
+    /// Closes each link without an owner whose peer its listener no longer trusts. The engine checks the links that it
+    /// owns by itself. Returns how many subscribers were closed.
     pub(in crate::io) fn close_untrusted(&mut self, shared: &mut Shared) -> usize {
         let is_untrusted = |link: &Link| {
             let tls = link.listener.and_then(|key| self.listeners.get(key)?.tls.as_ref());
-            let is_unknown = link.owner.is_none() && !matches!(link.stage, Stage::Closing { .. });
-            is_unknown && tls.is_some_and(|tls| !is_trusted(link, tls))
+            let is_closing = matches!(link.stage, Stage::Closing { .. });
+            link.owner.is_none() && !is_closing && tls.is_some_and(|tls| !is_trusted(link, tls))
         };
         let untrusted = self.links.all.iter().filter(|(_, link)| is_untrusted(link));
         let untrusted: Vec<_> = untrusted.map(|(key, _)| key.index()).collect();
@@ -109,6 +127,8 @@ impl Direct {
         for index in untrusted {
             if self.unsubscribe(shared, index) {
                 subscribers += 1;
+                // The subscriber gets no further record. A deadline in the past leaves closing its socket to a later
+                // step, so that this call stays short with many subscribers.
                 self.links.all[index].stage = Stage::Closing { shutdown: Shutdown::Done, is_confirmed: true };
                 self.linger_deadlines.set(index, RealTime::START);
             } else {
@@ -125,6 +145,7 @@ fn await_tls(link: &mut Link) {
     }
 }
 
+/// Returns whether `tls` trusts the peer of a link. An ended link is judged by the certificate that it has kept.
 fn is_trusted(link: &Link, tls: &Tls) -> bool {
     match link.stream() {
         Some(stream) => stream.is_trusted_by(tls),
