@@ -1,16 +1,25 @@
-//! How a poll finds input in shared memory. Deadlines treat a link as empty unless a poll has reported it, so one rule must always hold:
+//! How a poll finds input in shared memory.
 //!
-//! **A ring is armed, so that new input rings its doorbell, or it is on the *hot list*, which every poll scans.**
+//! A link can carry its bytes in two ring buffers, which the poller cannot see. A reader that wants a wake-up *arms*
+//! its ring. The writer's next write then disarms the ring and sends a *doorbell*, a byte on the link's socket. That
+//! costs both ends system calls, so a busy ring stays unarmed and is scanned instead, as a network driver switches from
+//! interrupts to polling.
 //!
-//! A doorbell makes a ring hot. While it stays hot, its input needs no system call. All rings are armed before the host may sleep.
+//! Deadlines treat a link as empty unless a poll has reported it, so one rule must always hold:
+//!
+//! **A ring is armed, or it is on the *hot list*, which every poll scans.**
+//!
+//! A doorbell makes a ring hot. All rings are armed before the host may sleep, because input in a hot ring wakes
+//! nobody.
 
 use mio::event::Event;
 
-use super::Direct;
 use super::input::Unread;
+use super::{Direct, Readiness};
 use crate::io::poller::Poller;
 
-/// The most rings that stay hot. The bound keeps an idle turn short, however many connections were busy once.
+/// The most rings that stay hot after a poll. With more, an idle turn would scan more rings that were busy once. With
+/// fewer, more busy connections would pay for doorbells.
 const HOT_RINGS_MAX: usize = 16;
 
 impl Direct {
@@ -21,7 +30,8 @@ impl Direct {
             self.hot_rings.push(index);
         }
         let has_ended = event.is_read_closed() || event.is_error();
-        self.note_readiness(index, if has_ended { Unread::UntilEof } else { Unread::Maybe }, true);
+        let unread = if has_ended { Unread::UntilEof } else { Unread::Maybe };
+        self.note_readiness(index, Readiness { unread, has_room: true });
     }
 
     #[inline]
@@ -38,7 +48,12 @@ impl Direct {
     /// Arms all rings, unless one has new input. Returns whether the poll may sleep.
     #[inline(never)]
     pub(in crate::io) fn prepare_sleep(&mut self) -> bool {
-        !self.scan_hot_rings() && !self.scan_and_arm(self.hot_rings.len())
+        // With input there is no sleep, so arming would only cause needless doorbells.
+        if self.scan_hot_rings() {
+            return false;
+        }
+        // Input that arrives between that scan and the arming sends no doorbell, so arming checks again.
+        !self.scan_and_arm(self.hot_rings.len())
     }
 
     /// Adds the input of hot rings to the result of a poll.
@@ -49,25 +64,28 @@ impl Direct {
             self.scan_and_arm(self.hot_rings.len());
         } else {
             self.scan_and_arm(self.hot_rings.len().saturating_sub(HOT_RINGS_MAX));
-            // This wake-up is only noted. A host that asks for the descriptor later turns once more, which arms the rings.
+            // The host may later ask for the engine's file descriptor and sleep on it. This call only sets a flag,
+            // which then makes the descriptor readable. So the host turns once more, and that arms the rings.
             poller.wake();
         }
     }
 
-    /// Lists the hot rings that have new input, and arms the `oldest` ones. Returns whether any had new input.
+    /// Lists the hot rings that have new input, and returns whether there were any. Also arms the `arm_count` oldest
+    /// rings, which leave the hot list.
     #[inline]
-    fn scan_and_arm(&mut self, oldest: usize) -> bool {
+    fn scan_and_arm(&mut self, arm_count: usize) -> bool {
         let mut has_input = false;
-        for at in 0..self.hot_rings.len() {
-            let index = self.hot_rings[at];
+        for position in 0..self.hot_rings.len() {
+            let index = self.hot_rings[position];
+            let should_arm = position < arm_count;
             let stream = self.links.all.at_mut(index).and_then(|link| link.stream_mut());
-            if stream.is_some_and(|it| it.has_new_ring_input(at < oldest)) {
-                self.note_readiness(index, Unread::Maybe, false);
+            if stream.is_some_and(|stream| stream.has_new_ring_input(should_arm)) {
+                self.note_readiness(index, Readiness { unread: Unread::Maybe, has_room: false });
                 has_input = true;
             }
         }
-        if oldest > 0 {
-            self.hot_rings.drain(..oldest);
+        if arm_count > 0 {
+            self.hot_rings.drain(..arm_count);
         }
         has_input
     }

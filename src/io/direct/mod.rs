@@ -1,8 +1,22 @@
-//! The direct transport: the engine speaks ZMTP on its own sockets, without a thread. A *link* is a dialled or accepted
-//! stream with its buffers. This module must not know libzmq.
+//! The direct transport: the engine speaks ZMTP, ZeroMQ's wire protocol, on its own non-blocking sockets, without a
+//! thread. This module must not know libzmq.
 //!
-//! The caller reads the records of open links. All other work happens in small steps that the caller takes as its budget
-//! allows: accepting, handshakes, filters, writes that had to wait, and the ends of closed links.
+//! A *link* is a dialled or accepted stream with its buffers. *The caller* is the engine above `io`. It receives the
+//! records of open links. All other work is split into short steps, which the scheduler runs within the turn budget.
+//!
+//! This file holds the state, and turns the poller's wake-ups into queued work. The poller is edge-triggered and
+//! reports input only once. So each wake-up is remembered in the link's [`Unread`] state and in a work list, until a
+//! read finds the socket empty.
+//!
+//! | file | job |
+//! |---|---|
+//! | `link.rs`, `input.rs`, `listener.rs` | the sockets, their buffers and the work lists |
+//! | `opening.rs`, `handshake.rs`, `securing.rs` | dialling, listening, and the ZMTP and TLS handshakes |
+//! | `accepting.rs` | the slots and time limits of pending connections |
+//! | `transfer.rs`, `writing.rs` | receiving, sending, and deferred writes |
+//! | `hot_rings.rs` | finding input in shared memory |
+//! | `publisher.rs`, `filters.rs`, `latest.rs`, `store.rs` | the subscribers of a publisher, and their queues |
+//! | `closing.rs` | lingering close |
 
 mod accepting;
 mod closing;
@@ -15,7 +29,6 @@ mod latest;
 mod link;
 mod listener;
 mod opening;
-
 mod publisher;
 mod securing;
 mod store;
@@ -44,10 +57,12 @@ use crate::collections::slots::{Key, Slots};
 use crate::liveness::PEER_DEADLINE;
 use crate::task::{PendingSet, Task, Tracked};
 
-/// The size of the buffer for a link that brings no records.
+/// The size of the read buffer for a handshake, a first record or a subscriber's filters. It must hold the largest ZMTP
+/// command, of 4 KiB. With more, each unauthenticated peer could occupy more memory.
 const SMALL_READ_BYTES: usize = 8 << 10;
 
-/// This bit of its index tells the id of a listener from the id of a link.
+/// Links and listeners have separate tables but one type of id. This bit of the index is set in a listener's id, so a
+/// look-up in the wrong table finds nothing.
 const LISTENER_BIT: u64 = 1 << 31;
 
 fn id_of_listener(key: Key) -> SocketId {
@@ -58,41 +73,53 @@ fn key_of_listener(SocketId(key): SocketId) -> Key {
     Key::from_u64(key.to_u64() ^ LISTENER_BIT).unwrap_or(Key::NOTHING)
 }
 
+/// What a wake-up says about a link.
+#[derive(Clone, Copy)]
+struct Readiness {
+    unread: Unread,
+    /// Whether the link may be writable.
+    has_room: bool,
+}
+
 /// The sockets of one engine.
 pub(super) struct Direct {
     links: Links,
     listeners: Slots<Listener>,
     limits: Limits,
     clock: Clock,
-    /// The time of the last turn, which may be the host's, and when that turn really began.
+    /// The time of the latest turn, which the host may have supplied.
     moment: Moment,
+    /// When the latest turn began by the real clock.
     turn_begun: RealTime,
-    /// How many long gaps there were between turns. It may wrap.
+    /// Counts the gaps of at least [`CLOSE_LINGER`] between turns, and wraps around. Each link compares this with its
+    /// own copy to decide about a [prefetch](transfer), so a gap needs no scan over the links.
     long_gaps: u16,
     /// Publishers that have work now or at a set time.
     pub(super) scheduled: Tracked<DeadlineQueue>,
     /// The scan over all links that follows the close of a listener.
     close_scan: Tracked<Scan>,
-    /// What the caller has not taken yet.
+    /// Events that the caller has not taken yet.
     events: Tracked<VecDeque<(SocketId, SocketEvent)>>,
+    /// Accepted links whose first record has begun to arrive, for the caller to adopt or close.
     arrivals: Tracked<VecDeque<Arrival>>,
     /// Links that wait for the decision about their password.
     auth_requests: Tracked<VecDeque<Key>>,
-    /// When each closing link ends at the latest.
+    /// When each closing link stops waiting for its peer.
     linger_deadlines: Tracked<TimerHeap<RealTime>>,
-    /// How many of them wait for a refused peer to close first.
+    /// How many closing links wait for a refused peer to close first.
     lingering_refusals: usize,
-    /// How many records the publishers have dropped that are gone.
+    /// The records dropped by publishers that have since been freed.
     dropped: u64,
-    /// Publishers with a batch.
+    /// Publishers with staged messages to write.
     unflushed: Tracked<Worklist<Key>>,
-    /// How many subscribers and writers have had their step.
+    /// Counts the deferred writes to subscribers and links, as a measure of progress.
     served: u64,
-    /// A link has written its rest, so it takes messages again.
+    /// Whether a full link has written its buffered output, so that refused sends are worth a retry. The caller clears
+    /// this.
     pub(super) has_new_room: bool,
-    /// The last poll failed.
+    /// Whether the last poll failed, so that input may go unreported.
     pub(super) has_poll_failed: bool,
-    /// The links whose rings may not be armed, the oldest first. An index may be out of date.
+    /// The links whose shared-memory rings every poll must [scan](hot_rings), oldest first. An index may be stale.
     hot_rings: Vec<u32>,
 }
 
@@ -127,52 +154,61 @@ impl Direct {
         self.linger_deadlines.reserve(count);
     }
 
+    /// Returns how many connections to subscribers were reset.
     pub(super) fn resets(&self) -> u64 {
         self.links.resets
     }
 
+    /// Returns how many records all publishers have dropped, including those that are gone.
     pub(super) fn dropped(&self) -> u64 {
         let publishers = self.listeners.iter().filter_map(|(_, listener)| listener.publisher.as_ref());
         self.dropped + publishers.map(|publisher| publisher.dropped).sum::<u64>()
     }
 
-    /// Handles one wake-up from the poller.
+    /// Handles one wake-up from the poller. The fast path covers plain input on an open link.
     #[inline]
     pub(super) fn woken(&mut self, event: &Event) {
-        let (index, Links { all, readable, .. }) = (event.token().0 as u32, &mut self.links);
+        let index = event.token().0 as u32;
+        let Links { all, readable, .. } = &mut self.links;
         if let Some(stream) = all.at_mut(index).and_then(link::Link::stream_mut) {
             stream.woken(event.is_readable(), event.is_writable());
             if stream.answer_doorbell(event) {
                 return self.note_doorbell(index, event);
             }
         }
-        let is_input =
+        let is_only_input =
             event.is_readable() && !(event.is_read_closed() || event.is_error() || event.is_writable());
-        match all.at_mut(index).filter(|link| is_input && matches!(link.stage, Stage::Open(_))) {
-            Some(link) => {
+        match all.at_mut(index) {
+            Some(link) if is_only_input && matches!(link.stage, Stage::Open(_)) => {
                 link.input.unread = link.input.unread.max(Unread::Maybe);
                 link.list(readable, index);
             }
-            None => self.woken_slow(index, event),
+            _ => self.woken_slow(index, event),
         }
     }
 
+    /// Handles a wake-up that reports room, a close or an error, or whose link is not open.
     #[inline(never)]
     fn woken_slow(&mut self, index: u32, event: &Event) {
         let Some(link) = self.links.all.at_mut(index) else { return };
         if event.is_error() {
-            link.stream_mut().map(Stream::note_reset);
+            if let Some(stream) = link.stream_mut() {
+                stream.note_reset();
+            }
         }
-        let unread = match (event.is_read_closed() || event.is_error(), event.is_readable()) {
-            (true, _) => Unread::UntilEof,
-            (false, true) => Unread::Maybe,
-            (false, false) => Unread::Nothing,
+        let unread = if event.is_read_closed() || event.is_error() {
+            Unread::UntilEof
+        } else if event.is_readable() {
+            Unread::Maybe
+        } else {
+            Unread::Nothing
         };
-        self.note_readiness(index, unread, event.is_writable());
+        self.note_readiness(index, Readiness { unread, has_room: event.is_writable() });
     }
 
+    /// Remembers a wake-up in the link, and puts the link on the work lists that it concerns.
     #[inline]
-    fn note_readiness(&mut self, index: u32, unread: Unread, has_room: bool) {
+    fn note_readiness(&mut self, index: u32, Readiness { unread, has_room }: Readiness) {
         let input = &mut self.links.all[index].input;
         input.unread = input.unread.max(unread);
         self.wake_link(index, has_room);
@@ -184,7 +220,8 @@ impl Direct {
         }
     }
 
-    /// Lets a handshake or a close take its next step, and an open link write if it `has_room`.
+    /// Queues the next step of a handshake or a close. Lists an established link as a writer if it has waited for room
+    /// and now `has_room`.
     pub(super) fn wake_link(&mut self, index: u32, has_room: bool) {
         let Some(link) = self.links.all.at_mut(index) else { return };
         if !matches!(link.stage, Stage::Open(_) | Stage::Poisoned(_) | Stage::Subscribed) {
@@ -194,23 +231,28 @@ impl Direct {
         }
     }
 
-    /// Tells the caller once that the unread input of an open link is the last. Its turn to be read may be far away.
+    /// Reports once that the peer of an open link has closed, ahead of the unread records. Reading a backlog can take
+    /// long, and the engine would meanwhile probe the closed peer and declare it dead with records unread.
     #[cold]
     fn report_ending(&mut self, index: u32) {
-        let (key, link) = (self.links.all.key_at(index), &mut self.links.all[index]);
-        if matches!(link.stage, Stage::Open(_))
-            && !link.is_pending
-            && !mem::replace(&mut link.is_ending_reported, true)
-        {
-            self.events.extend(key.map(|key| (SocketId(key), SocketEvent::Ending)));
+        let link = &mut self.links.all[index];
+        // The caller may not know a pending connection yet. Its close is reported with its first record.
+        if !matches!(link.stage, Stage::Open(_)) || link.is_pending || link.is_ending_reported {
+            return;
+        }
+        link.is_ending_reported = true;
+        if let Some(key) = self.links.all.key_at(index) {
+            self.events.push_back((SocketId(key), SocketEvent::Ending));
         }
     }
 
-    /// Takes the time of a turn.
+    /// Stores the time of a new turn, and counts a gap in which a closing peer may have stopped lingering.
     #[inline]
     pub(super) fn begin_turn(&mut self, moment: &Moment, begun: RealTime) {
-        (self.moment, self.turn_begun) = (*moment, begun);
-        self.long_gaps = self.long_gaps.wrapping_add((moment.gap_nanos >= nanos(CLOSE_LINGER)).into());
+        self.moment = *moment;
+        self.turn_begun = begun;
+        let is_long_gap = moment.gap_nanos >= nanos(CLOSE_LINGER);
+        self.long_gaps = self.long_gaps.wrapping_add(is_long_gap.into());
     }
 
     pub(super) fn has_steps(&self) -> bool {
@@ -220,13 +262,17 @@ impl Direct {
     /// Takes the step of the link that has waited longest.
     pub(super) fn next_step(&mut self, shared: &mut Shared) {
         let Some(index) = self.links.step_queue.pop_front() else { return };
-        if self.links.all.at_mut(index).is_some_and(|link| mem::take(&mut link.is_busy)) {
+        let Some(link) = self.links.all.at_mut(index) else { return };
+        // Without the flag, the entry was left by an earlier link with this index.
+        if link.is_busy {
+            link.is_busy = false;
             self.step(shared, index);
         }
     }
 
     /// Takes the next step of a link that is not open.
     fn step(&mut self, shared: &mut Shared, index: u32) {
+        // TLS handshakes are expensive, so they have their own queue and time limit.
         if self.links.all[index].is_securing() {
             return self.queue_tls(shared, index);
         }
@@ -234,6 +280,8 @@ impl Direct {
         if let Stage::Handshaking(_) = self.links.all[index].stage {
             self.step_handshake(shared, index);
         }
+        // The handshake may have freed the link. Or it may have completed with further input already buffered, which no
+        // wake-up would report.
         match self.links.all.at(index).map(|link| &link.stage) {
             Some(Stage::AwaitingFirstRecord(_)) => self.await_first_record(shared, index),
             Some(Stage::Subscribed) => self.serve_subscriber(shared, index),
@@ -242,11 +290,13 @@ impl Direct {
         }
     }
 
+    /// Makes the background work of the publisher with this key due now.
     fn schedule(&mut self, key: Key) {
         self.scheduled.set(key.index(), self.moment.watched);
     }
 
-    /// Does a part of one publisher's work.
+    /// Takes one step of a publisher's background work: replaying retained messages, counting new subscribers, and
+    /// removing the filters of those that have left.
     pub(super) fn tend(&mut self, shared: &mut Shared) {
         let now = self.moment.watched;
         let Some((index, _)) = self.scheduled.next(now) else { return };
@@ -256,12 +306,16 @@ impl Direct {
             return self.scheduled.remove(index);
         };
         let is_replaying = publisher.replay(shared, &mut self.links);
-        match (publisher.tidy(&self.links, now) || is_replaying, publisher.counts_at) {
-            (true, _) => self.scheduled.set(index, now),
-            (false, None) => self.scheduled.remove(index),
-            (false, Some(at)) if at > now => self.scheduled.set(index, at),
-            // A subscriber has unread filters.
-            (false, Some(_)) => {}
+        let has_filters_to_remove = publisher.tidy(&self.links, now);
+        if is_replaying || has_filters_to_remove {
+            self.scheduled.set(index, now);
+        } else {
+            match publisher.counts_at {
+                None => self.scheduled.remove(index),
+                Some(at) if at > now => self.scheduled.set(index, at),
+                // A subscriber is due to be counted, but has unread filters. The entry stays for the queue's next pass.
+                Some(_) => {}
+            }
         }
         if mem::take(&mut publisher.has_new_room) {
             self.events.push_back((id_of_listener(key), SocketEvent::Writable));
@@ -274,20 +328,25 @@ impl Direct {
         self.links.all.get(link)?.stream()
     }
 
+    /// Counts the links that use shared memory.
     pub(super) fn ring_connections(&self) -> usize {
         self.links.all.iter().filter(|(_, link)| link.has_rings()).count()
     }
 
+    /// Returns an exclusive upper bound on the indexes of links.
     pub(super) fn links_end(&self) -> u32 {
         self.links.all.end()
     }
 
+    /// Notes that the engine has its own deadline for the peer of a link, which TCP must outlast.
     pub(super) fn note_judged(&mut self, socket: SocketId) {
         if let Some(link) = self.links.all.get_mut(socket.0) {
             link.has_peer_deadline = true;
         }
     }
 
+    /// [Sets or lifts](Stream::review_cap) the cap on a link's TCP retransmission time-out. Without a cap, exponential
+    /// backoff can keep a healthy peer silent long after an outage. Returns whether this took a system call.
     pub(super) fn review_cap(&mut self, index: u32) -> bool {
         // A dial has a time limit of its own in TCP, which the cap would replace.
         let Some(link) = self.links.all.at_mut(index).filter(|it| it.awaited().is_none()) else {
@@ -296,9 +355,11 @@ impl Direct {
         if !link.stream().is_some_and(Stream::may_await_answer) {
             return false;
         }
-        // Under the cap TCP gives a subscriber up sooner. One that watches no beacons would never learn of that.
+        // Under the cap, TCP gives up on the connection sooner. A subscriber that watches no beacons would never
+        // notice.
         let publisher = link.listener.and_then(|key| self.listeners.get(key)?.publisher.as_ref());
-        if publisher.zip(link.subscriber).is_some_and(|(it, number)| !it.wants_beacons(number)) {
+        if publisher.zip(link.subscriber).is_some_and(|(publisher, number)| !publisher.wants_beacons(number))
+        {
             return false;
         }
         let deadline = link.has_peer_deadline.then_some(PEER_DEADLINE);
@@ -308,16 +369,18 @@ impl Direct {
         true
     }
 
+    /// Returns whether a link waits for the decision about its password.
     pub(super) fn has_requests(&self) -> bool {
         !self.auth_requests.is_empty()
     }
 
+    /// Returns whether an event or an arrival waits for the caller.
     #[inline]
     pub(super) fn has_news(&self) -> bool {
         !(self.events.is_empty() && self.arrivals.is_empty())
     }
 
-    /// Returns whether a socket is listed.
+    /// Returns whether a link is listed as readable. Stale entries do not count.
     #[inline]
     pub(super) fn has_listed(&self) -> bool {
         let is_listed =
@@ -325,12 +388,16 @@ impl Direct {
         self.links.readable.iter().any(is_listed)
     }
 
+    /// Passes the owner of each readable link to `found`. The link is not listed again until the caller has found it
+    /// empty.
     #[inline]
     pub(super) fn take_readable(&mut self, mut found: impl FnMut(u32)) {
         for &index in &self.links.readable {
             if let Some(link) = self.links.all.at_mut(index).filter(|link| link.listing == Listing::Listed) {
                 link.listing = Listing::Taken;
-                link.owner.map(&mut found);
+                if let Some(owner) = link.owner {
+                    found(owner);
+                }
             }
         }
         self.links.readable.clear();
@@ -342,11 +409,13 @@ impl Direct {
 
     #[inline]
     pub(super) fn next_arrival(&mut self) -> Option<Arrival> {
-        // A link can give way to a newer one before it is adopted.
+        // The link may have been freed while its arrival waited.
         std::iter::from_fn(|| self.arrivals.pop_front())
             .find(|arrival| self.links.all.contains(arrival.socket.0))
     }
 
+    /// Gives an accepted link its owner, and lists it as readable. Bytes of its first record are already buffered, and
+    /// no wake-up would report them.
     pub(super) fn adopt(&mut self, SocketId(key): SocketId, owner: u32) {
         if let Some(link) = self.links.all.get_mut(key) {
             link.owner = Some(owner);
@@ -362,26 +431,32 @@ impl Direct {
         }
     }
 
-    /// The poll may not have reported the input yet.
+    /// Makes an open link seem empty behind the bytes that have arrived. A deadline can then read all of those, and a
+    /// flood cannot postpone it.
     pub(super) fn set_watermark(&mut self, socket: SocketId) {
         let Some(link) = self.links.all.get_mut(socket.0).filter(|it| matches!(it.stage, Stage::Open(_)))
         else {
             return;
         };
+        // The poll may not have reported the input yet.
         link.input.unread = link.input.unread.max(Unread::Maybe);
-        let (is_after_gap, prefetch_bytes) =
-            (link.long_gaps_seen != self.long_gaps, link.prefetch_bytes as usize);
+        let is_after_gap = link.long_gaps_seen != self.long_gaps;
+        let prefetch_bytes = link.prefetch_bytes as usize;
         let Some(stream) = link.stream_mut() else { return };
-        // The watermark must not cut a prefetch short.
+        // A prefetch reads bytes that are still in the peer's kernel, so the watermark leaves room for one that is
+        // running or about to begin.
         let will_prefetch = is_after_gap && stream.watermark() - stream.position() >= FULL_BYTES as u64;
         stream.set_watermark(if will_prefetch { transfer::PREFETCH_BYTES } else { prefetch_bytes });
     }
 
     #[cold]
     pub(super) fn clear_watermark(&mut self, socket: SocketId) {
-        self.links.all.get_mut(socket.0).and_then(link::Link::stream_mut).map(Stream::clear_watermark);
+        if let Some(stream) = self.links.all.get_mut(socket.0).and_then(link::Link::stream_mut) {
+            stream.clear_watermark();
+        }
     }
 
+    /// Returns whether a link must write buffered output before it accepts another message.
     pub(super) fn is_full(&self, socket: SocketId) -> bool {
         self.links.all.get(socket.0).is_some_and(link::Link::has_rest)
     }
@@ -390,11 +465,13 @@ impl Direct {
         self.links.all.get(socket.0).is_some_and(|link| matches!(link.stage, Stage::Ended))
     }
 
+    /// Returns whether an open link has buffered input, or may have input in its socket.
     pub(super) fn has_input_left(&self, socket: SocketId) -> bool {
         let link = self.links.all.get(socket.0);
         link.is_some_and(|link| matches!(link.stage, Stage::Open(_)) && !link.input.is_exhausted())
     }
 
+    /// Returns whether an open link has buffered bytes of a further record.
     pub(super) fn is_within_record(&self, socket: SocketId) -> bool {
         let link = self.links.all.get(socket.0);
         link.is_some_and(|link| matches!(link.stage, Stage::Open(_)) && !link.input.is_empty())
@@ -404,11 +481,13 @@ impl Direct {
         self.links.all.len() + self.listeners.len()
     }
 
+    /// Counts the pending connections of all listeners but publishers.
     pub(super) fn silent(&self) -> usize {
         let routers = self.listeners.iter().filter(|(_, listener)| listener.publisher.is_none());
         routers.map(|(_, listener)| listener.pending_links).sum()
     }
 
+    /// Returns how many records a publisher has dropped, and the counts of each subscriber.
     pub(super) fn subscribers(
         &self,
         socket: SocketId,
@@ -417,6 +496,7 @@ impl Direct {
         Some((publisher.dropped, publisher.counts(&self.links)))
     }
 
+    /// Returns how many subscribers want a topic, and the length of their longest queue.
     pub(super) fn reach(&self, socket: SocketId, topic: &[u8]) -> Option<(usize, usize)> {
         Some(self.listeners.get(key_of_listener(socket))?.publisher.as_ref()?.reach(topic))
     }
@@ -425,6 +505,7 @@ impl Direct {
     pub(super) fn abandon(&mut self, pending_set: &PendingSet) {
         let keys: Vec<Key> = self.listeners.iter().map(|(key, _)| key).collect();
         for key in keys {
+            // Dropping the path would remove the socket file.
             mem::forget(self.listeners[key.index()].path.take());
         }
         *self = Self::new(self.limits, self.clock, self.moment, pending_set);

@@ -1,4 +1,10 @@
-//! Output that does not leave with a send: the batches of publishers, filters, and what a socket could not take at once.
+//! Deferred writes: the messages that publishers have staged, filter changes, and output that a full socket or the turn
+//! budget has held back.
+//!
+//! Two work lists hold this work: `unflushed` for publishers, and `writers` for links. An entry is *new* until a flush
+//! leaves it behind, and *old* from then on (`begin_pass` makes all entries old). [`Direct::flush_new`] writes only new
+//! output, so a call or handler does not pay for an earlier backlog. [`Direct::flush_old`] serves the backlog
+//! round-robin. Both stop at a [`Quota`], the amount that one step may write. Only a strict budget limits it.
 
 use super::link::{Link, Stage};
 use super::publisher::Publisher;
@@ -9,7 +15,8 @@ use crate::io::shared::{Quota, Shared};
 use crate::io::socket::{Contents, SocketId};
 
 impl Direct {
-    /// Returns whether the batch is full.
+    /// Stages a message, so that several share one write to each subscriber. Returns whether the staging buffer is
+    /// full, and [`Direct::empty_batch`] should follow.
     #[inline]
     pub(in crate::io) fn publish(
         &mut self,
@@ -24,17 +31,20 @@ impl Direct {
         let publisher =
             listener.and_then(|listener| listener.publisher.as_mut()).ok_or(SendRefused::NoSocket)?;
         let is_full = publisher.publish(&mut shared.pool, topic, parts, contents)?;
-        if publisher.readers() > 0 && !std::mem::replace(&mut publisher.is_listed, true) {
+        if publisher.readers() > 0 && !publisher.is_listed {
+            publisher.is_listed = true;
             self.unflushed.push(key);
         }
         Ok(is_full)
     }
 
+    /// Returns whether every subscriber of `topic` has room for a message that must not be dropped.
     #[inline]
     pub(in crate::io) fn check_room(&mut self, socket: SocketId, topic: &[u8]) -> bool {
         self.publisher_mut(socket).is_none_or(|publisher| publisher.check_room(topic))
     }
 
+    /// Drops the message that a publisher retains for `topic`. Returns whether there was one.
     pub(in crate::io) fn forget_retained(
         &mut self,
         shared: &mut Shared,
@@ -44,6 +54,7 @@ impl Direct {
         self.publisher_mut(socket).is_some_and(|publisher| publisher.forget(topic, &mut shared.pool))
     }
 
+    /// Writes a publisher's staged messages for one step, and moves the remainder to the subscribers' queues.
     pub(in crate::io) fn empty_batch(&mut self, shared: &mut Shared, socket: SocketId) {
         if let Some(publisher) =
             self.listeners.get_mut(key_of_listener(socket)).and_then(|it| it.publisher.as_mut())
@@ -55,6 +66,8 @@ impl Direct {
         }
     }
 
+    /// Writes a link's buffered output whatever the budget, unless the socket is full. Otherwise a probe or ACK could
+    /// wait many turns behind a large message, and a healthy connection would seem dead.
     pub(in crate::io) fn hurry(&mut self, shared: &mut Shared, SocketId(key): SocketId) {
         if self.links.all.get(key).is_some_and(|link| link.has_rest() && !link.is_full()) {
             shared.with_steps_of(usize::MAX, |shared| self.links.flush(shared, key.index()));
@@ -71,7 +84,7 @@ impl Direct {
         self.unflushed.has_new() || self.links.writers.has_new()
     }
 
-    /// Writes the new output as far as `quota` allows. The rest joins the output that waits.
+    /// Writes new output as far as `quota` allows. What is left becomes old.
     #[inline]
     pub(in crate::io) fn flush_new(&mut self, shared: &mut Shared, quota: Quota) {
         while shared.allows(quota) {
@@ -87,7 +100,7 @@ impl Direct {
         self.links.writers.begin_pass();
     }
 
-    /// Writes the output that has waited longest, as far as `quota` allows.
+    /// Writes the oldest output as far as `quota` allows. Links and publishers alternate, so neither starves the other.
     pub(in crate::io) fn flush_old(&mut self, shared: &mut Shared, quota: Quota) {
         while self.has_output() && shared.allows(quota) {
             self.links.writers.begin_pass();
@@ -103,12 +116,13 @@ impl Direct {
         self.links.writers.begin_pass();
     }
 
-    /// Returns how many subscribers and links have had their step, and how many wait for one.
+    /// Returns how many deferred writes to subscribers and links are done, and how many wait.
     pub(in crate::io) fn progress(&self) -> (u64, u64) {
         let publishers = self.unflushed.iter().filter_map(|key| self.listeners.get(*key)?.publisher.as_ref());
         (self.served, (publishers.map(Publisher::readers).sum::<usize>() + self.links.writers.len()) as u64)
     }
 
+    /// Writes a publisher's staged messages as far as `quota` allows, and lists it again if subscribers still wait.
     fn write_staged(&mut self, shared: &mut Shared, key: Key, quota: Quota) {
         let Some(publisher) = self.listeners.get_mut(key).and_then(|it| it.publisher.as_mut()) else {
             return;
@@ -125,6 +139,7 @@ impl Direct {
         }
     }
 
+    /// Continues the output of a link whose index was taken from the list of writers.
     fn write_link(&mut self, shared: &mut Shared, index: u32) {
         self.served += 1;
         if !self.links.unlist_writer(index) {
@@ -139,21 +154,25 @@ impl Direct {
             }
             Stage::Subscribed => _ = self.write_queued(shared, index),
             Stage::Closing { .. } => self.step_close(shared, index),
+            // A link that is not established yet writes in its own steps.
             Stage::Handshaking(_) | Stage::AwaitingFirstRecord(_) | Stage::Ended => {
-                self.links.schedule(index)
+                self.links.schedule(index);
             }
         }
     }
 
-    /// Writes what is queued on a link. Returns whether nothing is left.
+    /// Writes a link's buffered output and its subscriber's queue, if it has one, for one step. Returns whether nothing
+    /// is left, and otherwise asks the poller to report room.
     pub(super) fn write_queued(&mut self, shared: &mut Shared, index: u32) -> bool {
         let Link { listener, subscriber, .. } = self.links.all[index];
         let publisher = listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
         let is_drained = match publisher.zip(subscriber) {
             Some((publisher, number)) => {
                 let is_drained = publisher.drain(shared, &mut self.links, number);
-                if let Some(listener) = listener.filter(|_| publisher.needs_step()) {
-                    self.schedule(listener);
+                if let Some(listener) = listener {
+                    if publisher.needs_step() {
+                        self.schedule(listener);
+                    }
                 }
                 is_drained
             }
