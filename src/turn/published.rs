@@ -45,7 +45,7 @@ pub(super) fn serve(
     }
     while core.rotation.may_read() {
         match core.io.receive(socket, &mut records.inbound) {
-            Reading::Record => handle(core, index, records, host),
+            Reading::Record => deliver_frame(core, index, records, host),
             other => intake::note_no_record(core, socket, other),
         }
         step_done(core);
@@ -71,7 +71,7 @@ fn serve_held(
         // The event of a gap must come first.
         Some((batch.walk().record().bytes as u64, batch.left()))
     } else {
-        deliver_batch(core, index, &batch, host, may_go_on)
+        deliver_records(core, index, &batch, host, may_go_on)
     };
     if let Some((bytes, rest)) = left {
         batch.keep(rest);
@@ -110,7 +110,7 @@ fn serve_latest(
         } else {
             is_emptied = false;
             match core.io.receive(socket, &mut records.inbound) {
-                Reading::Record => keep(core, index, records),
+                Reading::Record => conflate_frame(core, index, records),
                 Reading::Nothing if subscribing::expects_more(core, index, socket) => {
                     reach_watermark(core, socket);
                     core.rotation.passed_over();
@@ -134,12 +134,12 @@ fn reach_watermark(core: &mut Core, socket: SocketId) {
     }
 }
 
-fn keep(core: &mut Core, index: ConnectionIx, records: &mut Records) {
+fn conflate_frame(core: &mut Core, index: ConnectionIx, records: &mut Records) {
     scan::update(core, index);
     core.rotation.note_unknown_sender();
-    match subscribing::take(core, index, &records.inbound.content()) {
+    match subscribing::handle_frame(core, index, &records.inbound.content()) {
         Some(Published::Record) => subscribing::keep_latest(core, index, records, 1),
-        Some(Published::Batch { records: count, last }) => {
+        Some(Published::Envelope { records: count, last }) => {
             records.inbound.open_envelope(RECORDS_AT, count, last);
             let mut walk = records.inbound.walk();
             while walk.go_on() {}
@@ -161,50 +161,50 @@ fn deliver_latest(core: &mut Core, index: ConnectionIx, records: &mut Records, h
         let load = load_of(record.left());
         return drop(core.rotation.hold_entry(offered, record, load));
     }
-    deliver_batch(core, index, &record, host, |_, _| Break(()));
+    deliver_records(core, index, &record, host, |_, _| Break(()));
     core.io.give_back(records, record);
     catching_up::report_if_delivered(core, index);
 }
 
-fn handle(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mut ToHost<'_>) {
+fn deliver_frame(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mut ToHost<'_>) {
     scan::update(core, index);
     let Some(account) = core.table.get(index).map(|connection| connection.account) else { return };
     let received = records.inbound.content();
     // A single record goes straight to the host, unless an event or a scan must come first.
-    let only = match subscribing::take(core, index, &received) {
+    let only = match subscribing::handle_frame(core, index, &received) {
         None => return core.rotation.charge_read(account, received.bytes as u64),
         Some(Published::Record) => (!core.is_in_the_way()).then_some((received, 0)),
         // With many topics, most batches have one record. That needs no walk.
-        Some(Published::Batch { records: 1, last }) if !core.is_in_the_way() => {
+        Some(Published::Envelope { records: 1, last }) if !core.is_in_the_way() => {
             let Some(only) = received.parts.get(0).and_then(|batch| batch::cut(batch, RECORDS_AT)) else {
                 return;
             };
             Some((Received { head: received.head, ..Received::batched(only) }, last))
         }
-        Some(Published::Batch { records: count, last }) => {
+        Some(Published::Envelope { records: count, last }) => {
             records.inbound.open_envelope(RECORDS_AT, count, last);
             None
         }
     };
     let Some((Received { head: topic, parts, bytes, .. }, number)) = only else {
-        return offer(core, index, account, records, host);
+        return deliver_or_hold(core, index, account, records, host);
     };
     core.rotation.charge_read(account, bytes as u64);
-    if let Some(publisher) = subscribing::wanted(core, index, topic) {
-        pass(core, (index, number), Event::Published { publisher: &publisher, topic, parts }, host);
+    if let Some(publisher) = subscribing::source_if_wanted(core, index, topic) {
+        pass_to_host(core, (index, number), Event::Published { publisher: &publisher, topic, parts }, host);
     }
 }
 
 /// Gives the host a record, whose connection and number its handler can ask for.
 #[inline]
-fn pass(core: &mut Core, place: (ConnectionIx, u64), event: Event<'_>, host: &mut ToHost<'_>) {
+fn pass_to_host(core: &mut Core, place: (ConnectionIx, u64), event: Event<'_>, host: &mut ToHost<'_>) {
     core.receiving.published = Some(place);
     host.pass(core, event);
     core.receiving.published = None;
 }
 
 /// Delivers the records of the frame that was just read, and holds those that must wait.
-fn offer(
+fn deliver_or_hold(
     core: &mut Core,
     index: ConnectionIx,
     account: AccountKey,
@@ -220,7 +220,7 @@ fn offer(
         Offer::Hold(offered) => offered,
         Offer::Deliver | Offer::Gone => {
             let Some((Offer::Hold(offered), rest)) =
-                deliver_batch(core, index, &records.inbound, host, may_go_on)
+                deliver_records(core, index, &records.inbound, host, may_go_on)
             else {
                 return;
             };
@@ -234,7 +234,7 @@ fn offer(
 
 /// Delivers the first record of a batch, and further ones while `may_go_on` charges them. Returns what that
 /// has stopped with, and the rest.
-fn deliver_batch<Stop>(
+fn deliver_records<Stop>(
     core: &mut Core,
     index: ConnectionIx,
     batch: &Inbound,
@@ -251,11 +251,11 @@ fn deliver_batch<Stop>(
         };
         let removals = core.topologies.subscribing(topology)?.removals;
         if checked.replace(removals) != Some(removals) || publisher.is_none() {
-            publisher = subscribing::wanted(core, index, topic);
+            publisher = subscribing::source_if_wanted(core, index, topic);
         }
         if let Some(publisher) = &publisher {
             let event = Event::Published { publisher, topic, parts: walk.record().parts };
-            pass(core, (index, batch.number_at(&walk)), event, host);
+            pass_to_host(core, (index, batch.number_at(&walk)), event, host);
         }
         if !walk.go_on() {
             return None;

@@ -42,11 +42,11 @@ use crate::wire::zmtp;
 /// What a write to a link returns if its socket is broken.
 const BROKEN: usize = usize::MAX;
 /// A batch of this size leaves at once.
-const BATCH_BYTES: usize = 64 << 10;
+const STAGING_BYTES_MAX: usize = 64 << 10;
 /// Queueing a message for a subscriber takes as long as writing so many bytes.
 const QUEUEING_BYTES: usize = 64;
 /// Nothing can be replaced in the kernel. So it gets about one batch ahead of the link, or this much.
-const LATEST_UNSENT_BYTES: usize = 16 << 10;
+const LATEST_UNSENT_BYTES_MIN: usize = 16 << 10;
 
 struct Subscriber {
     /// `None` once it has gone, while its filters are being removed.
@@ -54,9 +54,9 @@ struct Subscriber {
     /// With their serials. No counts, because libzmq's subscriber sends each subscription to a prefix, but only its last cancellation.
     filters: BTreeMap<Prefix, u64>,
     /// Whether its last change added a filter.
-    is_growing: bool,
+    is_adding_filters: bool,
     /// Its messages in the batch, by their numbers.
-    runs: Vec<Range<u32>>,
+    staged: Vec<Range<u32>>,
     /// Its messages in the store, and how many of their bytes were written. Under TLS, written ones stay until they have left.
     queue: VecDeque<u32>,
     at: usize,
@@ -80,12 +80,12 @@ impl Subscriber {
 
     /// Returns how many of its messages are in its queue or in the batch.
     fn waiting(&self) -> usize {
-        self.queue.len() + self.runs.iter().map(Range::len).sum::<usize>()
+        self.queue.len() + self.staged.iter().map(Range::len).sum::<usize>()
     }
 }
 
 #[derive(Clone, Copy)]
-struct StagedRecord {
+struct StagedMessage {
     /// Where it begins in the bytes of the batch.
     at: usize,
     contents: Contents,
@@ -96,7 +96,7 @@ struct StagedRecord {
 #[derive(Default)]
 struct Staging {
     bytes: Vec<u8>,
-    messages: Vec<StagedRecord>,
+    messages: Vec<StagedMessage>,
     /// For each message, its version among the retained ones. It is empty unless the publisher retains.
     versions: Vec<Option<Version>>,
     has_stored: bool,
@@ -107,15 +107,15 @@ struct Staging {
 }
 
 impl Staging {
-    fn bytes_of(&self, run: &Range<u32>) -> &[u8] {
-        let end = self.messages.get(run.end as usize).map_or(self.bytes.len(), |next| next.at);
-        &self.bytes[self.messages[run.start as usize].at..end]
+    fn bytes_of(&self, range: &Range<u32>) -> &[u8] {
+        let end = self.messages.get(range.end as usize).map_or(self.bytes.len(), |next| next.at);
+        &self.bytes[self.messages[range.start as usize].at..end]
     }
 }
 
 pub(super) struct Publisher {
     channel: ChannelName,
-    overflow: Hint,
+    overflow_hint: Hint,
     subscribers: Slab<Subscriber>,
     filters: Filters,
     staging: Staging,
@@ -128,7 +128,7 @@ pub(super) struct Publisher {
     /// The subscribers whose replay can take a step or whose marker is due, the longest wait first. A number may be out of date.
     replays: VecDeque<u32>,
     /// The bounds of a queue: for all messages, and for those without records, which nothing replaces.
-    frames_max: usize,
+    queue_max: usize,
     controls_max: usize,
     filters_max: usize,
     subscribers_max: usize,
@@ -142,7 +142,7 @@ pub(super) struct Publisher {
     /// No subscriber begins to count by time before this.
     pub(super) counts_at: Option<WatchTime>,
     /// Subscribers that have gone and still have filters.
-    gone: Vec<u32>,
+    departed: Vec<u32>,
     /// The records that were dropped, once for each subscriber.
     pub(super) dropped: u64,
     /// Whether it is on the list of publishers with a batch.
@@ -152,13 +152,13 @@ pub(super) struct Publisher {
 impl Publisher {
     pub(super) fn new(
         channel: ChannelName,
-        frames_max: u32,
+        queue_max: u32,
         filters_max: u32,
         subscribers_max: Option<u32>,
     ) -> Self {
         Self {
             channel,
-            overflow: Hint::default(),
+            overflow_hint: Hint::default(),
             subscribers: Slab::new(),
             filters: Filters::default(),
             staging: Staging::default(),
@@ -167,8 +167,8 @@ impl Publisher {
             source: None,
             serial: 0,
             replays: VecDeque::new(),
-            frames_max: frames_max as usize,
-            controls_max: frames_max as usize,
+            queue_max: queue_max as usize,
+            controls_max: queue_max as usize,
             filters_max: filters_max as usize,
             subscribers_max: subscribers_max.map_or(usize::MAX, |most| most as usize),
             keeps_latest: false,
@@ -177,15 +177,15 @@ impl Publisher {
             count: 0,
             changes: Vec::new(),
             counts_at: None,
-            gone: Vec::new(),
+            departed: Vec::new(),
             is_listed: false,
             dropped: 0,
         }
     }
 
     /// Lets a message replace a waiting one of its topic, in queues of this length.
-    pub(super) fn keep_latest(self, frames_max: u32) -> Self {
-        Self { keeps_latest: true, frames_max: frames_max as usize, ..self }
+    pub(super) fn keep_latest(self, queue_max: u32) -> Self {
+        Self { keeps_latest: true, queue_max: queue_max as usize, ..self }
     }
 
     pub(super) fn retain_latest(self, bytes_max: u64) -> Self {
@@ -197,7 +197,7 @@ impl Publisher {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.subscribers.len() - self.gone.len() >= self.subscribers_max
+        self.subscribers.len() - self.departed.len() >= self.subscribers_max
     }
 
     /// Drops the retained message of a topic. Returns whether there was one.
@@ -218,8 +218,8 @@ impl Publisher {
         self.subscribers.insert(Subscriber {
             link: Some(link),
             filters: BTreeMap::new(),
-            is_growing: false,
-            runs: Vec::new(),
+            is_adding_filters: false,
+            staged: Vec::new(),
             queue: VecDeque::new(),
             at: 0,
             controls: 0,
@@ -234,21 +234,21 @@ impl Publisher {
     }
 
     /// Removes a subscriber whose link has ended. [`Publisher::tidy`] removes its filters.
-    pub(super) fn remove(&mut self, number: u32, pool: &mut Pool) {
-        let subscriber = &mut self.subscribers[number as usize];
+    pub(super) fn remove(&mut self, slot: u32, pool: &mut Pool) {
+        let subscriber = &mut self.subscribers[slot as usize];
         subscriber.link = None;
         if subscriber.counts_at.take().is_none() {
             self.count -= 1;
             self.changes.push(self.count);
         }
-        self.drop_queue(number, pool);
-        self.drop_runs(number);
-        self.gone.push(number);
+        self.drop_queue(slot, pool);
+        self.drop_staged(slot);
+        self.departed.push(slot);
     }
 
     /// Drops what waits for a subscriber whose link can carry nothing more.
-    fn drop_queue(&mut self, number: u32, pool: &mut Pool) {
-        let subscriber = &mut self.subscribers[number as usize];
+    fn drop_queue(&mut self, slot: u32, pool: &mut Pool) {
+        let subscriber = &mut self.subscribers[slot as usize];
         (subscriber.at, subscriber.controls) = (0, 0);
         subscriber.replay = Replay::default();
         subscriber.markers = Markers::default();
@@ -258,11 +258,11 @@ impl Publisher {
             self.dropped += records;
             self.store.release(message, pool);
         }
-        self.update_room(number);
+        self.update_room(slot);
     }
 
     pub(super) fn has_links(&self) -> bool {
-        self.subscribers.len() > self.gone.len()
+        self.subscribers.len() > self.departed.len()
     }
 
     pub(super) fn counts(&self, links: &Links) -> impl Iterator<Item = SubscriberCounts> {
@@ -292,12 +292,12 @@ impl Publisher {
     }
 
     /// Returns whether a subscriber has asked for beacons, which a plain SUB socket does not.
-    pub(super) fn wants_beacons(&self, number: u32) -> bool {
-        self.subscribers[number as usize].filters.contains_key(&RESERVED_TOPIC[..])
+    pub(super) fn wants_beacons(&self, slot: u32) -> bool {
+        self.subscribers[slot as usize].filters.contains_key(&RESERVED_TOPIC[..])
     }
 
-    pub(super) fn has_queue(&self, number: u32) -> bool {
-        !self.subscribers[number as usize].queue.is_empty()
+    pub(super) fn has_queue(&self, slot: u32) -> bool {
+        !self.subscribers[slot as usize].queue.is_empty()
     }
 
     /// Returns how many subscribers wait for their part of the batch.
@@ -320,27 +320,31 @@ impl Publisher {
             let put = retained.put(topic, parts, self.serial, &mut self.store, pool);
             version = Some(put.ok_or(SendRefused::WouldBlock)?);
         }
-        let (number, mut is_wanted) = (self.staging.messages.len() as u32, false);
+        let (slot, mut is_wanted) = (self.staging.messages.len() as u32, false);
         self.filters.find(topic, |reader| {
             // The filters of a subscriber that has gone are removed in steps.
-            let Subscriber { link: Some(_), runs, .. } = &mut self.subscribers[reader as usize] else {
+            let Subscriber { link: Some(_), staged, .. } = &mut self.subscribers[reader as usize] else {
                 return;
             };
             is_wanted = true;
-            match runs.last_mut() {
-                Some(run) if run.end >= number => run.end = number + 1,
-                Some(_) => runs.push(number..number + 1),
+            match staged.last_mut() {
+                Some(range) if range.end >= slot => range.end = slot + 1,
+                Some(_) => staged.push(slot..slot + 1),
                 None => {
-                    runs.push(number..number + 1);
+                    staged.push(slot..slot + 1);
                     self.staging.readers.push_back(reader);
                 }
             }
         });
         if is_wanted {
-            if number == 0 {
+            if slot == 0 {
                 self.staging.bytes = pool.take_for(parts.iter().map(|part| part.len()).sum());
             }
-            self.staging.messages.push(StagedRecord { at: self.staging.bytes.len(), contents, stored: None });
+            self.staging.messages.push(StagedMessage {
+                at: self.staging.bytes.len(),
+                contents,
+                stored: None,
+            });
             if self.retained.is_some() {
                 self.staging.versions.push(version);
             }
@@ -348,13 +352,14 @@ impl Publisher {
             zmtp::put_message(&mut self.staging.bytes, topic, parts);
         }
         // Half of a queue is sure to be free for a burst. So the batch must fit into the other half.
-        Ok(self.staging.bytes.len() >= BATCH_BYTES || self.staging.messages.len() >= self.controls_max / 2)
+        Ok(self.staging.bytes.len() >= STAGING_BYTES_MAX
+            || self.staging.messages.len() >= self.controls_max / 2)
     }
 
     /// Writes the batch to its subscribers, as far as `quota` allows.
     pub(super) fn flush(&mut self, shared: &mut Shared, links: &mut Links, quota: Quota) {
-        while let Some(number) = shared.allows(quota).then(|| self.staging.readers.pop_front()).flatten() {
-            self.serve(shared, links, number, true);
+        while let Some(slot) = shared.allows(quota).then(|| self.staging.readers.pop_front()).flatten() {
+            self.serve(shared, links, slot, true);
         }
         if self.staging.readers.is_empty() {
             if mem::take(&mut self.staging.has_stored) {
@@ -372,8 +377,8 @@ impl Publisher {
     /// Writes a full batch for one step, and queues the rest.
     pub(super) fn empty_batch(&mut self, shared: &mut Shared, links: &mut Links) {
         let quota = shared.quota();
-        while let Some(number) = self.staging.readers.pop_front() {
-            self.serve(shared, links, number, shared.allows(quota));
+        while let Some(slot) = self.staging.readers.pop_front() {
+            self.serve(shared, links, slot, shared.allows(quota));
         }
         self.flush(shared, links, quota);
     }
@@ -381,56 +386,56 @@ impl Publisher {
     /// Writes a subscriber's queue until that has room for its part of the batch, or the socket is full. So it loses nothing
     /// to the budget.
     #[cold]
-    fn make_room(&mut self, shared: &mut Shared, links: &mut Links, number: u32) {
+    fn make_room(&mut self, shared: &mut Shared, links: &mut Links, slot: u32) {
         // The limit of a replay must cost no record.
         let link =
-            self.subscribers[number as usize].link.filter(|_| self.retained.is_some() && !self.keeps_latest);
+            self.subscribers[slot as usize].link.filter(|_| self.retained.is_some() && !self.keeps_latest);
         link.and_then(|link| links.all[link].stream()).inspect(|stream| stream.limit_unsent(0));
         loop {
-            let place = |it: &Subscriber| (it.queue.len(), it.at);
-            let before = place(&self.subscribers[number as usize]);
-            let is_drained = self.drain(shared, links, number);
-            let subscriber = &self.subscribers[number as usize];
-            if is_drained || subscriber.waiting() <= self.frames_max || place(subscriber) == before {
+            let position = |it: &Subscriber| (it.queue.len(), it.at);
+            let before = position(&self.subscribers[slot as usize]);
+            let is_drained = self.drain(shared, links, slot);
+            let subscriber = &self.subscribers[slot as usize];
+            if is_drained || subscriber.waiting() <= self.queue_max || position(subscriber) == before {
                 return;
             }
         }
     }
 
     /// Takes a subscriber's messages out of the batch. Queues them, unless it `may_write` and the socket takes them.
-    pub(super) fn serve(&mut self, shared: &mut Shared, links: &mut Links, number: u32, may_write: bool) {
-        let Some(subscriber) = self.subscribers.get(number as usize).filter(|it| !it.runs.is_empty()) else {
+    pub(super) fn serve(&mut self, shared: &mut Shared, links: &mut Links, slot: u32, may_write: bool) {
+        let Some(subscriber) = self.subscribers.get(slot as usize).filter(|it| !it.staged.is_empty()) else {
             return;
         };
         let Some(link) = subscriber.link else { return };
         // A socket that has refused bytes is tried again when it has room, or before a drop.
-        if subscriber.waiting() > self.frames_max && (may_write || !links.all[link].is_full()) {
-            self.make_room(shared, links, number);
+        if subscriber.waiting() > self.queue_max && (may_write || !links.all[link].is_full()) {
+            self.make_room(shared, links, slot);
         }
         if self.staging.has_beacon {
-            self.subscribers[number as usize].markers.has_dropped = false;
+            self.subscribers[slot as usize].markers.has_dropped = false;
         }
-        if let Some(latest) = &mut self.subscribers[number as usize].latest {
+        if let Some(latest) = &mut self.subscribers[slot as usize].latest {
             let bytes =
-                self.staging.bytes.len().clamp(LATEST_UNSENT_BYTES, 1 << 30).next_power_of_two() as u32;
+                self.staging.bytes.len().clamp(LATEST_UNSENT_BYTES_MIN, 1 << 30).next_power_of_two() as u32;
             if let Some(stream) = links.all[link].stream().filter(|_| bytes > latest.unsent_max) {
                 stream.limit_unsent(bytes);
                 latest.unsent_max = bytes;
             }
         }
-        let holds_back = self.is_closing() && !self.subscribers[number as usize].replay.owed.is_empty();
-        let is_clear = may_write && !holds_back && !self.has_queue(number) && !links.all[link].has_rest();
-        let slices = self.subscribers[number as usize].runs.iter().map(|run| self.staging.bytes_of(run));
+        let holds_back = self.is_closing() && !self.subscribers[slot as usize].replay.owed.is_empty();
+        let is_clear = may_write && !holds_back && !self.has_queue(slot) && !links.all[link].has_rest();
+        let slices = self.subscribers[slot as usize].staged.iter().map(|range| self.staging.bytes_of(range));
         let written = if is_clear { links.write(shared, link, slices.clone()) } else { 0 };
         if written == BROKEN {
-            return self.drop_runs(number);
+            return self.drop_staged(slot);
         }
         if written == slices.map(<[u8]>::len).sum::<usize>() {
-            return self.subscribers[number as usize].runs.clear();
+            return self.subscribers[slot as usize].staged.clear();
         }
         let unsent = links.all[link].unsent().min(written);
-        self.subscribers[number as usize].at += unsent;
-        self.enqueue(shared, number, written - unsent);
+        self.subscribers[slot as usize].at += unsent;
+        self.enqueue(shared, slot, written - unsent);
         if is_clear {
             links.want_room(shared, link, true);
         } else if !links.all[link].wants_room() {
@@ -440,13 +445,13 @@ impl Publisher {
 
     /// Queues a subscriber's messages of the batch beyond the `written` bytes, and drops those that find no room.
     #[cold]
-    fn enqueue(&mut self, shared: &mut Shared, number: u32, mut written: usize) {
-        let subscriber = &mut self.subscribers[number as usize];
+    fn enqueue(&mut self, shared: &mut Shared, slot: u32, mut written: usize) {
+        let subscriber = &mut self.subscribers[slot as usize];
         let mut has_overflowed = false;
-        for message in subscriber.runs.drain(..).flatten() {
+        for message in subscriber.staged.drain(..).flatten() {
             shared.count_work(QUEUEING_BYTES);
             let bytes = self.staging.bytes_of(&(message..message + 1));
-            let StagedRecord { contents: Contents { records, is_lossless, is_stop }, stored, .. } =
+            let StagedMessage { contents: Contents { records, is_lossless, is_stop }, stored, .. } =
                 self.staging.messages[message as usize];
             if written >= bytes.len() {
                 written -= bytes.len();
@@ -457,18 +462,18 @@ impl Publisher {
                 continue;
             }
             let Subscriber { latest, queue, at, controls, markers, replay, .. } = subscriber;
-            let place = latest.as_ref().and_then(|it| it.find(bytes, queue, &self.store, *at));
+            let position = latest.as_ref().and_then(|it| it.find(bytes, queue, &self.store, *at));
             let mut dropped = records;
-            if place.is_some()
+            if position.is_some()
                 || is_lossless
-                || queue.len() < self.frames_max && (records > 0 || *controls < self.controls_max)
+                || queue.len() < self.queue_max && (records > 0 || *controls < self.controls_max)
             {
                 let stored = stored.unwrap_or_else(|| self.store.insert(bytes, records, &mut shared.pool));
                 (self.staging.messages[message as usize].stored, self.staging.has_stored) =
                     (Some(stored), true);
-                self.store.retain(stored);
-                if let Some(place) = place {
-                    let old = mem::replace(&mut queue[place], stored);
+                self.store.add_reference(stored);
+                if let Some(position) = position {
+                    let old = mem::replace(&mut queue[position], stored);
                     dropped = self.store.records(old);
                     shared.replaced += u64::from(dropped);
                     self.store.release(old, &mut shared.pool);
@@ -492,38 +497,38 @@ impl Publisher {
             self.dropped += u64::from(dropped);
         }
         if has_overflowed {
-            self.overflow.give(anonymous!(
+            self.overflow_hint.give(anonymous!(
                 "Fanout {}: records are dropped, because the queue to a subscriber is full; raise `queue_records_max` \
                  for bursts, or wait for room with `try_publish` (`publish_wait` in tokio and Python)",
                 self.channel
             ));
         }
-        self.update_room(number);
+        self.update_room(slot);
     }
 
     /// Drops a subscriber's messages of the batch, because its link has ended.
     #[cold]
-    fn drop_runs(&mut self, number: u32) {
-        let subscriber = &mut self.subscribers[number as usize];
+    fn drop_staged(&mut self, slot: u32) {
+        let subscriber = &mut self.subscribers[slot as usize];
         let messages =
-            subscriber.runs.drain(..).flatten().map(|message| self.staging.messages[message as usize]);
+            subscriber.staged.drain(..).flatten().map(|message| self.staging.messages[message as usize]);
         let records: u64 = messages.map(|message| u64::from(message.contents.records)).sum();
         subscriber.dropped += records;
         self.dropped += records;
     }
 
     /// Begins to write a queue that has just got messages, unless its socket is waiting for room.
-    fn write_queue(&mut self, shared: &mut Shared, links: &mut Links, number: u32, link: u32) {
+    fn write_queue(&mut self, shared: &mut Shared, links: &mut Links, slot: u32, link: u32) {
         if !links.all[link].wants_room() {
-            let is_drained = self.drain(shared, links, number);
+            let is_drained = self.drain(shared, links, slot);
             links.want_room(shared, link, !is_drained);
         }
     }
 
     /// Writes what is queued for a subscriber. Returns whether nothing is left.
-    pub(super) fn drain(&mut self, shared: &mut Shared, links: &mut Links, number: u32) -> bool {
+    pub(super) fn drain(&mut self, shared: &mut Shared, links: &mut Links, slot: u32) -> bool {
         let Subscriber { link: Some(link), queue, at, controls, replay, markers, .. } =
-            &mut self.subscribers[number as usize]
+            &mut self.subscribers[slot as usize]
         else {
             return true;
         };
@@ -542,7 +547,7 @@ impl Publisher {
         let written =
             shared.with_steps_of(first.saturating_sub(*at), |shared| links.write(shared, *link, slices));
         if written == BROKEN {
-            self.drop_queue(number, &mut shared.pool);
+            self.drop_queue(slot, &mut shared.pool);
             return true;
         }
         *at += written;
@@ -564,10 +569,10 @@ impl Publisher {
             *at = 0;
         }
         let link = *link;
-        self.update_room(number);
+        self.update_room(slot);
         if !self.is_closing() {
-            self.list_replay(number);
-        } else if is_drained && self.queue_last(shared, number) {
+            self.list_replay(slot);
+        } else if is_drained && self.refill_closing_queue(shared, slot) {
             links.list_writer(link);
             return false;
         }

@@ -10,7 +10,7 @@ struct Stored {
     /// How many of the host's records it carries.
     records: u32,
     /// How many subscribers wait for it, and the batch or its retained topic.
-    waiting: u32,
+    references: u32,
 }
 
 #[derive(Default)]
@@ -29,26 +29,26 @@ impl Store {
 
     /// Does the same without a copy.
     pub(super) fn adopt(&mut self, bytes: Vec<u8>, records: u32) -> u32 {
-        self.messages.insert(Stored { bytes, records, waiting: 1 }) as u32
+        self.messages.insert(Stored { bytes, records, references: 1 }) as u32
     }
 
-    pub(super) fn get(&self, number: u32) -> &[u8] {
-        &self.messages[number as usize].bytes
+    pub(super) fn get(&self, key: u32) -> &[u8] {
+        &self.messages[key as usize].bytes
     }
 
-    pub(super) fn records(&self, number: u32) -> u32 {
-        self.messages[number as usize].records
+    pub(super) fn records(&self, key: u32) -> u32 {
+        self.messages[key as usize].records
     }
 
-    pub(super) fn retain(&mut self, number: u32) {
-        self.messages[number as usize].waiting += 1;
+    pub(super) fn add_reference(&mut self, key: u32) {
+        self.messages[key as usize].references += 1;
     }
 
-    pub(super) fn release(&mut self, number: u32, pool: &mut Pool) {
-        let waiting = &mut self.messages[number as usize].waiting;
-        *waiting -= 1;
-        if *waiting == 0 {
-            pool.give_back(self.messages.remove(number as usize).bytes);
+    pub(super) fn release(&mut self, key: u32, pool: &mut Pool) {
+        let references = &mut self.messages[key as usize].references;
+        *references -= 1;
+        if *references == 0 {
+            pool.give_back(self.messages.remove(key as usize).bytes);
         }
     }
 }

@@ -64,7 +64,7 @@ pub(super) fn ask_again(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-pub(super) fn take_marker(core: &mut Core, index: ConnectionIx, change: ChangeId) {
+pub(super) fn handle_marker(core: &mut Core, index: ConnectionIx, change: ChangeId) {
     let Some(connection) = core.table.get_mut(index) else { return };
     let next = connection.subscription.progress.as_mut().and_then(|it| it.next.as_mut());
     if let Some((_, awaited)) = next.filter(|(_, awaited)| *awaited == Awaited::Marker(change)) {

@@ -139,11 +139,11 @@ pub(crate) fn step(core: &mut Core) {
             drain.watermark = None;
         }
     }
-    review_at(core, index, now.plus(REVIEW_INTERVAL));
+    schedule_review(core, index, now.plus(REVIEW_INTERVAL));
 }
 
 /// Sets the next review of a stream, unless it is done.
-fn review_at(core: &mut Core, index: ConnectionIx, at: WatchTime) {
+fn schedule_review(core: &mut Core, index: ConnectionIx, at: WatchTime) {
     let Some(connection) = core.table.get_mut(index).filter(|it| !it.awaits_sweep()) else { return };
     let Some(drain) = &mut connection.subscription.drain else { return };
     let is_done = drain.stage == DrainStage::Done;
@@ -212,7 +212,7 @@ pub(super) fn note_frame(drain: &mut StreamDrain, topic: &[u8], now: WatchTime) 
 
 /// Handles a marker. The first one of a connection only shows that its publisher has markers.
 #[cold]
-pub(super) fn take_marker(core: &mut Core, index: ConnectionIx, marker: Marker) {
+pub(super) fn handle_marker(core: &mut Core, index: ConnectionIx, marker: Marker) {
     let Some(Connection { subscription, source, .. }) = core.table.get_mut(index) else { return };
     // A marker that comes only after records is another subscriber's, which a proxy has passed on.
     if source.is_none() {
@@ -226,7 +226,7 @@ pub(super) fn take_marker(core: &mut Core, index: ConnectionIx, marker: Marker) 
     };
     drain.stage = DrainStage::Delivering;
     let has_loss = marker.has_loss || subscription.lacks_counts;
-    review_at(core, index, core.watch.moment().watched);
+    schedule_review(core, index, core.watch.moment().watched);
     if has_loss {
         core.note_cut();
     }
@@ -236,14 +236,14 @@ pub(super) fn take_marker(core: &mut Core, index: ConnectionIx, marker: Marker) 
 pub(super) fn note_end(core: &mut Core, index: ConnectionIx, end: End) {
     let Some(connection) = core.table.get(index) else { return };
     let subscription = &connection.subscription;
-    let is_whole = match end {
+    let is_complete = match end {
         _ if subscription.drain.as_ref().is_some_and(|it| it.stage == DrainStage::Done) => true,
         End::Lost(LostReason::Orderly) => true,
         // A classic publisher has no other way to close. But after the cancel, this may be a reset that the cancel has caused.
         End::Lost(LostReason::Transport) => connection.run.is_none() && !subscription.is_cancelled(),
         _ => false,
     };
-    if !is_whole {
+    if !is_complete {
         core.note_cut();
     }
 }

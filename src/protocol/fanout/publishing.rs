@@ -86,7 +86,7 @@ pub(crate) fn publish(
                 if topic == STATUS_TOPIC {
                     return Err(SendError::ReservedTopic);
                 }
-                sender.send_batch(numbers);
+                sender.send_envelope(numbers);
                 if !numbers.begin(topic) {
                     return Err(SendError::TopicLimit);
                 }
@@ -141,8 +141,8 @@ pub(crate) fn forget_retained(
 #[inline]
 pub(crate) fn send_batches(core: &mut Core) {
     while let Some(index) = core.sending.batches.pop() {
-        if let Some((mut sender, Some(numbers))) = sender(core, index) {
-            sender.send_batch(numbers);
+        if let Some((mut sender, Some(numbers))) = sender_of(core, index) {
+            sender.send_envelope(numbers);
             sender.finish();
         }
     }
@@ -160,7 +160,7 @@ pub(crate) fn send_beacon(core: &mut Core, channel: &ChannelName) -> Result<(), 
 
 /// Sends a beacon. On a numbered channel the counts go first, so that a lost last record shows.
 pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
-    let Some((mut sender, numbers)) = sender(core, index) else { return };
+    let Some((mut sender, numbers)) = sender_of(core, index) else { return };
     sender.refresh_next();
     if let Some(numbers) = numbers {
         sender.send_counts(numbers);
@@ -196,7 +196,7 @@ pub(crate) fn stop(core: &mut Core, index: TopologyIx, until: ClockTime) {
     core.ends.publishers.push((id, Some(until)));
     let (mut sender, mut numbers) = Sender::of(&mut core.io, &core.table, socket, state);
     if let Some(numbers) = &mut numbers {
-        sender.send_batch(numbers);
+        sender.send_envelope(numbers);
     }
     sender.io.flush_new(sender.io.shared.quota());
     // A full queue must drop neither the rest of a replay, nor the counts that show a slow subscriber what it has missed.
@@ -278,7 +278,7 @@ pub(crate) fn settle(core: &mut Core) {
         let (mut sender, numbers) = Sender::of(&mut core.io, &core.table, socket, state);
         sender.refresh_next();
         if let Some(numbers) = numbers {
-            sender.send_batch(numbers);
+            sender.send_envelope(numbers);
             // All counts would be too much for each change. That of the next topic shows which ones are still to begin.
             match numbers.counts.len() {
                 TOPICS_MAX => numbers.source.emit_counts(0, &[], &mut numbers.batch),
@@ -311,7 +311,7 @@ pub(crate) fn settles_at(Core { sending, topologies, .. }: &Core) -> Option<Cloc
     sending.changed.iter().filter_map(next).min()
 }
 
-fn sender(core: &mut Core, index: TopologyIx) -> Option<(Sender<'_>, Option<&mut Numbers>)> {
+fn sender_of(core: &mut Core, index: TopologyIx) -> Option<(Sender<'_>, Option<&mut Numbers>)> {
     let (socket, state) = core.topologies.publishing(index)?;
     Some(Sender::of(&mut core.io, &core.table, socket, state))
 }
@@ -387,7 +387,7 @@ impl<'a> Sender<'a> {
         }
     }
 
-    fn send_batch(&mut self, numbers: &mut Numbers) {
+    fn send_envelope(&mut self, numbers: &mut Numbers) {
         if !numbers.batch.is_empty() {
             let _ = self.send(&numbers.topic, &[&numbers.batch], std::mem::take(&mut numbers.batched));
             numbers.batch.clear();
@@ -395,7 +395,7 @@ impl<'a> Sender<'a> {
     }
 
     fn send_counts(&mut self, numbers: &mut Numbers) {
-        self.send_batch(numbers);
+        self.send_envelope(numbers);
         let topics = numbers.counts.len();
         for first in (0..topics.max(1)).step_by(COUNTS_MAX) {
             let counts = &numbers.counts[first..topics.min(first + COUNTS_MAX)];

@@ -23,15 +23,15 @@ use crate::wire::numbered::{self, ChangeId, Content, ENVELOPE_BYTES_MAX, Envelop
 use crate::wire::{FanoutRecord, HostState, RESERVED_TOPIC, classify};
 
 /// The most frames that are read from an ended connection. Its publisher may go on sending.
-const UNREAD_FRAMES_MAX: usize = 4_096;
+const FINAL_READS_MAX: usize = 4_096;
 
 /// Returns the size of the largest frame that libzmq accepts for a subscriber with this limit: twice the
 /// limit. If a frame is larger, libzmq ends the connection and reports no reason. A record between the limit
 /// and this size still reaches [`take`], which reports the reason.
 pub(crate) fn frame_bytes_max(topology: &Topology) -> u32 {
-    let has_batches = topology.bytes_max > 0
+    let has_envelopes = topology.bytes_max > 0
         && matches!(&topology.end, TopologyEnd::Subscriber(state) if state.channel.is_some());
-    topology.bytes_max.saturating_mul(2).max(if has_batches { ENVELOPE_BYTES_MAX as u32 } else { 0 })
+    topology.bytes_max.saturating_mul(2).max(if has_envelopes { ENVELOPE_BYTES_MAX as u32 } else { 0 })
 }
 
 /// Subscribes a fresh socket to the application's filters, and then to the beacon's topic. Because of this
@@ -65,14 +65,18 @@ pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
 pub(crate) enum Published {
     Record,
     /// With the sequence number of its last record.
-    Batch {
+    Envelope {
         records: u32,
         last: u64,
     },
 }
 
 /// Handles one record or envelope of a publisher.
-pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>) -> Option<Published> {
+pub(crate) fn handle_frame(
+    core: &mut Core,
+    index: ConnectionIx,
+    received: &Received<'_>,
+) -> Option<Published> {
     let moment = core.watch.moment();
     let connection = core.table.get_mut(index)?;
     connection.note_record(moment.now);
@@ -130,7 +134,7 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
         _ => {}
     }
     if let Some(content) = checked.ok()? {
-        return follow(core, index, head, content);
+        return handle_envelope(core, index, head, content);
     }
     if head == STATUS_TOPIC {
         hints::note_numbered_publisher(core, core.table.get(index)?.topology);
@@ -140,18 +144,23 @@ pub(crate) fn take(core: &mut Core, index: ConnectionIx, received: &Received<'_>
 
 /// Does the same for a frame that has waited, and opens its batch. Returns whether it has records for the host.
 pub(crate) fn open_frame(core: &mut Core, index: ConnectionIx, frame: &mut Inbound) -> bool {
-    let taken = take(core, index, &frame.content());
-    if let Some(Published::Batch { records, last }) = taken {
+    let published = handle_frame(core, index, &frame.content());
+    if let Some(Published::Envelope { records, last }) = published {
         frame.open_envelope(numbered::RECORDS_AT, records, last);
     }
-    taken.is_some()
+    published.is_some()
 }
 
 /// Compares an envelope with the numbers that are expected, and reports each gap.
-fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_>) -> Option<Published> {
+fn handle_envelope(
+    core: &mut Core,
+    index: ConnectionIx,
+    name: &[u8],
+    content: Content<'_>,
+) -> Option<Published> {
     if let Content::Marker(marker) = content {
-        draining::take_marker(core, index, marker);
-        catching_up::take_marker(core, index, marker.change);
+        draining::handle_marker(core, index, marker);
+        catching_up::handle_marker(core, index, marker.change);
         return None;
     }
     if content == Content::Stopped {
@@ -181,7 +190,7 @@ fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_
             let last = first + u64::from(count);
             let (is_new, gap) = state.records(at, topic, name, first..last);
             gap.map(report);
-            return is_new.then_some(Published::Batch { records: count, last });
+            return is_new.then_some(Published::Envelope { records: count, last });
         }
         Content::Counts { topic, counts } if !connection.subscription.has_ended() => {
             let counts =
@@ -201,7 +210,11 @@ fn follow(core: &mut Core, index: ConnectionIx, name: &[u8], content: Content<'_
 /// Returns the publisher of a record, if the host should get the record. A filter of the application must
 /// match the topic, and the connection must still be able to deliver records. Filters match prefixes. So the
 /// filter for the beacon also brings longer topics that begin with the same bytes.
-pub(crate) fn wanted(core: &mut Core, index: ConnectionIx, topic: &[u8]) -> Option<Arc<PublisherInfo>> {
+pub(crate) fn source_if_wanted(
+    core: &mut Core,
+    index: ConnectionIx,
+    topic: &[u8],
+) -> Option<Arc<PublisherInfo>> {
     let Some(connection) = core.table.get(index).filter(|connection| connection.may_deliver()) else {
         report_dropped(core, index, topic, 1);
         return None;
@@ -326,8 +339,9 @@ fn count_gap(
 /// Returns the run of an ended connection, if it is numbered and no other connection may bring its records.
 fn orphaned_run(table: &Table, index: ConnectionIx) -> Option<u64> {
     let &Connection { run, source: Some(_), topology, .. } = table.get(index)? else { return None };
-    let is_twin = |other: &Connection| other.topology == topology && other.run == run && other.may_deliver();
-    run.filter(|_| !table.iter().any(|(_, other)| is_twin(other)))
+    let is_other_path =
+        |other: &Connection| other.topology == topology && other.run == run && other.may_deliver();
+    run.filter(|_| !table.iter().any(|(_, other)| is_other_path(other)))
 }
 
 /// Returns how many new records a frame has that was read after the end of its connection, if that leaves a `run` behind.
@@ -341,8 +355,8 @@ fn count_late(
     core.stats.counters.unadmitted += u64::from(run.is_none());
     let envelope = numbered::parse(head, parts.get(0).unwrap_or_default(), 0).ok();
     let content = envelope.filter(|(source, _)| Some(source.run) == run).map(|(_, content)| content);
-    match content.and_then(|content| follow(core, index, head, content)) {
-        Some(Published::Batch { records, .. }) => records,
+    match content.and_then(|content| handle_envelope(core, index, head, content)) {
+        Some(Published::Envelope { records, .. }) => records,
         _ => 0,
     }
 }
@@ -355,7 +369,7 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     };
     draining::note_end(core, index, how);
     let mut reads =
-        run.and(core.table.socket(socket)).map(|it| it.id).into_iter().cycle().take(UNREAD_FRAMES_MAX);
+        run.and(core.table.socket(socket)).map(|it| it.id).into_iter().cycle().take(FINAL_READS_MAX);
     let (mut dropped, mut frame, mut orphan) = (BTreeMap::<Vec<u8>, u32>::new(), Inbound::default(), None);
     loop {
         match core.rotation.take_held(account) {

@@ -67,7 +67,7 @@ struct Topic {
     name: Arc<[u8]>,
     next: u64,
     /// How many jumps of the numbers removed filters may still explain: one for each removal.
-    excuses: u32,
+    allowed_jumps: u32,
     /// For how many more counts they may, once a filter matches again.
     doubt: u8,
     /// Whether the host has missed the last record, or has removed its filter since. It then wants a retained copy.
@@ -162,7 +162,8 @@ impl Subscribing {
                 .take_while(|it| it.0.starts_with(prefix));
             for (_, &index) in named.filter(|(name, _)| !self.filters.fit(name)) {
                 if let Some(topic) = &mut topics[index as usize] {
-                    (topic.excuses, topic.doubt) = (topic.excuses.saturating_add(1), COUNTS_IN_DOUBT);
+                    (topic.allowed_jumps, topic.doubt) =
+                        (topic.allowed_jumps.saturating_add(1), COUNTS_IN_DOUBT);
                     topic.lacks_last = true;
                 }
             }
@@ -187,7 +188,7 @@ impl Subscribing {
             let recent =
                 self.removed.iter().rev().take_while(|(at, _)| heard_at.since(*at) < REMOVED_TIMEOUT);
             let removals = recent.filter(|(_, prefix)| name.starts_with(prefix)).count() as u32;
-            let excuses = removals.max((!self.filters.fit(name)).into());
+            let allowed_jumps = removals.max((!self.filters.fit(name)).into());
             let start = starts.get(index as usize).copied().or(is_whole.then_some(0));
             let start =
                 start.filter(|start| *start < numbers.start && self.filters.fit_before(name, *first_serial));
@@ -196,7 +197,7 @@ impl Subscribing {
             Topic {
                 name,
                 next: start.unwrap_or(numbers.start),
-                excuses,
+                allowed_jumps,
                 doubt: COUNTS_IN_DOUBT,
                 lacks_last: true,
             }
@@ -210,8 +211,8 @@ impl Subscribing {
         if missed == 0 || !self.filters.fit(name) {
             return (true, None);
         }
-        let gap = (topic.excuses == 0).then(|| (topic.name.clone(), missed));
-        topic.excuses = topic.excuses.saturating_sub(1);
+        let gap = (topic.allowed_jumps == 0).then(|| (topic.name.clone(), missed));
+        topic.allowed_jumps = topic.allowed_jumps.saturating_sub(1);
         (true, gap)
     }
 }
@@ -245,14 +246,14 @@ impl Run {
         let topic = self.topics.get_mut(index)?.as_mut()?;
         let missed = count.saturating_sub(topic.next);
         topic.lacks_last |= missed > 0;
-        if topic.excuses == 0 {
+        if topic.allowed_jumps == 0 {
             topic.next += missed;
             return (missed > 0).then(|| (topic.name.clone(), missed));
         }
         // The jump may still grow, so it is left to the next record until the doubt ends.
         topic.doubt -= u8::from(filters.fit(&topic.name));
         if topic.doubt == 0 {
-            (topic.excuses, topic.next) = (0, topic.next + missed);
+            (topic.allowed_jumps, topic.next) = (0, topic.next + missed);
         }
         None
     }

@@ -11,7 +11,7 @@ pub(super) enum Room {
     Free,
     Full,
     /// It is full, and a call was refused for that.
-    Awaited,
+    FullAndAwaited,
 }
 
 impl Publisher {
@@ -20,10 +20,10 @@ impl Publisher {
     pub(in crate::io::direct) fn check_room(&mut self, topic: &[u8]) -> bool {
         let mut has_room = true;
         if self.full_queues > 0 {
-            self.filters.find(topic, |number| {
-                let room = &mut self.subscribers[number as usize].room;
+            self.filters.find(topic, |slot| {
+                let room = &mut self.subscribers[slot as usize].room;
                 if *room != Room::Free {
-                    *room = Room::Awaited;
+                    *room = Room::FullAndAwaited;
                     has_room = false;
                 }
             });
@@ -32,23 +32,23 @@ impl Publisher {
     }
 
     /// Follows a change of a subscriber's queue. A replay does not count, or it would keep a short queue full until its end.
-    pub(super) fn update_room(&mut self, number: u32) {
-        let subscriber = &mut self.subscribers[number as usize];
+    pub(super) fn update_room(&mut self, slot: u32) {
+        let subscriber = &mut self.subscribers[slot as usize];
         let queued = subscriber.queue.len().saturating_sub(subscriber.replay.round.messages);
-        if subscriber.room == Room::Free && queued >= self.frames_max / 2 {
+        if subscriber.room == Room::Free && queued >= self.queue_max / 2 {
             subscriber.room = Room::Full;
             self.full_queues += 1;
-        } else if subscriber.room != Room::Free && queued <= self.frames_max / 4 {
-            self.has_new_room |= subscriber.room == Room::Awaited;
+        } else if subscriber.room != Room::Free && queued <= self.queue_max / 4 {
+            self.has_new_room |= subscriber.room == Room::FullAndAwaited;
             subscriber.room = Room::Free;
             self.full_queues -= 1;
         }
     }
 
     /// Lets the host try again after a subscriber has removed a filter, which may have been the one that matched.
-    pub(super) fn end_wait(&mut self, number: u32) {
-        let room = &mut self.subscribers[number as usize].room;
-        if *room == Room::Awaited {
+    pub(super) fn invite_retry(&mut self, slot: u32) {
+        let room = &mut self.subscribers[slot as usize].room;
+        if *room == Room::FullAndAwaited {
             *room = Room::Full;
             self.has_new_room = true;
         }

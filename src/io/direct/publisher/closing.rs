@@ -13,39 +13,39 @@ use crate::wire::numbered::Source;
 impl Publisher {
     /// Lets the last messages of a publisher pass the bound of the queues.
     pub(in crate::io::direct) fn allow_last(&mut self, shared: &mut Shared, links: &mut Links) {
-        self.frames_max = usize::MAX;
+        self.queue_max = usize::MAX;
         self.controls_max = usize::MAX;
         self.finish_replays(shared, links);
     }
 
     pub(super) fn is_closing(&self) -> bool {
-        self.frames_max == usize::MAX
+        self.queue_max == usize::MAX
     }
 
     /// Queues the rest of all replays of filters.
     fn finish_replays(&mut self, shared: &mut Shared, links: &mut Links) {
         let replaying = self.subscribers.iter().filter(|(_, it)| !it.replay.is_over());
-        let numbers: Vec<u32> = replaying.map(|(number, _)| number as u32).collect();
-        for number in numbers {
-            let Some(link) = self.subscribers[number as usize].link else { continue };
-            self.serve(shared, links, number, false);
-            self.queue_replays_at_once(links, number, u64::MAX);
-            self.send_marker(shared, links, number);
+        let slots: Vec<u32> = replaying.map(|(slot, _)| slot as u32).collect();
+        for slot in slots {
+            let Some(link) = self.subscribers[slot as usize].link else { continue };
+            self.serve(shared, links, slot, false);
+            self.queue_replays_at_once(links, slot, u64::MAX);
+            self.send_marker(shared, links, slot);
             links.list_writer(link);
         }
     }
 
     /// Refills the empty queue of a subscriber. Returns whether anything was left.
     #[cold]
-    pub(super) fn queue_last(&mut self, shared: &mut Shared, number: u32) -> bool {
-        let subscriber = &mut self.subscribers[number as usize];
+    pub(super) fn refill_closing_queue(&mut self, shared: &mut Shared, slot: u32) -> bool {
+        let subscriber = &mut self.subscribers[slot as usize];
         if !subscriber.replay.owed.is_empty() {
-            self.queue_owed(number);
+            self.queue_owed(slot);
             return true;
         }
         let is_stop_owed = std::mem::take(&mut subscriber.is_stop_owed);
         if is_stop_owed {
-            self.queue_status(shared, number, Source::emit_stopped);
+            self.queue_status(shared, slot, Source::emit_stopped);
         }
         is_stop_owed
     }

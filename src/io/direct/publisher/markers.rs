@@ -51,31 +51,31 @@ impl Subscriber {
 
 impl Publisher {
     /// Sends a subscriber its marker, if one is due.
-    pub(in crate::io::direct) fn send_marker(&mut self, shared: &mut Shared, links: &mut Links, number: u32) {
-        let subscriber = &mut self.subscribers[number as usize];
+    pub(in crate::io::direct) fn send_marker(&mut self, shared: &mut Shared, links: &mut Links, slot: u32) {
+        let subscriber = &mut self.subscribers[slot as usize];
         let (Some((change, serial)), Some(link)) = (subscriber.due_marker(), subscriber.link) else { return };
         subscriber.markers.pending = None;
         let has_cancelled_replay = std::mem::take(&mut subscriber.markers.has_cancelled_replay);
-        self.serve(shared, links, number, true);
+        self.serve(shared, links, slot, true);
         if has_cancelled_replay {
-            self.queue_replays_at_once(links, number, serial);
+            self.queue_replays_at_once(links, slot, serial);
         }
-        let marker = Marker { change, has_loss: self.subscribers[number as usize].markers.has_dropped };
-        self.queue_status(shared, number, |source, envelope| source.emit_marker(marker, envelope));
-        let Subscriber { markers, queue, .. } = &mut self.subscribers[number as usize];
+        let marker = Marker { change, has_loss: self.subscribers[slot as usize].markers.has_dropped };
+        self.queue_status(shared, slot, |source, envelope| source.emit_marker(marker, envelope));
+        let Subscriber { markers, queue, .. } = &mut self.subscribers[slot as usize];
         markers.ahead = queue.len();
-        self.write_queue(shared, links, number, link);
+        self.write_queue(shared, links, slot, link);
     }
 
     /// Queues an envelope of the engine for one subscriber, whatever the bound of its queue.
     pub(super) fn queue_status(
         &mut self,
         shared: &mut Shared,
-        number: u32,
+        slot: u32,
         emit: impl FnOnce(Source, &mut Vec<u8>),
     ) {
         let Some(source) = self.source else { return };
-        let Subscriber { queue, controls, latest, .. } = &mut self.subscribers[number as usize];
+        let Subscriber { queue, controls, latest, .. } = &mut self.subscribers[slot as usize];
         let mut envelope = shared.pool.take();
         emit(source, &mut envelope);
         let mut message = shared.pool.take();

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use super::owed::OwedTopics;
-use super::{BATCH_BYTES, Publisher, Subscriber};
+use super::{Publisher, STAGING_BYTES_MAX, Subscriber};
 use crate::io::direct::filters::Prefix;
 use crate::io::direct::link::Links;
 use crate::io::direct::store::Store;
@@ -54,9 +54,9 @@ pub(super) struct Round {
 
 impl Round {
     /// A round leaves at least half of a queue to new messages. A queue without a bound takes a whole replay.
-    fn has_room(&self, frames_max: usize) -> bool {
-        frames_max == usize::MAX
-            || self.messages < ROUND_MESSAGES_MAX.min(frames_max / 2) && self.bytes < BATCH_BYTES
+    fn has_room(&self, queue_max: usize) -> bool {
+        queue_max == usize::MAX
+            || self.messages < ROUND_MESSAGES_MAX.min(queue_max / 2) && self.bytes < STAGING_BYTES_MAX
     }
 
     /// Notes that the first message of the queue has left.
@@ -91,7 +91,7 @@ impl FilterReplay {
 
 impl Subscriber {
     fn queue_retained(&mut self, stored: u32, store: &mut Store) {
-        store.retain(stored);
+        store.add_reference(stored);
         if let Some(latest) = &mut self.latest {
             latest.add(store.get(stored), self.queue.len());
         }
@@ -105,8 +105,8 @@ impl Subscriber {
 
 impl Publisher {
     /// Begins to send a subscriber the retained messages of all its filters again. That replaces its other replays of filters.
-    pub(super) fn repeat_replays(&mut self, number: u32) {
-        let subscriber = &mut self.subscribers[number as usize];
+    pub(super) fn repeat_replays(&mut self, slot: u32) {
+        let subscriber = &mut self.subscribers[slot as usize];
         if self.retained.is_some() {
             self.serial += 1;
             subscriber.replay.filters.retain(|_, it| it.is_cancelled);
@@ -116,69 +116,73 @@ impl Publisher {
     }
 
     /// Lists a subscriber if its replay can take a step, or its marker is due.
-    pub(in crate::io::direct) fn list_replay(&mut self, number: u32) {
-        let subscriber = &mut self.subscribers[number as usize];
+    pub(in crate::io::direct) fn list_replay(&mut self, slot: u32) {
+        let subscriber = &mut self.subscribers[slot as usize];
         let has_marker = subscriber.due_marker().is_some();
         let replay = &mut subscriber.replay;
-        let has_step = !replay.is_over() && replay.round.has_room(self.frames_max);
+        let has_step = !replay.is_over() && replay.round.has_room(self.queue_max);
         if (has_step || has_marker) && !replay.is_listed {
             replay.is_listed = true;
-            self.replays.push_back(number);
+            self.replays.push_back(slot);
         }
     }
 
     /// Takes a step of the replay that has waited longest. Returns whether more steps can follow.
     pub(in crate::io::direct) fn replay(&mut self, shared: &mut Shared, links: &mut Links) -> bool {
-        let Some(number) = self.replays.pop_front() else { return false };
+        let Some(slot) = self.replays.pop_front() else { return false };
         if let Some(link) =
-            self.subscribers.get(number as usize).filter(|it| it.replay.is_listed).and_then(|it| it.link)
+            self.subscribers.get(slot as usize).filter(|it| it.replay.is_listed).and_then(|it| it.link)
         {
             // The batch may have an older message of a topic, or a newer one that will be dropped.
-            self.serve(shared, links, number, true);
-            self.queue_next(number);
-            self.limit_kernel_queue(links, number);
-            self.write_queue(shared, links, number, link);
-            self.send_marker(shared, links, number);
-            self.subscribers[number as usize].replay.is_listed = false;
-            self.list_replay(number);
+            self.serve(shared, links, slot, true);
+            self.queue_next(slot);
+            self.limit_kernel_queue(links, slot);
+            self.write_queue(shared, links, slot, link);
+            self.send_marker(shared, links, slot);
+            self.subscribers[slot as usize].replay.is_listed = false;
+            self.list_replay(slot);
         }
         !self.replays.is_empty()
     }
 
     /// Keeps new records from waiting behind megabytes of a replay in the kernel. With `keep_latest`, there is always such a limit.
-    fn limit_kernel_queue(&self, links: &Links, number: u32) {
-        let Subscriber { link, replay, .. } = &self.subscribers[number as usize];
+    fn limit_kernel_queue(&self, links: &Links, slot: u32) {
+        let Subscriber { link, replay, .. } = &self.subscribers[slot as usize];
         if let Some(stream) = link.filter(|_| !self.keeps_latest).and_then(|link| links.all[link].stream()) {
-            stream.limit_unsent(if replay.is_over() || self.is_closing() { 0 } else { BATCH_BYTES as u32 });
+            stream.limit_unsent(if replay.is_over() || self.is_closing() {
+                0
+            } else {
+                STAGING_BYTES_MAX as u32
+            });
         }
     }
 
     /// Queues the rest of the replays for the filters up to `serial`. A queue holds only the numbers of its messages, so nothing is copied.
-    pub(super) fn queue_replays_at_once(&mut self, links: &Links, number: u32, serial: u64) {
-        while self.subscribers[number as usize].replay.has_filters_up_to(serial) {
-            self.queue_for_filters(number, usize::MAX);
+    pub(super) fn queue_replays_at_once(&mut self, links: &Links, slot: u32, serial: u64) {
+        while self.subscribers[slot as usize].replay.has_filters_up_to(serial) {
+            self.queue_for_filters(slot, usize::MAX);
         }
-        self.limit_kernel_queue(links, number);
+        self.limit_kernel_queue(links, slot);
     }
 
     /// Queues the next retained messages for a subscriber, as far as one step and its round allow.
-    fn queue_next(&mut self, number: u32) {
-        let replay = &mut self.subscribers[number as usize].replay;
+    fn queue_next(&mut self, slot: u32) {
+        let replay = &mut self.subscribers[slot as usize].replay;
         replay.has_served_owed =
             !replay.owed.is_empty() && (replay.filters.is_empty() || !replay.has_served_owed);
         if replay.has_served_owed {
-            self.queue_owed(number);
+            self.queue_owed(slot);
         } else {
-            self.queue_for_filters(number, self.frames_max);
+            self.queue_for_filters(slot, self.queue_max);
         }
     }
 
     /// Takes one step over the topics that a subscriber is owed, and queues those that it still wants.
-    pub(super) fn queue_owed(&mut self, number: u32) {
+    pub(super) fn queue_owed(&mut self, slot: u32) {
         let Some(retained) = &self.retained else { return };
-        let subscriber = &mut self.subscribers[number as usize];
+        let subscriber = &mut self.subscribers[slot as usize];
         for _ in 0..VISITS_MAX {
-            if !subscriber.replay.round.has_room(self.frames_max) {
+            if !subscriber.replay.round.has_room(self.queue_max) {
                 return;
             }
             let Some(version) = subscriber.replay.owed.take() else { return };
@@ -190,17 +194,17 @@ impl Publisher {
     }
 
     /// Takes one step over a subscriber's replays of filters, the oldest first.
-    fn queue_for_filters(&mut self, number: u32, frames_max: usize) {
+    fn queue_for_filters(&mut self, slot: u32, queue_max: usize) {
         let mut visits = 0;
         while visits < VISITS_MAX {
             let Some(retained) = &self.retained else { return };
-            let subscriber = &mut self.subscribers[number as usize];
+            let subscriber = &mut self.subscribers[slot as usize];
             let Some((serial, mut rest)) = subscriber.replay.filters.pop_first() else { return };
             for (topic, version, stored) in retained.topics_from(&rest.next_topic) {
                 if !topic.starts_with(rest.filter()) {
                     break;
                 }
-                if visits == VISITS_MAX || !subscriber.replay.round.has_room(frames_max) {
+                if visits == VISITS_MAX || !subscriber.replay.round.has_room(queue_max) {
                     rest.next_topic = topic.into();
                     subscriber.replay.filters.insert(serial, rest);
                     return;
@@ -215,7 +219,7 @@ impl Publisher {
             }
             visits += 1;
             if rest.is_cancelled {
-                self.remove_filter(number, rest.filter());
+                self.remove_filter(slot, rest.filter());
             }
         }
     }

@@ -16,36 +16,36 @@ use crate::wire::zmtp::{Command, Fault};
 const FILTERS_QUIET: Duration = Duration::from_millis(100);
 pub(super) const FILTERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// One step removes so many filters.
-const REMOVED_MAX: usize = 64;
+const REMOVALS_PER_STEP: usize = 64;
 
 impl Publisher {
     /// Sets or removes a filter. Fails if the subscriber has too many.
     pub(in crate::io::direct) fn filter(
         &mut self,
-        number: u32,
+        slot: u32,
         command: Command<'_>,
         now: WatchTime,
     ) -> Result<(), Fault> {
         let (Command::Subscribe(prefix) | Command::Cancel(prefix)) = command else { return Ok(()) };
         let is_wanted = matches!(command, Command::Subscribe(_));
-        let subscriber = &mut self.subscribers[number as usize];
+        let subscriber = &mut self.subscribers[slot as usize];
         if let Some(change) = self.source.and_then(|_| ChangeId::of_filter(prefix)) {
-            subscriber.is_growing = false;
+            subscriber.is_adding_filters = false;
             match (change, is_wanted) {
                 (ChangeId::REPEAT, true) => {}
-                (ChangeId::REPEAT, false) => self.repeat_replays(number),
+                (ChangeId::REPEAT, false) => self.repeat_replays(slot),
                 (_, true) => subscriber.markers.begin_change(),
                 (_, false) => subscriber.markers.end_change(change, self.serial),
             }
             return Ok(());
         }
-        subscriber.is_growing = is_wanted && !subscriber.filters.contains_key(prefix);
+        subscriber.is_adding_filters = is_wanted && !subscriber.filters.contains_key(prefix);
         if let Some((quiet, latest)) = &mut subscriber.counts_at {
             let is_last = is_wanted && (prefix.is_empty() || prefix == RESERVED_TOPIC);
             *quiet = if is_last { now } else { now.plus(FILTERS_QUIET).min(*latest) };
             self.counts_at = Some(self.counts_at.map_or(*quiet, |earlier| earlier.min(*quiet)));
         }
-        if subscriber.is_growing {
+        if subscriber.is_adding_filters {
             // The beacon's filter comes on top of the limit.
             if subscriber.filters.len() > self.filters_max {
                 return Err(Fault::TooLarge);
@@ -54,11 +54,11 @@ impl Publisher {
             subscriber.filters.insert(prefix.into(), self.serial);
             if self.retained.is_some() {
                 subscriber.replay.filters.insert(self.serial, FilterReplay::new(prefix));
-                self.list_replay(number);
+                self.list_replay(slot);
             }
-            self.filters.add(prefix, number);
+            self.filters.add(prefix, slot);
             // Subscribers that come and go must not add filters faster than they are removed.
-            self.remove_gone(2);
+            self.clean_up_departed(2);
         } else if let Some(&serial) = subscriber.filters.get(prefix) {
             match subscriber.replay.filters.get_mut(&serial) {
                 Some(replay) if is_wanted => replay.is_cancelled = false,
@@ -67,19 +67,19 @@ impl Publisher {
                     subscriber.markers.has_cancelled_replay = true;
                 }
                 _ if is_wanted => {}
-                _ => self.remove_filter(number, prefix),
+                _ => self.remove_filter(slot, prefix),
             }
         }
         Ok(())
     }
 
     /// Removes a filter of a subscriber, with the rest of its replay.
-    pub(super) fn remove_filter(&mut self, number: u32, prefix: &[u8]) {
-        let subscriber = &mut self.subscribers[number as usize];
+    pub(super) fn remove_filter(&mut self, slot: u32, prefix: &[u8]) {
+        let subscriber = &mut self.subscribers[slot as usize];
         if let Some(serial) = subscriber.filters.remove(prefix) {
             subscriber.replay.filters.remove(&serial);
-            self.filters.remove(prefix, number);
-            self.end_wait(number);
+            self.filters.remove(prefix, slot);
+            self.invite_retry(slot);
         }
     }
 
@@ -90,7 +90,8 @@ impl Publisher {
             for (_, subscriber) in &mut self.subscribers {
                 let Some((quiet, latest)) = subscriber.counts_at else { continue };
                 let has_unread = subscriber.link.is_some_and(|link| links.all[link].is_busy);
-                let counts = if has_unread { latest <= now && !subscriber.is_growing } else { quiet <= now };
+                let counts =
+                    if has_unread { latest <= now && !subscriber.is_adding_filters } else { quiet <= now };
                 if counts {
                     subscriber.counts_at = None;
                     self.count += 1;
@@ -100,18 +101,18 @@ impl Publisher {
                 }
             }
         }
-        self.remove_gone(REMOVED_MAX);
-        !self.gone.is_empty()
+        self.clean_up_departed(REMOVALS_PER_STEP);
+        !self.departed.is_empty()
     }
 
-    fn remove_gone(&mut self, most: usize) {
+    fn clean_up_departed(&mut self, most: usize) {
         for _ in 0..most {
-            let Some(&number) = self.gone.last() else { return };
-            if let Some((prefix, _)) = self.subscribers[number as usize].filters.pop_first() {
-                self.filters.remove(&prefix, number);
+            let Some(&slot) = self.departed.last() else { return };
+            if let Some((prefix, _)) = self.subscribers[slot as usize].filters.pop_first() {
+                self.filters.remove(&prefix, slot);
             } else {
-                self.subscribers.remove(number as usize);
-                self.gone.pop();
+                self.subscribers.remove(slot as usize);
+                self.departed.pop();
             }
         }
     }
