@@ -1,4 +1,8 @@
-//! The filters of all subscribers of one publisher, by prefix. This module must not know a socket.
+//! Finds the subscribers whose filters match a topic. This module must not know a socket.
+//!
+//! Filters are prefixes, and lie in one hash table. A match costs one look-up for each distinct length of filter,
+//! however many filters and subscribers there are. With the filters `EUR`, `USD` and `EUR/G`, the topic `EUR/USD` takes
+//! two: `EUR` and `EUR/U`.
 
 use std::collections::HashMap;
 
@@ -8,9 +12,10 @@ use crate::collections::route_hash::RouteHashes;
 
 pub(super) type Prefix = SmallVec<[u8; 24]>;
 
-/// A match costs one look-up for each length that filters have, however many filters and subscribers there are.
+/// The filters of all subscribers of one publisher.
 #[derive(Default)]
 pub(super) struct Filters {
+    /// The slots of the subscribers that have each prefix. No list is empty.
     subscribers: HashMap<Prefix, SmallVec<[u32; 4]>, RouteHashes>,
     /// The lengths of the prefixes, ascending, and how many prefixes have each.
     lengths: Vec<(usize, u32)>,
@@ -46,17 +51,21 @@ impl Filters {
         }
     }
 
-    /// Returns the prefixes of a topic that can be filters.
+    /// Returns the prefixes of a topic that are as long as some filter.
     #[inline]
     pub(super) fn prefixes_of<'t>(&self, topic: &'t [u8]) -> impl Iterator<Item = &'t [u8]> {
         self.lengths.iter().map_while(|(length, _)| topic.get(..*length))
     }
 
-    /// Calls `found` for each filter that matches a topic. A subscriber can have several.
+    /// Calls `found` with the subscriber of each filter that matches a topic. So one subscriber can be found
+    /// repeatedly.
     #[inline]
     pub(super) fn find(&self, topic: &[u8], mut found: impl FnMut(u32)) {
         for prefix in self.prefixes_of(topic) {
-            self.subscribers.get(prefix).into_iter().flatten().copied().for_each(&mut found);
+            let Some(subscribers) = self.subscribers.get(prefix) else { continue };
+            for &subscriber in subscribers {
+                found(subscriber);
+            }
         }
     }
 }

@@ -1,4 +1,8 @@
-//! Finds the message of a topic in a subscriber's queue, so that a newer one can take its place.
+//! Conflation (`keep_latest`) at a publisher: finds the queued message of a topic, so that a newer one can replace it.
+//!
+//! Positions in a queue shift whenever a message leaves. So the index keeps *ordinals*, which count all messages that
+//! were ever appended, and a write need not update it. If 100 messages were appended and 10 are still queued, ordinal
+//! 93 is at position 3, and ordinal 80 has left.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasher;
@@ -6,18 +10,25 @@ use std::hash::BuildHasher;
 use super::store::Store;
 use crate::wire::{RESERVED_TOPIC, numbered::STATUS_TOPIC, zmtp};
 
+/// How many entries the index may have beyond twice the length of its queue. With none, the index of a short queue
+/// would be pruned at almost every message. More would only cost memory.
+const PRUNE_SLACK: usize = 16;
+
+/// The index of one subscriber's queue by topic.
 #[derive(Default)]
 pub(super) struct Latest {
-    /// The number of each topic's last message, by the hash of the topic. It may have left.
+    /// The ordinal of each topic's last message, which may have left. The key is the hash of the topic, because owning
+    /// the name would allocate. After a collision, a message is appended that could have replaced another.
     ordinals: HashMap<u64, u64>,
-    /// How many messages were ever queued.
+    /// How many messages were ever appended to the queue.
     appended: u64,
-    /// How many bytes the kernel may hold unsent, if that is limited yet.
+    /// How many bytes the kernel may hold unsent. It is 0 until a limit is set.
     pub(super) unsent_max: u32,
 }
 
 impl Latest {
-    /// Returns the place of the message that `new` replaces. So many bytes of the queue are `written`, and must stay.
+    /// Returns the position of the message that `new` replaces. A message that begins within the first `written` bytes
+    /// of the queue must stay, because the link has taken a part of it.
     pub(super) fn find(
         &self,
         new: &[u8],
@@ -26,26 +37,36 @@ impl Latest {
         written: usize,
     ) -> Option<usize> {
         let topic = zmtp::head_of(new);
-        let behind = self.appended - self.ordinals.get(&self.ordinals.hasher().hash_one(topic))?;
-        let position = queue.len().checked_sub(usize::try_from(behind).ok()?)?;
-        let mut before = 0;
-        let is_untouched = written == 0
-            || queue.range(..position).any(|message| {
-                before += store.get(*message).len();
-                before >= written
-            });
-        (is_untouched && zmtp::head_of(store.get(queue[position])) == topic).then_some(position)
+        let from_end = self.appended - self.ordinals.get(&self.ordinals.hasher().hash_one(topic))?;
+        let position = queue.len().checked_sub(usize::try_from(from_end).ok()?)?;
+        let is_replaceable = is_unwritten(position, queue, store, written)
+            && zmtp::head_of(store.get(queue[position])) == topic;
+        is_replaceable.then_some(position)
     }
 
-    /// Notes that a message goes behind the `waiting` ones.
+    /// Notes that `new` is about to be appended to a queue of `queue_len` messages.
     pub(super) fn add(&mut self, new: &[u8], queue_len: usize) {
-        if self.ordinals.len() > 2 * queue_len + 16 {
+        // Pruning waits until most entries are stale, so that many messages share its cost.
+        if self.ordinals.len() > 2 * queue_len + PRUNE_SLACK {
             self.ordinals.retain(|_, ordinal| *ordinal >= self.appended - queue_len as u64);
         }
         let topic = zmtp::head_of(new);
+        // Control messages are never replaced: counts, markers and the stop notice share a topic, but not a meaning.
         if topic != RESERVED_TOPIC && topic != STATUS_TOPIC {
             self.ordinals.insert(self.ordinals.hasher().hash_one(topic), self.appended);
         }
         self.appended += 1;
     }
+}
+
+/// Returns whether the first `written` bytes of the queue all lie before the message at `position`.
+#[inline]
+fn is_unwritten(position: usize, queue: &VecDeque<u32>, store: &Store, written: usize) -> bool {
+    let mut earlier = queue.range(..position);
+    let mut offset = 0;
+    while offset < written {
+        let Some(&message) = earlier.next() else { return false };
+        offset += store.get(message).len();
+    }
+    true
 }

@@ -1,5 +1,5 @@
-//! Published messages that wait for slow or late subscribers. All who wait for a message share one copy. This module must not
-//! know a subscriber.
+//! Reference-counted copies of the published messages that are queued or retained. Queues hold only keys, so all slow
+//! subscribers share one copy of a message. This module must not know a subscriber.
 
 use slab::Slab;
 
@@ -9,7 +9,7 @@ struct Stored {
     bytes: Vec<u8>,
     /// How many of the host's records it carries.
     records: u32,
-    /// How many subscribers wait for it, and the batch or its retained topic.
+    /// One for each entry of a queue, plus one while the message is staged or retained.
     references: u32,
 }
 
@@ -19,15 +19,15 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Copies a message of the batch, which waits for it until it is released, and returns its number.
+    /// Stores a copy of a message, and returns its key. The caller holds the first reference.
     pub(super) fn insert(&mut self, message: &[u8], records: u32, pool: &mut Pool) -> u32 {
-        // The bound on the bytes of a queue should hold for its memory, too.
+        // A much larger spare buffer would let a queue's memory exceed the host's `queue_bytes_max`.
         let mut bytes = pool.take_exact(message.len());
         bytes.extend_from_slice(message);
         self.adopt(bytes, records)
     }
 
-    /// Does the same without a copy.
+    /// Stores a message without copying it, and returns its key. The caller holds the first reference.
     pub(super) fn adopt(&mut self, bytes: Vec<u8>, records: u32) -> u32 {
         self.messages.insert(Stored { bytes, records, references: 1 }) as u32
     }
@@ -44,6 +44,7 @@ impl Store {
         self.messages[key as usize].references += 1;
     }
 
+    /// Gives up one reference. The last one frees the message, and its key can then be reused.
     pub(super) fn release(&mut self, key: u32, pool: &mut Pool) {
         let references = &mut self.messages[key as usize].references;
         *references -= 1;

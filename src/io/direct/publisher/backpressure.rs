@@ -1,7 +1,11 @@
-//! Lets a call refuse a message instead of dropping it, and tells when another attempt is worthwhile.
+//! Backpressure for `try_publish`: refuses a message that a queue might drop, and tells when to try again.
 //!
-//! A queue counts as full at half of its bound, because the batch may bring as many messages again. It stays full until half of that
-//! has left, so that a slow subscriber does not wake the host for each message.
+//! A queue counts as full at half of its bound, because the staging buffer may hold as many messages again. It stays
+//! full until it has shrunk to a quarter (hysteresis), so that a slow subscriber does not wake the host for each
+//! message. With a bound of 2,000, calls are refused from 1,000 queued messages on, and accepted again at 500.
+//!
+//! A refused host waits for `Event::Writable`. So everything that can end a refusal must set `has_new_room`: the queue
+//! shrinks, the subscriber departs, or it removes a filter.
 
 use super::Publisher;
 
@@ -10,12 +14,12 @@ use super::Publisher;
 pub(super) enum Room {
     Free,
     Full,
-    /// It is full, and a call was refused for that.
+    /// The full queue has made a call fail, so the host waits to hear of room.
     FullAndAwaited,
 }
 
 impl Publisher {
-    /// Returns whether all subscribers of a topic have room. If not, `has_new_room` is set when one of the full ones has changed.
+    /// Returns whether all subscribers of a topic have room. Notes for each full queue that the host waits for it.
     #[inline]
     pub(in crate::io::direct) fn check_room(&mut self, topic: &[u8]) -> bool {
         let mut has_room = true;
@@ -31,9 +35,10 @@ impl Publisher {
         has_room
     }
 
-    /// Follows a change of a subscriber's queue. A replay does not count, or it would keep a short queue full until its end.
+    /// Updates a subscriber's [`Room`] after its queue has changed.
     pub(super) fn update_room(&mut self, slot: u32) {
         let subscriber = &mut self.subscribers[slot as usize];
+        // Replayed messages do not count, or a long replay would keep a short queue full until its end.
         let queued = subscriber.queue.len().saturating_sub(subscriber.replay.round.messages);
         if subscriber.room == Room::Free && queued >= self.queue_max / 2 {
             subscriber.room = Room::Full;

@@ -1,25 +1,30 @@
-//! What a closing publisher still sends to a subscriber, in this order:
+//! The last messages of a closing publisher. Its queues become unbounded, and each subscriber gets, in this order:
 //!
-//! 1. Its queue and the rest of its replays. A cut connection counts these as dropped, so they are queued at once.
-//! 2. On a numbered channel, the counts. They go early, so that the subscriber learns of its gaps even if the time runs out.
-//! 3. The topics that it is owed, whenever its queue is empty. Their drops are counted already.
-//! 4. On a numbered channel, the notice that the publisher has stopped.
+//! 1. Its queue, and the rest of the replays for its filters. The replays are queued at once, because only queued
+//!    records are counted as dropped if the deadline cuts the connection.
+//! 2. On a numbered channel, the record counts of all topics. They go early, so that the subscriber learns of its gaps
+//!    even if the time runs out.
+//! 3. The retained topics that its queue has dropped (`owed.rs`), a few whenever the queue is empty. Their drops are
+//!    counted already, so they need no long step that queues them all.
+//! 4. On a numbered channel, the stop notice. It must be last, because a subscriber reads nothing after it.
+//!
+//! `protocol/fanout/publishing.rs` publishes the counts and the stop notice right after [`Publisher::allow_last`].
 
-use super::Publisher;
+use super::{Publisher, UNBOUNDED};
 use crate::io::direct::link::Links;
 use crate::io::shared::Shared;
 use crate::wire::numbered::Source;
 
 impl Publisher {
-    /// Lets the last messages of a publisher pass the bound of the queues.
+    /// Begins the close. The host can publish no more, so the queues need no bound, and drop nothing from now on.
     pub(in crate::io::direct) fn allow_last(&mut self, shared: &mut Shared, links: &mut Links) {
-        self.queue_max = usize::MAX;
-        self.controls_max = usize::MAX;
+        self.queue_max = UNBOUNDED;
+        self.controls_max = UNBOUNDED;
         self.finish_replays(shared, links);
     }
 
     pub(super) fn is_closing(&self) -> bool {
-        self.queue_max == usize::MAX
+        self.queue_max == UNBOUNDED
     }
 
     /// Queues the rest of all replays of filters.
@@ -28,14 +33,16 @@ impl Publisher {
         let slots: Vec<u32> = replaying.map(|(slot, _)| slot as u32).collect();
         for slot in slots {
             let Some(link) = self.subscribers[slot as usize].link else { continue };
-            self.serve(shared, links, slot, false);
+            // A staged message may be older than the retained one of its topic, and must not follow that.
+            self.queue_staged(shared, links, slot);
             self.queue_replays_at_once(links, slot, u64::MAX);
             self.send_marker(shared, links, slot);
             links.list_writer(link);
         }
     }
 
-    /// Refills the empty queue of a subscriber. Returns whether anything was left.
+    /// Refills a subscriber's empty queue with owed topics, or at last with a deferred stop notice. Returns false when
+    /// neither is left, so that the link can close.
     #[cold]
     pub(super) fn refill_closing_queue(&mut self, shared: &mut Shared, slot: u32) -> bool {
         let subscriber = &mut self.subscribers[slot as usize];

@@ -1,11 +1,16 @@
 //! Markers, by which a numbered publisher acknowledges a subscriber's change of filters (WIRE.md).
 //!
-//! A marker follows all that the subscriber was owed when the change ended: its part of the batch, its queue, and the replays
-//! for its filters. A full queue does not drop a marker. Instead, a queue holds only one at a time, and a newer change replaces
-//! one whose marker is not queued yet. So a subscriber that never reads cannot fill the memory with them.
+//! ZeroMQ acknowledges no subscription. So a subscriber cannot tell when it has all retained messages of a new filter,
+//! or the last message of a cancelled one. To find out, it brackets its commands as a *change*, by setting and
+//! cancelling a reserved filter. The publisher answers with a barrier in the stream, the *marker*.
 //!
-//! A replay is owed even if the change cancels its filter. Its rest is then queued at once, and the filter ends.
-//! At the usual pace of a replay, new records would keep coming and could delay the marker without bound.
+//! A marker follows all that was pending for the subscriber when the change ended: its staged messages, its queue, and
+//! the replays for its filters. A full queue does not drop a marker. Instead, a queue holds only one at a time, and a
+//! newer change replaces one whose marker is not queued yet. So a subscriber that never reads cannot fill the memory.
+//!
+//! A replay is completed even if the change cancels its filter, as a drain does. Its rest is then queued at once, and
+//! the filter ends. A paced replay would keep the filter in force, and new records could delay the marker without
+//! bound.
 
 use super::{Publisher, Subscriber};
 use crate::io::direct::link::Links;
@@ -13,18 +18,26 @@ use crate::io::shared::Shared;
 use crate::wire::numbered::{ChangeId, Marker, STATUS_TOPIC, Source};
 use crate::wire::zmtp;
 
+/// A change that has ended, and whose marker is not queued yet.
+#[derive(Clone, Copy)]
+pub(super) struct PendingMarker {
+    change: ChangeId,
+    /// The publisher's serial at the end of the change. The marker waits for the replays of the filters up to it.
+    serial: u64,
+}
+
 /// What a publisher keeps for the markers of one subscriber.
 #[derive(Default)]
 pub(super) struct Markers {
-    /// The change whose marker is not queued yet, and the last serial at its end.
-    pending: Option<(ChangeId, u64)>,
+    pending: Option<PendingMarker>,
     /// Whether a change has cancelled a filter whose replay is not over.
     pub(super) has_cancelled_replay: bool,
     /// How many messages must leave the queue until it holds no marker.
     pub(super) ahead: usize,
     /// Whether a change has begun and not ended.
     pub(super) is_changing: bool,
-    /// Whether the full queue has dropped a message since the last beacon. The counts of that beacon show all earlier drops.
+    /// Whether the full queue has dropped a message since the last beacon, whose counts reveal all earlier drops. The
+    /// marker reports this, because a draining subscriber does not wait for the next counts.
     pub(super) has_dropped: bool,
 }
 
@@ -35,17 +48,22 @@ impl Markers {
 
     pub(super) fn end_change(&mut self, change: ChangeId, serial: u64) {
         self.is_changing = false;
-        self.pending = Some((change, serial));
+        self.pending = Some(PendingMarker { change, serial });
     }
 }
 
 impl Subscriber {
     /// Returns the pending marker, if it can be queued now.
-    pub(super) fn due_marker(&self) -> Option<(ChangeId, u64)> {
-        let Self { markers, replay, .. } = self;
-        markers.pending.filter(|(_, serial)| {
-            markers.ahead == 0 && (markers.has_cancelled_replay || !replay.has_filters_up_to(*serial))
-        })
+    pub(super) fn due_marker(&self) -> Option<PendingMarker> {
+        let pending = self.markers.pending?;
+        let has_queued_marker = self.markers.ahead > 0;
+        if has_queued_marker {
+            return None;
+        }
+        // After a cancel, `send_marker` completes the replays itself.
+        let awaits_replay =
+            !self.markers.has_cancelled_replay && self.replay.has_filters_up_to(pending.serial);
+        (!awaits_replay).then_some(pending)
     }
 }
 
@@ -53,10 +71,11 @@ impl Publisher {
     /// Sends a subscriber its marker, if one is due.
     pub(in crate::io::direct) fn send_marker(&mut self, shared: &mut Shared, links: &mut Links, slot: u32) {
         let subscriber = &mut self.subscribers[slot as usize];
-        let (Some((change, serial)), Some(link)) = (subscriber.due_marker(), subscriber.link) else { return };
+        let Some(PendingMarker { change, serial }) = subscriber.due_marker() else { return };
+        let Some(link) = subscriber.link else { return };
         subscriber.markers.pending = None;
         let has_cancelled_replay = std::mem::take(&mut subscriber.markers.has_cancelled_replay);
-        self.serve(shared, links, slot, true);
+        self.write_staged(shared, links, slot);
         if has_cancelled_replay {
             self.queue_replays_at_once(links, slot, serial);
         }
@@ -67,7 +86,7 @@ impl Publisher {
         self.write_queue(shared, links, slot, link);
     }
 
-    /// Queues an envelope of the engine for one subscriber, whatever the bound of its queue.
+    /// Queues a control message for one subscriber, even if its queue is full. `emit` writes the envelope.
     pub(super) fn queue_status(
         &mut self,
         shared: &mut Shared,
@@ -75,17 +94,15 @@ impl Publisher {
         emit: impl FnOnce(Source, &mut Vec<u8>),
     ) {
         let Some(source) = self.source else { return };
-        let Subscriber { queue, controls, latest, .. } = &mut self.subscribers[slot as usize];
         let mut envelope = shared.pool.take();
         emit(source, &mut envelope);
         let mut message = shared.pool.take();
         zmtp::put_message(&mut message, &STATUS_TOPIC, &[&envelope]);
         shared.pool.give_back(envelope);
 
-        if let Some(latest) = latest {
-            latest.add(&message, queue.len());
-        }
-        queue.push_back(self.store.adopt(message, 0));
-        *controls += 1;
+        let stored = self.store.adopt(message, 0);
+        let subscriber = &mut self.subscribers[slot as usize];
+        subscriber.append(stored, &self.store);
+        subscriber.controls += 1;
     }
 }

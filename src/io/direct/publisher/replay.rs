@@ -1,34 +1,53 @@
-//! Sends a subscriber the retained messages that it lacks: those of its new filters, and those that its queue has dropped.
+//! Sends a subscriber the retained messages that it lacks: those of its new filters, and those that its full queue has
+//! dropped (the *owed* topics).
 //!
-//! The replay for a filter leaves out messages that are newer than the filter, and the topics of the subscriber's older filters, unless
-//! the queue has dropped them. So at its end the subscriber has every topic of the filter, and no message has followed a newer one.
+//! A filter's *replay* is a cursor over the sorted topics, and runs while new messages keep flowing. It takes no
+//! snapshot. Instead, filters and retained messages draw *serials* from one counter, which tells what the subscriber
+//! has got anyway. Suppose that it adds the filter `EUR/G` at serial 10, and `EUR` at 20. The second replay then finds:
 //!
-//! Retained messages enter the queue in *rounds* of up to 128 messages or 64 KiB, and the next round begins when the last has left.
-//! So new messages never wait behind much of a replay. A round enters even a full queue, or a fast feed would starve it.
+//! | topic | serial | outcome |
+//! |---|---|---|
+//! | `EUR/CHF` | 15 | sent |
+//! | `EUR/GBP` | 5 | skipped, because the older filter has brought it |
+//! | `EUR/JPY` | 25 | skipped, because it was published while the filter was in force |
+//! | `EUR/USD` | 26, but owed | sent |
+//!
+//! So a finished replay has covered every topic of its filter, and no message has followed a newer one of its topic.
+//!
+//! A replay is paced: its messages enter the queue in *rounds* of up to 128 messages or 64 KiB, and the next round
+//! begins when the last has left. So new messages never wait behind much of a replay. A round enters even a full queue,
+//! or a fast feed would starve the replay.
 
 use std::collections::BTreeMap;
 
 use super::owed::OwedTopics;
-use super::{Publisher, STAGING_BYTES_MAX, Subscriber};
+use super::{NO_UNSENT_LIMIT, Publisher, STAGING_BYTES_MAX, Subscriber, UNBOUNDED};
 use crate::io::direct::filters::Prefix;
 use crate::io::direct::link::Links;
 use crate::io::direct::store::Store;
 use crate::io::shared::Shared;
 use crate::wire::zmtp;
 
+/// The most messages of a round. With more, a queue would exceed its bound further. With fewer, a replay of small
+/// messages would take more writes.
 const ROUND_MESSAGES_MAX: usize = 128;
-/// One step visits at most this many topics and filters.
+/// A round ends at this size, and the kernel holds as much again unsent. With more, new messages would wait longer on a
+/// slow link. With less, a replay would take more writes.
+const ROUND_BYTES_MAX: usize = STAGING_BYTES_MAX;
+/// The most topics and filters that one step visits. Skipped topics fill no round, so only this keeps a step short.
+/// With fewer, one step could not fill a round.
 const VISITS_MAX: usize = 128;
 
 /// The retained messages that one subscriber still lacks.
 #[derive(Default)]
 pub(super) struct Replay {
-    /// By the serial of each filter.
+    /// The unfinished replays, by the serial of their filter.
     pub(super) filters: BTreeMap<u64, FilterReplay>,
     pub(super) owed: OwedTopics,
     pub(super) round: Round,
     /// Whether the last step has served `owed`. Steps alternate, so that neither kind of replay starves the other.
     has_served_owed: bool,
+    /// Whether the subscriber is in [`Publisher::replays`].
     is_listed: bool,
 }
 
@@ -53,10 +72,10 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// A round leaves at least half of a queue to new messages. A queue without a bound takes a whole replay.
+    /// Returns whether the round takes another message. It leaves at least half of a queue to new messages.
     fn has_room(&self, queue_max: usize) -> bool {
-        queue_max == usize::MAX
-            || self.messages < ROUND_MESSAGES_MAX.min(queue_max / 2) && self.bytes < STAGING_BYTES_MAX
+        queue_max == UNBOUNDED
+            || (self.messages < ROUND_MESSAGES_MAX.min(queue_max / 2) && self.bytes < ROUND_BYTES_MAX)
     }
 
     /// Notes that the first message of the queue has left.
@@ -70,12 +89,12 @@ impl Round {
 
 /// The rest of the replay for one filter.
 pub(super) struct FilterReplay {
-    /// The topic at which it goes on. Its first `filter_bytes` are the filter.
+    /// The topic at which the replay resumes. Its first `filter_bytes` are the filter.
     next_topic: Prefix,
     filter_bytes: usize,
-    /// Whether the filter ends with this replay.
+    /// Whether the subscriber has cancelled the filter, which stays until the end of this replay (`markers.rs`).
     pub(super) is_cancelled: bool,
-    /// Whether it repeats the topics of all older filters, instead of leaving them out.
+    /// Whether the replay has no filter of its own, but sends exactly the topics of all older filters again.
     is_repeat: bool,
 }
 
@@ -92,10 +111,7 @@ impl FilterReplay {
 impl Subscriber {
     fn queue_retained(&mut self, stored: u32, store: &mut Store) {
         store.add_reference(stored);
-        if let Some(latest) = &mut self.latest {
-            latest.add(store.get(stored), self.queue.len());
-        }
-        self.queue.push_back(stored);
+        self.append(stored, store);
         let round = &mut self.replay.round;
         round.messages += 1;
         round.bytes += store.get(stored).len();
@@ -104,18 +120,20 @@ impl Subscriber {
 }
 
 impl Publisher {
-    /// Begins to send a subscriber the retained messages of all its filters again. That replaces its other replays of filters.
+    /// Begins to send the retained messages of all of a subscriber's filters again. A subscriber asks for that when a
+    /// standby connection takes over, whose messages it has ignored so far.
     pub(super) fn repeat_replays(&mut self, slot: u32) {
         let subscriber = &mut self.subscribers[slot as usize];
         if self.retained.is_some() {
             self.serial += 1;
-            subscriber.replay.filters.retain(|_, it| it.is_cancelled);
+            // The repeat covers all unfinished replays. A cancelled one must stay, because its end removes its filter.
+            subscriber.replay.filters.retain(|_, replay| replay.is_cancelled);
             let repeat = FilterReplay { is_repeat: true, ..FilterReplay::new(&[]) };
             subscriber.replay.filters.insert(self.serial, repeat);
         }
     }
 
-    /// Lists a subscriber if its replay can take a step, or its marker is due.
+    /// Schedules a step for a subscriber whose replay can go on, or whose marker is due.
     pub(in crate::io::direct) fn list_replay(&mut self, slot: u32) {
         let subscriber = &mut self.subscribers[slot as usize];
         let has_marker = subscriber.due_marker().is_some();
@@ -130,11 +148,12 @@ impl Publisher {
     /// Takes a step of the replay that has waited longest. Returns whether more steps can follow.
     pub(in crate::io::direct) fn replay(&mut self, shared: &mut Shared, links: &mut Links) -> bool {
         let Some(slot) = self.replays.pop_front() else { return false };
-        if let Some(link) =
-            self.subscribers.get(slot as usize).filter(|it| it.replay.is_listed).and_then(|it| it.link)
-        {
-            // The batch may have an older message of a topic, or a newer one that will be dropped.
-            self.serve(shared, links, slot, true);
+        // The subscriber may have departed since it was listed, and another may have got its slot.
+        let listed = self.subscribers.get(slot as usize).filter(|it| it.replay.is_listed);
+        if let Some(link) = listed.and_then(|it| it.link) {
+            // Staged messages go first. An older one must not follow the retained message of its topic, and one that
+            // is dropped must be owed before the replay skips its topic.
+            self.write_staged(shared, links, slot);
             self.queue_next(slot);
             self.limit_kernel_queue(links, slot);
             self.write_queue(shared, links, slot, link);
@@ -145,22 +164,25 @@ impl Publisher {
         !self.replays.is_empty()
     }
 
-    /// Keeps new records from waiting behind megabytes of a replay in the kernel. With `keep_latest`, there is always such a limit.
+    /// Limits the kernel's unsent bytes during a replay, and lifts the limit afterwards. Otherwise the kernel would
+    /// take round after round, and new messages would wait behind megabytes.
     fn limit_kernel_queue(&self, links: &Links, slot: u32) {
-        let Subscriber { link, replay, .. } = &self.subscribers[slot as usize];
-        if let Some(stream) = link.filter(|_| !self.keeps_latest).and_then(|link| links.all[link].stream()) {
-            stream.limit_unsent(if replay.is_over() || self.is_closing() {
-                0
-            } else {
-                STAGING_BYTES_MAX as u32
-            });
+        // `keep_latest` has a permanent limit of its own.
+        if self.keeps_latest {
+            return;
         }
+        let subscriber = &self.subscribers[slot as usize];
+        let Some(stream) = subscriber.stream(links) else { return };
+        // A closing publisher has no new messages, and must hand over all that it can before its deadline.
+        let is_paced = !subscriber.replay.is_over() && !self.is_closing();
+        stream.limit_unsent(if is_paced { ROUND_BYTES_MAX as u32 } else { NO_UNSENT_LIMIT });
     }
 
-    /// Queues the rest of the replays for the filters up to `serial`. A queue holds only the numbers of its messages, so nothing is copied.
+    /// Queues the rest of the replays for the filters up to `serial`, without pacing. A queue holds only store keys, so
+    /// no message is copied.
     pub(super) fn queue_replays_at_once(&mut self, links: &Links, slot: u32, serial: u64) {
         while self.subscribers[slot as usize].replay.has_filters_up_to(serial) {
-            self.queue_for_filters(slot, usize::MAX);
+            self.queue_for_filters(slot, UNBOUNDED);
         }
         self.limit_kernel_queue(links, slot);
     }
@@ -193,7 +215,8 @@ impl Publisher {
         }
     }
 
-    /// Takes one step over a subscriber's replays of filters, the oldest first.
+    /// Takes one step over the replays of a subscriber's filters. The oldest goes first, because later ones skip its
+    /// topics.
     fn queue_for_filters(&mut self, slot: u32, queue_max: usize) {
         let mut visits = 0;
         while visits < VISITS_MAX {
@@ -212,8 +235,11 @@ impl Publisher {
                 visits += 1;
                 let is_older = |prefix| subscriber.filters.get(prefix).is_some_and(|other| *other < serial);
                 let has_older_filter = self.filters.prefixes_of(topic).any(is_older);
+                let is_in_scope = if rest.is_repeat { has_older_filter } else { !has_older_filter };
+                let predates_filter = version.serial < serial;
+                // A marker waits only for the replays of filters, so those must include their owed topics.
                 let is_owed = subscriber.replay.owed.take_early(version);
-                if is_owed || version.serial < serial && has_older_filter == rest.is_repeat {
+                if is_owed || (predates_filter && is_in_scope) {
                     subscriber.queue_retained(stored, &mut self.store);
                 }
             }

@@ -1,4 +1,8 @@
-//! The newest message of each topic. This module must not know a subscriber.
+//! The last-value cache behind `retain_latest`: the newest message of each topic. This module must not know a
+//! subscriber.
+//!
+//! Topics are sorted, so those of one filter are adjacent, and a replay can resume at any topic. A full cache refuses a
+//! message and evicts nothing, because an eviction would silently leave late subscribers without a topic.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -9,12 +13,13 @@ use crate::collections::pool::Pool;
 use crate::io::direct::store::Store;
 use crate::wire::zmtp;
 
-/// What a topic costs besides its name and its message.
+/// The estimated overhead of a topic, besides its name and its message. With less, many tiny topics would take more
+/// memory than the host's bound. With more, they would be refused early.
 const ENTRY_BYTES: usize = 128;
 
 #[derive(Clone, Copy)]
 struct Entry {
-    /// Its number in the store.
+    /// The key of the message in the store.
     stored: u32,
     /// Messages and filters take their serials from one counter, so serials tell which came first.
     serial: u64,
@@ -29,6 +34,7 @@ pub(super) struct Version {
 }
 
 pub(super) struct Retained {
+    /// The slot of each topic in `entries`.
     slots: BTreeMap<Box<[u8]>, u32>,
     entries: Slab<Entry>,
     bytes_free: u64,
@@ -82,13 +88,14 @@ impl Retained {
         true
     }
 
-    /// Returns the number of a message in the store, unless its version is stale.
+    /// Returns the store key of a message, unless its version is stale. Serials are unique, so a slot that another
+    /// topic has reused does not match.
     pub(super) fn get(&self, version: Version) -> Option<u32> {
         let entry = self.entries.get(version.slot as usize)?;
         (entry.serial == version.serial).then_some(entry.stored)
     }
 
-    /// Returns the topics from `first` on, in sorted order, each with its version and its number in the store.
+    /// Returns the topics from `first` on, in sorted order, each with its version and its store key.
     pub(super) fn topics_from<'a>(
         &'a self,
         first: &[u8],

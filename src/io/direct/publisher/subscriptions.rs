@@ -1,4 +1,12 @@
-//! Follows the filters of each subscriber, and counts a subscriber once its filters have arrived.
+//! Applies the SUBSCRIBE and CANCEL commands of subscribers, and decides when a new subscriber is counted.
+//!
+//! A host waits for `Event::Subscribers` before it publishes. If that event came before a subscriber's filters, the
+//! first records would be lost (ZeroMQ's "slow joiner"). ZMTP does not mark the end of the initial filters, so a
+//! subscriber without unread input is counted at the first of these times:
+//!
+//! * when its latest filter is the beacon's, which wakeful's subscribers set last, or the empty one, which matches all;
+//! * [`FILTERS_QUIET`] after its latest filter command;
+//! * [`FILTERS_TIMEOUT`] after its handshake.
 
 use std::time::Duration;
 
@@ -10,16 +18,37 @@ use crate::wire::RESERVED_TOPIC;
 use crate::wire::numbered::ChangeId;
 use crate::wire::zmtp::{Command, Fault};
 
-/// wakeful's subscriber sets the beacon's filter last, and counts at once. After any other filter, a subscriber counts
-/// when none has come for the first time. Before its first filter, and in all, it gets the second time, unless new
-/// filters still wait to be read.
+/// A pause of this length ends the initial filters. With less, a delay in the network would pass for their end. With
+/// more, the host would wait longer for each plain SUB socket.
 const FILTERS_QUIET: Duration = Duration::from_millis(100);
-pub(super) const FILTERS_TIMEOUT: Duration = Duration::from_secs(2);
-/// One step removes so many filters.
+/// A generous bound on the wait for initial filters. With less, a subscriber that turns rarely would be counted before
+/// its first filter. With more, one that sets no filter, or never stops changing them, would stay uncounted longer.
+const FILTERS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How many filters of departed subscribers one step removes. More would lengthen the step. With fewer, the filters
+/// would take memory and be matched for more steps.
 const REMOVALS_PER_STEP: usize = 64;
+/// How many filters of departed subscribers each new filter removes. It exceeds 1, so that subscribers that come and go
+/// cannot add filters faster than they are removed.
+const REMOVALS_PER_NEW_FILTER: usize = 2;
+
+/// The wait for the initial filters of a new subscriber.
+#[derive(Clone, Copy)]
+pub(super) struct FilterWait {
+    /// When the wait ends, unless another filter command comes.
+    pub(super) quiet_at: WatchTime,
+    /// Further commands cannot postpone `quiet_at` beyond this.
+    timeout_at: WatchTime,
+}
+
+impl FilterWait {
+    pub(super) fn new(now: WatchTime) -> Self {
+        let timeout_at = now.plus(FILTERS_TIMEOUT);
+        Self { quiet_at: timeout_at, timeout_at }
+    }
+}
 
 impl Publisher {
-    /// Sets or removes a filter. Fails if the subscriber has too many.
+    /// Applies a SUBSCRIBE or a CANCEL, and ignores other commands. Fails if the subscriber has too many filters.
     pub(in crate::io::direct) fn filter(
         &mut self,
         slot: u32,
@@ -27,50 +56,72 @@ impl Publisher {
         now: WatchTime,
     ) -> Result<(), Fault> {
         let (Command::Subscribe(prefix) | Command::Cancel(prefix)) = command else { return Ok(()) };
-        let is_wanted = matches!(command, Command::Subscribe(_));
+        let is_subscribe = matches!(command, Command::Subscribe(_));
         let subscriber = &mut self.subscribers[slot as usize];
-        if let Some(change) = self.source.and_then(|_| ChangeId::of_filter(prefix)) {
+        // On a numbered channel, reserved prefixes are no filters, but begin and end a change (`markers.rs`).
+        let change = if self.source.is_some() { ChangeId::of_filter(prefix) } else { None };
+        if let Some(change) = change {
             subscriber.is_adding_filters = false;
-            match (change, is_wanted) {
-                (ChangeId::REPEAT, true) => {}
-                (ChangeId::REPEAT, false) => self.repeat_replays(slot),
-                (_, true) => subscriber.markers.begin_change(),
-                (_, false) => subscriber.markers.end_change(change, self.serial),
+            match change {
+                ChangeId::REPEAT if is_subscribe => {}
+                ChangeId::REPEAT => self.repeat_replays(slot),
+                _ if is_subscribe => subscriber.markers.begin_change(),
+                _ => subscriber.markers.end_change(change, self.serial),
             }
             return Ok(());
         }
-        subscriber.is_adding_filters = is_wanted && !subscriber.filters.contains_key(prefix);
-        if let Some((quiet, latest)) = &mut subscriber.counts_at {
-            let is_last = is_wanted && (prefix.is_empty() || prefix == RESERVED_TOPIC);
-            *quiet = if is_last { now } else { now.plus(FILTERS_QUIET).min(*latest) };
-            self.counts_at = Some(self.counts_at.map_or(*quiet, |earlier| earlier.min(*quiet)));
+        if let Some(wait) = &mut subscriber.filter_wait {
+            let is_last = is_subscribe && (prefix.is_empty() || prefix == RESERVED_TOPIC);
+            wait.quiet_at = if is_last { now } else { now.plus(FILTERS_QUIET).min(wait.timeout_at) };
+            bring_forward(&mut self.counts_at, wait.quiet_at);
         }
-        if subscriber.is_adding_filters {
-            // The beacon's filter comes on top of the limit.
-            if subscriber.filters.len() > self.filters_max {
-                return Err(Fault::TooLarge);
-            }
-            self.serial += 1;
-            subscriber.filters.insert(prefix.into(), self.serial);
-            if self.retained.is_some() {
-                subscriber.replay.filters.insert(self.serial, FilterReplay::new(prefix));
-                self.list_replay(slot);
-            }
-            self.filters.add(prefix, slot);
-            // Subscribers that come and go must not add filters faster than they are removed.
-            self.clean_up_departed(2);
-        } else if let Some(&serial) = subscriber.filters.get(prefix) {
-            match subscriber.replay.filters.get_mut(&serial) {
-                Some(replay) if is_wanted => replay.is_cancelled = false,
-                Some(replay) if subscriber.markers.is_changing => {
-                    replay.is_cancelled = true;
-                    subscriber.markers.has_cancelled_replay = true;
-                }
-                _ if is_wanted => {}
-                _ => self.remove_filter(slot, prefix),
-            }
+        let existing = subscriber.filters.get(prefix).copied();
+        subscriber.is_adding_filters = is_subscribe && existing.is_none();
+        match existing {
+            None if is_subscribe => self.add_filter(slot, prefix)?,
+            None => {}
+            Some(serial) if is_subscribe => self.restore_filter(slot, serial),
+            Some(serial) => self.cancel_filter(slot, prefix, serial),
         }
         Ok(())
+    }
+
+    /// Adds a filter that the subscriber does not have, and begins the replay of its retained messages.
+    fn add_filter(&mut self, slot: u32, prefix: &[u8]) -> Result<(), Fault> {
+        let subscriber = &mut self.subscribers[slot as usize];
+        // One more than the limit is allowed, for the beacon's filter.
+        if subscriber.filters.len() > self.filters_max {
+            return Err(Fault::TooLarge);
+        }
+        self.serial += 1;
+        subscriber.filters.insert(prefix.into(), self.serial);
+        if self.retained.is_some() {
+            subscriber.replay.filters.insert(self.serial, FilterReplay::new(prefix));
+            self.list_replay(slot);
+        }
+        self.filters.add(prefix, slot);
+        self.clean_up_departed(REMOVALS_PER_NEW_FILTER);
+        Ok(())
+    }
+
+    /// Handles a CANCEL. Within a change, an unfinished replay defers the removal of the filter, because the marker of
+    /// that change promises the whole replay.
+    fn cancel_filter(&mut self, slot: u32, prefix: &[u8], serial: u64) {
+        let subscriber = &mut self.subscribers[slot as usize];
+        match subscriber.replay.filters.get_mut(&serial) {
+            Some(replay) if subscriber.markers.is_changing => {
+                replay.is_cancelled = true;
+                subscriber.markers.has_cancelled_replay = true;
+            }
+            _ => self.remove_filter(slot, prefix),
+        }
+    }
+
+    /// Handles a SUBSCRIBE for an existing filter, which only revokes a deferred removal.
+    fn restore_filter(&mut self, slot: u32, serial: u64) {
+        if let Some(replay) = self.subscribers[slot as usize].replay.filters.get_mut(&serial) {
+            replay.is_cancelled = false;
+        }
     }
 
     /// Removes a filter of a subscriber, with the rest of its replay.
@@ -83,28 +134,41 @@ impl Publisher {
         }
     }
 
-    /// Counts the subscribers whose time has come, and removes some filters of those that have gone. Returns whether
-    /// more are left.
+    /// Takes one step of upkeep: counts new subscribers, and cleans up after departed ones. Returns whether more is
+    /// left to clean up.
     pub(in crate::io::direct) fn tidy(&mut self, links: &Links, now: WatchTime) -> bool {
-        if self.counts_at.take_if(|at| *at <= now).is_some() {
-            for (_, subscriber) in &mut self.subscribers {
-                let Some((quiet, latest)) = subscriber.counts_at else { continue };
-                let has_unread = subscriber.link.is_some_and(|link| links.all[link].is_busy);
-                let counts =
-                    if has_unread { latest <= now && !subscriber.is_adding_filters } else { quiet <= now };
-                if counts {
-                    subscriber.counts_at = None;
-                    self.count += 1;
-                    self.changes.push(self.count);
-                } else {
-                    self.counts_at = Some(self.counts_at.map_or(quiet, |earlier| earlier.min(quiet)));
-                }
-            }
+        if self.counts_at.is_some_and(|at| at <= now) {
+            self.count_new_subscribers(links, now);
         }
         self.clean_up_departed(REMOVALS_PER_STEP);
         !self.departed.is_empty()
     }
 
+    /// Counts each subscriber whose wait for initial filters is over, and sets the timer for the others.
+    fn count_new_subscribers(&mut self, links: &Links, now: WatchTime) {
+        self.counts_at = None;
+        for (_, subscriber) in &mut self.subscribers {
+            let Some(wait) = subscriber.filter_wait else { continue };
+            let has_unread_input = subscriber.link.is_some_and(|link| links.all[link].is_busy);
+            let is_over = if has_unread_input {
+                // The engine is behind, so a pause proves nothing. Even the time-out yields to a run of new filters,
+                // which `filters_max` bounds.
+                wait.timeout_at <= now && !subscriber.is_adding_filters
+            } else {
+                wait.quiet_at <= now
+            };
+            if is_over {
+                subscriber.filter_wait = None;
+                self.count += 1;
+                self.changes.push(self.count);
+            } else {
+                bring_forward(&mut self.counts_at, wait.quiet_at);
+            }
+        }
+    }
+
+    /// Removes up to `most` filters of departed subscribers. A slot is freed only after its last filter, or the next
+    /// subscriber in that slot would inherit the rest.
     fn clean_up_departed(&mut self, most: usize) {
         for _ in 0..most {
             let Some(&slot) = self.departed.last() else { return };
@@ -116,4 +180,9 @@ impl Publisher {
             }
         }
     }
+}
+
+/// Sets a timer to `at`, unless it is due earlier.
+fn bring_forward(timer: &mut Option<WatchTime>, at: WatchTime) {
+    *timer = Some(timer.map_or(at, |earlier| earlier.min(at)));
 }

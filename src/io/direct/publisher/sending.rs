@@ -1,0 +1,291 @@
+//! Moves published messages from the staging buffer to the sockets, and decides what a slow subscriber loses.
+//!
+//! On the fast path, a subscriber's queue is empty, and its socket takes all its staged messages in one write. Any
+//! other message is appended to the subscriber's queue, or replaces an older one of its topic (`keep_latest`), or is
+//! dropped because the queue is full (tail drop).
+//!
+//! * Staged messages never overtake queued ones.
+//! * A message that is partly written is neither dropped nor replaced while its link works, or the framing would break.
+//! * Only a full socket makes a queue overflow. If a queue has filled merely because the turn budget deferred its
+//!   writes, the queue is written first, beyond the budget.
+//!
+//! TLS accepts more bytes than its socket, and loses them if the link ends. So a message stays queued until the socket
+//! has all of it, and can still be counted as dropped.
+
+use std::mem;
+
+use super::{NO_UNSENT_LIMIT, Publisher, Subscriber};
+use crate::collections::pool::Pool;
+use crate::io::direct::link::Links;
+use crate::io::direct::store::Store;
+use crate::io::shared::{Quota, Shared};
+use crate::io::socket::Contents;
+use crate::logs::anonymous;
+
+/// What a write to a link returns if its socket is broken.
+const BROKEN: usize = usize::MAX;
+/// The estimated cost of queueing one message, in written bytes. With less, a step that queues for many subscribers
+/// would overrun a strict budget. With more, it would end early and leave writes to later steps.
+const QUEUEING_BYTES: usize = 64;
+/// The lowest limit on unsent bytes in the kernel under `keep_latest`. With more, a slow subscriber would get more
+/// stale messages. With less, the kernel would run dry sooner between two turns.
+const LATEST_UNSENT_BYTES_MIN: usize = 16 << 10;
+/// The largest power of two that fits the `int` of the socket option.
+const LATEST_UNSENT_BYTES_MAX: usize = 1 << 30;
+
+impl Publisher {
+    /// Writes the staging buffer to its subscribers, as far as `quota` allows. Clears the buffer once all are served.
+    pub(in crate::io::direct) fn flush(&mut self, shared: &mut Shared, links: &mut Links, quota: Quota) {
+        while shared.allows(quota) {
+            let Some(slot) = self.staging.readers.pop_front() else { break };
+            self.write_staged(shared, links, slot);
+        }
+        if self.staging.readers.is_empty() {
+            self.staging.clear(&mut self.store, &mut shared.pool);
+        }
+    }
+
+    /// Empties a full staging buffer, so that publishing can go on. Writes for one step, and queues the rest.
+    pub(in crate::io::direct) fn empty_batch(&mut self, shared: &mut Shared, links: &mut Links) {
+        let quota = shared.quota();
+        while let Some(slot) = self.staging.readers.pop_front() {
+            self.serve(shared, links, slot, shared.allows(quota));
+        }
+        self.staging.clear(&mut self.store, &mut shared.pool);
+    }
+
+    /// Writes a subscriber's staged messages, and queues those that cannot be written now.
+    #[inline]
+    pub(in crate::io::direct) fn write_staged(&mut self, shared: &mut Shared, links: &mut Links, slot: u32) {
+        self.serve(shared, links, slot, true);
+    }
+
+    /// Moves a subscriber's staged messages to its queue, for a later step to write.
+    pub(super) fn queue_staged(&mut self, shared: &mut Shared, links: &mut Links, slot: u32) {
+        self.serve(shared, links, slot, false);
+    }
+
+    /// Takes a subscriber's messages out of the staging buffer. Without `may_write`, writes only to avoid a drop.
+    pub(in crate::io::direct) fn serve(
+        &mut self,
+        shared: &mut Shared,
+        links: &mut Links,
+        slot: u32,
+        may_write: bool,
+    ) {
+        let Some(subscriber) = self.subscribers.get(slot as usize).filter(|it| !it.staged.is_empty()) else {
+            return;
+        };
+        let Some(link) = subscriber.link else { return };
+        // A full socket may have gained room since the last poll, so it is tried again before a drop. Beyond the budget
+        // it is not, or one `publish` would make a system call for every stalled subscriber.
+        let would_overflow = subscriber.waiting() > self.queue_max;
+        if would_overflow && (may_write || !links.all[link].is_full()) {
+            self.make_room(shared, links, slot);
+        }
+        // The counts that precede a beacon reveal all earlier drops, so no marker needs to report those.
+        if self.staging.has_beacon {
+            self.subscribers[slot as usize].markers.has_dropped = false;
+        }
+        self.limit_unsent_for_latest(links, slot, link);
+
+        // The stop notice may be among the staged messages, and only `enqueue` keeps it behind the owed topics.
+        let must_defer_stop = self.is_closing() && !self.subscribers[slot as usize].replay.owed.is_empty();
+        let writes_directly =
+            may_write && !must_defer_stop && !self.has_queue(slot) && !links.all[link].has_rest();
+        let slices = self.subscribers[slot as usize].staged.iter().map(|range| self.staging.bytes_of(range));
+        let written = if writes_directly { links.write(shared, link, slices.clone()) } else { 0 };
+        if written == BROKEN {
+            self.drop_staged(slot);
+            return;
+        }
+        if written == slices.map(<[u8]>::len).sum::<usize>() {
+            self.subscribers[slot as usize].staged.clear();
+            return;
+        }
+
+        let held_by_tls = links.all[link].unsent().min(written);
+        self.subscribers[slot as usize].written += held_by_tls;
+        self.enqueue(shared, slot, written - held_by_tls);
+        if writes_directly {
+            links.want_room(shared, link, true);
+        } else if !links.all[link].wants_room() {
+            // No poll will report this link, so a later step must write its queue.
+            links.list_writer(link);
+        }
+    }
+
+    /// Under `keep_latest`, lets the kernel hold only about one staging buffer unsent, because a message in the kernel
+    /// can no longer be replaced. The limit only grows, in powers of two, so it costs few system calls.
+    #[inline]
+    fn limit_unsent_for_latest(&mut self, links: &Links, slot: u32, link: u32) {
+        let Some(latest) = &mut self.subscribers[slot as usize].latest else { return };
+        let Some(stream) = links.all[link].stream() else { return };
+        let bytes = self.staging.bytes.len().clamp(LATEST_UNSENT_BYTES_MIN, LATEST_UNSENT_BYTES_MAX);
+        let limit = bytes.next_power_of_two() as u32;
+        if limit > latest.unsent_max {
+            stream.limit_unsent(limit);
+            latest.unsent_max = limit;
+        }
+    }
+
+    /// Writes a subscriber's queue, whatever the budget, until its staged messages fit or its socket is full.
+    #[cold]
+    fn make_room(&mut self, shared: &mut Shared, links: &mut Links, slot: u32) {
+        // A replay limits the kernel's unsent bytes only for latency. That must not cost a message which the kernel
+        // could take. The limit of `keep_latest` stays, because there the host prefers fresh messages.
+        if self.retained.is_some() && !self.keeps_latest {
+            if let Some(stream) = self.subscribers[slot as usize].stream(links) {
+                stream.limit_unsent(NO_UNSENT_LIMIT);
+            }
+        }
+        loop {
+            let queued_before = self.subscribers[slot as usize].queue.len();
+            let written_before = self.subscribers[slot as usize].written;
+            let is_drained = self.drain(shared, links, slot);
+            let subscriber = &self.subscribers[slot as usize];
+            let is_stuck = subscriber.queue.len() == queued_before && subscriber.written == written_before;
+            if is_drained || subscriber.waiting() <= self.queue_max || is_stuck {
+                return;
+            }
+        }
+    }
+
+    /// Queues a subscriber's staged messages, and drops those that find no room. The socket has taken their first
+    /// `sent` bytes.
+    #[cold]
+    fn enqueue(&mut self, shared: &mut Shared, slot: u32, mut sent: usize) {
+        let subscriber = &mut self.subscribers[slot as usize];
+        let mut staged = mem::take(&mut subscriber.staged);
+        let mut dropped = 0;
+        let mut has_overflowed = false;
+        for index in staged.drain(..).flatten() {
+            shared.count_work(QUEUEING_BYTES);
+            let bytes = self.staging.message_bytes(index);
+            let Contents { records, is_lossless, is_stop } = self.staging.messages[index as usize].contents;
+            let is_control = records == 0;
+            let has_room = subscriber.queue.len() < self.queue_max
+                && (!is_control || subscriber.controls < self.controls_max);
+            if sent >= bytes.len() {
+                sent -= bytes.len();
+            } else if is_stop && !subscriber.replay.owed.is_empty() {
+                // A subscriber reads nothing after the stop notice, so its owed topics go first (`closing.rs`).
+                subscriber.is_stop_owed = true;
+            } else if let Some(position) = subscriber.find_replaceable(bytes, &self.store) {
+                let stored = self.staging.share(index, &mut self.store, &mut shared.pool);
+                let old = mem::replace(&mut subscriber.queue[position], stored);
+                let replaced = u64::from(self.store.records(old));
+                dropped += replaced;
+                shared.replaced += replaced;
+                self.store.release(old, &mut shared.pool);
+            } else if has_room || is_lossless {
+                let stored = self.staging.share(index, &mut self.store, &mut shared.pool);
+                subscriber.append(stored, &self.store);
+                subscriber.controls += usize::from(is_control);
+                // A partly written message always gets here: its queue was empty, and has room for all staged messages.
+                subscriber.written += mem::take(&mut sent);
+            } else {
+                dropped += u64::from(records);
+                has_overflowed |= !is_control;
+                subscriber.markers.has_dropped = true;
+                if let Some(&Some(version)) = self.staging.versions.get(index as usize) {
+                    subscriber.replay.owed.add(version);
+                }
+            }
+        }
+        // The list is empty now, but keeps its allocation.
+        subscriber.staged = staged;
+        subscriber.dropped += dropped;
+        self.dropped += dropped;
+        if has_overflowed {
+            self.overflow_hint.give(anonymous!(
+                "Fanout {}: records are dropped, because the queue to a subscriber is full; raise `queue_records_max` \
+                 for bursts, or wait for room with `try_publish` (`publish_wait` in tokio and Python)",
+                self.channel
+            ));
+        }
+        self.update_room(slot);
+    }
+
+    /// Begins to write a queue that has just got messages, unless its socket is waiting for room.
+    pub(super) fn write_queue(&mut self, shared: &mut Shared, links: &mut Links, slot: u32, link: u32) {
+        if !links.all[link].wants_room() {
+            let is_drained = self.drain(shared, links, slot);
+            links.want_room(shared, link, !is_drained);
+        }
+    }
+
+    /// Writes a subscriber's queue for one step, or until its socket is full. Returns whether nothing is left.
+    pub(in crate::io::direct) fn drain(&mut self, shared: &mut Shared, links: &mut Links, slot: u32) -> bool {
+        let subscriber = &mut self.subscribers[slot as usize];
+        let Some(link) = subscriber.link else { return true };
+        // The link's own output, such as a PONG, is older than the queue.
+        if !links.flush(shared, link) {
+            return false;
+        }
+        // Only a complete message is a sign of life. So while a beacon waits for the budget, the step is extended to
+        // the end of the first message. Otherwise a large one could take so many turns that the subscriber gives up.
+        let step_bytes_min = match subscriber.queue.front() {
+            Some(&first) if shared.has_beacon => {
+                self.store.get(first).len().saturating_sub(subscriber.written)
+            }
+            _ => 0,
+        };
+        let slices = subscriber.unwritten(&self.store);
+        let written = shared.with_steps_of(step_bytes_min, |shared| links.write(shared, link, slices));
+        if written == BROKEN {
+            self.drop_queue(slot, &mut shared.pool);
+            return true;
+        }
+        subscriber.written += written;
+        subscriber.dequeue_sent(links.all[link].unsent(), &mut self.store, &mut shared.pool);
+        let is_drained = subscriber.queue.is_empty();
+
+        self.update_room(slot);
+        if !self.is_closing() {
+            self.list_replay(slot);
+        } else if is_drained && self.refill_closing_queue(shared, slot) {
+            links.list_writer(link);
+            return false;
+        }
+        is_drained
+    }
+}
+
+impl Subscriber {
+    /// Under `keep_latest`, returns the position of the queued message that `message` replaces.
+    #[inline]
+    fn find_replaceable(&self, message: &[u8], store: &Store) -> Option<usize> {
+        self.latest.as_ref()?.find(message, &self.queue, store, self.written)
+    }
+
+    /// Returns the bytes of the queue that the link has not taken yet.
+    #[inline]
+    fn unwritten<'a>(&'a self, store: &'a Store) -> impl Iterator<Item = &'a [u8]> {
+        let mut to_skip = self.written;
+        self.queue.iter().map(move |message| {
+            let bytes = store.get(*message);
+            let from = to_skip.min(bytes.len());
+            to_skip -= from;
+            &bytes[from..]
+        })
+    }
+
+    /// Removes the messages that the socket has in full. It lacks the last `held_by_tls` of the written bytes.
+    #[inline]
+    fn dequeue_sent(&mut self, held_by_tls: usize, store: &mut Store, pool: &mut Pool) {
+        while let Some(&first) = self.queue.front() {
+            let bytes = store.get(first).len();
+            if self.written < bytes + held_by_tls {
+                return;
+            }
+            self.written -= bytes;
+            self.controls -= usize::from(store.records(first) == 0);
+            self.replay.round.advance();
+            self.markers.ahead = self.markers.ahead.saturating_sub(1);
+            self.queue.pop_front();
+            store.release(first, pool);
+        }
+        self.written = 0;
+    }
+}
