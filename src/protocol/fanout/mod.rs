@@ -1,4 +1,5 @@
-//! Both ends of a fanout channel.
+//! Both ends of a fanout (PUB/SUB) channel, on either transport. `publishing` is the publisher, and all other modules
+//! are the subscriber. docs/fanout.md has the host's view, and WIRE.md the bytes.
 
 pub(crate) mod catching_up;
 pub(crate) mod draining;

@@ -1,5 +1,21 @@
-//! What a publisher sends: records, beacons, and on a numbered channel its counts. It also follows how many
-//! subscribers are connected.
+//! What a publisher sends, on either transport: records, beacons (heartbeats), and the status of a numbered channel.
+//!
+//! A classic channel sends each record as one ZeroMQ message. A numbered channel lets its subscribers detect loss:
+//!
+//! * Records travel in *envelopes*, which carry a sequence number for their topic. Consecutive records of one topic
+//!   share the open envelope (`Numbers::batch`), until it is full or the engine flushes.
+//! * The *counts* of all topics precede each beacon. They reveal the loss of a topic's last records, which no later
+//!   sequence number would. The open envelope must leave before them, or its records would seem lost.
+//! * A *stop notice* ends the stream, so that subscribers can tell a graceful close from a crash.
+//!
+//! # Settling
+//!
+//! libzmq does not say when the filters of a new subscriber arrive, and all that is published before then is lost to
+//! that subscriber. So the host hears of each change in the number of subscribers only after [`SETTLE_DELAY`].
+//!
+//! A subscriber reports its publisher as ready at the first message, and the next beacon may be 5 s away. So a numbered
+//! publisher also announces itself after each change, with exponential backoff: at about 15, 30, 45, 68 and 101 ms, and
+//! so on until [`SETTLE_TIME`] has passed.
 
 use std::time::Duration;
 
@@ -21,15 +37,20 @@ use crate::wire::{BEACON_PAYLOAD, HostState, PARTS_MAX, RESERVED_TOPIC, batch};
 
 /// The most parts of a published record, without its topic.
 pub(crate) const PUBLISHED_PARTS_MAX: usize = PARTS_MAX - 1;
-/// After how many published records at most the engine makes libzmq process the credit that subscribers have
-/// returned. With a short queue it does so after a quarter of the queue. `send` alone does this too seldom. A
-/// subscriber's queue can then count as full although it has room, and libzmq drops the record for that
-/// subscriber.
+/// The most messages between two *refreshes*, which make libzmq notice the room that has become free in its queues. A
+/// short queue is refreshed after a quarter of `queue_records_max`. libzmq's `send` alone does this too seldom, and
+/// drops records although a queue has room. A larger value risks such drops, and a smaller one costs more calls into
+/// libzmq.
 pub(crate) const RECORDS_PER_REFRESH: u32 = 32;
-/// A PUB socket does not say when the filters of a new subscriber arrive. So a publisher acts this long after a
-/// change, and again at growing distances until the second time is over.
-const SETTLING: (Duration, Duration) = (Duration::from_millis(15), Duration::from_secs(3));
-/// The most changes of the subscribers that wait for their events. Further ones replace the last.
+/// The time that the filters of a new subscriber get to arrive over a local network. With less, a host that publishes
+/// at `Event::Subscribers` could lose its first records. With more, that event and the subscriber's readiness would be
+/// later.
+const SETTLE_DELAY: Duration = Duration::from_millis(15);
+/// How long a numbered publisher announces itself after a change. A subscriber whose filters take longer waits for the
+/// next beacon. Each further announcement would cost a wake-up, and a message to every subscriber.
+const SETTLE_TIME: Duration = Duration::from_secs(3);
+/// A generous bound on the changes of subscribers that wait for their events. Further ones replace the last, so the
+/// host misses intermediate numbers, but never the final one.
 const REPORTS_MAX: usize = 1_024;
 const LOST: SendError = SendError::RouteNotConnected(NoRoute::Lost);
 
@@ -78,32 +99,15 @@ pub(crate) fn publish(
     match numbers {
         None => sender.send(topic, parts, contents)?,
         Some(numbers) => {
-            let size = numbers.batch.len();
-            if size == 0
-                || numbers.topic != topic
-                || size + batch::batched_bytes(bytes, parts.len()) > ENVELOPE_BYTES_MAX
-            {
-                if topic == STATUS_TOPIC {
-                    return Err(SendError::ReservedTopic);
-                }
-                sender.send_envelope(numbers);
-                if !numbers.begin(topic) {
-                    return Err(SendError::TopicLimit);
-                }
-                if size == 0 && numbers.shares_frames {
+            if !fits_open_envelope(numbers, topic, bytes, parts.len()) {
+                let was_open = !numbers.batch.is_empty();
+                sender.begin_envelope(numbers, topic)?;
+                // A publisher with an open envelope is listed for the next flush already.
+                if !was_open && numbers.shares_frames {
                     sending.batches.push(index);
                 }
             }
-            batch::put(&mut numbers.batch, &[], parts);
-            if numbers.shares_frames {
-                numbers.batched.records += 1;
-                numbers.batched.is_lossless |= contents.is_lossless;
-            } else {
-                let sent = sender.send(topic, &[&numbers.batch], contents);
-                numbers.batch.clear();
-                sent?;
-            }
-            numbers.counts[numbers.index as usize] += 1;
+            sender.add_record(numbers, topic, parts, contents)?;
         }
     }
     sender.finish();
@@ -111,7 +115,15 @@ pub(crate) fn publish(
     Ok(())
 }
 
-/// Returns the place of the last record of a topic, if its channel is numbered.
+/// Returns whether an envelope is open, and can take a record of this topic and size.
+#[inline]
+fn fits_open_envelope(numbers: &Numbers, topic: &[u8], bytes: usize, parts: usize) -> bool {
+    !numbers.batch.is_empty()
+        && numbers.topic == topic
+        && numbers.batch.len() + batch::batched_bytes(bytes, parts) <= ENVELOPE_BYTES_MAX
+}
+
+/// Returns the sequence number of the last record of a topic, if its channel is numbered.
 pub(crate) fn last_sequence(
     topologies: &Topologies,
     channel: &ChannelName,
@@ -137,7 +149,7 @@ pub(crate) fn forget_retained(
     Ok(core.table.socket(socket).is_some_and(|socket| core.io.forget_retained(socket.id, topic)))
 }
 
-/// Sends the open batches.
+/// Sends the open envelope of each publisher.
 #[inline]
 pub(crate) fn send_batches(core: &mut Core) {
     while let Some(index) = core.sending.batches.pop() {
@@ -164,7 +176,7 @@ pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
     sender.refresh_next();
     if let Some(numbers) = numbers {
         sender.send_counts(numbers);
-        // A large record has had a batch of its own. Its buffer serves others until now, and not for ever.
+        // A large record grows the envelope buffer. Shrinking only here spares a stream of them an allocation each.
         numbers.batch.shrink_to(2 * ENVELOPE_BYTES_MAX);
     }
     let sent = sender.send(&RESERVED_TOPIC, &[&BEACON_PAYLOAD], Contents::default());
@@ -172,22 +184,27 @@ pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
     if let Err(error) = sent {
         core.log(About::Host, Level::Error, anonymous!("a beacon could not be sent: {}", error));
     }
+    // Under a strict budget, the beacon may wait behind other writes until subscribers declare the publisher dead. So
+    // the writes that are pending now become the work of `write_beacon`, which may overrun the budget.
     let (served, waiting) = core.io.progress();
     if core.io.shared.is_strict() && waiting > 0 {
-        (*core.sending.beacon, core.io.shared.has_beacon) = (Some(served + waiting), true);
+        *core.sending.beacon = Some(served + waiting);
+        core.io.shared.has_beacon = true;
     }
 }
 
-/// Takes a step of the writes that a beacon waits for.
+/// Takes one step of the writes that were pending when the last beacon was sent. Later output does not prolong this
+/// task.
 pub(crate) fn write_beacon(core: &mut Core) {
     core.io.flush_old(core.io.shared.quota());
     if !core.io.has_output() || core.sending.beacon.is_none_or(|complete| core.io.progress().0 >= complete) {
-        (*core.sending.beacon, core.io.shared.has_beacon) = (None, false);
+        *core.sending.beacon = None;
+        core.io.shared.has_beacon = false;
     }
 }
 
-/// Begins the end of a publisher, whose subscribers have `until` to take its last records. Those of a numbered channel
-/// are told that it stops.
+/// Begins to close a publisher. Its subscribers can take the last records until the deadline `until`. On a numbered
+/// channel, the counts and the stop notice follow those records.
 pub(crate) fn stop(core: &mut Core, index: TopologyIx, until: ClockTime) {
     core.sending.changed.retain(|each| *each != index);
     let Some((socket, state)) = core.topologies.publishing(index) else { return };
@@ -199,7 +216,7 @@ pub(crate) fn stop(core: &mut Core, index: TopologyIx, until: ClockTime) {
         sender.send_envelope(numbers);
     }
     sender.io.flush_new(sender.io.shared.quota());
-    // A full queue must drop neither the rest of a replay, nor the counts that show a slow subscriber what it has missed.
+    // A full queue must drop neither the rest of a replay, nor the counts that show a slow subscriber its losses.
     sender.io.allow_last(id);
     let Some(numbers) = numbers else { return };
     sender.refresh_next();
@@ -209,31 +226,34 @@ pub(crate) fn stop(core: &mut Core, index: TopologyIx, until: ClockTime) {
     numbers.batch.clear();
 }
 
-/// Gives up the ending publisher at this place, or stops waiting for it.
+/// Stops waiting for the closing publisher at this index of `Ends::publishers`.
+///
+/// On the direct transport, the first call cuts off the remaining subscribers, and keeps the entry without a deadline
+/// while their drops are counted. libzmq ends a publisher by itself, and counts nothing that is worth waiting for.
 pub(crate) fn end(core: &mut Core, at: usize) {
     let (socket, until) = &mut core.ends.publishers[at];
-    // libzmq ends a publisher by itself, and counts nothing that would be worth waiting for.
-    if until.take().is_some() && core.io.give_up(*socket) {
+    let is_first_call = until.take().is_some();
+    if is_first_call && core.io.give_up(*socket) {
         return;
     }
     core.ends.publishers.remove(at);
 }
 
-/// Returns when the time of the first ending publisher is over.
+/// Returns the earliest deadline of the closing publishers.
 #[inline]
 pub(crate) fn ends_at(core: &Core) -> Option<ClockTime> {
     core.ends.publishers.iter().filter_map(|(_, until)| *until).min()
 }
 
-/// Keeps the count of a publisher whose socket has ended.
+/// Saves a publisher's final count of dropped records, because its closed socket can no longer be asked.
 pub(crate) fn keep_dropped(core: &mut Core, id: SocketId, dropped: u64) {
-    let is_there = |socket: Option<SocketIx>| {
-        socket.and_then(|socket| core.table.socket(socket)).is_some_and(|it| it.id == id)
+    let has_socket = |end: &TopologyEnd| {
+        end.listening()[0].and_then(|socket| core.table.socket(socket)).is_some_and(|entry| entry.id == id)
     };
-    let found = core.topologies.iter().find(|(_, topology)| is_there(topology.end.listening()[0]));
-    if let Some((_, state)) =
-        found.map(|(index, _)| index).and_then(|index| core.topologies.publishing(index))
-    {
+    let Some((index, _)) = core.topologies.iter().find(|(_, topology)| has_socket(&topology.end)) else {
+        return;
+    };
+    if let Some((_, state)) = core.topologies.publishing(index) {
         state.dropped = Some(dropped);
     }
 }
@@ -246,66 +266,78 @@ pub(crate) fn note_room(core: &mut Core, socket: SocketIx) {
     }
 }
 
-/// Notes that a publisher has this many subscribers now.
+/// Notes that a publisher has `count` subscribers now, and begins or restarts its settling.
 pub(crate) fn note(core: &mut Core, socket: SocketIx, count: usize) {
     let found = core.topologies.iter().find(|(_, topology)| topology.end.listening()[0] == Some(socket));
-    let Some(index) = found.map(|(index, _)| index) else { return };
+    let Some((index, _)) = found else { return };
     let Some((_, state)) = core.topologies.publishing(index) else { return };
-    let (now, before) = (core.watch.moment().now, std::mem::replace(&mut state.subscribers, count));
-    if count != before && (state.reports.is_some() || state.numbers.is_some()) {
-        let next = now.plus(SETTLING.0);
-        if let Some(reports) = &mut state.reports {
-            reports.truncate(REPORTS_MAX - 1);
-            reports.push_back((next, count));
-        }
-        if state.changed.is_none() {
-            core.sending.changed.push(index);
-        }
-        state.changed = Some((now, state.changed.map_or(next, |(_, earlier)| earlier.min(next))));
+    let before = std::mem::replace(&mut state.subscribers, count);
+    let needs_settling = state.reports.is_some() || state.numbers.is_some();
+    if count == before || !needs_settling {
+        return;
     }
+    let now = core.watch.moment().now;
+    let mut due_at = now.plus(SETTLE_DELAY);
+    if let Some(reports) = &mut state.reports {
+        reports.truncate(REPORTS_MAX - 1);
+        reports.push_back((due_at, count));
+    }
+    match state.changed {
+        // A steady stream of changes must not postpone the timer for ever.
+        Some((_, scheduled_at)) => due_at = due_at.min(scheduled_at),
+        None => core.sending.changed.push(index),
+    }
+    state.changed = Some((now, due_at));
 }
 
-/// Reports the number of subscribers, and lets the new ones of a numbered channel become ready.
+/// Sends the announcements and raises the `Event::Subscribers` that are due, for all settling publishers.
 pub(crate) fn settle(core: &mut Core) {
     let now = core.watch.moment().now;
     let mut changed = std::mem::take(&mut *core.sending.changed);
-    changed.retain(|&index| {
-        let Some((socket, state)) = core.topologies.publishing(index) else { return false };
-        let Some((since, _)) = state.changed.take_if(|(_, next)| *next <= now) else { return true };
-        let age = now.since(since);
-        let goes_on = age < if state.numbers.is_some() { SETTLING.1 } else { SETTLING.0 };
-        state.changed = goes_on.then(|| (since, now.plus(SETTLING.0.max(age / 2))));
-        let (mut sender, numbers) = Sender::of(&mut core.io, &core.table, socket, state);
-        sender.refresh_next();
-        if let Some(numbers) = numbers {
-            sender.send_envelope(numbers);
-            // All counts would be too much for each change. That of the next topic shows which ones are still to begin.
-            match numbers.counts.len() {
-                TOPICS_MAX => numbers.source.emit_counts(0, &[], &mut numbers.batch),
-                next => numbers.source.emit_counts(next as u32, &[0], &mut numbers.batch),
-            }
-            sender.send_status(&mut numbers.batch);
-        }
-        while let Some(count) = next_report(&mut core.topologies, index, now) {
-            if let TopologyName::Fanout(channel) = &core.topologies.get(index).name {
-                core.emit(HostEvent::Subscribers(channel.clone(), count));
-            }
-        }
-        goes_on
-    });
+    changed.retain(|&index| settle_publisher(core, index, now));
     *core.sending.changed = changed;
 }
 
-/// Takes the next number of subscribers that is due. Each subscriber gets its time before the host counts on it.
-fn next_report(topologies: &mut Topologies, index: TopologyIx, now: ClockTime) -> Option<usize> {
-    let reports = topologies.publishing(index)?.1.reports.as_mut()?;
-    reports.front().filter(|(at, _)| *at <= now)?;
-    reports.pop_front().map(|(_, count)| count)
+/// Acts on the timer of one settling publisher, if that is due. Returns whether the publisher is still settling.
+fn settle_publisher(core: &mut Core, index: TopologyIx, now: ClockTime) -> bool {
+    let Some((socket, state)) = core.topologies.publishing(index) else { return false };
+    let Some((changed_at, _)) = state.changed.take_if(|(_, due_at)| *due_at <= now) else { return true };
+    let age = now.since(changed_at);
+    // A classic publisher has no announcements, and is done with the event for its last change.
+    let duration = if state.numbers.is_some() { SETTLE_TIME } else { SETTLE_DELAY };
+    let is_settling = age < duration;
+    if is_settling {
+        state.changed = Some((changed_at, now.plus(SETTLE_DELAY.max(age / 2))));
+    }
+    let (mut sender, numbers) = Sender::of(&mut core.io, &core.table, socket, state);
+    sender.refresh_next();
+    if let Some(numbers) = numbers {
+        sender.announce(numbers);
+    }
+    while let Some(count) = next_report(&mut core.topologies, index, now) {
+        if let TopologyName::Fanout(channel) = &core.topologies.get(index).name {
+            core.emit(HostEvent::Subscribers(channel.clone(), count));
+        }
+    }
+    is_settling
 }
 
+/// Takes the next number of subscribers whose [`SETTLE_DELAY`] has passed.
+fn next_report(topologies: &mut Topologies, index: TopologyIx, now: ClockTime) -> Option<usize> {
+    let (_, state) = topologies.publishing(index)?;
+    let reports = state.reports.as_mut()?;
+    let &(due_at, count) = reports.front()?;
+    if due_at > now {
+        return None;
+    }
+    reports.pop_front();
+    Some(count)
+}
+
+/// Returns when [`settle`] is next due.
 pub(crate) fn settles_at(Core { sending, topologies, .. }: &Core) -> Option<ClockTime> {
     let next = |&index| match &topologies.get(index).end {
-        TopologyEnd::Publisher { state, .. } => Some(state.changed?.1),
+        TopologyEnd::Publisher { state, .. } => state.changed.map(|(_, due_at)| due_at),
         _ => None,
     };
     sending.changed.iter().filter_map(next).min()
@@ -316,18 +348,20 @@ fn sender_of(core: &mut Core, index: TopologyIx) -> Option<(Sender<'_>, Option<&
     Some(Sender::of(&mut core.io, &core.table, socket, state))
 }
 
-/// The socket of a publisher.
+/// Sends messages on a publisher's socket, and refreshes libzmq in between.
 struct Sender<'a> {
     io: &'a mut Io,
     table: &'a Table,
     socket: SocketIx,
+    /// How many messages were sent since the last refresh.
     frames: &'a mut u32,
     refresh_every: u32,
-    /// The socket, if so much has gathered there that it should leave now.
+    /// Set once the direct transport's staging buffer for this socket is full.
     full: Option<SocketId>,
 }
 
 impl<'a> Sender<'a> {
+    /// Splits a publisher's state into a sender and, on a numbered channel, the sequence numbers.
     #[inline]
     fn of(
         io: &'a mut Io,
@@ -348,7 +382,7 @@ impl<'a> Sender<'a> {
         )
     }
 
-    /// Makes libzmq look for free slots and new filters before the next frame.
+    /// Makes libzmq notice free room and new filters before the next message.
     fn refresh_next(&mut self) {
         *self.frames = self.refresh_every;
     }
@@ -370,16 +404,17 @@ impl<'a> Sender<'a> {
             *self.frames = 0;
             self.io.refresh(socket);
         }
-        // A full queue refuses nothing.
+        // A full queue drops and never refuses, so `WouldBlock` can only mean the bound on retained records.
         let error_of =
             |refusal| if refusal == SendRefused::WouldBlock { SendError::RetainLimit } else { LOST };
-        if self.io.publish(socket, topic, parts, contents).map_err(error_of)? {
+        let is_staging_full = self.io.publish(socket, topic, parts, contents).map_err(error_of)?;
+        if is_staging_full {
             self.full = Some(socket);
         }
         Ok(())
     }
 
-    /// Empties the transport's batch if that is full.
+    /// Empties the direct transport's staging buffer if that is full. Otherwise the messages leave with the next flush.
     #[inline]
     fn finish(self) {
         if let Some(socket) = self.full {
@@ -387,6 +422,40 @@ impl<'a> Sender<'a> {
         }
     }
 
+    /// Sends the open envelope, if any, and opens one for `topic`.
+    #[inline]
+    fn begin_envelope(&mut self, numbers: &mut Numbers, topic: &[u8]) -> Result<(), SendError> {
+        if topic == STATUS_TOPIC {
+            return Err(SendError::ReservedTopic);
+        }
+        self.send_envelope(numbers);
+        if numbers.begin(topic) { Ok(()) } else { Err(SendError::TopicLimit) }
+    }
+
+    /// Adds a record to the open envelope. A refused record takes no sequence number, or subscribers would see a gap.
+    #[inline]
+    fn add_record(
+        &mut self,
+        numbers: &mut Numbers,
+        topic: &[u8],
+        parts: &[&[u8]],
+        contents: Contents,
+    ) -> Result<(), SendError> {
+        batch::put(&mut numbers.batch, &[], parts);
+        if numbers.shares_frames {
+            numbers.batched.records += 1;
+            numbers.batched.is_lossless |= contents.is_lossless;
+        } else {
+            // The transport retains whole messages, so each retained record needs an envelope of its own.
+            let sent = self.send(topic, &[&numbers.batch], contents);
+            numbers.batch.clear();
+            sent?;
+        }
+        numbers.counts[numbers.index as usize] += 1;
+        Ok(())
+    }
+
+    /// Sends the open envelope, if any. The calls that filled it have returned, so nobody could be told of an error.
     fn send_envelope(&mut self, numbers: &mut Numbers) {
         if !numbers.batch.is_empty() {
             let _ = self.send(&numbers.topic, &[&numbers.batch], std::mem::take(&mut numbers.batched));
@@ -394,6 +463,8 @@ impl<'a> Sender<'a> {
         }
     }
 
+    /// Sends the counts of all topics. Even without a topic it sends one envelope, because a subscriber takes a beacon
+    /// before any envelope for the sign of a classic publisher.
     fn send_counts(&mut self, numbers: &mut Numbers) {
         self.send_envelope(numbers);
         let topics = numbers.counts.len();
@@ -402,6 +473,17 @@ impl<'a> Sender<'a> {
             numbers.source.emit_counts(first as u32, counts, &mut numbers.batch);
             self.send_status(&mut numbers.batch);
         }
+    }
+
+    /// Sends a short envelope that makes the publisher ready at new subscribers. All counts could take 2 MiB, so it has
+    /// only the count 0 of the next unused topic index. That tells subscribers which topics they see from the start.
+    fn announce(&mut self, numbers: &mut Numbers) {
+        self.send_envelope(numbers);
+        match numbers.counts.len() {
+            TOPICS_MAX => numbers.source.emit_counts(0, &[], &mut numbers.batch),
+            next => numbers.source.emit_counts(next as u32, &[0], &mut numbers.batch),
+        }
+        self.send_status(&mut numbers.batch);
     }
 
     fn send_status(&mut self, envelope: &mut Vec<u8>) {
