@@ -1,5 +1,18 @@
-//! A publisher's share of the rotation. Each publisher has its own socket here, so records beyond its share stay
-//! unread in that socket. Only the rest of a batch is held, a record that waits for its event, or what lies before a watermark.
+//! Delivers the records of one publisher to the host, for one share (quantum) of the rotation.
+//!
+//! A subscriber has a socket for each publisher. So fairness needs little buffering: frames beyond the share simply
+//! stay unread. Only these are *held* in memory, and go first in the next share:
+//!
+//! * the rest of an *envelope*, a numbered channel's frame of records, if the share ends within it;
+//! * a record that must follow an event which the host has not got yet, such as `PublisherReady` or its `Gap`;
+//! * frames that were read ahead for a deadline or a drain.
+//!
+//! Under `keep_latest` (conflation), the socket is instead read to its end first, and the host then gets the newest
+//! record of each topic.
+//!
+//! Each handler can remove a filter, end the connection or cause events. So between two records, `make_way` delivers
+//! the events that go first, and `scan::update` applies the host's calls to this connection. What a frame means is up
+//! to `protocol/fanout/subscribing.rs`.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
@@ -21,6 +34,12 @@ use crate::state::peer::PublisherInfo;
 use crate::wire::batch;
 use crate::wire::numbered::RECORDS_AT;
 
+/// Tells the rotation that the host can take a record. A pause never holds back published records.
+const CAN_TAKE: bool = true;
+/// The sequence number of a classic record. Those of a numbered channel begin at 1.
+const UNNUMBERED: u64 = 0;
+
+/// Serves one share of a publisher: first its held records, which are older, and then its socket.
 #[inline(never)]
 pub(super) fn serve(
     core: &mut Core,
@@ -52,6 +71,7 @@ pub(super) fn serve(
     }
 }
 
+/// Delivers the records of one held frame while the share lasts, and returns the rest to the hold.
 fn serve_held(
     core: &mut Core,
     index: ConnectionIx,
@@ -59,32 +79,36 @@ fn serve_held(
     records: &mut Records,
     host: &mut ToHost<'_>,
 ) {
-    let Held { loan, record: mut batch, .. } = held;
+    let Held { loan, record: mut frame, .. } = held;
     let may_go_on = |core: &mut Core, bytes| {
         if core.rotation.may_go_on(&loan, bytes) { Continue(()) } else { Break(bytes) }
     };
-    let events = core.events.last();
-    // Reading ahead holds frames unopened. One of them may turn out to have nothing for the host.
-    let left = if !batch.is_opened() && !subscribing::open_frame(core, index, &mut batch) {
+    let last_event = core.events.last();
+    // Reading ahead holds frames unopened, so this one may turn out to be a beacon, counts or a duplicate.
+    let has_records = frame.is_opened() || subscribing::open_frame(core, index, &mut frame);
+    let left = if !has_records {
         None
-    } else if batch.is_opened() && core.events.last() != events {
-        // The event of a gap must come first.
-        Some((batch.walk().record().bytes as u64, batch.left()))
+    } else if frame.is_opened() && core.events.last() != last_event {
+        // Opening the envelope has revealed a gap, whose event must come before the records.
+        Some((frame.walk().record().bytes as u64, frame.left()))
     } else {
-        deliver_records(core, index, &batch, host, may_go_on)
+        deliver_records(core, index, &frame, host, may_go_on)
     };
-    if let Some((bytes, rest)) = left {
-        batch.keep(rest);
-        drop(core.rotation.give_back(loan, batch, bytes, load_of(rest)));
+    if let Some((next_record_bytes, rest)) = left {
+        frame.keep(rest);
+        drop(core.rotation.give_back(loan, frame, next_record_bytes, load_of(rest)));
     } else {
-        core.io.give_back(records, batch);
+        core.io.give_back(records, frame);
         core.rotation.finish(loan);
         catching_up::report_if_delivered(core, index);
     }
 }
 
-/// Reads to the end of the socket, and only then gives the host the newest record of each topic. Reading costs the share only
-/// time, or a busy publisher would get ahead. The socket stays ready while records wait.
+/// Serves a share under `keep_latest`: reads to the end of the socket, and only then delivers the newest record of each
+/// topic. If the input never ends, or too many topics wait, `Latest::must_flush` lets delivery begin earlier.
+///
+/// Reading is limited only by time. If skipped records counted against the share, a busy publisher would get ever
+/// further ahead. The rotation is not told that the socket is empty while records wait, or it would not come back.
 #[inline(never)]
 fn serve_latest(
     core: &mut Core,
@@ -95,29 +119,34 @@ fn serve_latest(
 ) {
     let Moment { now, gap_nanos, .. } = core.watch.moment();
     let until = core.rotation.now().plus(core.config.share_time_max);
-    // A host that has had a long gap has no use for a short turn. So reading may take the time that no other socket wants.
-    let is_over = |core: &Core| {
-        core.rotation.now() >= until && (gap_nanos < nanos(READ_FIRST_GAP) || core.rotation.has_other_ready())
-    };
+    // A host that turns rarely would fall behind with one share in each turn, and gains little from a short turn. So it
+    // reads beyond its share while no other socket is ready.
+    let turns_often = gap_nanos < nanos(READ_FIRST_GAP);
+    let must_stop_reading =
+        |core: &Core| core.rotation.now() >= until && (turns_often || core.rotation.has_other_ready());
     subscribing::begin_latest(core, index, socket);
-    let mut is_emptied = false;
+    let mut is_socket_empty = false;
     while core.rotation.may_read() {
         let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
-        if latest.is_some_and(|it| !it.is_empty() && (is_emptied || it.must_flush(now))) {
+        let is_delivery_due =
+            latest.is_some_and(|latest| !latest.is_empty() && (is_socket_empty || latest.must_flush(now)));
+        if is_delivery_due {
             deliver_latest(core, index, records, host);
-        } else if is_over(core) {
+        } else if must_stop_reading(core) {
             core.rotation.passed_over();
         } else {
-            is_emptied = false;
+            is_socket_empty = false;
             match core.io.receive(socket, &mut records.inbound) {
                 Reading::Record => conflate_frame(core, index, records),
+                // Newer records are about to arrive. The share ends, and the socket stays ready.
                 Reading::Nothing if subscribing::expects_more(core, index, socket) => {
                     reach_watermark(core, socket);
                     core.rotation.passed_over();
                 }
-                // The least turn has one step, so that must also deliver.
+                // A turn may have time for only one step. Unless this step delivers, such turns would never get
+                // further.
                 Reading::Nothing if core.table.get(index).is_some_and(Connection::has_latest) => {
-                    is_emptied = true;
+                    is_socket_empty = true;
                     reach_watermark(core, socket);
                     deliver_latest(core, index, records, host);
                 }
@@ -128,14 +157,17 @@ fn serve_latest(
     }
 }
 
+/// Tells the deadlines that wait for this socket that its input is read, but leaves the socket ready.
 fn reach_watermark(core: &mut Core, socket: SocketId) {
     if core.rotation.reach_watermark() {
         core.io.clear_watermark(socket);
     }
 }
 
+/// Keeps the last record of the frame that was just read as the newest of its topic.
 fn conflate_frame(core: &mut Core, index: ConnectionIx, records: &mut Records) {
     scan::update(core, index);
+    // This counts the time of the read, without charging a record to the share.
     core.rotation.note_unknown_sender();
     match subscribing::handle_frame(core, index, &records.inbound.content()) {
         Some(Published::Record) => subscribing::keep_latest(core, index, records, 1),
@@ -143,62 +175,78 @@ fn conflate_frame(core: &mut Core, index: ConnectionIx, records: &mut Records) {
             records.inbound.open_envelope(RECORDS_AT, count, last);
             let mut walk = records.inbound.walk();
             while walk.go_on() {}
-            let last = walk.rest();
-            records.inbound.keep(last);
+            let last_record = walk.rest();
+            records.inbound.keep(last_record);
             subscribing::keep_latest(core, index, records, count);
         }
         None => {}
     }
 }
 
+/// Delivers the record that has waited longest under `keep_latest`.
 fn deliver_latest(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mut ToHost<'_>) {
     let Some(account) = core.table.get(index).map(|connection| connection.account) else { return };
     let Some(record) = subscribing::take_latest(core, index) else { return };
     subscribing::note_held_records(core, index);
     make_way(core, index, host);
-    // A record that waits for its gap is held. If a newer one could replace it, the host might get nothing but gaps.
-    if let Offer::Hold(offered) = core.rotation.offer(account, record.walk().record().bytes as u64, true) {
+    // A record that must wait for its `Gap` is held, and not put back. If a newer one could replace it meanwhile, the
+    // host might get nothing but gaps.
+    if let Offer::Hold(offered) = core.rotation.offer(account, record.walk().record().bytes as u64, CAN_TAKE)
+    {
         let load = load_of(record.left());
-        return drop(core.rotation.hold_entry(offered, record, load));
+        drop(core.rotation.hold_entry(offered, record, load));
+        return;
     }
     deliver_records(core, index, &record, host, |_, _| Break(()));
     core.io.give_back(records, record);
     catching_up::report_if_delivered(core, index);
 }
 
+/// Handles the frame that was just read, and delivers its records.
+///
+/// The fast path is for a single record that no event or scan must precede. It needs no offer to the rotation, because
+/// the socket is read only while its share lasts.
 fn deliver_frame(core: &mut Core, index: ConnectionIx, records: &mut Records, host: &mut ToHost<'_>) {
     scan::update(core, index);
     let Some(account) = core.table.get(index).map(|connection| connection.account) else { return };
     let received = records.inbound.content();
-    // A single record goes straight to the host, unless an event or a scan must come first.
-    let only = match subscribing::handle_frame(core, index, &received) {
-        None => return core.rotation.charge_read(account, received.bytes as u64),
-        Some(Published::Record) => (!core.is_in_the_way()).then_some((received, 0)),
-        // With many topics, most batches have one record. That needs no walk.
-        Some(Published::Envelope { records: 1, last }) if !core.is_in_the_way() => {
-            let Some(only) = received.parts.get(0).and_then(|batch| batch::cut(batch, RECORDS_AT)) else {
-                return;
-            };
-            Some((Received { head: received.head, ..Received::batched(only) }, last))
+    let Some(published) = subscribing::handle_frame(core, index, &received) else {
+        core.rotation.charge_read(account, received.bytes as u64);
+        return;
+    };
+    let (record, sequence) = match published {
+        Published::Record if !core.is_in_the_way() => (received, UNNUMBERED),
+        // If topics alternate, most envelopes have one record.
+        Published::Envelope { records: 1, last } if !core.is_in_the_way() => {
+            let Some(envelope) = received.parts.get(0) else { return };
+            let Some(only) = batch::cut(envelope, RECORDS_AT) else { return };
+            (Received { head: received.head, ..Received::batched(only) }, last)
         }
-        Some(Published::Envelope { records: count, last }) => {
-            records.inbound.open_envelope(RECORDS_AT, count, last);
-            None
+        _ => {
+            if let Published::Envelope { records: count, last } = published {
+                records.inbound.open_envelope(RECORDS_AT, count, last);
+            }
+            deliver_or_hold(core, index, account, records, host);
+            return;
         }
     };
-    let Some((Received { head: topic, parts, bytes, .. }, number)) = only else {
-        return deliver_or_hold(core, index, account, records, host);
-    };
+    let Received { head: topic, parts, bytes, .. } = record;
     core.rotation.charge_read(account, bytes as u64);
     if let Some(publisher) = subscribing::source_if_wanted(core, index, topic) {
-        pass_to_host(core, (index, number), Event::Published { publisher: &publisher, topic, parts }, host);
+        pass_to_host(core, index, sequence, Event::Published { publisher: &publisher, topic, parts }, host);
     }
 }
 
-/// Gives the host a record, whose connection and number its handler can ask for.
+/// Calls the handler with a record. During that call, `Outbox::sequence` can find its sequence number.
 #[inline]
-fn pass_to_host(core: &mut Core, place: (ConnectionIx, u64), event: Event<'_>, host: &mut ToHost<'_>) {
-    core.receiving.published = Some(place);
+fn pass_to_host(
+    core: &mut Core,
+    index: ConnectionIx,
+    sequence: u64,
+    event: Event<'_>,
+    host: &mut ToHost<'_>,
+) {
+    core.receiving.published = Some((index, sequence));
     host.pass(core, event);
     core.receiving.published = None;
 }
@@ -212,11 +260,11 @@ fn deliver_or_hold(
     host: &mut ToHost<'_>,
 ) {
     make_way(core, index, host);
-    let may_go_on = |core: &mut Core, bytes| match core.rotation.offer_more(account, bytes, true) {
+    let may_go_on = |core: &mut Core, bytes| match core.rotation.offer_more(account, bytes, CAN_TAKE) {
         Offer::Deliver => Continue(()),
         other => Break(other),
     };
-    let offered = match core.rotation.offer(account, records.inbound.walk().record().bytes as u64, true) {
+    let offered = match core.rotation.offer(account, records.inbound.walk().record().bytes as u64, CAN_TAKE) {
         Offer::Hold(offered) => offered,
         Offer::Deliver | Offer::Gone => {
             let Some((Offer::Hold(offered), rest)) =
@@ -232,30 +280,35 @@ fn deliver_or_hold(
     drop(core.rotation.hold_entry(offered, records.take(core.io.pool()), load));
 }
 
-/// Delivers the first record of a batch, and further ones while `may_go_on` charges them. Returns what that
-/// has stopped with, and the rest.
+/// Delivers the first record of a frame, which the caller has charged to the share. `may_go_on` gets the size of each
+/// further record, and either charges it or breaks. After a break, returns its value and the undelivered rest.
 fn deliver_records<Stop>(
     core: &mut Core,
     index: ConnectionIx,
-    batch: &Inbound,
+    frame: &Inbound,
     host: &mut ToHost<'_>,
     may_go_on: impl Fn(&mut Core, u64) -> ControlFlow<Stop>,
 ) -> Option<(Stop, Rest)> {
-    let (topic, mut walk) = (batch.content().head, batch.walk());
-    let (mut publisher, mut checked): (Option<Arc<PublisherInfo>>, _) = (None, None);
+    let topic = frame.content().head;
+    let mut walk = frame.walk();
+    let mut publisher: Option<Arc<PublisherInfo>> = None;
+    let mut removals_seen = 0;
     loop {
-        // The answer changes only if the host ends the connection or removes a filter.
+        // The last handler may have ended the connection.
         let Some(topology) = core.table.get(index).filter(|it| it.may_deliver()).map(|it| it.topology) else {
             subscribing::report_dropped(core, index, topic, walk.rest().records);
             return None;
         };
         let removals = core.topologies.subscribing(topology)?.removals;
-        if checked.replace(removals) != Some(removals) || publisher.is_none() {
+        // All records share one topic, so a match stays valid until the host removes a filter. A mismatch is checked
+        // again, because that call counts each discarded record.
+        if publisher.is_none() || removals != removals_seen {
+            removals_seen = removals;
             publisher = subscribing::source_if_wanted(core, index, topic);
         }
         if let Some(publisher) = &publisher {
             let event = Event::Published { publisher, topic, parts: walk.record().parts };
-            pass_to_host(core, (index, batch.number_at(&walk)), event, host);
+            pass_to_host(core, index, frame.number_at(&walk), event, host);
         }
         if !walk.go_on() {
             return None;

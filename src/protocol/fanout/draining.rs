@@ -1,16 +1,24 @@
 //! The drain of a subscriber: it stops each publisher's stream, and then reads that stream to its end.
 //!
-//! Each connection passes the stages of [`DrainStage`]:
+//! A draining host must get all that was queued for it, yet a live feed never ends by itself. So each connection passes
+//! the stages of [`DrainStage`]:
 //!
-//! 1. The engine reads the backlog into memory, until the stream is quiet or 700 ms have passed. A cancel could destroy what is
-//!    not read yet. The kernel of a publisher that has closed answers it with a reset, and a publisher without markers ends its
-//!    replay of retained records. Neither can tell the subscriber beforehand.
-//! 2. The engine cancels the host's filters on the wire. They stay in force here, or the backlog would be discarded. The beacon's
-//!    filter stays at both ends, or the publisher would be declared dead.
-//! 3. A numbered publisher on the direct transport acknowledges the cancel with a marker, behind all that it had queued. That end
-//!    is exact at any pace and round trip. Any other stream has ended after 200 ms without a record.
+//! ```text
+//!                ┌─> AwaitingMarker ──> Delivering ─┐
+//! ReadingAhead ──┤                                  ├─> Done
+//!                └─> AwaitingQuiet ─────────────────┘
+//! ```
 //!
-//! If the drain's deadline or the end of the connection cuts this short, the drain is incomplete.
+//! 1. The engine reads the backlog into memory, until the stream is quiet or up to 700 ms have passed. This comes first
+//!    because cancelling the filters can destroy unread records. If the publisher has closed, its kernel answers with a
+//!    reset, and a publisher without markers ends its replay of retained records. The subscriber can foresee neither.
+//! 2. The engine cancels the host's filters on the wire. They stay in force locally, or the backlog would be discarded.
+//!    The beacon's filter stays at both ends, or the publisher would be declared dead.
+//! 3. A numbered publisher on the direct transport acknowledges the cancel with a *marker*, behind all that it had
+//!    queued. That end is exact at any pace and round trip. For any other stream, 200 ms without a record count as the
+//!    end. The cancel does not restart that time, so an idle stream is done after 200 ms in all.
+//!
+//! If the drain's deadline or the end of the connection cuts this short, the drain is incomplete (`Core::note_cut`).
 
 use std::time::Duration;
 
@@ -29,8 +37,9 @@ use crate::state::topology::TopologyEnd;
 use crate::wire::RESERVED_TOPIC;
 use crate::wire::numbered::{ChangeId, Marker, STATUS_TOPIC};
 
-/// How long the filters of a busy stream stay in force. A kernel holds up to 4 MiB for a closed socket, which takes half of this
-/// time at 100 Mbit/s. With more, a drain beside a live feed would take over a second.
+/// How long the filters of a busy stream stay in force. With much less, the cancel could destroy what a closed
+/// publisher's kernel still holds: up to 4 MiB, which takes half of this time at 100 Mbit/s. With more, a drain beside
+/// a live feed would take over a second.
 const READ_AHEAD_TIME_MAX: Duration = Duration::from_millis(700);
 
 /// Returns the subscribers whose drain has not begun.
@@ -40,7 +49,7 @@ pub(crate) fn undrained(core: &Core) -> impl Iterator<Item = TopologyIx> {
     })
 }
 
-/// Begins the drain of all subscribers. The scan brings it to their connections.
+/// Begins the drain of all subscribers. A scan then calls [`follow`] for each connection, in steps.
 pub(crate) fn begin(core: &mut Core) {
     for index in undrained(core).collect::<Vec<_>>() {
         if let Some(state) = core.topologies.subscribing(index) {
@@ -49,7 +58,7 @@ pub(crate) fn begin(core: &mut Core) {
     }
 }
 
-/// Takes back the drain of a topology, if it is a subscriber.
+/// Aborts the drain of a topology, if it is a subscriber. A scan then restores the filters of its connections.
 pub(crate) fn take_back(core: &mut Core, index: TopologyIx) {
     if core.topologies.subscribing(index).and_then(|state| state.drain.take()).is_some() {
         core.ends.scan.begin(core.table.end());
@@ -59,23 +68,29 @@ pub(crate) fn take_back(core: &mut Core, index: TopologyIx) {
 /// Returns whether a topology is a subscriber that may still get records from before its drain.
 pub(crate) fn awaits_any(core: &Core, index: TopologyIx) -> bool {
     let TopologyEnd::Subscriber(state) = &core.topologies.get(index).end else { return false };
+    // Until the scan has visited every connection, the list of streams is incomplete.
     let has_begun = state.drain.is_some_and(|scanned| core.ends.scan.has_reached(scanned));
     let mut streams = core.ends.streams.of(index).filter_map(|id| core.table.find(id));
-    // A publisher that has sent nothing yet may not exist at all.
-    let has_sent = |it: &Connection| {
-        it.source.is_some() || it.subscription.has_markers() || !core.rotation.is_empty(it.account)
+    // A publisher that has sent nothing may not exist at all, and must not hold the drain until its deadline.
+    let has_sent = |connection: &Connection| {
+        let is_ready = connection.source.is_some();
+        is_ready || connection.subscription.has_markers() || !core.rotation.is_empty(connection.account)
     };
     !has_begun || streams.any(has_sent)
 }
 
-/// Begins or takes back the drain of a connection, as its subscriber demands. Returns whether that has changed anything.
+/// Begins or aborts the drain of a connection, to match its subscriber. Returns whether that has changed anything.
 pub(crate) fn follow(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(connection) = core.table.get(index).filter(|it| !it.awaits_sweep()) else { return false };
     let Some(state) = core.topologies.subscribing(connection.topology) else { return false };
-    match (state.drain.is_some(), connection.subscription.drain.is_some()) {
-        (true, false) => begin_stream(core, index),
-        (false, true) => resume_stream(core, index),
-        _ => return false,
+    let should_drain = state.drain.is_some();
+    if should_drain == connection.subscription.drain.is_some() {
+        return false;
+    }
+    if should_drain {
+        begin_stream(core, index);
+    } else {
+        resume_stream(core, index);
     }
     true
 }
@@ -92,7 +107,8 @@ fn begin_stream(core: &mut Core, index: ConnectionIx) {
         quiet_since: now,
     }));
     core.ends.streams.insert(connection, review_at);
-    // A subscriber that keeps the latest reads all its input before it delivers anyway.
+    // Reading ahead goes on after the cancel, so that a slow handler here does not make a closing publisher miss its
+    // deadline. Under `keep_latest`, all input is read before any delivery anyway.
     core.rotation.set_read_ahead(connection.account, connection.latest.is_none());
 }
 
@@ -102,24 +118,29 @@ fn read_ahead_time(core: &Core) -> Duration {
     (time_left / 4).clamp(QUIET, READ_AHEAD_TIME_MAX)
 }
 
+/// Aborts the drain of a connection, and sets the filters again if they were cancelled.
 fn resume_stream(core: &mut Core, index: ConnectionIx) {
     let socket = socket_of(core, index);
     let Some(connection) = core.table.get_mut(index) else { return };
     let was_cancelled = connection.subscription.is_cancelled();
-    if let Some(key) = connection.check.filter(|_| connection.is_silenced()) {
-        core.liveness.heard(key, &core.watch.moment());
+    // A plain PUB socket has no beacons, so the cancel has silenced it. Its liveness deadline restarts now.
+    if connection.is_silenced() {
+        if let Some(key) = connection.check {
+            core.liveness.heard(key, &core.watch.moment());
+        }
     }
     let Some(drain) = connection.subscription.drain.take() else { return };
     core.ends.streams.remove(connection, drain.review_at);
     core.rotation.set_read_ahead(connection.account, false);
-    if let (true, Some(socket), Some(state)) =
-        (was_cancelled, socket, core.topologies.subscribing(connection.topology))
-    {
-        for filter in state.filters.iter() {
-            core.io.filter(socket, filter, true);
-        }
-        catching_up::ask_again(core, index);
+    if !was_cancelled {
+        return;
     }
+    let Some(socket) = socket else { return };
+    let Some(state) = core.topologies.subscribing(connection.topology) else { return };
+    for filter in state.filters.iter() {
+        core.io.filter(socket, filter, true);
+    }
+    catching_up::ask_again(core, index);
 }
 
 /// Returns when the next stream needs a review.
@@ -128,7 +149,7 @@ pub(crate) fn need(core: &Core) -> Need {
     Need::timer(DueReason::Watch, at).rechecked_if(at.is_some())
 }
 
-/// Reviews one stream whose time has come.
+/// Reviews one stream that is due: advances it by as many stages as possible, and schedules its next review.
 pub(crate) fn step(core: &mut Core) {
     let now = core.watch.moment().watched;
     let Some(id) = core.ends.streams.due(now) else { return };
@@ -142,7 +163,7 @@ pub(crate) fn step(core: &mut Core) {
     schedule_review(core, index, now.plus(REVIEW_INTERVAL));
 }
 
-/// Sets the next review of a stream, unless it is done.
+/// Sets the next review of a stream. One that is done leaves the list instead, so the drain no longer waits for it.
 fn schedule_review(core: &mut Core, index: ConnectionIx, at: WatchTime) {
     let Some(connection) = core.table.get_mut(index).filter(|it| !it.awaits_sweep()) else { return };
     let Some(drain) = &mut connection.subscription.drain else { return };
@@ -157,27 +178,36 @@ fn schedule_review(core: &mut Core, index: ConnectionIx, at: WatchTime) {
 /// Ends the present stage of a stream if that is possible, and returns the next one.
 fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<DrainStage> {
     let socket = socket_of(core, index)?;
-    // Only a ready publisher has shown whether it has markers. One that has disconnected is read until its connection ends.
+    // Only a ready publisher has shown whether it has markers. One that has disconnected needs no cancel: it is read
+    // until its connection ends.
     let connection = core.table.get_mut(index).filter(|it| it.is_live())?;
     let account = connection.account;
     let has_backlog = core.rotation.has_held(account) || connection.has_latest();
     let drain = connection.subscription.drain.as_mut()?;
+    // Silence proves nothing while records wait for the host, because they can have stopped the reading. Nor does it
+    // while a large record is still arriving.
     let seems_quiet =
         now >= drain.quiet_since.plus(QUIET) && !has_backlog && !core.io.is_within_record(socket);
-    // A stage ends only when the engine has read what had arrived at the moment at which that end became due.
-    let mut has_ended = |is_due: bool| {
-        if !is_due {
-            drain.watermark = None;
-        }
-        is_due && core.rotation.has_read(account, &mut drain.watermark)
+    let is_due = match drain.stage {
+        DrainStage::ReadingAhead { until } => seems_quiet || now >= until,
+        DrainStage::AwaitingQuiet => seems_quiet,
+        DrainStage::Delivering => return (!has_backlog).then_some(DrainStage::Done),
+        // Only `handle_marker` ends the wait for a marker.
+        DrainStage::AwaitingMarker | DrainStage::Done => return None,
     };
-    match drain.stage {
-        DrainStage::ReadingAhead { until } if has_ended(seems_quiet || now >= until) => {
-            cancel(core, index, socket)
-        }
-        DrainStage::AwaitingQuiet => has_ended(seems_quiet).then_some(DrainStage::Done),
-        DrainStage::Delivering if !has_backlog => Some(DrainStage::Done),
-        _ => None,
+    if !is_due {
+        drain.watermark = None;
+        return None;
+    }
+    // Records may lie unread in the socket. So a timed stage ends only after a final read of all that had arrived when
+    // its end became due. The watermark keeps later input from prolonging that read.
+    if !core.rotation.has_read(account, &mut drain.watermark) {
+        return None;
+    }
+    if drain.stage == DrainStage::AwaitingQuiet {
+        Some(DrainStage::Done)
+    } else {
+        cancel(core, index, socket)
     }
 }
 
@@ -185,46 +215,52 @@ fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<Drain
 fn cancel(core: &mut Core, index: ConnectionIx, socket: SocketId) -> Option<DrainStage> {
     let connection = core.table.get_mut(index)?;
     let subscription = &mut connection.subscription;
+    // If the publisher has markers, the cancels are bracketed as one change, which it acknowledges.
     subscription.last_change = subscription.last_change.map(ChangeId::next);
     if let Some(change) = subscription.last_change {
-        core.io.filter(socket, &change.filter(), true);
+        catching_up::begin_change(&mut core.io, socket, change);
     }
     for filter in core.topologies.subscribing(connection.topology)?.filters.iter() {
         core.io.filter(socket, filter, false);
     }
     if let Some(change) = subscription.last_change {
-        core.io.filter(socket, &change.filter(), false);
+        catching_up::end_change(&mut core.io, socket, change);
         return Some(DrainStage::AwaitingMarker);
     }
     Some(DrainStage::AwaitingQuiet)
 }
 
-/// Notes a frame of a stream that is being drained.
+/// Restarts the quiet time of a stream at a frame with records. Beacons and counts do not restart it, because they keep
+/// coming after the cancel.
 #[cold]
 pub(super) fn note_frame(drain: &mut StreamDrain, topic: &[u8], now: WatchTime) {
     if topic != RESERVED_TOPIC && topic != STATUS_TOPIC {
         drain.quiet_since = now;
+        // `ReadingAhead` keeps its watermark, or a live feed would postpone the cancel for ever.
         if drain.stage == DrainStage::AwaitingQuiet {
             drain.watermark = None;
         }
     }
 }
 
-/// Handles a marker. The first one of a connection only shows that its publisher has markers.
+/// Ends a stream at the marker for its cancel. A connection's first marker only shows that its publisher has markers.
 #[cold]
 pub(super) fn handle_marker(core: &mut Core, index: ConnectionIx, marker: Marker) {
     let Some(Connection { subscription, source, .. }) = core.table.get_mut(index) else { return };
-    // A marker that comes only after records is another subscriber's, which a proxy has passed on.
+    // The first marker must come before the publisher is ready. A later one may be another subscriber's, which a proxy
+    // has passed on, and the drain would then wait for a marker that never comes.
     if source.is_none() {
         subscription.last_change = Some(ChangeId::FIRST);
     }
-    let is_awaited = subscription.last_change == Some(marker.change);
-    let Some(drain) =
-        subscription.drain.as_mut().filter(|it| is_awaited && it.stage == DrainStage::AwaitingMarker)
-    else {
+    let Some(drain) = &mut subscription.drain else { return };
+    let is_awaited =
+        drain.stage == DrainStage::AwaitingMarker && subscription.last_change == Some(marker.change);
+    if !is_awaited {
         return;
-    };
+    }
     drain.stage = DrainStage::Delivering;
+    // Counts are ignored from now on. So no `Gap` will report the publisher's latest drops, or the records that this
+    // connection has ignored as a standby.
     let has_loss = marker.has_loss || subscription.lacks_counts;
     schedule_review(core, index, core.watch.moment().watched);
     if has_loss {
@@ -238,8 +274,10 @@ pub(super) fn note_end(core: &mut Core, index: ConnectionIx, end: End) {
     let subscription = &connection.subscription;
     let is_complete = match end {
         _ if subscription.drain.as_ref().is_some_and(|it| it.stage == DrainStage::Done) => true,
+        // A numbered publisher's stop notice follows its last record.
         End::Lost(LostReason::Orderly) => true,
-        // A classic publisher has no other way to close. But after the cancel, this may be a reset that the cancel has caused.
+        // A classic publisher, which has no run, can only close by disconnecting. But after the cancel, this may be a
+        // reset that the cancel has caused.
         End::Lost(LostReason::Transport) => connection.run.is_none() && !subscription.is_cancelled(),
         _ => false,
     };

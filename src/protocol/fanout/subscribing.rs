@@ -1,4 +1,23 @@
-//! What a subscriber does with the records of a publisher: readiness, filters, and on a numbered channel the gaps.
+//! What a subscriber does with each frame of a publisher: validation, readiness, filters, and the detection of gaps.
+//! `turn/published.rs` reads the frames, and delivers their records.
+//!
+//! Fanout has no handshake beyond ZeroMQ's. A publisher is ready at its first valid frame, and each later one is a sign
+//! of life. An invalid frame ends the connection.
+//!
+//! On a numbered channel, each frame but the beacon is an *envelope*. It names the publisher's *run*, a random id of
+//! its registration. Most envelopes have records of one topic with their sequence numbers, or the *counts* of records
+//! that the topics have had. If a topic's last record was number 7, then record 10 shows a gap of two, and so does a
+//! count of 9.
+//!
+//! Each new record that matches a filter must be delivered or reported in an `Event::Gap`. The expected number advances
+//! when an envelope is handled, which is before its delivery. So no later number reveals a record that is discarded
+//! here, and each such path reports the gap itself:
+//!
+//! * [`take_latest`] for records that newer ones have replaced under `keep_latest`;
+//! * [`report_dropped`] for records whose connection ends before their delivery.
+//!
+//! The fields of a `Connection` tell how far it has come: `source` is set once the publisher is ready, and `run` once
+//! it has sent an envelope. `Subscribing::channel` is set if the subscriber is numbered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,6 +25,7 @@ use std::sync::Arc;
 use super::{catching_up, draining, standby};
 use crate::io::{Inbound, Reading, Received, Records, SocketId};
 use crate::protocol::{hints, lifecycle};
+use crate::rotation::AccountKey;
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::ending::End;
@@ -22,12 +42,13 @@ use crate::wire::RejectReason;
 use crate::wire::numbered::{self, ChangeId, Content, ENVELOPE_BYTES_MAX, EnvelopeError, STATUS_TOPIC};
 use crate::wire::{FanoutRecord, HostState, RESERVED_TOPIC, classify};
 
-/// The most frames that are read from an ended connection. Its publisher may go on sending.
+/// The most reads from the socket of an ended connection, whose publisher may go on sending. With more, the step that
+/// sweeps the connection could take longer. With fewer, its last gaps would leave out more of a long backlog.
 const FINAL_READS_MAX: usize = 4_096;
 
-/// Returns the size of the largest frame that libzmq accepts for a subscriber with this limit: twice the
-/// limit. If a frame is larger, libzmq ends the connection and reports no reason. A record between the limit
-/// and this size still reaches [`take`], which reports the reason.
+/// Returns the largest frame that a subscriber's socket accepts, or 0 for no limit. At a larger frame, libzmq ends the
+/// connection without a reason. So this is twice the host's limit on records: one that is slightly too large still
+/// reaches [`handle_frame`], which reports the reason. A full envelope of small records must fit in any case.
 pub(crate) fn frame_bytes_max(topology: &Topology) -> u32 {
     let has_envelopes = topology.bytes_max > 0
         && matches!(&topology.end, TopologyEnd::Subscriber(state) if state.channel.is_some());
@@ -46,32 +67,30 @@ pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
     connection.latest = state.latest_frames.map(|frames| Box::new(Latest::new(frames)));
     let Connection { socket, topology, .. } = *connection;
     if state.channel.is_some() {
-        // This empty change asks for a marker, which comes before all records. While no other filter is set, it cannot exceed
-        // the `filters_max` of a publisher that takes it for a filter.
+        // This finds out whether the publisher acknowledges changes of filters with *markers*. If so, one comes before
+        // all records. Any other publisher takes the change for a filter, which cannot exceed its `filters_max` while
+        // no other is set.
         catching_up::send_empty_change(core, index, ChangeId::FIRST);
     }
-    let (Some(socket), Some(state)) = (core.table.socket(socket), core.topologies.subscribing(topology))
-    else {
-        return;
-    };
+    let Some(socket) = core.table.socket(socket) else { return };
+    let Some(state) = core.topologies.subscribing(topology) else { return };
     for filter in state.filters.iter() {
         core.io.filter(socket.id, filter, true);
     }
     core.io.filter(socket.id, &RESERVED_TOPIC, true);
+    // The subscriber may be draining already.
     draining::follow(core, index);
 }
 
 /// What a frame has for the host.
 pub(crate) enum Published {
+    /// The one record of a classic frame.
     Record,
-    /// With the sequence number of its last record.
-    Envelope {
-        records: u32,
-        last: u64,
-    },
+    /// New records of a numbered channel. `last` is the sequence number of the last one.
+    Envelope { records: u32, last: u64 },
 }
 
-/// Handles one record or envelope of a publisher.
+/// Handles one frame of a publisher. Returns its records for the host, which the caller must deliver or report.
 pub(crate) fn handle_frame(
     core: &mut Core,
     index: ConnectionIx,
@@ -90,59 +109,81 @@ pub(crate) fn handle_frame(
     }
     let bytes_max = core.topologies.get(connection.topology).bytes_max as usize;
     let Received { head, parts, .. } = *received;
-    let (record, channel) = (
-        classify(head, parts.len() + 1, parts.get(0)),
-        core.topologies.subscribing(connection.topology)?.channel,
-    );
-    connection.has_beacon |= record == FanoutRecord::Beacon;
-    let checked = match (record, channel) {
-        (FanoutRecord::Malformed, _) => Err(Failure::Protocol),
-        _ if received.is_truncated => Err(Failure::Protocol),
-        (_, None) if received.exceeds(bytes_max) => Err(Failure::Protocol),
-        // A numbered publisher sends its counts before each beacon.
-        (FanoutRecord::Beacon, Some(_)) if connection.run.is_none() => Err(Failure::NotNumbered),
-        (_, None) | (FanoutRecord::Beacon, _) => Ok(None),
-        (FanoutRecord::Application, Some(channel)) => match numbered::parse(
-            head,
-            parts.get(0).filter(|_| parts.len() == 1).unwrap_or_default(),
-            bytes_max,
-        ) {
-            Err(EnvelopeError::NotNumbered) => Err(Failure::NotNumbered),
-            Ok((source, _)) if source.channel != channel => {
-                Err(Failure::Unexpected(RejectReason::ChannelMismatch))
-            }
-            Ok((source, content)) if *connection.run.get_or_insert(source.run) == source.run => {
-                Ok(Some(content))
-            }
-            _ => Err(Failure::Protocol),
-        },
-    };
-    match (checked, connection.phase(), connection.check) {
-        (Err(failure), ..) => {
-            core.stats.counters.protocol_errors +=
-                u64::from(failure == Failure::Protocol || connection.may_deliver());
+    let kind = classify(head, parts.len() + 1, parts.get(0));
+    let channel = core.topologies.subscribing(connection.topology)?.channel;
+    connection.has_beacon |= kind == FanoutRecord::Beacon;
+    let envelope = match validate(received, kind, channel, &mut connection.run, bytes_max) {
+        Ok(envelope) => envelope,
+        Err(failure) => {
+            // Before the publisher is ready, the wrong channel or kind of channel is a mistake of configuration.
+            let is_protocol_error = failure == Failure::Protocol || connection.may_deliver();
+            core.stats.counters.protocol_errors += u64::from(is_protocol_error);
             lifecycle::end_as(core, index, LostReason::Protocol, failure);
+            return None;
         }
-        (_, Phase::Ready, Some(key)) => core.liveness.heard(key, &moment),
-        // The first marker comes before the publisher has the filters, so it makes nothing ready.
-        (Ok(Some(Content::Marker(_))), Phase::AwaitingRecord, _) => lifecycle::transport_lost(core, index),
-        (Ok(Some(Content::Marker(_))), ..) => {}
-        (_, Phase::Dialling | Phase::HelloSent | Phase::AwaitingRecord, _) => {
+    };
+    // The first marker comes before the publisher has the filters, so it must not make the publisher ready.
+    let is_marker = matches!(envelope, Some(Content::Marker(_)));
+    match (connection.phase(), connection.check) {
+        (Phase::Ready, Some(key)) => core.liveness.heard(key, &moment),
+        // The transport has ended already. So the dial fails now, unless more frames are unread.
+        (Phase::AwaitingRecord, _) if is_marker => lifecycle::transport_lost(core, index),
+        (Phase::Dialling | Phase::HelloSent | Phase::AwaitingRecord, _) if !is_marker => {
             lifecycle::publisher_ready(core, index);
             catching_up::begin(core, index);
         }
         _ => {}
     }
-    if let Some(content) = checked.ok()? {
+    if let Some(content) = envelope {
         return handle_envelope(core, index, head, content);
     }
+    // Only a classic subscriber gets here with this topic, which suggests that its publisher is numbered.
     if head == STATUS_TOPIC {
         hints::note_numbered_publisher(core, core.table.get(index)?.topology);
     }
-    (record == FanoutRecord::Application).then_some(Published::Record)
+    (kind == FanoutRecord::Application).then_some(Published::Record)
 }
 
-/// Does the same for a frame that has waited, and opens its batch. Returns whether it has records for the host.
+/// Checks a frame, and returns its content if it is an envelope. `channel` is `None` for a classic subscriber. The
+/// first envelope of a connection sets its `run`, and all later ones must name the same.
+#[inline]
+fn validate<'a>(
+    received: &Received<'a>,
+    kind: FanoutRecord,
+    channel: Option<u32>,
+    run: &mut Option<u64>,
+    bytes_max: usize,
+) -> Result<Option<Content<'a>>, Failure> {
+    if kind == FanoutRecord::Malformed || received.is_truncated {
+        return Err(Failure::Protocol);
+    }
+    let Some(channel) = channel else {
+        return if received.exceeds(bytes_max) { Err(Failure::Protocol) } else { Ok(None) };
+    };
+    if kind == FanoutRecord::Beacon {
+        // A numbered publisher sends its counts before each beacon, so its run is known by now.
+        return if run.is_none() { Err(Failure::NotNumbered) } else { Ok(None) };
+    }
+    let envelope = match received.parts.get(0) {
+        Some(part) if received.parts.len() == 1 => part,
+        _ => return Err(Failure::NotNumbered),
+    };
+    let (source, content) = match numbered::parse(received.head, envelope, bytes_max) {
+        Ok(parsed) => parsed,
+        Err(EnvelopeError::NotNumbered) => return Err(Failure::NotNumbered),
+        Err(EnvelopeError::Malformed) => return Err(Failure::Protocol),
+    };
+    if source.channel != channel {
+        return Err(Failure::Unexpected(RejectReason::ChannelMismatch));
+    }
+    if *run.get_or_insert(source.run) != source.run {
+        return Err(Failure::Protocol);
+    }
+    Ok(Some(content))
+}
+
+/// Handles a frame that was read ahead, and opens its envelope so that the records can be walked. Returns whether the
+/// frame has records for the host.
 pub(crate) fn open_frame(core: &mut Core, index: ConnectionIx, frame: &mut Inbound) -> bool {
     let published = handle_frame(core, index, &frame.content());
     if let Some(Published::Envelope { records, last }) = published {
@@ -151,7 +192,8 @@ pub(crate) fn open_frame(core: &mut Core, index: ConnectionIx, frame: &mut Inbou
     published.is_some()
 }
 
-/// Compares an envelope with the numbers that are expected, and reports each gap.
+/// Acts on a valid envelope of the topic `name`. Compares records and counts with the expected sequence numbers, and
+/// reports each gap. Returns the records unless they are duplicates.
 fn handle_envelope(
     core: &mut Core,
     index: ConnectionIx,
@@ -164,6 +206,7 @@ fn handle_envelope(
         return None;
     }
     if content == Content::Stopped {
+        // Records that wait under `keep_latest` must reach the host before `PublisherLost`.
         if core.table.get(index).is_some_and(|it| it.has_latest() && it.may_deliver()) {
             lifecycle::half_close(core, index, LostReason::Orderly);
         } else {
@@ -171,35 +214,41 @@ fn handle_envelope(
         }
         return None;
     }
-    let Some(at) = standby::run_of(core, index) else {
+    let Some(run_index) = standby::run_of(core, index) else {
+        // A standby ignores the envelope, but checks whether the active connection has caught up meanwhile.
         catching_up::report_if_delivered(core, index);
         return None;
     };
     let Core { table, topologies, events, rotation, .. } = core;
     let connection = table.get(index)?;
-    let (source, (state, totals)) =
-        (connection.source.as_ref()?, topologies.get_mut(connection.topology).subscriber_accounts()?);
-    let report = |(topic, missed): Gap| {
+    let source = connection.source.as_ref()?;
+    let (state, totals) = topologies.get_mut(connection.topology).subscriber_accounts()?;
+    let mut report = |(topic, missed): Gap| {
         totals.missed_records = totals.missed_records.saturating_add(missed);
         core.stats.counters.published_missed = core.stats.counters.published_missed.saturating_add(missed);
         events.push(HostEvent::Gap { source: source.clone(), topic, missed });
+        // The host must get the gap before the record that follows it.
         rotation.await_event(connection.account, events.last());
     };
     match content {
         Content::Records { topic, first, count } => {
             let last = first + u64::from(count);
-            let (is_new, gap) = state.records(at, topic, name, first..last);
-            gap.map(report);
+            let (is_new, gap) = state.records(run_index, topic, name, first..last);
+            if let Some(gap) = gap {
+                report(gap);
+            }
             return is_new.then_some(Published::Envelope { records: count, last });
         }
+        // After a drain has found the end of the stream, counts include records that the host no longer wants.
         Content::Counts { topic, counts } if !connection.subscription.has_ended() => {
             let counts =
                 counts.chunks_exact(8).filter_map(|bytes| bytes.try_into().ok().map(u64::from_be_bytes));
-            state.runs[at].note_starts(topic as usize, counts.clone());
-            (topic as usize..)
-                .zip(counts)
-                .filter_map(|(topic, count)| state.runs[at].count(topic, count, &state.filters))
-                .for_each(report);
+            state.runs[run_index].note_starts(topic as usize, counts.clone());
+            for (topic, count) in (topic as usize..).zip(counts) {
+                if let Some(gap) = state.runs[run_index].count(topic, count, &state.filters) {
+                    report(gap);
+                }
+            }
             table.get_mut(index)?.subscription.lacks_counts = false;
         }
         Content::Counts { .. } | Content::Stopped | Content::Marker(_) => {}
@@ -207,9 +256,10 @@ fn handle_envelope(
     None
 }
 
-/// Returns the publisher of a record, if the host should get the record. A filter of the application must
-/// match the topic, and the connection must still be able to deliver records. Filters match prefixes. So the
-/// filter for the beacon also brings longer topics that begin with the same bytes.
+/// Returns the publisher of a record if the host should get that record, and otherwise counts the record as discarded.
+///
+/// The publisher has filtered already, but that is not enough. A filter may have been removed since, and the beacon's
+/// filter also matches longer topics that begin with the same bytes.
 pub(crate) fn source_if_wanted(
     core: &mut Core,
     index: ConnectionIx,
@@ -227,22 +277,27 @@ pub(crate) fn source_if_wanted(
     None
 }
 
-/// Notes that the host goes on with a held batch. Its records are as good a sign of life as those that are read now.
+/// Counts the delivery of held records as a sign of life. The socket is not read meanwhile, so a slow handler could
+/// otherwise get a healthy publisher declared dead.
 pub(crate) fn note_held_records(core: &mut Core, index: ConnectionIx) {
-    let (moment, Some(connection)) = (core.watch.moment(), core.table.get_mut(index)) else { return };
+    let moment = core.watch.moment();
+    let Some(connection) = core.table.get_mut(index) else { return };
     connection.note_record(moment.now);
     if let Some(key) = connection.check {
         core.liveness.heard(key, &moment);
     }
 }
 
-/// Reports records of a numbered channel that were read, and that the host does not get because their connection
-/// has ended. The numbers of their topic have passed them, so no later record would show the gap.
+/// Accounts for records that were read, but that the host does not get because their connection has ended. A numbered
+/// channel reports them as a gap, and a classic one only counts them.
 #[cold]
 pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8], records: u32) {
-    let connection = core.table.get(index).filter(|_| records > 0);
-    let Some(Connection { source: Some(source), topology, run, .. }) = connection else { return };
+    if records == 0 {
+        return;
+    }
+    let Some(Connection { source: Some(source), topology, run, .. }) = core.table.get(index) else { return };
     let Some((state, _)) = core.topologies.get_mut(*topology).subscriber_accounts() else { return };
+    // After a reconnect, the retained copy of the last record must not be taken for a duplicate.
     state.note_dropped(*run, topic);
     let missed = u64::from(records);
     if !state.filters.fit(topic) {
@@ -254,11 +309,14 @@ pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8],
     }
 }
 
-/// Begins a share under `keep_latest`. A publisher that the host's absence has held up may catch up first, which needs no rule on
-/// libzmq: its thread has read on meanwhile.
+/// Prepares a connection's share under `keep_latest`. If the socket has filled while the host was away, its records are
+/// stale, and newer ones wait at the publisher. Delivery then waits briefly for those (`state/connection/latest.rs`).
+/// libzmq needs no such rule, because its thread has read on meanwhile.
 pub(crate) fn begin_latest(core: &mut Core, index: ConnectionIx, socket: SocketId) {
     let is_full = || {
-        core.io.stream(socket.0).is_some_and(|it| it.watermark() - it.position() >= it.full_bytes() as u64)
+        let Some(stream) = core.io.stream(socket.0) else { return false };
+        let unread = stream.watermark() - stream.position();
+        unread >= stream.full_bytes() as u64
     };
     let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
     if let Some(latest) = latest {
@@ -267,13 +325,15 @@ pub(crate) fn begin_latest(core: &mut Core, index: ConnectionIx, socket: SocketI
     }
 }
 
-/// Returns whether it has not caught up yet, although its socket is empty.
+/// Returns whether delivery under `keep_latest` should wait although the socket is empty, because the publisher is
+/// still sending the backlog from the host's absence.
 pub(crate) fn expects_more(core: &mut Core, index: ConnectionIx, socket: SocketId) -> bool {
     let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
     latest.is_some_and(|it| it.expects_more(core.io.has_input_left(socket), core.rotation.now()))
 }
 
-/// Makes the record that was just read the newest of its topic. It is the last of so many `records`.
+/// Keeps the record that was just `read` as the newest of its topic. Its frame had `records` records, of which the
+/// earlier ones count as skipped.
 pub(crate) fn keep_latest(core: &mut Core, index: ConnectionIx, read: &mut Records, records: u32) {
     let Some(connection) = core.table.get_mut(index) else { return };
     let Some((state, totals)) = core.topologies.get_mut(connection.topology).subscriber_accounts() else {
@@ -290,7 +350,7 @@ pub(crate) fn keep_latest(core: &mut Core, index: ConnectionIx, read: &mut Recor
     core.stats.counters.published_skipped += skipped;
 }
 
-/// Takes the next of the newest records, and reports the gap before it.
+/// Takes the next record that waits under `keep_latest`, and reports those that it has replaced as a gap.
 pub(crate) fn take_latest(core: &mut Core, index: ConnectionIx) -> Option<Inbound> {
     let Waiting { record, skipped, .. } = core.table.get_mut(index)?.latest.as_mut()?.next()?;
     if skipped > 0 {
@@ -309,9 +369,12 @@ fn gap_of_skipped(core: &mut Core, index: ConnectionIx, topic: &[u8], skipped: u
     count_gap(core, *topology, source.clone()?, (topic, skipped))
 }
 
-/// Counts the records that a queue of the host has replaced.
+/// Counts records that the host has replaced in a queue of its own, and reports them as a gap on a numbered channel.
 pub(crate) fn note_skipped(core: &mut Core, publisher: &PublisherInfo, topic: &[u8], records: u64) {
-    let Some(index) = core.topologies.subscriber(&publisher.channel).filter(|_| records > 0) else { return };
+    if records == 0 {
+        return;
+    }
+    let Some(index) = core.topologies.subscriber(&publisher.channel) else { return };
     let Some((state, totals)) = core.topologies.get_mut(index).subscriber_accounts() else { return };
     totals.skipped_records = totals.skipped_records.saturating_add(records);
     core.stats.counters.published_skipped = core.stats.counters.published_skipped.saturating_add(records);
@@ -330,21 +393,28 @@ fn count_gap(
     (topic, missed): Gap,
 ) -> Option<HostEvent> {
     let (state, totals) = core.topologies.get_mut(topology).subscriber_accounts()?;
-    state.channel.filter(|_| state.filters.fit(&topic))?;
+    if state.channel.is_none() || !state.filters.fit(&topic) {
+        return None;
+    }
     totals.missed_records = totals.missed_records.saturating_add(missed);
     core.stats.counters.published_missed = core.stats.counters.published_missed.saturating_add(missed);
     Some(HostEvent::Gap { source, topic, missed })
 }
 
-/// Returns the run of an ended connection, if it is numbered and no other connection may bring its records.
+/// Returns the run of an ended connection, if it is numbered and no other connection can bring its records. Only then
+/// are its unread records lost. This visits all connections.
 fn orphaned_run(table: &Table, index: ConnectionIx) -> Option<u64> {
-    let &Connection { run, source: Some(_), topology, .. } = table.get(index)? else { return None };
-    let is_other_path =
-        |other: &Connection| other.topology == topology && other.run == run && other.may_deliver();
-    run.filter(|_| !table.iter().any(|(_, other)| is_other_path(other)))
+    let &Connection { run: Some(run), source: Some(_), topology, .. } = table.get(index)? else {
+        return None;
+    };
+    let has_other_path = table
+        .iter()
+        .any(|(_, other)| other.topology == topology && other.run == Some(run) && other.may_deliver());
+    (!has_other_path).then_some(run)
 }
 
-/// Returns how many new records a frame has that was read after the end of its connection, if that leaves a `run` behind.
+/// Handles a frame after the end of its connection, and returns how many new records are lost with it. `run` is the
+/// result of [`orphaned_run`]. Without one, the frame only counts as unadmitted.
 #[cold]
 fn count_late(
     core: &mut Core,
@@ -361,35 +431,16 @@ fn count_late(
     }
 }
 
-/// Notifies the host that a publisher is lost, if it was ready. The records that are held or still in its socket make one gap
-/// for each topic.
+/// Notifies the host that a publisher is lost, if it was ready. The gaps for its undelivered records come first.
 pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     let Some(&Connection { account, socket, run, source: Some(_), .. }) = core.table.get(index) else {
         return;
     };
     draining::note_end(core, index, how);
-    let mut reads =
-        run.and(core.table.socket(socket)).map(|it| it.id).into_iter().cycle().take(FINAL_READS_MAX);
-    let (mut dropped, mut frame, mut orphan) = (BTreeMap::<Vec<u8>, u32>::new(), Inbound::default(), None);
-    loop {
-        match core.rotation.take_held(account) {
-            Some(held) => frame = held,
-            // A twin brings what is still in the socket.
-            None if orphan == Some(None) => break,
-            None => match reads.next().map(|socket| core.io.receive(socket, &mut frame)) {
-                Some(Reading::Record) => {}
-                Some(Reading::Unfinished | Reading::PassedOver) => continue,
-                Some(Reading::Nothing) | None => break,
-            },
-        }
-        // This visits all connections, so a silent publisher must not cost it.
-        let (run, received) =
-            (*orphan.get_or_insert_with(|| orphaned_run(&core.table, index)), frame.content());
-        let records =
-            if frame.is_opened() { frame.left().records } else { count_late(core, index, run, &received) };
-        *dropped.entry(received.head.to_vec()).or_default() += records;
-    }
-    for (topic, records) in dropped {
+    // A classic channel reports no gaps, so its socket is not worth reading.
+    let socket = if run.is_some() { core.table.socket(socket).map(|entry| entry.id) } else { None };
+    let undelivered = Undelivered { account, socket, reads_left: FINAL_READS_MAX };
+    for (topic, records) in undelivered.count_by_topic(core, index) {
         report_dropped(core, index, &topic, records);
     }
     while let Some(record) = take_latest(core, index) {
@@ -399,5 +450,63 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     if let (Some(source), End::Lost(reason)) = (source, how) {
         core.count_lost(index, reason);
         core.emit_end(index, HostEvent::PublisherLost { source, reason });
+    }
+}
+
+/// The frames that an ended connection leaves behind: first the held ones, and then those in its socket.
+struct Undelivered {
+    account: AccountKey,
+    /// `None` if the socket is not to be read.
+    socket: Option<SocketId>,
+    reads_left: usize,
+}
+
+impl Undelivered {
+    /// Discards the frames, and sums their lost records by topic. A gap for each frame would flood the host with
+    /// events.
+    fn count_by_topic(mut self, core: &mut Core, index: ConnectionIx) -> BTreeMap<Vec<u8>, u32> {
+        let mut dropped = BTreeMap::new();
+        let mut frame = Inbound::default();
+        // This comes before `orphaned_run`, or the loss of many silent publishers would take quadratic time.
+        if !self.next_frame(core, &mut frame) {
+            return dropped;
+        }
+        let run = orphaned_run(&core.table, index);
+        if run.is_none() {
+            // Another connection brings what is still in the socket.
+            self.socket = None;
+        }
+        loop {
+            let received = frame.content();
+            // An opened envelope has advanced the sequence numbers already, and would now pass for a duplicate.
+            let records = if frame.is_opened() {
+                frame.left().records
+            } else {
+                count_late(core, index, run, &received)
+            };
+            *dropped.entry(received.head.to_vec()).or_default() += records;
+            if !self.next_frame(core, &mut frame) {
+                return dropped;
+            }
+        }
+    }
+
+    /// Puts the next frame into `frame`. Returns whether there was one.
+    fn next_frame(&mut self, core: &mut Core, frame: &mut Inbound) -> bool {
+        if let Some(held) = core.rotation.take_held(self.account) {
+            *frame = held;
+            return true;
+        }
+        let Some(socket) = self.socket else { return false };
+        while self.reads_left > 0 {
+            self.reads_left -= 1;
+            match core.io.receive(socket, frame) {
+                Reading::Record => return true,
+                Reading::Nothing => return false,
+                // A large frame takes several reads, and must not hide those behind it.
+                Reading::Unfinished | Reading::PassedOver => {}
+            }
+        }
+        false
     }
 }
