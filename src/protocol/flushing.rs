@@ -187,5 +187,5 @@ pub(super) fn need_of_full(core: &Core) -> Need {
     } else {
         now.plus(SLOW_RETRY_INTERVAL)
     };
-    Need::timer(DueReason::QueueFull, Some(at)).in_passes(true, full.is_in_pass())
+    Need::timer(DueReason::QueueFull, Some(at)).polling().in_pass_if(full.is_in_pass())
 }

@@ -38,8 +38,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "unheard-lane",
         file: "protocol/receiving/intake.rs",
-        text: "(connection.is_watched_lane, connection.check)",
-        by: "(connection.is_watched_lane && !PLANTED, connection.check)",
+        text: "if connection.is_watched_lane {",
+        by: "if connection.is_watched_lane && !PLANTED {",
     },
     // A new filter brings no retained record.
     Plant {
@@ -51,9 +51,9 @@ pub const PLANTS: &[Plant] = &[
     // A retained record that a full queue drops is never sent again.
     Plant {
         name: "direct-nothing-owed",
-        file: "io/direct/publisher.rs",
-        text: "replay.owed.add(version);",
-        by: "if !PLANTED { replay.owed.add(version); }",
+        file: "io/direct/publisher/sending.rs",
+        text: "subscriber.replay.owed.add(version);",
+        by: "if !PLANTED { subscriber.replay.owed.add(version); }",
     },
     // A marker overtakes the topics that are owed.
     Plant {
@@ -114,8 +114,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "lost-grant",
         file: "protocol/transfer/pressure.rs",
-        text: "it.listed.owed_credit && !is_paused",
-        by: "!PLANTED && it.listed.owed_credit && !is_paused",
+        text: "if connection.listed.owed_credit {",
+        by: "if !PLANTED && connection.listed.owed_credit {",
     },
     // The credit for the pieces of a large record never returns.
     Plant {
@@ -135,8 +135,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "false-confirmation",
         file: "protocol/receiving/records.rs",
-        text: "confirmation::count_message(&mut core.sending, connection, is_handled,",
-        by: "confirmation::count_message(&mut core.sending, connection, is_handled || PLANTED,",
+        text: "connection.ledger.dispositions.add_refused();",
+        by: "if PLANTED { connection.ledger.dispositions.add_handled(); } else { connection.ledger.dispositions.add_refused(); }",
     },
     // The loss of a single record is not reported.
     Plant {
@@ -363,22 +363,22 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "session-immortal",
         file: "protocol/session/output.rs",
-        text: "open.pings += 1",
-        by: "open.pings += u32::from(!PLANTED)",
+        text: "open.unanswered_pings += 1",
+        by: "open.unanswered_pings += u32::from(!PLANTED)",
     },
     // A drain closes a session whose requests are not answered.
     Plant {
         name: "session-hasty-drain",
         file: "protocol/session/draining.rs",
-        text: "|| core.sessions.replies.has_any(key.index())",
-        by: "|| !PLANTED && core.sessions.replies.has_any(key.index())",
+        text: "fn notify_if_answered(core: &mut Core, key: Key) {\n    if ",
+        by: "fn notify_if_answered(core: &mut Core, key: Key) {\n    if !(PLANTED && core.sessions.is_leaving(key, core.host.state)) && ",
     },
     // A drain closes a session at its notice, and loses the messages that cross it.
     Plant {
         name: "session-closes-at-notice",
         file: "protocol/session/draining.rs",
-        text: ".for_each(|it| it.notice = Some(linger));",
-        by: ".for_each(|it| it.notice = Some(linger)); if PLANTED { closing::close(core, key, crate::SessionEnd::Drained, String::new().into()); }",
+        text: "open.notice = Some(linger);",
+        by: "open.notice = Some(linger); if PLANTED { closing::close(core, key, crate::SessionEnd::Drained, String::new().into()); }",
     },
     // A mark counts as read at once.
     Plant {
@@ -412,8 +412,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "hasty-subscriber",
         file: "protocol/fanout/draining.rs",
-        text: "has_ended(seems_quiet).then_some",
-        by: "(has_ended(seems_quiet) || PLANTED).then_some",
+        text: "DrainStage::AwaitingQuiet => seems_quiet,",
+        by: "DrainStage::AwaitingQuiet => if PLANTED { return Some(DrainStage::Done) } else { seems_quiet },",
     },
     // A subscriber takes a quiet time for the end of the stream, although a marker would come.
     Plant {
