@@ -174,7 +174,7 @@ impl Engine {
         // The process may have been stopped between the poll and this reading. A deadline needs a poll that is known to follow it.
         let is_due = due.is_some_and(|due| due <= at.as_clock());
         self.polled = (if is_due { begun } else { at }, true);
-        self.core.sending.steps.waited = at.nanos_since(begun);
+        self.core.sending.host_frames.waited = at.nanos_since(begun);
         let calls = &mut self.core.schedule.calls;
         calls.returned_at = calls.returned_at.plus_nanos(at.nanos_since(begun));
         // This thread has not forked while it waited.

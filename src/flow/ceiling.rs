@@ -25,13 +25,13 @@ const CYCLES_MIN: u32 = 8;
 
 /// Counts host frames: the gaps between turns that the host has spent on its own work, and not in waiting for input.
 #[derive(Debug, Default)]
-pub(crate) struct Steps {
+pub(crate) struct HostFrames {
     pub(crate) count: u64,
     /// How many nanoseconds the last wait for input took.
     pub(crate) waited: u64,
 }
 
-impl Steps {
+impl HostFrames {
     /// Notes the gap since the last turn. A host with its own poller may have waited for input without the engine's
     /// knowledge, so its gaps never count.
     #[inline]

@@ -76,7 +76,7 @@ impl Dispositions {
     }
 
     /// Seals the last message: it can no longer be deferred, because its sender may have seen it confirmed.
-    pub(crate) fn fix(&mut self) {
+    pub(crate) fn seal_last(&mut self) {
         self.sealed = self.count;
     }
 
@@ -188,7 +188,7 @@ impl Dispositions {
     /// message if the counts include it.
     pub(crate) fn report(&mut self) -> (u64, u64) {
         if !self.has_deferred() {
-            self.fix();
+            self.seal_last();
         }
         self.known()
     }

@@ -192,7 +192,7 @@ impl Ledger {
     /// record waited.
     ///
     /// A repeated probe has the same id, and an ACK may answer any copy. So only the first copy counts.
-    pub(crate) fn probe_left(&mut self, id: u64, first_behind: Option<u64>) {
+    pub(crate) fn note_probe_sent(&mut self, id: u64, first_behind: Option<u64>) {
         if self.probe_id != id {
             self.probe_id = id;
             self.ahead_of_probe = first_behind.map_or(self.accepted, |serial| serial - 1);

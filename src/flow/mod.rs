@@ -20,7 +20,7 @@ pub use self::assembly::Assembly;
 pub use self::ledger::{Confirmed, Delivery};
 pub(crate) use self::{
     budget::{Budget, CreditKind},
-    ceiling::Steps,
+    ceiling::HostFrames,
     control::{Control, Controls},
     entry::{FrameLimits, Outgoing, Refusal},
     ledger::Ledger,

@@ -154,7 +154,7 @@ impl SendQueue {
 
     /// Queues the `closing` record, once, which lets the payload exceed its credit by the closing allowance. Does
     /// nothing for a peer without credit.
-    pub(crate) fn hurry(&mut self) {
+    pub(crate) fn announce_closing(&mut self) {
         if let Some(credit) = self.credit.as_mut().filter(|credit| !credit.is_closing) {
             credit.is_closing = true;
             self.controls.insert(Control::Closing);

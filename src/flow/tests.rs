@@ -279,7 +279,7 @@ fn every_accepted_record_arrives_once_in_order_and_within_its_credit() {
                 6 => link.flush(),
                 7 => link.pass(MILLI * dice.below(900) as u32),
                 8 => link.reclaim(),
-                9 if dice.below(60) == 0 => link.queue.hurry(),
+                9 if dice.below(60) == 0 => link.queue.announce_closing(),
                 9 => link.withdraw(dice.below(link.expected.len().max(1))),
                 _ => link.carry_one(),
             }

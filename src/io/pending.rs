@@ -107,7 +107,7 @@ impl Acceptors {
 
     /// Sets the deadline of a pending connection, and cancels its final read. The first call adds the connection, and
     /// takes a slot of `acceptor`, which is `None` for a dialled link. Later calls ignore `acceptor`.
-    pub(crate) fn set_time(&mut self, who: PendingConnection, acceptor: Option<Key>, until: WatchTime) {
+    pub(crate) fn set_deadline(&mut self, who: PendingConnection, acceptor: Option<Key>, until: WatchTime) {
         let known = self.pending_connection(who);
         let acceptor = known.map(|it| it.acceptor).or(acceptor).unwrap_or(Key::NOTHING);
         self.pending.set(who.index(), Entry { until, who, watermark: None, acceptor });
@@ -137,7 +137,7 @@ impl Acceptors {
     /// the time that the current turn has taken so far.
     ///
     /// Do not call this for a partial message, or a peer could avoid eviction by trickling bytes.
-    pub(crate) fn await_step(&mut self, who: PendingConnection, moment: &Moment, used: Duration) {
+    pub(crate) fn await_peer(&mut self, who: PendingConnection, moment: &Moment, used: Duration) {
         let Some(Entry { until, acceptor, .. }) = self.pending_connection(who) else { return };
         // `moment` is the start of the turn. The time that a slow handler has taken since must not count against the
         // peer. One turn adds at most `WATCH_STEP` of watched time.
@@ -145,14 +145,14 @@ impl Acceptors {
         let since = moment.watched.plus(own_delay);
         // The deadline may have passed while the peer's last message waited for this turn. Give the peer that gap back.
         let until = if until <= since { since.plus(moment.gap().min(WATCH_STEP)) } else { until };
-        self.set_time(who, None, until);
+        self.set_deadline(who, None, until);
         if let Some(slots) = self.slots(acceptor) {
             slots.awaited.set(who.index(), (since, who));
         }
     }
 
     /// Notes that this engine must act next in a handshake. The connection is not idle, and cannot be evicted.
-    pub(crate) fn await_nobody(&mut self, who: PendingConnection) {
+    pub(crate) fn await_engine(&mut self, who: PendingConnection) {
         if let Some(slots) = self.pending_connection(who).and_then(|it| self.slots(it.acceptor)) {
             slots.awaited.remove(who.index());
         }
@@ -161,7 +161,7 @@ impl Acceptors {
     /// Removes a connection whose handshake has completed or failed, and frees its slot.
     pub(crate) fn leave(&mut self, who: PendingConnection) {
         let Some(Entry { acceptor, .. }) = self.pending_connection(who) else { return };
-        self.await_nobody(who);
+        self.await_engine(who);
         self.pending.remove(who.index());
         let Some(slots) = self.slots(acceptor) else { return };
         slots.taken -= 1;

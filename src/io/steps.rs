@@ -53,12 +53,12 @@ impl Io {
     }
 
     /// Does a part of the work of publishers: replaying retained messages, counting subscribers, and removing their filters.
-    pub(crate) fn tend(&mut self) {
-        on_direct!(self, sockets => sockets.tend(&mut self.shared));
+    pub(crate) fn step_publisher(&mut self) {
+        on_direct!(self, sockets => sockets.step_publisher(&mut self.shared));
     }
 
     /// Returns when each publisher has such work.
-    pub(crate) fn tending(&self) -> Option<&DeadlineQueue> {
+    pub(crate) fn publisher_deadlines(&self) -> Option<&DeadlineQueue> {
         self.own().map(|sockets| &*sockets.scheduled)
     }
 
@@ -86,8 +86,8 @@ impl Io {
     }
 
     /// Notes that the engine has a deadline for the peer of a socket, which TCP must [outlast](Stream::review_cap).
-    pub(crate) fn note_judged(&mut self, socket: SocketId) {
-        on_direct!(self, sockets => sockets.note_judged(socket));
+    pub(crate) fn note_peer_deadline(&mut self, socket: SocketId) {
+        on_direct!(self, sockets => sockets.note_peer_deadline(socket));
     }
 
     /// [Reviews](Stream::review_cap) the retransmission cap of the link with this index. Returns whether that took a system call.
@@ -126,8 +126,8 @@ impl Io {
         self.own().is_some_and(Direct::is_closing_listeners)
     }
 
-    pub(crate) fn close_some(&mut self) {
-        on_direct!(self, sockets => sockets.close_some(&mut self.shared));
+    pub(crate) fn close_next_link(&mut self) {
+        on_direct!(self, sockets => sockets.close_next_link(&mut self.shared));
     }
 
     /// Lets those steps write what the subscribers of a closed publisher take then, drop the rest, and close their sockets.
@@ -163,8 +163,8 @@ impl Io {
     }
 
     /// Writes or queues all that a publisher has gathered.
-    pub(crate) fn empty_batch(&mut self, socket: SocketId) {
-        on_direct!(self, sockets => sockets.empty_batch(&mut self.shared, socket));
+    pub(crate) fn empty_staging(&mut self, socket: SocketId) {
+        on_direct!(self, sockets => sockets.empty_staging(&mut self.shared, socket));
     }
 
     /// Writes the rest of a socket's message now, if that waits only for its steps.

@@ -261,7 +261,7 @@ impl Io {
     }
 
     /// Publishes one message, which may wait for a flush. Returns whether
-    /// so much has gathered that a call of the host should [empty the batch](Self::empty_batch).
+    /// so much has gathered that a call of the host should [empty the batch](Self::empty_staging).
     #[inline]
     pub(crate) fn publish(
         &mut self,

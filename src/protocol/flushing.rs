@@ -53,8 +53,8 @@ pub(crate) fn flush_new(core: &mut Core) {
     if !core.sessions.unflushed.is_empty() {
         output::flush_new(core, quota);
     }
-    if !core.sending.batches.is_empty() || core.io.has_output() {
-        publishing::send_batches(core);
+    if !core.sending.envelopes.is_empty() || core.io.has_output() {
+        publishing::send_envelopes(core);
         core.io.flush_new(quota);
     }
     // Listing a queue has announced the task. Taking that back saves the scheduler a visit to it.
@@ -85,14 +85,14 @@ fn flush_listed(core: &mut Core, index: ConnectionIx) {
 pub(crate) fn has_open(core: &Core) -> bool {
     core.sending.open.has_new()
         || core.sessions.unflushed.has_new()
-        || !core.sending.batches.is_empty()
+        || !core.sending.envelopes.is_empty()
         || core.io.has_new_output()
 }
 
 /// Returns whether [`flush_waiting`] has anything to do.
 #[inline]
 pub(crate) fn has_waiting(core: &Core) -> bool {
-    !(core.sending.open.is_empty() && core.sending.batches.is_empty() && core.sessions.unflushed.is_empty())
+    !(core.sending.open.is_empty() && core.sending.envelopes.is_empty() && core.sessions.unflushed.is_empty())
         || core.io.has_output()
 }
 
@@ -121,7 +121,7 @@ fn flush_connections(core: &mut Core, quota: Quota) {
 
 /// Sends the open batches of publishers, and the output that waits in the transport.
 fn flush_sockets(core: &mut Core, quota: Quota) {
-    publishing::send_batches(core);
+    publishing::send_envelopes(core);
     core.io.flush_old(quota);
 }
 

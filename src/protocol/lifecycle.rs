@@ -50,7 +50,7 @@ pub(super) const LAST_READ_TIMEOUT: Duration = PEER_DEADLINE;
 /// end before it hands over the last records, and the kernel can preempt the thread in between. With four busy loops on
 /// two processors, a wait of 5 ms loses the last records in 16 of 160 runs of one test, and 25 ms in none of 80. A
 /// longer wait delays `Event::Lost`.
-pub(super) const HALF_CLOSED_PAUSE: Duration = Duration::from_millis(25);
+pub(super) const HALF_CLOSED_QUIET_TIME: Duration = Duration::from_millis(25);
 /// The least clock time between two rejects to the same connection. With less, a flood of invalid records would draw
 /// more answers. With more, a peer whose reject was dropped would learn later that its connection has ended.
 pub(crate) const REJECT_INTERVAL: Duration = Duration::from_secs(1);
@@ -90,7 +90,7 @@ pub(super) fn send_extra_probe(core: &mut Core, index: ConnectionIx, id: u64) {
     let Some(probe) = ProbeId::new(id) else { return };
     let Some(connection) = core.table.get_mut(index) else { return };
     // The probe may overtake any record from serial 1 on, so its ACK must confirm none.
-    connection.ledger.probe_left(id, Some(1));
+    connection.ledger.note_probe_sent(id, Some(1));
     if egress::send_now(core, index, &Record::LivenessProbe(probe)) == Err(SendRefused::NoRoute) {
         transport_lost(core, index);
     }
@@ -306,7 +306,7 @@ fn note_judged_sockets(core: &mut Core, index: ConnectionIx) {
     let lanes = core.table.pair(index).filter_map(|lane| core.table.get(lane));
     for lane in lanes.filter(|lane| lane.check.is_some()) {
         if let Some(socket) = core.table.socket(lane.socket) {
-            core.io.note_judged(socket.id);
+            core.io.note_peer_deadline(socket.id);
         }
     }
 }
@@ -398,10 +398,10 @@ fn enter_end(topologies: &mut Topologies, connection: &mut Connection, ending: E
 pub(crate) fn half_close(core: &mut Core, index: ConnectionIx, reason: LostReason) {
     stop_liveness_checks(core, index);
     // Requests that are held until their replies have room would now wait for ever.
-    egress::let_requests_pass(core, index);
+    egress::resume_requests(core, index);
     let now = core.clock.now();
     let until = core.watch.moment().watched.plus(LAST_READ_TIMEOUT);
-    let review_at = core.watch.moment().now.plus(HALF_CLOSED_PAUSE);
+    let review_at = core.watch.moment().now.plus(HALF_CLOSED_QUIET_TIME);
     for each in core.table.pair(index) {
         let Some(connection) = core.table.get_mut(each) else { continue };
         if let Some(half_closed) = connection.half_closed_mut() {
@@ -452,7 +452,7 @@ pub(crate) fn end(core: &mut Core, index: ConnectionIx, end: End) {
         // The host gets one event for the pair.
         queue_for_sweep(core, completion, End::Unadmitted, linger);
     }
-    egress::let_requests_pass(core, application);
+    egress::resume_requests(core, application);
 }
 
 /// Flushes one lane for the last time, and marks it for the sweep. If it is marked already, its first `end` stays.

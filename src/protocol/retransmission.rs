@@ -53,7 +53,7 @@ pub(super) fn step(core: &mut Core) {
 /// Returns whether the cap helps sessions with these limits. With the default heartbeat, a session is closed as silent
 /// before TCP's time-out reaches the cap.
 pub(crate) fn helps_sessions(limits: &Limits) -> bool {
-    limits.silence_time_max > Limits::SILENCE
+    limits.silence_time_max > Limits::SILENCE_DEFAULT
 }
 
 /// Reviews the cap of the session with this index. Returns whether that took a system call.

@@ -14,7 +14,7 @@ use super::fanout::{self, publishing};
 use super::handshake::authentication;
 use super::receiving::{ahead, intake};
 use super::session::draining;
-use super::time_outs::Asked;
+use super::time_outs::Callees;
 use super::transfer::{confirmation, reclaim, writable};
 use super::{accepting, certificates, deadlines, flushing, retransmission, session, timers};
 use crate::clock::ClockTime;
@@ -76,14 +76,14 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(
         Task::Polling,
         |core| Need::work(core.io.has_news() || core.rotation.is_poll_incomplete()),
-        intake::poll_on,
+        intake::continue_poll,
     ),
     row(Task::WriteRetries, write_retries, retry_writes),
     row(Task::Writes, |core| Need::work(flushing::has_waiting(core)), write),
     row(Task::Links, links, |core| in_io(core, Io::step)),
     row(Task::ClosedLinks, closed_links, |core| in_io(core, Io::end_overdue)),
     row(Task::Ports, ports, session::timers::wake),
-    row(Task::Publishers, publishers, |core| in_io(core, Io::tend)),
+    row(Task::Publishers, publishers, |core| in_io(core, Io::step_publisher)),
     row(Task::Openings, accepting::need, time_out_pending),
     row(Task::Authentication, |core| Need::work(core.io.has_requests()), authenticate),
     row(Task::Descriptors, descriptors, timers::check_file_descriptors),
@@ -101,8 +101,12 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::Probes, |core| Need::timer(DueReason::Probe, core.liveness.probes_at()), timers::probe),
     row(Task::Beacons, |core| Need::work(core.sending.beacon.is_some()), publishing::write_beacon),
     row(Task::Verdicts, timers::need_of_verdicts, timers::judge),
-    row(Task::LateReplies, |core| Asked::Peers.need_of_late(core), |core| Asked::Peers.end_late(core)),
-    row(Task::TimeOuts, |core| Asked::Peers.need(core), |core| Asked::Peers.expire(core)),
+    row(
+        Task::LateReplies,
+        |core| Callees::Peers.need_of_overdue(core),
+        |core| Callees::Peers.end_overdue(core),
+    ),
+    row(Task::TimeOuts, |core| Callees::Peers.need(core), |core| Callees::Peers.expire(core)),
     row(Task::Cancels, |core| Need::work(!core.sending.cancelling.is_empty()), deadlines::send_cancels),
     row(Task::Subscribers, subscribers, publishing::settle),
     row(Task::Handshakes, timers::need_of_handshakes, timers::end_handshake),
@@ -113,16 +117,20 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     row(Task::Credit, reclaim::need_of_credit, reclaim::ask_idle_senders),
     row(Task::Buffers, reclaim::need_of_buffers, reclaim::free_buffers),
     row(Task::RetransmissionCaps, retransmission::need, retransmission::step),
-    row(Task::Pings, session::timers::need_of_pings, session::timers::beat),
-    row(Task::SessionLimits, session::timers::need_of_limits, session::timers::check_limit),
+    row(Task::Pings, session::timers::need_of_pings, session::timers::heartbeat),
+    row(Task::SessionLimits, session::timers::need_of_limits, session::timers::check_link_timer),
     row(
         Task::SessionLateReplies,
-        |core| Asked::Sessions.need_of_late(core),
-        |core| Asked::Sessions.end_late(core),
+        |core| Callees::Sessions.need_of_overdue(core),
+        |core| Callees::Sessions.end_overdue(core),
     ),
-    row(Task::SessionTimeOuts, |core| Asked::Sessions.need(core), |core| Asked::Sessions.expire(core)),
+    row(Task::SessionTimeOuts, |core| Callees::Sessions.need(core), |core| Callees::Sessions.expire(core)),
     row(Task::SessionScan, |core| Need::work(core.sessions.scan.is_under_way()), session::scan::step),
-    row(Task::LeavingSessions, |core| Need::work(!core.sessions.draining.is_empty()), draining::end_listed),
+    row(
+        Task::LeavingSessions,
+        |core| Need::work(!core.sessions.draining.is_empty()),
+        draining::notify_listed,
+    ),
     row(Task::SessionDrains, draining::need, draining::report),
     row(Task::SubscriberDrains, fanout::draining::need, fanout::draining::step),
     row(Task::Closes, confirmed_close::need, confirmed_close::step),
@@ -252,7 +260,7 @@ fn ports(core: &Core) -> Need {
 }
 
 fn publishers(core: &Core) -> Need {
-    core.io.tending().map_or(Need::NONE, |queue| {
+    core.io.publisher_deadlines().map_or(Need::NONE, |queue| {
         Need::deadlines(DueReason::Watch, queue, Duration::ZERO, &core.watch.moment())
     })
 }

@@ -4,9 +4,9 @@
 //! reply reaches the socket after 5 ms, and the next turn comes after 300 ms: the host must get the reply. So a request
 //! times out in two stages, each a task of the scheduler:
 //!
-//! 1. [`Asked::expire`] finds that the deadline has passed. The request becomes *overdue*, and gets a watermark at the
+//! 1. [`Callees::expire`] finds that the deadline has passed. The request becomes *overdue*, and gets a watermark at the
 //!    end of the input that has arrived on its connection.
-//! 2. [`Asked::end_late`] ends the request when the input is read up to that watermark, and the host has taken the
+//! 2. [`Callees::end_overdue`] ends the request when the input is read up to that watermark, and the host has taken the
 //!    replies in it. If one of those was its own, the request has completed by then.
 //!
 //! On an idle connection, both happen in the first step. The wait is bounded: later input does not move the watermark,
@@ -33,7 +33,7 @@ const TIME_OUTS_PER_STEP: usize = ITEMS_PER_STEP / 2;
 
 /// Selects one of the two tables of outgoing requests. In both, an `owner` is the number of a connection or session.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Asked {
+pub(super) enum Callees {
     Peers,
     Sessions,
 }
@@ -59,7 +59,7 @@ impl Input {
     }
 }
 
-impl Asked {
+impl Callees {
     fn requests(self, core: &Core) -> &Requests {
         match self {
             Self::Peers => &core.requests,
@@ -86,8 +86,8 @@ impl Asked {
         if let Self::Peers = self { Source::TimeOuts } else { Source::SessionTimeOuts }
     }
 
-    /// Returns when [`Self::end_late`] has work: in every turn while a request is overdue.
-    pub(super) fn need_of_late(self, core: &Core) -> Need {
+    /// Returns when [`Self::end_overdue`] has work: in every turn while a request is overdue.
+    pub(super) fn need_of_overdue(self, core: &Core) -> Need {
         Need::deadlines(
             DueReason::WorkLeft,
             &self.requests(core).overdue.owners,
@@ -112,7 +112,7 @@ impl Asked {
     }
 
     /// Visits the next connection with overdue requests, and ends those that have nothing more to wait for.
-    pub(super) fn end_late(self, core: &mut Core) {
+    pub(super) fn end_overdue(self, core: &mut Core) {
         let now = core.watch.moment().watched;
         let Some((owner, _)) = self.requests_mut(core).0.overdue.owners.next(now) else { return };
         let input = self.input(core, owner).unwrap_or(Input::NONE);

@@ -95,7 +95,7 @@ pub(super) fn judge(core: &mut Core) {
             // A new final read must cover all that has arrived by now.
             *watermark = None;
         }
-        if rotation.hides_answers(*account) {
+        if rotation.may_hide_acks(*account) {
             // The host's pause can last for ever, so the verdict cannot wait for its end.
             FinalRead::Paused
         } else if let Some(id) = held_ack.take() {

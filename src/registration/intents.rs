@@ -65,7 +65,7 @@ fn redirect(core: &mut Core, intent: IntentIx, endpoint: Endpoint, expected: Exp
         if still_fits && is_there && confirmed_close::take_back(core, connection) {
             resume(core, intent, connection);
         } else if still_fits {
-            scan::let_finish(core, connection);
+            scan::retire_connection(core, connection);
         } else {
             lifecycle::end_locally(core, connection, LostReason::Retired);
         }

@@ -32,7 +32,7 @@ const DEFAULTS: Limits = Limits {
     sessions_max: 16_384,
     sessions_per_address_max: None,
     ping_interval: Duration::from_secs(1),
-    silence_time_max: Limits::SILENCE,
+    silence_time_max: Limits::SILENCE_DEFAULT,
     frame_time_max: Duration::from_secs(10),
     write_time_max: None,
     handshake_time_max: Duration::from_secs(5),
@@ -424,7 +424,7 @@ fn add(
         limits: Arc::new(*limits),
         open: 0,
         queue_memory: 0,
-        late_memory: 0,
+        reserve_memory: 0,
 
         is_removed: false,
         totals,

@@ -79,7 +79,7 @@ impl<R> Rotation<R> {
 
     /// Lets a new dedicated socket be read ahead until [`set_credit`](Self::set_credit), so that slow handlers do not
     /// delay its handshake.
-    pub(crate) fn expect_greeting(&mut self, socket: SocketKey) {
+    pub(crate) fn expect_handshake(&mut self, socket: SocketKey) {
         self.sockets[socket.index()].is_read_ahead = true;
     }
 

@@ -310,7 +310,7 @@ impl<R> Rotation<R> {
     }
 
     /// Notes whether the poll has found all sockets with input.
-    pub(crate) fn polled(&mut self, is_complete: bool) {
+    pub(crate) fn end_poll(&mut self, is_complete: bool) {
         self.is_poll_incomplete = !is_complete;
     }
 
@@ -409,7 +409,7 @@ impl<R> Rotation<R> {
 
     /// Returns whether the host's pause may hide an ACK of this peer, so that its silence proves nothing. With credit,
     /// an ACK overtakes held records, so it is hidden only if the socket is not read at all.
-    pub(crate) fn hides_answers(&self, key: AccountKey) -> bool {
+    pub(crate) fn may_hide_acks(&self, key: AccountKey) -> bool {
         self.is_held_back(key)
             && self
                 .peer(key)

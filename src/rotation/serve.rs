@@ -415,7 +415,7 @@ impl<R> Rotation<R> {
     fn note_read(&mut self, key: AccountKey) -> bool {
         let Some(serving) = &mut self.serving else { return false };
         let Some(peer) = peer_mut(&mut self.peers, key) else {
-            self.note_unknown_sender();
+            self.note_uncharged_step();
             return false;
         };
         serving.partial_reads = 0;
@@ -466,7 +466,7 @@ impl<R> Rotation<R> {
 
     /// Notes a step that is charged to no share, such as a record from an unknown sender.
     #[inline(never)]
-    pub(crate) fn note_unknown_sender(&mut self) {
+    pub(crate) fn note_uncharged_step(&mut self) {
         if let Some(serving) = &self.serving {
             self.sockets[serving.socket].watermarks.note_read(None);
             self.meter_uncharged_step();
@@ -495,7 +495,7 @@ impl<R> Rotation<R> {
     }
 
     /// Notes a step that has read only a part of a large record. The clock is read after it.
-    pub(crate) fn note_part(&mut self) {
+    pub(crate) fn note_partial_read(&mut self) {
         let Some(serving) = &mut self.serving else { return };
         serving.partial_reads = serving.partial_reads.saturating_add(1);
         let is_at_limit = serving.partial_reads >= PARTIAL_READS_MAX;

@@ -66,7 +66,7 @@ impl<'a> ToHost<'a> {
     /// `update` applies pending topology changes to the peer's connection. It runs again after each event, because any
     /// handler can make such a change.
     #[cold]
-    pub(super) fn make_way(&mut self, core: &mut Core, account: AccountKey, update: &dyn Fn(&mut Core)) {
+    pub(super) fn before_record(&mut self, core: &mut Core, account: AccountKey, update: &dyn Fn(&mut Core)) {
         update(core);
         // Stop at the events queued so far, or a handler that always causes another event would starve the record.
         let last = core.events.last();

@@ -103,7 +103,7 @@ pub(crate) fn run(
 ) -> Report {
     let moment = core.watch.advance(now);
     core.io.begin_turn(&moment, budget.begun);
-    core.sending.steps.note(moment.gap_nanos, || core.io.shared.poller.is_watched());
+    core.sending.host_frames.note(moment.gap_nanos, || core.io.shared.poller.is_watched());
     if moment.gap_nanos > nanos(WATCH_STEP) {
         note_long_gap(core);
     }

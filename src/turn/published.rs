@@ -10,7 +10,7 @@
 //! Under `keep_latest` (conflation), the socket is instead read to its end first, and the host then gets the newest
 //! record of each topic.
 //!
-//! Each handler can remove a filter, end the connection or cause events. So between two records, `make_way` delivers
+//! Each handler can remove a filter, end the connection or cause events. So between two records, `before_record` delivers
 //! the events that go first, and `scan::update` applies the host's calls to this connection. What a frame means is up
 //! to `protocol/fanout/subscribing.rs`.
 
@@ -18,7 +18,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
 use super::events::ToHost;
-use super::receive::make_way;
+use super::receive::before_record;
 use crate::clock::{Moment, READ_FIRST_GAP, nanos};
 use crate::host::Event;
 use crate::io::{Inbound, Reading, Received, Records, Rest, SocketId};
@@ -52,7 +52,7 @@ pub(super) fn serve(
     scan::update(core, index);
     while core.rotation.next_holder(service).is_some() {
         subscribing::note_held_records(core, index);
-        make_way(core, index, host);
+        before_record(core, index, host);
         if let Some(held) = core.rotation.next_held(service) {
             serve_held(core, index, held, records, host);
         }
@@ -168,7 +168,7 @@ fn reach_watermark(core: &mut Core, socket: SocketId) {
 fn conflate_frame(core: &mut Core, index: ConnectionIx, records: &mut Records) {
     scan::update(core, index);
     // This counts the time of the read, without charging a record to the share.
-    core.rotation.note_unknown_sender();
+    core.rotation.note_uncharged_step();
     match subscribing::handle_frame(core, index, &records.inbound.content()) {
         Some(Published::Record) => subscribing::keep_latest(core, index, records, 1),
         Some(Published::Envelope { records: count, last }) => {
@@ -188,7 +188,7 @@ fn deliver_latest(core: &mut Core, index: ConnectionIx, records: &mut Records, h
     let Some(account) = core.table.get(index).map(|connection| connection.account) else { return };
     let Some(record) = subscribing::take_latest(core, index) else { return };
     subscribing::note_held_records(core, index);
-    make_way(core, index, host);
+    before_record(core, index, host);
     // A record that must wait for its `Gap` is held, and not put back. If a newer one could replace it meanwhile, the
     // host might get nothing but gaps.
     if let Offer::Hold(offered) = core.rotation.offer(account, record.walk().record().bytes as u64, CAN_TAKE)
@@ -259,7 +259,7 @@ fn deliver_or_hold(
     records: &mut Records,
     host: &mut ToHost<'_>,
 ) {
-    make_way(core, index, host);
+    before_record(core, index, host);
     let may_go_on = |core: &mut Core, bytes| match core.rotation.offer_more(account, bytes, CAN_TAKE) {
         Offer::Deliver => Continue(()),
         other => Break(other),
@@ -314,7 +314,7 @@ fn deliver_records<Stop>(
             return None;
         }
         step_done(core);
-        make_way(core, index, host);
+        before_record(core, index, host);
         if let Break(stop) = may_go_on(core, walk.record().bytes as u64) {
             return Some((stop, walk.rest()));
         }

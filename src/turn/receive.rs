@@ -32,11 +32,11 @@ impl Handler for ToHost<'_> {
         handle(core, index, received, self);
     }
 
-    fn make_way(&mut self, core: &mut Core, index: ConnectionIx) {
-        make_way(core, index, self);
+    fn before_record(&mut self, core: &mut Core, index: ConnectionIx) {
+        before_record(core, index, self);
     }
 
-    fn handle_alike(&mut self, core: &mut Core, index: ConnectionIx, walk: &mut Walk<'_>) -> bool {
+    fn handle_fast_path(&mut self, core: &mut Core, index: ConnectionIx, walk: &mut Walk<'_>) -> bool {
         serve_fast_path(core, index, walk, self)
     }
 }
@@ -44,12 +44,12 @@ impl Handler for ToHost<'_> {
 /// Delivers the events that precede a connection's next record, and applies any pending topology change to the
 /// connection. This may end the peer's share, or the connection.
 #[inline]
-pub(super) fn make_way(core: &mut Core, index: ConnectionIx, host: &mut ToHost<'_>) {
+pub(super) fn before_record(core: &mut Core, index: ConnectionIx, host: &mut ToHost<'_>) {
     if !core.is_in_the_way() {
         return;
     }
     if let Some(connection) = core.table.get(index) {
-        host.make_way(core, connection.account, &|core| scan::update(core, index));
+        host.before_record(core, connection.account, &|core| scan::update(core, index));
     }
 }
 
@@ -157,11 +157,11 @@ pub(super) fn own_calls(
         core.loopback.give_back(record);
         // A node sends itself no grants, so each message is confirmed here, unless its handler has deferred that.
         if let Some(own) = core.table.get_mut(index) {
-            own.ledger.dispositions.fix();
+            own.ledger.dispositions.seal_last();
         }
     }
     flushing::flush_open(core);
-    writable::emit_loopbacks(core);
+    writable::emit_writable_loopbacks(core);
     // Never yield twice in a row, or the peers could starve the node's own calls.
     core.loopback.yields = !yields && paused_before != core.loopback.paused_nodes();
     core.rotation.charge_nobody(taken, clock.now());
@@ -196,7 +196,7 @@ fn serve_holder(
     records: &mut Records,
     host: &mut ToHost<'_>,
 ) {
-    make_way(core, index, host);
+    before_record(core, index, host);
     // Delivering events may have ended the peer's share, or its connection.
     if core.rotation.next_holder(service) != Some((account, index.number())) {
         return;
@@ -233,7 +233,7 @@ fn serve_held(core: &mut Core, held: Held<Inbound>, records: &mut Records, host:
         if !has_more {
             break;
         }
-        make_way(core, index, host);
+        before_record(core, index, host);
         let lacks_room = core.table.get(index).is_some_and(|connection| connection.must_hold(walk.record()));
         let bytes = walk.record().bytes as u64;
         // `may_go_on` charges the record, so it must be asked last.

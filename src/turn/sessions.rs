@@ -81,7 +81,7 @@ fn advance_handshake(core: &mut Core, key: Key, scratch: &mut [u8]) {
             core.rotation.emptied();
         }
         // A handshake has no frames to charge, but its time counts.
-        core.rotation.note_unknown_sender();
+        core.rotation.note_uncharged_step();
         step_done(core);
     }
 }
@@ -155,7 +155,7 @@ fn keep_rest(core: &mut Core, key: Key, new: &[u8], used: usize) -> bool {
     input::update_reservation(core, key, 0);
     // A read that has completed no frame is charged to nobody, but its time counts.
     if used == 0 {
-        core.rotation.note_unknown_sender();
+        core.rotation.note_uncharged_step();
         step_done(core);
     }
     used < new.len()
@@ -318,7 +318,7 @@ fn handle_frames(
         if !core.events.is_empty() || core.sessions.scan.is_under_way() {
             // Events such as this session's `Opened` go first. Their handlers may close the session or its listener.
             let Some(link) = core.sessions.links.get(key) else { break };
-            host.make_way(core, link.account, &|core| close_if_removed(core, key));
+            host.before_record(core, link.account, &|core| close_if_removed(core, key));
             if !core.rotation.may_read() {
                 break;
             }

@@ -82,7 +82,7 @@ impl Direct {
         };
         self.links.write_out(shared, link.index());
         listener.pending_links += 1;
-        shared.acceptors.set_time(
+        shared.acceptors.set_deadline(
             PendingConnection::Link(link),
             listener.acceptor(),
             self.moment.watched.plus(HANDSHAKE_TIMEOUT),
@@ -133,7 +133,7 @@ impl Direct {
         if self.links.all[key.index()].awaits_dialler {
             self.end(shared, key.index(), Failure::CutOff);
         } else {
-            shared.acceptors.set_time(
+            shared.acceptors.set_deadline(
                 PendingConnection::Link(key),
                 None,
                 self.moment.watched.plus(WATCH_STEP),
@@ -147,7 +147,7 @@ impl Direct {
     pub(super) fn await_dialler(&mut self, shared: &mut Shared, index: u32) {
         if let Some((key, link)) = self.links.all.entry_at(index).filter(|(_, link)| link.is_pending) {
             link.awaits_dialler = true;
-            shared.acceptors.await_step(
+            shared.acceptors.await_peer(
                 PendingConnection::Link(key),
                 &self.moment,
                 self.clock.now().since(self.turn_begun),
@@ -159,7 +159,7 @@ impl Direct {
     pub(super) fn await_engine(&mut self, shared: &mut Shared, index: u32) {
         if let Some((key, link)) = self.links.all.entry_at(index) {
             link.awaits_dialler = false;
-            shared.acceptors.await_nobody(PendingConnection::Link(key));
+            shared.acceptors.await_engine(PendingConnection::Link(key));
         }
     }
 

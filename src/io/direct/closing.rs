@@ -200,13 +200,13 @@ impl Direct {
         }
     }
 
-    /// Returns whether a closed listener may have links that [`Direct::close_some`] has not visited yet.
+    /// Returns whether a closed listener may have links that [`Direct::close_next_link`] has not visited yet.
     pub(in crate::io) fn is_closing_listeners(&self) -> bool {
         self.close_scan.is_under_way()
     }
 
     /// Takes one step of the scan: closes at most one subscriber or pending connection of a closed listener.
-    pub(in crate::io) fn close_some(&mut self, shared: &mut Shared) {
+    pub(in crate::io) fn close_next_link(&mut self, shared: &mut Shared) {
         let Some((index, port)) = self.next_link_of_closed_listener() else { return };
         let link = &self.links.all[index];
         let publisher = link.listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
@@ -374,7 +374,7 @@ impl Direct {
     /// the next linger deadline, or zero if no link lingers.
     pub(in crate::io) fn wind_down(&mut self, shared: &mut Shared) -> Duration {
         while self.is_closing_listeners() {
-            self.close_some(shared);
+            self.close_next_link(shared);
         }
         self.flush_old(shared, shared.quota());
         // One step per link. A flooded link queues itself again, so the queue might never become empty.
@@ -402,7 +402,7 @@ fn has_output_left(link: &Link) -> bool {
 /// step may have unread input, so closing its socket now could reset the connection.
 fn may_skip_linger(link: &Link) -> bool {
     let is_confirmed = matches!(link.stage, Stage::Closing { is_confirmed: true, .. });
-    is_confirmed && !has_output_left(link) && !link.is_busy
+    is_confirmed && !has_output_left(link) && !link.is_step_queued
 }
 
 /// Returns the event that reports the end of a link in its present stage.

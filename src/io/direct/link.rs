@@ -23,7 +23,7 @@
 //! | list | flag | work |
 //! |---|---|---|
 //! | `readable` | `Link::listing` | The caller receives from an open link. |
-//! | `step_queue` | `Link::is_busy` | A handshake, a subscriber's input or a close takes a step. |
+//! | `step_queue` | `Link::is_step_queued` | A handshake, a subscriber's input or a close takes a step. |
 //! | `writers` | `Output::is_listed` | Waiting output is written. |
 
 use std::collections::VecDeque;
@@ -147,7 +147,7 @@ pub(super) struct Link {
     pub(super) prefetch_bytes: u32,
     pub(super) listing: Listing,
     /// Whether the link is in [`Links::step_queue`] or in the queue of TLS handshakes.
-    pub(super) is_busy: bool,
+    pub(super) is_step_queued: bool,
     /// Whether `SocketEvent::Ending` was reported for this link.
     pub(super) is_ending_reported: bool,
     /// Whether the engine probes the peer and has its own deadline for it. TCP must then not give up sooner.
@@ -172,7 +172,7 @@ impl Link {
             long_gaps_seen: 0,
             prefetch_bytes: 0,
             listing: Listing::Quiet,
-            is_busy: false,
+            is_step_queued: false,
             is_ending_reported: false,
             has_peer_deadline: false,
         }
@@ -207,7 +207,7 @@ impl Link {
     }
 
     /// Returns whether the link buffers output that its socket has not taken yet.
-    pub(super) fn has_rest(&self) -> bool {
+    pub(super) fn has_buffered_output(&self) -> bool {
         !self.output.buffered.is_empty()
     }
 
@@ -333,9 +333,9 @@ impl Links {
         match link.stage {
             Stage::Open(_) => link.list(&mut self.readable, index),
             Stage::Poisoned(_) | Stage::Ended => {}
-            _ if link.is_busy => {}
+            _ if link.is_step_queued => {}
             _ => {
-                link.is_busy = true;
+                link.is_step_queued = true;
                 self.step_queue.push_back(index);
             }
         }
@@ -387,7 +387,7 @@ impl Links {
         parts: &[&[u8]],
     ) -> Result<(), SendRefused> {
         let link = &mut self.all[index];
-        if link.has_rest() || !parts.is_empty() || head.len() > COPIED_BYTES_MAX {
+        if link.has_buffered_output() || !parts.is_empty() || head.len() > COPIED_BYTES_MAX {
             return self.send_slow(shared, index, head, parts);
         }
         zmtp::put_message(&mut self.out, head, &[]);
@@ -406,7 +406,7 @@ impl Links {
         head: &[u8],
         parts: &[&[u8]],
     ) -> Result<(), SendRefused> {
-        let is_behind = self.all[index].has_rest() && !self.flush(shared, index);
+        let is_behind = self.all[index].has_buffered_output() && !self.flush(shared, index);
         if is_behind {
             let output = &mut self.all[index].output;
             output.extra_messages = output.extra_messages.checked_sub(1).ok_or(SendRefused::WouldBlock)?;
@@ -460,7 +460,7 @@ impl Links {
         if self.out.is_empty() {
             return;
         }
-        if link.has_rest() {
+        if link.has_buffered_output() {
             self.buffer_unwritten(shared, index, ShortWrite::Partial { written: 0 });
         } else if let Err(short_write) = write_all(link, &mut self.out, shared) {
             self.buffer_unwritten(shared, index, short_write);

@@ -264,8 +264,8 @@ impl Direct {
         let Some(index) = self.links.step_queue.pop_front() else { return };
         let Some(link) = self.links.all.at_mut(index) else { return };
         // Without the flag, the entry was left by an earlier link with this index.
-        if link.is_busy {
-            link.is_busy = false;
+        if link.is_step_queued {
+            link.is_step_queued = false;
             self.step(shared, index);
         }
     }
@@ -297,7 +297,7 @@ impl Direct {
 
     /// Takes one step of a publisher's background work: replaying retained messages, counting new subscribers, and
     /// removing the filters of those that have left.
-    pub(super) fn tend(&mut self, shared: &mut Shared) {
+    pub(super) fn step_publisher(&mut self, shared: &mut Shared) {
         let now = self.moment.watched;
         let Some((index, _)) = self.scheduled.next(now) else { return };
         let Some((key, Listener { port: Port::Open(_), publisher: Some(publisher), .. })) =
@@ -306,7 +306,7 @@ impl Direct {
             return self.scheduled.remove(index);
         };
         let is_replaying = publisher.replay(shared, &mut self.links);
-        let has_filters_to_remove = publisher.tidy(&self.links, now);
+        let has_filters_to_remove = publisher.step_upkeep(&self.links, now);
         if is_replaying || has_filters_to_remove {
             self.scheduled.set(index, now);
         } else {
@@ -339,7 +339,7 @@ impl Direct {
     }
 
     /// Notes that the engine has its own deadline for the peer of a link, which TCP must outlast.
-    pub(super) fn note_judged(&mut self, socket: SocketId) {
+    pub(super) fn note_peer_deadline(&mut self, socket: SocketId) {
         if let Some(link) = self.links.all.get_mut(socket.0) {
             link.has_peer_deadline = true;
         }
@@ -458,7 +458,7 @@ impl Direct {
 
     /// Returns whether a link must write buffered output before it accepts another message.
     pub(super) fn is_full(&self, socket: SocketId) -> bool {
-        self.links.all.get(socket.0).is_some_and(link::Link::has_rest)
+        self.links.all.get(socket.0).is_some_and(link::Link::has_buffered_output)
     }
 
     pub(super) fn has_ended(&self, socket: SocketId) -> bool {

@@ -147,7 +147,7 @@ struct Staging {
     has_beacon: bool,
     /// The slots of the subscribers with staged messages, the longest wait first. An entry is stale if its subscriber
     /// has departed or was served out of turn.
-    readers: VecDeque<u32>,
+    unserved: VecDeque<u32>,
 }
 
 impl Staging {
@@ -221,7 +221,7 @@ pub(super) struct Publisher {
     count: usize,
     /// Each new value of `count` that the caller has not taken yet.
     pub(super) changes: Vec<usize>,
-    /// When [`Publisher::tidy`] must next check the waits for initial filters. It may be too early, but never too late.
+    /// When [`Publisher::step_upkeep`] must next check the waits for initial filters. It may be too early, but never too late.
     pub(super) counts_at: Option<WatchTime>,
     /// The slots of the subscribers whose link has ended, until all their filters are removed.
     departed: Vec<u32>,
@@ -316,7 +316,7 @@ impl Publisher {
         }) as u32
     }
 
-    /// Removes a subscriber whose link has ended. It may have thousands of filters, so [`Publisher::tidy`] removes
+    /// Removes a subscriber whose link has ended. It may have thousands of filters, so [`Publisher::step_upkeep`] removes
     /// those in steps, and then frees the slot.
     pub(super) fn remove(&mut self, slot: u32, pool: &mut Pool) {
         let subscriber = &mut self.subscribers[slot as usize];
@@ -399,8 +399,8 @@ impl Publisher {
     }
 
     /// Returns how many subscribers wait for a flush of the staging buffer.
-    pub(super) fn readers(&self) -> usize {
-        self.staging.readers.len()
+    pub(super) fn unserved(&self) -> usize {
+        self.staging.unserved.len()
     }
 
     /// Retains a message if the publisher does that, and stages it if a subscriber wants it. Returns whether the
@@ -461,7 +461,7 @@ impl Publisher {
                 Some(_) => staged.push(index..index + 1),
                 None => {
                     staged.push(index..index + 1);
-                    self.staging.readers.push_back(slot);
+                    self.staging.unserved.push_back(slot);
                 }
             }
         });

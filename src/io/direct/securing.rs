@@ -44,8 +44,8 @@ impl Direct {
     /// Queues the next step of a link's TLS handshake, unless the link already waits for a step.
     pub(super) fn queue_tls(&mut self, shared: &mut Shared, index: u32) {
         let Some((key, link)) = self.links.all.entry_at(index) else { return };
-        if !link.is_busy {
-            link.is_busy = true;
+        if !link.is_step_queued {
+            link.is_step_queued = true;
             shared.acceptors.queue_handshake(TlsStep::Link(key));
         }
     }
@@ -53,8 +53,8 @@ impl Direct {
     /// Takes the step that [`Direct::queue_tls`] has queued, if the link still exists.
     pub(in crate::io) fn step_queued_tls(&mut self, shared: &mut Shared, key: Key) {
         let Some(link) = self.links.all.get_mut(key) else { return };
-        if link.is_busy {
-            link.is_busy = false;
+        if link.is_step_queued {
+            link.is_step_queued = false;
             self.step_tls(shared, key.index());
         }
     }

@@ -334,7 +334,7 @@ impl Direct {
             // No PONG is sent while output waits. It could land within a partly written message of the publisher's
             // queue, or pile up for a peer that never reads. The waiting output shows just as well that we are alive.
             (Command::Ping { .. }, Some((publisher, number))) if publisher.has_queue(number) => {}
-            (Command::Ping { context, .. }, _) if !link.has_rest() => {
+            (Command::Ping { context, .. }, _) if !link.has_buffered_output() => {
                 Command::Pong { context }.emit(&mut self.links.out);
             }
             // The decoder applies the frame limit only to messages, but it must hold for both forms of a filter.
@@ -395,7 +395,7 @@ impl Direct {
             Stage::Open(PeerInfo { greeting, .. }) => {
                 zmtp::put_filter(&mut self.links.out, *greeting, prefix, is_wanted);
                 // A link with buffered output is already listed, or waits for room.
-                if !link.has_rest() {
+                if !link.has_buffered_output() {
                     self.links.list_writer(socket.0.index());
                 }
                 self.links.buffer_out(shared, socket.0.index());

@@ -16,7 +16,7 @@ use crate::io::socket::{Contents, SocketId};
 
 impl Direct {
     /// Stages a message, so that several share one write to each subscriber. Returns whether the staging buffer is
-    /// full, and [`Direct::empty_batch`] should follow.
+    /// full, and [`Direct::empty_staging`] should follow.
     #[inline]
     pub(in crate::io) fn publish(
         &mut self,
@@ -31,7 +31,7 @@ impl Direct {
         let publisher =
             listener.and_then(|listener| listener.publisher.as_mut()).ok_or(SendRefused::NoSocket)?;
         let is_full = publisher.publish(&mut shared.pool, topic, parts, contents)?;
-        if publisher.readers() > 0 && !publisher.is_listed {
+        if publisher.unserved() > 0 && !publisher.is_listed {
             publisher.is_listed = true;
             self.unflushed.push(key);
         }
@@ -55,11 +55,11 @@ impl Direct {
     }
 
     /// Writes a publisher's staged messages for one step, and moves the remainder to the subscribers' queues.
-    pub(in crate::io) fn empty_batch(&mut self, shared: &mut Shared, socket: SocketId) {
+    pub(in crate::io) fn empty_staging(&mut self, shared: &mut Shared, socket: SocketId) {
         if let Some(publisher) =
             self.listeners.get_mut(key_of_listener(socket)).and_then(|it| it.publisher.as_mut())
         {
-            publisher.empty_batch(shared, &mut self.links);
+            publisher.empty_staging(shared, &mut self.links);
             if publisher.needs_step() {
                 self.schedule(key_of_listener(socket));
             }
@@ -69,7 +69,7 @@ impl Direct {
     /// Writes a link's buffered output whatever the budget, unless the socket is full. Otherwise a probe or ACK could
     /// wait many turns behind a large message, and a healthy connection would seem dead.
     pub(in crate::io) fn hurry(&mut self, shared: &mut Shared, SocketId(key): SocketId) {
-        if self.links.all.get(key).is_some_and(|link| link.has_rest() && !link.is_full()) {
+        if self.links.all.get(key).is_some_and(|link| link.has_buffered_output() && !link.is_full()) {
             shared.with_steps_of(usize::MAX, |shared| self.links.flush(shared, key.index()));
         }
     }
@@ -119,7 +119,7 @@ impl Direct {
     /// Returns how many deferred writes to subscribers and links are done, and how many wait.
     pub(in crate::io) fn progress(&self) -> (u64, u64) {
         let publishers = self.unflushed.iter().filter_map(|key| self.listeners.get(*key)?.publisher.as_ref());
-        (self.served, (publishers.map(Publisher::readers).sum::<usize>() + self.links.writers.len()) as u64)
+        (self.served, (publishers.map(Publisher::unserved).sum::<usize>() + self.links.writers.len()) as u64)
     }
 
     /// Writes a publisher's staged messages as far as `quota` allows, and lists it again if subscribers still wait.
@@ -127,10 +127,10 @@ impl Direct {
         let Some(publisher) = self.listeners.get_mut(key).and_then(|it| it.publisher.as_mut()) else {
             return;
         };
-        let before = publisher.readers();
+        let before = publisher.unserved();
         publisher.flush(shared, &mut self.links, quota);
-        self.served += (before - publisher.readers()) as u64;
-        publisher.is_listed = publisher.readers() > 0;
+        self.served += (before - publisher.unserved()) as u64;
+        publisher.is_listed = publisher.unserved() > 0;
         if publisher.is_listed {
             self.unflushed.push(key);
         }

@@ -105,7 +105,7 @@ fn announce(core: &mut Core, index: ConnectionIx) {
     for lane in core.table.pair(index) {
         if let Some(connection) = core.table.get_mut(lane).filter(|each| each.has_credit()) {
             if is_hurried {
-                connection.queue.hurry();
+                connection.queue.announce_closing();
             }
             lifecycle::send_control(core, lane, Control::Closing);
         }

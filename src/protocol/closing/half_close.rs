@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use crate::clock::{ClockTime, RealTime};
 use crate::io::{CLOSE_LINGER, Inbound, SendRefused};
-use crate::protocol::lifecycle::{HALF_CLOSED_PAUSE, LAST_READ_TIMEOUT};
+use crate::protocol::lifecycle::{HALF_CLOSED_QUIET_TIME, LAST_READ_TIMEOUT};
 use crate::protocol::transfer::egress;
 use crate::protocol::{deadlines, lifecycle};
 use crate::rotation::{Rotation, Watermark};
@@ -95,7 +95,7 @@ fn schedule_review(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index) else { return };
     let Some(half_closed) = connection.half_closed() else { return };
     if !core.rotation.is_held_back(connection.account) {
-        let next_poll = moment.now.plus(HALF_CLOSED_PAUSE);
+        let next_poll = moment.now.plus(HALF_CLOSED_QUIET_TIME);
         let quiet_end = quiet_period_end(half_closed).map(RealTime::as_clock).filter(|&end| end > moment.now);
         bring_forward(&mut core.ends.half_closed_at, quiet_end.map_or(next_poll, |end| end.min(next_poll)));
     } else if let Some(until) = half_closed.held_back_until {
@@ -348,7 +348,7 @@ fn has_nothing_left(core: &mut Core, index: ConnectionIx) -> bool {
 /// After a disconnect, the period covers only a delay of libzmq's I/O thread. If the transport is still up, as when only the other lane
 /// of a pair has ended, it covers the time for which the peer lingers to send its last records.
 fn quiet_period_end(half_closed: &HalfClosed) -> Option<RealTime> {
-    let after_quiet = half_closed.quiet_since?.plus(HALF_CLOSED_PAUSE);
+    let after_quiet = half_closed.quiet_since?.plus(HALF_CLOSED_QUIET_TIME);
     Some(if half_closed.remains.transport_is_lost {
         after_quiet
     } else {

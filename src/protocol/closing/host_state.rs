@@ -292,7 +292,7 @@ fn take_step(core: &mut Core, step: Step, now: ClockTime) {
                 close_listening(core, socket);
             }
         }
-        Step::CloseLinks => core.io.close_some(),
+        Step::CloseLinks => core.io.close_next_link(),
         Step::EndPublisher(at) => publishing::end(core, at),
         Step::Finish => finish(core),
     }

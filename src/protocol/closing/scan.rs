@@ -92,7 +92,7 @@ fn follow(core: &mut Core, index: ConnectionIx, requests_max: usize) -> bool {
     let had_notices = notices::follow(core, index);
     let had_drain_change = draining::follow(core, index);
     if must_retire {
-        let_finish(core, index);
+        retire_connection(core, index);
     } else if may_open {
         open(core, index);
     }
@@ -120,7 +120,7 @@ fn open(core: &mut Core, index: ConnectionIx) {
 }
 
 /// Retires a connection: it takes no new calls, and its requests and queued records get `PEER_DEADLINE` to finish.
-pub(crate) fn let_finish(core: &mut Core, index: ConnectionIx) {
+pub(crate) fn retire_connection(core: &mut Core, index: ConnectionIx) {
     confirmed_close::begin(core, index, LostReason::Retired, core.clock_now().plus(PEER_DEADLINE));
 }
 

@@ -100,11 +100,11 @@ pub(crate) fn publish(
         None => sender.send(topic, parts, contents)?,
         Some(numbers) => {
             if !fits_open_envelope(numbers, topic, bytes, parts.len()) {
-                let was_open = !numbers.batch.is_empty();
+                let was_open = !numbers.envelope.is_empty();
                 sender.begin_envelope(numbers, topic)?;
                 // A publisher with an open envelope is listed for the next flush already.
                 if !was_open && numbers.shares_frames {
-                    sending.batches.push(index);
+                    sending.envelopes.push(index);
                 }
             }
             sender.add_record(numbers, topic, parts, contents)?;
@@ -118,9 +118,9 @@ pub(crate) fn publish(
 /// Returns whether an envelope is open, and can take a record of this topic and size.
 #[inline]
 fn fits_open_envelope(numbers: &Numbers, topic: &[u8], bytes: usize, parts: usize) -> bool {
-    !numbers.batch.is_empty()
+    !numbers.envelope.is_empty()
         && numbers.topic == topic
-        && numbers.batch.len() + batch::batched_bytes(bytes, parts) <= ENVELOPE_BYTES_MAX
+        && numbers.envelope.len() + batch::batched_bytes(bytes, parts) <= ENVELOPE_BYTES_MAX
 }
 
 /// Returns the sequence number of the last record of a topic, if its channel is numbered.
@@ -151,8 +151,8 @@ pub(crate) fn forget_retained(
 
 /// Sends the open envelope of each publisher.
 #[inline]
-pub(crate) fn send_batches(core: &mut Core) {
-    while let Some(index) = core.sending.batches.pop() {
+pub(crate) fn send_envelopes(core: &mut Core) {
+    while let Some(index) = core.sending.envelopes.pop() {
         if let Some((mut sender, Some(numbers))) = sender_of(core, index) {
             sender.send_envelope(numbers);
             sender.finish();
@@ -177,7 +177,7 @@ pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
     if let Some(numbers) = numbers {
         sender.send_counts(numbers);
         // A large record grows the envelope buffer. Shrinking only here spares a stream of them an allocation each.
-        numbers.batch.shrink_to(2 * ENVELOPE_BYTES_MAX);
+        numbers.envelope.shrink_to(2 * ENVELOPE_BYTES_MAX);
     }
     let sent = sender.send(&RESERVED_TOPIC, &[&BEACON_PAYLOAD], Contents::default());
     sender.finish();
@@ -221,9 +221,10 @@ pub(crate) fn stop(core: &mut Core, index: TopologyIx, until: ClockTime) {
     let Some(numbers) = numbers else { return };
     sender.refresh_next();
     sender.send_counts(numbers);
-    numbers.source.emit_stopped(&mut numbers.batch);
-    let _ = sender.send(&STATUS_TOPIC, &[&numbers.batch], Contents { is_stop: true, ..Contents::default() });
-    numbers.batch.clear();
+    numbers.source.emit_stopped(&mut numbers.envelope);
+    let _ =
+        sender.send(&STATUS_TOPIC, &[&numbers.envelope], Contents { is_stop: true, ..Contents::default() });
+    numbers.envelope.clear();
 }
 
 /// Stops waiting for the closing publisher at this index of `Ends::publishers`.
@@ -246,7 +247,7 @@ pub(crate) fn ends_at(core: &Core) -> Option<ClockTime> {
 }
 
 /// Saves a publisher's final count of dropped records, because its closed socket can no longer be asked.
-pub(crate) fn keep_dropped(core: &mut Core, id: SocketId, dropped: u64) {
+pub(crate) fn save_dropped_count(core: &mut Core, id: SocketId, dropped: u64) {
     let has_socket = |end: &TopologyEnd| {
         end.listening()[0].and_then(|socket| core.table.socket(socket)).is_some_and(|entry| entry.id == id)
     };
@@ -267,7 +268,7 @@ pub(crate) fn note_room(core: &mut Core, socket: SocketIx) {
 }
 
 /// Notes that a publisher has `count` subscribers now, and begins or restarts its settling.
-pub(crate) fn note(core: &mut Core, socket: SocketIx, count: usize) {
+pub(crate) fn note_subscriber_count(core: &mut Core, socket: SocketIx, count: usize) {
     let found = core.topologies.iter().find(|(_, topology)| topology.end.listening()[0] == Some(socket));
     let Some((index, _)) = found else { return };
     let Some((_, state)) = core.topologies.publishing(index) else { return };
@@ -418,7 +419,7 @@ impl<'a> Sender<'a> {
     #[inline]
     fn finish(self) {
         if let Some(socket) = self.full {
-            self.io.empty_batch(socket);
+            self.io.empty_staging(socket);
         }
     }
 
@@ -441,14 +442,14 @@ impl<'a> Sender<'a> {
         parts: &[&[u8]],
         contents: Contents,
     ) -> Result<(), SendError> {
-        batch::put(&mut numbers.batch, &[], parts);
+        batch::put(&mut numbers.envelope, &[], parts);
         if numbers.shares_frames {
-            numbers.batched.records += 1;
-            numbers.batched.is_lossless |= contents.is_lossless;
+            numbers.enveloped.records += 1;
+            numbers.enveloped.is_lossless |= contents.is_lossless;
         } else {
             // The transport retains whole messages, so each retained record needs an envelope of its own.
-            let sent = self.send(topic, &[&numbers.batch], contents);
-            numbers.batch.clear();
+            let sent = self.send(topic, &[&numbers.envelope], contents);
+            numbers.envelope.clear();
             sent?;
         }
         numbers.counts[numbers.index as usize] += 1;
@@ -457,9 +458,9 @@ impl<'a> Sender<'a> {
 
     /// Sends the open envelope, if any. The calls that filled it have returned, so nobody could be told of an error.
     fn send_envelope(&mut self, numbers: &mut Numbers) {
-        if !numbers.batch.is_empty() {
-            let _ = self.send(&numbers.topic, &[&numbers.batch], std::mem::take(&mut numbers.batched));
-            numbers.batch.clear();
+        if !numbers.envelope.is_empty() {
+            let _ = self.send(&numbers.topic, &[&numbers.envelope], std::mem::take(&mut numbers.enveloped));
+            numbers.envelope.clear();
         }
     }
 
@@ -470,8 +471,8 @@ impl<'a> Sender<'a> {
         let topics = numbers.counts.len();
         for first in (0..topics.max(1)).step_by(COUNTS_MAX) {
             let counts = &numbers.counts[first..topics.min(first + COUNTS_MAX)];
-            numbers.source.emit_counts(first as u32, counts, &mut numbers.batch);
-            self.send_status(&mut numbers.batch);
+            numbers.source.emit_counts(first as u32, counts, &mut numbers.envelope);
+            self.send_status(&mut numbers.envelope);
         }
     }
 
@@ -480,10 +481,10 @@ impl<'a> Sender<'a> {
     fn announce(&mut self, numbers: &mut Numbers) {
         self.send_envelope(numbers);
         match numbers.counts.len() {
-            TOPICS_MAX => numbers.source.emit_counts(0, &[], &mut numbers.batch),
-            next => numbers.source.emit_counts(next as u32, &[0], &mut numbers.batch),
+            TOPICS_MAX => numbers.source.emit_counts(0, &[], &mut numbers.envelope),
+            next => numbers.source.emit_counts(next as u32, &[0], &mut numbers.envelope),
         }
-        self.send_status(&mut numbers.batch);
+        self.send_status(&mut numbers.envelope);
     }
 
     fn send_status(&mut self, envelope: &mut Vec<u8>) {

@@ -358,7 +358,7 @@ fn dial_socket(
         Some(_) => {
             core.rotation.expect_publisher(socket_key, core.config.read_ahead_limits(core.tuning.transport));
         }
-        None => core.rotation.expect_greeting(socket_key),
+        None => core.rotation.expect_handshake(socket_key),
     }
     let attached = Attached::Dialled { connection: id.index() };
     core.add_socket(SocketEntry { id: socket_id, key: socket_key, attached, traffic }, Some(topology));

@@ -36,7 +36,7 @@ pub(crate) fn drain_events(core: &mut Core) {
     while let Some((id, event)) = core.io.next_event() {
         match event {
             SocketEvent::Stopped => dialling::socket_stopped(core, id),
-            SocketEvent::Dropped(records) => publishing::keep_dropped(core, id, records),
+            SocketEvent::Dropped(records) => publishing::save_dropped_count(core, id, records),
             event => {
                 if let Some(socket) = core.io.owner(id).map(SocketIx::of_number) {
                     dispatch(core, socket, event);
@@ -179,7 +179,7 @@ fn listening(core: &mut Core, socket: SocketIx, event: SocketEvent) {
                 );
             }
         }
-        SocketEvent::Subscribers(count) => publishing::note(core, socket, count),
+        SocketEvent::Subscribers(count) => publishing::note_subscriber_count(core, socket, count),
         SocketEvent::Writable => publishing::note_room(core, socket),
         SocketEvent::UsedDescriptors => core.file_descriptors.note_use(),
         SocketEvent::HandshakeFailed(how) => count_failed_handshake(core, socket, how),

@@ -47,7 +47,7 @@ fn adopt(core: &mut Core, arrival: Arrival, topology: TopologyIx, lane: Lane) {
     let socket = core.table.next_socket();
     let id = core.table.next_id();
     let (key, account) = core.rotation.add_dedicated(socket.number(), id.index().number());
-    core.rotation.expect_greeting(key);
+    core.rotation.expect_handshake(key);
     let attached = Attached::Accepted { connection: id.index(), listener };
     core.add_socket(SocketEntry { id: arrival.socket, key, attached, traffic }, Some(topology));
     core.io.adopt(arrival, socket.number());

@@ -42,11 +42,11 @@ pub(crate) trait Handler {
 
     /// Delivers the events that must precede the connection's next record. If that is not possible now, ends the peer's
     /// share, so that the record is held.
-    fn make_way(&mut self, _: &mut Core, _: ConnectionIx) {}
+    fn before_record(&mut self, _: &mut Core, _: ConnectionIx) {}
 
     /// The fast path for a batch: handles the next messages while they have the same head as the last one. Returns
     /// whether the batch has records left.
-    fn handle_alike(&mut self, _: &mut Core, _: ConnectionIx, _: &mut Walk<'_>) -> bool {
+    fn handle_fast_path(&mut self, _: &mut Core, _: ConnectionIx, _: &mut Walk<'_>) -> bool {
         true
     }
 }
@@ -74,11 +74,11 @@ fn take_io_results(core: &mut Core) -> bool {
 pub(crate) fn take_poll(core: &mut Core) {
     core.rotation.begin_poll(core.watch.moment().now);
     let is_complete = take_io_results(core) && !core.io.shared.poller.has_more();
-    core.rotation.polled(is_complete);
+    core.rotation.end_poll(is_complete);
 }
 
 /// Continues an incomplete poll. An error is ignored here, because the next turn's poll reports it.
-pub(crate) fn poll_on(core: &mut Core) {
+pub(crate) fn continue_poll(core: &mut Core) {
     if core.io.shared.poller.has_more() {
         let _ = core.io.wait(Some(Duration::ZERO));
     }
@@ -185,7 +185,7 @@ fn note_lane_bytes(core: &mut Core, index: ConnectionIx, socket: SocketId) {
 pub(crate) fn note_no_record(core: &mut Core, socket: SocketId, reading: Reading) {
     match reading {
         Reading::PassedOver => core.rotation.passed_over(),
-        Reading::Unfinished => core.rotation.note_part(),
+        Reading::Unfinished => core.rotation.note_partial_read(),
         _ => {
             // A stream seems empty at its watermark, until that is cleared.
             let is_at_watermark = core.rotation.emptied();
@@ -224,7 +224,7 @@ fn offer(
     handler: &mut dyn Handler,
 ) {
     let Some((index, connection)) = from.and_then(|index| Some((index, core.table.get_mut(index)?))) else {
-        core.rotation.note_unknown_sender();
+        core.rotation.note_uncharged_step();
         return unidentified::reject_without_slot(
             core,
             socket,
@@ -286,7 +286,7 @@ fn offer_without_credit(
 ) {
     let received = records.inbound.content();
     if core.is_in_the_way() && batch::is_application(received.head) {
-        handler.make_way(core, index);
+        handler.before_record(core, index);
     }
     let Some(connection) = core.table.get_mut(index) else { return };
     let account = connection.account;
@@ -367,7 +367,7 @@ fn handle_share(
     let mut is_first = true;
     loop {
         if core.is_in_the_way() {
-            handler.make_way(core, index);
+            handler.before_record(core, index);
         }
         // The last handler may have paused the host, filled the queue of replies or closed this connection.
         let connection = core.table.get(index)?;
@@ -391,7 +391,7 @@ fn handle_share(
             return None;
         }
         step_done(core);
-        if !handler.handle_alike(core, index, walk) {
+        if !handler.handle_fast_path(core, index, walk) {
             return None;
         }
     }

@@ -104,7 +104,7 @@ fn accept(core: &mut Core, key: Key) -> Result<(), Unaccepted> {
     let (stream, remote) =
         core.io.tcp().accept(socket, core.sessions.links.next_key().index(), moment.now)?;
     let link = opening::add(core, key, stream, remote);
-    core.io.shared.acceptors.set_time(PendingConnection::Session(link), Some(socket), until);
+    core.io.shared.acceptors.set_deadline(PendingConnection::Session(link), Some(socket), until);
     handshake::begin(core, link);
     Ok(())
 }

@@ -229,7 +229,7 @@ fn reason_of(end: SessionEnd, session: &Session) -> Option<CloseReason> {
 
 /// Returns how long a link should wait for the peer's close: a grace period, plus the time to read the output.
 pub(super) fn close_timeout(link: &mut SessionLink, end: SessionEnd, now: WatchTime) -> Duration {
-    let allows_long_pauses = link.limits.silence_time_max > Limits::SILENCE;
+    let allows_long_pauses = link.limits.silence_time_max > Limits::SILENCE_DEFAULT;
     let grace = match end {
         // The silence time-out has already included time for reading.
         SessionEnd::Silent => return LINGER,

@@ -30,7 +30,7 @@ use crate::wire::session::websocket::WebSocket;
 const HELD_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Takes one session from `Sessions::draining`, and sends its notice if it is ready for that.
-pub(crate) fn end_listed(core: &mut Core) {
+pub(crate) fn notify_listed(core: &mut Core) {
     if let Some(key) = core.sessions.draining.pop_last() {
         notify_if_read(core, key);
     }

@@ -53,7 +53,7 @@ fn identify(core: &mut Core, key: Key, client: Option<SocketAddr>) {
         // those as well, it gets no answer.
         link.claim = port.addresses.claim(link.remote.ip(), max, &[Claim::Admitted, Claim::Closing]);
         if link.claim.is_none() {
-            return drop_bad(core, key);
+            return refuse_silently(core, key);
         }
     }
     let purpose = if client.is_some() { Purpose::Session } else { Purpose::HealthCheck };
@@ -102,7 +102,7 @@ fn admit(core: &mut Core, key: Key) {
 }
 
 /// Counts a connection as refused, and closes it without an answer.
-pub(crate) fn drop_bad(core: &mut Core, key: Key) {
+pub(crate) fn refuse_silently(core: &mut Core, key: Key) {
     let group = core.sessions.links[key.index()].group;
     core.sessions.groups[group.index()].totals.failed += 1;
     closing::remove(core, key);
@@ -113,7 +113,7 @@ pub(super) fn fail_tls(core: &mut Core, key: Key, failure: TlsFailure, dial_fail
     let group = core.sessions.links[key.index()].group;
     if core.sessions.groups[group.index()].is_listener() {
         count_tls_failure(core, group, failure);
-        drop_bad(core, key);
+        refuse_silently(core, key);
     } else {
         dialling::fail(core, key, dial_failure);
     }
@@ -185,7 +185,7 @@ pub(crate) fn advance(core: &mut Core, key: Key, scratch: &mut [u8]) -> bool {
             }
             // A peek never gets past a partial header to the end of the input, so only the poller can tell of that end.
             Ok(None) if link.reading.end == InputEnd::Unknown => return false,
-            Ok(None) | Err(_) => drop_bad(core, key),
+            Ok(None) | Err(_) => refuse_silently(core, key),
         },
         (Some(bytes), _) => take_head(core, key, awaited, &mut scratch[..bytes]),
     }
@@ -292,6 +292,6 @@ pub(crate) fn time_out(core: &mut Core, key: Key) {
         Awaited::Request if !link.input.is_empty() => {
             opening::refuse(core, key, Status::RequestTimeout, "the request stayed unfinished");
         }
-        Awaited::Request | Awaited::ProxyHeader => drop_bad(core, key),
+        Awaited::Request | Awaited::ProxyHeader => refuse_silently(core, key),
     }
 }

@@ -217,7 +217,7 @@ pub(crate) fn read_ahead(core: &mut Core, index: u32) {
     if read_into_input(link, &mut [0; READ_BYTES][..bytes], now, core.io.pool()) {
         link.scan(&core.sessions.requests);
         // The frames are charged when they are handled, but the time of this read counts now.
-        core.rotation.note_unknown_sender();
+        core.rotation.note_uncharged_step();
     } else if core.rotation.emptied() {
         link.stream.clear_watermark();
     }

@@ -68,12 +68,12 @@ pub(super) fn wait_for(core: &mut Core, key: Key, awaited: Awaited) {
         _ => Some(link.limits.handshake_time_max),
     };
     if let Some(timeout) = new_timeout {
-        core.io.shared.acceptors.set_time(pending, None, core.watch.moment().watched.plus(timeout));
+        core.io.shared.acceptors.set_deadline(pending, None, core.watch.moment().watched.plus(timeout));
     }
     core.sessions.set_stage(key, Stage::Opening { awaited, is_queued: false });
     match awaited {
         // This delay is the engine's own, so the link must not be evicted as slow.
-        Awaited::Refusal => core.io.shared.acceptors.await_nobody(pending),
+        Awaited::Refusal => core.io.shared.acceptors.await_engine(pending),
         Awaited::Tls { .. } => {
             queue_tls(core, key);
             await_peer(core, key);
@@ -85,7 +85,7 @@ pub(super) fn wait_for(core: &mut Core, key: Key, awaited: Awaited) {
 /// Notes that the handshake now waits for the peer. The time that this turn has already used is not the peer's delay.
 pub(super) fn await_peer(core: &mut Core, key: Key) {
     let used = core.clock.now().since(core.schedule.polled_at);
-    core.io.shared.acceptors.await_step(PendingConnection::Session(key), &core.watch.moment(), used);
+    core.io.shared.acceptors.await_peer(PendingConnection::Session(key), &core.watch.moment(), used);
 }
 
 /// Puts a link in the queue of TLS handshake steps, unless it is there already.

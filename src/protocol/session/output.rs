@@ -255,7 +255,9 @@ fn fits_with_memory(link: &SessionLink, group: &Group, queued: usize, memory: u6
 /// Returns whether a queue may grow into its listener's reserve. `may_use_reserve` is valid only for a charged queue.
 #[inline]
 fn fits_in_reserve(link: &SessionLink, group: &Group) -> bool {
-    link.writing.memory > 0 && link.writing.may_use_reserve && group.late_memory < link.limits.queue_reserve()
+    link.writing.memory > 0
+        && link.writing.may_use_reserve
+        && group.reserve_memory < link.limits.queue_reserve()
 }
 
 /// Returns whether an open session's queue takes another frame. A full queue is flushed first.

@@ -1,6 +1,6 @@
 //! The heartbeat and the time limits of sessions. This file also dispatches the poller's reports and the other timers.
 //!
-//! An open session has one timer, which fires every `ping_interval`. Each [`beat`] checks all limits, and then sends a
+//! An open session has one timer, which fires every `ping_interval`. Each [`heartbeat`] checks all limits, and then sends a
 //! ping or closes the session. So a frame that arrives only updates time stamps, and a limit takes effect at a
 //! heartbeat.
 //!
@@ -77,7 +77,7 @@ pub(crate) fn wake(core: &mut Core) {
 }
 
 /// Handles the earliest link timer: the deadline of a stop, the time-out of a connect, or the wait for a peer's close.
-pub(crate) fn check_limit(core: &mut Core) {
+pub(crate) fn check_link_timer(core: &mut Core) {
     let Some(((_, key), index)) = core.sessions.link_timers.first() else { return };
     core.sessions.link_timers.remove(index);
     if core.sessions.closes_at.is_some_and(|at| at <= core.watch.moment().now) {
@@ -91,7 +91,7 @@ pub(crate) fn check_limit(core: &mut Core) {
 }
 
 /// Handles the earliest heartbeat: closes its session if a time limit takes effect, and otherwise sends a ping.
-pub(crate) fn beat(core: &mut Core) {
+pub(crate) fn heartbeat(core: &mut Core) {
     let Some(((_, key), index)) = core.sessions.pings.first() else { return };
     core.sessions.pings.remove(index);
 
@@ -208,7 +208,7 @@ fn expired_limit(link: &SessionLink, now: WatchTime) -> Option<TimeLimit> {
     login.or_else(|| others.into_iter().flatten().min_by_key(|limit| limit.deadline))
 }
 
-/// Returns when [`beat`] must run. While any link exists, a turn is also due every [`WATCH_AGAIN`], or watched time
+/// Returns when [`heartbeat`] must run. While any link exists, a turn is also due every [`WATCH_AGAIN`], or watched time
 /// would fall behind the clock and stretch the limits.
 pub(crate) fn need_of_pings(Core { sessions, watch, .. }: &Core) -> Need {
     let watch_at = (!sessions.links.is_empty()).then(|| watch.moment().now.plus(WATCH_AGAIN));
@@ -216,7 +216,7 @@ pub(crate) fn need_of_pings(Core { sessions, watch, .. }: &Core) -> Need {
     Need::timer(DueReason::Session, ping_at.into_iter().chain(watch_at).min())
 }
 
-/// Returns when [`check_limit`] must run.
+/// Returns when [`check_link_timer`] must run.
 pub(crate) fn need_of_limits(core: &Core) -> Need {
     Need::timer(DueReason::Session, core.sessions.link_timers.first().map(|((at, _), _)| at))
 }

@@ -263,7 +263,7 @@ fn note_controls(core: &mut Core, index: ConnectionIx, sent: Controls, behind_pr
         if let (Some(key), Some(id)) = (connection.check, connection.control.probe) {
             liveness.taken(key, &moment);
             connection.round_trips.asked(id.get(), moment.now);
-            connection.ledger.probe_left(id.get(), behind_probe);
+            connection.ledger.note_probe_sent(id.get(), behind_probe);
         }
     }
     if sent.contains(Control::Cancel) {
@@ -298,7 +298,7 @@ pub(crate) fn note_room(core: &mut Core, index: ConnectionIx) {
         // Both lanes of a mesh pair have `holds_requests`, but only room on the lane of the replies counts.
         let carries_replies = connection.partner.is_none() || connection.lane == Lane::Completion;
         if connection.holds_requests && carries_replies {
-            let_requests_pass(core, index);
+            resume_requests(core, index);
         }
         emit_writable(core, index);
     }
@@ -315,7 +315,7 @@ fn note_granted(core: &mut Core, index: ConnectionIx) {
         }
         core.sending.grown.push(connection.id);
     }
-    if connection.window.watch_ceiling(now, core.sending.steps.count, connection.ledger.read) {
+    if connection.window.watch_ceiling(now, core.sending.host_frames.count, connection.ledger.read) {
         let name = &core.topologies.get(connection.topology).name;
         let bytes = connection.window.ceiling;
         let application = core.table.get(core.table.application_lane_of(index));
@@ -343,7 +343,7 @@ pub(crate) fn hold_requests(table: &mut Table, reply_lane: ConnectionIx) {
 }
 
 /// Resumes the delivery of a peer's requests, because their replies have room again or the connection is ending.
-pub(crate) fn let_requests_pass(core: &mut Core, index: ConnectionIx) {
+pub(crate) fn resume_requests(core: &mut Core, index: ConnectionIx) {
     for lane in core.table.pair(index) {
         if let Some(connection) = core.table.get_mut(lane) {
             connection.holds_requests = false;
@@ -379,7 +379,7 @@ pub(crate) fn flush_before_end(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
     let Connection { queue, ledger, .. } = connection;
     if queue.has_payload() {
-        queue.hurry();
+        queue.announce_closing();
     }
     if ledger.owes_confirmation {
         queue.controls.insert(Control::Grant);

@@ -145,7 +145,7 @@ fn still_blocks(
 }
 
 /// Notifies the host of each mesh node whose queue to itself has room again after a refusal.
-pub(crate) fn emit_loopbacks(core: &mut Core) {
+pub(crate) fn emit_writable_loopbacks(core: &mut Core) {
     // The loop ends because each event clears `wants_room`.
     while let Some(index) = next_unblocked_loopback(core) {
         egress::emit_writable(core, index);

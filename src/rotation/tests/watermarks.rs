@@ -29,7 +29,7 @@ fn a_socket_without_input_needs_no_watermark_unless_the_poll_was_cut_short() {
     let mut rotation = Rotation::<u32>::new(CAPS);
     let (_, peer) = rotation.add_dedicated(0, 0);
     assert!(rotation.has_read(peer, &mut None) && !rotation.has_unread());
-    rotation.polled(false);
+    rotation.end_poll(false);
     let mut watermark = None;
     assert!(!rotation.has_read(peer, &mut watermark));
     assert_eq!(begin(&mut rotation, true), Some(0));
@@ -122,7 +122,7 @@ fn records_of_unknown_senders_end_a_round() {
     assert!(!rotation.has_read(peer, &mut watermark));
     begin(&mut rotation, false);
     let reads = (1..2 * RECORDS_MAX).find(|_| {
-        rotation.note_unknown_sender();
+        rotation.note_uncharged_step();
         rotation.done(|| RealTime::START);
         rotation.has_read(peer, &mut watermark)
     });

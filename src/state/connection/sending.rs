@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use crate::clock::{ClockTime, RealTime};
 use crate::collections::worklist::Worklist;
-use crate::flow::Steps;
+use crate::flow::HostFrames;
 use crate::name::ChannelName;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::ConnectionId;
@@ -74,7 +74,7 @@ pub(crate) struct Sending {
     /// Connections that tell their peers of given-up requests in the next turn.
     pub(crate) cancelling: Tracked<VecDeque<ConnectionId>>,
     /// Publishers whose open batch will be sent soon.
-    pub(crate) batches: Tracked<Vec<TopologyIx>>,
+    pub(crate) envelopes: Tracked<Vec<TopologyIx>>,
     /// Publishers whose subscribers have changed lately.
     pub(crate) changed: Tracked<Vec<TopologyIx>>,
     /// While a beacon waits for a strict budget: the count of writes that completes it.
@@ -82,7 +82,7 @@ pub(crate) struct Sending {
     /// The buffer for the head of the record that is being sent.
     pub(crate) head: Vec<u8>,
 
-    pub(crate) steps: Steps,
+    pub(crate) host_frames: HostFrames,
 }
 
 impl Sending {
@@ -94,7 +94,7 @@ impl Sending {
             confirmations: pending_set.list(&[Task::Confirmations]),
             refused: pending_set.list(&[Task::Refusals]),
             cancelling: pending_set.list(&[Task::Cancels]),
-            batches: pending_set.list(&[Task::Writes]),
+            envelopes: pending_set.list(&[Task::Writes]),
             changed: pending_set.list(&[Task::Subscribers]),
             beacon: pending_set.list(&[Task::Beacons]),
             ..Self::default()

@@ -46,7 +46,7 @@ pub(crate) struct Limits {
 
 impl Limits {
     /// The default of `silence_time_max`.
-    pub(crate) const SILENCE: Duration = Duration::from_secs(5);
+    pub(crate) const SILENCE_DEFAULT: Duration = Duration::from_secs(5);
 
     /// Returns how long `bytes` take on the slowest supported network.
     pub(crate) fn transit_time(&self, bytes: u64) -> Duration {
@@ -96,7 +96,7 @@ pub(crate) struct Group {
     /// The memory of the send queues that wait for a full socket or for a strict turn budget.
     pub(crate) queue_memory: u64,
     /// The part of `queue_memory` in queues that may use [`Limits::queue_reserve`].
-    pub(crate) late_memory: u64,
+    pub(crate) reserve_memory: u64,
 
     /// Whether the host has removed it. It stays until the scan has closed its sessions.
     pub(crate) is_removed: bool,

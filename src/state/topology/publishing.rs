@@ -29,12 +29,12 @@ pub(crate) struct Numbers {
     indexes: HashMap<Box<[u8]>, u32, RouteHashes>,
     /// How many records were published on each topic.
     pub(crate) counts: Vec<u64>,
-    /// The topic of `batch`, and its index.
+    /// The topic of `envelope`, and its index.
     pub(crate) topic: Vec<u8>,
     pub(crate) index: u32,
     /// An envelope, or nothing.
-    pub(crate) batch: Vec<u8>,
-    pub(crate) batched: Contents,
+    pub(crate) envelope: Vec<u8>,
+    pub(crate) enveloped: Contents,
     /// A record that is retained needs an envelope of its own.
     pub(crate) shares_frames: bool,
 }
@@ -47,8 +47,8 @@ impl Numbers {
             counts: Vec::new(),
             topic: Vec::new(),
             index: 0,
-            batch: Vec::new(),
-            batched: Contents::default(),
+            envelope: Vec::new(),
+            enveloped: Contents::default(),
             shares_frames,
         }
     }
@@ -71,7 +71,7 @@ impl Numbers {
             return false;
         }
         topic.clone_into(&mut self.topic);
-        self.source.begin_records(self.index, self.counts[self.index as usize], &mut self.batch);
+        self.source.begin_records(self.index, self.counts[self.index as usize], &mut self.envelope);
         true
     }
 }

@@ -37,18 +37,18 @@ impl Publisher {
     /// Writes the staging buffer to its subscribers, as far as `quota` allows. Clears the buffer once all are served.
     pub(in crate::io::direct) fn flush(&mut self, shared: &mut Shared, links: &mut Links, quota: Quota) {
         while shared.allows(quota) {
-            let Some(slot) = self.staging.readers.pop_front() else { break };
+            let Some(slot) = self.staging.unserved.pop_front() else { break };
             self.write_staged(shared, links, slot);
         }
-        if self.staging.readers.is_empty() {
+        if self.staging.unserved.is_empty() {
             self.staging.clear(&mut self.store, &mut shared.pool);
         }
     }
 
     /// Empties a full staging buffer, so that publishing can go on. Writes for one step, and queues the rest.
-    pub(in crate::io::direct) fn empty_batch(&mut self, shared: &mut Shared, links: &mut Links) {
+    pub(in crate::io::direct) fn empty_staging(&mut self, shared: &mut Shared, links: &mut Links) {
         let quota = shared.quota();
-        while let Some(slot) = self.staging.readers.pop_front() {
+        while let Some(slot) = self.staging.unserved.pop_front() {
             self.serve(shared, links, slot, shared.allows(quota));
         }
         self.staging.clear(&mut self.store, &mut shared.pool);
@@ -92,7 +92,7 @@ impl Publisher {
         // The stop notice may be among the staged messages, and only `enqueue` keeps it behind the owed topics.
         let must_defer_stop = self.is_closing() && !self.subscribers[slot as usize].replay.owed.is_empty();
         let writes_directly =
-            may_write && !must_defer_stop && !self.has_queue(slot) && !links.all[link].has_rest();
+            may_write && !must_defer_stop && !self.has_queue(slot) && !links.all[link].has_buffered_output();
         let slices = self.subscribers[slot as usize].staged.iter().map(|range| self.staging.bytes_of(range));
         let written = if writes_directly { links.write(shared, link, slices.clone()) } else { 0 };
         if written == BROKEN {

@@ -136,7 +136,7 @@ impl Publisher {
 
     /// Takes one step of upkeep: counts new subscribers, and cleans up after departed ones. Returns whether more is
     /// left to clean up.
-    pub(in crate::io::direct) fn tidy(&mut self, links: &Links, now: WatchTime) -> bool {
+    pub(in crate::io::direct) fn step_upkeep(&mut self, links: &Links, now: WatchTime) -> bool {
         if self.counts_at.is_some_and(|at| at <= now) {
             self.count_new_subscribers(links, now);
         }
@@ -149,7 +149,7 @@ impl Publisher {
         self.counts_at = None;
         for (_, subscriber) in &mut self.subscribers {
             let Some(wait) = subscriber.filter_wait else { continue };
-            let has_unread_input = subscriber.link.is_some_and(|link| links.all[link].is_busy);
+            let has_unread_input = subscriber.link.is_some_and(|link| links.all[link].is_step_queued);
             let is_over = if has_unread_input {
                 // The engine is behind, so a pause proves nothing. Even the time-out yields to a run of new filters,
                 // which `filters_max` bounds.

@@ -105,7 +105,7 @@ fn a_link_writes_what_it_has_accepted_wherever_the_socket_cuts_it() {
             }
             assert!(links.out.is_empty() && expected.starts_with(&peer.bytes));
             assert!(
-                !links.all[link].has_rest() || links.all[link].wants_room(),
+                !links.all[link].has_buffered_output() || links.all[link].wants_room(),
                 "nothing would write the rest"
             );
         }
@@ -153,7 +153,7 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
                         let topic = [&[b't', dice.pick(b"011")][..], &serial.to_be_bytes()].concat();
                         let parts = if sizes == 0 { vec![] } else { dice.parts(&SIZES[..sizes]) };
                         if publisher.publish(&mut shared.pool, &topic, &parts, ONE_RECORD).unwrap() {
-                            publisher.empty_batch(shared, &mut links);
+                            publisher.empty_staging(shared, &mut links);
                         }
                         for (.., wanted) in subscribers.iter_mut().filter(|it| topic.starts_with(it.2)) {
                             wanted.push_back(frames(&topic, &parts).concat());
@@ -161,12 +161,12 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
                     }
                 }
                 3 | 4 => publisher.flush(shared, &mut links, shared.quota()),
-                5 if !publisher.has_queue(*number) && !links.all[peer.link].has_rest() => {
+                5 if !publisher.has_queue(*number) && !links.all[peer.link].has_buffered_output() => {
                     links.out.extend_from_slice(&pong);
                     links.write_out(shared, peer.link);
                 }
                 kind => {
-                    while kind == 10 && publisher.readers() > 0 {
+                    while kind == 10 && publisher.unserved() > 0 {
                         publisher.flush(shared, &mut links, shared.quota());
                     }
                     while peer.make_room(&mut links, if kind == 10 { usize::MAX } else { dice.size(&ROOMS) })
@@ -206,7 +206,7 @@ fn what_a_subscriber_cannot_read_when_its_link_ends_counts_as_dropped_wherever_t
             publisher.drain(shared, &mut links, number);
             for _ in 0..dice.below(100_000 / (size + 200)) {
                 if publisher.publish(&mut shared.pool, b"t", &[part], ONE_RECORD).unwrap() {
-                    publisher.empty_batch(shared, &mut links);
+                    publisher.empty_staging(shared, &mut links);
                 }
                 records += 1;
             }
