@@ -11,12 +11,15 @@ pub use crate::wire::zmtp;
 pub mod parsers {
     pub use crate::collections::pool::Pool;
     pub use crate::endpoint::Scheme;
+    use crate::endpoint::{Endpoint, EndpointError};
     pub use crate::flow::Assembly;
+    use crate::secret::Secret;
+    use crate::wire::RejectReason;
+    use crate::wire::session::{OwnedPacket, Packet};
     pub use crate::wire::{
         Admission, AdmissionChange, BEACON_PAYLOAD, FanoutRecord, KeptAdmission, RESERVED_TOPIC, Record,
         batch, calls, classify, credit, limit, numbered, session,
     };
-    use crate::{Endpoint, EndpointError, OwnedPacket, Packet, RejectReason, Secret};
 
     // A public method of these types would become part of the API, so functions stand in.
 

@@ -92,7 +92,7 @@ pub(crate) enum Task {
     SessionTimeOuts,
     /// Applies a change of a session listener or dialler to each of its sessions.
     SessionScan,
-    /// Closes the sessions that a drain has listed.
+    /// Sends a drain's closing notice to the sessions that are ready for it.
     LeavingSessions,
     /// Reports to the host that the drain of a session listener has ended.
     SessionDrains,

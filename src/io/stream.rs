@@ -191,7 +191,7 @@ impl Stream {
     }
 
     /// Changes whether the poller reports room for output. A ring needs no change, because a short write asks for the doorbell.
-    pub(super) fn want_room(
+    pub(super) fn set_wants_room(
         &mut self,
         registry: &Registry,
         token: Token,

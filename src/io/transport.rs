@@ -297,6 +297,14 @@ impl Io {
         }
     }
 
+    pub(crate) fn add_filter(&mut self, socket: SocketId, prefix: &[u8]) {
+        self.filter(socket, prefix, true);
+    }
+
+    pub(crate) fn remove_filter(&mut self, socket: SocketId, prefix: &[u8]) {
+        self.filter(socket, prefix, false);
+    }
+
     /// Returns whether an event or an [`Arrival`] may wait.
     #[inline]
     pub(crate) fn has_news(&self) -> bool {

@@ -14,13 +14,11 @@ use crate::state::Core;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::wire::Lane;
 
-/// Notes a change that each connection must follow. If `is_update`, each peer also gets an update record.
-pub(crate) fn announce(core: &mut Core, topology: TopologyIx, is_update: bool) {
+/// Notes a change that each connection must follow, and of which each peer gets an update record.
+pub(crate) fn announce(core: &mut Core, topology: TopologyIx) {
     note_local_change(core, topology);
-    if is_update {
-        let notices = &mut core.topologies.get_mut(topology).notices;
-        notices.update = notices.count;
-    }
+    let notices = &mut core.topologies.get_mut(topology).notices;
+    notices.update = notices.count;
 }
 
 /// Notes a change that each connection must follow, but that needs no update record.

@@ -75,7 +75,8 @@ pub(super) fn discard_failed_message(core: &mut Core) {
     if core.host.state == HostState::Stopped {
         return;
     }
-    confirmation::settle(core, &message, false);
+    let is_handled = false;
+    confirmation::settle(core, &message, is_handled);
     // Send a grant now. It carries only the number of discards, so if it also covered later messages, the sender could
     // not tell which one was discarded.
     if core.table.find(message.connection).is_some_and(|it| it.stands() && it.has_credit()) {

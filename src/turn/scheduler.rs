@@ -19,7 +19,7 @@ use crate::clock::{ClockTime, RealTime};
 use crate::protocol::closing::host_state;
 use crate::protocol::receiving::{ahead, intake};
 use crate::protocol::tasks::{self, CHURN, LIVENESS, Row, TABLE, WRITES};
-use crate::rotation::RotationEnd;
+use crate::rotation::{PassScope, RotationEnd};
 use crate::state::Core;
 use crate::state::schedule::{COMPLETE_FROM, Recheck, Schedule};
 use crate::task::{Task, Tasks};
@@ -291,8 +291,10 @@ impl SchedulerPass<'_> {
         if !self.try_begin_step(Task::ReadingAhead, end) {
             return Progress::Unfinished;
         }
-        let times = (self.time(), end);
-        ahead::read(self.core, times, self.is_beyond_budget);
+        // Beyond the budget, reading only serves to keep peers alive.
+        let scope = if self.is_beyond_budget { PassScope::SkipEnded } else { PassScope::All };
+        let now = self.time();
+        ahead::run_pass(self.core, now, end, scope);
         self.result.cached_time = Some(self.core.rotation.now());
         // If time is left, each socket was read once. A flood always leaves more, which must not count as deferred work.
         let ran_out_of_time = self.core.rotation.has_unread() && self.core.rotation.now() >= end;

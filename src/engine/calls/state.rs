@@ -177,7 +177,7 @@ calls!(
         let body = outbox.core.topologies.get_mut(index).body.as_mut();
         if body.and_then(|body| body.set_weight(channel, weight)) == Some(true) {
             registration::mesh::own_weights_changed(&mut outbox.core.topologies, index);
-            notices::announce(outbox.core, index, true);
+            notices::announce(outbox.core, index);
             scan::after_call(outbox.core);
         }
         true

@@ -212,7 +212,7 @@ impl Direct {
         let publisher = link.listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
         match publisher.zip(link.subscriber) {
             // A closing link writes only the subscriber's queue, so staged messages must be written or queued first.
-            Some((publisher, number)) => publisher.serve(shared, &mut self.links, number, true),
+            Some((publisher, number)) => publisher.write_staged(shared, &mut self.links, number),
             // The caller has adopted this pending connection, and will close it.
             None if link.owner.is_some() => return,
             None => return self.remove(shared, index),

@@ -446,7 +446,7 @@ impl Links {
                 to_skip = to_skip.saturating_sub(slice.len());
             }
             self.all[index].output.buffered = buffered;
-            self.want_room(shared, index, true);
+            self.set_wants_room(shared, index, true);
         }
         out.clear();
         self.out = out;
@@ -486,7 +486,7 @@ impl Links {
         };
         self.out.drain(..written);
         self.buffer_out(shared, index);
-        self.want_room(shared, index, true);
+        self.set_wants_room(shared, index, true);
     }
 
     /// Appends `out` to the link's buffered output without writing. The link must also be listed as a writer or ask for
@@ -515,7 +515,7 @@ impl Links {
         let output = &mut self.all[index].output;
         output.buffered = buffered;
         output.at = at;
-        self.want_room(shared, index, true);
+        self.set_wants_room(shared, index, true);
         false
     }
 
@@ -568,12 +568,12 @@ impl Links {
 
     /// Sets whether the poller reports that the socket is writable. If that stayed on, a Unix socket would wake the
     /// host whenever its peer reads.
-    pub(super) fn want_room(&mut self, shared: &mut Shared, index: u32, wants_room: bool) {
+    pub(super) fn set_wants_room(&mut self, shared: &mut Shared, index: u32, wants_room: bool) {
         let Link { stream: Some(stream), output, input, .. } = &mut self.all[index] else { return };
         if mem::replace(&mut output.wants_room, wants_room) == wants_room {
             return;
         }
-        if stream.want_room(shared.registry(), token(index), wants_room).is_err() {
+        if stream.set_wants_room(shared.registry(), token(index), wants_room).is_err() {
             // The output could wait for ever, so this counts as a failed write.
             output.is_broken = true;
             input.unread = Unread::UntilEof;

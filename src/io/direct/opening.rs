@@ -341,7 +341,7 @@ impl Direct {
     /// Writes a link's buffered output, and asks the poller to report room only if some is left.
     fn flush_and_watch(&mut self, shared: &mut Shared, index: u32) {
         let is_flushed = self.links.flush(shared, index);
-        self.links.want_room(shared, index, !is_flushed);
+        self.links.set_wants_room(shared, index, !is_flushed);
     }
 
     /// Opens an accepted link, and queues it for the caller to adopt. It stays pending until its first record is

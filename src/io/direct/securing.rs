@@ -95,7 +95,7 @@ impl Direct {
                 self.step(shared, index);
             }
             (Ok(_), _) => {
-                self.links.want_room(shared, index, has_output);
+                self.links.set_wants_room(shared, index, has_output);
                 // A step reads a bounded amount, and the poller does not report the remainder again.
                 if holds_input {
                     self.queue_tls(shared, index);

@@ -178,7 +178,7 @@ impl Direct {
             }
             None => self.links.flush(shared, index),
         };
-        self.links.want_room(shared, index, !is_drained);
+        self.links.set_wants_room(shared, index, !is_drained);
         is_drained
     }
 }

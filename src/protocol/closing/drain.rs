@@ -120,7 +120,7 @@ pub(super) fn announce_state(core: &mut Core, index: TopologyIx) {
         return notices::note_local_change(core, index);
     }
     let revision = body.revision().get();
-    notices::announce(core, index, true);
+    notices::announce(core, index);
     // A node gets no update from itself. Without the new state it would go on calling itself.
     if let Some(own) = core.topologies.node(index).map(|node| node.loopback) {
         if let Some(own) = core.table.get_mut(own) {

@@ -22,12 +22,12 @@ use crate::wire::numbered::ChangeId;
 
 /// Tells a publisher that a change of filters begins, by subscribing to the reserved prefix of that change.
 pub(super) fn begin_change(io: &mut Io, socket: SocketId, change: ChangeId) {
-    io.filter(socket, &change.filter(), true);
+    io.add_filter(socket, &change.filter());
 }
 
 /// Tells a publisher that a change of filters is complete, by cancelling the reserved prefix of that change.
 pub(super) fn end_change(io: &mut Io, socket: SocketId, change: ChangeId) {
-    io.filter(socket, &change.filter(), false);
+    io.remove_filter(socket, &change.filter());
 }
 
 /// Sends a change without any filter in it.

@@ -138,7 +138,7 @@ fn resume_stream(core: &mut Core, index: ConnectionIx) {
     let Some(socket) = socket else { return };
     let Some(state) = core.topologies.subscribing(connection.topology) else { return };
     for filter in state.filters.iter() {
-        core.io.filter(socket, filter, true);
+        core.io.add_filter(socket, filter);
     }
     catching_up::ask_again(core, index);
 }
@@ -221,7 +221,7 @@ fn cancel(core: &mut Core, index: ConnectionIx, socket: SocketId) -> Option<Drai
         catching_up::begin_change(&mut core.io, socket, change);
     }
     for filter in core.topologies.subscribing(connection.topology)?.filters.iter() {
-        core.io.filter(socket, filter, false);
+        core.io.remove_filter(socket, filter);
     }
     if let Some(change) = subscription.last_change {
         catching_up::end_change(&mut core.io, socket, change);

@@ -75,9 +75,9 @@ pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
     let Some(socket) = core.table.socket(socket) else { return };
     let Some(state) = core.topologies.subscribing(topology) else { return };
     for filter in state.filters.iter() {
-        core.io.filter(socket.id, filter, true);
+        core.io.add_filter(socket.id, filter);
     }
-    core.io.filter(socket.id, &RESERVED_TOPIC, true);
+    core.io.add_filter(socket.id, &RESERVED_TOPIC);
     // The subscriber may be draining already.
     draining::follow(core, index);
 }

@@ -72,7 +72,10 @@ fn turn_away(core: &mut Core, Arrival { socket, listener, .. }: Arrival) {
     if let Some(reason) = reason {
         egress::send_reject_on(core, socket, None, reason);
     }
-    core.io.close_as(socket, if reason.is_some() { Linger::Refusal } else { Linger::None }, true);
+    let linger = if reason.is_some() { Linger::Refusal } else { Linger::None };
+    // No call was sent on this connection, so none can be unconfirmed.
+    let is_confirmed = true;
+    core.io.close_as(socket, linger, is_confirmed);
 }
 
 /// Handles a record whose sender has no table slot, for example because the table is full or `routes` does not accept

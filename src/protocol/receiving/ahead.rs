@@ -73,13 +73,6 @@ impl Handler for ControlOnly {
     }
 }
 
-/// Runs the scheduler's read-ahead pass from `now` until `end`. A pass beyond the turn's budget only serves to keep
-/// peers alive, so it skips the connections that have ended.
-pub(crate) fn read(core: &mut Core, (now, end): (RealTime, RealTime), is_beyond_budget: bool) {
-    let scope = if is_beyond_budget { PassScope::SkipEnded } else { PassScope::All };
-    run_pass(core, now, end, scope);
-}
-
 /// Reads the sockets in the read-ahead queue, from `now` until `end`.
 pub(crate) fn run_pass(core: &mut Core, now: RealTime, end: RealTime, scope: PassScope) {
     let pass = &core.rotation.begin_ahead(now, end, scope);

@@ -437,7 +437,8 @@ fn hold_copies(core: &mut Core, account: AccountKey, offered: &Offered, records:
             let copy = records.copy(core.io.pool());
             let bytes = copy.walk().record().bytes as u64;
             let load = load_of(copy.left());
-            let Offer::Hold(offered) = core.rotation.offer_more(account, bytes, false) else { return };
+            let can_take = false;
+            let Offer::Hold(offered) = core.rotation.offer_more(account, bytes, can_take) else { return };
             drop(core.rotation.hold_entry(offered, copy, load));
             moved = load.records;
         }

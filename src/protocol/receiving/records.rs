@@ -82,7 +82,8 @@ pub(crate) fn take_payload<'a>(
     if matches!(Command::of_head(received.head), Some(Command::NodeSend | Command::ChannelSend))
         && takes_fast_path(&core.topologies, connection, received)
     {
-        count_fast_path(core, index, true);
+        let is_first = true;
+        count_fast_path(core, index, is_first);
         refund_fast_path(core, index, cost(received.bytes, received.parts.len()));
         return Some(ForHost::Message(Record::channel_of(received.head)));
     }

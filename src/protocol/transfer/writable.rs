@@ -127,7 +127,8 @@ fn still_blocks(
     digest: &OnceCell<u64>,
     obstacle: Obstacle,
 ) -> bool {
-    let (end, table) = (&core.topologies.get(topology).end, &core.table);
+    let end = &core.topologies.get(topology).end;
+    let table = &core.table;
     let digest = || *digest.get_or_init(|| selection::digest(end, table, channel));
     match obstacle {
         // A retry would now fail with `ShuttingDown`, which the host must find out.

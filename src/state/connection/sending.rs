@@ -73,7 +73,7 @@ pub(crate) struct Sending {
     pub(crate) refused: Tracked<Vec<Refused>>,
     /// Connections that tell their peers of given-up requests in the next turn.
     pub(crate) cancelling: Tracked<VecDeque<ConnectionId>>,
-    /// Publishers whose open batch will be sent soon.
+    /// Publishers whose open envelope will be sent soon.
     pub(crate) envelopes: Tracked<Vec<TopologyIx>>,
     /// Publishers whose subscribers have changed lately.
     pub(crate) changed: Tracked<Vec<TopologyIx>>,

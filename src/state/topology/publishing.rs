@@ -58,7 +58,7 @@ impl Numbers {
         self.indexes.get(topic).map_or(0, |index| self.counts[*index as usize])
     }
 
-    /// Begins a batch. Returns false if the topic is too long, or one too many.
+    /// Begins an envelope. Returns false if the topic is too long, or one too many.
     #[inline]
     pub(crate) fn begin(&mut self, topic: &[u8]) -> bool {
         if let Some(index) = self.indexes.get(topic) {

@@ -66,13 +66,7 @@ impl Publisher {
     }
 
     /// Takes a subscriber's messages out of the staging buffer. Without `may_write`, writes only to avoid a drop.
-    pub(in crate::io::direct) fn serve(
-        &mut self,
-        shared: &mut Shared,
-        links: &mut Links,
-        slot: u32,
-        may_write: bool,
-    ) {
+    fn serve(&mut self, shared: &mut Shared, links: &mut Links, slot: u32, may_write: bool) {
         let Some(subscriber) = self.subscribers.get(slot as usize).filter(|it| !it.staged.is_empty()) else {
             return;
         };
@@ -108,7 +102,7 @@ impl Publisher {
         self.subscribers[slot as usize].written += held_by_tls;
         self.enqueue(shared, slot, written - held_by_tls);
         if writes_directly {
-            links.want_room(shared, link, true);
+            links.set_wants_room(shared, link, true);
         } else if !links.all[link].wants_room() {
             // No poll will report this link, so a later step must write its queue.
             links.list_writer(link);
@@ -211,7 +205,7 @@ impl Publisher {
     pub(super) fn write_queue(&mut self, shared: &mut Shared, links: &mut Links, slot: u32, link: u32) {
         if !links.all[link].wants_room() {
             let is_drained = self.drain(shared, links, slot);
-            links.want_room(shared, link, !is_drained);
+            links.set_wants_room(shared, link, !is_drained);
         }
     }
 

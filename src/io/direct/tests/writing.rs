@@ -39,7 +39,7 @@ impl Peer {
     fn new(shared: &mut Shared, links: &mut Links, seed: u64) -> Self {
         let [(own, _), (stream, wire)] = connection(seed);
         let link = links.insert(shared, Link::new(Stage::Subscribed, 0), own).unwrap().index();
-        links.want_room(shared, link, false);
+        links.set_wants_room(shared, link, false);
         wire.input().room = 0;
         Self { link, stream, wire, bytes: Vec::new() }
     }
@@ -96,7 +96,7 @@ fn a_link_writes_what_it_has_accepted_wherever_the_socket_cuts_it() {
                     while peer.make_room(&mut links, if kind == 12 { usize::MAX } else { dice.size(&ROOMS) })
                     {
                         let is_flushed = links.flush(shared, link);
-                        links.want_room(shared, link, !is_flushed);
+                        links.set_wants_room(shared, link, !is_flushed);
                         if kind != 12 {
                             break;
                         }
@@ -172,7 +172,7 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
                     while peer.make_room(&mut links, if kind == 10 { usize::MAX } else { dice.size(&ROOMS) })
                     {
                         let is_drained = publisher.drain(shared, &mut links, *number);
-                        links.want_room(shared, peer.link, !is_drained);
+                        links.set_wants_room(shared, peer.link, !is_drained);
                         if kind != 10 {
                             break;
                         }

@@ -426,8 +426,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "late-subscriber",
         file: "protocol/fanout/draining.rs",
-        text: "core.io.filter(socket, filter, false);",
-        by: "if !PLANTED { core.io.filter(socket, filter, false); }",
+        text: "core.io.remove_filter(socket, filter);",
+        by: "if !PLANTED { core.io.remove_filter(socket, filter); }",
     },
     // A publisher that closes forgets the rest of a replay.
     Plant {
