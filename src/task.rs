@@ -134,11 +134,11 @@ impl Tasks {
     }
 
     /// Returns all tasks from the one with this number on.
-    pub(crate) const fn from_number(number: usize) -> Self {
+    pub(crate) const fn starting_at(number: usize) -> Self {
         Self(Self::ALL.0 >> number << number)
     }
 
-    pub(crate) const fn with(self, task: Task, is_added: bool) -> Self {
+    pub(crate) const fn plus_if(self, task: Task, is_added: bool) -> Self {
         Self(self.0 | (is_added as u64) << task as u32)
     }
 

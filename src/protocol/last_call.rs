@@ -6,11 +6,14 @@
 //! * A peer with credit answers the notice with the number of its last call, much as HTTP/2's GOAWAY names a last stream. If it
 //!   answers 500 and the host has taken 480, the wait ends exactly 20 records later. If the answer or the calls stop coming for 15 s,
 //!   the wait times out, and the drain is incomplete.
-//! * A peer without credit cannot answer. The drain waits for it while it has input, and ends after [`QUIET`] without new work. A peer
-//!   that ignores the notice is never quiet, so its wait also ends after 100,000 records, and the drain is then incomplete.
+//! * A peer without credit cannot answer. Its wait lasts 2 s, and for as long as its calls come within [`QUIET`] of each other. The
+//!   engine's stop need not sit that out: see [`is_awaited`]. A peer that ignores the notice is never quiet, so its wait also ends after 100,000 records, and the drain is then incomplete.
 //!
 //! Invariant: a time-out never discards a record that had arrived in time. An expired wait first reads up to a watermark, and then
 //! lets the host take what was read. These are the stages of [`LastCallStage`].
+//!
+//! Both ends number a connection's messages, requests and replies in one sequence. `Ledger::read` counts those that were read from the
+//! socket, and `Ledger::taken` those that were handled or discarded.
 //!
 //! The same wait serves the graceful close of a single connection, whose notice is a `closing` record.
 
@@ -27,8 +30,8 @@ use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::topology::Topologies;
 use crate::wire::credit::RECORD_CHARGE;
 
-/// A notice is identified by the revision of the update that carried it. This revision stands for a `closing` record, which no later
-/// update takes back.
+/// A drain's notice is an `update` record with the host's new state, and is identified by that record's revision. A later update can
+/// take it back, if the host resumes serving. This revision stands for a `closing` record, which is final.
 pub(crate) const CLOSING: u64 = u64::MAX;
 /// A drain is done when its accepted work is finished and no new work has arrived for this time. So a request that has crossed the
 /// notice gets a refusal, and not a broken connection. Less would not cover a long round trip, and more would delay every drain.
@@ -112,11 +115,13 @@ pub(crate) fn answered(connection: &mut Connection, revision: u64, records: u64)
     if !wait.is_answered && revision >= wait.revision {
         wait.last = records.min(records_max);
         wait.is_answered = true;
+        // If the connection ends before that record, the sweep reports the missing ones as lost.
         connection.ledger.promised = wait.last;
     }
 }
 
-/// Returns whether the record that is being handled was sent before its sender knew of the notice.
+/// Returns whether the record that is being handled was sent before its sender knew of the notice. A leaving node refuses
+/// new calls to itself, so any such call is an earlier one.
 pub(crate) fn is_earlier_call(connection: &Connection) -> bool {
     matches!(connection.side, Side::Loopback)
         || connection
@@ -141,7 +146,7 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     } else if must_name_last_call(&core.topologies, connection) {
         Outcome::Abandoned
     } else {
-        // From a peer that owes no answer, silence is the normal end.
+        // From a peer that owes no answer, silence is the normal end. For an ended connection, the sweep reports any loss.
         Outcome::Complete
     };
     match outcome {
@@ -184,7 +189,8 @@ fn extend(core: &mut Core, index: ConnectionIx, now: WatchTime) {
     } else if has_progressed && !has_credit {
         QUIET
     } else {
-        // In a drain, a peer with credit gains no time by sending calls instead of its answer.
+        // In a drain, a peer with credit has had 15 s, which covers a whole window ahead of its answer. Further calls gain it no time.
+        // A close has only the short time-out, so there any progress must count.
         return;
     };
     wait.until = wait.until.max(now.plus(time));
@@ -196,7 +202,8 @@ fn extend(core: &mut Core, index: ConnectionIx, now: WatchTime) {
 fn advance_time_out(core: &mut Core, index: ConnectionIx, now: WatchTime) -> bool {
     let Core { table, rotation, loopback, io, .. } = core;
     let Some(connection) = table.get(index) else { return false };
-    // While this host withholds credit, the peer's silence is not the peer's fault.
+    // While this host withholds credit, the peer's silence is not the peer's fault. Records that a pause holds here need no
+    // such rule, because the last stage waits for them.
     if connection.listed.owed_credit {
         return false;
     }
@@ -220,12 +227,12 @@ fn advance_time_out(core: &mut Core, index: ConnectionIx, now: WatchTime) -> boo
             && rotation.read_since(account, watermark).records == 0
             && socket.is_some_and(|id| io.is_within_record(id));
         if rotation.has_reached(account, watermark) && !is_within_record {
-            // The ledger counts only calls and replies. Wait for other held entries, too, such as control records.
+            // `read` covers all records of a held batch. `taken + held` also covers entries without a number, such as control records.
             wait.stage = LastCallStage::Delivering { last: ledger.read.max(ledger.taken + held) };
         }
     }
     let LastCallStage::Delivering { last } = wait.stage else { return false };
-    // `taken` never counts those other entries, so an empty hold also ends the stage.
+    // `taken` never counts entries without a number, so an empty hold also ends the stage.
     let is_delivered = ledger.taken >= last || held == 0;
     is_delivered && loopback.calls(index) == 0
 }
@@ -262,7 +269,8 @@ fn timeout(connection: &Connection, revision: u64) -> Duration {
     if connection.has_credit() && revision != CLOSING { PEER_DEADLINE } else { SHORT_TIMEOUT }
 }
 
-/// Returns whether only the peer's answer, and the calls up to it, can complete the wait.
+/// Returns whether only the peer's answer, and the calls up to it, can complete the wait. A half-closed connection is not live:
+/// its peer cannot answer any more.
 fn must_name_last_call(topologies: &Topologies, connection: &Connection) -> bool {
     is_caller(topologies, connection) && connection.is_live()
 }

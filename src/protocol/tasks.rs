@@ -145,9 +145,9 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
 #[inline]
 pub(crate) fn pending(Core { rotation, schedule, .. }: &Core) -> Tasks {
     (schedule.pending_set.tasks())
-        .with(Task::Polling, rotation.is_poll_incomplete())
-        .with(Task::Receiving, rotation.work_left())
-        .with(Task::ReadingAhead, rotation.has_unread())
+        .plus_if(Task::Polling, rotation.is_poll_incomplete())
+        .plus_if(Task::Receiving, rotation.work_left())
+        .plus_if(Task::ReadingAhead, rotation.has_unread())
 }
 
 /// Returns whether no task is pending. This is cheaper than building the set.

@@ -23,7 +23,7 @@
 //! | from 450 ms | unlimited: the turn completes the task |
 //!
 //! The ramp spreads the extra work over many turns, where a single threshold would cause one very long turn. Events, and opening
-//! and closing connections, have simpler overrun budgets: a fraction of the time that the host has just taken for itself.
+//! and closing connections, have simpler overrun budgets: they are proportional to the time that the host has just taken for itself.
 
 use std::time::Duration;
 
@@ -107,8 +107,8 @@ pub(crate) enum Recheck {
     Always,
     /// Like `Always`, and the next turn begins a pass over the task's list.
     BetweenPasses,
-    /// Like `Always`, and the next turn continues an unfinished pass. That alone wakes nobody. Otherwise two passes that exceed the
-    /// budget together would keep the host turning for ever.
+    /// Like `Always`, and a pass is unfinished, so the scheduler takes further steps while it has time. An unfinished pass does not
+    /// wake the host. If it did, two tasks whose passes exceed the budget together would keep the host turning for ever.
     InPass,
 }
 
@@ -138,7 +138,8 @@ impl Need {
         moment: &Moment,
     ) -> Self {
         let Some(until) = queue.due_at(moment.watched, retry_interval) else { return Self::NONE };
-        // Watched time advances only in turns, so a distant deadline needs turns on the way.
+        // Watched time advances only in turns, by at most `WATCH_STEP` (1 s) each. So for a distant deadline, `watches`
+        // returns an intermediate turn after `WATCH_AGAIN` (900 ms).
         let reason = if until.since(moment.watched) > WATCH_AGAIN { DueReason::Watch } else { reason };
         let need = Self::timer(reason, Some(moment.watches(until)));
         let has_expired = queue.first(moment.watched).is_some_and(|(_, has_expired)| has_expired);
@@ -155,6 +156,7 @@ impl Need {
         if has_work { Self::work(true) } else { self }
     }
 
+    /// Keeps the time, but lets the host sleep past it unless the task calls it urgent.
     pub(crate) const fn wakes_only_if(self, is_urgent: bool) -> Self {
         if is_urgent { self } else { Self { reason: None, ..self } }
     }
@@ -179,7 +181,8 @@ impl Need {
         if is_in_pass { Self { recheck: Recheck::InPass, ..self } } else { self }
     }
 
-    /// Returns the need of a task that has just completed its pass. Only now may its due time move later.
+    /// Returns the need of a task that has just completed its pass. [`Schedule::arm`] refuses to postpone the timer of a
+    /// polling need, so this returns one that is merely rechecked.
     pub(crate) const fn after_pass(self) -> Self {
         if self.is_polling() { Self { recheck: Recheck::Always, ..self } } else { self }
     }
@@ -216,7 +219,7 @@ pub(crate) struct Schedule {
     deferred_since: [ClockTime; Task::COUNT],
     /// The tasks that the next turn runs before all others. This is the round-robin cursor.
     pub(crate) leading_tasks: Tasks,
-    /// The engine expects the next turn by this time. Only a much later turn can be a stall.
+    /// The engine expects the next turn by this time. Only a much later turn is reported as `Event::Stalled`.
     pub(crate) wanted_at: Option<ClockTime>,
     /// When the present turn began. Its poll came after that, or some microseconds before.
     pub(crate) polled_at: RealTime,
@@ -339,6 +342,7 @@ impl Schedule {
             // An idle host may sleep for long and still react at once, so this interval cannot raise the estimate.
             calls.expected_interval = interval.min(calls.expected_interval);
             // Work may have arrived meanwhile. Count no more than an ordinary interval, or one stall would earn a long turn.
+            // For a host that has never had deferred work, that is zero: its first turn with a crowd keeps the budget.
             calls.absence_with_work = calls.absence.min(calls.expected_interval);
         } else {
             // The host stayed away although work was due. It takes two long intervals in a row to tell a slow loop from a hitch.
@@ -347,6 +351,7 @@ impl Schedule {
         }
         calls.called_at = moment.now;
         calls.last_interval = interval;
+        // Timers pile up in any long interval, whether the host has spent it outside the engine, in `wait` or in a handler.
         if interval > nanos(WATCH_STEP) {
             self.restart_lateness(moment.now);
         }
@@ -374,7 +379,7 @@ impl Schedule {
         }
     }
 
-    /// Returns whether reading ahead would soon overrun the turn budget. A strict engine then shrinks its receive windows. A smaller
+    /// Returns whether reading ahead would soon overrun the turn budget. With `strict_budget`, the receive windows then shrink. A smaller
     /// window takes effect only after two more rounds of credit, so the warning comes at a quarter of [`OVERRUN_FROM`].
     pub(crate) fn is_reading_behind(&self, now: ClockTime) -> bool {
         self.waited(Task::ReadingAhead, now) > OVERRUN_FROM / 4
@@ -389,7 +394,8 @@ impl Schedule {
 
     /// Returns the overrun budget of a task that opens or closes connections, in nanoseconds.
     ///
-    /// That is half of the time which the host has just taken for itself, between its calls or by `handler_overrun`. Unused time is
+    /// That is half of the time which the host has just taken for itself, between its calls or in a slow handler. `handler_overrun`
+    /// is how far this turn has already run past its budget. Unused time is
     /// not saved up, or a host with frames of 1 ms would get one very long turn when a crowd arrives.
     pub(crate) fn churn_overrun_budget(&self, task: Task, now: ClockTime, handler_overrun: u64) -> u64 {
         let host_time = self.calls.absence_with_work.saturating_add(handler_overrun);

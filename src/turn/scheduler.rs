@@ -8,10 +8,14 @@
 //! 3. If work is left, late tasks may overrun the budget, by an amount that `state/schedule.rs` computes.
 //!
 //! Invariant: no task starves, even with a budget of zero. A turn with work takes at least one step, and the next turn resumes at
-//! the first task that ran out of time. A task that had the whole budget to itself goes to the back instead. For example, if a
+//! the first task that ran out of time. A task that had the whole budget to itself is passed over for that. For example, if a
 //! flood lets `Receiving` use up a turn, the next turn begins with the waiting `Accepts` and `Probes`.
 //!
 //! By default, each task also gets one step in every turn, and writes ignore the budget. `strict_budget` removes both guarantees.
+//! Events have an overrun budget, too, which they may use in the first two phases.
+//!
+//! A *polling* task waits for something that wakes nobody, and so goes through its list once in every turn, due or not. `Recheck::InPass`
+//! means that it is partway through that list.
 
 use super::events::{self, AnyHost};
 use super::receive;
@@ -80,7 +84,7 @@ struct SchedulerPass<'a> {
     has_stepped: bool,
     /// True in the third phase.
     is_beyond_budget: bool,
-    /// The task with which the next turn begins.
+    /// The task at which the next turn resumes. With `None`, it begins at the top of the table.
     resume_at: Option<Task>,
     result: PassResult,
 }
@@ -89,6 +93,7 @@ struct SchedulerPass<'a> {
 pub(super) fn run(core: &mut Core, budget: &TurnBudget, host: &mut dyn AnyHost) -> PassResult {
     match host_state::deadline(core).filter(|deadline| is_final_turn(core, *deadline)) {
         None => run_pass(core, budget, host),
+        // `unbudgeted` lifts the limit on the bytes of one write.
         Some(deadline) => core.unbudgeted(|core| run_final_turn(core, budget, deadline, host)),
     }
 }
@@ -145,7 +150,7 @@ fn run_pass(core: &mut Core, budget: &TurnBudget, host: &mut dyn AnyHost) -> Pas
     // The pass begins where the last one ran out of time, and wraps around.
     for mut unvisited in [leading, Tasks::ALL.without(leading), FOLLOW_UP[0], FOLLOW_UP[1], FOLLOW_UP[2]] {
         while let Some(number) = (pending & unvisited).next() {
-            unvisited = unvisited & Tasks::from_number(number + 1);
+            unvisited = unvisited & Tasks::starting_at(number + 1);
             if pass.visit(&TABLE[number]) {
                 // A step can give work to other tasks.
                 pending = tasks::pending(pass.core);
@@ -161,8 +166,8 @@ fn run_pass(core: &mut Core, budget: &TurnBudget, host: &mut dyn AnyHost) -> Pas
     if pass.result.has_work_left {
         // With a small budget, one round over all tasks takes many turns, and an event such as `Lost` must not wait that long. So
         // events lead in at least every other turn. If they led in every turn, they could starve the other tasks.
-        let resumed = Tasks::from_number(pass.resume_at.unwrap_or_default() as usize);
-        pass.core.schedule.leading_tasks = resumed.with(Task::Events, !leading.contains(Task::Events));
+        let resumed = Tasks::starting_at(pass.resume_at.unwrap_or_default() as usize);
+        pass.core.schedule.leading_tasks = resumed.plus_if(Task::Events, !leading.contains(Task::Events));
         pass.overrun();
     }
     pass.result
@@ -173,7 +178,8 @@ impl SchedulerPass<'_> {
     fn visit(&mut self, row: &Row) -> bool {
         let need = (row.need)(self.core);
         if need.is_polling() {
-            // Set the task's timer first, so that a turn becomes due even if the budget cuts the task's pass short.
+            // Set the timer now, because a task may forget its due time while it is partway through its list. If the budget cuts it
+            // short there, this timer still brings the next turn.
             self.core.schedule.note(row.task, need, self.now);
         } else if need.at > self.now {
             self.core.schedule.note(row.task, need, self.now);
@@ -212,7 +218,7 @@ impl SchedulerPass<'_> {
         self.end.min(self.time().plus(time))
     }
 
-    /// Caches what a task needs after its steps.
+    /// Caches what a task needs after its steps. The timer of a polling task moves on only through `after_pass`, once its list is done.
     #[inline(always)]
     fn reschedule(&mut self, row: &Row, progress: Progress) {
         let need = (row.need)(self.core);
@@ -327,12 +333,13 @@ impl SchedulerPass<'_> {
     #[cold]
     fn overrun(&mut self) {
         let is_stop_due = host_state::deadline(self.core).is_some_and(|deadline| deadline <= self.now);
-        let urgent = LIVENESS.with(Task::Stop, is_stop_due);
+        let urgent = LIVENESS.plus_if(Task::Stop, is_stop_due);
         let begun = self.time();
         self.guaranteed = Tasks::NONE;
         self.is_beyond_budget = true;
         self.result.was_overdue = self.run_overdue(urgent, begun, Schedule::liveness_overrun_budget);
         if !self.core.tuning.strict_budget {
+            // A long job in a handler keeps new connections waiting just as an absence of the host does.
             let handler_overrun = begun.nanos_since(self.end);
             self.run_overdue(CHURN, begun, |schedule, task, now| {
                 schedule.churn_overrun_budget(task, now, handler_overrun)
@@ -352,6 +359,7 @@ impl SchedulerPass<'_> {
         self.has_stepped = false;
         for row in tasks.map(|number| &TABLE[number]) {
             let overrun_budget = overrun_budget_of(&self.core.schedule, row.task, self.now);
+            // This check only saves asking the task.
             if overrun_budget > 0 {
                 tasks::ask(self.core, row);
                 if self.core.schedule.is_due(row.task, self.now) {

@@ -1,15 +1,15 @@
 //! Ends half-closed connections: those whose transport has ended, or whose peer has reported that it stops.
 //!
-//! Invariant: the host gets the records that have arrived before it gets `Lost`, and the reason is `Orderly` only if no record of a
-//! mesh node can still be on its way. The hard part is to recognise the last record. There are three ways:
+//! Invariant: the host gets the records that have arrived before it gets `Lost`, unless one of the two time limits below runs out. `Lost`
+//! then counts the held records as unhandled. The hard part is to recognise the last record. There are three ways:
 //!
 //! * **End of stream.** A socket of the direct transport reports the end of its input, which is exact.
 //! * **A quiet period.** libzmq reports a disconnect on another path than the records, often ahead of them, and never says that none is
 //!   left. So the engine reads up to a watermark, waits, and reads up to a second watermark. Any record starts this again. For example,
-//!   if a disconnect is reported at 0 ms and one more record comes at 10 ms, the connection ends at about 35 ms. A transport that is still
-//!   up gets the same treatment, with a longer wait.
-//! * **A last probe.** A mesh node says `stopped` on its completion lane, so that notice can overtake any number of records on the
-//!   application lane. A node with credit waits for their confirmation first. A node without credit cannot, and a quiet lane proves
+//!   if a disconnect is reported at 0 ms and one more record comes at 10 ms, the connection ends at about 35 ms. If the transport is
+//!   still up, the wait instead lasts until 200 ms after the peer's notice. [`has_nothing_left`] can cut the wait short.
+//! * **A last probe.** Two mesh nodes have an application lane for calls, and a completion lane for replies. A node says `stopped` on
+//!   the completion lane, so that notice can overtake any number of calls. A node with credit waits for their confirmation first. A node without credit cannot, and a quiet lane proves
 //!   nothing. So the engine reads on until that node closes the lane. If the node in turn waits for our close, the engine sends it a
 //!   probe, whose ACK follows all records.
 //!
@@ -199,7 +199,8 @@ fn await_quiet(
 
 /// Returns whether a connection has held records, or bytes in its socket that must be waited for.
 fn has_input(core: &Core, connection: &Connection) -> bool {
-    // A connected peer with credit has waited for the confirmation of its records, and tells its own host of any others.
+    // A peer with credit sends its notice only when its records are confirmed, or are reported to its own host as unconfirmed. So
+    // if it hangs within a further record, waiting would only delay `Lost` by 15 s.
     let awaits_socket = connection.remains().transport_is_lost || !connection.has_credit();
     let socket = core.table.socket(connection.socket);
     core.rotation.has_held(connection.account)
@@ -212,7 +213,7 @@ fn read_to_watermark(
     connection: &mut Connection,
     mut watermark: Option<Watermark>,
 ) -> bool {
-    // A full hold stops the reading, so the watermark might never be reached.
+    // After the time limit, a flooding peer may have a full hold. That stops the reading, so the watermark might never be reached.
     let is_read =
         rotation.has_read(connection.account, &mut watermark) || rotation.is_full(connection.account);
     if !is_read {
@@ -264,6 +265,7 @@ fn read_to_the_end(core: &Core, index: ConnectionIx) -> Option<LostReason> {
 }
 
 /// Emits `Disconnected` once if the connection has a backlog. `Lost` comes only after that backlog, and the host should know sooner.
+/// A host that has stopped handles no backlog, so it needs no early word.
 fn report_backlog(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index).filter(|it| it.lane == Lane::Application) else {
         return;
@@ -287,17 +289,18 @@ fn report_backlog(core: &mut Core, index: ConnectionIx) {
 
 /// Returns whether the last rotation has left records of this lane for later.
 fn has_backlog(core: &Core, lane: &Connection) -> bool {
-    // Without credit, records beyond a share stay in the socket.
+    // Without credit, records beyond a share stay in the socket. `is_capped` describes the last rotation, so check that it ran in this turn.
     let is_being_read =
         || lane.last_received == Some(core.watch.moment().now) && core.rotation.is_capped(lane.account);
     core.rotation.has_held(lane.account)
         || lane.has_latest()
+        // The host's pause keeps the socket from being read.
         || core.rotation.is_held_back(lane.account)
         || !lane.has_credit() && is_being_read()
 }
 
 /// Returns whether records are held that the engine has promised to take. A half-closed connection gets no more
-/// credit, so their number is bounded.
+/// credit, so their number is bounded. `may_deliver` is false once the connection has ended in another way.
 fn has_promised_records(rotation: &Rotation<Inbound>, connection: &Connection) -> bool {
     connection.has_credit() && connection.may_deliver() && rotation.has_held(connection.account)
 }
@@ -305,7 +308,7 @@ fn has_promised_records(rotation: &Rotation<Inbound>, connection: &Connection) -
 /// Notes that this connection is over. If its partner on the other lane of the pair is half-closed and not over
 /// yet, this connection waits for the partner. Otherwise both end now. Returns false if it needs another step.
 fn finish(core: &mut Core, index: ConnectionIx, mut reason: LostReason) -> bool {
-    // `Orderly` would tell the host that it has got all records.
+    // `Orderly` would tell the host that it has got all records. This replaces the reason on both lanes.
     if core.table.get(index).is_some_and(may_lack_records) {
         reason = LostReason::Transport;
         lifecycle::half_close(core, index, reason);
@@ -333,13 +336,14 @@ fn finish(core: &mut Core, index: ConnectionIx, mut reason: LostReason) -> bool 
 
 /// Returns whether libzmq has dropped the route to an accepted connection and has no unread input on its
 /// socket. Only a send shows that a route is gone, so this sends a reject. A missing route alone proves
-/// nothing, because libzmq drops the route before the connection's last records are read.
+/// nothing, because libzmq drops the route before the connection's last records are read. A dialled socket has no routes.
 fn has_nothing_left(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(connection) = core.table.get(index) else { return true };
     let socket = core.table.socket(connection.socket).map(|entry| entry.id);
     connection.is_accepted()
         && egress::send_now(core, index, &Record::Reject(RejectReason::NotAdmitted))
             == Err(SendRefused::NoRoute)
+        // `refresh` returns whether libzmq has unread records.
         && !socket.is_some_and(|socket| core.io.refresh(socket))
 }
 
