@@ -23,6 +23,9 @@
 //! At 400 KB/s on a short link, that time is about 120 ms for a window of 64 KiB, 250 ms for 128 KiB, and 490 ms for
 //! 256 KiB, where the window stays.
 //!
+//! The budget overrides this table. It caps each size, and halves the window while the engine is *overcommitted*: its
+//! peers may send more than the turns can read under a strict turn budget.
+//!
 //! # Reclaiming
 //!
 //! An idle sender uses no credit, so it would keep its part of the budget for ever. The receiver therefore asks for the
@@ -71,6 +74,7 @@ pub(crate) struct Window {
     size: u64,
     /// The largest size (`window_bytes_max`).
     pub(crate) ceiling: u32,
+    /// Whether the sender gives unused credit back when it is asked. If not, the budget lets the window grow less.
     pub(crate) credit_kind: CreditKind,
     /// The shortest round trip to the peer: the delay of the link without a queue.
     round_trip: Option<Duration>,
@@ -146,7 +150,8 @@ impl Window {
         self.round_trip = Some(trip.min(self.round_trip.unwrap_or(ROUND_TRIP_MAX)));
     }
 
-    /// Counts a frame that was read. `cost` includes the frame charge.
+    /// Counts a frame that was read. `cost` includes the frame charge, which the caller must [consume](Self::consume)
+    /// at once.
     #[inline]
     pub(crate) fn receive(&mut self, cost: u64, budget: &mut Budget) -> Result<(), Overrun> {
         let received = self.received + cost;
@@ -200,8 +205,9 @@ impl Window {
         (self.limit, self.consumed)
     }
 
-    /// Returns how much is consumed between two grants. WIRE.md allows at most a quarter of the window. Credit that
-    /// waits here cannot fill a long link, so a large window waits for a smaller fraction: 120 KiB of 896 KiB.
+    /// Returns how much is consumed between two grants. WIRE.md allows at most a quarter of the window. The sender
+    /// cannot use what is consumed but not granted yet, which leaves a long link partly idle. So a large window grants
+    /// after a smaller fraction: an eighth at 1 MiB.
     fn grant_interval(size: u64) -> u64 {
         (size / 4).min(size / 16 + SIZE_MIN)
     }
@@ -209,8 +215,9 @@ impl Window {
     /// If the running measurement is complete, tunes the size by it and begins the next one.
     fn resize(&mut self, moment: &Moment, budget: &Budget) {
         // The sender's wait for its credit says nothing about the rate. If it counted, no window would grow on a long
-        // link or for a host that turns rarely. A round trip includes a gap between turns, so only the longer of the
-        // two is subtracted.
+        // link or for a host that turns rarely. This host reads an ACK only in a turn, so a measured round trip
+        // includes its gap between turns, and only the longer of the two is subtracted. The gap counts only up to
+        // `WATCH_STEP` (1 s), or a stalled host would look fast.
         let credit_delay = moment.gap().min(WATCH_STEP).max(self.round_trip.unwrap_or_default());
         let took = moment.now.since(self.measured_from.at).saturating_sub(credit_delay);
         let is_too_slow = took > SHRINK_AFTER;
@@ -229,13 +236,16 @@ impl Window {
         self.measured_from = Sample { at: moment.now, total: self.consumed };
     }
 
-    /// Feeds the detector of `ceiling.rs` after a grant, with the running totals of host frames and of records read.
-    /// Returns true only once, when it finds that the ceiling limits the connection.
+    /// Feeds the detector of `ceiling.rs` after a grant. `host_frames` counts the iterations of a host that turns at a
+    /// fixed rate, such as a game, and `records` the records read. Returns true only once, when it finds that the
+    /// ceiling limits the connection.
     pub(crate) fn watch_ceiling(&mut self, now: ClockTime, host_frames: u64, records: u64) -> bool {
         if self.is_limited || self.size < self.ceiling.into() {
             self.at_ceiling = None;
             return false;
         }
+        // Released credit inflates `frames`. But only differences count, and a release shrinks the window, which
+        // restarts the watch.
         let totals =
             Totals { cost: self.consumed, frames: self.overhead / FRAME_CHARGE, records, host_frames };
         let watch = self.at_ceiling.get_or_insert_with(|| CeilingWatch::new(now, totals));
@@ -243,7 +253,8 @@ impl Window {
         self.is_limited
     }
 
-    /// Returns whether the window would shrink if an idle sender were asked for its credit.
+    /// Returns whether the window would shrink if an idle sender were asked for its credit. A closing sender is not
+    /// worth asking, because its whole window is about to be released.
     pub(crate) fn is_reclaimable(&self) -> bool {
         self.credit_kind == CreditKind::Returnable
             && (self.has_spare_credit() || self.has_empty_reservation())
@@ -273,7 +284,7 @@ impl Window {
     }
 
     /// Takes back credit that the sender has released. Returns false if the sender was not asked, or releases more than
-    /// it has.
+    /// it has. The caller must send a grant next, which adapts `grant_due_at` to the new size.
     pub(crate) fn take_back(&mut self, cost: u64, now: ClockTime, budget: &mut Budget) -> bool {
         let was_asked = std::mem::take(&mut self.is_reclaiming);
         if !was_asked || cost > self.limit.saturating_sub(self.received) {
@@ -284,7 +295,8 @@ impl Window {
         self.consumed += cost;
         self.overhead += cost;
         self.last_busy = Sample { at: now, total: self.received };
-        // A sender keeps spare credit only if it has records waiting again.
+        // A sender that has records waiting again releases nothing. Spare credit alone does not show that, because a
+        // grant may have crossed the release. Nor does a zero, because an idle sender may have had nothing to spare.
         let is_busy_again = cost == 0 && self.has_spare_credit();
         if !is_busy_again {
             self.size = SIZE_MIN;
@@ -325,7 +337,8 @@ impl Window {
         self.received - self.consumed
     }
 
-    /// Returns whether anything was consumed since the last grant.
+    /// Returns whether a grant is due, or anything was consumed since the last one. Each grant makes both sides of this
+    /// comparison equal.
     pub(crate) fn has_unreported_progress(&self) -> bool {
         self.grant_due_at != self.consumed + Self::grant_interval(self.size)
     }
@@ -336,6 +349,7 @@ impl Window {
 
     /// Returns how far the host has come in the peer's stream of records, as the cost of the consumed records alone.
     pub(crate) fn position(&self) -> u64 {
+        // Saturating is defensive: `overhead` can be ahead only between `receive` and the `consume` that follows it.
         self.consumed.saturating_sub(self.overhead)
     }
 }

@@ -2,14 +2,15 @@
 //!
 //! The time caps need the clock, but a clock reading takes a fifth of the time of a fast record. So each peer has a
 //! *stride*: the number of records that may share one reading. It starts at 1, doubles after each fast measurement up
-//! to [`STRIDE_MAX`], and falls back to 1 after a slow one. So a fast peer costs few readings, and a slow peer is
-//! charged exactly.
+//! to [`STRIDE_MAX`], and falls back to 1 after a slow one. So a fast peer costs few readings, and a slow peer gets one
+//! after each record.
 //!
-//! With the default time cap of 250 µs, a stride is slow if it takes over 15.6 µs. A peer whose records take 0.5 µs is
-//! measured after 1, 2, 4, 8 and then every 16 records. At 10 µs a record, its stride alternates between 1 and 2. At 20
-//! µs, it stays 1.
+//! The *time cap* here is that of a peer's share, or that of the whole rotation if it is shorter. With the default of
+//! 250 µs, a stride is slow if it takes over 15.6 µs. A peer whose records take 0.5 µs is measured after 1, 2, 4, 8 and
+//! then every 16 records. At 10 µs a record, its stride alternates between 1 and 2. At 20 µs, it stays 1.
 //!
-//! This module never reads the clock. It says when a reading is needed, and `charges.rs` passes it in.
+//! This module never reads the clock. It says when a reading is needed. `charges.rs` then calls `measure`,
+//! `adapt_stride_limit` and `begin`, in that order.
 
 use super::{AccountKey, Caps, Load};
 use crate::clock::RealTime;
@@ -33,7 +34,7 @@ pub(crate) const STRIDE_MAX: u8 = 16;
 const UNMETERED_DIVISOR: u64 = 16;
 /// The clock is also read after this many held bytes, because reading and copying take time even without a handler.
 /// With more, a stride of large records would overrun a strict budget. With less, holding would cost more clock
-/// readings, which also use up the read-ahead quota.
+/// readings. A socket would also be [read ahead](super::ahead) less far, because that work is counted in readings.
 const HELD_BYTES_MAX: u64 = 32 << 10;
 
 /// Consecutive records of one peer whose time has not been charged yet.
@@ -61,7 +62,8 @@ pub(super) struct Meter {
     /// How many of these steps handled a record. The other steps are cheap and do not show what a record
     /// costs.
     handled: u8,
-    /// The held bytes towards [`HELD_BYTES_MAX`].
+    /// All bytes ever held, modulo [`HELD_BYTES_MAX`]. A clock reading does not reset this, which at worst brings the
+    /// next reading forward.
     held_bytes: u64,
     /// The clock is read after this many handled records: the shortest stride of the peers to be charged.
     stride: u8,
@@ -81,7 +83,7 @@ pub(super) struct Measured {
     pub(super) nanos_per_step: u64,
     /// The new stride of the charged peers: the next reading comes after this many records.
     pub(super) stride: u8,
-    /// Whether the last record had to be measured alone, so that its peer pays for all the time.
+    /// Whether the last record had a stride of 1. Its peer then pays for the whole interval, even for others' steps.
     pub(super) last_pays_all: bool,
 }
 
@@ -114,6 +116,7 @@ impl Meter {
     /// Starts a new interval at the clock reading `now`. Earlier time that was not charged yet is charged to no peer.
     #[inline]
     pub(super) fn begin(&mut self, now: RealTime) {
+        // The maximum is defensive: a stale reading would have some time charged twice.
         self.now = now.max(self.now);
         self.payer.records = 0;
         self.steps = 0;
@@ -143,7 +146,8 @@ impl Meter {
         self.step_run(payer, 1, if bytes >= self.large_record_bytes { 1 } else { stride })
     }
 
-    /// Returns how much a peer with this stride may deliver in one run, without a chance to read the clock.
+    /// Returns how many records, and how many bytes in total, a peer with this stride may deliver in one *run*:
+    /// consecutive records of a batch that are handled without a chance to read the clock.
     #[inline]
     pub(super) fn room(&self, stride: u8) -> Load {
         let records_left = self.stride.min(stride).saturating_sub(self.handled);
@@ -167,7 +171,8 @@ impl Meter {
         self.steps >= STRIDE_MAX || self.handled >= self.stride
     }
 
-    /// Returns the peer to charge for the last records, and their number.
+    /// Returns the peer to charge for the last records, and their number. A stale key is left out, because a charge
+    /// also overwrites the peer's stride.
     #[inline]
     pub(super) fn payer(&self) -> Payer {
         if self.payer.records > 0 { self.payer } else { Payer::NONE }
@@ -183,6 +188,8 @@ impl Meter {
 
     /// Divides the time since the last reading equally among all steps, and chooses the next stride. If the last record
     /// had a stride of 1, its peer pays for all of the time, so that fast peers do not pay for a slow one.
+    ///
+    /// If no record was handled, the result means nothing, and the caller ignores it.
     #[inline]
     pub(super) fn measure(&self, now: RealTime) -> Measured {
         // Four seconds exceed every cap, and the limit keeps the products below from overflowing.

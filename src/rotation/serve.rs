@@ -11,12 +11,14 @@
 //! The rules below keep three invariants:
 //!
 //! * **Order.** A record never overtakes a held record of its peer. Only `offer_control` makes an exception.
-//! * **Bounded memory.** Credit (flow control) bounds a peer's hold. Without credit, a full hold stops the reading.
+//! * **Bounded memory.** Credit (flow control) bounds a peer's hold. Without credit, the hold counts against its
+//!   socket's limits (`limited_load`), and a full hold stops the reading.
 //! * **Neither phase starves the other.** On a socket that many peers share, one peer's slow backlog must not keep the
 //!   others' heartbeats unread. So if 2 ms are left, the holds get 1 ms. If a held record takes the whole 2 ms anyway,
 //!   the next service skips the holds.
 //!
-//! A [read-ahead](super::ahead) pass uses the same code, with only the second phase.
+//! A [read-ahead](super::ahead) pass uses the same code, with only the second phase. The [meter](super::meter) decides
+//! when the clock is read: after a *stride* of up to 16 records of a fast peer, and after each record of a slow one.
 
 mod holding;
 
@@ -90,7 +92,8 @@ pub(super) struct Serving {
     holds_end: RealTime,
     /// The peer whose held records are being served.
     held_peer: Option<u32>,
-    /// Not every peer with a hold has had its share, because the holds phase ended early or was skipped.
+    /// Not every peer with a hold has had its share, because the holds phase ended early or was skipped. [`holding`]
+    /// then leaves the order of the holds alone, so that those peers are first next time.
     holds_cut_short: bool,
     /// Once a hold is full, the service ends at the next record of this peer. See [`holding`].
     round_ends_with: Option<u32>,
@@ -144,7 +147,8 @@ impl Serving {
     #[inline]
     fn begin_reading(&mut self, socket: &mut SocketAccount) {
         self.is_reading = true;
-        // The backlog of a pause is over once no hold is full.
+        // A pause lets holds grow far beyond a share, and its larger limits stay until no hold is full. Under `Shares`,
+        // one such hold would keep the socket unread, with the other peers' probes, until it had shrunk.
         if socket.full_holds == 0 && !socket.is_paused() {
             socket.holding = Holding::Shares;
         }
@@ -162,10 +166,9 @@ impl Serving {
         self.has_several_senders |= index != self.first_sender;
     }
 
-    /// Returns whether this peer alone has input behind the socket. libzmq's fair queue alternates between
-    /// connections with input, so two records in a row show this. There is one exception: libzmq has just
-    /// found a connection empty (see `Watermarks::note_read`). The other peers may then wait for the next
-    /// rotation.
+    /// Returns whether this peer alone has input behind the socket: this service has read at least two records, and all
+    /// were from this peer. libzmq's fair queue would have put another peer's input between them, unless it had just
+    /// found a connection empty (see `Watermarks::note_read`). The other peers may then wait for the next rotation.
     fn is_only_sender(&self, index: u32) -> bool {
         self.first_sender == index && self.reads >= 2 && !self.has_several_senders
     }
@@ -174,7 +177,8 @@ impl Serving {
 /// Returns when the holds phase of a service that begins `now` must end.
 ///
 /// A shared socket keeps half of the time for reading. That is needless if it has a peer with credit and was read ahead
-/// until it was empty. A dedicated socket has no other peer to read for.
+/// until it was empty. Without such a peer, even an empty socket keeps the half, which then goes to the next sockets. A
+/// dedicated socket has no other peer to read for.
 #[inline]
 fn holds_end(socket: &SocketAccount, now: RealTime, turn_end: RealTime) -> RealTime {
     let keeps_time_for_reading = !socket.is_dedicated() && (socket.credited == 0 || socket.readable);
@@ -192,7 +196,8 @@ fn holds_end(socket: &SocketAccount, now: RealTime, turn_end: RealTime) -> RealT
 pub(crate) struct Offered {
     peer: AccountKey,
     bytes: u64,
-    /// The peer of the record read before this one.
+    /// The peer of the record read before this one. If this record fills its hold, reading goes on for one round, which
+    /// ends with that peer. If both peers are the same, as on a dedicated socket, reading ends at once.
     previous_sender: u32,
 }
 
@@ -251,6 +256,7 @@ impl<R> Rotation<R> {
         // If the socket cannot be read, skipping the holds would only waste the service.
         let skips_holds = socket.holds_used_up_turn && socket.reason_not_to_read().is_none();
         socket.last_rotation = self.number;
+        // After a pause, `resume` prefers the socket that has had no chance to deliver for longest.
         if !socket.is_paused() {
             socket.last_unpaused_rotation = self.number;
         }
@@ -314,9 +320,12 @@ impl<R> Rotation<R> {
     #[inline]
     pub(crate) fn run_max(&self, key: AccountKey) -> Load {
         let Some(peer) = self.peer_if_may_go_on(key) else { return Load::default() };
-        let unmetered = self.meter.room(peer.stride);
+        let until_clock_reading = self.meter.room(peer.stride);
         let share = peer.share.left(&self.caps);
-        Load { records: share.records.min(unmetered.records), bytes: share.bytes.min(unmetered.bytes) }
+        Load {
+            records: share.records.min(until_clock_reading.records),
+            bytes: share.bytes.min(until_clock_reading.bytes),
+        }
     }
 
     /// Returns the peer's account if more of its current batch may be handled now. The last handler may have used up
@@ -373,8 +382,9 @@ impl<R> Rotation<R> {
 
     /// Decides what to do with a record of `bytes`, just read for this peer from the socket being served.
     ///
-    /// `can_take` is false if the host cannot take the record now: in a pause, while reading ahead, or without room for
-    /// a reply. The caller must know this before the call, because [`Offer::Deliver`] charges the record at once.
+    /// `can_take` is false if the record is for the host, which cannot take it now: in a pause, while reading ahead, or
+    /// without room for a reply. It stays true for a record that the engine handles itself, such as a probe. The caller
+    /// must know this before the call, because [`Offer::Deliver`] charges the record at once.
     #[inline(always)]
     pub(crate) fn offer(&mut self, key: AccountKey, bytes: u64, can_take: bool) -> Offer {
         // A dedicated socket takes the fast path: it has no order of senders to track.
@@ -398,7 +408,9 @@ impl<R> Rotation<R> {
     }
 
     /// Charges an ACK, or any control record of a peer with credit. The caller handles it at once, ahead of any held
-    /// records. If the peer's share is spent and no other peer has input, the service ends.
+    /// records. An ACK needs that even without credit, because a liveness verdict does not wait for held records.
+    ///
+    /// If the peer's share is spent and no other peer has input, the service ends.
     pub(crate) fn offer_control(&mut self, key: AccountKey, bytes: u64) {
         if self.note_read(key) {
             // A control record runs no handler, so the meter must not conclude from it that this peer is fast.
@@ -424,6 +436,7 @@ impl<R> Rotation<R> {
             let socket = &mut self.sockets[serving.socket];
             socket.watermarks.note_read(Some(&mut peer.reads));
             serving.previous_sender = std::mem::replace(&mut socket.last_sender, key.index());
+            // Since a hold became full, each other peer with input has now had one more read.
             if serving.round_ends_with == Some(key.index()) {
                 self.stop(Stop::HoldFull);
             }
@@ -527,6 +540,7 @@ impl<R> Rotation<R> {
     #[cold]
     pub(super) fn stop_if_only_sender(&mut self, index: u32, cap: Cap) {
         let socket = self.peers[index].socket;
+        // Comparing the sockets is defensive: time is charged late, but before the next socket's service begins.
         let Some(serving) = self.serving.as_ref().filter(|serving| serving.socket == socket) else { return };
         if !serving.is_ahead && (self.sockets[socket].is_dedicated() || serving.is_only_sender(index)) {
             self.stop(Stop::Capped(cap));
@@ -535,8 +549,8 @@ impl<R> Rotation<R> {
 
     /// Returns the next peer whose held records are served. Each peer is served up to its share, until all
     /// were served or the time for holds is over. The next rotation starts this socket's holds with the peer
-    /// after the one that was served last. There is one exception. If all held peers were served and reading
-    /// then fills a hold, the next rotation begins after the peer with the full hold.
+    /// after the one that was served last. But if all held peers were served and reading then fills a hold, [`holding`]
+    /// puts that flooder last.
     fn next_held_peer(&mut self) -> Option<u32> {
         let serving = self.serving.as_mut()?;
         let socket = &mut self.sockets[serving.socket];

@@ -39,9 +39,9 @@ use super::{AccountKey, Load, Rotation};
 /// socket's connections. With less, a deadline could miss an answer that had arrived. With more, a flood would postpone
 /// it for longer.
 pub(super) const RECORDS_MAX: u64 = 1 << 17;
-/// How many records, beyond one for each pending request, a request time-out waits for from a peer without credit. Such
-/// a peer is read only as fast as the host handles it, so [`RECORDS_MAX`] would take too long. With less, a reply
-/// behind other records could time out although it had arrived. With more, time-outs under a flood would come later.
+/// How many records, beyond one for each awaited reply, an RPC's time-out waits for from a peer without credit. Such a
+/// peer is read only as fast as the host handles it, so [`RECORDS_MAX`] would take too long. With less, a reply behind
+/// other records could time out although it had arrived. With more, time-outs under a flood would come later.
 const FURTHER_REPLIES_MAX: u32 = 1_024;
 
 /// The end of the input that a peer had at one moment.
@@ -58,8 +58,8 @@ pub(crate) struct Watermark {
 /// The state of all watermarks of one socket. `reached <= set <= reads` always holds.
 #[derive(Debug)]
 pub(super) struct Watermarks {
-    /// The logical clock. It ticks for each read of a shared socket, each step without a known sender, and each setting
-    /// of a watermark.
+    /// The logical clock. It ticks for each read of a shared socket, each other read that is charged to no peer, and
+    /// each setting of a watermark.
     reads: u64,
     /// The number of the watermark that was requested last.
     newest: u64,
@@ -67,8 +67,8 @@ pub(super) struct Watermarks {
     set: u64,
     /// All watermarks with a lower number were reached, because the socket was found empty after they were set.
     reached: u64,
-    /// Since any lower number, libzmq has made a whole round over the connections of this shared socket.
-    round: u64,
+    /// For all watermarks with a lower number, libzmq has made a whole round over the connections since the request.
+    round_start: u64,
     /// Whether a watermark keeps the socket in the read-ahead queue.
     pub(super) needs_pass: bool,
     /// Whether the transport could count the waiting bytes when a watermark was last set. False on libzmq.
@@ -80,14 +80,21 @@ pub(super) struct Watermarks {
 pub(super) struct Reads {
     /// The socket's logical clock at the peer's last two records, older first.
     last: [u64; 2],
-    /// The last `Watermarks::round` that the peer had missed before its newest record. Remembering it keeps a watermark
+    /// The result of `Watermarks::missed_round` just before the peer's newest record. Remembering it keeps a watermark
     /// reached when the peer sends again.
     missed_round: u64,
 }
 
 impl Watermarks {
-    pub(super) const NONE: Self =
-        Self { reads: 1, newest: 0, set: 1, reached: 1, round: 0, needs_pass: false, counts_bytes: false };
+    pub(super) const NONE: Self = Self {
+        reads: 1,
+        newest: 0,
+        set: 1,
+        reached: 1,
+        round_start: 0,
+        needs_pass: false,
+        counts_bytes: false,
+    };
 
     /// Returns whether a watermark must be set before the next read. An earlier one must be reached first: the
     /// transport keeps only one, and moving it for each request could postpone the earlier deadline for ever.
@@ -105,8 +112,8 @@ impl Watermarks {
     /// Notes that the socket was found empty. Returns whether a watermark was outstanding, in which case the socket may
     /// still have input.
     ///
-    /// A watermark that is only requested is not reached, because the transport may have answered from what it
-    /// remembered of an earlier read.
+    /// A watermark that is only requested is not reached. After a short read, the transport reports an empty socket
+    /// without asking the kernel again, so it can miss newer input. Setting a watermark makes it ask.
     #[inline]
     pub(super) fn reach(&mut self) -> bool {
         let has_any = self.newest >= self.reached;
@@ -135,20 +142,24 @@ impl Watermarks {
         self.reads += 1;
         if let Some(reads) = of_peer {
             reads.missed_round = self.missed_round(reads);
-            self.round = self.round.max(reads.last[0].saturating_sub(1));
+            self.round_start = self.round_start.max(reads.last[0].saturating_sub(1));
             reads.last = [reads.last[1], self.reads];
         }
-        self.round = self.round.max(self.reads.saturating_sub(RECORDS_MAX));
+        self.round_start = self.round_start.max(self.reads.saturating_sub(RECORDS_MAX));
     }
 
-    /// Returns the last round without a record from this peer. Its watermarks with a lower number are reached.
+    /// Returns the logical clock at the start of the last round without a record from this peer. Its watermarks with a
+    /// lower number are reached.
     fn missed_round(&self, reads: &Reads) -> u64 {
-        if self.round > reads.last[1] { self.round } else { reads.missed_round }
+        if self.round_start > reads.last[1] { self.round_start } else { reads.missed_round }
     }
 }
 
 impl<R> Rotation<R> {
     /// Returns how much was read from a peer since a watermark was requested, whether it was handled or is held.
+    ///
+    /// Records that leave the hold unhandled (`drop_held`, `take_held`) drop out of the total. `records` can then wrap,
+    /// which reaches a watermark that has no byte count.
     pub(crate) fn read_since(&self, key: AccountKey, watermark: Watermark) -> Load {
         let Some(peer) = self.peer(key) else { return Load::default() };
         Load {
@@ -192,8 +203,9 @@ impl<R> Rotation<R> {
         Watermark { number, ..watermark }
     }
 
-    /// Requests a watermark for the time-out of a request. `pending` is the number of requests that await this peer's
-    /// reply.
+    /// Requests a watermark for the time-out of an RPC. `pending` is the number of replies that this peer owes.
+    ///
+    /// A peer with credit keeps the safer limit of [`RECORDS_MAX`], because reading its input waits for no handler.
     pub(crate) fn reply_watermark(&mut self, key: AccountKey, pending: u32) -> Watermark {
         let mut watermark = self.watermark(key);
         if self.peer(key).is_some_and(|peer| !peer.has_credit) {
@@ -206,6 +218,7 @@ impl<R> Rotation<R> {
     /// some of the input may be held.
     pub(crate) fn has_reached(&self, key: AccountKey, watermark: Watermark) -> bool {
         let Some((peer, SocketAccount { watermarks, .. })) = self.accounts(key) else { return true };
+        // `is_empty` is only defensive: a socket stays readable until all its watermarks are below `reached`.
         let was_found_empty = self.is_empty(key) || watermark.number < watermarks.reached;
         let has_missed_a_round = watermark.number < watermarks.missed_round(&peer.reads);
         let has_brought_enough =
@@ -236,8 +249,8 @@ impl<R> Rotation<R> {
         watermarks.counts_bytes = counts_bytes;
     }
 
-    /// Stops reading the current socket ahead, because its input cannot be held. Its watermark stays set, and its
-    /// ordinary shares read up to it.
+    /// Stops reading the current socket ahead. This is for a session or a `keep_latest` subscriber, which do not read
+    /// ahead into a hold. The watermark stays set, and the socket's ordinary shares read up to it.
     pub(crate) fn leave_to_shares(&mut self) {
         if let Some(serving) = self.serving.take() {
             self.update_socket(serving.socket, |socket| socket.watermarks.needs_pass = false);

@@ -12,7 +12,10 @@
 //! * **With credit,** the peer's window bounds its hold. So the engine can always read on, and control records overtake
 //!   the hold.
 //! * **Without credit,** nothing bounds the peer, so a full hold stops the reading of its socket. On libzmq that stops
-//!   all peers of the listener. Only an ACK overtakes the hold.
+//!   all peers of the listener. Only an ACK overtakes the hold, and not during a pause.
+//!
+//! Messages, requests and replies are *application records*, and a connection's *ledger* counts them. They can reach
+//! the host only from the connection's admission until its end (`may_bring_work`).
 //!
 //! This file also passes the results of a poll to the rotation, and decides when the replies of handlers are flushed:
 //! after the first frame of a socket, for latency, and then once per `share_time_max`, for throughput.
@@ -41,7 +44,7 @@ pub(crate) trait Handler {
     fn handle(&mut self, core: &mut Core, index: ConnectionIx, received: &Received<'_>);
 
     /// Delivers the events that must precede the connection's next record. If that is not possible now, ends the peer's
-    /// share, so that the record is held.
+    /// share, so that the record is held. Only needed while events or topology changes wait (`Core::is_in_the_way`).
     fn before_record(&mut self, _: &mut Core, _: ConnectionIx) {}
 
     /// The fast path for a batch: handles the next messages while they have the same head as the last one. Returns
@@ -107,8 +110,10 @@ pub(crate) fn flush(core: &mut Core) {
     }
 }
 
-/// Flushes after the first frame of a socket. Most requests come alone, so their reply should not wait for others. If
-/// the visit to the socket `ends` here, the clock is about to be read anyway.
+/// Flushes after the first frame of a socket. Most requests come alone, so their reply should not wait for others.
+///
+/// This is on the path of every round trip, so only a strict budget pays for a clock reading after the write. If the
+/// visit to the socket `ends` here, the clock is about to be read anyway.
 #[inline]
 pub(crate) fn flush_first(core: &mut Core, ends: bool) {
     if flushing::has_open(core) {
@@ -151,6 +156,7 @@ pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, hand
             }
             if is_last {
                 // The short read has shown that the socket is empty, which saves the system call that would say so.
+                // There is no watermark to clear, because a stream that has one never reports `is_last`.
                 records.inbound.release(core.io.pool());
                 core.rotation.emptied();
             }
@@ -166,8 +172,9 @@ pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, hand
     }
 }
 
-/// Counts any new byte as a sign of life of a completion lane, because on a slow link one frame can outlast the
-/// deadline of 15 s. libzmq shows only whole frames, so a node on libzmq asks for small ones instead.
+/// Counts any new byte as a sign of life of a completion lane (the connection for a mesh peer's replies), because on a
+/// slow link one frame can outlast the deadline of 15 s. libzmq shows only whole frames, so a node on libzmq asks for
+/// small ones instead.
 #[inline(never)]
 fn note_lane_bytes(core: &mut Core, index: ConnectionIx, socket: SocketId) {
     let Some(lane) = core.table.get_mut(index) else { return };
@@ -224,6 +231,7 @@ fn offer(
     handler: &mut dyn Handler,
 ) {
     let Some((index, connection)) = from.and_then(|index| Some((index, core.table.get_mut(index)?))) else {
+        // The sender has no connection, and so no share that could pay for this read.
         core.rotation.note_uncharged_step();
         return unidentified::reject_without_slot(
             core,
@@ -232,7 +240,8 @@ fn offer(
             &records.inbound.content(),
         );
     };
-    // A completion lane gets no probes of its own, so any frame counts as its sign of life.
+    // A completion lane gets no probes of its own, so any frame counts as its sign of life. It is *watched* if the peer
+    // has agreed to send something on it for each probe of the other lane.
     if connection.is_watched_lane {
         if let Some(key) = connection.check {
             core.liveness.heard(key, &core.watch.moment());
@@ -294,25 +303,28 @@ fn offer_without_credit(
     let has_ended = connection.has_ended();
     connection.ledger.read += u64::from(may_bring_work && batch::is_application(received.head));
     let command = Command::of_head(received.head);
-    let is_probed = connection.check.is_some();
+    let has_liveness_check = connection.check.is_some();
     if command == Some(Command::Reply) && is_awaited_reply(&core.requests, received.head) {
         connection.ledger.last_reply = connection.ledger.read;
     }
     let is_paused = core.table.get(index).is_some_and(|connection| egress::is_paused(core, connection));
-    if command == Some(Command::LivenessAck) && is_probed && !is_paused {
+    // Without a liveness check, as in the handshake, no verdict awaits an ACK, so it keeps its order. It also does in a
+    // pause, where contract §9 accepts a false verdict on a peer without credit.
+    if command == Some(Command::LivenessAck) && has_liveness_check && !is_paused {
         // The ACK overtakes the hold, because a verdict waits only until the input is read, not until it is handled.
         core.rotation.offer_control(account, received.bytes as u64);
         return handler.handle(core, index, &received);
     }
     if command == Some(Command::LivenessAck) {
+        // If the ACK is still held after the pause, the verdict counts it by this note. Handling it clears the note.
         acks::note_held(core, index, received.head);
     }
     // A control record need not wait for the host, because it keeps the connection alive. The rotation still holds it
-    // if earlier records are held.
+    // if earlier records are held. `must_hold` does not apply: requests wait for room only under credit.
     let is_host_unavailable = is_paused || core.rotation.is_reading_ahead();
     let can_take = !(is_host_unavailable && may_bring_work && is_for_the_host(&received));
-    // A record that cannot reach the host is still held for the sake of its handshake. But not in a pause, when it
-    // would count against the bound of the whole socket, and not after the end of its connection.
+    // Before admission, the record may be a step of the handshake, such as a hello, so it is held too. But not in a
+    // pause, when it would count against the bound of the whole socket, and not after the end of its connection.
     let is_worth_holding = may_bring_work || !(is_paused || has_ended);
     match core.rotation.offer(account, received.bytes as u64, can_take) {
         Offer::Deliver => handler.handle(core, index, &received),
@@ -328,7 +340,7 @@ fn offer_without_credit(
 }
 
 /// Returns whether an unbatched frame is charged to the window: it is an application record or a fragment, and can
-/// reach the host.
+/// reach the host. A truncated record cannot: it is handled at once, as a protocol error.
 #[inline]
 fn costs_credit(connection: &Connection, received: &Received<'_>) -> bool {
     connection.may_bring_work() && is_charged(received.head) && !received.is_truncated
@@ -352,6 +364,8 @@ fn drop_overrun(core: &mut Core, index: ConnectionIx, frame: Rest, overrun: Over
     core.rotation.offer_control(connection.account, frame.bytes);
     match overrun {
         Overrun::Limit => records::protocol_error(core, index, Some(RejectReason::NotAdmitted)),
+        // A closing peer may exceed its credit, but no memory is left. These records are lost, and stay unconfirmed for
+        // the sender. The connection stays, so that its earlier records are still delivered.
         Overrun::Budget => core.stats.counters.unadmitted += u64::from(frame.records),
     }
 }
@@ -397,7 +411,7 @@ fn handle_share(
     }
 }
 
-/// Holds the unhandled records of the frame that was just offered.
+/// Holds the unhandled records of the frame that was just offered. A fenced peer's frames never get here.
 #[inline(never)]
 fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Records) {
     let awaits_replies = core.requests.has_any(core.table.application_lane_of(index).number());
@@ -411,7 +425,9 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
         }
     }
     if has_credit {
-        // The time limit of a peer's request runs from its arrival, and not from when the handler gets it.
+        // The time limit of a peer's request runs from its arrival, and not from when the handler gets it. Only a peer
+        // with credit sends such limits. The rotation's clock reading is fresher than the turn's time, unless the host
+        // supplies a time that is ahead.
         let now = core.rotation.now().as_clock().max(core.watch.moment().now);
         let Connection { calls, window, .. } = connection;
         calls.deadlines.note_held(window.position() + window.held(), window.position(), now);
@@ -484,7 +500,7 @@ fn open_batch<'a>(
     Walk::of_batch(frame, bytes_max as usize, records_max)
 }
 
-/// Returns whether a record carries a payload for the host.
+/// Returns whether this is a well-formed application record. `batch::is_application` checks only the command byte.
 fn is_for_the_host(received: &Received<'_>) -> bool {
     Record::parse(received.head, received.parts.len()).is_ok_and(|record| record.carries_payload())
 }

@@ -8,11 +8,13 @@
 //! | the flush ran out of | it continues |
 //! |---|---|
 //! | credit | at the peer's next grant |
-//! | slots (room in the socket) | from the list `sending.full`, which is retried on a timer |
+//! | slots (room in the socket) | from the list `sending.full`, which each turn retries; a timer ensures a turn |
 //! | the write quota of a step, under a strict budget | from the list `sending.open`, in a later step |
 //!
 //! A flush that makes room also resumes whatever waited for it: the host, after a refused call, and the peer's
 //! requests, which are held while replies fill the queue.
+//!
+//! A connection's *ledger* counts its application records. A record's *serial* is its number in that count, from 1.
 //!
 //! This file changes no phase of a connection. It returns [`TransportLost`], and the caller ends the connection.
 
@@ -68,6 +70,7 @@ fn send_directly(
     if connection.queue.is_batchable(batched) {
         return Ok(false);
     }
+    // A node's connection to itself negotiates no batching, so all its records get here, and none needs a flush.
     if let Side::Loopback = connection.side {
         let is_reply = !record.carries_new_work();
         core.loopback.push(index, &core.sending.head, parts, is_reply);
@@ -163,12 +166,13 @@ impl Progress {
         ends: &mut Ends,
         connection: &mut Connection,
     ) {
-        // The peer is reading, so full sockets stay on the short retry interval.
+        // The peer is reading, so full sockets stay on the short retry interval. `None` means "just now": the next
+        // retry fills in its own time.
         if was_socket_full && self.has_moved {
             sending.moved_at = None;
         }
-        // A close or a drain may wait for this payload. But each turn retries a full socket, and if a failed try caused
-        // a review too, there would always be work for another turn.
+        // A close or a drain may wait for this payload, and `touch` makes it check again. A failed try must not do
+        // that: each turn retries a full socket, so there would always be work for another turn.
         if self.has_moved {
             ends.touch(connection);
         }
@@ -196,6 +200,7 @@ fn flush_with_controls(
     let deferred = controls::deferred(core, connection);
     let is_paused = is_paused(core, connection);
     let is_in_handler = core.handler.message_from == Some(index);
+    // Writing a grant resizes the window, which may have to shrink if the turns cannot keep up with the input.
     core.receiving.budget.is_reading_behind =
         core.tuning.strict_budget && core.schedule.is_reading_behind(core.watch.moment().now);
     let Core { table, io, sending, receiving, topologies, watch, ends, .. } = core;
@@ -260,6 +265,7 @@ fn note_controls(core: &mut Core, index: ConnectionIx, sent: Controls, behind_pr
     ends.touch(connection);
     let moment = watch.moment();
     if sent.contains(Control::Probe) {
+        // A sent probe always has an id. But its liveness check may have ended while it was queued, as in a stop.
         if let (Some(key), Some(id)) = (connection.check, connection.control.probe) {
             liveness.taken(key, &moment);
             connection.round_trips.asked(id.get(), moment.now);
@@ -280,8 +286,8 @@ fn note_controls(core: &mut Core, index: ConnectionIx, sent: Controls, behind_pr
     }
 }
 
-/// Acts on the state of a queue after a flush or a withdrawal: lists a full socket for retries, times how long payload
-/// is blocked, and resumes whatever waited for room.
+/// Acts on the state of a queue after a flush, or after ended requests were taken out of it: lists a full socket for
+/// retries, times how long payload is blocked, and resumes whatever waited for room.
 #[inline(never)]
 pub(crate) fn note_room(core: &mut Core, index: ConnectionIx) {
     let Core { table, sending, clock, watch, .. } = core;
@@ -290,9 +296,12 @@ pub(crate) fn note_room(core: &mut Core, index: ConnectionIx) {
     let is_blocked = connection.queue.has_payload();
     if connection.queue.is_socket_full() && !std::mem::replace(&mut connection.listed.full, true) {
         sending.full.push(connection.id);
+        // Starts with the short retry interval, as after progress.
         sending.moved_at = None;
     }
+    // Makes a send between turns poll for grants. That poll, or the next turn, clears the flag.
     sending.is_blocked |= is_blocked;
+    // Between turns, `moment` is stale. But if the host supplies the time, `moment` can be ahead of the clock.
     connection.sent.note_blocked(is_blocked, || clock.now().as_clock().max(moment.now));
     if (connection.wants_room || connection.holds_requests) && connection.queue.is_writable() {
         // Both lanes of a mesh pair have `holds_requests`, but only room on the lane of the replies counts.
@@ -367,8 +376,9 @@ pub(crate) fn is_paused(core: &Core, connection: &Connection) -> bool {
     core.is_paused(connection.topology) && connection.lane == Lane::Application
 }
 
-/// Sends the payload and the last confirmation of a connection that is about to end, as far as slots and the closing
-/// allowance go, and drops the rest. No later step could continue, so this ignores the turn budget.
+/// Sends the payload and the last confirmation of a connection that is about to end, and drops what does not fit. It
+/// gets extra slots (`allow_last`) and extra credit for that. No later step could continue, so this ignores the turn
+/// budget.
 pub(crate) fn flush_before_end(core: &mut Core, index: ConnectionIx) {
     // A grant normally leaves out a message that is still in its handler. But a handler that closes the connection has
     // acted on its message, and no later grant could confirm it.
@@ -378,12 +388,14 @@ pub(crate) fn flush_before_end(core: &mut Core, index: ConnectionIx) {
     }
     let Some(connection) = core.table.get_mut(index) else { return };
     let Connection { queue, ledger, .. } = connection;
+    // The `closing` record lets payload exceed its credit by the closing allowance. Control records need no credit.
     if queue.has_payload() {
         queue.announce_closing();
     }
     if ledger.owes_confirmation {
         queue.controls.insert(Control::Grant);
     }
+    // An update may say that this host has stopped, which tells the peer why the connection ends.
     if queue.has_payload() || ledger.owes_confirmation || queue.controls.contains(Control::Update) {
         let _ = core.unbudgeted(|core| flush(core, index));
     }
@@ -393,7 +405,7 @@ pub(crate) fn flush_before_end(core: &mut Core, index: ConnectionIx) {
 }
 
 /// Tries once to send a record that is never queued: a reject, or an extra probe or ACK. Queued payload gets its chance
-/// first, unless the socket is full.
+/// first, unless the socket is full: the payload could then take every slot that has become free.
 pub(crate) fn send_now(core: &mut Core, index: ConnectionIx, record: &Record<'_>) -> Result<(), SendRefused> {
     if core.table.get(index).is_some_and(|each| each.queue.has_payload() && !each.queue.is_socket_full()) {
         let _ = flush(core, index);
@@ -410,8 +422,7 @@ pub(crate) fn send_reject_on(core: &mut Core, socket: SocketId, route: Option<&[
     let _ = core.io.send(socket, route, &core.sending.head, &[]);
 }
 
-/// Writes the head of a record into `core.sending.head`, the buffer that every send uses. No other file touches that
-/// buffer.
+/// Writes the head of a record into `core.sending.head`, a scratch buffer that the next send or flush may overwrite.
 #[inline]
 fn write_head(sending: &mut Sending, record: &Record<'_>) {
     sending.head.clear();
