@@ -11,7 +11,7 @@
 //!
 //! On an idle connection, both happen in the first step. The wait is bounded: later input does not move the watermark,
 //! and a request does not wait for a pause to end, or for the host to handle messages behind the last reply.
-//! `requests::overdue` has the queues.
+//! Nor do later replies prolong it: `requests::overdue` fixes a request's last reply when its watermark is reached.
 
 use std::time::Duration;
 
@@ -41,14 +41,17 @@ pub(super) enum Callees {
 /// The state of the input on which the replies of one connection arrive.
 #[derive(Clone, Copy)]
 struct Input {
+    /// The connection's entry in the rotation, which tracks its held records and how far it is read.
     account: AccountKey,
+    /// Two positions in the input: how far the host has taken it, and where the last timely reply ends. They count
+    /// records for a peer, bytes for a session, and replies for a node's calls to itself.
     replies: Replies,
     /// Whether this is a session that is not read further until the host has taken some of its input.
     is_full: bool,
 }
 
 impl Input {
-    /// An input with nothing to wait for.
+    /// An input with nothing to wait for, so its requests time out at once.
     const NONE: Self =
         Self { account: AccountKey::NONE, replies: Replies { taken: 0, last: 0 }, is_full: false };
 
@@ -98,20 +101,22 @@ impl Callees {
     }
 
     /// Marks some requests as overdue whose deadline has passed. After each, the oldest overdue request of the same
-    /// connection times out if it has nothing to wait for.
+    /// connection times out if it has nothing to wait for. That only saves it the wait for [`Self::end_overdue`].
     pub(super) fn expire(self, core: &mut Core) {
         let Moment { now, watched, .. } = core.watch.moment();
         for _ in 0..TIME_OUTS_PER_STEP {
             let Some((request, owner)) = self.requests(core).expired(now) else { return };
             let input = self.input(core, owner).unwrap_or(Input::NONE);
             let (requests, rotation) = self.requests_mut(core);
+            // On libzmq, the number of pending requests bounds how many records of a peer without credit are awaited.
             let watermark = rotation.reply_watermark(input.account, requests.count(owner));
             requests.put_off(request, watermark, watched);
             self.time_out_oldest(core, owner, input);
         }
     }
 
-    /// Visits the next connection with overdue requests, and ends those that have nothing more to wait for.
+    /// Visits the next connection with overdue requests, and ends those that have nothing more to wait for. A
+    /// connection stays in `owners` while it has any, and each pass visits it once.
     pub(super) fn end_overdue(self, core: &mut Core) {
         let now = core.watch.moment().watched;
         let Some((owner, _)) = self.requests_mut(core).0.overdue.owners.next(now) else { return };
@@ -121,12 +126,12 @@ impl Callees {
                 return;
             }
         }
-        // More may be ready. Setting the entry again gives the connection another step in the current pass.
+        // More may be ready. `set` marks the entry as not visited, so it gets another step in the current pass.
         self.requests_mut(core).0.overdue.owners.set(owner, now);
     }
 
-    /// Ends the oldest overdue request of a connection, unless a reply has ended it already. Returns false if there is
-    /// none, or if it must go on waiting.
+    /// Removes the oldest overdue request of a connection, and times it out if it is still pending. Returns whether one
+    /// was removed: false if there is none, or if it must go on waiting.
     fn time_out_oldest(self, core: &mut Core, owner: u32, input: Input) -> bool {
         let (requests, rotation) = self.requests_mut(core);
         let is_read = |watermark| input.is_read(rotation, watermark);
@@ -147,7 +152,7 @@ impl Callees {
     }
 }
 
-/// Returns the input of a session, after searching its buffered frames for replies.
+/// Returns the input of a session, after searching its buffered frames for replies. Sessions cannot be paused.
 fn session_input(Core { sessions, .. }: &mut Core, owner: u32) -> Option<Input> {
     let link = sessions.links.at_mut(owner)?;
     link.scan(&sessions.requests);
@@ -155,10 +160,11 @@ fn session_input(Core { sessions, .. }: &mut Core, owner: u32) -> Option<Input> 
     Some(Input { account: link.account, replies, is_full: link.is_full() })
 }
 
-/// Returns the input that brings a peer's replies. Returns `None` while a pause or backpressure keeps that input from
-/// the host, because either can last for ever.
+/// Returns the input that brings a peer's replies. Returns `None` while that input is paused, or waits behind a request
+/// whose reply would not fit into our send queue. Either can last for ever, so the time-out does not wait.
 fn peer_input(Core { table, loopback, rotation, .. }: &Core, index: ConnectionIx) -> Option<Input> {
     let connection = table.get(index)?;
+    // A node's replies to itself are delivered even during a pause.
     if let Side::Loopback = connection.side {
         let (taken, waiting) = loopback.replies();
         return Some(Input { replies: Replies { taken, last: taken + waiting }, ..Input::NONE });

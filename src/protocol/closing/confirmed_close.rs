@@ -14,7 +14,7 @@
 //!
 //! * A peer with credit (flow control) gets a `closing` record, and confirms by a grant.
 //! * A peer without credit confirms by the ACK of a probe that followed our last record. In a stop it also gets an
-//!   update that says `stopped`, and then its own close is the confirmation.
+//!   update that says `stopped`, which makes it close. Either the ACK or that close is enough.
 //!
 //! Closes are not polled. A connection is reviewed at its deadline, and when `Ends::touch` reports that something has
 //! happened on it. The same reviews drive the waits of `last_call`. For a mesh pair, `index` is the application lane.
@@ -57,7 +57,8 @@ pub(crate) fn begin(core: &mut Core, index: ConnectionIx, reason: LostReason, un
     let earlier = connection.confirmed_close().copied();
     let is_retired = reason == LostReason::Retired;
     let has_peer = connection.peer.is_some() && !matches!(connection.side, Side::Loopback);
-    // A retired connection that is half-closed may still bring the replies to its requests.
+    // A retired connection that is half-closed may still bring the replies to its requests. A stop needs no replies,
+    // and begins no wait for a grant that may be unread: the messages concerned count as unconfirmed.
     let is_worth_waiting = connection.is_live() || is_retired && connection.may_deliver();
     if !has_peer || !is_worth_waiting {
         return finish(core, index, reason);
@@ -65,8 +66,10 @@ pub(crate) fn begin(core: &mut Core, index: ConnectionIx, reason: LostReason, un
     // A stop can overtake a retirement. It changes the reason, but never gives more time.
     let until = earlier.map_or(until, |earlier| earlier.until.min(until));
     let says_stopped = earlier.is_some_and(|earlier| earlier.says_stopped);
+    // `stopped` is said only once. But `announce` runs again, because a shorter deadline can make the close hurried.
     set_pair_close(core, index, Some(ConfirmedClose { reason, until, says_stopped, is_announced: false }));
-    // A close that was under way already is left to the review that `set_pair_close` has requested.
+    // A shortcut for an idle connection, whose peer then gets no `closing`. A close that was under way already ends in
+    // the ordinary way, in the review that `set_pair_close` has requested.
     if earlier.is_none() && progress(core, index, reason) == Progress::Settled {
         return finish(core, index, reason);
     }
@@ -76,7 +79,8 @@ pub(crate) fn begin(core: &mut Core, index: ConnectionIx, reason: LostReason, un
     say_stopped_if_flushed(core, index);
 }
 
-/// Puts a retired connection back into use, unless its peer was told of the close. Returns whether it did.
+/// Puts a retired connection back into use, unless its peer was told of the close. Returns whether it did. The close
+/// cannot be a stop, because the host can change the peer list only of a running topology.
 pub(crate) fn take_back(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(connection) = core.table.get(index) else { return false };
     let is_reversible =
@@ -87,8 +91,8 @@ pub(crate) fn take_back(core: &mut Core, index: ConnectionIx) -> bool {
     is_reversible
 }
 
-/// Sends `closing` to a peer with credit, as soon as no request of this host is pending. Until then the close can be
-/// taken back, and the peer never learns of it.
+/// Sends `closing` to a peer with credit, as soon as no request of this host is pending. Until then a retirement can be
+/// taken back, and the peer never learns of it. A stop ends its requests itself, so it waits only for those steps.
 fn announce(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index).filter(|each| each.has_credit()) else { return };
     let Some(&close) = connection.confirmed_close() else { return };
@@ -100,7 +104,8 @@ fn announce(core: &mut Core, index: ConnectionIx) {
         last_call::begin_wait(core, index, last_call::CLOSING);
     }
     set_pair_close(core, index, Some(ConfirmedClose { is_announced: true, ..close }));
-    // With little time left, the queued payload cannot wait for grants. `closing` allows it to exceed the credit.
+    // `closing` entitles us to exceed the credit, but the queue does so only after `announce_closing`. A close with no
+    // more time than `Engine::stop` gives cannot wait for grants. A longer one keeps to its credit until `finish`.
     let is_hurried = close.until <= core.clock_now().plus(CLOSE_LINGER);
     for lane in core.table.pair(index) {
         if let Some(connection) = core.table.get_mut(lane).filter(|each| each.has_credit()) {
@@ -112,7 +117,8 @@ fn announce(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-/// Returns whether [`review_next`] has a connection to review.
+/// Returns whether [`review_next`] has a connection to review, for the steps of a shutdown in `host_state`. Connections
+/// that were touched after the current pass began do not count. They do in [`need`], because [`step`] begins a pass.
 pub(crate) fn has_work(core: &Core, now: ClockTime) -> bool {
     let Ends { confirming, last_calls, touched, .. } = &core.ends;
     touched.is_in_pass()
@@ -180,11 +186,11 @@ pub(crate) fn need(core: &Core) -> Need {
     let Ends { confirming, last_calls, touched, .. } = &core.ends;
     let moment = core.watch.moment();
     let closes = confirming.earliest().map(|at| (at, DueReason::Closing));
-    let reviews = last_calls.earliest().map(|until| (moment.watches(until), DueReason::Watch));
-    // Reviews are set in watched time, whose relation to clock time can change with each turn. Hence the recheck.
-    Need::due(closes.into_iter().chain(reviews).min())
+    let last_call_timer = last_calls.earliest().map(|until| (moment.watches(until), DueReason::Watch));
+    // Last calls are timed in watched time, whose relation to clock time can change with each turn. Hence the recheck.
+    Need::due(closes.into_iter().chain(last_call_timer).min())
         .or_work(!touched.is_empty())
-        .rechecked_if(reviews.is_some())
+        .rechecked_if(last_call_timer.is_some())
 }
 
 /// Takes one step of `Task::Closes`.
@@ -210,10 +216,11 @@ fn progress(core: &Core, index: ConnectionIx, reason: LostReason) -> Progress {
     }
 }
 
-/// Returns whether a request in either direction lacks its reply, the host has deferred a confirmation, or the peer may
-/// have calls in flight.
+/// Returns whether a request in either direction lacks its reply, the host has put off confirming a message of the
+/// peer, or the peer may have calls in flight.
 fn has_unfinished_calls(core: &Core, connection: &Connection) -> bool {
     let owner = connection.id.index().number();
+    // A caller is a peer with credit that may send us calls. The wait for its last ones begins only in `announce`.
     let may_keep_calling = last_call::is_caller(&core.topologies, connection)
         && connection.confirmed_close().is_some_and(|close| !close.is_announced);
     core.requests.has_any(owner)
@@ -236,8 +243,8 @@ fn is_output_confirmed(core: &Core, lane: &Connection, reason: LostReason) -> bo
             let are_replies_read = !carries_replies || credit.in_flight() == 0;
             are_replies_read && lane.ledger.delivery().pending == 0
         }
-        // No confirmation would ever come: a completion lane has no probes, and a retired peer gets no notice that
-        // would make it close.
+        // Only dialled connections retire, so this is a completion lane. No confirmation would ever come: that lane has
+        // no probes, and a retired peer gets no notice that would make it close.
         None if carries_replies && reason == LostReason::Retired => true,
         None => lane.ledger.is_acknowledged(),
     }

@@ -6,16 +6,17 @@
 //!    `host.leaving` is set, and the engine will stop by itself.
 //! 2. **Draining the subscribers,** once all calls are finished.
 //! 3. **Stopping.** [`stop`] runs when nothing is left and no call has come for `last_call::QUIET`, or at the deadline.
-//!    The state is now `Stopped`, and `host.undone` is set. Each connection closes gracefully, and then the listeners
-//!    close. `Engine::stop` begins here, and [`unregister`] does this for one topology.
-//! 4. **Stopped.** [`finish`] queues `Event::Stopped`, behind the ends of all requests and connections.
+//!    The state is `Stopped` from here on. Each connection closes gracefully, and then the listeners close.
+//!    `Engine::stop` begins here, and [`unregister`] does this for one topology.
+//! 4. **Finished.** [`finish`] queues `Event::Stopped`, behind the ends of all requests and connections.
 //!
 //! For example, a drain with a deadline of 5 s whose last call arrives at 0.3 s and is handled at once begins to stop
 //! at 0.5 s. Its peers then have the remaining 4.5 s to read our last records.
 //!
 //! [`next_step`] derives the next [`Step`] from the present state, so the turn budget can interrupt a shutdown
 //! anywhere. A drain must not claim to be complete after a known loss: whatever gives up on records calls
-//! `Core::note_cut`, and [`finish`] also compares the loss counters with their values at the start.
+//! `Core::note_cut`, directly or through `Core::note_loss`, which also marks the drain of one topology. And [`finish`]
+//! compares the loss counters with their values at the start.
 
 use super::scan;
 use super::{confirmed_close, drain, teardown};
@@ -34,7 +35,7 @@ use crate::state::connection::sending::Sending;
 use crate::state::dial::intents::IntentPhase;
 use crate::state::ends::Stopping;
 use crate::state::events::{HostEvent, Unfinished};
-use crate::state::host::{Handlers, Leaving};
+use crate::state::host::{Handlers, HostStatus, Leaving};
 use crate::state::ids::{ConnectionIx, SocketIx, TopologyIx};
 use crate::state::peer::LostReason;
 use crate::state::schedule::{DueReason, Need};
@@ -91,23 +92,29 @@ pub(crate) fn stop(core: &mut Core, until: ClockTime) {
 
 /// Does the part of [`stop`] that happens only once: changes the state, ends all dialling and stops each topology.
 fn enter_stopped(core: &mut Core, until: ClockTime) {
+    // Write the newly queued records, and retry those that a full socket has refused.
     flushing::flush_open(core);
     flushing::flush_full(core);
     core.host.state = HostState::Stopped;
     core.stats.counters.unhandled += core.loopback.forget(|_| true);
+    // No connection will become ready any more, so none is left to wait for the handlers.
     core.host.handlers = Handlers::Prepared;
     // Count the unfinished requests for `Event::Stopped` before the closes end them.
     core.host.undone = Some(core.unfinished());
 
+    // Neither phase dials. A retired intent stays so, or snapshots would again list a peer that the host has removed.
     for (_, intent) in core.table.intents_mut().filter(|(_, intent)| intent.phase != IntentPhase::Retired) {
         intent.phase = IntentPhase::Off;
     }
     let all: Vec<TopologyIx> = core.topologies.iter().map(|(index, _)| index).collect();
+    // These differ if `Engine::stop` interrupts a drain. Only publishers keep the drain's later deadline, and go on
+    // sending in later turns. For all other topologies, `stop` shortens it to `until`.
     let latest = last_records_until(core, until);
     for index in all {
         note_stopped(core, index, LostReason::Stopped, latest);
     }
-    // A publisher that was unregistered may have the deadline of an earlier drain, which must not delay this stop.
+    // A publisher that was unregistered during an earlier drain may have a still later deadline. One without a deadline
+    // has been cut off already, and stays listed only while its drops are counted.
     for (_, deadline) in core.ends.publishers.iter_mut() {
         *deadline = deadline.map(|deadline| deadline.min(latest));
     }
@@ -161,13 +168,13 @@ enum Step {
     Scan,
     /// Advances the scan that begins the close of each session.
     ScanSessions,
-    /// Reviews one confirmed close.
+    /// Reviews one closing connection, which waits for its peer to confirm our last records.
     Close,
     /// Frees one ended connection.
     Sweep,
     /// Lets `io` close some of the links that a closed listener has left.
     CloseLinks,
-    /// Closes the listeners of the topology at this index of `Ends::stopping`, which has no confirmed close left.
+    /// Closes the listeners of the topology at this index of `Ends::stopping`, which waits for no peer any more.
     CloseListeners(usize),
     /// Stops waiting for the publisher at this index of `Ends::publishers`, which has ended or run out of time.
     EndPublisher(usize),
@@ -175,10 +182,15 @@ enum Step {
     Finish,
 }
 
+/// Returns whether the engine is between [`stop`] and [`finish`]. Only then does it keep the counts for `Event::Stopped`.
+fn is_engine_stopping(host: &HostStatus) -> bool {
+    host.undone.is_some()
+}
+
 /// Returns whether any shutdown is under way.
 fn is_ending(Core { host, ends, .. }: &Core) -> bool {
     host.leaving.is_some()
-        || host.undone.is_some()
+        || is_engine_stopping(host)
         || !ends.stopping.is_empty()
         || !ends.publishers.is_empty()
 }
@@ -205,7 +217,7 @@ fn next_step(core: &Core, now: ClockTime) -> Option<Step> {
 /// [`finish_stops`] must work without the scheduler.
 fn next_connection_step(core: &Core, now: ClockTime) -> Option<Step> {
     let ends = &core.ends;
-    let is_stopping = core.host.undone.is_some() || !ends.stopping.is_empty();
+    let is_stopping = is_engine_stopping(&core.host) || !ends.stopping.is_empty();
     if !is_stopping {
         None
     } else if !ends.scan.has_reached(ends.stops_scanned) {
@@ -238,7 +250,7 @@ fn next_socket_step(core: &Core, now: ClockTime) -> Option<Step> {
 
 /// Returns whether the engine is stopping, and all topologies and sessions have closed.
 fn may_finish(Core { host, ends, sessions, .. }: &Core) -> bool {
-    host.undone.is_some() && ends.stopping.is_empty() && ends.publishers.is_empty() && sessions.is_unused()
+    is_engine_stopping(host) && ends.stopping.is_empty() && ends.publishers.is_empty() && sessions.is_unused()
 }
 
 /// Takes one step of `Task::Stop`, if one is possible at `now`.
@@ -259,7 +271,8 @@ pub(crate) fn need(core: &Core) -> Need {
     Need::due(due).or_work(has_step).rechecked_if(is_ending(core))
 }
 
-/// Returns the deadline of a leaving host. It still applies after the stop, until the host has got its last event.
+/// Returns the deadline of a leaving host, from which the scheduler completes the stop regardless of the budget. That
+/// includes delivering the last events, so the deadline still applies while any are queued.
 pub(crate) fn deadline(core: &Core) -> Option<ClockTime> {
     match core.host.leaving {
         Some(leaving) => Some(leaving.until),
@@ -274,13 +287,15 @@ fn take_step(core: &mut Core, step: Step, now: ClockTime) {
         Step::DrainSubscribers => draining::begin(core),
         Step::Scan => {
             scan::step(core);
-            // Let `Step::Close` review the close that this has begun.
+            // A close that this has begun is listed in `touched` for a review. `Step::Close` sees only the current
+            // pass.
             core.ends.touched.begin_pass();
         }
         Step::ScanSessions => sessions::step(core),
         Step::Close => confirmed_close::review_next(core, now),
         Step::Sweep => teardown::sweep(core),
-        // One more scan removes the accepted connections in steps, so that closing the listener finds none.
+        // The first time, one more scan removes the accepted connections in steps, so that closing the listener finds
+        // none. `is_confirmed` tells that scan that the closes are over.
         Step::CloseListeners(at) if !core.ends.stopping[at].is_confirmed => {
             core.ends.stopping[at].is_confirmed = true;
             core.ends.stops_scanned = core.ends.scan.begin(core.table.end());
@@ -298,8 +313,8 @@ fn take_step(core: &mut Core, step: Step, now: ClockTime) {
     }
 }
 
-/// Takes all steps that are possible at `now`, regardless of the turn budget. It never begins the stop of a leaving
-/// host, which is left to a turn.
+/// Takes all steps that are possible at `now`, regardless of the turn budget. It leaves `Step::Stop` to a turn, or
+/// [`unregister`] could stop the whole engine of a leaving host.
 pub(crate) fn finish_stops(core: &mut Core, now: ClockTime) {
     scan::after_call(core);
     core.ends.touched.begin_pass();
@@ -348,6 +363,7 @@ fn close_listening(core: &mut Core, socket: SocketIx) {
 /// Unregisters one topology: notifies its peers, ends its requests and connections, closes its sockets, and
 /// frees its names.
 pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
+    // Retry what full sockets have refused. Other queued records leave with the close, or with the next flush.
     flushing::flush_full(core);
     let until = last_records_until(core, core.clock_now().plus(CLOSE_LINGER));
     note_stopped(core, topology, LostReason::Unregistered, until);
@@ -360,6 +376,8 @@ pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
     }
     let Core { timers, table, .. } = core;
     timers.forget_retries(|intent| table.intent(intent).topology == topology);
+    // By default, the call itself scans all connections and closes what it can. Under `strict_budget` it must stay
+    // short, so it takes a few steps of the scan and leaves the rest to turns.
     scan::after_call(core);
     if !core.io.shared.is_strict() {
         finish_stops(core, core.watch.moment().now);
@@ -368,7 +386,8 @@ pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
     let now = core.watch.moment().now;
     core.logs.line(now, About::Topology, Level::Info, anonymous!("{}: {} unregistered", name, end.name()));
     if let TopologyEnd::Subscriber(state) = core.topologies.remove(topology) {
-        // Connections that end in later steps still need the subscriber's state, to report their gaps.
+        // `remove` frees the names, but keeps the topology's slot. Connections that end in later steps still need the
+        // subscriber's state there, to report their gaps.
         if core.ends.stopping(topology).is_some() {
             core.topologies.get_mut(topology).last_subscribing = Some(Box::new(state));
         }
@@ -405,6 +424,7 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
         }
     }
     if before != state {
+        // A session listener with TCP health checks keeps its port open only while the host takes work.
         accepting::wake_listeners(core);
         if state.is_leaving() {
             core.sessions.begin_scan();
@@ -413,12 +433,15 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
         core.log(About::Host, Level::Info, anonymous!("state: {}, was {}", state, before));
     }
     core.host.leaving = until.map(|until| Leaving { until, quiet_since: now });
+    // After `Preparing`, no connection becomes ready until the host serves, whatever states come between.
+    // `JustPrepared` makes the next turn open those that have waited.
     core.host.handlers = match (state, core.host.handlers) {
         (HostState::Preparing, _) => Handlers::Unprepared,
         (HostState::Serving, Handlers::Unprepared) => Handlers::JustPrepared,
         (_, handlers) => handlers,
     };
     scan::after_call(core);
+    // `Step::DrainSubscribers` would do this too, but only in a later step.
     if may_drain_subscribers(core) {
         draining::begin(core);
         scan::after_call(core);
@@ -436,7 +459,8 @@ fn may_drain_subscribers(core: &Core) -> bool {
         && !core.topologies.iter().any(|(index, _)| last_call::awaits_any(core, index))
 }
 
-/// Returns whether the host has finished the calls that it has got or made, and its accepted sessions have closed.
+/// Returns whether the host has finished the calls that it has got or made, and its accepted sessions have closed. A
+/// message is unfinished while the host has deferred confirming it to its sender.
 fn has_finished_calls(core: &Core) -> bool {
     core.unfinished() == Unfinished::default()
         && !core.sessions.has_accepted()

@@ -10,15 +10,22 @@
 //! ```
 //!
 //! 1. The engine reads the backlog into memory, until the stream is quiet or up to 700 ms have passed. This comes first
-//!    because cancelling the filters can destroy unread records. If the publisher has closed, its kernel answers with a
-//!    reset, and a publisher without markers ends its replay of retained records. The subscriber can foresee neither.
+//!    because cancelling the filters can destroy unread records in two ways, which the subscriber cannot foresee. A
+//!    closed publisher's kernel answers with a reset. And a running one without markers ends its replay of retained
+//!    records.
 //! 2. The engine cancels the host's filters on the wire. They stay in force locally, or the backlog would be discarded.
-//!    The beacon's filter stays at both ends, or the publisher would be declared dead.
+//!    The filter for the publisher's heartbeat, the *beacon*, stays at both ends, or the publisher would be declared
+//!    dead.
 //! 3. A numbered publisher on the direct transport acknowledges the cancel with a *marker*, behind all that it had
 //!    queued. That end is exact at any pace and round trip. For any other stream, 200 ms without a record count as the
 //!    end. The cancel does not restart that time, so an idle stream is done after 200 ms in all.
+//! 4. A marker can overtake records that wait under `keep_latest`. `Delivering` lasts until the host has got them.
 //!
-//! If the drain's deadline or the end of the connection cuts this short, the drain is incomplete (`Core::note_cut`).
+//! If the deadline or the end of the connection cuts this short, `Core::note_cut` marks the host's drain as incomplete.
+//!
+//! A *numbered* publisher sends sequence numbers, the id of its *run*, and regular *counts* of each topic's records,
+//! from which a subscriber detects gaps. A *classic* one sends only records and beacons, and a plain ZeroMQ PUB socket
+//! only records.
 
 use std::time::Duration;
 
@@ -108,7 +115,7 @@ fn begin_stream(core: &mut Core, index: ConnectionIx) {
     }));
     core.ends.streams.insert(connection, review_at);
     // Reading ahead goes on after the cancel, so that a slow handler here does not make a closing publisher miss its
-    // deadline. Under `keep_latest`, all input is read before any delivery anyway.
+    // deadline. Under `keep_latest` it would skip this socket, whose input is all read before any delivery anyway.
     core.rotation.set_read_ahead(connection.account, connection.latest.is_none());
 }
 
@@ -143,7 +150,7 @@ fn resume_stream(core: &mut Core, index: ConnectionIx) {
     catching_up::ask_again(core, index);
 }
 
-/// Returns when the next stream needs a review.
+/// Returns when the next stream needs a review. Watched time can fall behind the clock, so each turn asks again.
 pub(crate) fn need(core: &Core) -> Need {
     let at = core.ends.streams.earliest().map(|at| core.watch.moment().watches(at));
     Need::timer(DueReason::Watch, at).rechecked_if(at.is_some())
@@ -178,8 +185,8 @@ fn schedule_review(core: &mut Core, index: ConnectionIx, at: WatchTime) {
 /// Ends the present stage of a stream if that is possible, and returns the next one.
 fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<DrainStage> {
     let socket = socket_of(core, index)?;
-    // Only a ready publisher has shown whether it has markers. One that has disconnected needs no cancel: it is read
-    // until its connection ends.
+    // Only a ready publisher has shown whether it has markers. One that has disconnected stays in its stage, even in
+    // `Delivering`: it is read until its connection ends, and `note_end` then judges the stream.
     let connection = core.table.get_mut(index).filter(|it| it.is_live())?;
     let account = connection.account;
     let has_backlog = core.rotation.has_held(account) || connection.has_latest();
@@ -215,7 +222,8 @@ fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<Drain
 fn cancel(core: &mut Core, index: ConnectionIx, socket: SocketId) -> Option<DrainStage> {
     let connection = core.table.get_mut(index)?;
     let subscription = &mut connection.subscription;
-    // If the publisher has markers, the cancels are bracketed as one change, which it acknowledges.
+    // `last_change` is set only if the publisher has markers. The cancels are then bracketed as one change, which it
+    // acknowledges.
     subscription.last_change = subscription.last_change.map(ChangeId::next);
     if let Some(change) = subscription.last_change {
         catching_up::begin_change(&mut core.io, socket, change);
@@ -259,8 +267,9 @@ pub(super) fn handle_marker(core: &mut Core, index: ConnectionIx, marker: Marker
         return;
     }
     drain.stage = DrainStage::Delivering;
-    // Counts are ignored from now on. So no `Gap` will report the publisher's latest drops, or the records that this
-    // connection has ignored as a standby.
+    // Later counts include records from after the cancel, so they are ignored. No `Gap` will thus report the
+    // publisher's latest drops. Nor will one report what this connection has skipped while another led to the same
+    // publisher, if no counts have come since it took over (`lacks_counts`).
     let has_loss = marker.has_loss || subscription.lacks_counts;
     schedule_review(core, index, core.watch.moment().watched);
     if has_loss {
@@ -268,7 +277,8 @@ pub(super) fn handle_marker(core: &mut Core, index: ConnectionIx, marker: Marker
     }
 }
 
-/// Notes the end of a ready publisher's connection. The drain is incomplete if that has cut the stream short.
+/// Notes the end of a ready publisher's connection. The drain is incomplete if that has cut the stream short. Outside a
+/// drain, `Core::note_cut` does nothing.
 pub(super) fn note_end(core: &mut Core, index: ConnectionIx, end: End) {
     let Some(connection) = core.table.get(index) else { return };
     let subscription = &connection.subscription;
