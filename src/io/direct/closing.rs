@@ -15,15 +15,20 @@
 //!
 //! # The turn budget must not cause loss
 //!
-//! Under a strict budget, output can miss its deadline although the socket has room. So at the deadline a link writes
-//! all that its socket takes. And whenever the last byte is written under that budget, the peer gets at least
-//! [`CLOSE_LINGER`] to read it. For example, a link with a deadline at 200 ms that writes its last byte at 190 ms stays
-//! until 390 ms. If its socket still refuses output at 200 ms, the peer is too slow, and that output is dropped.
+//! With the setting `strict_budget`, writes wait for the turn budget, so output can miss its deadline although the
+//! socket has room. So at the deadline a link writes all that its socket takes. And the peer gets at least
+//! [`CLOSE_LINGER`] from the last write to read it. For example, a link with a deadline at 200 ms that writes its last
+//! byte at 190 ms stays until 390 ms. If its socket still refuses output at 200 ms, the peer is too slow, and that
+//! output is dropped.
+//!
+//! The extra time makes up only for the budget. Without that setting, and for a refusal, there is a last write too, but
+//! the deadline never moves, even if the host was away.
 //!
 //! # Listeners
 //!
-//! The caller closes the links that it has adopted. A closed listener's subscribers and other pending connections may
-//! be thousands, so a scan closes them, one per step. The listener is freed after the last of them.
+//! The caller closes the links that it has *adopted*, which are those with an `owner`. That leaves a closed listener
+//! with its subscribers, and with *pending* connections, which are accepted but not yet established. They may be
+//! thousands, so a scan closes them, one per step. The listener is freed after the last of them.
 
 use std::time::Duration;
 
@@ -213,7 +218,7 @@ impl Direct {
         match publisher.zip(link.subscriber) {
             // A closing link writes only the subscriber's queue, so staged messages must be written or queued first.
             Some((publisher, number)) => publisher.write_staged(shared, &mut self.links, number),
-            // The caller has adopted this pending connection, and will close it.
+            // An adopted link is still pending until its first record is received. The caller will close it.
             None if link.owner.is_some() => return,
             None => return self.remove(shared, index),
         }
@@ -240,7 +245,8 @@ impl Direct {
     }
 
     /// Closes a subscriber's link if necessary, and brings its deadline forward. With output left, the deadline is now,
-    /// so [`Direct::end_overdue`] makes the last write. Otherwise the subscriber gets at most [`CLOSE_LINGER`] to read.
+    /// so [`Direct::end_overdue`] makes the last write. Otherwise that write is past, and [`CLOSE_LINGER`] from now is
+    /// enough.
     fn shorten_linger(&mut self, shared: &mut Shared, index: u32) {
         let now = self.clock.now();
         self.close_link(shared, index, CloseTerms::for_subscriber(now.plus(CLOSE_LINGER)));
@@ -255,6 +261,8 @@ impl Direct {
         let CloseTerms { linger, until, is_confirmed } = terms;
         self.release_pending_slot(shared, index);
         let link = &mut self.links.all[index];
+        // A linger protects only records that we have sent. The caller can send on a poisoned link, but does not yet
+        // know one that awaits its first record.
         let can_carry_records = match link.stage {
             Stage::Closing { .. } => return,
             Stage::Open(_) | Stage::Poisoned(_) | Stage::Subscribed => true,
@@ -277,8 +285,10 @@ impl Direct {
             Shutdown::AfterOutput
         };
         link.stage = Stage::Closing { shutdown, is_confirmed };
+        // The caller receives no more, so the link must not be reported to it as readable.
         link.listing = Listing::Quiet;
-        // An accepted link has no further event, so the caller forgets it now.
+        // The caller forgets an accepted link now, so no event that is still queued may reach its owner. The caller
+        // keeps a dialled link until `Stopped`.
         if link.listener.is_some() {
             link.owner = None;
         }
@@ -331,7 +341,8 @@ impl Direct {
     /// Drops the buffered input, reads once, and drops those bytes too.
     fn discard_input(&mut self, shared: &mut Shared, index: u32) -> Filled {
         self.links.all[index].input.discard(&mut shared.pool);
-        let filled = self.links.read(shared, index, 1, DISCARDED_BYTES_MAX);
+        let bytes_needed = 1;
+        let filled = self.links.read(shared, index, bytes_needed, DISCARDED_BYTES_MAX);
         self.links.all[index].input.discard(&mut shared.pool);
         filled
     }
@@ -342,8 +353,8 @@ impl Direct {
         self.linger_deadlines.first().map(|(at, _)| at)
     }
 
-    /// Frees a link whose linger is over. It gets a last write first, because the socket may have gained room while the
-    /// host was away.
+    /// Frees a link whose linger is over, or whose publisher has given up, perhaps before the link began to close. It
+    /// gets a last write first, because the socket may have gained room while the host was away.
     fn force_close(&mut self, shared: &mut Shared, index: u32) {
         self.step_close_unbudgeted(shared, index);
         if self.links.all.at(index).is_some() {
@@ -376,6 +387,7 @@ impl Direct {
         while self.is_closing_listeners() {
             self.close_next_link(shared);
         }
+        // Write the output that waits for a step, oldest first.
         self.flush_old(shared, shared.quota());
         // One step per link. A flooded link queues itself again, so the queue might never become empty.
         for _ in 0..self.links.step_queue.len() {
@@ -393,7 +405,8 @@ impl Direct {
     }
 }
 
-/// Returns whether a closing link still has output to write before its shutdown.
+/// Returns whether a closing link still has output to write before its shutdown. A refusal has no shutdown, so this is
+/// false for it.
 fn has_output_left(link: &Link) -> bool {
     matches!(link.stage, Stage::Closing { shutdown: Shutdown::AfterOutput, .. })
 }
@@ -410,6 +423,8 @@ fn end_event(link: &Link, failure: Failure) -> SocketEvent {
     match link.stage {
         Stage::Handshaking(Handshake { awaited: Awaited::Connection, .. }) => SocketEvent::Unreachable,
         Stage::Handshaking(_) => SocketEvent::HandshakeFailed(failure_below_zmtp(link).unwrap_or(failure)),
+        // The caller does not know this link, so corrupt shared memory can be reported only as a failed handshake of
+        // the listener. A plain close after a complete handshake is no failure.
         Stage::AwaitingFirstRecord(_) if link.is_corrupt() => SocketEvent::HandshakeFailed(Failure::Broken),
         _ if link.is_corrupt() => SocketEvent::Corrupted,
         _ => SocketEvent::Disconnected,

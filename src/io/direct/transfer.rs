@@ -1,5 +1,6 @@
 //! The traffic of a link after its handshake: records in both directions, subscription filters, and ZMTP commands such
-//! as PING. "The caller" is the engine above `io`.
+//! as PING. "The caller" is the engine above `io`. An accepted link is a *pending connection* until its first record is
+//! received. It can time out or be evicted, but only while it waits for its dialler and not for us.
 //!
 //! # Receiving
 //!
@@ -69,8 +70,8 @@ enum FilterStream {
     Ended,
 }
 
-/// Returns the size of the read buffer for records. Under a strict budget a read takes at most 64 KiB, so zeroing a
-/// new buffer of the full size would waste time.
+/// Returns the size of the read buffer for records. With the setting `strict_budget` a read takes at most 64 KiB, so
+/// zeroing a new buffer of the full size would waste time.
 fn read_buffer_bytes(shared: &Shared) -> usize {
     if shared.is_strict() { READ_BUFFER_BYTES / 2 } else { READ_BUFFER_BYTES }
 }
@@ -88,12 +89,13 @@ impl Direct {
         let index = key.index();
         let into = into.begin_framed();
         match self.links.all.get_mut(key).filter(|link| matches!(link.stage, Stage::Open(_))) {
-            // Even without input, a prefetch must be finished, and a pending connection must note that it waits for its
-            // dialler again.
+            // A shortcut for an empty link. A pending connection must get to `note_filled` instead. The test of
+            // `prefetch_bytes` is defensive, here and in `read_record`: a prefetch always has buffered input.
             Some(link) if link.input.is_exhausted() && link.prefetch_bytes == 0 && !link.is_pending => {
                 link.listing = Listing::Quiet;
             }
             Some(link) => {
+                // The caller keeps asking now, so new input need not list the link.
                 link.listing = Listing::Taken;
                 return self.read_record(shared, index, into);
             }
@@ -150,6 +152,7 @@ impl Direct {
             return Some(true);
         }
         let index = self.links.is_reader_repeated.then_some(self.links.last_reader)?;
+        // A link that is not `Quiet` gets a receive anyway.
         let link = self.links.all.at_mut(index).filter(|link| {
             matches!(link.stage, Stage::Open(_))
                 && link.listing == Listing::Quiet
@@ -201,7 +204,8 @@ impl Direct {
                 } else if link.is_pending {
                     self.note_first_record(shared, index);
                 }
-                // The close may be unreported: a write may have found it, or the link was still pending.
+                // The caller must know of a close before the backlog is read, or it could declare the peer dead
+                // meanwhile. No poll has reported it if a write found it, or the link was pending. Repeats are ignored.
                 if has_peer_closed {
                     self.report_ending(index);
                 }
@@ -211,11 +215,13 @@ impl Direct {
             into.clear(&mut shared.pool);
             // The decoder reports a command between the frames of a message only once, so stopping would lose it.
             let may_stop = !matches!(decoded, Decoded::Command { used: 0, .. });
-            // A strict budget has interrupted a large record. The rotation may continue with this link at once.
+            // Only a strict budget makes `cost_max` this small. It has interrupted a large record, and `Unfinished`
+            // lets the rotation continue with this link.
             if may_stop && commands == 0 && (cost_max..READ_BYTES_MAX).contains(&cost) {
                 return Reading::Unfinished;
             }
-            // The link has spent its step on commands, or has read `READ_BYTES_MAX`. Other links should go first.
+            // The link has spent its step on commands, or has read `READ_BYTES_MAX`. `PassedOver` lets other links go
+            // first.
             if may_stop && (cost >= cost_max || commands > RECEIVED_COMMANDS_MAX) {
                 return Reading::PassedOver;
             }
@@ -253,6 +259,8 @@ impl Direct {
         let link = &mut self.links.all[index];
         match filled {
             Filled::Bytes(read) => {
+                // A command counts as a read of 0 bytes. It cannot hide a gap, because `read_record` has already
+                // decided about a prefetch for buffered input.
                 let is_first_read_after_gap = link.long_gaps_seen != self.long_gaps;
                 link.long_gaps_seen = self.long_gaps;
                 // A socket that was not full has held nothing back in the peer's kernel.
@@ -262,7 +270,8 @@ impl Direct {
             }
             Filled::Empty => {
                 link.listing = Listing::Quiet;
-                // The dialler owes the rest of a large first record, so it can time out or be evicted again.
+                // The link has waited for us since the caller was told of it. Now the dialler owes the rest of a large
+                // first record. Noting that again would restart the eviction timer with each trickle of bytes.
                 if link.is_pending && !link.awaits_dialler {
                     self.await_dialler(shared, index);
                 }
@@ -272,14 +281,18 @@ impl Direct {
     }
 
     /// Prefetches for one step. Returns whether the prefetch is complete: the socket has no more input, the buffer
-    /// holds [`PREFETCH_BYTES`], or the reads have cost that much.
+    /// holds [`PREFETCH_BYTES`], or the reads have reported that much.
+    ///
+    /// The first limit bounds memory and the second bounds work: a TLS read that has processed much ciphertext for few
+    /// bytes is reported as a full read.
     #[cold]
     fn prefetch(&mut self, shared: &mut Shared, index: u32) -> bool {
         let mut cost = 0;
         while cost < shared.step_bytes {
             let filled = self.links.read(shared, index, 1, PREFETCH_BYTES);
             let Link { input, prefetch_bytes, .. } = &mut self.links.all[index];
-            // Each read opens TCP's receive window, so more may follow even a short read.
+            // Each read opens TCP's receive window, so more may follow even a short read. `max` keeps a known
+            // `UntilEof`.
             input.unread = input.unread.max(Unread::Maybe);
             match filled {
                 Filled::Bytes(bytes)
@@ -360,7 +373,8 @@ impl Direct {
     ) -> Result<(), SendRefused> {
         let link = self.links.all.get_mut(socket.0).ok_or(SendRefused::NoSocket)?;
         match (&link.stage, to) {
-            // A dialling ROUTER reaches a listener only by the identity that the listener has shown.
+            // A dialling ROUTER reaches a listener only by the identity that the listener has shown. The caller always
+            // names a listener by one byte.
             (
                 Stage::Open(PeerInfo { identity, .. }) | Stage::Poisoned(PeerInfo { identity, .. }),
                 Some([wanted]),
@@ -412,7 +426,8 @@ impl Direct {
         let result = self.read_filters(shared, index);
         let publisher = listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
         if let Some((publisher, number)) = publisher.zip(self.links.all[index].subscriber) {
-            // The marker acknowledges the changes. If a later step sent it, records or counts could get in between.
+            // The marker acknowledges the changes. If a later step sent it, a record could overtake it, and the
+            // subscriber could conclude that this publisher has no markers (WIRE.md).
             publisher.send_marker(shared, &mut self.links, number);
             publisher.list_replay(number);
         }

@@ -12,7 +12,7 @@
 //! 100 KiB unread, that is 2 s + 3 s.
 //!
 //! A drain ([`draining`](super::draining)) uses the same wait, but keeps the session open during it, so that input is
-//! still delivered. An end that may have lost input makes the drain incomplete.
+//! still delivered. An end that may have lost input is a *cut*, and makes the drain incomplete.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -58,7 +58,7 @@ enum Teardown {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Reset {
     Always,
-    /// Only if output is still queued, or much may be in flight.
+    /// Only if output is still queued, or the link began to linger with more than [`LEFTOVER_BYTES_MAX`] in flight.
     IfBacklogged,
 }
 
@@ -89,7 +89,8 @@ pub(crate) fn reset(core: &mut Core, key: Key) -> bool {
         return false;
     }
     link.output.clear(core.io.pool());
-    // In a drain, this makes `remove` count the packets in the socket even if no poll has reported them.
+    // This makes `may_have_unread_input` true, so a drain counts the packets in the socket even if no poll has reported
+    // them.
     link.reading.is_stopped = true;
     let end = SessionEnd::Closed(CloseReason::TransportError);
     let was_open = close_as(core, key, end, "".into(), Teardown::Abort(Reset::Always));
@@ -118,7 +119,7 @@ fn close_as(
     let group_key = link.group;
 
     // Loss is judged by the real cause. But after a drain's notice, the host is told that the drain has ended the
-    // session, unless the host has closed the session itself.
+    // session, unless the host has closed the session itself, which includes `close_untrusted`.
     let is_cut = may_lack_packets(link, end);
     group.is_drain_cut |= is_cut && group.is_draining;
     if has_drain_notice && !matches!(end, SessionEnd::Closed(_) | SessionEnd::Untrusted) {
@@ -160,11 +161,13 @@ fn close_as(
     if end == SessionEnd::UnfinishedFrame {
         input::discard(core, key);
     }
-    // A dialler sends a drain's notice only at the stop, which has kept the dialler just for this session.
+    // A dialler sends a drain's notice only while the engine stops. The stop could not free the dialler while this
+    // session was open.
     if has_drain_notice && session.is_dialled {
         core.sessions.groups.remove(group_key);
     }
-    // On delivery, `Abandoned` expands to one event for each remaining request.
+    // On delivery, `Abandoned` expands to one event for each remaining request. If these are an earlier session's, its
+    // own `Abandoned` ends them first, and this one yields nothing.
     if core.sessions.requests.has_any(key.index()) {
         core.emit(HostEvent::Abandoned(key));
     }
@@ -233,12 +236,14 @@ pub(super) fn close_timeout(link: &mut SessionLink, end: SessionEnd, now: WatchT
     let grace = match end {
         // The silence time-out has already included time for reading.
         SessionEnd::Silent => return LINGER,
-        // A healthy client may be in such a pause just now, for example to load a level.
+        // A healthy client may be in such a pause just now, for example to load a level. When the engine stops, the
+        // stop's deadline replaces this time-out (`scan.rs`).
         SessionEnd::Closed(_) | SessionEnd::Drained if allows_long_pauses => link.limits.silence_time_max,
         _ => LINGER,
     };
     link.update_progress(now);
-    let timeout = grace + link.limits.transit_time(link.unread());
+    let output_unread_by_peer = link.unread();
+    let timeout = grace + link.limits.transit_time(output_unread_by_peer);
     // A full socket gets at least the time that it would get in an open session.
     if link.writing.full_since.is_some() { timeout.max(link.limits.write_time()) } else { timeout }
 }
@@ -252,6 +257,7 @@ pub(super) fn send_notice(core: &mut Core, key: Key, reason: CloseReason, text: 
     if is_upgrade_unanswered && link.is_websocket_server() {
         link.websocket = None;
         link.output.clear(core.io.pool());
+        // The upgrade is refused, so further input is neither parsed nor counted as packets.
         link.session = None;
         let status = if reason == CloseReason::Drain { Status::Unavailable } else { Status::Forbidden };
         return output::append(core, key, |_, out| http::emit_response(status, text, true, out));
@@ -269,11 +275,13 @@ pub(super) fn await_close(core: &mut Core, key: Key, timeout: Duration) -> Linge
     let link = &mut core.sessions.links[key.index()];
     // An older watermark does not cover what arrives during this wait.
     link.reading.watermark = None;
-    // If the socket is empty now, earlier traffic is no sign of a backlog and must not prolong the wait.
+    // `input::has_handled_backlog` takes much input since these positions as a sign of a backlog. If the socket is
+    // empty now, earlier traffic must not count.
     if !may_have_unread_input(link, &core.rotation) {
         link.reading.watermark_positions = [link.stream.position(); 2];
     }
     if link.output.is_empty() {
+        // The silence that `reads_until` allows begins now. With output left, the last flush does this.
         link.note_last_write(core.watch.moment().watched);
     }
     // No reply can follow the last frame, so held requests need not wait for room any more.
@@ -283,7 +291,8 @@ pub(super) fn await_close(core: &mut Core, key: Key, timeout: Duration) -> Linge
     Linger { until, has_much_in_flight: link.unread() > LEFTOVER_BYTES_MAX, ..Linger::default() }
 }
 
-/// Returns whether input may wait in a link's socket. To the rotation, a stopped read looks like an empty socket.
+/// Returns whether input may wait in a link's socket. `is_stopped` means that we have paused reading, which to the
+/// rotation looks like an empty socket.
 fn may_have_unread_input(link: &SessionLink, rotation: &Rotation<Inbound>) -> bool {
     link.reading.is_stopped || !rotation.is_empty(link.account)
 }
@@ -300,8 +309,8 @@ pub(super) fn linger(core: &mut Core, key: Key, timeout: Duration) {
     }
     let linger = begun.unwrap_or_else(|| await_close(core, key, timeout));
     core.io.shared.acceptors.leave(PendingConnection::Session(key));
-    let has_slot = core.sessions.begin_closing(key, linger);
-    // One call can close many sessions, so a strict budget leaves their writes to later steps.
+    let is_within_linger_limits = core.sessions.begin_closing(key, linger);
+    // One call can close many sessions, so the setting `strict_budget` leaves their writes to later steps.
     if !core.io.shared.is_strict() {
         output::flush(core, key);
     }
@@ -313,7 +322,7 @@ pub(super) fn linger(core: &mut Core, key: Key, timeout: Duration) {
     }
     let is_shut_down = output::shut_down_if_flushed(link);
     let have_both_closed = is_shut_down && link.reading.end == InputEnd::Read;
-    if have_both_closed || !has_slot {
+    if have_both_closed || !is_within_linger_limits {
         flush_and_remove(core, key);
     }
 }
@@ -342,6 +351,7 @@ pub(super) fn check_linger(core: &mut Core, key: Key) {
 
 /// Decides whether a link keeps waiting for its peer's close. May take a watermark.
 fn review_linger(link: &mut SessionLink, rotation: &mut Rotation<Inbound>, now: WatchTime) -> LingerState {
+    // The session has ended, and either both sides have closed or `remove` has packets left to count.
     if link.is_over() {
         return LingerState::Finished;
     }
@@ -398,6 +408,8 @@ pub(super) fn end_at_stop(core: &mut Core, key: Key) {
     output::note_deferred_write(core, key);
     core.unbudgeted(|core| output::flush(core, key));
     let Some(link) = core.sessions.links.get(key) else { return };
+    // `is_strict` is false within `Core::unbudgeted`, as in the engine's final turn, even if a write was deferred
+    // before.
     let may_wait = link.output.is_empty() && core.io.shared.is_strict();
     match link.writing.deferred_write_at.map(|at| at.plus(io::CLOSE_LINGER)) {
         Some(until) if may_wait && until > core.watch.moment().now => {
@@ -479,7 +491,8 @@ fn count_unhandled(core: &mut Core, key: Key) -> Count {
         return Count::Done;
     }
     // During this link's share, the turn may hold bytes that come before those in the socket. Without them the frame
-    // boundaries are unknown, so the count waits for a later step.
+    // boundaries are unknown, so the count waits for a later step. A turn that has read the end of the input has
+    // handled all whole frames.
     let is_in_handler = core.rotation.serves(link.socket) && link.reading.end != InputEnd::Read;
     let step_bytes = if is_in_handler { 0 } else { core.io.shared.step_bytes as u64 };
     count_unread(link, step_bytes, unhandled, core.io.pool())

@@ -4,6 +4,9 @@
 //! session has closed, or if its listener has an input budget. Unread bytes stay in the kernel, and TCP's flow control
 //! stops the client.
 //!
+//! A *closing* link has ended its session, but keeps `link.session` and parses on, to see pongs and to count unhandled
+//! packets. [`discard`] ends that.
+//!
 //! # The input budget
 //!
 //! If sessions took memory byte by byte, partial frames could fill the budget, and none could be completed. So a
@@ -47,8 +50,9 @@ pub(crate) fn read_limit(core: &mut Core, key: Key) -> usize {
     let is_holding = link.is_holding();
     let mut bytes = if is_holding { HELD_BYTES_MAX.saturating_sub(link.input.len()) } else { READ_BYTES };
     let has_flooded = matches!(link.stage, Stage::Closing(linger) if linger.late_bytes >= LATE_BYTES_MAX);
-    // A flood is still read if its end has been reported. An engine that stops reads on too: it has nobody else to
-    // serve, and would otherwise wait until its deadline for the close behind the flood.
+    // A flood is still read once the poller or a failed write has shown the connection's end, because the rest is
+    // finite. An engine that stops reads on too: it has nobody else to serve, and would otherwise wait until its
+    // deadline for the close behind the flood.
     if has_flooded && link.reading.end == InputEnd::Unknown && closes_at.is_none() {
         bytes = 0;
     }
@@ -106,8 +110,8 @@ fn release_or_enqueue(port: &mut Port, link: &mut SessionLink, index: u32, consu
         link.reading.reserved = kept.min(whole_frames_end);
         let ticket = port.oldest.get(index).unwrap_or(port.next_ticket);
         port.next_ticket += 1;
-        // An ended connection has delivered all its bytes, so it needs the memory only for a moment, unless a held
-        // request blocks it.
+        // All bytes of an ended connection are in our kernel, so it needs the memory only for a moment, unless a held
+        // request blocks it. It goes first, because its session stays open until those bytes are read.
         let is_brief = link.reading.end != InputEnd::Unknown && !link.is_holding();
         let rank = if is_brief { ENDED_RANK } else { link.reading.wanted };
         port.oldest.set(index, ticket);
@@ -150,7 +154,7 @@ fn grant_reservations(
 pub(super) fn discard(core: &mut Core, key: Key) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     link.session = None;
-    // Pongs can no longer be recognised, so any input must count as a sign that the peer reads.
+    // Pongs can no longer be recognised. With `None`, `reads_until` takes any input as a sign that the peer reads.
     link.progress.pong_at = None;
     link.input.clear(core.io.pool());
     update_reservation(core, key, 0);
@@ -160,6 +164,8 @@ pub(super) fn discard(core: &mut Core, key: Key) {
 /// watermark, so later input postpones nothing. The call after a `true` takes a new one.
 ///
 /// `deadline` only tells one wait from another. It is not compared with the clock.
+///
+/// On a dialled session, input also counts as handled if [`read_ahead`] has only buffered it.
 pub(super) fn has_handled_to_watermark(
     link: &mut SessionLink,
     rotation: &mut Rotation<Inbound>,
@@ -198,11 +204,15 @@ pub(super) fn has_handled_backlog(
 
 /// Reads once towards a watermark, without calling the host.
 ///
-/// A link with pending requests buffers its input, to find the responses that must prevent a time-out. Any other link
-/// reads at most one byte. Either its socket is empty and the watermark is reached, or it has input, which is left to
-/// its shares of the rotation.
+/// A link with pending requests buffers its input, to find the responses that must prevent a time-out. Only diallers
+/// send requests, and they have no input budget. Their bound is `is_full`, 4 MiB of buffered frames. A request whose
+/// response lies behind that can time out.
+///
+/// Any other link reads at most one byte. Either its socket is empty and the watermark is reached, or it has input,
+/// which is left to its shares of the rotation.
 pub(crate) fn read_ahead(core: &mut Core, index: u32) {
     let link = &mut core.sessions.links[index];
+    // If this session has sent no request, those under its index belong to an earlier session.
     let awaits_responses =
         link.open().is_some_and(|open| open.has_sent_request) && core.sessions.requests.has_any(index);
     let bytes = if awaits_responses && !link.is_full() {
@@ -218,8 +228,12 @@ pub(crate) fn read_ahead(core: &mut Core, index: u32) {
         link.scan(&core.sessions.requests);
         // The frames are charged when they are handled, but the time of this read counts now.
         core.rotation.note_uncharged_step();
-    } else if core.rotation.emptied() {
-        link.stream.clear_watermark();
+    } else {
+        // Tell the rotation that the socket is empty. At a watermark it only seems so, until that is cleared.
+        let is_at_watermark = core.rotation.emptied();
+        if is_at_watermark {
+            link.stream.clear_watermark();
+        }
     }
 }
 

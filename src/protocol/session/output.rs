@@ -6,16 +6,21 @@
 //! one system call. Broadcasts and replaceable pushes are [written through](write_through) instead: they are encoded
 //! once, and only what the socket does not take is copied. Bytes bypass a queue only if it is empty, which keeps their
 //! order. Under a strict turn budget, a [`Quota`] limits what one step writes, and the rest stays on the flush list.
+//! `begin_pass` marks all entries of that list as old, which leaves them to [`flush_old`].
 //!
 //! # Backpressure
 //!
 //! A queue takes frames while it is shorter than `queue_bytes_max`. All queues of a listener also share a memory
-//! budget. When clients that do not read have used that up, healthy clients must still be served. So a queue then takes
-//! a frame in three cases:
+//! budget, to which a waiting queue is [charged](charge). When clients that do not read have used that up, healthy
+//! clients must still be served. So a queue then takes a frame in three cases:
 //!
 //! * It is empty.
 //! * It has less than an equal part of the budget: 256 KiB, if 1,024 sessions share 256 MiB.
-//! * It began to fill only when the budget was nearly used up, and the reserve for such queues has room.
+//! * It began to fill only when the budget was nearly used up, and the reserve for such queues has room. The reserve
+//!   is an eighth on top of the budget.
+//!
+//! A full queue may still take a [small payload behind large ones](fits_behind_bulk), a
+//! [replacement](fits_as_replacement), or a few replies, which are its *overdraft* (`calls.rs`).
 //!
 //! After a refused send, the host gets `Writable` once the queue has room and is at most half full.
 
@@ -181,6 +186,7 @@ pub(super) fn write_through(core: &mut Core, key: Key, shared: &mut SharedPush<'
     }
     let is_next = link.output.is_empty();
     let is_replacement = is_latest && link.output.find_latest(name).is_some();
+    // `note_payload` records a position at the end of the queue, but a replacement takes the position of the old push.
     if !is_replacement {
         link.output.note_payload(payload_bytes);
     }
@@ -293,13 +299,15 @@ pub(super) fn fits_as_replacement(sessions: &mut Sessions, key: Key, packet: &Pa
 
 /// Queues the ping of a heartbeat, and any pongs that are owed.
 pub(super) fn ping(core: &mut Core, key: Key) {
-    // With a ping behind it, the response could no longer be replaced by an HTTP refusal.
+    // With a ping behind it, the acceptance of a WebSocket upgrade could no longer be replaced by an HTTP refusal.
     if withholds_upgrade_response(core, key) {
         return;
     }
     send_owed_pongs(core, key);
     let has_room = has_room(core, key);
     let Some((link, _)) = core.sessions.open(key) else { return };
+    // The first unanswered ping fixes the peer's time for reading up to it. If later pings did, steady pushes would
+    // extend a dead peer's time.
     if link.open().is_some_and(|open| open.unanswered_pings == 0) {
         link.begin_silence();
     }
@@ -358,6 +366,9 @@ pub(super) fn append_control(core: &mut Core, key: Key, emit: fn(&mut WebSocket,
 
 /// Updates what a queue counts against its listener's budget: its memory while it waits for a full socket or on the
 /// flush list, and otherwise nothing.
+///
+/// Joining the flush list does not call this. A queue is first charged when its socket is full, or when it grows by a
+/// shared push or under a strict budget. So a single frame that only waits for its flush is not counted.
 #[inline(never)]
 fn charge(sessions: &mut Sessions, key: Key) {
     let Some(link) = sessions.links.get_mut(key) else { return };
@@ -385,6 +396,7 @@ pub(crate) fn flush_new(core: &mut Core, quota: Quota) {
 /// Flushes the links on the flush list, oldest first, as far as `quota` allows.
 pub(crate) fn flush_old(core: &mut Core, quota: Quota) {
     loop {
+        // A link that the last flush has listed again becomes old too.
         core.sessions.unflushed.begin_pass();
         if !core.io.shared.allows(quota) {
             return;
@@ -419,6 +431,7 @@ pub(super) fn flush(core: &mut Core, key: Key) {
 
 #[inline]
 fn write_queue(core: &mut Core, key: Key, entry: ListEntry) {
+    // The test of `events` only saves time. A withheld link is listed again when `Opened` is delivered.
     let is_withheld = !core.events.is_empty() && withholds_upgrade_response(core, key);
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     if entry == ListEntry::Popped {
@@ -438,6 +451,8 @@ fn write_queue(core: &mut Core, key: Key, entry: ListEntry) {
             core.sessions.unflushed.push(key);
         }
     }
+    // A close or a drain waits for the last write, and the host or an overdraft waits for room. A session that holds
+    // requests for lack of room always has an overdraft.
     let is_flush_awaited =
         link.open().is_none_or(|open| open.notice.is_some() || open.wants_room || open.overdraft > 0);
     if is_flush_awaited || link.writing.full_since.is_some() || link.writing.memory > 0 {
@@ -513,12 +528,13 @@ fn note_flushed(core: &mut Core, key: Key) {
     let moment = core.watch.moment();
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     if link.linger().is_some() && link.output.is_empty() {
+        // The peer could not read the last frame before now, so its silence counts from here.
         link.note_last_write(moment.watched);
     }
     let is_shut_down = shut_down_if_flushed(link);
-    let is_over = is_shut_down && link.is_over();
+    let have_both_closed = is_shut_down && link.is_over();
     // A queue begins in a large spare buffer, so that it need not grow. But the budget counts capacity, so once half of
-    // it is used, a queue shrinks before it is first charged.
+    // the budget is used, a queue shrinks before it is first charged.
     let is_budget_half_used = |group: &Group| group.queue_memory > group.limits.queue_budget() / 2;
     if link.writing.memory == 0 && core.sessions.groups.get(link.group).is_some_and(is_budget_half_used) {
         link.output.shrink(core.io.pool());
@@ -527,7 +543,7 @@ fn note_flushed(core: &mut Core, key: Key) {
         charge(&mut core.sessions, key);
     }
     // Callers go on using the link after a flush, so its removal is left to the timer.
-    if is_over {
+    if have_both_closed {
         core.sessions.set_link_timer(key, moment.now);
     }
     resume_if_room(core, key);
@@ -556,6 +572,7 @@ fn resume_if_room(core: &mut Core, key: Key) {
 /// Shuts down the socket's writing half if the link's last frame is written. Returns whether that half is shut down.
 #[inline]
 pub(super) fn shut_down_if_flushed(link: &mut SessionLink) -> bool {
+    // A link lingers from when its last frame is queued: at its close, or at a drain's notice while it is still open.
     let has_written_last_frame = link.linger().is_some() && link.output.is_empty();
     // A browser drops its unsent messages when the connection ends. So in a drain, an accepted WebSocket keeps both
     // halves until its session closes.

@@ -13,10 +13,11 @@
 //! | `EUR/USD` | 26, but owed | sent |
 //!
 //! So a finished replay has covered every topic of its filter, and no message has followed a newer one of its topic.
+//! Only then may the *marker* follow, which tells the subscriber that it has caught up (`markers.rs`).
 //!
 //! A replay is paced: its messages enter the queue in *rounds* of up to 128 messages or 64 KiB, and the next round
 //! begins when the last has left. So new messages never wait behind much of a replay. A round enters even a full queue,
-//! or a fast feed would starve the replay.
+//! or a fast feed would starve the replay. Once queued, its messages count against the queue's bound like any others.
 
 use std::collections::BTreeMap;
 
@@ -62,7 +63,7 @@ impl Replay {
     }
 }
 
-/// The retained messages that have entered a queue since it last held none.
+/// The messages that replays have queued in this round. The round is over when all of them have left the queue.
 #[derive(Default)]
 pub(super) struct Round {
     pub(super) messages: usize,
@@ -72,7 +73,9 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Returns whether the round takes another message. It leaves at least half of a queue to new messages.
+    /// Returns whether the round takes another message. A round is at most half of `queue_max`, which is at least 2, so
+    /// a replay alone never fills a queue. `UNBOUNDED` turns pacing off, for a closing publisher and for
+    /// [`Publisher::queue_replays_at_once`].
     fn has_room(&self, queue_max: usize) -> bool {
         queue_max == UNBOUNDED
             || (self.messages < ROUND_MESSAGES_MAX.min(queue_max / 2) && self.bytes < ROUND_BYTES_MAX)
@@ -92,7 +95,8 @@ pub(super) struct FilterReplay {
     /// The topic at which the replay resumes. Its first `filter_bytes` are the filter.
     next_topic: Prefix,
     filter_bytes: usize,
-    /// Whether the subscriber has cancelled the filter, which stays until the end of this replay (`markers.rs`).
+    /// Whether the subscriber has cancelled the filter, which stays until the end of this replay. A draining subscriber
+    /// cancels its filters, and must still get all that was due to it.
     pub(super) is_cancelled: bool,
     /// Whether the replay has no filter of its own, but sends exactly the topics of all older filters again.
     is_repeat: bool,
@@ -120,8 +124,8 @@ impl Subscriber {
 }
 
 impl Publisher {
-    /// Begins to send the retained messages of all of a subscriber's filters again. A subscriber asks for that when a
-    /// standby connection takes over, whose messages it has ignored so far.
+    /// Adds a replay of all of a subscriber's filters, which [`Publisher::list_replay`] must then schedule. A
+    /// subscriber asks for that when a standby connection takes over, whose messages it has ignored so far.
     pub(super) fn repeat_replays(&mut self, slot: u32) {
         let subscriber = &mut self.subscribers[slot as usize];
         if self.retained.is_some() {
@@ -179,7 +183,7 @@ impl Publisher {
     }
 
     /// Queues the rest of the replays for the filters up to `serial`, without pacing. A queue holds only store keys, so
-    /// no message is copied.
+    /// no message is copied. The caller must have written or queued the staged messages.
     pub(super) fn queue_replays_at_once(&mut self, links: &Links, slot: u32, serial: u64) {
         while self.subscribers[slot as usize].replay.has_filters_up_to(serial) {
             self.queue_for_filters(slot, UNBOUNDED);
@@ -199,7 +203,8 @@ impl Publisher {
         }
     }
 
-    /// Takes one step over the topics that a subscriber is owed, and queues those that it still wants.
+    /// Takes one step over the topics that a subscriber is owed, and queues those that it still wants. The caller must
+    /// have written or queued the staged messages.
     pub(super) fn queue_owed(&mut self, slot: u32) {
         let Some(retained) = &self.retained else { return };
         let subscriber = &mut self.subscribers[slot as usize];
@@ -208,6 +213,8 @@ impl Publisher {
                 return;
             }
             let Some(version) = subscriber.replay.owed.take() else { return };
+            // A version names one message. A stale one was sent early, forgotten, or replaced by a message that was not
+            // dropped: another drop would have updated this entry.
             let Some(stored) = retained.get(version) else { continue };
             if subscriber.wants(zmtp::head_of(self.store.get(stored)), &self.filters) {
                 subscriber.queue_retained(stored, &mut self.store);
@@ -237,7 +244,8 @@ impl Publisher {
                 let has_older_filter = self.filters.prefixes_of(topic).any(is_older);
                 let is_in_scope = if rest.is_repeat { has_older_filter } else { !has_older_filter };
                 let predates_filter = version.serial < serial;
-                // A marker waits only for the replays of filters, so those must include their owed topics.
+                // A marker waits only for the replays of filters, so those must include their owed topics. Unlike
+                // `queue_owed`, a repeat sends an owed topic even if its filter has been removed since the drop.
                 let is_owed = subscriber.replay.owed.take_early(version);
                 if is_owed || (predates_filter && is_in_scope) {
                     subscriber.queue_retained(stored, &mut self.store);
