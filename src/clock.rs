@@ -13,8 +13,8 @@
 //!
 //! # When the host was away
 //!
-//! Five rules react to the gap between two turns. Their thresholds differ, because each guards against another effect of an
-//! absence, and because the more a reaction costs, the rarer it must be.
+//! Five rules react to the gap between two turns. Their thresholds differ, because each guards against another effect
+//! of an absence, and because the more a reaction costs, the rarer it must be.
 //!
 //! | gap | constant | what the gap means | reaction |
 //! |---|---|---|---|
@@ -31,8 +31,8 @@ use std::time::{Duration, Instant};
 
 /// With less, ordinary handler time would count as a frame. With more, a loop at 250 Hz would soon go unnoticed.
 pub(crate) const FIXED_RATE_GAP: Duration = Duration::from_millis(2);
-/// With less, a busy host would pay for holding records that it could handle in place. With much more, a loop at 60 Hz would handle
-/// requests whose cancellation has already arrived.
+/// With less, a busy host would pay for holding records that it could handle in place. With much more, a loop at 60 Hz
+/// would handle requests whose cancellation has already arrived.
 pub(crate) const READ_FIRST_GAP: Duration = Duration::from_millis(10);
 /// With less, ordinary frame loops would get their records late. With more, a host would get old records after a hitch.
 pub(crate) const STALE_INPUT_GAP: Duration = Duration::from_millis(100);
@@ -161,8 +161,8 @@ pub(crate) const fn nanos(span: Duration) -> u64 {
     if span.as_secs() >= u64::MAX / 1_000_000_000 { u64::MAX } else { span.as_nanos() as u64 }
 }
 
-/// Takes the place of the monotonic clock in this project's tests, so that budgets and waits do not depend on the load of
-/// the machine.
+/// Takes the place of the monotonic clock in this project's tests, so that budgets and waits do not depend on the load
+/// of the machine.
 pub trait TestClock: Debug + Sync + RefUnwindSafe {
     /// Reads the clock.
     fn now(&self) -> Instant;
@@ -203,7 +203,8 @@ impl Clock {
         RealTime(self.at(self.test.map_or_else(Instant::now, TestClock::now)))
     }
 
-    /// Call this before each poll. The clock of a test must know when the engine sleeps, because it hardly advances otherwise.
+    /// Call this before each poll. The clock of a test must know when the engine sleeps, because it hardly advances
+    /// otherwise.
     #[inline]
     pub(crate) fn before_poll(&self, timeout: Option<Duration>) {
         if let Some(clock) = self.test.filter(|_| timeout != Some(Duration::ZERO)) {

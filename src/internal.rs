@@ -1,4 +1,5 @@
-//! What the other crates of this project share with the library. It is no part of the API, so they need its exact version.
+//! What the other crates of this project share with the library. It is no part of the API, so they need its exact
+//! version.
 
 pub use crate::clock::TestClock;
 pub use crate::engine::with_test_clock;

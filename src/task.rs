@@ -1,10 +1,11 @@
 //! The scheduler's tasks, and the dirty flags that tell it which of them may have work.
 //!
-//! Asking every task in every turn would make an idle turn slow. So each task has a bit in a [`PendingSet`], and each list or timer
-//! that a task depends on is wrapped in a [`Tracked`]. A mutable access sets the bit, which is called *announcing* the task.
+//! Asking every task in every turn would make an idle turn slow. So each task has a bit in a [`PendingSet`], and each
+//! list or timer that a task depends on is wrapped in a [`Tracked`]. A mutable access sets the bit, which is called
+//! *announcing* the task.
 //!
-//! Invariant: a task that has work has its bit set, or has a due time in `state/schedule.rs`. A needless bit costs one check, but
-//! a missing bit is a lost wake-up. This module must not depend on the code of any task.
+//! Invariant: a task that has work has its bit set, or has a due time in `state/schedule.rs`. A needless bit costs one
+//! check, but a missing bit is a lost wake-up. This module must not depend on the code of any task.
 
 use std::ops::{BitAnd, Deref, DerefMut};
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 /// A kind of work, in the order of a turn. `protocol/tasks.rs` has a row for each.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Task {
-    /// Continues a poll that had more results than one step takes, and handles the connects and disconnects that `io` reports.
+    /// Continues a poll that had more results than one step takes, and handles the connects and disconnects that `io`
+    /// reports.
     #[default]
     Polling,
     /// Repeats the writes for which the kernel had no buffers.
@@ -88,7 +90,8 @@ pub(crate) enum Task {
     SessionLimits,
     /// Times out overdue requests to sessions, once the input that had arrived by their deadline has brought no reply.
     SessionLateReplies,
-    /// Takes the requests to sessions whose deadline has come. If a reply may be unread, leaves them to `SessionLateReplies`.
+    /// Takes the requests to sessions whose deadline has come. If a reply may be unread, leaves them to
+    /// `SessionLateReplies`.
     SessionTimeOuts,
     /// Applies a change of a session listener or dialler to each of its sessions.
     SessionScan,
@@ -181,7 +184,8 @@ impl Iterator for Tasks {
 
 /// The tasks that may have work. All lists and timers of an engine share it with the scheduler.
 ///
-/// Only the engine's thread uses the set, so a plain load and a store suffice. With `Rc` and `Cell`, the engine would not be `Send`.
+/// Only the engine's thread uses the set, so a plain load and a store suffice. With `Rc` and `Cell`, the engine would
+/// not be `Send`.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct PendingSet(Arc<AtomicU64>);
 
@@ -212,7 +216,8 @@ impl PendingSet {
     }
 }
 
-/// A list, timer or other state on which tasks depend. Each mutable access announces them, so no caller can forget that.
+/// A list, timer or other state on which tasks depend. Each mutable access announces them, so no caller can forget
+/// that.
 #[derive(Debug, Default)]
 pub(crate) struct Tracked<T> {
     content: T,

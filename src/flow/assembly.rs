@@ -1,13 +1,14 @@
 //! Reassembles a large record from its fragments.
 //!
-//! The announced size comes from the peer, so memory grows only with what has really arrived. But an ordinary reallocation of a 64 MiB
-//! buffer would copy it all within one turn. So a large buffer is resized incrementally: once it is half full, the next buffer is
-//! allocated, and each fragment moves twice its own size over. The move is complete by the time the old buffer is full.
+//! The announced size comes from the peer, so memory grows only with what has really arrived. But an ordinary
+//! reallocation of a 64 MiB buffer would copy it all within one turn. So a large buffer is resized incrementally: once
+//! it is half full, the next buffer is allocated, and each fragment moves twice its own size over. The move is complete
+//! by the time the old buffer is full.
 
 use crate::collections::pool::Pool;
 
-/// A buffer up to this length grows by an ordinary reallocation. With more, that copy would overshoot a small turn budget. With less,
-/// small records would need two buffers.
+/// A buffer up to this length grows by an ordinary reallocation. With more, that copy would overshoot a small turn
+/// budget. With less, small records would need two buffers.
 const MOVED_AT_ONCE_MAX: usize = 128 << 10;
 
 /// A record of which some fragments have arrived, laid out as in a batch.

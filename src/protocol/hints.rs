@@ -1,7 +1,8 @@
-//! Recognises common mistakes of a host by the harm that they do, and names the remedy in a [`Hint`](crate::logs::Hint).
+//! Recognises common mistakes of a host by the harm that they do, and names the remedy in a
+//! [`Hint`](crate::logs::Hint).
 //!
-//! Nothing here changes what the engine does. Each function is called only after a cheap check has found something unusual, such as
-//! a caller that has given up a request. `io` gives the hints about its own queues and memory.
+//! Nothing here changes what the engine does. Each function is called only after a cheap check has found something
+//! unusual, such as a caller that has given up a request. `io` gives the hints about its own queues and memory.
 
 use std::time::Duration;
 
@@ -12,8 +13,9 @@ use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::topology::{Topology, TopologyEnd};
 
-/// A late reply adds this to a server's score, and a timely reply subtracts one. So the score rises while more than a fifth of the
-/// replies are late. A majority would be too much to ask: fair queueing keeps light callers timely beside one that overloads.
+/// A late reply adds this to a server's score, and a timely reply subtracts one. So the score rises while more than a
+/// fifth of the replies are late. A majority would be too much to ask: fair queueing keeps light callers timely beside
+/// one that overloads.
 const LATE_REPLY_WEIGHT: u64 = 4;
 /// The score from which a server counts as overloaded. With less, a few stray time-outs would bring the hint.
 const OVERLOAD_SCORE_MIN: u64 = 10 * LATE_REPLY_WEIGHT;
@@ -73,8 +75,9 @@ pub(crate) fn note_reply(core: &mut Core, token: &ReplyToken) {
     }
 }
 
-/// Notes that a single turn has left records unhandled. A loop that waits for the engine turns again at once, but one with a fixed step
-/// sleeps. For example, at 60 Hz and 64 records a turn, it falls behind any peer that sends more than 3,840 records a second.
+/// Notes that a single turn has left records unhandled. A loop that waits for the engine turns again at once, but one
+/// with a fixed step sleeps. For example, at 60 Hz and 64 records a turn, it falls behind any peer that sends more than
+/// 3,840 records a second.
 pub(crate) fn note_records_left(core: &mut Core) {
     let moment = core.watch.moment();
     let absence = core.schedule.calls.absence();

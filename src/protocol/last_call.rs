@@ -1,19 +1,21 @@
 //! Finds the last call of each peer in a drain, so that the host stops neither too early nor never.
 //!
-//! The host sends a *notice* that it leaves. The *earlier calls*, which a peer made before it saw the notice, may still be in queues or
-//! in the network, and must be delivered. The engine keeps one [`LastCallWait`] per connection to find their end:
+//! The host sends a *notice* that it leaves. The *earlier calls*, which a peer made before it saw the notice, may still
+//! be in queues or in the network, and must be delivered. The engine keeps one [`LastCallWait`] per connection to find
+//! their end:
 //!
-//! * A peer with credit answers the notice with the number of its last call, much as HTTP/2's GOAWAY names a last stream. If it
-//!   answers 500 and the host has taken 480, the wait ends exactly 20 records later. If the answer or the calls stop coming for 15 s,
-//!   the wait times out, and the drain is incomplete.
-//! * A peer without credit cannot answer. Its wait lasts 2 s, and for as long as its calls come within [`QUIET`] of each other. The
-//!   engine's stop need not sit that out: see [`is_awaited`]. A peer that ignores the notice is never quiet, so its wait also ends after 100,000 records, and the drain is then incomplete.
+//! * A peer with credit answers the notice with the number of its last call, much as HTTP/2's GOAWAY names a last
+//!   stream. If it answers 500 and the host has taken 480, the wait ends exactly 20 records later. If the answer or the
+//!   calls stop coming for 15 s, the wait times out, and the drain is incomplete.
+//! * A peer without credit cannot answer. Its wait lasts 2 s, and for as long as its calls come within [`QUIET`] of
+//!   each other. The engine's stop need not sit that out: see [`is_awaited`]. A peer that ignores the notice is never
+//!   quiet, so its wait also ends after 100,000 records, and the drain is then incomplete.
 //!
-//! Invariant: a time-out never discards a record that had arrived in time. An expired wait first reads up to a watermark, and then
-//! lets the host take what was read. These are the stages of [`LastCallStage`].
+//! Invariant: a time-out never discards a record that had arrived in time. An expired wait first reads up to a
+//! watermark, and then lets the host take what was read. These are the stages of [`LastCallStage`].
 //!
-//! Both ends number a connection's messages, requests and replies in one sequence. `Ledger::read` counts those that were read from the
-//! socket, and `Ledger::taken` those that were handled or discarded.
+//! Both ends number a connection's messages, requests and replies in one sequence. `Ledger::read` counts those that
+//! were read from the socket, and `Ledger::taken` those that were handled or discarded.
 //!
 //! The same wait serves the graceful close of a single connection, whose notice is a `closing` record.
 
@@ -30,20 +32,24 @@ use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::topology::Topologies;
 use crate::wire::credit::RECORD_CHARGE;
 
-/// A drain's notice is an `update` record with the host's new state, and is identified by that record's revision. A later update can
-/// take it back, if the host resumes serving. This revision stands for a `closing` record, which is final.
+/// A drain's notice is an `update` record with the host's new state, and is identified by that record's revision. A
+/// later update can take it back, if the host resumes serving. This revision stands for a `closing` record, which is
+/// final.
 pub(crate) const CLOSING: u64 = u64::MAX;
-/// A drain is done when its accepted work is finished and no new work has arrived for this time. So a request that has crossed the
-/// notice gets a refusal, and not a broken connection. Less would not cover a long round trip, and more would delay every drain.
+/// A drain is done when its accepted work is finished and no new work has arrived for this time. So a request that has
+/// crossed the notice gets a refusal, and not a broken connection. Less would not cover a long round trip, and more
+/// would delay every drain.
 pub(crate) const QUIET: Duration = Duration::from_millis(200);
-/// How long, in watched time, earlier calls may take to begin or to continue, where [`timeout`] does not give the full 15 s. With less, a
-/// hitch of the sender would end the wait. With more, a frozen peer would delay a graceful close longer.
+/// How long, in watched time, earlier calls may take to begin or to continue, where [`timeout`] does not give the full
+/// 15 s. With less, a hitch of the sender would end the wait. With more, a frozen peer would delay a graceful close
+/// longer.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The most records beyond a full window that count as earlier calls, until a peer answers. A sender's queues and kernel buffers hold
-/// fewer, unless its records are tiny. With more, a peer that ignores the notice would prolong the drain.
+/// The most records beyond a full window that count as earlier calls, until a peer answers. A sender's queues and
+/// kernel buffers hold fewer, unless its records are tiny. With more, a peer that ignores the notice would prolong the
+/// drain.
 const UNANSWERED_RECORDS_MAX: u64 = 100_000;
-/// The most records beyond a full window that an answer may announce. The largest send queue holds fewer, so this limits only a peer
-/// that lies.
+/// The most records beyond a full window that an answer may announce. The largest send queue holds fewer, so this
+/// limits only a peer that lies.
 const ANSWERED_RECORDS_MAX: u64 = 1 << 20;
 /// How often a drain polls a wait whose end nothing announces. Less costs wake-ups, and more delays the stop.
 pub(crate) const REVIEW_INTERVAL: Duration = Duration::from_millis(10);
@@ -99,7 +105,8 @@ fn window_end(connection: &Connection) -> u64 {
     connection.ledger.taken + connection.window.promised() / RECORD_CHARGE
 }
 
-/// The caller's side: queues the answer to a peer's notice. The number of the last call is filled in when the answer is written.
+/// The caller's side: queues the answer to a peer's notice. The number of the last call is filled in when the answer is
+/// written.
 pub(crate) fn answer(core: &mut Core, index: ConnectionIx, revision: u64) {
     let Some(connection) = core.table.get_mut(index).filter(|each| each.has_credit()) else { return };
     connection.control.peer_revision = connection.control.peer_revision.max(revision);
@@ -107,8 +114,8 @@ pub(crate) fn answer(core: &mut Core, index: ConnectionIx, revision: u64) {
     egress::flush_soon(&mut core.sending, connection);
 }
 
-/// Handles the peer's answer. Only the first answer to the present notice counts: an answer to a notice that was taken back is out
-/// of date, and further answers could prolong the wait for ever.
+/// Handles the peer's answer. Only the first answer to the present notice counts: an answer to a notice that was taken
+/// back is out of date, and further answers could prolong the wait for ever.
 pub(crate) fn answered(connection: &mut Connection, revision: u64, records: u64) {
     let records_max = window_end(connection) + ANSWERED_RECORDS_MAX;
     let Some(wait) = &mut connection.calls.last_call else { return };
@@ -120,8 +127,8 @@ pub(crate) fn answered(connection: &mut Connection, revision: u64, records: u64)
     }
 }
 
-/// Returns whether the record that is being handled was sent before its sender knew of the notice. A leaving node refuses
-/// new calls to itself, so any such call is an earlier one.
+/// Returns whether the record that is being handled was sent before its sender knew of the notice. A leaving node
+/// refuses new calls to itself, so any such call is an earlier one.
 pub(crate) fn is_earlier_call(connection: &Connection) -> bool {
     matches!(connection.side, Side::Loopback)
         || connection
@@ -146,7 +153,8 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     } else if must_name_last_call(&core.topologies, connection) {
         Outcome::Abandoned
     } else {
-        // From a peer that owes no answer, silence is the normal end. For an ended connection, the sweep reports any loss.
+        // From a peer that owes no answer, silence is the normal end. For an ended connection, the sweep reports any
+        // loss.
         Outcome::Complete
     };
     match outcome {
@@ -189,8 +197,8 @@ fn extend(core: &mut Core, index: ConnectionIx, now: WatchTime) {
     } else if has_progressed && !has_credit {
         QUIET
     } else {
-        // In a drain, a peer with credit has had 15 s, which covers a whole window ahead of its answer. Further calls gain it no time.
-        // A close has only the short time-out, so there any progress must count.
+        // In a drain, a peer with credit has had 15 s, which covers a whole window ahead of its answer. Further calls
+        // gain it no time. A close has only the short time-out, so there any progress must count.
         return;
     };
     wait.until = wait.until.max(now.plus(time));
@@ -198,12 +206,13 @@ fn extend(core: &mut Core, index: ConnectionIx, now: WatchTime) {
     wait.stage = LastCallStage::Waiting;
 }
 
-/// Takes an expired wait through its stages. Returns true once the host has got all that had arrived when the wait expired.
+/// Takes an expired wait through its stages. Returns true once the host has got all that had arrived when the wait
+/// expired.
 fn advance_time_out(core: &mut Core, index: ConnectionIx, now: WatchTime) -> bool {
     let Core { table, rotation, loopback, io, .. } = core;
     let Some(connection) = table.get(index) else { return false };
-    // While this host withholds credit, the peer's silence is not the peer's fault. Records that a pause holds here need no
-    // such rule, because the last stage waits for them.
+    // While this host withholds credit, the peer's silence is not the peer's fault. Records that a pause holds here
+    // need no such rule, because the last stage waits for them.
     if connection.listed.owed_credit {
         return false;
     }
@@ -221,13 +230,14 @@ fn advance_time_out(core: &mut Core, index: ConnectionIx, now: WatchTime) -> boo
         wait.stage = LastCallStage::Reading(rotation.watermark(account));
     }
     if let LastCallStage::Reading(watermark) = wait.stage {
-        // Without credit, a large record is not fragmented, so it shows no progress until it is complete. Wait for that one record.
-        // If its sender has died, a verdict ends the connection.
+        // Without credit, a large record is not fragmented, so it shows no progress until it is complete. Wait for that
+        // one record. If its sender has died, a verdict ends the connection.
         let is_within_record = !has_credit
             && rotation.read_since(account, watermark).records == 0
             && socket.is_some_and(|id| io.is_within_record(id));
         if rotation.has_reached(account, watermark) && !is_within_record {
-            // `read` covers all records of a held batch. `taken + held` also covers entries without a number, such as control records.
+            // `read` covers all records of a held batch. `taken + held` also covers entries without a number, such as
+            // control records.
             wait.stage = LastCallStage::Delivering { last: ledger.read.max(ledger.taken + held) };
         }
     }
@@ -245,8 +255,8 @@ pub(super) fn awaits_any(core: &Core, topology: TopologyIx) -> bool {
     !are_all_notified || waiting.any(|connection| is_awaited(core, connection))
 }
 
-/// Returns whether this connection's wait holds up a stop or a close. An open wait alone does not, or each idle peer without credit
-/// would delay it by the whole time-out.
+/// Returns whether this connection's wait holds up a stop or a close. An open wait alone does not, or each idle peer
+/// without credit would delay it by the whole time-out.
 pub(super) fn is_awaited(core: &Core, connection: &Connection) -> bool {
     let Some(wait) = &connection.calls.last_call else { return false };
     // An answered wait that is still open has calls on their way.
@@ -263,20 +273,21 @@ fn has_unhandled_input(core: &Core, connection: &Connection) -> bool {
         || !connection.has_credit() && socket.is_some_and(|socket| core.io.has_input_left(socket.id))
 }
 
-/// Returns the time-out of a wait. In a drain, a peer with credit gets as long as for the ACK of a probe, because its answer may be
-/// behind a whole window of records, too.
+/// Returns the time-out of a wait. In a drain, a peer with credit gets as long as for the ACK of a probe, because its
+/// answer may be behind a whole window of records, too.
 fn timeout(connection: &Connection, revision: u64) -> Duration {
     if connection.has_credit() && revision != CLOSING { PEER_DEADLINE } else { SHORT_TIMEOUT }
 }
 
-/// Returns whether only the peer's answer, and the calls up to it, can complete the wait. A half-closed connection is not live:
-/// its peer cannot answer any more.
+/// Returns whether only the peer's answer, and the calls up to it, can complete the wait. A half-closed connection is
+/// not live: its peer cannot answer any more.
 fn must_name_last_call(topologies: &Topologies, connection: &Connection) -> bool {
     is_caller(topologies, connection) && connection.is_live()
 }
 
-/// Returns whether a peer can answer a notice, and may have calls on their way. That holds for clients and mesh nodes. A server counts
-/// only if it has sent a message before, so that a frozen server does not delay the stop of an ordinary client.
+/// Returns whether a peer can answer a notice, and may have calls on their way. That holds for clients and mesh nodes.
+/// A server counts only if it has sent a message before, so that a frozen server does not delay the stop of an ordinary
+/// client.
 pub(super) fn is_caller(topologies: &Topologies, connection: &Connection) -> bool {
     connection.has_credit()
         && (connection.is_accepted()

@@ -1,11 +1,13 @@
-//! The scheduler's dispatch table. For each [`Task`], a row has a function that says when the task must run, and a function that takes
-//! one step of it. `task.rs` describes the tasks, and `turn/scheduler.rs` runs them.
+//! The scheduler's dispatch table. For each [`Task`], a row has a function that says when the task must run, and a
+//! function that takes one step of it. `task.rs` describes the tasks, and `turn/scheduler.rs` runs them.
 //!
 //! A row must keep three rules:
 //!
-//! * Its [`Need`] depends only on `Tracked` state of its task, or else asks to be rechecked. Otherwise the host may sleep past its work.
+//! * Its [`Need`] depends only on `Tracked` state of its task, or else asks to be rechecked. Otherwise the host may
+//!   sleep past its work.
 //! * Its step is short: about one system call, or a few cheap items. The budget is checked only between steps.
-//! * A step that can make `io` find input or a disconnect ends with `intake::take_input`, which passes that on to the rotation.
+//! * A step that can make `io` find input or a disconnect ends with `intake::take_input`, which passes that on to the
+//!   rotation.
 
 use std::time::Duration;
 
@@ -37,8 +39,8 @@ pub(crate) const WRITES: Tasks = Tasks::of(&[
     Task::SessionScan,
     Task::LeavingSessions,
 ]);
-/// The tasks that keep connections alive or end dead ones. When late, they overrun even a strict budget. Polling and reading ahead
-/// belong here, because a probe must be read before it can be answered.
+/// The tasks that keep connections alive or end dead ones. When late, they overrun even a strict budget. Polling and
+/// reading ahead belong here, because a probe must be read before it can be answered.
 pub(crate) const LIVENESS: Tasks =
     Tasks::of(&[Task::Polling, Task::ReadingAhead, Task::Probes, Task::Beacons, Task::Verdicts, Task::Pings]);
 /// The tasks that open and close connections. When late, they overrun the budget unless it is strict.
@@ -93,7 +95,8 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     built_in(Task::OwnCalls, |core| Need::work(core.loopback.has_work())),
     built_in(Task::Receiving, |core| Need::work(core.rotation.work_left())),
     built_in(Task::ReadingAhead, ahead::need),
-    // A client that has closed and dials again must find its slot free, so accepts follow receiving, which sees the close.
+    // A client that has closed and dials again must find its slot free, so accepts follow receiving, which sees the
+    // close.
     row(Task::Accepts, accepts, accept),
     row(Task::Tls, tls, step_tls),
     row(Task::HalfClosed, half_close::need, half_close::step),
@@ -198,7 +201,8 @@ pub(crate) fn first_due(core: &mut Core) -> Due {
     }
 }
 
-/// After `Event::Stopped` no timer is left (contract §7). The last sockets then end in a wait, or when the engine is dropped.
+/// After `Event::Stopped` no timer is left (contract §7). The last sockets then end in a wait, or when the engine is
+/// dropped.
 #[cold]
 #[inline(never)]
 fn due_after_stop(core: &Core) -> Due {
@@ -279,9 +283,9 @@ fn scan(core: &Core) -> Need {
     Need::work(core.ends.scan.is_under_way() || core.host.handlers == Handlers::JustPrepared)
 }
 
-/// Returns whether accepts must wait until the host has taken their events. Without that, clients that connect and leave in a loop
-/// would grow the event queue without bound. Each open connection raises the limit by one, because a crowd that stays is bounded
-/// anyway, and a client that is not accepted gets no ping and gives up.
+/// Returns whether accepts must wait until the host has taken their events. Without that, clients that connect and
+/// leave in a loop would grow the event queue without bound. Each open connection raises the limit by one, because a
+/// crowd that stays is bounded anyway, and a client that is not accepted gets no ping and gives up.
 fn has_accept_backlog(core: &Core) -> bool {
     core.events.backlog(Source::Accepts) >= BACKLOG_MAX + core.sessions.links.len() + core.table.len()
 }

@@ -4,8 +4,8 @@
 //! reply reaches the socket after 5 ms, and the next turn comes after 300 ms: the host must get the reply. So a request
 //! times out in two stages, each a task of the scheduler:
 //!
-//! 1. [`Callees::expire`] finds that the deadline has passed. The request becomes *overdue*, and gets a watermark at the
-//!    end of the input that has arrived on its connection.
+//! 1. [`Callees::expire`] finds that the deadline has passed. The request becomes *overdue*, and gets a watermark at
+//!    the end of the input that has arrived on its connection.
 //! 2. [`Callees::end_overdue`] ends the request when the input is read up to that watermark, and the host has taken the
 //!    replies in it. If one of those was its own, the request has completed by then.
 //!

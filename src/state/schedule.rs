@@ -1,18 +1,20 @@
-//! The scheduler's state between turns: a timer table with one due time per task, and the overrun budgets of deferred tasks.
+//! The scheduler's state between turns: a timer table with one due time per task, and the overrun budgets of deferred
+//! tasks.
 //!
 //! # Due times
 //!
-//! A task states its [`Need`], and [`Schedule::note`] caches that. A task that can wait leaves the pending set until its time comes,
-//! or until a write to its state announces it again. The earliest time tells the host how long it may sleep.
+//! A task states its [`Need`], and [`Schedule::note`] caches that. A task that can wait leaves the pending set until
+//! its time comes, or until a write to its state announces it again. The earliest time tells the host how long it may
+//! sleep.
 //!
-//! Invariant: the cached time of a task outside the pending set is never later than its true need. Debug builds verify this after
-//! each turn with [`Schedule::misses`].
+//! Invariant: the cached time of a task outside the pending set is never later than its true need. Debug builds verify
+//! this after each turn with [`Schedule::misses`].
 //!
 //! # Overrun budgets
 //!
-//! A small turn budget must not starve heartbeats, or healthy peers would disconnect. The remedy is aging. A due task for which a
-//! turn has no time is *deferred*. The scheduler estimates how late the task will be by the host's next call, and from 100 ms on
-//! lets it overrun the turn budget. For a host that calls every 16 ms:
+//! A small turn budget must not starve heartbeats, or healthy peers would disconnect. The remedy is aging. A due task
+//! for which a turn has no time is *deferred*. The scheduler estimates how late the task will be by the host's next
+//! call, and from 100 ms on lets it overrun the turn budget. For a host that calls every 16 ms:
 //!
 //! | lateness by the next call | overrun budget |
 //! |---|---|
@@ -22,8 +24,9 @@
 //! | 400 ms | 13.7 ms |
 //! | from 450 ms | unlimited: the turn completes the task |
 //!
-//! The ramp spreads the extra work over many turns, where a single threshold would cause one very long turn. Events, and opening
-//! and closing connections, have simpler overrun budgets: they are proportional to the time that the host has just taken for itself.
+//! The ramp spreads the extra work over many turns, where a single threshold would cause one very long turn. Events,
+//! and opening and closing connections, have simpler overrun budgets: they are proportional to the time that the host
+//! has just taken for itself.
 
 use std::time::Duration;
 
@@ -31,20 +34,21 @@ use crate::clock::{ClockTime, Moment, RealTime, WATCH_AGAIN, WATCH_STEP, nanos};
 use crate::collections::deadline_queue::DeadlineQueue;
 use crate::task::{PendingSet, Task, Tasks};
 
-/// The number of cheap items in one step, such as requests that time out. The clock is read after each step, so with fewer items
-/// those readings would dominate. With more, a step would overshoot a small budget.
+/// The number of cheap items in one step, such as requests that time out. The clock is read after each step, so with
+/// fewer items those readings would dominate. With more, a step would overshoot a small budget.
 pub(crate) const ITEMS_PER_STEP: usize = 16;
-/// The lateness from which a task may overrun the turn budget. With less, short bursts would break the budget for no gain. With
-/// more, fewer turns would share the extra work, and each would be longer.
+/// The lateness from which a task may overrun the turn budget. With less, short bursts would break the budget for no
+/// gain. With more, fewer turns would share the extra work, and each would be longer.
 const OVERRUN_FROM: Duration = Duration::from_millis(100);
-/// The lateness from which a turn completes a liveness task at any cost. The manual promises 500 ms, and completing takes time, too,
-/// so more would break that promise. Less would bring the long turn sooner and more often.
+/// The lateness from which a turn completes a liveness task at any cost. The manual promises 500 ms, and completing
+/// takes time, too, so more would break that promise. Less would bring the long turn sooner and more often.
 pub(crate) const COMPLETE_FROM: Duration = Duration::from_millis(450);
-/// The largest overrun budget for opening and closing connections. With less, a host that turns about once a second would accept a
-/// crowd too slowly, and handshakes would time out. With more, a long absence would be followed by a long turn.
+/// The largest overrun budget for opening and closing connections. With less, a host that turns about once a second
+/// would accept a crowd too slowly, and handshakes would time out. With more, a long absence would be followed by a
+/// long turn.
 const CHURN_TIME_MAX: Duration = Duration::from_millis(500);
-/// The largest overrun budget for events. With less, slow event handlers would fall behind in an ordinary frame loop. With more, a
-/// burst of events would block the host for several frames.
+/// The largest overrun budget for events. With less, slow event handlers would fall behind in an ordinary frame loop.
+/// With more, a burst of events would block the host for several frames.
 const EVENT_TIME_MAX: Duration = Duration::from_millis(25);
 
 /// Why a turn is due.
@@ -97,8 +101,8 @@ pub(crate) struct Need {
 
 /// When the scheduler asks a task for its [`Need`] again.
 ///
-/// Some tasks wait for something that announces nothing, such as room in a queue of libzmq. They poll: each turn makes one *pass*
-/// over the task's list, even before the task's due time. That time only bounds how long the host may sleep.
+/// Some tasks wait for something that announces nothing, such as room in a queue of libzmq. They poll: each turn makes
+/// one *pass* over the task's list, even before the task's due time. That time only bounds how long the host may sleep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Recheck {
     /// When the task is announced, or its time has come.
@@ -107,8 +111,9 @@ pub(crate) enum Recheck {
     Always,
     /// Like `Always`, and the next turn begins a pass over the task's list.
     BetweenPasses,
-    /// Like `Always`, and a pass is unfinished, so the scheduler takes further steps while it has time. An unfinished pass does not
-    /// wake the host. If it did, two tasks whose passes exceed the budget together would keep the host turning for ever.
+    /// Like `Always`, and a pass is unfinished, so the scheduler takes further steps while it has time. An unfinished
+    /// pass does not wake the host. If it did, two tasks whose passes exceed the budget together would keep the host
+    /// turning for ever.
     InPass,
 }
 
@@ -129,8 +134,9 @@ impl Need {
         due.map_or(Self::NONE, |(at, reason)| Self::timer(reason, Some(at)))
     }
 
-    /// Asks for a turn at the next deadline of a queue. An expired deadline may stay queued, for example until its socket is read.
-    /// Each turn then makes a pass over the expired ones, and the host sleeps for at most `retry_interval`.
+    /// Asks for a turn at the next deadline of a queue. An expired deadline may stay queued, for example until its
+    /// socket is read. Each turn then makes a pass over the expired ones, and the host sleeps for at most
+    /// `retry_interval`.
     pub(crate) fn deadlines(
         reason: DueReason,
         queue: &DeadlineQueue,
@@ -181,8 +187,8 @@ impl Need {
         if is_in_pass { Self { recheck: Recheck::InPass, ..self } } else { self }
     }
 
-    /// Returns the need of a task that has just completed its pass. [`Schedule::arm`] refuses to postpone the timer of a
-    /// polling need, so this returns one that is merely rechecked.
+    /// Returns the need of a task that has just completed its pass. [`Schedule::arm`] refuses to postpone the timer of
+    /// a polling need, so this returns one that is merely rechecked.
     pub(crate) const fn after_pass(self) -> Self {
         if self.is_polling() { Self { recheck: Recheck::Always, ..self } } else { self }
     }
@@ -226,7 +232,8 @@ pub(crate) struct Schedule {
     pub(crate) calls: HostCalls,
 }
 
-/// The timing of the host's calls of `turn` or `turn_for`. All turns of one `turn_for` are one call. Spans are in nanoseconds.
+/// The timing of the host's calls of `turn` or `turn_for`. All turns of one `turn_for` are one call. Spans are in
+/// nanoseconds.
 #[derive(Debug, Default)]
 pub(crate) struct HostCalls {
     called_at: ClockTime,
@@ -292,8 +299,8 @@ impl Schedule {
     #[inline(never)]
     fn arm(&mut self, task: Task, need: Need, now: ClockTime) {
         let old_time = self.timers[task as usize].at;
-        // A polling task asks for "now plus an interval". If each answer moved its timer, a pass that the budget keeps cutting
-        // short would never become due.
+        // A polling task asks for "now plus an interval". If each answer moved its timer, a pass that the budget keeps
+        // cutting short would never become due.
         if need.is_polling() && old_time < need.at {
             return;
         }
@@ -301,7 +308,8 @@ impl Schedule {
         self.armed.set(task, need.at < ClockTime::END);
         if self.deferred.contains(task) {
             self.deferred.set(task, need.at <= now);
-            // Under steady load, a task may never run out of work. It is then only as late as its oldest remaining item.
+            // Under steady load, a task may never run out of work. It is then only as late as its oldest remaining
+            // item.
             self.deferred_since[task as usize] = self.deferred_since[task as usize].max(need.at);
         }
         let may_change_minimum = self.first_due.is_none_or(|(first, _)| old_time.min(need.at) <= first);
@@ -341,29 +349,33 @@ impl Schedule {
         if self.deferred.is_empty() {
             // An idle host may sleep for long and still react at once, so this interval cannot raise the estimate.
             calls.expected_interval = interval.min(calls.expected_interval);
-            // Work may have arrived meanwhile. Count no more than an ordinary interval, or one stall would earn a long turn.
-            // For a host that has never had deferred work, that is zero: its first turn with a crowd keeps the budget.
+            // Work may have arrived meanwhile. Count no more than an ordinary interval, or one stall would earn a long
+            // turn. For a host that has never had deferred work, that is zero: its first turn with a crowd keeps the
+            // budget.
             calls.absence_with_work = calls.absence.min(calls.expected_interval);
         } else {
-            // The host stayed away although work was due. It takes two long intervals in a row to tell a slow loop from a hitch.
+            // The host stayed away although work was due. It takes two long intervals in a row to tell a slow loop from
+            // a hitch.
             calls.expected_interval = interval.min(calls.last_interval);
             calls.absence_with_work = calls.absence;
         }
         calls.called_at = moment.now;
         calls.last_interval = interval;
-        // Timers pile up in any long interval, whether the host has spent it outside the engine, in `wait` or in a handler.
+        // Timers pile up in any long interval, whether the host has spent it outside the engine, in `wait` or in a
+        // handler.
         if interval > nanos(WATCH_STEP) {
             self.restart_lateness(moment.now);
         }
     }
 
-    /// Restarts the lateness of deferred tasks after a stall. Everything falls due at once then, and without the ramp one very long
-    /// turn would complete it all.
+    /// Restarts the lateness of deferred tasks after a stall. Everything falls due at once then, and without the ramp
+    /// one very long turn would complete it all.
     #[cold]
     fn restart_lateness(&mut self, now: ClockTime) {
         let previous_stall = std::mem::replace(&mut self.calls.last_stall_at, now);
         for since in &mut self.deferred_since {
-            // A task that has been deferred since the previous stall keeps its lateness, or repeated stalls would starve it.
+            // A task that has been deferred since the previous stall keeps its lateness, or repeated stalls would
+            // starve it.
             if *since > previous_stall {
                 *since = now;
             }
@@ -379,14 +391,15 @@ impl Schedule {
         }
     }
 
-    /// Returns whether reading ahead would soon overrun the turn budget. With `strict_budget`, the receive windows then shrink. A smaller
-    /// window takes effect only after two more rounds of credit, so the warning comes at a quarter of [`OVERRUN_FROM`].
+    /// Returns whether reading ahead would soon overrun the turn budget. With `strict_budget`, the receive windows then
+    /// shrink. A smaller window takes effect only after two more rounds of credit, so the warning comes at a quarter of
+    /// [`OVERRUN_FROM`].
     pub(crate) fn is_reading_behind(&self, now: ClockTime) -> bool {
         self.waited(Task::ReadingAhead, now) > OVERRUN_FROM / 4
     }
 
-    /// Returns the overrun budget of events, in nanoseconds: as long as the host was away. The default turn budget suits a loop that
-    /// turns again at once, and would give a loop at 60 Hz only an eighth of its time for events.
+    /// Returns the overrun budget of events, in nanoseconds: as long as the host was away. The default turn budget
+    /// suits a loop that turns again at once, and would give a loop at 60 Hz only an eighth of its time for events.
     #[inline]
     pub(crate) fn event_overrun_budget(&self) -> u64 {
         self.calls.absence.min(nanos(EVENT_TIME_MAX))
@@ -394,9 +407,9 @@ impl Schedule {
 
     /// Returns the overrun budget of a task that opens or closes connections, in nanoseconds.
     ///
-    /// That is half of the time which the host has just taken for itself, between its calls or in a slow handler. `handler_overrun`
-    /// is how far this turn has already run past its budget. Unused time is
-    /// not saved up, or a host with frames of 1 ms would get one very long turn when a crowd arrives.
+    /// That is half of the time which the host has just taken for itself, between its calls or in a slow handler.
+    /// `handler_overrun` is how far this turn has already run past its budget. Unused time is not saved up, or a host
+    /// with frames of 1 ms would get one very long turn when a crowd arrives.
     pub(crate) fn churn_overrun_budget(&self, task: Task, now: ClockTime, handler_overrun: u64) -> u64 {
         let host_time = self.calls.absence_with_work.saturating_add(handler_overrun);
         let lateness = nanos(self.waited(task, now)).saturating_add(host_time);

@@ -162,8 +162,8 @@ pub(crate) fn run(
     }
 }
 
-/// Tells the poller that the host's call ends, so that the engine's file descriptor is readable if work is left. `turn_for` may run
-/// further turns, so it does that itself.
+/// Tells the poller that the host's call ends, so that the engine's file descriptor is readable if work is left.
+/// `turn_for` may run further turns, so it does that itself.
 #[inline(never)]
 fn end_single_turn(core: &mut Core, budget: &TurnBudget, work_left: bool) {
     if budget.end.is_none() {
@@ -186,8 +186,8 @@ fn note_long_gap(core: &mut Core) {
 
 /// Returns when the next turn is due, for a host that asks between turns.
 ///
-/// Work that the host has added since the last turn is reported as due at the time of that turn. It must not make the next turn look
-/// like a stall, so the turn is expected from `now` on. A turn that is late already stays late.
+/// Work that the host has added since the last turn is reported as due at the time of that turn. It must not make the
+/// next turn look like a stall, so the turn is expected from `now` on. A turn that is late already stays late.
 #[inline(always)]
 pub(crate) fn next_due_between_turns(core: &mut Core, now: RealTime) -> Due {
     let next = tasks::next_due(core);

@@ -10,9 +10,9 @@
 //! Under `keep_latest` (conflation), the socket is instead read to its end first, and the host then gets the newest
 //! record of each topic.
 //!
-//! Each handler can remove a filter, end the connection or cause events. So between two records, `before_record` delivers
-//! the events that go first, and `scan::update` applies the host's calls to this connection. What a frame means is up
-//! to `protocol/fanout/subscribing.rs`.
+//! Each handler can remove a filter, end the connection or cause events. So between two records, `before_record`
+//! delivers the events that go first, and `scan::update` applies the host's calls to this connection. What a frame
+//! means is up to `protocol/fanout/subscribing.rs`.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;

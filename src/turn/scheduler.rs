@@ -1,21 +1,22 @@
 //! A cooperative round-robin scheduler, which runs the tasks of one turn within the turn budget.
 //!
-//! The host's loop must get its thread back in time, however much work there is. So a task works in short *steps*, and the
-//! scheduler checks the clock between them. One *scheduler pass* has three phases:
+//! The host's loop must get its thread back in time, however much work there is. So a task works in short *steps*, and
+//! the scheduler checks the clock between them. One *scheduler pass* has three phases:
 //!
 //! 1. Each pending task runs, in the order of `protocol/tasks.rs`, until it is finished or the budget is spent.
 //! 2. The writes and events that the first phase has caused run, so that they need no further turn.
 //! 3. If work is left, late tasks may overrun the budget, by an amount that `state/schedule.rs` computes.
 //!
-//! Invariant: no task starves, even with a budget of zero. A turn with work takes at least one step, and the next turn resumes at
-//! the first task that ran out of time. A task that had the whole budget to itself is passed over for that. For example, if a
-//! flood lets `Receiving` use up a turn, the next turn begins with the waiting `Accepts` and `Probes`.
+//! Invariant: no task starves, even with a budget of zero. A turn with work takes at least one step, and the next turn
+//! resumes at the first task that ran out of time. A task that had the whole budget to itself is passed over for that.
+//! For example, if a flood lets `Receiving` use up a turn, the next turn begins with the waiting `Accepts` and
+//! `Probes`.
 //!
-//! By default, each task also gets one step in every turn, and writes ignore the budget. `strict_budget` removes both guarantees.
-//! Events have an overrun budget, too, which they may use in the first two phases.
+//! By default, each task also gets one step in every turn, and writes ignore the budget. `strict_budget` removes both
+//! guarantees. Events have an overrun budget, too, which they may use in the first two phases.
 //!
-//! A *polling* task waits for something that wakes nobody, and so goes through its list once in every turn, due or not. `Recheck::InPass`
-//! means that it is partway through that list.
+//! A *polling* task waits for something that wakes nobody, and so goes through its list once in every turn, due or not.
+//! `Recheck::InPass` means that it is partway through that list.
 
 use super::events::{self, AnyHost};
 use super::receive;
@@ -28,7 +29,8 @@ use crate::state::Core;
 use crate::state::schedule::{COMPLETE_FROM, Recheck, Schedule};
 use crate::task::{Task, Tasks};
 
-/// The second phase of a pass. A write can cause a `Writable` event, and the handler of an event can cause further writes.
+/// The second phase of a pass. A write can cause a `Writable` event, and the handler of an event can cause further
+/// writes.
 const FOLLOW_UP: [Tasks; 3] =
     [Tasks::of(&[Task::Writes, Task::Refusals]), Tasks::of(&[Task::Events]), Tasks::of(&[Task::Writes])];
 
@@ -98,8 +100,8 @@ pub(super) fn run(core: &mut Core, budget: &TurnBudget, host: &mut dyn AnyHost) 
     }
 }
 
-/// Returns whether this turn must complete the stop of a draining host. A strict budget spreads the stop over further turns, as long
-/// as the next one is expected within [`COMPLETE_FROM`] of the drain's deadline.
+/// Returns whether this turn must complete the stop of a draining host. A strict budget spreads the stop over further
+/// turns, as long as the next one is expected within [`COMPLETE_FROM`] of the drain's deadline.
 #[cold]
 fn is_final_turn(core: &Core, deadline: ClockTime) -> bool {
     let now = core.watch.moment().now;
@@ -108,8 +110,8 @@ fn is_final_turn(core: &Core, deadline: ClockTime) -> bool {
     deadline <= now && !may_wait
 }
 
-/// Runs a pass, and then completes the stop up to its last event, whatever the budget. The host's process may be killed soon after
-/// the deadline, and the host must have learned by then what was lost.
+/// Runs a pass, and then completes the stop up to its last event, whatever the budget. The host's process may be killed
+/// soon after the deadline, and the host must have learned by then what was lost.
 #[cold]
 fn run_final_turn(
     core: &mut Core,
@@ -164,8 +166,9 @@ fn run_pass(core: &mut Core, budget: &TurnBudget, host: &mut dyn AnyHost) -> Pas
     }
     pass.core.schedule.leading_tasks = Tasks::ALL;
     if pass.result.has_work_left {
-        // With a small budget, one round over all tasks takes many turns, and an event such as `Lost` must not wait that long. So
-        // events lead in at least every other turn. If they led in every turn, they could starve the other tasks.
+        // With a small budget, one round over all tasks takes many turns, and an event such as `Lost` must not wait
+        // that long. So events lead in at least every other turn. If they led in every turn, they could starve the
+        // other tasks.
         let resumed = Tasks::starting_at(pass.resume_at.unwrap_or_default() as usize);
         pass.core.schedule.leading_tasks = resumed.plus_if(Task::Events, !leading.contains(Task::Events));
         pass.overrun();
@@ -178,8 +181,8 @@ impl SchedulerPass<'_> {
     fn visit(&mut self, row: &Row) -> bool {
         let need = (row.need)(self.core);
         if need.is_polling() {
-            // Set the timer now, because a task may forget its due time while it is partway through its list. If the budget cuts it
-            // short there, this timer still brings the next turn.
+            // Set the timer now, because a task may forget its due time while it is partway through its list. If the
+            // budget cuts it short there, this timer still brings the next turn.
             self.core.schedule.note(row.task, need, self.now);
         } else if need.at > self.now {
             self.core.schedule.note(row.task, need, self.now);
@@ -187,7 +190,8 @@ impl SchedulerPass<'_> {
         }
         let has_whole_budget = !self.has_stepped;
         let progress = match row.task {
-            // After a panic, the handler is not called again until the panic has reached the host at the end of the turn.
+            // After a panic, the handler is not called again until the panic has reached the host at the end of the
+            // turn.
             Task::Events | Task::OwnCalls | Task::Receiving if self.core.handler.has_panicked() => {
                 Progress::Unfinished
             }
@@ -202,7 +206,8 @@ impl SchedulerPass<'_> {
         self.reschedule(row, progress);
         if progress == Progress::Unfinished {
             self.result.has_work_left = true;
-            // TLS handshakes can stop at their own limit before `end`. They have had their time then, and must not lead.
+            // TLS handshakes can stop at their own limit before `end`. They have had their time then, and must not
+            // lead.
             let was_crowded_out = !has_whole_budget && self.time() >= self.end;
             if was_crowded_out && self.resume_at.is_none() {
                 self.resume_at = Some(row.task);
@@ -211,14 +216,16 @@ impl SchedulerPass<'_> {
         true
     }
 
-    /// Returns when the steps of TLS handshakes must end. Their time is added to the budget, unless the caller has set its end.
+    /// Returns when the steps of TLS handshakes must end. Their time is added to the budget, unless the caller has set
+    /// its end.
     fn grant_tls_time(&mut self) -> RealTime {
         let time = self.core.tuning.tls_time_max;
         self.end = self.budget.end.unwrap_or(self.end.plus(time));
         self.end.min(self.time().plus(time))
     }
 
-    /// Caches what a task needs after its steps. The timer of a polling task moves on only through `after_pass`, once its list is done.
+    /// Caches what a task needs after its steps. The timer of a polling task moves on only through `after_pass`, once
+    /// its list is done.
     #[inline(always)]
     fn reschedule(&mut self, row: &Row, progress: Progress) {
         let need = (row.need)(self.core);
@@ -253,8 +260,8 @@ impl SchedulerPass<'_> {
         Progress::Unfinished
     }
 
-    /// Delivers the waiting events. Unless the host has chosen a budget, their time comes out of their overrun budget first, so that
-    /// slow event handlers leave the turn budget to the other tasks.
+    /// Delivers the waiting events. Unless the host has chosen a budget, their time comes out of their overrun budget
+    /// first, so that slow event handlers leave the turn budget to the other tasks.
     fn deliver_events(&mut self) -> Progress {
         let tuning = &self.core.tuning;
         if self.budget.end.is_some() || tuning.chosen_budget.is_some() || tuning.strict_budget {
@@ -269,7 +276,8 @@ impl SchedulerPass<'_> {
         progress
     }
 
-    /// Delivers only the events that are queued now. Otherwise a handler that causes an event each time would use up the turn.
+    /// Delivers only the events that are queued now. Otherwise a handler that causes an event each time would use up
+    /// the turn.
     fn deliver_events_until(&mut self, end: RealTime) -> Progress {
         let last = self.core.events.last();
         self.repeat(Task::Events, end, |pass| {
@@ -278,7 +286,8 @@ impl SchedulerPass<'_> {
         })
     }
 
-    /// Runs one rotation over the readable sockets, or over a node's calls to itself. The rotation checks the clock itself.
+    /// Runs one rotation over the readable sockets, or over a node's calls to itself. The rotation checks the clock
+    /// itself.
     fn receive(&mut self, task: Task) -> Progress {
         let mut ended = RotationEnd::TurnTime;
         if self.try_begin_step(task, self.end) {
@@ -302,7 +311,8 @@ impl SchedulerPass<'_> {
         let now = self.time();
         ahead::run_pass(self.core, now, end, scope);
         self.result.cached_time = Some(self.core.rotation.now());
-        // If time is left, each socket was read once. A flood always leaves more, which must not count as deferred work.
+        // If time is left, each socket was read once. A flood always leaves more, which must not count as deferred
+        // work.
         let ran_out_of_time = self.core.rotation.has_unread() && self.core.rotation.now() >= end;
         if ran_out_of_time { Progress::Unfinished } else { Progress::Finished }
     }
@@ -314,7 +324,8 @@ impl SchedulerPass<'_> {
             return false;
         }
         self.has_stepped = true;
-        // A strict budget guarantees one step per turn. Otherwise each task gets one step, and a task that writes gets all.
+        // A strict budget guarantees one step per turn. Otherwise each task gets one step, and a task that writes gets
+        // all.
         if self.core.tuning.strict_budget {
             self.guaranteed = Tasks::NONE;
         } else if !WRITES.contains(task) {

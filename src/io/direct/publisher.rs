@@ -221,7 +221,8 @@ pub(super) struct Publisher {
     count: usize,
     /// Each new value of `count` that the caller has not taken yet.
     pub(super) changes: Vec<usize>,
-    /// When [`Publisher::step_upkeep`] must next check the waits for initial filters. It may be too early, but never too late.
+    /// When [`Publisher::step_upkeep`] must next check the waits for initial filters. It may be too early, but never
+    /// too late.
     pub(super) counts_at: Option<WatchTime>,
     /// The slots of the subscribers whose link has ended, until all their filters are removed.
     departed: Vec<u32>,
@@ -316,8 +317,8 @@ impl Publisher {
         }) as u32
     }
 
-    /// Removes a subscriber whose link has ended. It may have thousands of filters, so [`Publisher::step_upkeep`] removes
-    /// those in steps, and then frees the slot.
+    /// Removes a subscriber whose link has ended. It may have thousands of filters, so [`Publisher::step_upkeep`]
+    /// removes those in steps, and then frees the slot.
     pub(super) fn remove(&mut self, slot: u32, pool: &mut Pool) {
         let subscriber = &mut self.subscribers[slot as usize];
         subscriber.link = None;

@@ -1,21 +1,25 @@
 //! Ends half-closed connections: those whose transport has ended, or whose peer has reported that it stops.
 //!
-//! Invariant: the host gets the records that have arrived before it gets `Lost`, unless one of the two time limits below runs out. `Lost`
-//! then counts the held records as unhandled. The hard part is to recognise the last record. There are three ways:
+//! Invariant: the host gets the records that have arrived before it gets `Lost`, unless one of the two time limits
+//! below runs out. `Lost` then counts the held records as unhandled. The hard part is to recognise the last record.
+//! There are three ways:
 //!
 //! * **End of stream.** A socket of the direct transport reports the end of its input, which is exact.
-//! * **A quiet period.** libzmq reports a disconnect on another path than the records, often ahead of them, and never says that none is
-//!   left. So the engine reads up to a watermark, waits, and reads up to a second watermark. Any record starts this again. For example,
-//!   if a disconnect is reported at 0 ms and one more record comes at 10 ms, the connection ends at about 35 ms. If the transport is
-//!   still up, the wait instead lasts until 200 ms after the peer's notice. [`has_nothing_left`] can cut the wait short.
-//! * **A last probe.** Two mesh nodes have an application lane for calls, and a completion lane for replies. A node says `stopped` on
-//!   the completion lane, so that notice can overtake any number of calls. A node with credit waits for their confirmation first. A node without credit cannot, and a quiet lane proves
-//!   nothing. So the engine reads on until that node closes the lane. If the node in turn waits for our close, the engine sends it a
-//!   probe, whose ACK follows all records.
+//! * **A quiet period.** libzmq reports a disconnect on another path than the records, often ahead of them, and never
+//!   says that none is left. So the engine reads up to a watermark, waits, and reads up to a second watermark. Any
+//!   record starts this again. For example, if a disconnect is reported at 0 ms and one more record comes at 10 ms, the
+//!   connection ends at about 35 ms. If the transport is still up, the wait instead lasts until 200 ms after the peer's
+//!   notice. [`has_nothing_left`] can cut the wait short.
+//! * **A last probe.** Two mesh nodes have an application lane for calls, and a completion lane for replies. A node
+//!   says `stopped` on the completion lane, so that notice can overtake any number of calls. A node with credit waits
+//!   for their confirmation first. A node without credit cannot, and a quiet lane proves nothing. So the engine reads
+//!   on until that node closes the lane. If the node in turn waits for our close, the engine sends it a probe, whose
+//!   ACK follows all records.
 //!
-//! Each turn reviews each half-closed connection, and derives its [`State`] anew. Two waits could be endless, and are limited to
-//! [`LAST_READ_TIMEOUT`]: that for a peer which keeps sending, and that for a paused host. Records that were held under credit have no
-//! limit, because the engine has promised to take them.
+//! Each turn reviews each half-closed connection, and derives its [`State`] anew. Two waits could be endless, and are
+//! limited to
+//! [`LAST_READ_TIMEOUT`]: that for a peer which keeps sending, and that for a paused host. Records that were held under
+//! credit have no limit, because the engine has promised to take them.
 
 use std::time::Duration;
 
@@ -34,8 +38,9 @@ use crate::state::peer::LostReason;
 use crate::state::schedule::{DueReason, ITEMS_PER_STEP, Need};
 use crate::wire::{HostState, Lane, Record, RejectReason};
 
-/// A node that keeps both lanes open for this long after its notice is waiting for our close. A node that merely stops closes them
-/// after its linger time, so an earlier probe could cross that close and cause a reset. A later probe would only delay the end.
+/// A node that keeps both lanes open for this long after its notice is waiting for our close. A node that merely stops
+/// closes them after its linger time, so an earlier probe could cross that close and cause a reset. A later probe would
+/// only delay the end.
 const LAST_PROBE_DELAY: Duration = CLOSE_LINGER.saturating_mul(2);
 
 /// A review can make a system call, so a step takes fewer than [`ITEMS_PER_STEP`]. More would overshoot a small budget.
@@ -110,7 +115,8 @@ fn bring_forward(timer: &mut Option<ClockTime>, at: ClockTime) {
     *timer = Some(timer.map_or(at, |earlier| earlier.min(at)));
 }
 
-/// Ends a half-closed connection that has nothing more to deliver. Returns false if the connection needs another review.
+/// Ends a half-closed connection that has nothing more to deliver. Returns false if the connection needs another
+/// review.
 fn review(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     if let Some(reason) = read_to_the_end(core, index) {
         // The transport's own report of this end may still be queued.
@@ -136,14 +142,16 @@ fn review(core: &mut Core, index: ConnectionIx, now: RealTime) -> bool {
     }
 }
 
-/// Returns the state of a connection, and updates its timers and its watermark. Returns `None` if it has ended in another way.
+/// Returns the state of a connection, and updates its timers and its watermark. Returns `None` if it has ended in
+/// another way.
 fn advance(core: &mut Core, index: ConnectionIx, now: RealTime) -> Option<State> {
     let watched = core.watch.moment().watched;
     let connection = core.table.get_mut(index)?;
     if has_promised_records(&core.rotation, connection) {
         return Some(State::Delivering);
     }
-    // A watermark survives only from one `Reading` to the next. After any other state, it would miss what has arrived since.
+    // A watermark survives only from one `Reading` to the next. After any other state, it would miss what has arrived
+    // since.
     let watermark = connection.watermark.take();
     let is_paused = core.rotation.is_held_back(connection.account);
     let half_closed = connection.half_closed_mut()?;
@@ -182,7 +190,8 @@ fn await_quiet(
     }
     let transport_is_lost = half_closed.remains.transport_is_lost;
     let quiet_end = quiet_period_end(half_closed);
-    // The period ends by the time of a poll, and not by `now`: a slow handler can use it up without the sockets being checked.
+    // The period ends by the time of a poll, and not by `now`: a slow handler can use it up without the sockets being
+    // checked.
     if quiet_end.is_some_and(|end| core.schedule.polled_at < end) {
         let may_end_early = transport_is_lost && has_nothing_left(core, index);
         return Some(if may_end_early { State::Done } else { State::Quiet });
@@ -199,21 +208,23 @@ fn await_quiet(
 
 /// Returns whether a connection has held records, or bytes in its socket that must be waited for.
 fn has_input(core: &Core, connection: &Connection) -> bool {
-    // A peer with credit sends its notice only when its records are confirmed, or are reported to its own host as unconfirmed. So
-    // if it hangs within a further record, waiting would only delay `Lost` by 15 s.
+    // A peer with credit sends its notice only when its records are confirmed, or are reported to its own host as
+    // unconfirmed. So if it hangs within a further record, waiting would only delay `Lost` by 15 s.
     let awaits_socket = connection.remains().transport_is_lost || !connection.has_credit();
     let socket = core.table.socket(connection.socket);
     core.rotation.has_held(connection.account)
         || awaits_socket && socket.is_some_and(|socket| core.io.has_input_left(socket.id))
 }
 
-/// Returns whether the socket is read up to `watermark`, which is taken now if it is `None`. Otherwise keeps it for the next review.
+/// Returns whether the socket is read up to `watermark`, which is taken now if it is `None`. Otherwise keeps it for the
+/// next review.
 fn read_to_watermark(
     rotation: &mut Rotation<Inbound>,
     connection: &mut Connection,
     mut watermark: Option<Watermark>,
 ) -> bool {
-    // After the time limit, a flooding peer may have a full hold. That stops the reading, so the watermark might never be reached.
+    // After the time limit, a flooding peer may have a full hold. That stops the reading, so the watermark might never
+    // be reached.
     let is_read =
         rotation.has_read(connection.account, &mut watermark) || rotation.is_full(connection.account);
     if !is_read {
@@ -237,10 +248,12 @@ fn may_lack_records(connection: &Connection) -> bool {
     has_stopped_on_other_lane && !connection.has_credit() && !has_seen_the_end
 }
 
-/// Sends the last probe once, to a node that is waiting for our close. If the socket is full, the next review tries again.
+/// Sends the last probe once, to a node that is waiting for our close. If the socket is full, the next review tries
+/// again.
 ///
-/// A node that has closed must get no probe: its kernel would answer with a reset, and discard the records that it still holds.
-/// The application lane shows that close only behind those records, but the completion lane shows it at once.
+/// A node that has closed must get no probe: its kernel would answer with a reset, and discard the records that it
+/// still holds. The application lane shows that close only behind those records, but the completion lane shows it at
+/// once.
 fn probe_last(core: &mut Core, index: ConnectionIx, now: RealTime) {
     let mut lanes = core.table.pair(index).filter_map(|lane| core.table.get(lane));
     let has_closed = lanes.any(|lane| lane.remains().transport_is_lost);
@@ -264,8 +277,8 @@ fn read_to_the_end(core: &Core, index: ConnectionIx) -> Option<LostReason> {
     (has_ended && !core.rotation.has_held(connection.account) && !connection.has_latest()).then_some(reason)
 }
 
-/// Emits `Disconnected` once if the connection has a backlog. `Lost` comes only after that backlog, and the host should know sooner.
-/// A host that has stopped handles no backlog, so it needs no early word.
+/// Emits `Disconnected` once if the connection has a backlog. `Lost` comes only after that backlog, and the host should
+/// know sooner. A host that has stopped handles no backlog, so it needs no early word.
 fn report_backlog(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index).filter(|it| it.lane == Lane::Application) else {
         return;
@@ -289,7 +302,8 @@ fn report_backlog(core: &mut Core, index: ConnectionIx) {
 
 /// Returns whether the last rotation has left records of this lane for later.
 fn has_backlog(core: &Core, lane: &Connection) -> bool {
-    // Without credit, records beyond a share stay in the socket. `is_capped` describes the last rotation, so check that it ran in this turn.
+    // Without credit, records beyond a share stay in the socket. `is_capped` describes the last rotation, so check that
+    // it ran in this turn.
     let is_being_read =
         || lane.last_received == Some(core.watch.moment().now) && core.rotation.is_capped(lane.account);
     core.rotation.has_held(lane.account)
@@ -334,9 +348,9 @@ fn finish(core: &mut Core, index: ConnectionIx, mut reason: LostReason) -> bool 
     true
 }
 
-/// Returns whether libzmq has dropped the route to an accepted connection and has no unread input on its
-/// socket. Only a send shows that a route is gone, so this sends a reject. A missing route alone proves
-/// nothing, because libzmq drops the route before the connection's last records are read. A dialled socket has no routes.
+/// Returns whether libzmq has dropped the route to an accepted connection and has no unread input on its socket. Only a
+/// send shows that a route is gone, so this sends a reject. A missing route alone proves nothing, because libzmq drops
+/// the route before the connection's last records are read. A dialled socket has no routes.
 fn has_nothing_left(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(connection) = core.table.get(index) else { return true };
     let socket = core.table.socket(connection.socket).map(|entry| entry.id);
@@ -349,8 +363,8 @@ fn has_nothing_left(core: &mut Core, index: ConnectionIx) -> bool {
 
 /// Returns when the quiet period of a connection ends, or `None` if none has begun.
 ///
-/// After a disconnect, the period covers only a delay of libzmq's I/O thread. If the transport is still up, as when only the other lane
-/// of a pair has ended, it covers the time for which the peer lingers to send its last records.
+/// After a disconnect, the period covers only a delay of libzmq's I/O thread. If the transport is still up, as when
+/// only the other lane of a pair has ended, it covers the time for which the peer lingers to send its last records.
 fn quiet_period_end(half_closed: &HalfClosed) -> Option<RealTime> {
     let after_quiet = half_closed.quiet_since?.plus(HALF_CLOSED_QUIET_TIME);
     Some(if half_closed.remains.transport_is_lost {

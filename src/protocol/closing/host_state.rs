@@ -182,7 +182,8 @@ enum Step {
     Finish,
 }
 
-/// Returns whether the engine is between [`stop`] and [`finish`]. Only then does it keep the counts for `Event::Stopped`.
+/// Returns whether the engine is between [`stop`] and [`finish`]. Only then does it keep the counts for
+/// `Event::Stopped`.
 fn is_engine_stopping(host: &HostStatus) -> bool {
     host.undone.is_some()
 }

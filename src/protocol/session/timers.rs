@@ -1,7 +1,7 @@
 //! The heartbeat and the time limits of sessions. This file also dispatches the poller's reports and the other timers.
 //!
-//! An open session has one timer, which fires every `ping_interval`. Each [`heartbeat`] checks all limits, and then sends a
-//! ping or closes the session. So a frame that arrives only updates time stamps, and a limit takes effect at a
+//! An open session has one timer, which fires every `ping_interval`. Each [`heartbeat`] checks all limits, and then
+//! sends a ping or closes the session. So a frame that arrives only updates time stamps, and a limit takes effect at a
 //! heartbeat.
 //!
 //! | limit | runs from | ends the session as |
@@ -208,8 +208,8 @@ fn expired_limit(link: &SessionLink, now: WatchTime) -> Option<TimeLimit> {
     login.or_else(|| others.into_iter().flatten().min_by_key(|limit| limit.deadline))
 }
 
-/// Returns when [`heartbeat`] must run. While any link exists, a turn is also due every [`WATCH_AGAIN`], or watched time
-/// would fall behind the clock and stretch the limits.
+/// Returns when [`heartbeat`] must run. While any link exists, a turn is also due every [`WATCH_AGAIN`], or watched
+/// time would fall behind the clock and stretch the limits.
 pub(crate) fn need_of_pings(Core { sessions, watch, .. }: &Core) -> Need {
     let watch_at = (!sessions.links.is_empty()).then(|| watch.moment().now.plus(WATCH_AGAIN));
     let ping_at = sessions.pings.first().map(|((at, _), _)| at);

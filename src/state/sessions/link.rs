@@ -268,7 +268,8 @@ impl SessionLink {
     /// Sets the `memory` that this link's send queue counts against the group's queue budget.
     pub(crate) fn charge(&mut self, group: &mut Group, memory: u64) {
         let before = std::mem::replace(&mut self.writing.memory, memory);
-        // The flag changes only while the link is charged nothing, so `reserve_memory` gets back exactly what was added.
+        // The flag changes only while the link is charged nothing, so `reserve_memory` gets back exactly what was
+        // added.
         if before == 0 {
             self.writing.may_use_reserve =
                 group.queue_memory + self.limits.queue_reserve() >= self.limits.queue_budget();
