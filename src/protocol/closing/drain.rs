@@ -63,7 +63,7 @@ pub(crate) fn report(core: &mut Core) {
         let index = core.ends.draining.remove(position);
         if let Some(registration) = core.topologies.get(index).registration() {
             let has_lost = core.topologies.get(index).drain.is_some_and(|it| it.has_lost);
-            let is_complete = !has_lost && is_finished(core, index);
+            let is_complete = !has_lost && is_finished(core, index) && !may_bring_more(core, index, now);
             // After a complete drain, the host relies on getting no more messages. After an incomplete one the waits go
             // on, so that earlier calls can still be delivered.
             if is_complete {
@@ -88,6 +88,13 @@ fn ends_at(core: &Core, index: TopologyIx) -> Option<ClockTime> {
     // if none of its input waits now.
     let is_done = core.ends.last_calls.of(index).next().is_none() && is_finished(core, index);
     until.into_iter().chain(is_done.then(|| quiet_since.plus(last_call::QUIET))).min()
+}
+
+/// Returns whether a peer without credit may still be sending. Its socket can be empty between two messages, so only
+/// the quiet time tells.
+fn may_bring_more(core: &Core, index: TopologyIx, now: ClockTime) -> bool {
+    core.ends.last_calls.of(index).next().is_some()
+        && core.topologies.get(index).drain.is_some_and(|it| now < it.quiet_since.plus(last_call::QUIET))
 }
 
 /// Returns whether a topology has no known work left: no deferred confirmation, no earlier call in flight, and no

@@ -309,3 +309,18 @@ fn a_blocked_server_gets_writable_when_its_host_drains_behind_its_registration()
     assert_eq!(writable(&mut server), 1);
     assert_eq!(server.engine.send(to, &[b"late"]), Err(SendError::ShuttingDown));
 }
+
+/// The client has not read the notice, and its socket just happens to be empty at the deadline.
+#[test]
+fn a_drain_is_not_complete_at_its_deadline_while_a_peer_without_credit_keeps_sending() {
+    let (raw, mut node) = Raw::ready_client("raw");
+    node.engine.drain_registration(&Registration::Server(channel()), node.now + s(1)).unwrap();
+    for _ in 0..12 {
+        raw.message("early");
+        pass_all(&mut [&mut node], ms(100), ms(50));
+    }
+    let events = node.events();
+    let messages = count(&events, |event| matches!(event, OwnedEvent::Message { .. }));
+    let incomplete = count(&events, |event| matches!(event, OwnedEvent::Drained { is_complete: false, .. }));
+    assert_eq!((messages, incomplete), (12, 1));
+}
