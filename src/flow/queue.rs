@@ -316,8 +316,10 @@ impl SendQueue {
             return false;
         };
         let Some(batched) = self.entries[at].withdraw(correlation) else { return false };
+        // The record keeps the class with which it was queued. An update of the peer may have changed `small_end`.
+        let was_small = self.entries[at].is_batch && batched <= SMALL_BYTES_MAX;
         let mut load = Load::default();
-        load.add(batched, self.size_class(batched));
+        load.add(batched, if was_small { SizeClass::Small } else { SizeClass::Large });
         self.entries[at].load.subtract(load);
         self.load.subtract(load);
         self.bytes -= batched as u64;

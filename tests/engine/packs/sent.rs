@@ -6,6 +6,7 @@ use wakeful::{
     Unanswered,
 };
 use wakeful_testkit::mesh::{application, listening, mesh, mesh_pair};
+use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::{
     self, ACK, APPLICATION, COMPLETION, PROBE, REPLY, Raw, RawNode, Seen, UPDATE, node_request,
 };
@@ -578,4 +579,29 @@ fn heard_until_lost(nodes: &mut [&mut Node]) -> (Vec<String>, LostReason) {
     });
     let Some(OwnedEvent::Lost { reason, .. }) = events.last() else { unreachable!() };
     (heard(&events), *reason)
+}
+
+/// The request was queued as a small record. Without packs, a new one of its size would count as large.
+#[test]
+fn a_queued_request_can_be_cancelled_after_its_peer_has_stopped_taking_packs() {
+    let mut raw = Raw::server("raw");
+    raw.admission.extensions = takes(16 << 10);
+    let proxy = Proxy::to(&raw.endpoint);
+    let mut node = Node::client("client", &proxy.endpoint);
+    raw.hello(&mut node);
+    raw.admit(&mut node);
+    proxy.throttle();
+    let mut last = None;
+    fill_by(|| {
+        let _ = node.turn();
+        std::iter::from_fn(|| node.engine.request(&channel(), &[&[7; 4_000]], s(60)).ok())
+            .inspect(|request| last = Some(*request))
+            .count()
+    });
+    raw.admission.extensions.clear();
+    raw.update(raw::DRAINING);
+    until(&mut [&mut node], "the update", |nodes| {
+        nodes[0].events().iter().any(|event| matches!(event, OwnedEvent::StateChanged { .. }))
+    });
+    assert!(node.engine.cancel(last.unwrap()));
 }
