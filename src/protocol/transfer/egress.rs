@@ -395,8 +395,10 @@ pub(crate) fn flush_before_end(core: &mut Core, index: ConnectionIx) {
     if ledger.owes_confirmation {
         queue.controls.insert(Control::Grant);
     }
+    // A grant that a full socket has refused is still queued, but encoding it has cleared `owes_confirmation`.
+    let has_grant = queue.controls.contains(Control::Grant);
     // An update may say that this host has stopped, which tells the peer why the connection ends.
-    if queue.has_payload() || ledger.owes_confirmation || queue.controls.contains(Control::Update) {
+    if queue.has_payload() || has_grant || queue.controls.contains(Control::Update) {
         let _ = core.unbudgeted(|core| flush(core, index));
     }
     if let Some(connection) = core.table.get_mut(index) {

@@ -221,3 +221,26 @@ fn a_retired_peer_without_credit_ends_with_the_last_large_reply() {
     assert!(ends[0].now < begin + s(4), "after {:?}", ends[0].now - begin);
     run(&mut ends, |[_, caller]| caller.host.replies == 1);
 }
+
+/// The socket has taken a part of the large message, so the send queue has only the grant.
+#[test]
+fn a_close_sends_the_confirmation_that_a_full_socket_has_refused() {
+    transport::pin(wakeful::Transport::Direct);
+    transport::without_strict_budget("the large message must be one frame");
+    let mut ends = Way { is_ipc: true, ..TCP[0] }.pair();
+    for count in 1..=4 {
+        ends[1].send(5_000_000).unwrap();
+        run(&mut ends, |[server, _]| server.host.messages == count);
+    }
+    let [server, client] = &mut ends;
+    let to_client = Target::Peer(server.status().peer.connection());
+    server.engine.send(to_client, &[&[0; 8]]).unwrap();
+    run(std::slice::from_mut(client), |ends| ends[0].host.messages == 1);
+    client.send(5_000_000).unwrap();
+    client.now += ms(100);
+    client.turn();
+    let connection = client.status().peer.connection();
+    assert!(client.engine.close(connection));
+    run(&mut ends, |[server, _]| !server.host.lost.is_empty());
+    assert_eq!((ends[0].host.messages, ends[0].host.lost[0].1.pending), (5, 0));
+}
