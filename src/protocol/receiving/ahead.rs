@@ -14,7 +14,7 @@ use std::time::Duration;
 use super::intake::{self, Handler};
 use super::records;
 use crate::clock::{ClockTime, RealTime};
-use crate::io::{Reading, Received, Records, SocketId};
+use crate::io::{Inbound, Reading, Received, Records, SocketId};
 use crate::protocol::closing::scan;
 use crate::protocol::fanout::subscribing;
 use crate::protocol::{flushing, session};
@@ -23,6 +23,8 @@ use crate::state::Core;
 use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::schedule::{DueReason, Need};
 use crate::state::sessions::FIRST_OWNER;
+use crate::wire::batch;
+use crate::wire::numbered::RECORDS_AT;
 
 /// The shortest time between two polls for a sender that is blocked between turns. With less, a host that retries in a
 /// loop would make more futile system calls. With more, credit that has arrived would stay unused for longer.
@@ -134,11 +136,23 @@ fn hold_published(core: &mut Core, index: ConnectionIx, account: AccountKey, rec
             return;
         }
     }
+    let bytes = first_record_bytes(core, index, &records.inbound) as u64;
     let can_take = false;
-    if let Offer::Hold(offered) = core.rotation.offer(account, records.inbound.left().bytes, can_take) {
+    if let Offer::Hold(offered) = core.rotation.offer(account, bytes, can_take) {
         let load = intake::load_of(records.inbound.left());
         drop(core.rotation.hold_entry(offered, records.take(core.io.pool()), load));
     }
+}
+
+/// Returns the size of the first record of a publisher's frame. Each further record is charged when it is delivered.
+fn first_record_bytes(core: &mut Core, index: ConnectionIx, frame: &Inbound) -> usize {
+    let state = core.table.get(index).and_then(|it| core.topologies.subscribing(it.topology));
+    if !frame.is_opened() && state.is_some_and(|state| state.channel.is_some()) {
+        if let Some(first) = frame.content().parts.get(0).and_then(|part| batch::cut(part, RECORDS_AT)) {
+            return Received::batched(first).bytes;
+        }
+    }
+    frame.walk().record().bytes
 }
 
 /// Reads a session towards its watermark. A session has no hold, so the bytes wait in its own input buffer.

@@ -267,3 +267,16 @@ fn the_200_ms_count_from_the_call_and_not_from_the_last_turn() {
     let (got, _) = drain(&mut source, &mut sink, (20, 2), 1);
     assert!(got.len() >= 40, "{got:?}");
 }
+
+#[test]
+fn the_bytes_of_envelopes_that_are_read_ahead_count_once() {
+    let (mut source, mut sink) = slow_pair(true, subscriber(true));
+    let received = |sink: &Node| sink.engine.snapshot().sources[0].received.bytes;
+    settle(&mut [&mut source, &mut sink]);
+    let before = received(&sink);
+    publish_together(&mut source, std::iter::repeat_n(("t", [7; 100]), 900));
+    settle(&mut [&mut source]);
+    sink.engine.drain(sink.now + s(60)).unwrap();
+    settle(&mut [&mut sink]);
+    assert_eq!(received(&sink) - before, 90_000);
+}
