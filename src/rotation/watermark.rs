@@ -34,7 +34,7 @@ use super::peer::PeerAccount;
 use super::socket::SocketAccount;
 use super::{AccountKey, Load, Rotation};
 
-/// Without a byte count, a watermark is reached after this many records of its peer. This many reads of a shared socket
+/// Without a byte count, a watermark is reached after this many records of its peer. This many ticks of any socket
 /// also count as a round, even if no sender is known. The value is a generous bound on both a peer's queue and a
 /// socket's connections. With less, a deadline could miss an answer that had arrived. With more, a flood would postpone
 /// it for longer.
@@ -136,7 +136,7 @@ impl Watermarks {
     ///   no other connection in between.
     ///
     /// So a round is proven only by three records of one peer (second exception), with at least one tick between the
-    /// request and the first of them (first exception).
+    /// request and the first of them (first exception). That tick is only a margin: setting the watermark ticks, too.
     #[inline]
     pub(super) fn note_read(&mut self, of_peer: Option<&mut Reads>) {
         self.reads += 1;

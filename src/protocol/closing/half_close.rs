@@ -8,8 +8,8 @@
 //! * **A quiet period.** libzmq reports a disconnect on another path than the records, often ahead of them, and never
 //!   says that none is left. So the engine reads up to a watermark, waits, and reads up to a second watermark. Any
 //!   record starts this again. For example, if a disconnect is reported at 0 ms and one more record comes at 10 ms, the
-//!   connection ends at about 35 ms. If the transport is still up, the wait instead lasts until 200 ms after the peer's
-//!   notice. [`has_nothing_left`] can cut the wait short.
+//!   connection ends at about 35 ms. If the transport is still up, the wait instead lasts until 200 ms after the
+//!   half-close. [`has_nothing_left`] can cut the wait short.
 //! * **A last probe.** Two mesh nodes have an application lane for calls, and a completion lane for replies. A node
 //!   says `stopped` on the completion lane, so that notice can overtake any number of calls. A node with credit waits
 //!   for their confirmation first. A node without credit cannot, and a quiet lane proves nothing. So the engine reads
@@ -17,9 +17,9 @@
 //!   ACK follows all records.
 //!
 //! Each turn reviews each half-closed connection, and derives its [`State`] anew. Two waits could be endless, and are
-//! limited to
-//! [`LAST_READ_TIMEOUT`]: that for a peer which keeps sending, and that for a paused host. Records that were held under
-//! credit have no limit, because the engine has promised to take them.
+//! limited to [`LAST_READ_TIMEOUT`]: that for a peer which keeps sending, and that for a paused host. Each control
+//! record restarts the latter, unless a new run of the peer is waiting to connect. Records that were held under credit
+//! have no limit, because the engine has promised to take them.
 
 use std::time::Duration;
 
