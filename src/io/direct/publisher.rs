@@ -144,7 +144,8 @@ struct Staging {
     versions: Vec<Option<Version>>,
     /// Whether any message was copied to the store. If none was, `clear` need not visit the messages.
     has_stored: bool,
-    has_beacon: bool,
+    /// The index of the last beacon.
+    beacon: Option<u32>,
     /// The slots of the subscribers with staged messages, the longest wait first. An entry is stale if its subscriber
     /// has departed or was served out of turn.
     unserved: VecDeque<u32>,
@@ -184,7 +185,7 @@ impl Staging {
         }
         self.messages.clear();
         self.versions.clear();
-        self.has_beacon = false;
+        self.beacon = None;
         pool.give_back(mem::take(&mut self.bytes));
     }
 }
@@ -437,7 +438,9 @@ impl Publisher {
             if self.retained.is_some() {
                 self.staging.versions.push(version);
             }
-            self.staging.has_beacon |= is_control && topic == RESERVED_TOPIC;
+            if is_control && topic == RESERVED_TOPIC {
+                self.staging.beacon = Some(index);
+            }
             zmtp::put_message(&mut self.staging.bytes, topic, parts);
         }
         // A host that sees an empty queue is promised room for a burst of half its bound. What is staged by then must

@@ -228,6 +228,38 @@ fn a_full_queue_keeps_the_marker_which_tells_of_the_drops_before_it() {
 }
 
 #[test]
+fn a_dropped_beacon_that_still_waits_for_other_subscribers_hides_no_drop_from_the_marker() {
+    transport::pin(Transport::Direct);
+    let builder = transport::builder_on(Transport::Direct, seeded()).strict_budget(true);
+    let mut source = Node::of(builder.build().unwrap());
+    let bound = source.engine.bind_publisher(publisher(true).queue_records_max(10)).unwrap();
+    let at = Endpoint::try_from(&bound).unwrap();
+    claim(at.as_str());
+    let (mut source, mut sink) = connect((source, at.clone()), subscriber(true));
+    // One strict step cannot write the beacon to all of these.
+    let _others = [(); 8].map(|()| {
+        let mut other = subscribe(Subscriber::new(channel()).numbered(), &at);
+        expect(&mut source, &mut other, &["ready"]);
+        other
+    });
+    for _ in 0..3 {
+        publish_many(&mut source, 40, 500_000);
+        settle(&mut [&mut source]);
+    }
+    source.engine.send_beacon(&channel()).unwrap();
+    let drained = drain(&mut sink, ms(50), ms(0), |turn| {
+        if turn == 10 {
+            publish(&mut source, "tail", "finds room");
+        }
+        if turn >= 10 {
+            settle(&mut [&mut source]);
+        }
+    });
+    assert_eq!(drained.handled + source.engine.snapshot().counters.published_dropped, 121);
+    assert!(!drained.is_complete, "{drained:?}");
+}
+
+#[test]
 fn a_publisher_that_never_sends_its_marker_gets_a_verdict_and_the_drain_is_incomplete() {
     let (_frozen, mut sink) = connect(direct(publisher(true)), subscriber(true));
     assert_eq!(drain(&mut sink, ms(500), ms(0), |_| {}), Drained::default());

@@ -77,9 +77,13 @@ impl Publisher {
         if would_overflow && (may_write || !links.all[link].is_full()) {
             self.make_room(shared, links, slot);
         }
-        // The counts that precede a beacon reveal all earlier drops, so no marker needs to report those.
-        if self.staging.has_beacon {
-            self.subscribers[slot as usize].markers.has_dropped = false;
+        // The counts that precede a beacon reveal all earlier drops, so no marker needs to report those. But a
+        // beacon stays in the buffer until all are served, so this subscriber may have had it, or dropped it, before.
+        if let Some(beacon) = self.staging.beacon {
+            let subscriber = &mut self.subscribers[slot as usize];
+            if subscriber.staged.iter().any(|range| range.contains(&beacon)) {
+                subscriber.markers.has_dropped = false;
+            }
         }
         self.limit_unsent_for_latest(links, slot, link);
 
