@@ -38,6 +38,7 @@ use crate::io::error::SendRefused;
 use crate::io::framed::Framed;
 use crate::io::inbound::{Inbound, Reading};
 use crate::io::socket::{FULL_BYTES, Handshake as Failure, SocketEvent, SocketId};
+use crate::io::stream::Stream;
 use crate::wire::zmtp::{self, Command, Decoded, Fault, Message};
 
 /// The size of the read buffer for records. It holds two of the largest batches that this engine sends. With less, a
@@ -281,25 +282,26 @@ impl Direct {
     }
 
     /// Prefetches for one step. Returns whether the prefetch is complete: the socket has no more input, the buffer
-    /// holds [`PREFETCH_BYTES`], or the reads have reported that much.
+    /// holds [`PREFETCH_BYTES`], or that much was read from the socket.
     ///
-    /// The first limit bounds memory and the second bounds work: a TLS read that has processed much ciphertext for few
-    /// bytes is reported as a full read.
+    /// The first limit bounds memory and the second bounds work: under TLS, much ciphertext can yield few bytes.
     #[cold]
     fn prefetch(&mut self, shared: &mut Shared, index: u32) -> bool {
+        let position = |link: &Link| link.stream().map_or(0, Stream::position);
         let mut cost = 0;
         while cost < shared.step_bytes {
+            let before = position(&self.links.all[index]);
             let filled = self.links.read(shared, index, 1, PREFETCH_BYTES);
+            // `filled` has only the cost. Under a watermark that is a whole buffer, however short the read was.
+            let read = position(&self.links.all[index]).saturating_sub(before) as u32;
             let Link { input, prefetch_bytes, .. } = &mut self.links.all[index];
             // Each read opens TCP's receive window, so more may follow even a short read. `max` keeps a known
             // `UntilEof`.
             input.unread = input.unread.max(Unread::Maybe);
             match filled {
-                Filled::Bytes(bytes)
-                    if input.bytes().len() < PREFETCH_BYTES && bytes < *prefetch_bytes as usize =>
-                {
+                Filled::Bytes(bytes) if input.bytes().len() < PREFETCH_BYTES && read < *prefetch_bytes => {
                     cost += bytes.max(CALL_BYTES);
-                    *prefetch_bytes -= bytes as u32;
+                    *prefetch_bytes -= read;
                 }
                 // If the stream has ended, a later read finds that again, after the buffered records are delivered.
                 _ => {

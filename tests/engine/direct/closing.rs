@@ -8,7 +8,7 @@ use wakeful::{
 use wakeful_testkit::fanout::ticks;
 use wakeful_testkit::raw::{ACK, PROBE, REJECT, REPLY, ack, channel_request, channel_send, probe, reject};
 use wakeful_testkit::steps::{losses, lost, next_token, texts};
-use wakeful_testkit::stream::{ALL, pass, run};
+use wakeful_testkit::stream::{ALL, End, TCP, pass, ready, run};
 use wakeful_testkit::zmtp::{Trap, large, record};
 use wakeful_testkit::{CHANNEL, Node, Watchdog, ms, s, seeded, settle, transport, until, until_lost};
 
@@ -229,6 +229,11 @@ fn a_long_backlog_of_a_peer_that_has_closed_is_delivered_without_a_verdict() {
     );
 }
 
+/// Returns only when the sockets are closed. A dropped `End` would linger on another thread, and reset nothing.
+fn drop_and_wait(mut end: End) {
+    end.engine = transport::engine(seeded());
+}
+
 /// Over TCP, the receiver's first grant would reset the connection, and destroy what is still in the sender's kernel.
 #[test]
 fn a_receiver_that_has_stood_still_reads_what_the_kernel_of_a_closed_sender_has_kept() {
@@ -236,10 +241,31 @@ fn a_receiver_that_has_stood_still_reads_what_the_kernel_of_a_closed_sender_has_
     for way in ALL {
         let [receiver, mut sender] = way.pair();
         sender.fill(60, 4000);
-        drop(sender);
+        drop_and_wait(sender);
         let mut ends = [receiver];
         pass(&mut ends, ms(400));
         run(&mut ends, |ends| !ends[0].host.lost.is_empty());
         assert_eq!((ends[0].host.messages, ends[0].host.lost[0].0), (60, LostReason::Orderly), "{way:?}");
     }
+}
+
+/// The first turn has no time for all sockets, so the time-outs set a watermark on one before its prefetch begins.
+#[test]
+fn time_outs_do_not_cost_the_replies_that_the_kernels_of_closed_servers_have_kept() {
+    transport::pin(Transport::Direct);
+    let (mut ends, endpoints): (Vec<_>, Vec<_>) = (0..3).map(|_| TCP[0].receiver()).unzip();
+    ends.insert(0, TCP[0].sender(&endpoints));
+    let mut ends = ready(ends);
+    for _ in 0..600 {
+        ends[0].request(1, ms(300)).unwrap();
+    }
+    run(&mut ends, |ends| ends[1..].iter().all(|server| server.host.tokens.len() == 200));
+    for mut server in ends.drain(1..) {
+        server.answer(4000);
+        drop_and_wait(server);
+    }
+    pass(&mut ends, s(1));
+    wakeful_testkit::clock::set_tick(ms(3));
+    run(&mut ends, |ends| ends[0].host.lost.len() == 3);
+    assert_eq!(ends[0].host.replies, 600);
 }
