@@ -3,7 +3,7 @@
 //! A classic channel sends each record as one ZeroMQ message. A numbered channel lets its subscribers detect loss:
 //!
 //! * Records travel in *envelopes*, which carry a sequence number for their topic. Consecutive records of one topic
-//!   share the open envelope (`Numbers::batch`), until it is full or the engine flushes.
+//!   share the open envelope (`Numbers::envelope`), until it is full or the engine flushes.
 //! * The *counts* of all topics precede each beacon. They reveal the loss of a topic's last records, which no later
 //!   sequence number would. The open envelope must leave before them, or its records would seem lost.
 //! * A *stop notice* ends the stream, so that subscribers can tell a graceful close from a crash.

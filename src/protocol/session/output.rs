@@ -285,8 +285,8 @@ fn make_room(core: &mut Core, key: Key) -> bool {
     fits(core)
 }
 
-/// Returns whether a full queue takes `packet` because it replaces a queued push: either the new frame is no larger, or
-/// the queue has room without the old one.
+/// Returns whether a full queue takes `packet` because it replaces a queued push: either the new frame is no larger
+/// than the old one with its WebSocket header, or the queue has room without the old one.
 pub(super) fn fits_as_replacement(sessions: &mut Sessions, key: Key, packet: &Packet<'_>) -> bool {
     let Some((link, group)) = sessions.open(key).filter(|(link, _)| link.takes_frames()) else {
         return false;
