@@ -29,4 +29,5 @@ mod secret;
 mod sessions;
 #[cfg(target_os = "linux")]
 mod starved;
+mod tutorial;
 mod wall_clock;
