@@ -86,7 +86,7 @@ impl Contest<'_> {
             entrants.extend(able.map(|(setting, _)| Entrant { column, setting, runs: Vec::new() }));
         }
         let count = entrants.len();
-        for step in (0..rounds(self.rounds)).flat_map(|round| round..round + count) {
+        for step in (0..rounds(self.rounds.max(job.rounds_min))).flat_map(|round| round..round + count) {
             let Entrant { column, setting, runs } = &mut entrants[step % count];
             let [row_text, column, setting] = [row, *column, *setting].map(|index| index.to_string());
             runs.push(run(self.rows[row].2, |end, endpoint| {

@@ -81,6 +81,8 @@ pub struct Job {
     pub is_deferred: bool,
     /// The measured time. A third as much passes before it, to warm up.
     pub millis: u64,
+    /// The least number of rounds, for a job that needs more than the others of its table.
+    pub rounds_min: usize,
 }
 
 impl Job {
@@ -96,6 +98,7 @@ impl Job {
             own_work: Duration::ZERO,
             is_deferred: false,
             millis: 500,
+            rounds_min: 1,
         }
     }
 

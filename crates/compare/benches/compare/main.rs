@@ -74,6 +74,11 @@ const fn local(job: Job) -> Job {
     Job { is_ipc: true, reads_payload: true, ..job }
 }
 
+/// Marks a job that the README shows. With five rounds, a ratio can be off by 15 %.
+const fn headline(job: Job) -> Job {
+    Job { rounds_min: 25, ..job }
+}
+
 const CONTESTS: [Contest; 3] = [
     Contest {
         name: "peers-throughput",
@@ -87,7 +92,7 @@ const CONTESTS: [Contest; 3] = [
             Row(
                 "deferred",
                 "64 B, one call each, `deferred_flush`",
-                Job { is_deferred: true, ..Job::new(Singles, 64) },
+                headline(Job { is_deferred: true, ..Job::new(Singles, 64) }),
                 Rate,
             ),
             Row("1k", "1 KiB, in batches", Job::new(Bursts, 1 << 10), Rate),
@@ -102,10 +107,10 @@ const CONTESTS: [Contest; 3] = [
         columns: &[DIRECT, WAKEFUL, TOKIO, ZMQ, OMQ, ZENOH, AERON, TCP, POLLED],
         versus: "omq",
         rows: &[
-            Row("trip", "round trip p50", TRIP, P50),
-            Row("trip", "round trip p99", TRIP, P99),
-            Row("spin", "round trip p50, both spin", Job { spins: true, ..TRIP }, P50),
-            Row("spin", "round trip p99, both spin", Job { spins: true, ..TRIP }, P99),
+            Row("trip", "round trip p50", headline(TRIP), P50),
+            Row("trip", "round trip p99", headline(TRIP), P99),
+            Row("spin", "round trip p50, both spin", headline(Job { spins: true, ..TRIP }), P50),
+            Row("spin", "round trip p99, both spin", headline(Job { spins: true, ..TRIP }), P99),
             Row("ipc", "round trip p50, `ipc://`", Job { is_ipc: true, ..TRIP }, P50),
             Row(
                 "cold",
@@ -113,7 +118,7 @@ const CONTESTS: [Contest; 3] = [
                 Job { is_pinned: true, own_work: Duration::from_millis(5), ..TRIP },
                 P50,
             ),
-            Row("flood", "quiet peer's delay p99, shared socket", flood(1), P99),
+            Row("flood", "quiet peer's delay p99, shared socket", headline(flood(1)), P99),
             Row("flood-apart", "quiet peer's delay p99, own socket", flood(2), P99),
         ],
     },
@@ -124,13 +129,18 @@ const CONTESTS: [Contest; 3] = [
         columns: &[RINGS, SOCKET, ICEORYX, AERON_IPC],
         versus: "iceoryx",
         rows: &[
-            Row("spin", "round trip p50, both spin, µs", Job { spins: true, ..local(TRIP) }, P50),
-            Row("spin", "round trip p99, both spin, µs", Job { spins: true, ..local(TRIP) }, P99),
-            Row("trip", "round trip p50, both sleep, µs", local(TRIP), P50),
-            Row("single", "64 B, one call each, thousand a second", local(Job::new(Singles, 64)), Rate),
+            Row("spin", "round trip p50, both spin, µs", headline(Job { spins: true, ..local(TRIP) }), P50),
+            Row("spin", "round trip p99, both spin, µs", headline(Job { spins: true, ..local(TRIP) }), P99),
+            Row("trip", "round trip p50, both sleep, µs", headline(local(TRIP)), P50),
+            Row(
+                "single",
+                "64 B, one call each, thousand a second",
+                headline(local(Job::new(Singles, 64))),
+                Rate,
+            ),
             Row("64", "64 B, in batches, thousand a second", local(Job::new(Bursts, 64)), Rate),
             Row("64k", "64 KiB, thousand a second", local(Job::new(Bursts, 64 << 10)), Rate),
-            Row("1m", "1 MiB, thousand a second", local(Job::new(Bursts, 1 << 20)), Rate),
+            Row("1m", "1 MiB, thousand a second", headline(local(Job::new(Bursts, 1 << 20))), Rate),
         ],
     },
 ];
