@@ -288,7 +288,13 @@ pub(super) static FAMILIES: &[Family] = &[
         |row, emit| count(emit, row.flow.queued),
     ),
     topology(
-        in_unit(gauge("wakeful_receive_window_bytes", "What this host has promised to hold"), "bytes"),
+        in_unit(
+            gauge(
+                "wakeful_receive_window_bytes",
+                "Present size of the receive windows; after they shrink, more than this can be unhandled",
+            ),
+            "bytes",
+        ),
         asks,
         |row, emit| count(emit, row.flow.receive_window),
     ),
