@@ -1,8 +1,18 @@
-//! The engine: its start, its registrations and its stop.
+//! The engine: its start, its stop, and how it notices a fork. Its public methods are in the submodules.
+
+// The API docs list the methods in the order of these modules. The blank lines keep rustfmt from sorting them.
+mod turning;
+
+mod registering;
+
+#[macro_use]
+mod calls;
+
+mod observing;
+
+mod superseded;
 
 mod builder;
-mod calls;
-mod turning;
 
 #[cfg(unix)]
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
@@ -11,23 +21,14 @@ use std::{fmt, process};
 
 use crate::clock::{Clock, RealTime, Watch};
 use crate::config::{Config, Transport, Tuning};
-use crate::endpoint::{BindEndpoint, Lanes};
-use crate::error::{RegisterError, StartError};
-use crate::host::{Host, Outbox, host_fn};
+use crate::error::StartError;
+use crate::host::host_fn;
 use crate::io::{CLOSE_LINGER, Io, LAST_RECORDS, Limits};
 use crate::logs::{self, About, Hint, Level, anonymous};
-use crate::metrics::Metrics;
-use crate::name::ChannelName;
 use crate::protocol::closing::host_state;
 use crate::protocol::handshake::monitor;
 use crate::protocol::session::scan as sessions;
 use crate::protocol::tasks;
-use crate::registration::client_server::{self, Client, Server};
-use crate::registration::fanout::{self, Publisher, Subscriber};
-use crate::registration::mesh::{self, MeshNode};
-use crate::registration::session::{self, SessionDialler, SessionListener};
-use crate::registration::{self, Registration};
-use crate::snapshot::{IntentStatus, Reach, Snapshot, Sockets};
 use crate::state::Core;
 use crate::turn::{self, AnyHost, TurnBudget};
 
@@ -65,15 +66,6 @@ const DROP_STEP: Duration = Duration::from_millis(100);
 const FORK_TIME_MIN: Duration = Duration::from_micros(20);
 
 impl Engine {
-    /// Makes an engine with nothing registered. [`EngineBuilder`] has these settings and all others.
-    ///
-    /// # Errors
-    ///
-    /// The errors of [`EngineBuilder::build`].
-    pub fn new(config: Config) -> Result<Self, StartError> {
-        Self::builder(config).build()
-    }
-
     fn start(config: Config, tuning: Tuning) -> Result<Self, StartError> {
         config.check()?;
         tuning.check()?;
@@ -109,155 +101,6 @@ impl Engine {
         })
     }
 
-    /// Returns the transport that the engine was built with.
-    pub fn transport(&self) -> Transport {
-        self.core.tuning.transport
-    }
-
-    /// Registers a server and starts to listen. Returns the endpoint. If the given port or path is a
-    /// wildcard, the returned endpoint has the actual port or path.
-    ///
-    /// # Errors
-    ///
-    /// `SecondServer`, `ChannelElsewhere`, `MessageLimit`, `Setting`, `Io` (the address is in use, for instance) and
-    /// `ShuttingDown` of [`RegisterError`], and its errors about keys.
-    pub fn serve(&mut self, server: Server) -> Result<BindEndpoint, RegisterError> {
-        self.register(|core| client_server::serve(core, server))
-    }
-
-    /// Registers a client. It begins to connect in the next turn.
-    ///
-    /// # Errors
-    ///
-    /// `SecondClient`, `ChannelElsewhere`, `MessageLimit`, `Setting`, `MixedSources`, `NoEndpoint`, `EndpointTwice`,
-    /// `NodeTwice`, `OwnRid` and `ShuttingDown` of [`RegisterError`], and its errors about keys.
-    pub fn connect(&mut self, client: Client) -> Result<(), RegisterError> {
-        self.register(|core| client_server::connect(core, client))
-    }
-
-    /// Registers a node of a RouteMesh. It begins to connect in the next turn. Returns the endpoints if the
-    /// node listens. If a given port or path is a wildcard, the returned endpoint has the actual port or
-    /// path.
-    ///
-    /// # Errors
-    ///
-    /// `SecondMesh`, `ChannelTwice`, `ChannelElsewhere`, `TooManyChannels`, `EndpointTwice`, `OwnRid`,
-    /// `NotDialable`, `Setting`, `Io` and `ShuttingDown` of [`RegisterError`], and its errors about keys.
-    pub fn join(&mut self, node: MeshNode) -> Result<Option<Lanes<BindEndpoint>>, RegisterError> {
-        self.register(|core| mesh::join(core, node))
-    }
-
-    /// Registers a publisher and starts to listen. Returns the endpoint. If the given port or path is a
-    /// wildcard, the returned endpoint has the actual port or path.
-    ///
-    /// # Errors
-    ///
-    /// `SecondPublisher`, `ChannelElsewhere`, `Io` and `ShuttingDown` of [`RegisterError`], and its errors
-    /// about keys.
-    pub fn bind_publisher(&mut self, publisher: Publisher) -> Result<BindEndpoint, RegisterError> {
-        self.register(|core| fanout::bind(core, publisher))
-    }
-
-    /// The earlier name of [`Engine::bind_publisher`]. It sends nothing.
-    #[allow(clippy::missing_errors_doc)]
-    pub fn broadcast(&mut self, publisher: Publisher) -> Result<BindEndpoint, RegisterError> {
-        self.bind_publisher(publisher)
-    }
-
-    /// Registers a subscriber. It begins to connect in the next turn.
-    ///
-    /// # Errors
-    ///
-    /// `SecondSubscriber`, `ChannelElsewhere`, `MessageLimit`, `MixedSources`, `EndpointTwice`, `NodeTwice`,
-    /// `ReservedTopic`, `FilterTooLong` and `ShuttingDown` of [`RegisterError`], and its errors about keys.
-    pub fn subscribe(&mut self, subscriber: Subscriber) -> Result<(), RegisterError> {
-        self.register(|core| fanout::subscribe(core, subscriber))
-    }
-
-    /// Registers a listener of STREAM sessions. Returns its endpoint, with the actual port.
-    ///
-    /// # Errors
-    ///
-    /// `SecondServer`, `Setting`, `NotPlainTcp`, `Subprotocol`, `FeatureMissing`, `Io` and `ShuttingDown` of [`RegisterError`].
-    pub fn listen_sessions(&mut self, listener: SessionListener) -> Result<BindEndpoint, RegisterError> {
-        self.register(|core| session::listen(core, listener))
-    }
-
-    /// Registers a dialler of one STREAM session. It begins to connect in the next turn.
-    ///
-    /// # Errors
-    ///
-    /// `SecondClient`, `Setting`, `NotPlainTcp`, `UrlPath`, `FeatureMissing` and `ShuttingDown` of [`RegisterError`].
-    pub fn dial_session(&mut self, dialler: SessionDialler) -> Result<(), RegisterError> {
-        self.register(|core| session::dial(core, dialler))
-    }
-
-    /// Removes the session listener and the session dialler of this name, and closes their sessions in order.
-    ///
-    /// # Errors
-    ///
-    /// `UnknownChannel` and `ShuttingDown` of [`RegisterError`].
-    pub fn unregister_sessions(&mut self, channel: &ChannelName) -> Result<(), RegisterError> {
-        self.register(|core| session::unregister(core, channel))
-    }
-
-    /// Changes the registrations, and makes a turn due. A refusal wakes nobody, unless it has consumed the signal of other work.
-    fn register<T>(
-        &mut self,
-        change: impl FnOnce(&mut Core) -> Result<T, RegisterError>,
-    ) -> Result<T, RegisterError> {
-        let result = change(self.core());
-        if result.is_ok() || self.has_work() {
-            self.core.io.shared.poller.wake();
-        }
-        result
-    }
-
-    /// Unregisters one server, client, mesh node, publisher or subscriber. The rest of the engine goes on.
-    ///
-    /// The engine notifies the peers and ends the requests. The connections are lost as
-    /// [`LostReason::Unregistered`](crate::LostReason), each when its peer has taken all records. That needs
-    /// further turns. A peer has at most 200 ms, or until the deadline of a host that relocates or drains. The
-    /// name can be registered again at once. The sockets close in the background. Until the sockets have
-    /// closed, the port is in use, and the file descriptors are open. To listen at the same port again, turn
-    /// the engine and try again while the registration fails as [`IoError::AddressInUse`](crate::IoError).
-    ///
-    /// # Errors
-    ///
-    /// `UnknownChannel`, `UnknownMesh` and `ShuttingDown` of [`RegisterError`].
-    pub fn unregister(&mut self, end: &Registration) -> Result<(), RegisterError> {
-        self.register(|core| registration::unregister(core, end))
-    }
-
-    /// Returns whether this engine has the registration. After a stop it has none.
-    pub fn is_registered(&self, end: &Registration) -> bool {
-        self.core.registered(end).is_ok()
-    }
-
-    /// Lends an outbox, to send and answer between turns. If its calls leave work for a turn, the engine's
-    /// file descriptor becomes readable. The engine checks for such work when the outbox is dropped. So one
-    /// outbox for a burst of calls costs less than one for each call.
-    pub fn outbox(&mut self) -> Outbox<'_> {
-        self.check_process();
-        Outbox::between_turns(&mut self.core, None)
-    }
-
-    /// Stops the engine in an orderly way. To finish accepted work first, use [`Outbox::drain`].
-    ///
-    /// The engine notifies the peers. A classic publisher cannot notify its subscribers, because the protocol
-    /// has no record for that. The subscribers see the connection break. The host gets the end of every
-    /// pending request (`Unanswered::Shutdown`), then the end of every connection (`LostReason::Stopped`),
-    /// and last [`Event::Stopped`](crate::Event). Afterwards nothing is left to do, and nothing can be
-    /// registered or sent. The sockets close in the background. Connections under keys, and all those of the
-    /// direct transport, close only if the host goes on turning the engine or drops it.
-    ///
-    /// This call waits up to 200 ms, until the peers and subscribers have taken all records. Dropping the engine waits up to
-    /// 200 ms for the last records to leave, or up to 1 s if the host was relocating or draining with a
-    /// deadline.
-    pub fn stop<H: Host + ?Sized>(&mut self, mut host: &mut H) {
-        self.stop_within(CLOSE_LINGER, &mut host);
-    }
-
     /// Stops the engine, and turns it until the peers have taken everything or `time` is over.
     fn stop_within(&mut self, time: Duration, host: &mut dyn AnyHost) {
         let core = self.core();
@@ -289,58 +132,6 @@ impl Engine {
         if self.core.io.shared.poller.is_woken() {
             self.core.io.shared.poller.wake();
         }
-    }
-
-    /// Returns a copy of what the engine knows now.
-    pub fn snapshot(&self) -> Snapshot {
-        let mut snapshot = Snapshot::default();
-        self.snapshot_into(&mut snapshot);
-        snapshot
-    }
-
-    /// Writes what the engine knows now into an existing snapshot. This reuses the snapshot's memory, and
-    /// allocates only if there is more to write than before.
-    ///
-    /// ```
-    /// # let mut engine = wakeful::EngineBuilder::new().build()?;
-    /// let mut snapshot = wakeful::Snapshot::default();
-    /// engine.snapshot_into(&mut snapshot);
-    /// println!("{snapshot}");
-    /// # Ok::<(), wakeful::StartError>(())
-    /// ```
-    pub fn snapshot_into(&self, snapshot: &mut Snapshot) {
-        snapshot.take(&self.core, self.core.config.snapshot_entries_max as usize);
-    }
-
-    /// Returns the entries of [`Snapshot::intents`], without its bound on their number. It allocates nothing.
-    pub fn intents(&self) -> impl Iterator<Item = IntentStatus> {
-        IntentStatus::all(&self.core)
-    }
-
-    /// Returns whom a record of this topic would reach now. Returns `None` on libzmq, which does not tell, and
-    /// without a publisher of the channel. This walks all subscribers.
-    pub fn reach(&self, channel: &ChannelName, topic: &[u8]) -> Option<Reach> {
-        Reach::of(&self.core, channel, topic)
-    }
-
-    /// Returns how many sockets are left. They close in turns, also after the engine has stopped. No turn is due then,
-    /// so a host with its own poller needs a time-out while it waits for them. Dropping the engine closes them, too.
-    /// After a drain, a publisher on the direct transport has none left.
-    pub fn sockets(&self) -> Sockets {
-        Sockets::of(&self.core)
-    }
-
-    /// Returns everything that the engine has counted and measured, for a collector.
-    pub fn metrics(&self) -> Metrics {
-        let mut metrics = Metrics::default();
-        self.metrics_into(&mut metrics);
-        metrics
-    }
-
-    /// Writes the metrics into an existing value. This reuses its memory, and allocates only if there is more
-    /// to write than before.
-    pub fn metrics_into(&self, metrics: &mut Metrics) {
-        metrics.take(&self.core);
     }
 
     /// Returns the core, for every call that changes something. In a forked child this stops the core first.

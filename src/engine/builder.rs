@@ -22,7 +22,17 @@ pub struct EngineBuilder {
     tuning: Tuning,
 }
 
+/// # Superseded constructors
 impl Engine {
+    /// Makes an engine with nothing registered. [`EngineBuilder`] has these settings and all others.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`EngineBuilder::build`].
+    pub fn new(config: Config) -> Result<Self, StartError> {
+        Self::builder(config).build()
+    }
+
     /// Returns a builder that begins with the settings of a [`Config`]. [`EngineBuilder::new`] needs none.
     pub fn builder(config: Config) -> EngineBuilder {
         let tuning = Tuning { chosen_budget: config.chosen_budget(), ..Tuning::default() };
@@ -30,6 +40,7 @@ impl Engine {
     }
 }
 
+/// # The basics
 impl EngineBuilder {
     /// Returns a builder with the default of each setting.
     pub fn new() -> Self {
@@ -40,198 +51,6 @@ impl EngineBuilder {
     /// [`Transport::Libzmq`], if the build has it. The calls, the events and the wire are the same on both.
     pub fn transport(mut self, transport: Transport) -> Self {
         self.tuning.transport = transport;
-        self
-    }
-
-    /// Sets the most bytes of records that one turn receives from one connection. The record that crosses this
-    /// limit is still received. Default 256 KiB, 4 KiB to 16 MiB.
-    ///
-    /// A larger value moves large records in fewer turns. A smaller value shortens a turn and reduces the
-    /// memory for held records. Of a peer with flow control, the engine holds up to its window. Of any other,
-    /// it holds at most this many bytes plus two records or batches, except in and after a pause.
-    pub fn share_bytes_max(mut self, bytes: u64) -> Self {
-        self.config.share_bytes_max = bytes;
-        self
-    }
-
-    /// Sets the longest time that one turn spends on the records of one connection. The time of the host's own
-    /// handler counts (contract §4). Default 250 µs, 50 µs to 10 ms.
-    ///
-    /// A larger value needs fewer turns where a handler is slow. With a smaller value, the other connections
-    /// wait less for a connection whose records are slow to handle.
-    pub fn share_time_max(mut self, time: Duration) -> Self {
-        self.config.share_time_max = time;
-        self
-    }
-
-    /// Sets the budget of [`Engine::turn`]: its time for receiving, for the host's handlers and for the engine's own work.
-    /// Default 2 ms, 100 µs to 100 ms.
-    ///
-    /// A larger value spreads the fixed cost of a turn over more records. A smaller value returns to the
-    /// host's loop sooner. The engine does not read the clock after each fast record. So a turn may exceed
-    /// this time by one record if records are slow to handle, and by up to 16 records if handling suddenly
-    /// becomes slow.
-    ///
-    /// If you set neither this nor [`strict_budget`](Self::strict_budget), waiting events get up to 25 ms more, but no more than
-    /// the host has just spent outside the engine. In a [`Config`], the default value counts as unset.
-    pub fn receiving_time_max(mut self, time: Duration) -> Self {
-        self.config.receiving_time_max = time;
-        self.tuning.chosen_budget = Some(time);
-        self
-    }
-
-    /// Sets the number of frames that each connection of a server, a client or a mesh node queues in each
-    /// direction (ZeroMQ's high-water marks). Default 128, 2 to 10,000.
-    ///
-    /// It also sizes the queue in which records wait for credit. That takes this many large records, and 32
-    /// small ones or 8 KiB for each of these frames and 33 more. A queue of replies takes more. If the queue
-    /// is full, a call returns `WouldBlock`. [`Client::queue_bytes_max`](crate::Client::queue_bytes_max) also
-    /// bounds it in bytes.
-    ///
-    /// To a peer without flow control, a probe waits behind all queued frames and the kernel's buffers. The
-    /// peer must handle them within 10 s. So the larger the queue, the faster such a peer must be.
-    ///
-    /// A peer that restarts is admitted again only after this host has handled the last records of its
-    /// earlier run. So a long queue to a slow host delays the return of the peer.
-    pub fn queue_frames_max(mut self, count: u16) -> Self {
-        self.config.queue_frames_max = count;
-        self
-    }
-
-    /// Sets the number of records that each connection of a fanout channel queues in each direction. Default
-    /// 1,000, 2 to 10,000. A publisher holds up to twice as many, so that a burst of this size always fits.
-    /// If the queue to a subscriber is full, ZeroMQ drops the record for that subscriber (contract §4).
-    pub fn published_records_max(mut self, count: u16) -> Self {
-        self.config.published_records_max = count;
-        self
-    }
-
-    /// Sets the most records that the engine holds for each socket while the host is paused (contract §9). Default
-    /// 10,000, 1 to 1,000,000. On libzmq all peers of a listener share one socket, and on the direct transport each
-    /// has its own.
-    ///
-    /// Only records of peers without flow control count. When a socket reaches this number, the engine stops
-    /// reading it, and so sees neither the probes nor the ACKs of its peers. They are lost after 15 s of watched
-    /// time, as `NoAnswerPaused` (contract §3).
-    ///
-    /// A draining subscriber also holds up to this many of each publisher, or ten times as many on the direct transport.
-    pub fn pause_records_max(mut self, count: u32) -> Self {
-        self.config.pause_records_max = count;
-        self
-    }
-
-    /// Sets the most bytes of record content that the engine holds for each socket while the host is paused. The
-    /// record that reaches the limit is still held. Default 64 MiB, 64 KiB to 4 GiB. Each frame takes some 64
-    /// bytes of memory besides its content. So many small parts take more memory than this limit counts.
-    pub fn pause_bytes_max(mut self, bytes: u64) -> Self {
-        self.config.pause_bytes_max = bytes;
-        self
-    }
-
-    /// Sets the most entries in each of the lists `intents`, `nodes`, `connections` and `sources` of a
-    /// [`Snapshot`](crate::Snapshot) (contract §9). `left_out` counts the rest. Default 10,000, 1 to 1,000,000.
-    pub fn snapshot_entries_max(mut self, count: u32) -> Self {
-        self.config.snapshot_entries_max = count;
-        self
-    }
-
-    /// Sets the number of connections at which the engine accepts no more (`resourceLimit`). Default 10,000, 1 to
-    /// 1,000,000. It counts the connections of all topologies together. Connections that this host dials
-    /// count, but the engine never refuses to dial. An accepted connection counts until it has physically
-    /// closed. If the network drops packets without an error, that takes some 15 minutes. So allow for twice
-    /// the number of peers. Each mesh node of this host counts as one connection, because it can send to
-    /// itself. Its link to another node counts as two, one for each lane.
-    ///
-    /// On the direct transport, an accepted connection counts only until the engine ends it. `docs/platforms.md`
-    /// counts the file descriptors.
-    ///
-    /// Memory of one connection:
-    /// * The engine's own data takes about 1 KiB.
-    /// * The peer's admission takes some 100 bytes, at most 1 MiB.
-    /// * In a mesh, each channel that the peer serves takes some 250 bytes. A peer serves at most
-    ///   [`SERVES_MAX`](crate::SERVES_MAX) channels.
-    /// * ZeroMQ needs further memory for its sockets.
-    pub fn connections_max(mut self, count: u32) -> Self {
-        self.config.connections_max = count;
-        self
-    }
-
-    /// Sets the most requests of this host that may wait for their replies at once. Default 65,536, 1 to
-    /// 16,777,216. Each takes some 40 bytes.
-    pub fn requests_max(mut self, count: u32) -> Self {
-        self.config.requests_max = count;
-        self
-    }
-
-    /// Sets the most requests of peers that may wait for this host's reply at once. Default 65,536, 1 to
-    /// 16,777,216. Each takes some 40 bytes.
-    ///
-    /// A peer may have at most one place for every three that stay free. So a single peer gets at most a
-    /// quarter of all places, because three quarters must stay free. Each further peer gets at most a quarter
-    /// of the rest. The engine answers a request above that limit with `CapacityExceeded`.
-    pub fn replies_max(mut self, count: u32) -> Self {
-        self.config.replies_max = count;
-        self
-    }
-
-    /// Sets the longest wait between two attempts to connect to the same endpoint (contract §6). Default 5 s, 100 ms to
-    /// 60 s.
-    ///
-    /// The first wait after a loss is 100 to 200 ms. Further waits double up to this value. When a node
-    /// returns, all its peers are connected again within this time plus the time that connecting takes. This
-    /// takes up to 1 s longer if packets to the absent node vanished without an error, and 3 s before Linux 6.5.
-    ///
-    /// After an orderly end of the peer, a successor is likely. So for a minute no wait exceeds a tenth of this value,
-    /// or 100 ms if that is more.
-    ///
-    /// A larger value spreads the attempts of many clients. In a long outage, each client tries once in every
-    /// period of this length, at a random point of the period. With the default, a fifth of the clients try
-    /// in any one second. A smaller value finds peers sooner.
-    pub fn retry_wait_max(mut self, time: Duration) -> Self {
-        self.config.retry_wait_max = time;
-        self
-    }
-
-    /// Sets the seed for the jitter of retries and for the first pick of a member. The same seed repeats a run.
-    /// Default: none, and each engine draws its own.
-    pub fn seed(mut self, seed: u64) -> Self {
-        self.config.seed = Some(seed);
-        self
-    }
-
-    /// Sets the ceiling of each receive window: how much a peer may send on one connection before this host has
-    /// handled it. Default 896 KiB over `tcp://` and 16 MiB over `ipc://`; 64 KiB to 1 GiB. A registration can
-    /// [set its own](crate::Server::window_bytes_max).
-    ///
-    /// A window starts at 64 KiB, and grows while the link and the handlers keep up. A connection carries at most one
-    /// window in each round trip. A probe waits behind at most one window. The default for TCP is safe even if a
-    /// fast link suddenly falls to 100 KB/s. Raise it for long, fast links that never become that slow.
-    ///
-    /// A window holds about a second of traffic, plus what the measured round trip needs. Growth takes about 20
-    /// round trips, and fails if they exceed 2 s. When a connection has used two thirds of the ceiling in every
-    /// round trip or fixed step for 2 s and 16 round trips, the receiver logs one warning and sets
-    /// `FlowStatus::limited_by`. If the host has its own poller, the engine cannot tell steps from waits, and warns
-    /// only when the round trip is the limit.
-    pub fn window_bytes_max(mut self, bytes: u32) -> Self {
-        self.tuning.window_bytes_max = Some(bytes);
-        self
-    }
-
-    /// Sets by how much all receive windows together may exceed their 64 KiB. Default 256 MiB, at most 1 TiB.
-    ///
-    /// The engine holds at most this many bytes of unhandled records, plus 64 KiB for each connection of a peer with
-    /// flow control. Each connection can also have one large record whose fragments are arriving.
-    ///
-    /// A sender that has used less than 32 KiB in 5 s returns all but 64 KiB of its credit, or after 50 ms if less
-    /// than a quarter of the budget is free. Peers on 0.1.1 cannot return credit, so together they get at most half
-    /// of the budget. To make room for pending connections, windows shrink to four times the free budget. A sixteenth is
-    /// reserved for the last records of peers that stop.
-    ///
-    /// Waiting records take little more memory than the credit that they used, with two exceptions. On libzmq, records of
-    /// just over 4 KiB that arrive singly can take three times as much. On the direct transport, a record above 256 KiB
-    /// stays in its read buffer to save a copy, and that can be four times as large.
-    pub fn window_budget_bytes(mut self, bytes: u64) -> Self {
-        self.tuning.window_budget_bytes = bytes;
         self
     }
 
@@ -252,6 +71,35 @@ impl EngineBuilder {
     /// ```
     pub fn deferred_flush(mut self, is_deferred: bool) -> Self {
         self.tuning.deferred_flush = is_deferred;
+        self
+    }
+
+    /// Makes an engine with nothing registered.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError::Config`] for a setting outside its bounds, [`StartError::NeedsDirect`] for one that libzmq lacks,
+    /// [`StartError::Unavailable`] for one that this build lacks, and [`StartError::Io`] where the system refuses a poller.
+    pub fn build(self) -> Result<Engine, StartError> {
+        Engine::start(self.config, self.tuning)
+    }
+}
+
+/// # Latency and the turn budget
+impl EngineBuilder {
+    /// Sets the budget of [`Engine::turn`]: its time for receiving, for the host's handlers and for the engine's own work.
+    /// Default 2 ms, 100 µs to 100 ms.
+    ///
+    /// A larger value spreads the fixed cost of a turn over more records. A smaller value returns to the
+    /// host's loop sooner. The engine does not read the clock after each fast record. So a turn may exceed
+    /// this time by one record if records are slow to handle, and by up to 16 records if handling suddenly
+    /// becomes slow.
+    ///
+    /// If you set neither this nor [`strict_budget`](Self::strict_budget), waiting events get up to 25 ms more, but no more than
+    /// the host has just spent outside the engine. In a [`Config`], the default value counts as unset.
+    pub fn receiving_time_max(mut self, time: Duration) -> Self {
+        self.config.receiving_time_max = time;
+        self.tuning.chosen_budget = Some(time);
         self
     }
 
@@ -293,6 +141,16 @@ impl EngineBuilder {
         self
     }
 
+    /// Sets how long [`Engine::wait`] polls before it sleeps. Default 0, at most 100 ms. Input that arrives in this
+    /// time is seen without the delay of a wake-up. The price is a busy CPU.
+    ///
+    /// On libzmq the spin yields the core after each poll, and on the direct transport only after 50 µs. While a single peer
+    /// sends, the direct transport reads that socket without polling, and polls the others every 10 µs.
+    pub fn spin_time_max(mut self, time: Duration) -> Self {
+        self.tuning.spin_time_max = time;
+        self
+    }
+
     /// Makes room for this many connections, subscribers and sessions when the engine is built, so that no turn pauses while
     /// a table grows. Default 0, at most 1,000,000. It is no limit, and the memory becomes resident only when it is used.
     ///
@@ -305,43 +163,205 @@ impl EngineBuilder {
         self
     }
 
-    /// Sets how long [`Engine::wait`] polls before it sleeps. Default 0, at most 100 ms. Input that arrives in this
-    /// time is seen without the delay of a wake-up. The price is a busy CPU.
+    /// Sets the most bytes of records that one turn receives from one connection. The record that crosses this
+    /// limit is still received. Default 256 KiB, 4 KiB to 16 MiB.
     ///
-    /// On libzmq the spin yields the core after each poll, and on the direct transport only after 50 µs. While a single peer
-    /// sends, the direct transport reads that socket without polling, and polls the others every 10 µs.
-    pub fn spin_time_max(mut self, time: Duration) -> Self {
-        self.tuning.spin_time_max = time;
+    /// A larger value moves large records in fewer turns. A smaller value shortens a turn and reduces the
+    /// memory for held records. Of a peer with flow control, the engine holds up to its window. Of any other,
+    /// it holds at most this many bytes plus two records or batches, except in and after a pause.
+    pub fn share_bytes_max(mut self, bytes: u64) -> Self {
+        self.config.share_bytes_max = bytes;
         self
     }
 
-    /// Lets `ipc://` connections move their bytes through shared memory, and sets how much of that the engine may map in all.
-    /// Default 0, which turns it off; at most 1 TiB. Each connection takes [two rings](Self::ring_bytes) and 4 KiB.
+    /// Sets the longest time that one turn spends on the records of one connection. The time of the host's own
+    /// handler counts (contract §4). Default 250 µs, 50 µs to 10 ms.
     ///
-    /// Both ends need this setting with room left, [`Transport::Direct`] and Linux, and must not use TLS. Any other connection works
-    /// over its socket as usual. [`ConnectionStatus::has_shared_memory`](crate::ConnectionStatus::has_shared_memory) shows which it is.
+    /// A larger value needs fewer turns where a handler is slow. With a smaller value, the other connections
+    /// wait less for a connection whose records are slow to handle.
+    pub fn share_time_max(mut self, time: Duration) -> Self {
+        self.config.share_time_max = time;
+        self
+    }
+}
+
+/// # Queues and flow control
+impl EngineBuilder {
+    /// Sets the number of frames that each connection of a server, a client or a mesh node queues in each
+    /// direction (ZeroMQ's high-water marks). Default 128, 2 to 10,000.
     ///
-    /// A host that [spins](Self::spin_time_max) gets lower latency, and one with a fixed step cheaper turns. A host that sleeps gains
-    /// only throughput.
+    /// It also sizes the queue in which records wait for credit. That takes this many large records, and 32
+    /// small ones or 8 KiB for each of these frames and 33 more. A queue of replies takes more. If the queue
+    /// is full, a call returns `WouldBlock`. [`Client::queue_bytes_max`](crate::Client::queue_bytes_max) also
+    /// bounds it in bytes.
     ///
-    /// ```
-    /// use wakeful::{EngineBuilder, Transport};
-    /// let engine = EngineBuilder::new().transport(Transport::Direct).shared_memory_bytes_max(256 << 20).build()?;
-    /// # Ok::<(), wakeful::StartError>(())
-    /// ```
-    #[doc(alias = "shm")]
-    pub fn shared_memory_bytes_max(mut self, bytes: u64) -> Self {
-        self.tuning.shared_memory.bytes_max = bytes;
+    /// To a peer without flow control, a probe waits behind all queued frames and the kernel's buffers. The
+    /// peer must handle them within 10 s. So the larger the queue, the faster such a peer must be.
+    ///
+    /// A peer that restarts is admitted again only after this host has handled the last records of its
+    /// earlier run. So a long queue to a slow host delays the return of the peer.
+    pub fn queue_frames_max(mut self, count: u16) -> Self {
+        self.config.queue_frames_max = count;
         self
     }
 
-    /// Sets the size of the rings in [shared memory](Self::shared_memory_bytes_max) for the connections that this engine accepts.
-    /// Default 4 MiB; 64 KiB to 64 MiB, rounded up to a power of two. A dialler takes the size that its listener offers.
+    /// Sets the number of records that each connection of a fanout channel queues in each direction. Default
+    /// 1,000, 2 to 10,000. A publisher holds up to twice as many, so that a burst of this size always fits.
+    /// If the queue to a subscriber is full, ZeroMQ drops the record for that subscriber (contract §4).
+    pub fn published_records_max(mut self, count: u16) -> Self {
+        self.config.published_records_max = count;
+        self
+    }
+
+    /// Sets the ceiling of each receive window: how much a peer may send on one connection before this host has
+    /// handled it. Default 896 KiB over `tcp://` and 16 MiB over `ipc://`; 64 KiB to 1 GiB. A registration can
+    /// [set its own](crate::Server::window_bytes_max).
     ///
-    /// Larger records stream through a ring. But while either end does not turn, a connection moves at most one ring. The default holds as
-    /// much as the socket does. Lower it to save memory only if both ends turn promptly, or send little.
-    pub fn ring_bytes(mut self, bytes: u32) -> Self {
-        self.tuning.shared_memory.ring_bytes = bytes;
+    /// A window starts at 64 KiB, and grows while the link and the handlers keep up. A connection carries at most one
+    /// window in each round trip. A probe waits behind at most one window. The default for TCP is safe even if a
+    /// fast link suddenly falls to 100 KB/s. Raise it for long, fast links that never become that slow.
+    ///
+    /// A window holds about a second of traffic, plus what the measured round trip needs. Growth takes about 20
+    /// round trips, and fails if they exceed 2 s. When a connection has used two thirds of the ceiling in every
+    /// round trip or fixed step for 2 s and 16 round trips, the receiver logs one warning and sets
+    /// `FlowStatus::limited_by`. If the host has its own poller, the engine cannot tell steps from waits, and warns
+    /// only when the round trip is the limit.
+    pub fn window_bytes_max(mut self, bytes: u32) -> Self {
+        self.tuning.window_bytes_max = Some(bytes);
+        self
+    }
+
+    /// Sets by how much all receive windows together may exceed their 64 KiB. Default 256 MiB, at most 1 TiB.
+    ///
+    /// The engine holds at most this many bytes of unhandled records, plus 64 KiB for each connection of a peer with
+    /// flow control. Each connection can also have one large record whose fragments are arriving.
+    ///
+    /// A sender that has used less than 32 KiB in 5 s returns all but 64 KiB of its credit, or after 50 ms if less
+    /// than a quarter of the budget is free. Peers on 0.1.1 cannot return credit, so together they get at most half
+    /// of the budget. To make room for pending connections, windows shrink to four times the free budget. A sixteenth is
+    /// reserved for the last records of peers that stop.
+    ///
+    /// Waiting records take little more memory than the credit that they used, with two exceptions. On libzmq, records of
+    /// just over 4 KiB that arrive singly can take three times as much. On the direct transport, a record above 256 KiB
+    /// stays in its read buffer to save a copy, and that can be four times as large.
+    pub fn window_budget_bytes(mut self, bytes: u64) -> Self {
+        self.tuning.window_budget_bytes = bytes;
+        self
+    }
+
+    /// Sets the most records that the engine holds for each socket while the host is paused (contract §9). Default
+    /// 10,000, 1 to 1,000,000. On libzmq all peers of a listener share one socket, and on the direct transport each
+    /// has its own.
+    ///
+    /// Only records of peers without flow control count. When a socket reaches this number, the engine stops
+    /// reading it, and so sees neither the probes nor the ACKs of its peers. They are lost after 15 s of watched
+    /// time, as `NoAnswerPaused` (contract §3).
+    ///
+    /// A draining subscriber also holds up to this many of each publisher, or ten times as many on the direct transport.
+    pub fn pause_records_max(mut self, count: u32) -> Self {
+        self.config.pause_records_max = count;
+        self
+    }
+
+    /// Sets the most bytes of record content that the engine holds for each socket while the host is paused. The
+    /// record that reaches the limit is still held. Default 64 MiB, 64 KiB to 4 GiB. Each frame takes some 64
+    /// bytes of memory besides its content. So many small parts take more memory than this limit counts.
+    pub fn pause_bytes_max(mut self, bytes: u64) -> Self {
+        self.config.pause_bytes_max = bytes;
+        self
+    }
+}
+
+/// # Limits
+impl EngineBuilder {
+    /// Sets the number of connections at which the engine accepts no more (`resourceLimit`). Default 10,000, 1 to
+    /// 1,000,000. It counts the connections of all topologies together. Connections that this host dials
+    /// count, but the engine never refuses to dial. An accepted connection counts until it has physically
+    /// closed. If the network drops packets without an error, that takes some 15 minutes. So allow for twice
+    /// the number of peers. Each mesh node of this host counts as one connection, because it can send to
+    /// itself. Its link to another node counts as two, one for each lane.
+    ///
+    /// On the direct transport, an accepted connection counts only until the engine ends it. `docs/platforms.md`
+    /// counts the file descriptors.
+    ///
+    /// Memory of one connection:
+    /// * The engine's own data takes about 1 KiB.
+    /// * The peer's admission takes some 100 bytes, at most 1 MiB.
+    /// * In a mesh, each channel that the peer serves takes some 250 bytes. A peer serves at most
+    ///   [`SERVES_MAX`](crate::SERVES_MAX) channels.
+    /// * ZeroMQ needs further memory for its sockets.
+    pub fn connections_max(mut self, count: u32) -> Self {
+        self.config.connections_max = count;
+        self
+    }
+
+    /// Sets the most requests of this host that may wait for their replies at once. Default 65,536, 1 to
+    /// 16,777,216. Each takes some 40 bytes.
+    pub fn requests_max(mut self, count: u32) -> Self {
+        self.config.requests_max = count;
+        self
+    }
+
+    /// Sets the most requests of peers that may wait for this host's reply at once. Default 65,536, 1 to
+    /// 16,777,216. Each takes some 40 bytes.
+    ///
+    /// A peer may have at most one place for every three that stay free. So a single peer gets at most a
+    /// quarter of all places, because three quarters must stay free. Each further peer gets at most a quarter
+    /// of the rest. The engine answers a request above that limit with `CapacityExceeded`.
+    pub fn replies_max(mut self, count: u32) -> Self {
+        self.config.replies_max = count;
+        self
+    }
+
+    /// Sets the most entries in each of the lists `intents`, `nodes`, `connections` and `sources` of a
+    /// [`Snapshot`](crate::Snapshot) (contract §9). `left_out` counts the rest. Default 10,000, 1 to 1,000,000.
+    pub fn snapshot_entries_max(mut self, count: u32) -> Self {
+        self.config.snapshot_entries_max = count;
+        self
+    }
+}
+
+/// # The network and shared memory
+impl EngineBuilder {
+    /// Sets the longest wait between two attempts to connect to the same endpoint (contract §6). Default 5 s, 100 ms to
+    /// 60 s.
+    ///
+    /// The first wait after a loss is 100 to 200 ms. Further waits double up to this value. When a node
+    /// returns, all its peers are connected again within this time plus the time that connecting takes. This
+    /// takes up to 1 s longer if packets to the absent node vanished without an error, and 3 s before Linux 6.5.
+    ///
+    /// After an orderly end of the peer, a successor is likely. So for a minute no wait exceeds a tenth of this value,
+    /// or 100 ms if that is more.
+    ///
+    /// A larger value spreads the attempts of many clients. In a long outage, each client tries once in every
+    /// period of this length, at a random point of the period. With the default, a fifth of the clients try
+    /// in any one second. A smaller value finds peers sooner.
+    pub fn retry_wait_max(mut self, time: Duration) -> Self {
+        self.config.retry_wait_max = time;
+        self
+    }
+
+    /// Puts all servers, clients, mesh nodes, publishers and subscribers under TLS. A registration can
+    /// [have its own](crate::Server::tls) settings, and sessions always have. Their endpoints stay `tcp://` or `ipc://`.
+    ///
+    /// This needs [`Transport::Direct`]. On libzmq, each of these registrations fails as
+    /// [`TlsNeedsDirect`](crate::RegisterError::TlsNeedsDirect).
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, tls: crate::tls::Tls) -> Self {
+        self.tuning.tls = Some(tls);
+        self
+    }
+
+    /// Sets the longest time that one turn works on handshakes of TLS. While any wait, it is added to the budget of
+    /// [`Engine::turn`], but not to that of [`Engine::turn_for`]. Default 2 ms; 100 µs to 100 ms. A step that has begun is finished, and
+    /// takes about as long as one signature.
+    ///
+    /// Unless the budget is strict, handshakes that have waited for 100 ms also get the allowance of `docs/loop.md`.
+    ///
+    /// In a burst, new connections wait in the kernel's backlog while established peers are still served.
+    #[cfg(feature = "tls")]
+    pub fn tls_time_max(mut self, time: Duration) -> Self {
+        self.tuning.tls_time_max = time;
         self
     }
 
@@ -387,45 +407,51 @@ impl EngineBuilder {
         self
     }
 
+    /// Lets `ipc://` connections move their bytes through shared memory, and sets how much of that the engine may map in all.
+    /// Default 0, which turns it off; at most 1 TiB. Each connection takes [two rings](Self::ring_bytes) and 4 KiB.
+    ///
+    /// Both ends need this setting with room left, [`Transport::Direct`] and Linux, and must not use TLS. Any other connection works
+    /// over its socket as usual. [`ConnectionStatus::has_shared_memory`](crate::ConnectionStatus::has_shared_memory) shows which it is.
+    ///
+    /// A host that [spins](Self::spin_time_max) gets lower latency, and one with a fixed step cheaper turns. A host that sleeps gains
+    /// only throughput.
+    ///
+    /// ```
+    /// use wakeful::{EngineBuilder, Transport};
+    /// let engine = EngineBuilder::new().transport(Transport::Direct).shared_memory_bytes_max(256 << 20).build()?;
+    /// # Ok::<(), wakeful::StartError>(())
+    /// ```
+    #[doc(alias = "shm")]
+    pub fn shared_memory_bytes_max(mut self, bytes: u64) -> Self {
+        self.tuning.shared_memory.bytes_max = bytes;
+        self
+    }
+
+    /// Sets the size of the rings in [shared memory](Self::shared_memory_bytes_max) for the connections that this engine accepts.
+    /// Default 4 MiB; 64 KiB to 64 MiB, rounded up to a power of two. A dialler takes the size that its listener offers.
+    ///
+    /// Larger records stream through a ring. But while either end does not turn, a connection moves at most one ring. The default holds as
+    /// much as the socket does. Lower it to save memory only if both ends turn promptly, or send little.
+    pub fn ring_bytes(mut self, bytes: u32) -> Self {
+        self.tuning.shared_memory.ring_bytes = bytes;
+        self
+    }
+}
+
+/// # For tests
+impl EngineBuilder {
+    /// Sets the seed for the jitter of retries and for the first pick of a member. The same seed repeats a run.
+    /// Default: none, and each engine draws its own.
+    pub fn seed(mut self, seed: u64) -> Self {
+        self.config.seed = Some(seed);
+        self
+    }
+
     /// Sets whether the engine offers flow control to its peers. Default true. Turn it off only to test how your
     /// host fares beside peers that lack it.
     pub fn flow_control(mut self, is_offered: bool) -> Self {
         self.tuning.flow_control = is_offered;
         self
-    }
-
-    /// Puts all servers, clients, mesh nodes, publishers and subscribers under TLS. A registration can
-    /// [have its own](crate::Server::tls) settings, and sessions always have. Their endpoints stay `tcp://` or `ipc://`.
-    ///
-    /// This needs [`Transport::Direct`]. On libzmq, each of these registrations fails as
-    /// [`TlsNeedsDirect`](crate::RegisterError::TlsNeedsDirect).
-    #[cfg(feature = "tls")]
-    pub fn tls(mut self, tls: crate::tls::Tls) -> Self {
-        self.tuning.tls = Some(tls);
-        self
-    }
-
-    /// Sets the longest time that one turn works on handshakes of TLS. While any wait, it is added to the budget of
-    /// [`Engine::turn`], but not to that of [`Engine::turn_for`]. Default 2 ms; 100 µs to 100 ms. A step that has begun is finished, and
-    /// takes about as long as one signature.
-    ///
-    /// Unless the budget is strict, handshakes that have waited for 100 ms also get the allowance of `docs/loop.md`.
-    ///
-    /// In a burst, new connections wait in the kernel's backlog while established peers are still served.
-    #[cfg(feature = "tls")]
-    pub fn tls_time_max(mut self, time: Duration) -> Self {
-        self.tuning.tls_time_max = time;
-        self
-    }
-
-    /// Makes an engine with nothing registered.
-    ///
-    /// # Errors
-    ///
-    /// [`StartError::Config`] for a setting outside its bounds, [`StartError::NeedsDirect`] for one that libzmq lacks,
-    /// [`StartError::Unavailable`] for one that this build lacks, and [`StartError::Io`] where the system refuses a poller.
-    pub fn build(self) -> Result<Engine, StartError> {
-        Engine::start(self.config, self.tuning)
     }
 }
 

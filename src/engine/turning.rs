@@ -17,6 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_micros(20);
 /// A spin lets other threads run after this time, because its peer may need the same processor.
 const YIELD_AFTER: Duration = Duration::from_micros(50);
 
+/// # Running the loop
 impl Engine {
     /// Runs one turn: receives, answers, probes, judges, and notifies the host. A turn never waits for input.
     /// Call it when the engine's file descriptor is readable and when [`Engine::next_due`] has come.
@@ -78,22 +79,6 @@ impl Engine {
                 return Report { records, bytes, held, was_overdue, ..last };
             }
         }
-    }
-
-    /// Runs one turn. The host gives the time of the turn. Use it if the host has read the clock already. It
-    /// is also useful in the host's own tests: a test can let 15 s pass within microseconds. A time before
-    /// the last turn counts as the time of the last turn.
-    ///
-    /// Probes, deadlines, verdicts, beacons, retries and the time-outs of requests follow the given time. The
-    /// time-out of a new request is counted from the clock's time or from the last turn's time, whichever is
-    /// later. So a test should begin at `Instant::now()` and only add to it.
-    ///
-    /// These always follow the real clock: the caps of receiving, the waits of [`Engine::wait`] and
-    /// [`Engine::stop`], and the least time in which the last records of an ended connection may still arrive (25
-    /// ms, or 200 ms if its transport is still up).
-    pub fn turn_at<H: Host + ?Sized>(&mut self, now: Instant, mut host: &mut H) -> Report {
-        let begun = self.core.clock.now();
-        self.run(self.core.clock.at(now), TurnBudget::of_call(begun, None), &mut host)
     }
 
     pub(super) fn run(&mut self, now: ClockTime, mut budget: TurnBudget, host: &mut dyn AnyHost) -> Report {
@@ -248,6 +233,22 @@ impl Engine {
         let now = self.check_process();
         let (at, reason) = turn::next_due_between_turns(&mut self.core, now)?;
         Some(NextDue { at: self.core.clock.instant(at), reason })
+    }
+
+    /// Runs one turn. The host gives the time of the turn. Use it if the host has read the clock already. It
+    /// is also useful in the host's own tests: a test can let 15 s pass within microseconds. A time before
+    /// the last turn counts as the time of the last turn.
+    ///
+    /// Probes, deadlines, verdicts, beacons, retries and the time-outs of requests follow the given time. The
+    /// time-out of a new request is counted from the clock's time or from the last turn's time, whichever is
+    /// later. So a test should begin at `Instant::now()` and only add to it.
+    ///
+    /// These always follow the real clock: the caps of receiving, the waits of [`Engine::wait`] and
+    /// [`Engine::stop`], and the least time in which the last records of an ended connection may still arrive (25
+    /// ms, or 200 ms if its transport is still up).
+    pub fn turn_at<H: Host + ?Sized>(&mut self, now: Instant, mut host: &mut H) -> Report {
+        let begun = self.core.clock.now();
+        self.run(self.core.clock.at(now), TurnBudget::of_call(begun, None), &mut host)
     }
 
     /// Polls, and logs the first of several failures in a row.

@@ -71,15 +71,6 @@ pub struct Client {
     policy: Policy,
 }
 
-says_of_itself!(Server);
-says_of_itself!(Client);
-sizes_its_queues!(Server);
-sizes_its_queues!(Client);
-takes_calls!(Server);
-makes_calls!(Client);
-takes_tls!(Server, node.credentials.tls);
-takes_tls!(Client, node.credentials.tls);
-
 impl Server {
     /// Creates a server that listens at `bind`. It has weight 100, a random generation, and no limit on
     /// records.
@@ -167,6 +158,15 @@ impl Client {
         self
     }
 }
+
+takes_calls!(Server);
+makes_calls!(Client);
+sizes_its_queues!(Server);
+sizes_its_queues!(Client);
+says_of_itself!(Server);
+says_of_itself!(Client);
+takes_tls!(Server, node.credentials.tls);
+takes_tls!(Client, node.credentials.tls);
 
 /// Registers a server and makes it listen.
 pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, RegisterError> {

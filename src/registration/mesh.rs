@@ -87,12 +87,6 @@ pub struct NodeEndpoint {
     pub rid: Option<Rid>,
 }
 
-sizes_its_queues!(MeshNode);
-takes_calls!(MeshNode);
-makes_calls!(MeshNode);
-takes_tls!(MeshNode, node.credentials.tls);
-says_of_itself!(MeshNode);
-
 impl MeshNode {
     /// Creates a node with a random generation. It does not listen, serves no channel, dials no peer, and has
     /// no object role.
@@ -165,6 +159,12 @@ impl MeshNode {
         self
     }
 }
+
+takes_calls!(MeshNode);
+makes_calls!(MeshNode);
+sizes_its_queues!(MeshNode);
+says_of_itself!(MeshNode);
+takes_tls!(MeshNode, node.credentials.tls);
 
 /// Registers a mesh node and makes it listen. Its first attempts to connect are due at once.
 pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindEndpoint>>, RegisterError> {

@@ -10,6 +10,8 @@ use crate::state::topology::allowed::AllowedKey;
 use crate::{name::ChannelName, tls::Tls};
 
 calls!(
+    const HEADING: &str = "Access control";
+
     /// Replaces the list of keys that may connect to a server, a listening mesh node or a publisher. Without
     /// a list, every client that knows the public key of that server, node or publisher may connect.
     ///

@@ -2,19 +2,28 @@
 //! and [`Outbox`]. An engine lends itself an outbox for the one call.
 
 /// Makes each function a method of [`Engine`] and of [`Outbox`]. In it, `self.lend()` is an outbox.
+///
+/// The heading is for the API docs. It has the form of an item, so that rustfmt still formats the functions.
 macro_rules! calls {
-    ($($call:item)*) => {
+    (const HEADING: &str = $heading:literal; $($call:item)*) => {
+        #[doc = concat!("# ", $heading)]
         impl crate::engine::Engine { $($call)* }
+        #[doc = concat!("# ", $heading)]
         #[allow(clippy::mut_mut, reason = "the same body borrows an outbox of the engine")]
         impl crate::host::Outbox<'_> { $($call)* }
     };
 }
 
-mod access;
-mod peers;
+// The API docs list the methods in the order of these modules. The blank lines keep rustfmt from sorting them.
 mod records;
-mod sessions;
+
 mod state;
+
+mod peers;
+
+mod sessions;
+
+mod access;
 
 use super::Engine;
 use crate::error::SendError;
@@ -27,7 +36,16 @@ use crate::state::peer::{Confirmation, ConnectionId};
 use crate::state::topology::routing::Target;
 use crate::wire::numbered::Sequence;
 
+/// # Between turns
 impl Engine {
+    /// Lends an outbox, to send and answer between turns. If its calls leave work for a turn, the engine's
+    /// file descriptor becomes readable. The engine checks for such work when the outbox is dropped. So one
+    /// outbox for a burst of calls costs less than one for each call.
+    pub fn outbox(&mut self) -> Outbox<'_> {
+        self.check_process();
+        Outbox::between_turns(&mut self.core, None)
+    }
+
     /// Returns whether a caller still waits, as [`Outbox::request_status`].
     pub fn request_status(&mut self, token: &ReplyToken) -> Option<RequestStatus> {
         self.outbox().request_status(token)
@@ -66,6 +84,7 @@ impl Engine {
     }
 }
 
+/// # The record being handled
 impl Outbox<'_> {
     /// Keeps the message that this handler has got on `connection` unconfirmed, until [`confirm`](Self::confirm) or
     /// [`confirm_discarded`](Self::confirm_discarded). For a host that only queues messages: if it dies, their senders

@@ -12,6 +12,8 @@ use crate::state::topology::registry::Descriptors;
 use crate::state::topology::selection;
 
 calls!(
+    const HEADING: &str = "Peers and filters";
+
     /// Replaces the servers of a client by a new list of endpoints: at least one, and each once. Servers in
     /// both lists are left alone. A server that is no longer named gets no new call. It is lost as `Retired`
     /// when its pending requests and queued records have finished, or after 15 s. New servers are dialled.
@@ -207,54 +209,5 @@ calls!(
             lifecycle::close(outbox.core, connection.index());
         }
         is_open
-    }
-);
-
-calls!(
-    /// The earlier name of [`set_server_endpoints`](Self::set_server_endpoints).
-    #[allow(clippy::missing_errors_doc)]
-    pub fn set_servers(
-        &mut self,
-        channel: &ChannelName,
-        endpoints: &[Endpoint],
-    ) -> Result<(), RegisterError> {
-        self.set_server_endpoints(channel, endpoints)
-    }
-
-    /// The earlier name of [`set_publisher_descriptors`](Self::set_publisher_descriptors).
-    #[allow(clippy::missing_errors_doc)]
-    pub fn set_publishers<'d>(
-        &mut self,
-        channel: &ChannelName,
-        snapshot: impl Into<Descriptors<'d, PublisherDescriptor>>,
-    ) -> Result<(), RegisterError> {
-        self.set_publisher_descriptors(channel, snapshot)
-    }
-
-    /// The earlier name of [`set_node_endpoints`](Self::set_node_endpoints).
-    #[allow(clippy::missing_errors_doc)]
-    pub fn set_endpoints(
-        &mut self,
-        mesh: &MeshName,
-        configuration: u64,
-        endpoints: &[NodeEndpoint],
-    ) -> Result<(), RegisterError> {
-        self.set_node_endpoints(mesh, configuration, endpoints)
-    }
-
-    /// The earlier name of [`set_node_descriptors`](Self::set_node_descriptors).
-    #[allow(clippy::missing_errors_doc)]
-    pub fn set_descriptors<'d>(
-        &mut self,
-        mesh: &MeshName,
-        snapshot: impl Into<Descriptors<'d, NodeDescriptor>>,
-    ) -> Result<(), RegisterError> {
-        self.set_node_descriptors(mesh, snapshot)
-    }
-
-    /// The earlier name of [`registry_unavailable`](Self::registry_unavailable).
-    #[allow(clippy::missing_errors_doc)]
-    pub fn store_unavailable(&mut self, topology: &TopologyName) -> Result<(), RegisterError> {
-        self.registry_unavailable(topology)
     }
 );

@@ -19,6 +19,8 @@ use crate::wire::numbered::Sequence;
 use crate::wire::{DeclineReason, Outcome};
 
 calls!(
+    const HEADING: &str = "Sending, answering and publishing";
+
     /// Sends a message of 1 to 255 parts to one peer. The message is sent once, and never again to any peer
     /// (contract §6).
     ///

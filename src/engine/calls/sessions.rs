@@ -13,6 +13,8 @@ use crate::state::session_view::{SessionEnd, SessionId};
 use crate::wire::session::{CloseReason, Packet};
 
 calls!(
+    const HEADING: &str = "Sessions";
+
     /// Sends a one-way packet: a push to a client, or a message of a dialled session.
     ///
     /// # Errors

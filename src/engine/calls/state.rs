@@ -12,6 +12,8 @@ use crate::state::events::Pressure;
 use crate::wire::HostState;
 
 calls!(
+    const HEADING: &str = "Draining and pausing";
+
     /// Enters the state `Preparing`: the host prepares its handlers (contract §5). To prepare them at the start,
     /// call this before you register anything.
     ///

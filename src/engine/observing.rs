@@ -1,0 +1,67 @@
+//! The calls that show an engine to its operator. They change nothing.
+
+use super::Engine;
+use crate::config::Transport;
+use crate::metrics::Metrics;
+use crate::name::ChannelName;
+use crate::snapshot::{IntentStatus, Reach, Snapshot, Sockets};
+
+/// # Snapshots and metrics
+impl Engine {
+    /// Returns a copy of what the engine knows now.
+    pub fn snapshot(&self) -> Snapshot {
+        let mut snapshot = Snapshot::default();
+        self.snapshot_into(&mut snapshot);
+        snapshot
+    }
+
+    /// Writes what the engine knows now into an existing snapshot. This reuses the snapshot's memory, and
+    /// allocates only if there is more to write than before.
+    ///
+    /// ```
+    /// # let mut engine = wakeful::EngineBuilder::new().build()?;
+    /// let mut snapshot = wakeful::Snapshot::default();
+    /// engine.snapshot_into(&mut snapshot);
+    /// println!("{snapshot}");
+    /// # Ok::<(), wakeful::StartError>(())
+    /// ```
+    pub fn snapshot_into(&self, snapshot: &mut Snapshot) {
+        snapshot.take(&self.core, self.core.config.snapshot_entries_max as usize);
+    }
+
+    /// Returns everything that the engine has counted and measured, for a collector.
+    pub fn metrics(&self) -> Metrics {
+        let mut metrics = Metrics::default();
+        self.metrics_into(&mut metrics);
+        metrics
+    }
+
+    /// Writes the metrics into an existing value. This reuses its memory, and allocates only if there is more
+    /// to write than before.
+    pub fn metrics_into(&self, metrics: &mut Metrics) {
+        metrics.take(&self.core);
+    }
+
+    /// Returns the entries of [`Snapshot::intents`], without its bound on their number. It allocates nothing.
+    pub fn intents(&self) -> impl Iterator<Item = IntentStatus> {
+        IntentStatus::all(&self.core)
+    }
+
+    /// Returns whom a record of this topic would reach now. Returns `None` on libzmq, which does not tell, and
+    /// without a publisher of the channel. This walks all subscribers.
+    pub fn reach(&self, channel: &ChannelName, topic: &[u8]) -> Option<Reach> {
+        Reach::of(&self.core, channel, topic)
+    }
+
+    /// Returns how many sockets are left. They close in turns, also after the engine has stopped. No turn is due then,
+    /// so a host with its own poller needs a time-out while it waits for them. Dropping the engine closes them, too.
+    /// After a drain, a publisher on the direct transport has none left.
+    pub fn sockets(&self) -> Sockets {
+        Sockets::of(&self.core)
+    }
+
+    /// Returns the transport that the engine was built with.
+    pub fn transport(&self) -> Transport {
+        self.core.tuning.transport
+    }
+}
