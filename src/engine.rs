@@ -34,16 +34,64 @@ use crate::turn::{self, AnyHost, TurnBudget};
 
 pub use builder::{EngineBuilder, with_test_clock};
 
-/// A ZeroMQ engine that runs on the thread that calls it. It takes no locks, and its only other threads are
-/// libzmq's, if that is its [`Transport`]. The [crate](crate) documentation shows the loop around it.
+/// The messaging engine: it owns your connections, and does their work whenever your loop gives it a turn.
 ///
-/// An engine belongs to the process that made it. A forked child gets a copy of the engine. The first call on
-/// the copy that needs `&mut Engine` stops the copy, and so does dropping it. Neither touches a socket. Calls
-/// that only read, such as [`Engine::snapshot`], do not stop it. The parent's engine goes on. On the copy,
-/// calls that register or send fail with `ShuttingDown`. Calls that change the host's state fail with
-/// `Stopped`. `wait` returns at once. If the fork happens within [`Host::on_event`], the engine notices it
-/// only after that turn. With [`EngineBuilder::deferred_flush`], [`Engine::send`] does not notice it while a message
-/// only joins deferred ones. Such a message never leaves the copy.
+/// 1. **Build** it with an [`EngineBuilder`].
+/// 2. **Register** its roles with [`serve`](Self::serve), [`connect`](Self::connect),
+///    [`bind_publisher`](Self::bind_publisher), [`subscribe`](Self::subscribe), [`join`](Self::join) or
+///    [`listen_sessions`](Self::listen_sessions). One engine can have many such *registrations*.
+/// 3. **Loop** over [`wait`](Self::wait) and [`turn`](Self::turn), or call [`turn_for`](Self::turn_for) once in each
+///    frame. A turn passes events to your handler, a [`Host`](crate::Host).
+/// 4. **Send** with [`send`](Self::send), [`request`](Self::request), [`reply`](Self::reply) and
+///    [`publish`](Self::publish). A handler finds the same methods on its [`Outbox`](crate::Outbox).
+/// 5. **Shut down** with [`drain`](Self::drain), which first finishes the accepted work, or with [`stop`](Self::stop).
+///    Dropping the engine stops it too.
+///
+/// [The front page](crate#request-and-reply) has complete programs. The methods below are grouped by task:
+/// [the loop](#running-the-loop), [registering](#registering-and-stopping),
+/// [sending](#sending-answering-and-publishing), [draining and pausing](#draining-and-pausing),
+/// [peers and filters](#peers-and-filters), [sessions](#sessions), [access control](#access-control), and
+/// [snapshots and metrics](#snapshots-and-metrics).
+///
+/// # Threads
+///
+/// The engine runs on the thread that calls it, and takes no locks. Its only other threads are libzmq's, if that is its
+/// [`Transport`]. You can move an engine to another thread, but not share it. Other threads can end its wait with a
+/// [`waker`](Self::waker).
+///
+/// # Logging
+///
+/// The engine reports each change of state through the `log` crate, so
+/// [install a logger](crate::manual::observability#seeing-the-log). Only `Debug` lines name peers, and each target has at
+/// most ten lines a second.
+///
+/// <details><summary>The log targets</summary>
+///
+/// | target | lines |
+/// |---|---|
+/// | `wakeful::connection` | a peer or publisher is ready (`Info`) or lost (`Warn`; `Info` after a graceful close); the state of a peer's host has changed (`Info`); a peer left a probe unanswered, or the ceiling of its window limits it (`Warn`); a connection is admitted or refused (`Debug`); the name of the peer (`Debug`) |
+/// | `wakeful::intent` | an attempt to connect failed, once for each kind of failure in an outage (`Warn`); its endpoint (`Debug`) |
+/// | `wakeful::topology` | a topology is registered or unregistered (`Info`); a service registry cannot be read (`Warn`), or can be read again (`Info`) |
+/// | `wakeful::host` | the host's state (`Info`) and pressure (`Debug`); late turns, requests that the host neither answered nor claimed, no free file descriptors (`Warn`); a failed poller or waker, a beacon that could not be sent, a copy of the engine in a forked child (`Error`) |
+/// | `wakeful::session` | a session opens, ends or fails in its handshake (`Debug`); a dialler cannot connect (`Warn`); a listener cannot listen again (`Error`) |
+/// | `wakeful::record` | malformed records (`Debug`) |
+/// | `wakeful::plain` | a peer looks like a plain ZeroMQ socket, once for each registration and symptom (`Warn`) |
+/// | `wakeful::hint` | a mistake of this host has done harm, with its remedy; once for each registration or engine (`Warn`) |
+/// | `wakeful::tls` | this host's certificate expires soon or has expired, or its files use an unsupported algorithm (`Warn`) |
+///
+/// </details>
+///
+/// # Forks
+///
+/// An engine belongs to the process that built it, so build yours [after any fork](crate::manual::platforms#forks). A
+/// child's copy stops when it is dropped, or at its first call that needs `&mut Engine`. That touches no socket, so the
+/// parent's engine goes on. On the stopped copy, registering and sending fail with `ShuttingDown`, changing the host's
+/// state fails with `Stopped`, and `wait` returns at once.
+///
+/// The engine can notice a fork late. After a fork within a handler, it first finishes that turn. And with
+/// [`EngineBuilder::deferred_flush`], [`send`](Self::send) makes no check if its message only joins a waiting batch. Such
+/// a message never leaves the child.
+#[doc(alias("context", "zmq_ctx_new"))]
 pub struct Engine {
     core: Core,
 

@@ -97,7 +97,8 @@ pub enum RegisterError {
         /// The mesh or channel.
         topology: TopologyName,
     },
-    /// The topic is the topic of the liveness beacon. Applications cannot use it (contract §4).
+    /// The topic is the topic of the liveness beacon. Applications cannot use it
+    /// ([contract §4](crate::manual::contract#4-classic-fanout)).
     #[error("the topic 01 5A 4C 46 31 is reserved for the liveness beacon")]
     ReservedTopic,
     /// The filter is longer than [`FILTER_BYTES_MAX`].
@@ -221,7 +222,7 @@ pub enum RegisterError {
         /// The channel.
         channel: ChannelName,
     },
-    /// The limit on record sizes is too small, because an admission could exceed it.
+    /// The limit on record sizes is too small, because the handshake's own records could exceed it.
     #[error("message_bytes_max is {bytes}; it must be 0 (no limit) or at least {MESSAGE_BYTES_MIN}")]
     MessageLimit {
         /// The refused limit.
@@ -249,12 +250,12 @@ pub enum RegisterError {
         "only sessions have ws://, tls:// and wss://; other registrations need tcp:// or ipc://, also under TLS"
     )]
     SchemeOfSessions,
-    /// The path of a session dialler is not valid, or its endpoint is none of WebSocket.
+    /// The path of a session dialler is not valid, or its endpoint is neither `ws://` nor `wss://`.
     #[error(
         "a path needs a WebSocket endpoint, begins with /, and has at most 8 KiB of ASCII without spaces or #"
     )]
     UrlPath,
-    /// A subprotocol of a session listener is no valid name.
+    /// A subprotocol of a session listener is not a valid name.
     #[error("a subprotocol has 1 to 128 letters, digits and signs such as . and -, without spaces or commas")]
     Subprotocol,
     /// The library was built without the Cargo feature that the registration needs.
@@ -264,7 +265,7 @@ pub enum RegisterError {
         /// The name of the feature.
         feature: &'static str,
     },
-    /// A registration has either keys or a secret.
+    /// Both keys and a secret were given. A registration can have only one of them.
     #[error("a registration can have keys or a secret, but not both")]
     SecretWithKeys,
     /// The registration listens without a secret, and ZeroMQ cannot add one to a bound socket.
@@ -273,7 +274,7 @@ pub enum RegisterError {
     /// The call does not apply to this kind of registration. Its documentation names the kinds to which it does.
     #[error("the call does not apply to this kind of registration")]
     NotApplicable,
-    /// Keys were given, but the direct transport does not encrypt. The engine never sends unencrypted instead.
+    /// Keys were given, but the direct transport has no CURVE. The engine never sends unencrypted instead.
     #[error(
         "the direct transport cannot use keys: choose libzmq (`Transport::Libzmq`, `--transport libzmq`) if the build has it, or use a secret or TLS"
     )]
@@ -293,19 +294,21 @@ pub enum RegisterError {
     /// The engine or the registration began without TLS, so there is nothing to replace.
     #[error("what began without TLS cannot get it; register again with TLS")]
     WithoutTls,
-    /// Sessions have settings of TLS, and an endpoint that would not use them.
+    /// A session listener or dialler has TLS settings, but its endpoint is neither `tls://` nor `wss://`.
     #[error("sessions under TLS need a tls:// or wss:// endpoint")]
     SchemeWithoutTls,
-    /// No certificate authority in its TLS settings has a supported kind of key, so no peer could be verified.
+    /// No certificate authority in the registration's TLS settings has a supported kind of key, so no peer could be
+    /// verified.
     #[error(
         "the certificate authority uses {key}, which is not supported; use ECDSA on P-256 or P-384, Ed25519, or RSA"
     )]
     #[non_exhaustive]
     TlsAuthoritiesUnsupported {
-        /// The kind of the first one's key.
+        /// The kind of key that the first authority has.
         key: &'static str,
     },
-    /// A publisher is to retain records, and libzmq cannot send one to a single subscriber.
+    /// [`retain_latest`](crate::Publisher::retain_latest) needs the direct transport, because libzmq cannot send a
+    /// record to a single subscriber.
     #[error(
         "libzmq cannot retain records: choose the direct transport (`Transport::Direct`, `--transport direct`)"
     )]
@@ -333,18 +336,25 @@ pub enum StateError {
     Stopped,
 }
 
-/// The reason why nothing was sent. The call began no request and changed nothing. A reply token can be used
-/// again, except after `RouteNotConnected` and `RequestGone`. A token of another engine still works on that
-/// engine.
+/// The reason why nothing was sent. The call began no request and changed nothing.
+///
+/// Expect two of these in normal operation: [`WouldBlock`](Self::WouldBlock) under backpressure, and
+/// [`RouteNotConnected`](Self::RouteNotConnected) while no peer is ready.
+///
+/// A reply token can be used again, except after `RouteNotConnected` and `RequestGone`. A token of another engine still
+/// works on that engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum SendError {
-    /// No ready connection leads to the target (contract §6).
+    /// No ready connection leads to the target ([contract §6](crate::manual::contract#6-loss-and-reconnect)).
     #[error("route not connected: {0}")]
+    #[doc(alias("EHOSTUNREACH", "ZMQ_ROUTER_MANDATORY"))]
     RouteNotConnected(NoRoute),
-    /// The queue to the peer is full; for a call by channel, the queue to each member. Or a key has moved, and
-    /// [waits for its old owner](crate::Client::keep_key_order). Nothing was sent. Try again at [`Event::Writable`](crate::Event::Writable).
+    /// The queue to the peer is full. For a call by channel, the queues to all its servers or nodes are full. A call by
+    /// key also gets this error if the key has moved, and [waits for its old owner](crate::Client::keep_key_order).
+    /// Nothing was sent. Try again at [`Event::Writable`](crate::Event::Writable).
     #[error("the queue to the peer is full; try again later")]
+    #[doc(alias("EAGAIN", "backpressure"))]
     WouldBlock,
     /// This engine has no client or publisher for that channel. A server names a client by `Target::Peer`.
     /// To call a channel of a mesh, name the mesh too: `(&mesh, &channel)`.
@@ -353,7 +363,8 @@ pub enum SendError {
     /// This engine has no node in that mesh.
     #[error("this engine has no node of that mesh")]
     UnknownMesh,
-    /// The topic is the topic of the liveness beacon. Applications cannot use it (contract §4).
+    /// The topic is the topic of the liveness beacon. Applications cannot use it
+    /// ([contract §4](crate::manual::contract#4-classic-fanout)).
     #[error("the topic 01 5A 4C 46 31 is reserved for the liveness beacon")]
     ReservedTopic,
     /// The record has no payload part. A message or request needs at least one.
@@ -387,11 +398,12 @@ pub enum SendError {
     /// The packet for a session is not valid.
     #[error(transparent)]
     Packet(#[from] PacketError),
-    /// The other end cannot take this kind of call. No client takes a request, and a client of ClientServer takes
-    /// a message only if it has announced that.
+    /// The other end cannot take this kind of call. A server cannot send a request to a client. It can send a message
+    /// only if the client has announced support for that in its handshake.
     #[error("the other end does not take this kind of call")]
     Unsupported,
-    /// A topic of a numbered channel is longer than [`TOPIC_BYTES_MAX`], or there are [`TOPICS_MAX`] others.
+    /// A topic of a numbered channel is longer than [`TOPIC_BYTES_MAX`], or the publisher already has [`TOPICS_MAX`]
+    /// other topics.
     #[error("a numbered publisher has at most {TOPICS_MAX} topics, each of at most {TOPIC_BYTES_MAX} bytes")]
     TopicLimit,
     /// The record would exceed the bound of [`retain_latest`](crate::Publisher::retain_latest), and was not published.
@@ -409,8 +421,9 @@ pub enum NoRoute {
     /// For a call by channel: no member is known, or all have weight 0 or have left service. For a call by
     /// RID: the node is not known.
     ///
-    /// A member has left service if it relocates, drains or is in error. A node is known while a descriptor
-    /// names it, while it is connected, and once this host has reached it by dialling.
+    /// A *member* is a server or mesh node that serves the channel. It has left service if it relocates, drains or is
+    /// in error. A node is known while a descriptor names it, while it is connected, and once this host has reached it
+    /// by dialling.
     #[error("no such node is known, or no node serves the channel")]
     NotFound,
     /// For a call by channel: members are known, but none is ready and serves. For a call by RID: the node is

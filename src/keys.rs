@@ -47,6 +47,7 @@ pub struct SecretKey([u8; KEY_BYTES]);
 /// * `PeerKeyMissing` if an endpoint to dial has no key;
 /// * `KeysOverIpc` for an `ipc` path.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias = "CURVE")]
 pub struct KeyPair {
     /// The key to give to peers.
     pub public: PublicKey,

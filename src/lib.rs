@@ -1,158 +1,186 @@
-//! # wakeful
+//! wakeful is a ZeroMQ engine for programs that own their loop, such as game servers, trading gateways and robots. It
+//! carries messages, requests and published records between services, and serves end users over TCP and WebSocket.
 //!
-//! A single-threaded ZeroMQ engine for latency-critical programs. It runs inside the host program, on the
-//! thread that calls it, and reports which peers are alive.
+//! Your program, called the *host*, gives the [`Engine`] a *turn* in each iteration of its loop. The engine then does
+//! its work on your thread, within a time budget, and passes each [`Event`] to your handler. It tells you how each
+//! request ended, and which peers have died or hung.
 //!
-//! > **Only watched time counts against a peer.** Each call of [`Engine::turn`] increases the watched time by
-//! > the time since the last call, but by at most 1 s. The deadlines of peers and publishers run in watched
-//! > time. Probes, beacons, retries and request time-outs follow the monotonic clock.
+//! This is the API reference. [The manual](manual) explains each subject, and begins with a
+//! [tutorial](manual::tutorial). It also has a [glossary](manual::guide#words), and a page for those who
+//! [come from ZeroMQ](manual::zeromq).
 //!
-//! ## The loop
+//! # Request and reply
+//!
+//! A [`Server`] offers a named *channel*, and a [`Client`] calls that channel. Each end also has a name of its own, its
+//! [`Rid`]. The two ends are usually separate programs; in these examples they are threads.
 //!
 //! ```
-//! use std::time::Duration;
-//! use wakeful::{ChannelName, EngineBuilder, Event, Rid, Server, Transport, host_fn};
+//! use std::{thread, time::Duration};
+//! use wakeful::{ChannelName, Client, Completion, Endpoint, EngineBuilder, Event};
+//! use wakeful::{IoError, Rid, Server, Transport, host_fn};
 //!
-//! let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
-//! let server = Server::new(ChannelName::new("orders")?, Rid::new("gateway-1")?, "tcp://127.0.0.1:0".parse()?);
-//! println!("listening at {}", engine.serve(server)?);
-//! let mut host = host_fn(|event, outbox| {
-//!     if let Event::Request { token, parts, .. } = event {
-//!         if let Err(refused) = outbox.reply(token, &parts.slices()) {
-//!             // For example, the reply is too large. The engine now tries to decline the request.
-//!             // If that finds no room either, the caller waits for its time-out. To answer later instead,
-//!             // keep `refused.token.claim()`.
-//!             eprintln!("the reply was not sent: {refused}");
+//! let builder = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true);
+//! let prices = ChannelName::new("prices")?;
+//!
+//! // The server answers each request.
+//! let mut engine = builder.clone().build()?;
+//! let rid = Rid::new("gateway")?;
+//! let any_port = "tcp://127.0.0.1:0".parse()?;
+//! let bound = engine.serve(Server::new(prices.clone(), rid, any_port))?;
+//!
+//! thread::spawn(move || -> Result<(), IoError> {
+//!     let mut host = host_fn(|event, outbox| {
+//!         if let Event::Request { token, .. } = event {
+//!             if let Err(error) = outbox.reply(token, &[b"101.25"]) {
+//!                 eprintln!("the reply was not sent: {error}");
+//!             }
 //!         }
+//!     });
+//!     loop {
+//!         engine.wait(None)?;
+//!         engine.turn(&mut host).polled()?;
 //!     }
 //! });
-//! # let mut frames = 0;
-//! loop {
-//!     engine.wait(Some(Duration::from_millis(16)))?;
+//!
+//! // The client sends one request, as soon as the server is ready.
+//! let mut engine = builder.build()?;
+//! let rid = Rid::unique("trader")?;
+//! let address = Endpoint::try_from(&bound)?;
+//! engine.connect(Client::new(prices.clone(), rid).server(address))?;
+//!
+//! let mut is_done = false;
+//! while !is_done {
+//!     let mut host = host_fn(|event, outbox| match event {
+//!         Event::Ready { .. } => {
+//!             let timeout = Duration::from_secs(10);
+//!             outbox.request(&prices, &[b"EURUSD"], timeout).expect("a server is ready");
+//!         }
+//!         Event::Completed { outcome, .. } => {
+//!             match outcome {
+//!                 Completion::Reply(parts) => println!("the price is {parts:?}"),
+//!                 failure => eprintln!("no price: {failure:?}"),
+//!             }
+//! #           assert!(matches!(outcome, Completion::Reply(_)));
+//!             is_done = true;
+//!         }
+//!         _ => {}
+//!     });
+//!     engine.wait(None)?;
 //!     engine.turn(&mut host).polled()?;
-//! #   frames += 1;
-//! #   if frames == 3 { break; }
 //! }
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Call [`Engine::turn`] when the engine's file descriptor is readable, and at the time that
-//! [`Engine::next_due`] returns. Read `next_due` again after each turn, and after calls between turns.
-//! [`Engine::wait`] waits until the file descriptor is readable or the next turn is due. The engine needs
-//! nothing else from a host. A host with a fixed step calls [`Engine::turn_for`] once in each step.
+//! [`Transport::Direct`] uses the engine's own sockets, and starts no thread. With
+//! [`deferred_flush`](EngineBuilder::deferred_flush), small records for one peer share a system call.
+//! [`polled`](Report::polled) returns an error if the operating system refused to poll the sockets.
 //!
-//! A turn never waits for input. It works in this order, and if its budget runs out, the next turn continues there:
+//! # Publish and subscribe
 //!
-//! 1. It reads the time of the turn from the clock, and polls the sockets once.
-//! 2. It handles the connections that have opened or ended.
-//! 3. It sends records that waited for a slot in a full queue.
-//! 4. It receives records. Each connection gets at most its share. Then its own sockets accept new connections.
-//! 5. It sends the probes and beacons that are due.
-//! 6. It gives the verdicts that are due.
-//! 7. It handles time-outs, and starts the connection attempts that are due.
-//! 8. It frees ended connections.
+//! A [`Publisher`] sends each record to every [`Subscriber`] that has a filter for its topic. A subscriber that is too
+//! slow loses records. If both ends are [`numbered`](Publisher::numbered), the subscriber learns how many.
 //!
-//! * **Late turns.** A late host judges no healthy peer, because only watched time counts. But its peers
-//!   judge it, if it leaves their probe unanswered for 10 s.
-//! * **Calls.** Within [`Host::on_event`] a host may use everything that an [`Outbox`] offers, but not the
-//!   engine itself.
-//! * **Panics.** A panic in [`Host::on_event`] reaches the caller of the turn, and the engine stays usable. The engine itself
-//!   catches panics of the `zmq` crate and of your logger. So it needs `panic = "unwind"`, and a panic hook
-//!   that does not end the process.
+//! ```
+//! use std::thread;
+//! use wakeful::{ChannelName, Endpoint, EngineBuilder, Event, IoError};
+//! use wakeful::{Publisher, Subscriber, Transport, host_fn};
 //!
-//! ## The types, by task
+//! let builder = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true);
+//! let ticks = ChannelName::new("ticks")?;
 //!
-//! A first program needs ten. [`EngineBuilder`] makes the [`Engine`]. It registers a [`Server`] or a [`Client`] with a
-//! [`ChannelName`], a [`Rid`] and an [`Endpoint`]. In each turn its [`Host`] gets every [`Event`], and acts through an
-//! [`Outbox`]. Between turns, the engine has the same calls as an outbox.
+//! // The publisher keeps each topic's newest record for late subscribers, up to 1 MiB in all.
+//! let mut engine = builder.clone().build()?;
+//! let any_port = "tcp://127.0.0.1:0".parse()?;
+//! let publisher = Publisher::new(ticks.clone(), any_port).numbered().retain_latest(1 << 20);
+//! let bound = engine.bind_publisher(publisher)?;
+//! engine.publish(&ticks, b"EURUSD", &[b"1.08"])?;
 //!
-//! | task | types |
+//! // A publisher needs turns too, to accept its subscribers and write to them.
+//! thread::spawn(move || -> Result<(), IoError> {
+//!     let mut host = host_fn(|_, _| {});
+//!     loop {
+//!         engine.wait(None)?;
+//!         engine.turn(&mut host).polled()?;
+//!     }
+//! });
+//!
+//! // The subscriber takes every topic that begins with "EUR".
+//! let mut engine = builder.build()?;
+//! let address = Endpoint::try_from(&bound)?;
+//! engine.subscribe(Subscriber::new(ticks).numbered().publisher(address).filter(b"EUR"))?;
+//!
+//! let mut is_done = false;
+//! while !is_done {
+//!     let mut host = host_fn(|event, _| match event {
+//!         Event::Published { topic, parts, .. } => {
+//!             println!("{} is at {parts:?}", topic.escape_ascii());
+//!             is_done = true;
+//!         }
+//!         Event::Gap { missed, .. } => eprintln!("missed {missed} records"),
+//!         _ => {}
+//!     });
+//!     engine.wait(None)?;
+//!     engine.turn(&mut host).polled()?;
+//! }
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! # The loop
+//!
+//! * **Keep turning, even if you only send.** Alternate [`Engine::wait`] and [`Engine::turn`], as above. A game's frame
+//!   loop calls [`Engine::turn_for`] once in each frame instead. You can also use
+//!   [your own poller](manual::loop#your-own-poller), or [tokio](manual::tokio).
+//! * **A turn never waits for input.** It receives records, sends heartbeats and runs timers. If its budget runs out,
+//!   the next turn continues the work.
+//! * **A handler acts through its [`Outbox`],** because the turn has borrowed the engine. Between turns, make the same
+//!   calls on the engine.
+//! * **A late host blames no healthy peer.** A peer is [declared dead](Silence) after 15 s of silence, but only the time
+//!   in which your loop was running counts. This is called *watched time*. Your peers do declare your host dead if it
+//!   leaves their heartbeat unanswered for 10 s.
+//! * **A panic in your handler** reaches the caller of the turn, and the engine stays usable. The engine itself catches
+//!   panics of the `zmq` crate and of your logger. So it needs `panic = "unwind"`, and a panic hook that does not end
+//!   the process.
+//!
+//! # Cargo features
+//!
+//! | feature | adds |
 //! |---|---|
-//! | build and turn an engine | [`Engine`], [`EngineBuilder`], [`Transport`], [`Config`], [`Report`], [`StopReason`], [`NextDue`], [`DueReason`], [`Waker`] |
-//! | take events | [`Host`], [`host_fn`], [`Event`], [`Outbox`], [`Parts`], [`PartsIter`], [`Slices`], [`Inbox`], [`OwnedEvent`] |
-//! | register a topology | [`Server`], [`Client`], [`MeshNode`], [`Publisher`], [`Subscriber`], [`Registration`], [`Lanes`], [`Dialler`], [`ObjectRole`] |
-//! | name things | [`ChannelName`], [`MeshName`], [`TopologyName`], [`Rid`], [`Generation`], [`SecurityId`], [`Weight`], [`Endpoint`], [`BindEndpoint`], [`NodeEndpoint`] |
-//! | send, ask and answer | [`Target`], [`Balancing`], [`RequestId`], [`Completion`], [`Unanswered`], [`Unclaimed`], [`ReplyToken`], [`Answerable`], [`RequestStatus`], [`DeclineReason`] |
-//! | know what has arrived | [`Receipt`], [`Confirmed`], [`Delivery`], [`Reach`], [`Confirmation`] |
-//! | know who is alive | [`Peer`], [`PublisherInfo`], [`ConnectionId`], [`LostReason`], [`Silence`], [`Failure`], [`RejectReason`] |
-//! | pause, drain and stop | [`Pressure`], [`HostState`], [`Unfinished`], [`Sockets`] |
-//! | follow a registry or a host name | [`Descriptors`], [`ServerDescriptor`], [`NodeDescriptor`], [`PublisherDescriptor`], [`resolve()`], [`check_name`] |
-//! | serve end users | [`SessionListener`], [`SessionDialler`], [`SessionEvent`], [`OwnedSessionEvent`], [`Session`], [`SessionId`], [`SessionOutcome`], [`SessionEnd`], [`CloseReason`], [`Packet`], [`OwnedPacket`], [`Codec`] |
-//! | control access | [`Secret`], [`KeyPair`], [`PublicKey`], [`SecretKey`], [`AllowedKey`], [`TlsFailure`]; with the feature `tls`, `Tls` and `PeerCertificate` |
-//! | keep the owners of objects | [`Authority`], [`Owner`], [`Lease`], [`Lookup`], [`Evidence`], [`Unavailability`] |
-//! | watch an engine | [`Snapshot`], [`Counters`], [`Metrics`], [`Metric`], [`MetricKind`], [`MetricValue`], [`Sample`]; a snapshot links to its parts, such as [`TopologyStatus`] |
-//! | handle an error | [`StartError`], [`RegisterError`], [`SendError`], [`ReplyError`], [`StateError`], [`NoRoute`], [`IoError`]; each other error belongs to one constructor, such as [`NameError`] |
+//! | `tls` | [TLS](manual::security) for the direct transport, and sessions over `tls://` |
+//! | `websocket` | [sessions](manual::sessions) over `ws://`, and together with `tls` over `wss://` |
 //!
-//! ## When a silent peer is judged
+//! Both are off by default. An item that needs `tls` appears in these pages only if they were built with that feature.
 //!
-//! A ready peer stays ready until its connection ends. Silence ends a connection by these rules, at any pace
-//! of turns:
+//! # All items, by task
 //!
-//! * **A peer that answers each probe before the host's next turn is never judged.** It does not matter which
-//!   processes are suspended and resumed in between.
-//! * **If the host follows [`Engine::next_due`], the engine judges a silent peer 15.0 s after its last
-//!   answer.** At any other pace, the verdict comes after 15 s of watched time and at most four more turns.
-//!   A turn that comes less than 50 ms ([`SECOND_LOOK`]) after the last counted turn is not counted among
-//!   these four. For example, a host turns every 2 s. A turn adds at most [`WATCH_STEP`] of watched time,
-//!   which is 1 s. So the 15th turn after the last answer completes 15 s, and the verdict comes two turns
-//!   later, at 34 s.
-//! * **A flood from other peers hides no answer.** Before a verdict, the engine looks twice for an unread
-//!   answer on the peer's socket. If unwatched time lies between the two looks, it looks a third time. The last
-//!   look reads all that had arrived when it began, and may take many turns. It runs no handler. So of a peer
-//!   without flow control it reads only one share beyond what the host has handled.
-//! * **A flood keeps no dead peer alive.** Input that arrives during a look does not prolong it. libzmq does not
-//!   count what has arrived, so there a look ends when the peer has no more input, or after 131,072 of its records.
-//! * **Watched time shows that the host's thread ran, not that libzmq's I/O thread ran.** libzmq's I/O thread
-//!   carries the probes and answers. If that thread gets no processor time for 15 s while the host turns, the
-//!   engine can judge a healthy peer. The direct [`Transport`] has no such thread.
+//! Each task links to its page of the manual. Begin with the items in bold.
 //!
-//! The same rules apply to publishers. Their records take the place of answers.
-//!
-//! ## Coming from `zmq`
-//!
-//! | in `zmq` | in wakeful |
+//! | task | items |
 //! |---|---|
-//! | a DEALER that is connected to several ROUTERs and picks one itself | [`Client`] and [`Server`]: the client picks among the ready servers, by weight |
-//! | PUB and SUB | [`Publisher`] and [`Subscriber`]: the subscriber checks each publisher separately |
-//! | two ROUTERs that know each other's identity | [`MeshNode`]: calls by [`Rid`] or by channel |
-//! | REQ and REP, or your own correlation of replies | [`Outbox::request`], which leads to exactly one [`Event::Completed`], and [`Outbox::reply`], now or later |
-//! | `zmq::poll`, or `ZMQ_FD` and its traps | [`Engine::wait`], or the engine's file descriptor in your own poller |
-//! | high-water marks of 1,000 in each direction | [`EngineBuilder::queue_frames_max`] and [`EngineBuilder::published_records_max`] |
-//! | `EAGAIN`, `EHOSTUNREACH`, or a record that is dropped silently | [`SendError::WouldBlock`], [`SendError::RouteNotConnected`] |
-//! | monitor sockets, heartbeats, reconnect options | [`Event::Ready`], [`Event::Lost`] with its reason, [`Event::Failed`]; they need no settings |
-//! | linger | [`Engine::stop`] and [`Engine::drain`] |
+//! | [build an engine](manual::settings) | **[`EngineBuilder`]**, [`Transport`], [`Config`], [`StartError`], [`ConfigError`] |
+//! | [run the loop](manual::loop) | **[`Engine`]**, [`Report`], [`StopReason`], [`NextDue`], [`DueReason`], [`Waker`], [`IoError`] |
+//! | [handle events](manual::guide#three-ways-to-take-events) | **[`Host`]**, **[`Event`]**, **[`Outbox`]**, [`host_fn`], [`Parts`], [`PartsIter`], [`Slices`], [`Inbox`], [`OwnedEvent`] |
+//! | [name channels and nodes](manual::guide#words) | **[`ChannelName`]**, **[`Rid`]**, [`MeshName`], [`TopologyName`], [`Generation`], [`SecurityId`], [`NameError`], [`NAME_BYTES_MAX`] |
+//! | [give addresses](manual::transports) | **[`Endpoint`]**, [`BindEndpoint`], [`EndpointError`], [`IPC_PATH_BYTES_MAX`] |
+//! | [register servers and clients](manual::guide#which-topology) | **[`Server`]**, **[`Client`]**, [`Registration`], [`RegisterError`], [`MESSAGE_BYTES_MIN`] |
+//! | [send messages and requests](manual::calls) | **[`Target`]**, **[`Completion`]**, [`RequestId`], [`Unanswered`], [`Balancing`], [`Weight`], [`SendError`], [`NoRoute`], [`WEIGHT_MAX`] |
+//! | [answer requests](manual::calls) | **[`Unclaimed`]**, [`ReplyToken`], [`Answerable`], [`RequestStatus`], [`DeclineReason`], [`ReplyError`] |
+//! | [publish and subscribe](manual::fanout) | **[`Publisher`]**, **[`Subscriber`]**, [`PublisherInfo`], [`Sequence`], [`Reach`], [`FILTER_BYTES_MAX`], [`TOPIC_BYTES_MAX`], [`TOPICS_MAX`] |
+//! | [join a mesh](manual::guide#a-mesh) | **[`MeshNode`]**, [`Lanes`], [`NodeEndpoint`], [`Dialler`], [`ObjectRole`], [`SERVES_MAX`] |
+//! | [serve end users](manual::sessions) | **[`SessionListener`]**, **[`SessionEvent`]**, **[`Packet`]**, [`SessionDialler`], [`Session`], [`SessionId`], [`SessionOutcome`], [`SessionEnd`], [`CloseReason`], [`Codec`], [`OwnedSessionEvent`], [`OwnedPacket`], [`PacketError`] |
+//! | [know who is alive](manual::liveness) | **[`Peer`]**, **[`LostReason`]**, [`ConnectionId`], [`Silence`], [`Failure`], [`RejectReason`], [`UnknownReason`], [`CHECK_INTERVAL`], [`PEER_DEADLINE`], [`WATCH_STEP`], [`SECOND_LOOK`] |
+//! | [know what was delivered](manual::lifecycle#what-was-lost) | **[`Delivery`]**, [`Receipt`], [`Confirmed`], [`Confirmation`] |
+//! | [pause](manual::flow#pausing), [drain and stop](manual::lifecycle) | **[`HostState`]**, [`Pressure`], [`Unfinished`], [`Sockets`], [`StateError`] |
+//! | [discover peers](manual::discovery) | **[`Descriptors`]**, [`ServerDescriptor`], [`NodeDescriptor`], [`PublisherDescriptor`], [`resolve()`], [`check_name`], [`ResolveError`], [`ADDRESSES_MAX`], [`HOST_BYTES_MAX`] |
+//! | [use a secret or keys](manual::security) | **[`Secret`]**, [`KeyPair`], [`PublicKey`], [`SecretKey`], [`AllowedKey`], [`SecretError`], [`KeyError`], [`SECRET_BYTES_MAX`], [`KEY_BYTES`], [`KEY_CHARS`] |
+//! | [use TLS](manual::security) (feature `tls`) | **[`Tls`]**, [`PeerCertificate`], [`TlsError`], [`TlsFailure`] |
+//! | [track who owns an object](manual::contract#8-a-verdict-changes-no-authority) | **[`Authority`]**, [`Owner`], [`Lease`], [`Lookup`], [`Evidence`], [`Unavailability`], [`AuthorityError`] |
+//! | [export metrics](manual::observability#all-metrics) | **[`Metrics`]**, [`Counters`], [`Metric`], [`MetricKind`], [`MetricValue`], [`Sample`], [`UnknownMetric`] |
+//! | [inspect an engine](manual::observability) | **[`Snapshot`]**, [`TopologyStatus`], [`TopologyState`], [`Degraded`], [`ListenerStatus`], [`MeshStatus`], [`RegistryStatus`], [`SessionGroupStatus`], [`StallStatus`], [`LeftOut`] |
+//! | [inspect its peers](manual::troubleshooting) | **[`ConnectionStatus`]**, [`FlowStatus`], [`RoundTrip`], [`Volume`], [`Capped`], [`IntentStatus`], [`RouteState`], [`LastFailure`], [`NodeStatus`], [`SourceStatus`], [`SubscriberStatus`], [`SessionStatus`], [`LossStatus`], [`Whom`] |
 //!
-//! ## What an operator sees
-//!
-//! * [`Engine::snapshot`] shows the present state: which peers are ready, how much watched time each has
-//!   until its verdict, why the last peers were lost, and when the host itself was late. `Display` prints it
-//!   for a person.
-//! * [`Engine::metrics`] has counters, gauges and histograms for the engine and each topology, never for a
-//!   peer. The `Display` of [`Metrics`] is OpenMetrics text.
-//! * The `log` crate gets one line for each change of state, under the targets below. Lines of `Info` and
-//!   above name no peer. `Debug` lines can name peers. Each target has at most ten lines a second. To see them, install a logger, for
-//!   example with `env_logger::init()` and `RUST_LOG=wakeful=info`.
-//!
-//! | target | lines |
-//! |---|---|
-//! | `wakeful::connection` | a peer or publisher is ready (`Info`) or lost (`Warn`; `Info` after an orderly end); the state of a peer's host has changed (`Info`); a peer left a probe unanswered, or the ceiling of its window limits it (`Warn`); a connection is admitted or refused (`Debug`); the name of the peer (`Debug`) |
-//! | `wakeful::intent` | an attempt to connect failed, once for each kind of failure in an outage (`Warn`); its endpoint (`Debug`) |
-//! | `wakeful::topology` | a topology is registered or unregistered (`Info`); a service registry cannot be read (`Warn`), or can be read again (`Info`) |
-//! | `wakeful::host` | the host's state (`Info`) and pressure (`Debug`); late turns, requests that the host neither answered nor claimed, no free file descriptors (`Warn`); a failed poller or waker, a beacon that could not be sent, a copy of the engine in a forked child (`Error`) |
-//! | `wakeful::session` | a session opens, ends or fails in its handshake (`Debug`); a dialler cannot connect (`Warn`); a listener cannot listen again (`Error`) |
-//! | `wakeful::record` | malformed records (`Debug`) |
-//! | `wakeful::plain` | a peer looks like a plain ZeroMQ socket, once for each registration and symptom (`Warn`) |
-//! | `wakeful::hint` | a mistake of this host has done harm, with its remedy; once for each registration or engine (`Warn`) |
-//! | `wakeful::tls` | this host's certificate expires soon or has expired, or its files use an unsupported algorithm (`Warn`) |
-//!
-//! ## Further documents
-//!
-//! * `docs/guide.md` begins the manual, and explains the words of these pages.
-//! * `docs/tuning.md` shows how to lower latency.
-//! * `docs/contract.md` states what the engine promises, and why. In these pages, `contract §n` names a section of
-//!   it.
-//! * `docs/WIRE.md` describes the protocol byte for byte. These pages call it `WIRE.md`.
-//! * `docs/architecture.md` shows how the code is built.
+#![cfg_attr(not(feature = "tls"), doc = "[`Tls`]: #cargo-features")]
+#![cfg_attr(not(feature = "tls"), doc = "[`PeerCertificate`]: #cargo-features")]
+#![cfg_attr(not(feature = "tls"), doc = "[`TlsError`]: #cargo-features")]
 #![deny(unsafe_code)]
 #![deny(missing_docs, unreachable_pub)]
 #![warn(clippy::todo, clippy::unimplemented, clippy::dbg_macro)]
@@ -174,6 +202,8 @@ mod io;
 mod keys;
 mod liveness;
 mod logs;
+#[cfg(any(doc, doctest))]
+pub mod manual;
 mod metrics;
 #[cfg(test)]
 mod model;
@@ -240,40 +270,6 @@ pub use turn::{DueReason, NextDue, Report, StopReason};
 pub use wire::numbered::{Sequence, TOPIC_BYTES_MAX, TOPICS_MAX};
 pub use wire::session::{CloseReason, Codec, OwnedPacket, Packet, PacketError};
 pub use wire::{DeclineReason, HostState, ObjectRole, RejectReason, UnknownReason};
-
-#[cfg(doctest)]
-mod manual {
-    #[doc = include_str!("../README.md")]
-    struct Readme;
-    #[doc = include_str!("../docs/calls.md")]
-    struct Calls;
-    #[doc = include_str!("../docs/discovery.md")]
-    struct Discovery;
-    #[doc = include_str!("../docs/fanout.md")]
-    struct Fanout;
-    #[doc = include_str!("../docs/flow.md")]
-    struct Flow;
-    #[doc = include_str!("../docs/guide.md")]
-    struct Guide;
-    #[doc = include_str!("../docs/lifecycle.md")]
-    struct Lifecycle;
-    #[doc = include_str!("../docs/liveness.md")]
-    struct Liveness;
-    #[doc = include_str!("../docs/loop.md")]
-    struct Loop;
-    #[doc = include_str!("../docs/observability.md")]
-    struct Observability;
-    #[doc = include_str!("../docs/security.md")]
-    struct Security;
-    #[doc = include_str!("../docs/transports.md")]
-    struct Transports;
-    #[doc = include_str!("../docs/tuning.md")]
-    struct Tuning;
-    #[doc = include_str!("../docs/sessions.md")]
-    struct Sessions;
-    #[doc = include_str!("../docs/settings.md")]
-    struct Settings;
-}
 
 /// Code that must not compile.
 ///

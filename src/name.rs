@@ -138,7 +138,8 @@ macro_rules! text_name {
 }
 
 text_name! {
-    /// The name of one channel: 1 to 255 bytes of UTF-8 without NUL (contract §1).
+    /// The name of one channel: 1 to 255 bytes of UTF-8 without NUL
+    /// ([contract §1](crate::manual::contract#1-what-the-application-sees)).
     ///
     /// ```
     /// use wakeful::ChannelName;
@@ -149,11 +150,12 @@ text_name! {
     ChannelName, "channel name"
 }
 text_name! {
-    /// The name of one RouteMesh: 1 to 255 bytes of UTF-8 without NUL (contract §1).
+    /// The name of one RouteMesh: 1 to 255 bytes of UTF-8 without NUL
+    /// ([contract §1](crate::manual::contract#1-what-the-application-sees)).
     MeshName, "mesh name"
 }
 
-/// The name of a topology, with its kind (contract §1).
+/// The name of a topology, with its kind ([contract §1](crate::manual::contract#1-what-the-application-sees)).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TopologyName {
     /// A RouteMesh.
@@ -189,6 +191,7 @@ impl fmt::Display for TopologyName {
 /// The routing id of a node: any 1 to 255 bytes. It identifies a peer in the protocol. It is not a ZeroMQ
 /// routing id.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[doc(alias("node id", "identity", "ZMQ_ROUTING_ID"))]
 pub struct Rid(Arc<[u8]>);
 
 impl Rid {
@@ -340,8 +343,10 @@ macro_rules! token {
 }
 
 token! {
-    /// A lifecycle generation: identifies one run of a process (contract §5). Generations can only be compared for
-    /// equality. They have no order, so no code can compare them by size (contract §6).
+    /// A lifecycle generation: identifies one run of a process
+    /// ([contract §5](crate::manual::contract#5-ready-and-not-ready)). Generations can only be compared for equality.
+    /// They have no order, so no code can compare them by size
+    /// ([contract §6](crate::manual::contract#6-loss-and-reconnect)).
     ///
     /// ```
     /// use wakeful::Generation;
@@ -349,6 +354,7 @@ token! {
     /// assert!(Generation::new(0).is_err());
     /// # Ok::<(), wakeful::NameError>(())
     /// ```
+    #[doc(alias = "incarnation")]
     Generation, "lifecycle generation"
 }
 

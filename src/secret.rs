@@ -23,6 +23,7 @@ pub const SECRET_BYTES_MAX: usize = 255;
 /// # Ok::<(), wakeful::SecretError>(())
 /// ```
 #[derive(Clone)]
+#[doc(alias("PLAIN", "password"))]
 pub struct Secret(Box<[Padded; 2]>);
 
 /// The length, the bytes, and zeros. So a comparison takes the same time for every length.

@@ -8,11 +8,15 @@ use crate::clock::TestClock;
 use crate::config::{Config, Transport, Tuning};
 use crate::error::StartError;
 
-/// Makes an [`Engine`]. It has every setting of an engine, and [`build`](Self::build) checks them.
+/// Builds an [`Engine`] with your settings.
+///
+/// Every setting has a default. Begin with the two below, and see the manual for
+/// [an overview of the others](crate::manual::settings) and for [tuning](crate::manual::tuning). [`build`](Self::build)
+/// checks the values.
 ///
 /// ```
 /// use wakeful::{EngineBuilder, Transport};
-/// let engine = EngineBuilder::new().transport(Transport::Direct).connections_max(200).build()?;
+/// let engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
 /// # Ok::<(), wakeful::StartError>(())
 /// ```
 #[derive(Debug, Clone, Default)]
@@ -24,7 +28,7 @@ pub struct EngineBuilder {
 
 /// # Superseded constructors
 impl Engine {
-    /// Makes an engine with nothing registered. [`EngineBuilder`] has these settings and all others.
+    /// Makes an engine from a [`Config`]. Prefer [`EngineBuilder`], which has these settings and all others.
     ///
     /// # Errors
     ///
@@ -33,7 +37,7 @@ impl Engine {
         Self::builder(config).build()
     }
 
-    /// Returns a builder that begins with the settings of a [`Config`]. [`EngineBuilder::new`] needs none.
+    /// Returns a builder that begins with the settings of a [`Config`]. Prefer [`EngineBuilder::new`].
     pub fn builder(config: Config) -> EngineBuilder {
         let tuning = Tuning { chosen_budget: config.chosen_budget(), ..Tuning::default() };
         EngineBuilder { config, tuning }
@@ -54,21 +58,22 @@ impl EngineBuilder {
         self
     }
 
-    /// Sets whether calls between turns wait for the next turn, wait or [`Engine::flush`]. Default false: each call
-    /// leaves at once, or each outbox when it is dropped.
+    /// Batches the records that you send between turns, until the next turn, wait or [`Engine::flush`]. Default false:
+    /// a call on the engine writes at once, and an outbox writes when it is dropped.
     ///
-    /// Single calls then share a frame and a system call. The first of them makes a turn due and the engine's file
-    /// descriptor readable. A full batch leaves at once, and so does a record that is too large for one. Whatever ends a
-    /// connection gracefully sends its deferred records first. Under a [strict budget](Self::strict_budget), a turn or a wait may write
-    /// to only a few peers.
+    /// With this setting, small records for one peer share a ZeroMQ frame and a system call. The first deferred record
+    /// makes a turn due and the engine's file descriptor readable. A full batch leaves at once, and so does a record
+    /// that is too large for one. Whatever ends a connection gracefully sends its deferred records first. Under a
+    /// [strict budget](Self::strict_budget), a turn or a wait may write to only a few peers.
     ///
     /// ```
     /// # use wakeful::EngineBuilder;
     /// let mut engine = EngineBuilder::new().deferred_flush(true).build()?;
-    /// // The systems of a game step call `engine.send` as they go, and then:
+    /// // The systems of a game call `engine.send` during a frame, and then:
     /// engine.flush();
     /// # Ok::<(), wakeful::StartError>(())
     /// ```
+    #[doc(alias("batching", "cork"))]
     pub fn deferred_flush(mut self, is_deferred: bool) -> Self {
         self.tuning.deferred_flush = is_deferred;
         self
@@ -97,24 +102,29 @@ impl EngineBuilder {
     ///
     /// If you set neither this nor [`strict_budget`](Self::strict_budget), waiting events get up to 25 ms more, but no more than
     /// the host has just spent outside the engine. In a [`Config`], the default value counts as unset.
+    #[doc(alias = "turn budget")]
     pub fn receiving_time_max(mut self, time: Duration) -> Self {
         self.config.receiving_time_max = time;
         self.tuning.chosen_budget = Some(time);
         self
     }
 
-    /// Puts writing under the budget of a turn, too, and keeps that budget to within one small step. Default false.
+    /// Makes the turn budget cover writes too, and keeps that budget to within one small *step* of work, such as a
+    /// system call. Default false.
     ///
-    /// A call that reaches many peers takes effect at once, writes to a few of them, and leaves the rest to the turns. Such
-    /// calls are a drain, a new state, weight or list, [`Engine::push_many`] and [`Engine::publish`], and so are the calls of
-    /// one outbox, or all deferred ones. The order on each connection stays, and [`Engine::flush`] writes everything.
+    /// A call that reaches many peers takes effect at once, writes to a few of them, and leaves the rest to the turns.
+    /// This applies to [`Engine::publish`], [`Engine::push_many`], a drain, and a change of state, weight or peer list.
+    /// It also applies to the combined calls of one outbox, and to all deferred calls together. The order on each
+    /// connection stays, and [`Engine::flush`] writes everything.
     ///
-    /// Without this setting, a call or the next turn writes all that the sockets take, and each kind of work takes one step
-    /// in each turn even if the budget is spent. `docs/loop.md` has the promise.
+    /// Without this setting, a call or the next turn writes all that the sockets take, and each kind of work takes one
+    /// step in each turn even if the budget is spent. The manual has
+    /// [the exact promise](crate::manual::loop#the-budget-of-a-turn).
     ///
-    /// One write has about 64 KiB, with three exceptions. A probe or a beacon takes the rest of the record before it along. A
-    /// closing connection whose time is over writes all that its socket takes, and then gives its peer 200 ms to read that. And a
-    /// `publish` that would overflow the queue of a subscriber whose socket has room writes instead.
+    /// One write has about 64 KiB, with three exceptions. A heartbeat is written together with the rest of the record
+    /// ahead of it. A closing connection whose time is over writes all that its socket takes, and then gives its peer
+    /// 200 ms to read that. And a `publish` that would overflow the queue of a subscriber whose socket has room writes
+    /// instead.
     ///
     /// If a publisher or its subscriber drains during a replay of retained records, one step queues all the remaining topics.
     ///
@@ -146,6 +156,7 @@ impl EngineBuilder {
     ///
     /// On libzmq the spin yields the core after each poll, and on the direct transport only after 50 µs. While a single peer
     /// sends, the direct transport reads that socket without polling, and polls the others every 10 µs.
+    #[doc(alias = "busy polling")]
     pub fn spin_time_max(mut self, time: Duration) -> Self {
         self.tuning.spin_time_max = time;
         self
@@ -169,16 +180,18 @@ impl EngineBuilder {
     /// A larger value moves large records in fewer turns. A smaller value shortens a turn and reduces the
     /// memory for held records. Of a peer with flow control, the engine holds up to its window. Of any other,
     /// it holds at most this many bytes plus two records or batches, except in and after a pause.
+    #[doc(alias("quantum", "fair queueing", "rotation"))]
     pub fn share_bytes_max(mut self, bytes: u64) -> Self {
         self.config.share_bytes_max = bytes;
         self
     }
 
-    /// Sets the longest time that one turn spends on the records of one connection. The time of the host's own
-    /// handler counts (contract §4). Default 250 µs, 50 µs to 10 ms.
+    /// Sets the longest time that one turn spends on the records of one connection. The time of the host's own handler
+    /// counts ([contract §4](crate::manual::contract#4-classic-fanout)). Default 250 µs, 50 µs to 10 ms.
     ///
     /// A larger value needs fewer turns where a handler is slow. With a smaller value, the other connections
     /// wait less for a connection whose records are slow to handle.
+    #[doc(alias = "quantum")]
     pub fn share_time_max(mut self, time: Duration) -> Self {
         self.config.share_time_max = time;
         self
@@ -190,24 +203,27 @@ impl EngineBuilder {
     /// Sets the number of frames that each connection of a server, a client or a mesh node queues in each
     /// direction (ZeroMQ's high-water marks). Default 128, 2 to 10,000.
     ///
-    /// It also sizes the queue in which records wait for credit. That takes this many large records, and 32
-    /// small ones or 8 KiB for each of these frames and 33 more. A queue of replies takes more. If the queue
-    /// is full, a call returns `WouldBlock`. [`Client::queue_bytes_max`](crate::Client::queue_bytes_max) also
-    /// bounds it in bytes.
+    /// It also sizes the send queue, in which records wait for [credit](crate::manual::flow#windows) from their
+    /// receiver. That queue takes `count` records above 4 KiB. Smaller records have limits of their own: 32 × (`count`
+    /// + 33) records, and 8 KiB × (`count` + 33) in all. A queue of replies takes more. If the queue is full, a call
+    /// returns `WouldBlock`. [`Client::queue_bytes_max`](crate::Client::queue_bytes_max) also bounds it in bytes.
     ///
     /// To a peer without flow control, a probe waits behind all queued frames and the kernel's buffers. The
     /// peer must handle them within 10 s. So the larger the queue, the faster such a peer must be.
     ///
     /// A peer that restarts is admitted again only after this host has handled the last records of its
     /// earlier run. So a long queue to a slow host delays the return of the peer.
+    #[doc(alias("hwm", "high-water mark", "ZMQ_SNDHWM", "ZMQ_RCVHWM"))]
     pub fn queue_frames_max(mut self, count: u16) -> Self {
         self.config.queue_frames_max = count;
         self
     }
 
-    /// Sets the number of records that each connection of a fanout channel queues in each direction. Default
-    /// 1,000, 2 to 10,000. A publisher holds up to twice as many, so that a burst of this size always fits.
-    /// If the queue to a subscriber is full, ZeroMQ drops the record for that subscriber (contract §4).
+    /// Sets the number of records that each connection of a fanout channel queues in each direction. Default 1,000, 2
+    /// to 10,000. A publisher holds up to twice as many, so that a burst of this size always fits. If the queue to a
+    /// subscriber is full, ZeroMQ drops the record for that subscriber
+    /// ([contract §4](crate::manual::contract#4-classic-fanout)).
+    #[doc(alias("hwm", "high-water mark", "ZMQ_SNDHWM", "ZMQ_RCVHWM"))]
     pub fn published_records_max(mut self, count: u16) -> Self {
         self.config.published_records_max = count;
         self
@@ -221,25 +237,27 @@ impl EngineBuilder {
     /// window in each round trip. A probe waits behind at most one window. The default for TCP is safe even if a
     /// fast link suddenly falls to 100 KB/s. Raise it for long, fast links that never become that slow.
     ///
-    /// A window holds about a second of traffic, plus what the measured round trip needs. Growth takes about 20
-    /// round trips, and fails if they exceed 2 s. When a connection has used two thirds of the ceiling in every
-    /// round trip or fixed step for 2 s and 16 round trips, the receiver logs one warning and sets
-    /// `FlowStatus::limited_by`. If the host has its own poller, the engine cannot tell steps from waits, and warns
+    /// A window holds about a second of traffic, plus what the measured round trip needs. Growth takes about 20 round
+    /// trips, and fails if they exceed 2 s. When a connection has used two thirds of the ceiling in every round trip
+    /// (or every frame of a frame loop) for 2 s and 16 round trips, the receiver logs one warning and sets
+    /// `FlowStatus::limited_by`. If the host has its own poller, the engine cannot tell frames from waits, and warns
     /// only when the round trip is the limit.
+    #[doc(alias = "credit")]
     pub fn window_bytes_max(mut self, bytes: u32) -> Self {
         self.tuning.window_bytes_max = Some(bytes);
         self
     }
 
-    /// Sets by how much all receive windows together may exceed their 64 KiB. Default 256 MiB, at most 1 TiB.
+    /// Sets the memory budget that all receive windows share, to grow beyond their initial 64 KiB. Default 256 MiB, at
+    /// most 1 TiB.
     ///
     /// The engine holds at most this many bytes of unhandled records, plus 64 KiB for each connection of a peer with
     /// flow control. Each connection can also have one large record whose fragments are arriving.
     ///
-    /// A sender that has used less than 32 KiB in 5 s returns all but 64 KiB of its credit, or after 50 ms if less
-    /// than a quarter of the budget is free. Peers on 0.1.1 cannot return credit, so together they get at most half
-    /// of the budget. To make room for pending connections, windows shrink to four times the free budget. A sixteenth is
-    /// reserved for the last records of peers that stop.
+    /// A sender that has used less than 32 KiB in 5 s returns all but 64 KiB of its credit, or after 50 ms if less than
+    /// a quarter of the budget is free. Peers on 0.1.1 cannot return credit, so together they get at most half of the
+    /// budget. So that other windows can still grow, each window shrinks to at most four times the free budget. A
+    /// sixteenth of the budget is reserved for the last records of peers that stop.
     ///
     /// Waiting records take little more memory than the credit that they used, with two exceptions. On libzmq, records of
     /// just over 4 KiB that arrive singly can take three times as much. On the direct transport, a record above 256 KiB
@@ -249,13 +267,13 @@ impl EngineBuilder {
         self
     }
 
-    /// Sets the most records that the engine holds for each socket while the host is paused (contract §9). Default
-    /// 10,000, 1 to 1,000,000. On libzmq all peers of a listener share one socket, and on the direct transport each
-    /// has its own.
+    /// Sets the most records that the engine holds for each socket while the host is paused
+    /// ([contract §9](crate::manual::contract#9-observability)). Default 10,000, 1 to 1,000,000. On libzmq all peers of
+    /// a listener share one socket, and on the direct transport each has its own.
     ///
-    /// Only records of peers without flow control count. When a socket reaches this number, the engine stops
-    /// reading it, and so sees neither the probes nor the ACKs of its peers. They are lost after 15 s of watched
-    /// time, as `NoAnswerPaused` (contract §3).
+    /// Only records of peers without flow control count. When a socket reaches this number, the engine stops reading
+    /// it, and so sees neither the probes nor the ACKs of its peers. They are lost after 15 s of watched time, as
+    /// `NoAnswerPaused` ([contract §3](crate::manual::contract#3-routemesh-and-clientserver)).
     ///
     /// A draining subscriber also holds up to this many of each publisher, or ten times as many on the direct transport.
     pub fn pause_records_max(mut self, count: u32) -> Self {
@@ -281,8 +299,8 @@ impl EngineBuilder {
     /// the number of peers. Each mesh node of this host counts as one connection, because it can send to
     /// itself. Its link to another node counts as two, one for each lane.
     ///
-    /// On the direct transport, an accepted connection counts only until the engine ends it. `docs/platforms.md`
-    /// counts the file descriptors.
+    /// On the direct transport, an accepted connection counts only until the engine ends it. The manual says
+    /// [how many file descriptors](crate::manual::platforms#file-descriptors) you need.
     ///
     /// Memory of one connection:
     /// * The engine's own data takes about 1 KiB.
@@ -305,16 +323,17 @@ impl EngineBuilder {
     /// Sets the most requests of peers that may wait for this host's reply at once. Default 65,536, 1 to
     /// 16,777,216. Each takes some 40 bytes.
     ///
-    /// A peer may have at most one place for every three that stay free. So a single peer gets at most a
-    /// quarter of all places, because three quarters must stay free. Each further peer gets at most a quarter
-    /// of the rest. The engine answers a request above that limit with `CapacityExceeded`.
+    /// So that no peer can take all these slots, each may hold at most one for every three that stay free. A single
+    /// peer thus gets at most a quarter of the slots, and each further peer at most a quarter of the rest. The engine
+    /// answers a request above that limit with `CapacityExceeded`.
     pub fn replies_max(mut self, count: u32) -> Self {
         self.config.replies_max = count;
         self
     }
 
     /// Sets the most entries in each of the lists `intents`, `nodes`, `connections` and `sources` of a
-    /// [`Snapshot`](crate::Snapshot) (contract §9). `left_out` counts the rest. Default 10,000, 1 to 1,000,000.
+    /// [`Snapshot`](crate::Snapshot) ([contract §9](crate::manual::contract#9-observability)). `left_out` counts the
+    /// rest. Default 10,000, 1 to 1,000,000.
     pub fn snapshot_entries_max(mut self, count: u32) -> Self {
         self.config.snapshot_entries_max = count;
         self
@@ -323,26 +342,28 @@ impl EngineBuilder {
 
 /// # The network and shared memory
 impl EngineBuilder {
-    /// Sets the longest wait between two attempts to connect to the same endpoint (contract §6). Default 5 s, 100 ms to
-    /// 60 s.
+    /// Sets the longest wait between two attempts to connect to the same endpoint
+    /// ([contract §6](crate::manual::contract#6-loss-and-reconnect)). Default 5 s, 100 ms to 60 s.
     ///
     /// The first wait after a loss is 100 to 200 ms. Further waits double up to this value. When a node
     /// returns, all its peers are connected again within this time plus the time that connecting takes. This
     /// takes up to 1 s longer if packets to the absent node vanished without an error, and 3 s before Linux 6.5.
     ///
-    /// After an orderly end of the peer, a successor is likely. So for a minute no wait exceeds a tenth of this value,
+    /// A peer that has closed gracefully is likely to restart. So for a minute no wait exceeds a tenth of this value,
     /// or 100 ms if that is more.
     ///
     /// A larger value spreads the attempts of many clients. In a long outage, each client tries once in every
     /// period of this length, at a random point of the period. With the default, a fifth of the clients try
     /// in any one second. A smaller value finds peers sooner.
+    #[doc(alias("backoff", "reconnect", "ZMQ_RECONNECT_IVL_MAX"))]
     pub fn retry_wait_max(mut self, time: Duration) -> Self {
         self.config.retry_wait_max = time;
         self
     }
 
     /// Puts all servers, clients, mesh nodes, publishers and subscribers under TLS. A registration can
-    /// [have its own](crate::Server::tls) settings, and sessions always have. Their endpoints stay `tcp://` or `ipc://`.
+    /// [have its own](crate::Server::tls) settings, and sessions always need their own. The endpoints of services stay
+    /// `tcp://` or `ipc://`. **Needs the feature `tls`.**
     ///
     /// This needs [`Transport::Direct`]. On libzmq, each of these registrations fails as
     /// [`TlsNeedsDirect`](crate::RegisterError::TlsNeedsDirect).
@@ -352,11 +373,12 @@ impl EngineBuilder {
         self
     }
 
-    /// Sets the longest time that one turn works on handshakes of TLS. While any wait, it is added to the budget of
-    /// [`Engine::turn`], but not to that of [`Engine::turn_for`]. Default 2 ms; 100 µs to 100 ms. A step that has begun is finished, and
-    /// takes about as long as one signature.
+    /// Sets the longest time that one turn works on TLS handshakes. While handshakes are waiting, this time is added to
+    /// the budget of [`Engine::turn`], but not to that of [`Engine::turn_for`]. Default 2 ms; 100 µs to 100 ms. A step
+    /// that has begun is finished, and takes about as long as one signature. **Needs the feature `tls`.**
     ///
-    /// Unless the budget is strict, handshakes that have waited for 100 ms also get the allowance of `docs/loop.md`.
+    /// Unless the budget is strict, handshakes that have waited for 100 ms also get an
+    /// [overrun budget](crate::manual::loop#when-a-turn-exceeds-its-budget).
     ///
     /// In a burst, new connections wait in the kernel's backlog while established peers are still served.
     #[cfg(feature = "tls")]
@@ -384,6 +406,7 @@ impl EngineBuilder {
     /// assert!(matches!(expedited.clone().build(), Err(StartError::NeedsDirect { .. })));
     /// assert!(expedited.transport(Transport::Direct).build().is_ok());
     /// ```
+    #[doc(alias = "ZMQ_TOS")]
     pub fn dscp(mut self, code_point: u8) -> Self {
         self.tuning.network.dscp = Some(code_point);
         self
@@ -396,8 +419,8 @@ impl EngineBuilder {
     /// silent for longer than 15 s gets a higher cap. Turn it off on links whose round trip exceeds 2 s, where it causes needless
     /// retransmissions.
     ///
-    /// A cap by itself makes TCP give up after about 30 s. A publisher spares a plain SUB socket, which would not
-    /// learn that it was dropped. On connections whose liveness the engine judges, TCP gives up only when the peer
+    /// A cap by itself makes TCP give up after about 30 s. A publisher sets no cap for a plain SUB socket, which would
+    /// not learn that it was dropped. On connections whose liveness the engine judges, TCP gives up only when the peer
     /// has taken no byte for 15 minutes beyond its deadline.
     ///
     /// A connection has the cap only while TCP gets no answer, which the engine checks about once a second in its turns. So a peer
@@ -413,8 +436,8 @@ impl EngineBuilder {
     /// Both ends need this setting with room left, [`Transport::Direct`] and Linux, and must not use TLS. Any other connection works
     /// over its socket as usual. [`ConnectionStatus::has_shared_memory`](crate::ConnectionStatus::has_shared_memory) shows which it is.
     ///
-    /// A host that [spins](Self::spin_time_max) gets lower latency, and one with a fixed step cheaper turns. A host that sleeps gains
-    /// only throughput.
+    /// A host that [spins](Self::spin_time_max) gets lower latency, and a frame loop gets cheaper turns. A host that
+    /// sleeps gains only throughput.
     ///
     /// ```
     /// use wakeful::{EngineBuilder, Transport};
@@ -430,8 +453,9 @@ impl EngineBuilder {
     /// Sets the size of the rings in [shared memory](Self::shared_memory_bytes_max) for the connections that this engine accepts.
     /// Default 4 MiB; 64 KiB to 64 MiB, rounded up to a power of two. A dialler takes the size that its listener offers.
     ///
-    /// Larger records stream through a ring. But while either end does not turn, a connection moves at most one ring. The default holds as
-    /// much as the socket does. Lower it to save memory only if both ends turn promptly, or send little.
+    /// Larger records stream through a ring. But while either end does not turn, a connection moves at most one ring's
+    /// worth of bytes. The default holds as much as the socket does. Lower it to save memory only if both ends turn
+    /// promptly, or send little.
     pub fn ring_bytes(mut self, bytes: u32) -> Self {
         self.tuning.shared_memory.ring_bytes = bytes;
         self

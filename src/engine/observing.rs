@@ -8,7 +8,8 @@ use crate::snapshot::{IntentStatus, Reach, Snapshot, Sockets};
 
 /// # Snapshots and metrics
 impl Engine {
-    /// Returns a copy of what the engine knows now.
+    /// Returns the engine's present state: which peers are ready, how much watched time each has until its verdict, why
+    /// the last peers were lost, and when the host itself was late. Print it for a readable report.
     pub fn snapshot(&self) -> Snapshot {
         let mut snapshot = Snapshot::default();
         self.snapshot_into(&mut snapshot);
@@ -29,7 +30,8 @@ impl Engine {
         snapshot.take(&self.core, self.core.config.snapshot_entries_max as usize);
     }
 
-    /// Returns everything that the engine has counted and measured, for a collector.
+    /// Returns the [counters, gauges and histograms](crate::manual::observability#all-metrics) of the engine and of
+    /// each registration. None describes a single peer. Print the result for OpenMetrics text.
     pub fn metrics(&self) -> Metrics {
         let mut metrics = Metrics::default();
         self.metrics_into(&mut metrics);
@@ -42,13 +44,14 @@ impl Engine {
         metrics.take(&self.core);
     }
 
-    /// Returns the entries of [`Snapshot::intents`], without its bound on their number. It allocates nothing.
+    /// Returns the state of each *intent*: an endpoint that the engine keeps dialling. Unlike [`Snapshot::intents`],
+    /// this has no limit on their number, and allocates nothing.
     pub fn intents(&self) -> impl Iterator<Item = IntentStatus> {
         IntentStatus::all(&self.core)
     }
 
-    /// Returns whom a record of this topic would reach now. Returns `None` on libzmq, which does not tell, and
-    /// without a publisher of the channel. This walks all subscribers.
+    /// Returns how many subscribers a record of this topic would reach now. Returns `None` if this engine has no
+    /// publisher of the channel, or uses libzmq, which does not show its subscribers. This walks all subscribers.
     pub fn reach(&self, channel: &ChannelName, topic: &[u8]) -> Option<Reach> {
         Reach::of(&self.core, channel, topic)
     }

@@ -22,6 +22,7 @@ impl Engine {
     ///
     /// `SecondServer`, `ChannelElsewhere`, `MessageLimit`, `Setting`, `Io` (the address is in use, for instance) and
     /// `ShuttingDown` of [`RegisterError`], and its errors about keys.
+    #[doc(alias("bind", "zmq_bind"))]
     pub fn serve(&mut self, server: Server) -> Result<BindEndpoint, RegisterError> {
         self.register(|core| client_server::serve(core, server))
     }
@@ -32,6 +33,7 @@ impl Engine {
     ///
     /// `SecondClient`, `ChannelElsewhere`, `MessageLimit`, `Setting`, `MixedSources`, `NoEndpoint`, `EndpointTwice`,
     /// `NodeTwice`, `OwnRid` and `ShuttingDown` of [`RegisterError`], and its errors about keys.
+    #[doc(alias("dial", "zmq_connect"))]
     pub fn connect(&mut self, client: Client) -> Result<(), RegisterError> {
         self.register(|core| client_server::connect(core, client))
     }
@@ -95,11 +97,11 @@ impl Engine {
     /// Unregisters one server, client, mesh node, publisher or subscriber. The rest of the engine goes on.
     ///
     /// The engine notifies the peers and ends the requests. The connections are lost as
-    /// [`LostReason::Unregistered`](crate::LostReason), each when its peer has taken all records. That needs
-    /// further turns. A peer has at most 200 ms, or until the deadline of a host that relocates or drains. The
-    /// name can be registered again at once. The sockets close in the background. Until the sockets have
-    /// closed, the port is in use, and the file descriptors are open. To listen at the same port again, turn
-    /// the engine and try again while the registration fails as [`IoError::AddressInUse`](crate::IoError).
+    /// [`LostReason::Unregistered`](crate::LostReason), each when its peer has taken all records. That needs further
+    /// turns. A peer has the linger time of 200 ms for that, or until the deadline of a host that relocates or drains.
+    /// The name can be registered again at once. The sockets close in the background. Until the sockets have closed,
+    /// the port is in use, and the file descriptors are open. To listen at the same port again, turn the engine and try
+    /// again while the registration fails as [`IoError::AddressInUse`](crate::IoError).
     ///
     /// # Errors
     ///
@@ -108,7 +110,7 @@ impl Engine {
         self.register(|core| registration::unregister(core, end))
     }
 
-    /// Removes the session listener and the session dialler of this name, and closes their sessions in order.
+    /// Removes the session listener and the session dialler of this name, and closes their sessions gracefully.
     ///
     /// # Errors
     ///
@@ -117,18 +119,19 @@ impl Engine {
         self.register(|core| session::unregister(core, channel))
     }
 
-    /// Stops the engine in an orderly way. To finish accepted work first, use [`Engine::drain`].
+    /// Stops the engine, and closes its connections gracefully. To finish accepted work first, use [`Engine::drain`].
     ///
-    /// The engine notifies the peers. A classic publisher cannot notify its subscribers, because the protocol
-    /// has no record for that. The subscribers see the connection break. The host gets the end of every
-    /// pending request (`Unanswered::Shutdown`), then the end of every connection (`LostReason::Stopped`),
-    /// and last [`Event::Stopped`](crate::Event). Afterwards nothing is left to do, and nothing can be
-    /// registered or sent. The sockets close in the background. Connections under keys, and all those of the
-    /// direct transport, close only if the host goes on turning the engine or drops it.
+    /// The engine notifies the peers. A classic (unnumbered) publisher cannot notify its subscribers, because the
+    /// protocol has no record for that. The subscribers see the connection break. The host gets the end of every
+    /// pending request (`Unanswered::Shutdown`), then the end of every connection (`LostReason::Stopped`), and last
+    /// [`Event::Stopped`](crate::Event). Afterwards nothing is left to do, and nothing can be registered or sent. The
+    /// sockets close in the background. Connections with CURVE keys, and all those of the direct transport, close only
+    /// if the host goes on turning the engine or drops it.
     ///
-    /// This call waits up to 200 ms, until the peers and subscribers have taken all records. Dropping the engine waits up to
-    /// 200 ms for the last records to leave, or up to 1 s if the host was relocating or draining with a
-    /// deadline.
+    /// This call blocks for up to the linger time of 200 ms, until the peers and subscribers have taken all records.
+    /// Dropping the engine waits up to 200 ms for the last records to leave, or up to 1 s if the host was relocating or
+    /// draining with a deadline.
+    #[doc(alias("shutdown", "zmq_ctx_term"))]
     pub fn stop<H: Host + ?Sized>(&mut self, mut host: &mut H) {
         self.stop_within(CLOSE_LINGER, &mut host);
     }

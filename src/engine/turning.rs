@@ -19,35 +19,51 @@ const YIELD_AFTER: Duration = Duration::from_micros(50);
 
 /// # Running the loop
 impl Engine {
-    /// Runs one turn: receives, answers, probes, judges, and notifies the host. A turn never waits for input.
-    /// Call it when the engine's file descriptor is readable and when [`Engine::next_due`] has come.
+    /// Does the work that is due, and passes each event to `host`. A turn never waits for input.
     ///
-    /// Its budget is [`EngineBuilder::receiving_time_max`]. While that is unset, events can add up to 25 ms.
-    /// Work that does not fit stays due, and the next turn goes on with it.
-    /// `docs/loop.md` says how closely a turn keeps its budget. The wait after which work is [overdue](Report::was_overdue)
-    /// counts from the first turn that could have done it. A connection that has ended gets no further call, even while its
-    /// clean-up waits.
+    /// Call it after [`Engine::wait`]. With your own poller, call it when the engine's file descriptor is readable, and
+    /// at the time that [`Engine::next_due`] returns.
     ///
-    /// A host that turns at a low fixed rate, although work is left, takes long for large jobs. If a publisher on libzmq turns
+    /// The turn budget is [`EngineBuilder::receiving_time_max`]. If you have not set it, delivering queued events can
+    /// take up to 25 ms more. The next turn continues any work that does not fit. The manual says
+    /// [how closely a turn keeps its budget](crate::manual::loop#the-budget-of-a-turn).
+    ///
+    /// Work that waits too long becomes [overdue](Report::was_overdue); its wait counts from the first turn that could
+    /// have done it. No call is routed to a connection that has ended, even while its clean-up waits.
+    ///
+    /// Large jobs take long if the host turns at a low fixed rate although work is left. If a publisher on libzmq turns
     /// once a second, a subscriber with 600 filters finds it ready after 10 s, and one with 2,000 filters never does.
+    ///
+    /// # The order of a turn
+    ///
+    /// 1. It reads the clock and polls the sockets. It may skip the poll if one has just happened, and may poll again later.
+    /// 2. It handles the connections that have opened or ended.
+    /// 3. It sends the records that waited for room in a full queue.
+    /// 4. It receives records, at most one [share](crate::manual::contract#fairness) from each connection. Then the
+    ///    engine's own sockets accept new connections.
+    /// 5. It sends the heartbeats (probes and beacons) that are due.
+    /// 6. It [declares silent peers dead](crate::Silence).
+    /// 7. It handles time-outs, and starts the connection attempts that are due.
+    /// 8. It frees the connections that have ended.
     #[inline]
+    #[doc(alias("poll", "tick", "recv", "zmq_recv"))]
     pub fn turn<H: Host + ?Sized>(&mut self, mut host: &mut H) -> Report {
         let begun = self.core.clock.now();
         self.run(begun.as_clock(), TurnBudget::of_call(begun, None), &mut host)
     }
 
-    /// Runs turns until no work is left or `budget` is spent. A host with a fixed step calls this once in each step:
-    /// a single turn takes at most 64 records from a peer. The call never waits for input, and runs at least one turn.
+    /// Runs turns until no work is left or `budget` is spent. A frame loop calls this once in each frame, because a
+    /// single turn takes at most 64 records from a peer. The call never waits for input, and runs at least one turn.
     ///
     /// [`EngineBuilder::strict_budget`] keeps the budget to within one small step. The report counts the records of
     /// all turns, and `work_left` says whether the budget was too small. A [`Waker`] does not cut the budget short.
     ///
     /// Choose a budget that covers the host's events. They wait in one queue, so a time-out or a new peer's `Ready`
-    /// comes behind all earlier ones. While about 256 time-outs wait there, no further request times out, and one
-    /// `turn` causes no more than that. Dials wait for their own events in the same way, so many dead endpoints can
-    /// delay a live one. Accepts wait for the events of clients that have left again: if those take many seconds,
-    /// waiting clients give up and dial again. A WebSocket client gets its answer only after `Opened`, so it can
-    /// time out behind any long queue.
+    /// comes behind all earlier ones. While about 256 time-outs wait in that queue, no further request times out, and a
+    /// single `turn` times out no more than that. Connection attempts also pause while their events are queued, so many
+    /// dead endpoints can delay a live one. Accepting pauses for the queued events of clients that have already left.
+    /// If handling those takes many seconds, waiting clients give up and dial again. A WebSocket client gets its answer
+    /// only after `Opened`, so it can time out behind any long queue.
     ///
     /// On libzmq, all peers of a listener share one socket. If the records of a peer without flow control wait for
     /// an event, the engine soon stops reading that socket. Events that take the handler over 15 s can then cost
@@ -108,8 +124,8 @@ impl Engine {
     }
 
     /// Sleeps until a socket is ready, the next turn is due, a signal arrives, a [`Waker`] is used, or `timeout` is
-    /// over. Returns at once while work is left. After a stop, it also returns when the time of a closing socket is over.
-    /// A stopped engine has no other timer, so leave the loop at [`Event::Stopped`](crate::Event).
+    /// over. Returns at once while work is left. After a stop, it also returns when the linger time of a closing socket
+    /// is over. A stopped engine has no other timer, so leave the loop at [`Event::Stopped`](crate::Event).
     ///
     /// A signal that arrives before the call, or while it [spins](EngineBuilder::spin_time_max), does not end it. So a signal
     /// handler should use the waker.
@@ -119,6 +135,7 @@ impl Engine {
     /// The system refused to poll. The call has not waited, so a host that calls it again at once spins.
     /// Turns go on without the poller. They do the work that is due, but find new input on a socket only
     /// after the engine has sent on that socket.
+    #[doc(alias = "zmq_poll")]
     pub fn wait(&mut self, timeout: Option<Duration>) -> Result<(), IoError> {
         let mut begun = self.check_process();
         if timeout != Some(Duration::ZERO) {
@@ -227,25 +244,29 @@ impl Engine {
         self.core.io.shared.poller.waker()
     }
 
-    /// Returns when the next turn is due at the latest, and why. Returns `None` while only input can make a
-    /// turn due. Work that is left is due now.
+    /// Returns when the next turn is due at the latest, and why. Returns `None` while only input can make a turn due.
+    /// Work that is left is due now.
+    ///
+    /// Only a host with [its own poller](crate::manual::loop#your-own-poller) needs this. Read it again after each
+    /// turn, and after calls between turns.
+    #[doc(alias("poll_timeout", "ZMQ_FD"))]
     pub fn next_due(&mut self) -> Option<NextDue> {
         let now = self.check_process();
         let (at, reason) = turn::next_due_between_turns(&mut self.core, now)?;
         Some(NextDue { at: self.core.clock.instant(at), reason })
     }
 
-    /// Runs one turn. The host gives the time of the turn. Use it if the host has read the clock already. It
-    /// is also useful in the host's own tests: a test can let 15 s pass within microseconds. A time before
-    /// the last turn counts as the time of the last turn.
+    /// Runs one turn, with `now` as the present time. Use it if the host has read the clock already. It is also useful
+    /// in the host's own tests: a test can let 15 s pass within microseconds. A time before the last turn counts as the
+    /// time of the last turn.
     ///
     /// Probes, deadlines, verdicts, beacons, retries and the time-outs of requests follow the given time. The
     /// time-out of a new request is counted from the clock's time or from the last turn's time, whichever is
     /// later. So a test should begin at `Instant::now()` and only add to it.
     ///
-    /// These always follow the real clock: the caps of receiving, the waits of [`Engine::wait`] and
-    /// [`Engine::stop`], and the least time in which the last records of an ended connection may still arrive (25
-    /// ms, or 200 ms if its transport is still up).
+    /// These always follow the real clock: the time limits on receiving, the waits of [`Engine::wait`] and
+    /// [`Engine::stop`], and the least time in which the last records of an ended connection may still arrive (25 ms,
+    /// or 200 ms if its transport is still up).
     pub fn turn_at<H: Host + ?Sized>(&mut self, now: Instant, mut host: &mut H) -> Report {
         let begun = self.core.clock.now();
         self.run(self.core.clock.at(now), TurnBudget::of_call(begun, None), &mut host)

@@ -27,8 +27,10 @@ pub use inbox::{Inbox, OwnedEvent};
 pub use outbox::Outbox;
 pub use session_events::{OwnedSessionEvent, SessionEvent, SessionOutcome};
 
-/// The program that embeds the engine. The engine calls it with one event at a time, and only within a turn
-/// or [`Engine::stop`](crate::Engine::stop). During the call the host may use the [`Outbox`].
+/// Your application's event handler. These docs also call the application itself the *host*.
+///
+/// The engine calls the handler with one event at a time, and only within a turn or
+/// [`Engine::stop`](crate::Engine::stop). During the call the host may use the [`Outbox`].
 ///
 /// ```
 /// use wakeful::{Event, Host, Outbox};
@@ -44,6 +46,7 @@ pub use session_events::{OwnedSessionEvent, SessionEvent, SessionOutcome};
 ///     }
 /// }
 /// ```
+#[doc(alias("application", "handler", "callback"))]
 pub trait Host {
     /// Handles one event. The parts of the event are borrowed for this call only.
     ///
@@ -70,18 +73,33 @@ pub fn host_fn<F: FnMut(Event<'_>, &mut Outbox<'_>)>(handler: F) -> F {
     handler
 }
 
-/// An event for the host. The host gets no event for probes, ACKs and beacons (contract §3).
+/// Something that the engine reports to your [`Host`] during a turn.
+///
+/// Most programs handle a few events, and ignore the rest:
+///
+/// | role | events to begin with |
+/// |---|---|
+/// | server | [`Request`](Self::Request), [`Message`](Self::Message) |
+/// | client | [`Ready`](Self::Ready), [`StateChanged`](Self::StateChanged), [`Completed`](Self::Completed), [`Writable`](Self::Writable), [`Lost`](Self::Lost), [`Failed`](Self::Failed) |
+/// | mesh node | those of both a server and a client |
+/// | subscriber | [`Published`](Self::Published), [`Gap`](Self::Gap), [`PublisherReady`](Self::PublisherReady), [`PublisherLost`](Self::PublisherLost) |
+/// | session listener or dialler | [`Session`](Self::Session) |
+/// | any program that drains | [`Stopped`](Self::Stopped) |
+///
+/// An event borrows its bytes from the engine, so copy what you need after the handler returns, or use an [`Inbox`].
+/// Heartbeats and their answers are not events ([contract §3](crate::manual::contract#3-routemesh-and-clientserver)).
 #[derive(Debug)]
 #[non_exhaustive]
+#[doc(alias = "zmq_socket_monitor")]
 pub enum Event<'a> {
     /// A peer was admitted: its identity is verified. It is not ready yet.
     Admitted {
         /// The peer.
         peer: &'a Peer,
     },
-    /// A peer is ready: it is connected and verified, and its deadline runs. Calls may go to it while its host
-    /// serves. If the host does not serve yet, [`Event::StateChanged`] follows at once, and again when it
-    /// serves. Until then, calls fail as [`SendError::RouteNotConnected`].
+    /// A peer is ready: it is connected and verified, and heartbeats watch it from now on. You can call it while its
+    /// state is [`HostState::Serving`]. If the peer is not serving yet, [`Event::StateChanged`] follows at once, and
+    /// again when it serves. Until then, calls fail as [`SendError::RouteNotConnected`].
     Ready {
         /// The peer.
         peer: &'a Peer,
@@ -95,8 +113,8 @@ pub enum Event<'a> {
         /// The new state.
         state: HostState,
     },
-    /// An early warning, and no verdict: 1 or 2 probes have each stayed unanswered for a whole watched
-    /// interval.
+    /// A warning that a peer may be dead: 1 or 2 probes (heartbeats) have each gone unanswered for 5 s of
+    /// [watched time](crate::manual::liveness#watched-time). The peer is still connected.
     Missed {
         /// The peer that has not answered.
         peer: &'a Peer,
@@ -114,10 +132,11 @@ pub enum Event<'a> {
         /// Why the connection ended.
         reason: LostReason,
     },
-    /// An attempt to connect has failed. The next attempt follows after a back-off. No attempt follows if the
-    /// reason is [`RejectReason::NotRequired`](crate::RejectReason) and this host does not need the
-    /// connection either (contract §3). For each endpoint, the host gets one event for each kind of failure until
-    /// the connection is ready again. [`IntentStatus`](crate::IntentStatus) counts all attempts.
+    /// An attempt to connect has failed. The next attempt follows after a back-off. No attempt follows if the reason is
+    /// [`RejectReason::NotRequired`](crate::RejectReason) and this host does not need the connection either
+    /// ([contract §3](crate::manual::contract#3-routemesh-and-clientserver)). For each endpoint, the host gets one
+    /// event for each kind of failure until the connection is ready again. [`IntentStatus`](crate::IntentStatus) counts
+    /// all attempts.
     Failed {
         /// The mesh, or the channel of the client or subscriber.
         topology: &'a TopologyName,
@@ -152,16 +171,17 @@ pub enum Event<'a> {
         /// The right to answer the request, once.
         token: Unclaimed<'a>,
     },
-    /// A request of this host has ended. Each request ends exactly once (contract §6).
+    /// A request of this host has ended. Each request ends exactly once
+    /// ([contract §6](crate::manual::contract#6-loss-and-reconnect)).
     Completed {
         /// The request.
         request: RequestId,
         /// How the request ended.
         outcome: Completion<'a>,
     },
-    /// This turn came later than [`Engine::next_due`](crate::Engine::next_due) said, and the engine did not
-    /// watch all the time since the last turn. Unwatched time counts against no peer. If a host sleeps while
-    /// no turn is due, it does not get this event.
+    /// Your own loop has stalled: this turn came over 1 s after the previous one, and later than
+    /// [`Engine::next_due`](crate::Engine::next_due) asked for. The time beyond that second is *unwatched*, and counts
+    /// against no peer. If a host sleeps while no turn is due, it does not get this event.
     Stalled {
         /// The clock time that passed unwatched.
         unwatched: Duration,
@@ -179,15 +199,15 @@ pub enum Event<'a> {
         /// and two checks in a row must find enough free descriptors. So this time can be up to 1 s too long.
         lasted: Duration,
     },
-    /// This host has stopped. There are two causes. The host called [`Engine::stop`](crate::Engine::stop). Or
-    /// the host was relocating or draining with a deadline, and has finished its work or reached that
-    /// deadline. This event comes once, as the last of all. [`Outbox::is_drain_complete`] says whether work was cut off.
+    /// This host has stopped. Either it called [`Engine::stop`](crate::Engine::stop), or it was relocating or draining
+    /// with a deadline, and has finished its work or reached that deadline. This event comes once, as the last of all.
+    /// [`Outbox::is_drain_complete`] says whether work was cut off.
     Stopped {
         /// The work that was left undone. The callers of unanswered requests see their connection end.
         unfinished: Unfinished,
     },
-    /// A publisher is ready: its first valid record arrived. On a quiet channel this record is the next
-    /// beacon, up to 5 s after the connection stands ([`CHECK_INTERVAL`](crate::CHECK_INTERVAL)).
+    /// A publisher is ready: its first valid record arrived. On a quiet channel this record is the next beacon
+    /// (heartbeat), up to 5 s after connecting ([`CHECK_INTERVAL`](crate::CHECK_INTERVAL)).
     ///
     /// The publisher sends a record only if it already knows a filter that matches. It knows all filters when
     /// its first beacon arrives. If another record arrives before the first beacon, the publisher may not
@@ -227,7 +247,8 @@ pub enum Event<'a> {
     /// An event of a STREAM session.
     Session(SessionEvent<'a>),
     /// Records of a numbered channel never arrived. The event comes before the next record of the topic, or with the
-    /// publisher's next beacon. Lost first records of a topic show only with the next one that arrives.
+    /// publisher's next beacon. If the very first records of a topic are lost, the event comes only when a later one
+    /// arrives.
     #[non_exhaustive]
     Gap {
         /// The publisher.
@@ -245,9 +266,9 @@ pub enum Event<'a> {
         /// The new number.
         count: usize,
     },
-    /// A peer is gone, but records of it still wait for the host, which is slow or paused. The host gets them, and
-    /// then [`Event::Lost`]. Requests among them show as expired. [`Outbox::close`] gives them all up, so that the
-    /// peer's next run is admitted at once.
+    /// A peer is gone, but records of it still wait for the host, which is slow or paused. The host gets them, and then
+    /// [`Event::Lost`]. Requests among them show as expired. [`Outbox::close`] gives them all up, so that the restarted
+    /// peer is admitted at once.
     ///
     /// If nothing waits, only [`Event::Lost`] comes.
     ///
@@ -306,8 +327,8 @@ pub enum Event<'a> {
 /// request. The reason is `NotConfigured` if the host tried no answer, and `InternalFailure` if an answer was
 /// tried and refused. Such a request does not count towards the limit on unanswered requests.
 ///
-/// A caller with flow control always has a place for this answer. Any other caller's queue can be full. It then
-/// learns nothing and waits for its own time-out. So after `WouldBlock`, claim the token, and try again at
+/// A caller with flow control always has room for this answer. Any other caller's queue can be full. It then learns
+/// nothing and waits for its own time-out. So after `WouldBlock`, claim the token, and try again at
 /// [`Event::Writable`].
 pub struct Unclaimed<'a> {
     slot: &'a Slot,

@@ -10,10 +10,14 @@ use crate::requests::incoming::ReplyError;
 use crate::state::Core;
 use crate::wire::Outcome;
 
-/// Sends records, answers requests, and changes the host's state and registrations. Every call returns its
-/// result at once. [`Host::on_event`](crate::Host::on_event) gets an outbox. Outside a turn,
-/// [`Engine::outbox`](crate::Engine::outbox) lends one. The engine has the same calls, and each borrows it for that call
-/// only. For a burst of calls, one outbox costs less.
+/// A handler's access to the engine: it sends, answers and publishes, and changes the host's state and peers.
+///
+/// [`Host::on_event`](crate::Host::on_event) gets an outbox with each event. Most handlers need only
+/// [`reply`](Self::reply), [`send`](Self::send), [`request`](Self::request) and [`publish`](Self::publish). No call
+/// blocks: a message or request that meets a full queue fails with [`SendError::WouldBlock`].
+///
+/// Between turns, make the same calls on the [`Engine`](crate::Engine). For a burst of calls, it is cheaper to borrow
+/// one outbox with [`Engine::outbox`](crate::Engine::outbox).
 #[derive(Debug)]
 pub struct Outbox<'a> {
     pub(crate) core: &'a mut Core,

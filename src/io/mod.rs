@@ -10,9 +10,9 @@
 //! * A socket belongs to the caller when [`Io::take_readable`] has passed it on, or when its last [`Io::receive`]
 //!   returned a record. The module reports no more input on it until `receive` finds it empty. Until then the
 //!   caller must not wait on the file descriptor.
-//! * [`Io::has_work`] checks the other sockets. It runs at the end of a turn and after calls between turns. If
-//!   input or other work is left, the caller uses [`Io::wake`] to make the file descriptor readable.
-//!   [`Io::poll`] checks before it sleeps.
+//! * [`Io::has_input`] covers the other sockets. The caller asks it when it plans the next turn. If input or other work
+//!   is left, the caller uses [`Poller::wake`](poller::Poller::wake) to make the file descriptor readable.
+//!   [`Io::poll`] checks for such work before it sleeps, and [`Io::wait`] does not.
 
 #![cfg_attr(
     any(windows, wakeful_no_libzmq),

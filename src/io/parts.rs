@@ -12,6 +12,7 @@ use crate::wire::{batch, zmtp};
 
 /// The payload parts of a received record. They are borrowed, not copied, and have no alignment.
 #[derive(Clone, Copy)]
+#[doc(alias("multipart", "payload"))]
 pub struct Parts<'a> {
     /// The content of the first part; empty if there is none.
     pub(super) first: &'a [u8],

@@ -42,10 +42,13 @@ use crate::collections::deadline_queue::DeadlineQueue;
 use crate::collections::timer_heap::TimerHeap;
 use check::{Check, Duty, PROBES_BEFORE_VERDICT, Probe};
 
-/// The interval of probes on every connection, and of beacons from every publisher: 5 s of clock time. No
-/// setting changes it (contract §2).
+/// The interval of probes on every connection, and of beacons from every publisher: 5 s of clock time. No setting
+/// changes it ([contract §2](crate::manual::contract#2-fixed-times)).
+#[doc(alias("heartbeat", "keepalive", "probe", "beacon", "ZMQ_HEARTBEAT_IVL"))]
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a connection is kept without evidence: 15 s of watched time. No setting changes it (contract §2).
+/// How long a connection is kept without evidence: 15 s of watched time. No setting changes it
+/// ([contract §2](crate::manual::contract#2-fixed-times)).
+#[doc(alias = "ZMQ_HEARTBEAT_TIMEOUT")]
 pub const PEER_DEADLINE: Duration = Duration::from_secs(15);
 /// The shortest clock time between the suspicion of a peer and the verdict: 50 ms. When a stopped process
 /// resumes, input may already wait in the kernel. libzmq's I/O thread reads that input in this time.
@@ -108,9 +111,37 @@ pub(crate) enum FinalRead {
     Paused,
 }
 
-/// The reason for a verdict. It says what this engine did not receive, not that the peer is dead.
+/// The reason for a *verdict*: the decision to give up a silent peer. It says what this engine did not receive, and
+/// does not prove that the peer is dead.
+///
+/// # When a silent peer is declared dead
+///
+/// A ready peer stays ready until its connection ends. The engine sends it a *probe* (a heartbeat) every 5 s, and
+/// measures its silence in [watched time](crate::manual::liveness#watched-time). These rules hold however often the host
+/// turns:
+///
+/// * **A peer that answers each probe before the host's next turn is never declared dead,** whichever processes are
+///   suspended and resumed in between.
+/// * **The verdict comes 15.0 s after the last answer,** if the host follows [`next_due`](crate::Engine::next_due).
+///   Otherwise it takes 15 s of watched time, and at most four more turns that are 50 ms ([`SECOND_LOOK`]) or more
+///   apart. For example, a host that turns every 2 s gains 1 s ([`WATCH_STEP`](crate::WATCH_STEP)) of watched time in
+///   each turn. Its 15th turn completes the 15 s, and the verdict comes two turns later, at 34 s.
+/// * **A flood from other peers hides no answer.** Before a verdict, the engine checks the peer's socket twice for an
+///   unread answer, and a third time if unwatched time passed in between. The final read takes all that had arrived when
+///   it began, and may need many turns. It runs no handler, so from a peer without flow control it reads only one
+///   [share](crate::manual::contract#fairness) beyond what the host has handled.
+/// * **A flood keeps no dead peer alive.** Input that arrives during the final read does not prolong that read. libzmq
+///   does not count what has arrived, so there the read ends when the peer has no more input, or after 131,072 of its
+///   records.
+/// * **Watched time does not cover libzmq's I/O thread,** which carries the probes and answers. If that thread gets no
+///   processor time for 15 s while the host turns, the engine can declare a healthy peer dead. The direct
+///   [`Transport`](crate::Transport) has no such thread.
+///
+/// The same rules apply to publishers, whose records take the place of answers.
+/// [Contract §2](crate::manual::contract#2-fixed-times) lists what can delay a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[doc(alias("verdict", "declared dead", "failure detector"))]
 pub enum Silence {
     /// No probe was answered within 15 s of watched time. At least three probes went out in that time. The
     /// last of them usually went out just before the verdict.

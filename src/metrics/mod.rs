@@ -31,6 +31,7 @@ use family::{Family, Read, Row};
 /// # Ok::<(), wakeful::StartError>(())
 /// ```
 #[derive(Debug, Clone, Default)]
+#[doc(alias("Prometheus", "OpenMetrics"))]
 pub struct Metrics {
     /// A snapshot whose lists `intents`, `nodes`, `connections` and `sources` are empty.
     snapshot: Snapshot,

@@ -31,7 +31,11 @@ const WEIGHT_DEFAULT: Weight = match Weight::new(100) {
     Err(_) => unreachable!(),
 };
 
-/// A server of one ClientServer channel. Register it with [`Engine::serve`](crate::Engine::serve).
+/// The settings of a server, which takes the messages and requests that [`Client`]s send to one channel.
+///
+/// Register it with [`Engine::serve`](crate::Engine::serve), and handle [`Event::Request`](crate::Event::Request) and
+/// [`Event::Message`](crate::Event::Message). [The front page](crate#request-and-reply) shows both ends, and the manual
+/// covers [balancing, deadlines and overload](crate::manual::calls).
 ///
 /// ```
 /// use wakeful::{ChannelName, Rid, Server};
@@ -41,6 +45,7 @@ const WEIGHT_DEFAULT: Weight = match Weight::new(100) {
 /// ```
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is registered"]
+#[doc(alias("ROUTER", "REP", "PULL"))]
 pub struct Server {
     channel: ChannelName,
     node: Node,
@@ -50,7 +55,12 @@ pub struct Server {
     policy: Policy,
 }
 
-/// A client of one ClientServer channel. Register it with [`Engine::connect`](crate::Engine::connect).
+/// The settings of a client, which spreads its messages and requests over the [`Server`]s of one channel.
+///
+/// Register it with [`Engine::connect`](crate::Engine::connect). The engine then dials each server, and reconnects by
+/// itself. Wait for [`Event::Ready`](crate::Event::Ready) before you [`send`](crate::Engine::send) or
+/// [`request`](crate::Engine::request), because a call without a ready server fails.
+/// [The front page](crate#request-and-reply) shows both ends.
 ///
 /// ```
 /// use wakeful::{ChannelName, Client, Rid};
@@ -61,6 +71,7 @@ pub struct Server {
 /// ```
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is registered"]
+#[doc(alias("DEALER", "REQ", "PUSH"))]
 pub struct Client {
     channel: ChannelName,
     node: Node,
@@ -72,7 +83,7 @@ pub struct Client {
 }
 
 impl Server {
-    /// Creates a server that listens at `bind`. It has weight 100, a random generation, and no limit on
+    /// Creates a server that listens at `bind`. It has weight 100, a random [`Generation`], and no limit on the size of
     /// records.
     pub fn new(channel: ChannelName, rid: Rid, bind: BindEndpoint) -> Self {
         let node = Node::new(rid);
@@ -111,7 +122,8 @@ impl Server {
 }
 
 impl Client {
-    /// Creates a client without servers. It has a random generation, and no limit on records.
+    /// Creates a client without servers. It has a random [`Generation`], and no limit on the size of records. `rid`
+    /// must be unique within the channel; [`Rid::unique`] makes such a name.
     pub fn new(channel: ChannelName, rid: Rid) -> Self {
         Self {
             channel,
@@ -123,7 +135,7 @@ impl Client {
         }
     }
 
-    /// Adds a server, whatever its RID.
+    /// Adds a server to dial. The client accepts any [`Rid`] at that endpoint.
     pub fn server(mut self, endpoint: Endpoint) -> Self {
         self.servers.push((endpoint, Expected::default()));
         self

@@ -39,7 +39,22 @@ const FILTER_FRAME_BYTES_MAX: u32 = FILTER_BYTES_MAX as u32 + 16;
 /// larger than those of filters.
 const KEYED_FRAME_BYTES_MAX: u32 = 512;
 
-/// A publisher of one fanout channel. Register it with [`Engine::bind_publisher`](crate::Engine::bind_publisher).
+/// The settings of a publisher, which sends one channel's records to many [`Subscriber`]s.
+///
+/// Register it with [`Engine::bind_publisher`](crate::Engine::bind_publisher), and then call
+/// [`publish`](crate::Engine::publish). By default, a slow or late subscriber misses records without noticing.
+/// [`numbered`](Self::numbered) reports the gaps, [`retain_latest`](Self::retain_latest) brings subscribers up to date,
+/// and [`try_publish`](crate::Engine::try_publish) lets you wait for slow ones.
+/// [The front page](crate#publish-and-subscribe) shows both ends, and the manual explains
+/// [these choices](crate::manual::fanout).
+///
+/// ```
+/// use wakeful::{ChannelName, Publisher};
+/// let publisher = Publisher::new(ChannelName::new("ticks")?, "tcp://127.0.0.1:0".parse()?);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// # Untrusted subscribers
 ///
 /// **Any client that can connect can block the host's thread.** libzmq handles changes of filters inside a
 /// turn or a `publish`. It continues while more changes arrive. Two limits bound the effect of one subscriber
@@ -47,15 +62,8 @@ const KEYED_FRAME_BYTES_MAX: u32 = 512;
 /// [`FILTER_BYTES_MAX`](crate::FILTER_BYTES_MAX). On two busy cores, the longest call took 10 ms with filters
 /// of 16 bytes, and 0.1 s with filters of 128 bytes.
 ///
-/// No setting of the engine bounds a single record with very many filters.
-/// So publish only where
-/// you trust every client that can connect.
-///
-/// ```
-/// use wakeful::{ChannelName, Publisher};
-/// let publisher = Publisher::new(ChannelName::new("ticks")?, "tcp://127.0.0.1:0".parse()?);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
+/// No setting of the engine bounds a single record with very many filters. So publish only where you trust every client
+/// that can connect.
 ///
 /// # Closing
 ///
@@ -72,11 +80,12 @@ const KEYED_FRAME_BYTES_MAX: u32 = 512;
 ///   kernel.
 ///
 /// libzmq reports neither. It can also abort if a subscriber disconnects just as the closed socket's linger time
-/// expires (see `docs/security.md`), and only a socket that never closes would be safe from that. The engine
-/// therefore adds a random 30 to 100 ms to that time, so that a subscriber with the same deadline does not trigger
-/// the abort.
+/// expires (see [Security](crate::manual::security#what-remains-possible)), and only a socket that never closes would
+/// be safe from that. The engine therefore adds a random 30 to 100 ms to that time, so that a subscriber with the same
+/// deadline does not trigger the abort.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is registered"]
+#[doc(alias("PUB", "XPUB", "fanout", "pubsub"))]
 pub struct Publisher {
     channel: ChannelName,
     bind: BindEndpoint,
@@ -135,14 +144,16 @@ impl Publisher {
     /// gets a new record first, the subscriber gets only that. On a numbered channel, records no longer share frames. Up to 128 retained
     /// records, or about 64 KiB, can wait beyond the bound of a queue.
     ///
-    /// The records for one filter come sorted by topic. When the publisher [closes](Self#closing), the rest of a replay is sent or counted
-    /// like any queued record. That takes one step over the topics of each subscriber whose replay is not over. After a reconnect, a classic channel
-    /// repeats them all. A numbered one delivers only those that the subscriber lacks, even if a `Gap` has counted
-    /// them. A restored filter brings its records again on both, unless a numbered subscriber is older than 0.1.4.
+    /// The records for one filter come sorted by topic. When the publisher [closes](Self#closing), the rest of a replay
+    /// is sent or counted like any queued record. That takes one step over the topics of each subscriber whose replay
+    /// is not over. After a reconnect, a classic channel repeats them all. A numbered one delivers only those that the
+    /// subscriber lacks, even if a `Gap` has counted them. On both kinds of channel, removing a filter and adding it
+    /// again repeats its retained records, unless a numbered subscriber is older than 0.1.4.
     ///
-    /// If you dial a numbered publisher at two addresses, the second connection takes over after 6 s of silence on the first, and
-    /// asks for the retained records again. If the publisher closes before that, its last records are missing, and the first connection
-    /// ends with another reason than `Orderly`, as it would alone.
+    /// If you dial a numbered publisher at two addresses, the second connection takes over after 6 s of silence on the
+    /// first, and asks for the retained records again. If the publisher closes before that, its last records are
+    /// missing, and the first connection ends with a reason other than `Orderly`, just as a single connection would.
+    #[doc(alias = "last value cache")]
     pub fn retain_latest(mut self, bytes_max: u64) -> Self {
         self.retained_bytes = Some(bytes_max);
         self
@@ -158,10 +169,10 @@ impl Publisher {
         self
     }
 
-    /// Sets how many filters of one subscriber wait for the next turn. Default 16, 2 to 65,536. A host with a fixed step
-    /// learns at least this many in each step: with 1,024, it takes 20,000 filters in under a second at 60 Hz. But a
-    /// longer queue lets a subscriber that changes its filters without a pause block a call for longer. The direct
-    /// transport has no such queue, and takes over 1,000 filters in each turn.
+    /// Sets how many filters of one subscriber wait for the next turn. Default 16, 2 to 65,536. A frame loop learns at
+    /// least this many in each frame: with 1,024, it takes 20,000 filters in under a second at 60 Hz. But a longer
+    /// queue lets a subscriber that changes its filters without a pause block a call for longer. The direct transport
+    /// has no such queue, and takes over 1,000 filters in each turn.
     pub fn filters_queued_max(mut self, filters: u32) -> Self {
         self.filters_queued_max = filters;
         self
@@ -176,12 +187,12 @@ impl Publisher {
     }
 
     /// Sets how many subscribers may be connected. No limit by default; 1 to 1,000,000. A further one fails as
-    /// [`RejectReason::ResourceLimit`](crate::RejectReason::ResourceLimit), and tries again. Subscribers take no place
-    /// of [`EngineBuilder::connections_max`](crate::EngineBuilder::connections_max).
+    /// [`RejectReason::ResourceLimit`](crate::RejectReason::ResourceLimit), and tries again. Subscribers do not count
+    /// towards [`EngineBuilder::connections_max`](crate::EngineBuilder::connections_max).
     ///
-    /// A subscriber whose machine vanishes keeps its place until TCP gives up: if it was reading, within 45 s where
-    /// [`cap_retransmission`](crate::EngineBuilder::cap_retransmission) applies, and otherwise after some 15 minutes. On libzmq,
-    /// a handshake with any listener of the engine may then wait for a turn.
+    /// A subscriber whose machine vanishes keeps its slot until TCP gives up: if it was reading, within 45 s where
+    /// [`cap_retransmission`](crate::EngineBuilder::cap_retransmission) applies, and otherwise after some 15 minutes.
+    /// On libzmq, a handshake with any listener of the engine may then wait for a turn.
     ///
     /// libzmq does not say which connection a finished handshake belongs to, so its count is approximate. A
     /// connection that never finishes its handshake may occupy a slot until it is closed after 20 s. If an
@@ -193,8 +204,12 @@ impl Publisher {
     }
 }
 
-/// A subscriber of one fanout channel. Register it with [`Engine::subscribe`](crate::Engine::subscribe). It
-/// takes its publishers either from fixed endpoints or from the host's descriptors, never from both.
+/// The settings of a subscriber, which receives one channel's records from one or more [`Publisher`]s.
+///
+/// Give it at least one [`filter`](Self::filter), register it with [`Engine::subscribe`](crate::Engine::subscribe), and
+/// handle [`Event::Published`](crate::Event::Published). [The front page](crate#publish-and-subscribe) shows both ends.
+/// Its publishers come either from fixed endpoints or from [a service registry](crate::manual::discovery), never from
+/// both.
 ///
 /// ```
 /// use wakeful::{ChannelName, Subscriber};
@@ -205,6 +220,7 @@ impl Publisher {
 /// ```
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is registered"]
+#[doc(alias("SUB", "XSUB"))]
 pub struct Subscriber {
     channel: ChannelName,
     endpoints: Vec<Endpoint>,
@@ -216,8 +232,8 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    /// Creates a subscriber without publishers, filters or a limit on records. Without a filter, a subscriber
-    /// learns which publishers are alive, but receives no records. The first list of publishers decides
+    /// Creates a subscriber without publishers, filters or a limit on the size of records. Without a filter, a
+    /// subscriber learns which publishers are alive, but receives no records. The first list of publishers decides
     /// whether the subscriber takes endpoints or descriptors from then on.
     pub fn new(channel: ChannelName) -> Self {
         Self {
@@ -254,6 +270,7 @@ impl Subscriber {
     /// Adds a filter of at most [`FILTER_BYTES_MAX`](crate::FILTER_BYTES_MAX) bytes. The subscriber receives
     /// records whose topic begins with `prefix`. An empty prefix matches all topics. Each new connection
     /// sends all filters to its publisher within one turn. For 10,000 filters, that took 5 ms.
+    #[doc(alias = "ZMQ_SUBSCRIBE")]
     pub fn filter(mut self, prefix: &[u8]) -> Self {
         self.filters.push(prefix.to_vec());
         self
@@ -289,6 +306,7 @@ impl Subscriber {
     ///
     /// In both cases the engine dials the publisher again, and loses it again at the next record above the
     /// limit.
+    #[doc(alias = "ZMQ_MAXMSGSIZE")]
     pub fn message_bytes_max(mut self, bytes: u32) -> Self {
         self.queue.record_bytes_max = bytes;
         self
@@ -337,14 +355,17 @@ impl Queue {
 macro_rules! queues {
     ($($end:ident)+) => {$(
         impl $end {
-            /// Makes the channel numbered. Both ends must choose this. A subscriber then gets
-            /// [`Event::Gap`](crate::Event::Gap) for what it misses, and no record twice or from another channel.
-            /// Records of one topic that follow each other through one [`Outbox`](crate::Outbox) share a frame of
-            /// up to 32 KiB, which counts as one record in a queue.
+            /// Gives each record a sequence number within its topic, so that subscribers notice losses. Both ends must
+            /// choose this. A subscriber then gets [`Event::Gap`](crate::Event::Gap) for what it misses, and no record
+            /// twice or from another channel. Records of one topic that follow each other through one
+            /// [`Outbox`](crate::Outbox) share a frame of up to 32 KiB, which counts as one record in a queue.
             ///
-            /// When the subscriber's host ends a connection, the records that had arrived but were not delivered
-            /// are reported as gaps at once, up to 4,096 frames. Each removal of a filter excuses one jump in a
-            /// topic's sequence numbers, until the second beacon after the filter is restored.
+            /// When the subscriber's host ends a connection, the records that had arrived but were not delivered are
+            /// reported as gaps at once, up to 4,096 frames.
+            ///
+            /// Removing a filter and adding it again makes a topic's sequence numbers jump, although nothing that you
+            /// wanted was lost. So for each removal, the subscriber ignores one jump in each affected topic. From the
+            /// second beacon (the publisher's heartbeat) after the filter is back, it reports every jump again.
             ///
             /// Every record is delivered or reported, even across a reconnect, except these:
             ///
@@ -357,10 +378,11 @@ macro_rules! queues {
             /// * The last records of a publisher that crashes or closes too soon. On libzmq, this includes one
             ///   that stops while the subscriber's queue is full. Its `LostReason` is then not `Orderly`.
             ///
-            /// A publisher can use up to [`TOPICS_MAX`](crate::TOPICS_MAX) topics in one run, and each adds 8 bytes
-            /// to every beacon. A subscriber keeps up to 80 bytes for each of the publisher's topics. For a topic
-            /// that it has received, it also keeps the name and some 50 bytes more. It remembers this for up to 64
-            /// disconnected runs, after which a new run displaces the oldest.
+            /// A publisher can use up to [`TOPICS_MAX`](crate::TOPICS_MAX) topics in one *run* (its lifetime), and each
+            /// topic adds 8 bytes to every beacon. A subscriber keeps up to 80 bytes for each of the publisher's
+            /// topics. For a topic that it has received, it also keeps the name and some 50 bytes more. It remembers
+            /// this for up to 64 disconnected runs, after which a new run displaces the oldest.
+            #[doc(alias = "sequenced")]
             pub fn numbered(mut self) -> Self {
                 self.queue.is_numbered = true;
                 self
@@ -393,6 +415,7 @@ macro_rules! queues {
             /// `Report::work_left` stays true while a newer record is under way. The host's loop then spins for up
             /// to a quarter of that gap, and 100 ms at most. A lost publisher is dialled again only after its
             /// waiting records are delivered.
+            #[doc(alias("conflation", "ZMQ_CONFLATE"))]
             pub fn keep_latest(mut self) -> Self {
                 self.queue.keeps_latest = true;
                 self
@@ -414,9 +437,12 @@ macro_rules! queues {
                 self
             }
 
-            /// Also bounds that queue in bytes, given the largest record with its topic: 4,096 bytes or more. The
-            /// queue must have room for four. A publisher refuses a larger record, and is sure of only half of the
-            /// queue for a burst. A subscriber loses a publisher that sends a larger record.
+            /// Bounds this end's queue for each connection to `bytes`, in addition to
+            /// [`queue_records_max`](Self::queue_records_max). `record_bytes_max` is the size of the largest record
+            /// with its topic, and must be at least 4,096. `bytes` must be at least four times that size.
+            ///
+            /// A publisher refuses a larger record, and only a burst of up to half of its queue is sure to fit. A
+            /// subscriber loses a publisher that sends a larger record.
             ///
             /// The kernel's buffers are not included.
             pub fn queue_bytes_max(mut self, bytes: u64, record_bytes_max: u32) -> Self {

@@ -52,10 +52,11 @@ pub(crate) fn verify_all(core: &mut Core, topology: TopologyIx) {
 
 /// A node of a RouteMesh. Register it with [`Engine::join`](crate::Engine::join).
 ///
-/// Each pair of nodes has two lanes. The application lane carries probes, messages and requests. The
-/// completion lane carries replies and updates. The peer deadline applies to the application lane (contract §3).
-/// If only the completion lane goes silent for 15 s, the pair is lost as
-/// [`NoCompletionLane`](crate::Silence::NoCompletionLane). That needs flow control and release 0.1.4 or later at both ends.
+/// Each pair of nodes has two lanes. The application lane carries probes, messages and requests. The completion lane
+/// carries replies and updates. The peer deadline applies to the application lane
+/// ([contract §3](crate::manual::contract#3-routemesh-and-clientserver)). If only the completion lane goes silent for
+/// 15 s, the pair is lost as [`NoCompletionLane`](crate::Silence::NoCompletionLane). That needs flow control and
+/// release 0.1.4 or later at both ends.
 ///
 /// ```
 /// use wakeful::{ChannelName, Lanes, MeshName, MeshNode, Rid, Weight};
@@ -67,6 +68,7 @@ pub(crate) fn verify_all(core: &mut Core, topology: TopologyIx) {
 /// ```
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is registered"]
+#[doc(alias("ROUTER", "PAIR", "RouteMesh"))]
 pub struct MeshNode {
     mesh: MeshName,
     node: Node,
@@ -103,9 +105,9 @@ impl MeshNode {
         }
     }
 
-    /// Sets the object role. This crate does not implement objects, so keep [`ObjectRole::None`] unless you
-    /// have objects of your own. Two Object Clients that serve no channel get no connection to each other
-    /// (contract §3).
+    /// Sets the object role. This crate does not implement objects, so keep [`ObjectRole::None`] unless you have
+    /// objects of your own. Two Object Clients that serve no channel get no connection to each other
+    /// ([contract §3](crate::manual::contract#3-routemesh-and-clientserver)).
     pub fn role(mut self, role: ObjectRole) -> Self {
         self.role = role;
         self
@@ -339,7 +341,8 @@ pub enum Dialler {
     There,
     /// Neither node dials, because neither listens. They are not connected until one of them listens.
     Nobody,
-    /// Neither node dials, because both are Object Clients that serve no channel (contract §3).
+    /// Neither node dials, because both are Object Clients that serve no channel
+    /// ([contract §3](crate::manual::contract#3-routemesh-and-clientserver)).
     NotRequired,
 }
 

@@ -54,7 +54,8 @@ impl Node {
 macro_rules! says_of_itself {
     ($end:ident) => {
         impl $end {
-            /// Sets the lifecycle generation. Each run of the process needs another one.
+            /// Sets the generation, by which peers tell a restarted process from its predecessor. It must differ at
+            /// each start. Default: random.
             pub fn generation(mut self, generation: Generation) -> Self {
                 self.node.generation = generation;
                 self
@@ -90,8 +91,9 @@ macro_rules! says_of_itself {
             /// To a peer with flow control, a large record travels in fragments between which probes pass. To
             /// any other peer, it must arrive within 10 s, or the connection ends.
             ///
-            /// An older mesh node does not learn the limit. At a mesh node it also bounds a frame that a client sends before it is
-            /// authenticated: to the limit, but at least 1 MiB.
+            /// An older mesh node does not learn the limit. A mesh node also limits the ZeroMQ frames of
+            /// unauthenticated peers to this size, or to 1 MiB if that is more.
+            #[doc(alias = "ZMQ_MAXMSGSIZE")]
             pub fn message_bytes_max(mut self, bytes: u32) -> Self {
                 self.node.bytes_max = bytes;
                 self

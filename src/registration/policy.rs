@@ -18,11 +18,11 @@ macro_rules! sizes_its_queues {
             }
 
             /// Bounds the send queue of each connection with flow control, in bytes. 0 means no bound and is the
-            /// default. The bound on the number of records holds besides.
+            /// default. The bound on the number of records applies too.
             ///
-            /// A queue takes a record of any size while less than this waits, so one record always fits. Records of
-            /// up to 4 KiB count only their own bytes. So they get in behind an upload, and wait for at most this
-            /// bound, one record and one window.
+            /// The queue accepts a record of any size while it holds fewer than `bytes`, so one record always fits.
+            /// Records of up to 4 KiB are counted separately from larger ones, so a large upload does not lock them
+            /// out. Ahead of such a record there are at most `bytes`, one more record and one window.
             pub fn queue_bytes_max(mut self, bytes: u64) -> Self {
                 self.policy.queue_bytes_max = bytes;
                 self
@@ -35,10 +35,10 @@ macro_rules! sizes_its_queues {
 macro_rules! makes_calls {
     ($end:ident) => {
         impl $end {
-            /// Keeps the calls of each key in order when it moves to another member. A moved key then meets `WouldBlock` until
-            /// its old owner has finished this host's calls by key, or is lost. [`Event::Writable`](crate::Event::Writable)
-            /// follows. A message is finished when it is confirmed, and a request when it has ended. By default a moved key
-            /// goes to its new owner at once.
+            /// Keeps the calls of each key in order when the key moves to another server or node. A call with a moved
+            /// key then fails with `WouldBlock` until its old owner has finished this host's calls by key, or is lost.
+            /// [`Event::Writable`](crate::Event::Writable) follows. A message is finished when it is confirmed, and a
+            /// request when it has ended. By default a moved key goes to its new owner at once.
             ///
             /// If the old owner has no flow control, its answer to the next probe counts as the confirmation. A
             /// request also ends by `cancel` or a time-out, and the old owner may still handle it afterwards unless
@@ -49,7 +49,7 @@ macro_rules! makes_calls {
                 self
             }
 
-            /// Sets how calls by channel are spread over the members.
+            /// Sets how calls by channel are spread over the servers or nodes of the channel.
             pub fn balancing(mut self, balancing: $crate::state::topology::routing::Balancing) -> Self {
                 self.policy.balancing = balancing;
                 self
@@ -73,15 +73,17 @@ macro_rules! takes_calls {
                 self
             }
 
-            /// Lets no request reach the host whose caller has cancelled it or has timed out. The engine declines it, and
-            /// counts it in [`Counters::requests_expired`](crate::Counters). By default the host gets every request.
+            /// Keeps a request from your handler if its caller has cancelled it or has timed out. The engine declines
+            /// it, and counts it in [`Counters::requests_expired`](crate::Counters). By default the host gets every
+            /// request.
             pub fn skip_expired_requests(mut self) -> Self {
                 self.policy.skips_expired = true;
                 self
             }
 
             /// Declines each request that has waited longer than this for the host, as `CapacityExceeded`. Time in the
-            /// queue of another engine does not count. Choose well below the callers' time-out. By default there is no limit.
+            /// queue of another engine does not count. Choose a time well below the callers' time-out. By default there
+            /// is no limit.
             pub fn request_wait_max(mut self, time: std::time::Duration) -> Self {
                 self.policy.request_wait_max = Some(time);
                 self

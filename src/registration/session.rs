@@ -75,6 +75,7 @@ const DEFAULTS: Limits = Limits {
 /// The WebSocket library logs each frame at `Trace`, under the target `tungstenite`.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is registered"]
+#[doc(alias("STREAM", "WebSocket"))]
 pub struct SessionListener {
     channel: ChannelName,
     bind: BindEndpoint,
@@ -167,8 +168,11 @@ impl SessionListener {
         self
     }
 
-    /// Adds a subprotocol of WebSocket that this listener accepts, such as Emscripten's `binary`. A client gets the first of its
-    /// offers that is accepted, and otherwise none. A name has 1 to 128 letters, digits and signs such as `.` and `-`.
+    /// Adds a WebSocket subprotocol that this listener accepts, such as Emscripten's `binary`. **WebSocket needs the
+    /// feature `websocket`.**
+    ///
+    /// A client gets the first of its offers that is accepted, and otherwise none. A name has 1 to 128 letters, digits
+    /// and signs such as `.` and `-`.
     pub fn subprotocol(mut self, name: &str) -> Self {
         self.subprotocols.push(name.into());
         self
@@ -217,7 +221,8 @@ impl SessionDialler {
         Self { channel, endpoint, target: "/".into(), limits: DEFAULTS, tls: None }
     }
 
-    /// Sets the path and the query of a `ws://` endpoint, percent-encoded: `/game?room=7`. Default `/`.
+    /// Sets the path and the query of a `ws://` endpoint, percent-encoded: `/game?room=7`. Default `/`. **WebSocket
+    /// needs the feature `websocket`.**
     pub fn path(mut self, path_and_query: &str) -> Self {
         self.target = path_and_query.into();
         self
@@ -228,8 +233,8 @@ macro_rules! limits {
     ($($end:ident)+) => {$(
         impl $end {
             /// Sets the certificate and the certificate authorities of a `tls://` or `wss://` endpoint, on either
-            /// transport. Give a public listener no certificate authorities, because it would then demand a
-            /// certificate from every client.
+            /// transport. Give a public listener no certificate authorities, because it would then demand a certificate
+            /// from every client. **Needs the feature `tls`.**
             #[cfg(feature = "tls")]
             pub fn tls(mut self, tls: Tls) -> Self {
                 self.tls = Some(tls);

@@ -25,6 +25,7 @@ macro_rules! takes_tls {
         impl $end {
             /// Puts all connections of this registration under TLS, with these settings in place of
             /// [the engine's](crate::EngineBuilder::tls). It needs [`Transport::Direct`](crate::Transport::Direct).
+            /// **Needs the feature `tls`.**
             pub fn tls(mut self, tls: crate::tls::Tls) -> Self {
                 self.$($field).+ = Some(tls);
                 self

@@ -13,8 +13,8 @@ use crate::error::SendError;
 /// [`Outbox::reply`](crate::Outbox::reply) and [`Outbox::decline`](crate::Outbox::decline) consume the token.
 /// If they fail, their error returns it. After `WouldBlock` the host can try again.
 ///
-/// The token ends with the connection of its request. A reply never goes to another connection or another
-/// process (contract §6).
+/// The token ends with the connection of its request. A reply never goes to another connection or another process
+/// ([contract §6](crate::manual::contract#6-loss-and-reconnect)).
 ///
 /// If the host drops a claimed token unused, the caller gets no answer before its own time-out. The request
 /// also keeps its place until its connection ends. So give an unwanted token to

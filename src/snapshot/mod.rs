@@ -222,6 +222,7 @@ impl fmt::Display for TopologyState {
 /// The state of one intent: an endpoint to which the host wants a connection.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
+#[doc(alias = "dial target")]
 pub struct IntentStatus {
     /// The mesh, or the channel of the client or subscriber.
     pub topology: TopologyName,
@@ -248,8 +249,8 @@ pub struct IntentStatus {
     pub has_open_calls: bool,
 }
 
-/// The way in which an attempt or a connection ended. An orderly end and a passed deadline are different
-/// reasons (contract §9).
+/// The way in which an attempt or a connection ended. An orderly end and a passed deadline are different reasons
+/// ([contract §9](crate::manual::contract#9-observability)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LastFailure {
@@ -270,7 +271,8 @@ impl fmt::Display for LastFailure {
     }
 }
 
-/// The state of a wanted connection (contract §9). The last failure is shown beside it.
+/// The state of a wanted connection ([contract §9](crate::manual::contract#9-observability)). The last failure is shown
+/// beside it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RouteState {
@@ -334,7 +336,8 @@ pub struct NodeStatus {
     /// Whether the node is ready.
     pub is_ready: bool,
     /// The end that must dial, according to the descriptors; `None` for a node without a descriptor. With
-    /// [`Dialler::NotRequired`], a node that is not ready is no failure (contract §3).
+    /// [`Dialler::NotRequired`], a node that is not ready is no failure
+    /// ([contract §3](crate::manual::contract#3-routemesh-and-clientserver)).
     pub dialler: Option<Dialler>,
 }
 

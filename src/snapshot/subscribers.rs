@@ -35,6 +35,7 @@ pub struct SubscriberStatus {
 #[cfg(feature = "tls")]
 impl SubscriberStatus {
     /// Returns its verified certificate; `None` without TLS, or if the publisher did not get one.
+    /// **Needs the feature `tls`.**
     pub fn certificate(&self) -> Option<&PeerCertificate> {
         self.certificate.as_deref()
     }

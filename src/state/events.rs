@@ -16,7 +16,7 @@ use crate::requests::outgoing::RequestId;
 use crate::task::{PendingSet, Task, Tracked};
 use crate::wire::HostState;
 
-/// Whether the host takes application records now (contract §9).
+/// Whether the host takes application records now ([contract §9](crate::manual::contract#9-observability)).
 ///
 /// A pause changes neither readiness nor any deadline. It does not apply to published records: they are still
 /// delivered.
@@ -214,7 +214,8 @@ pub enum Unanswered {
     TimedOut,
     /// The caller cancelled the request.
     Cancelled,
-    /// The connection of the request has ended. The request is not sent again to any peer (contract §6).
+    /// The connection of the request has ended. The request is not sent again to any peer
+    /// ([contract §6](crate::manual::contract#6-loss-and-reconnect)).
     RouteLost,
     /// This host stopped.
     Shutdown,

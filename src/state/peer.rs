@@ -166,6 +166,7 @@ impl Peer {
     }
 
     /// Returns the peer's verified certificate; `None` without TLS, or if this listener did not get one.
+    /// **Needs the feature `tls`.**
     #[cfg(feature = "tls")]
     pub fn certificate(&self) -> Option<&PeerCertificate> {
         self.0.certificate.as_deref()
@@ -203,8 +204,9 @@ impl Peer {
     }
 }
 
-/// Whether one run of a node can be reached, as far as the engine has seen. The host uses this evidence when
-/// it looks up the owner of an object. The engine decides nothing itself (contract §8).
+/// Whether one run of a node can be reached, as far as the engine has seen. The host uses this evidence when it looks
+/// up the owner of an object. The engine decides nothing itself
+/// ([contract §8](crate::manual::contract#8-a-verdict-changes-no-authority)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Evidence {
     /// A connection to that run is ready, or that run is this node itself.
@@ -213,8 +215,8 @@ pub enum Evidence {
     NotReady,
 }
 
-/// Why an admitted connection, or the connection to a ready publisher, ended. The host gets the reason once,
-/// in the last event of that connection (contract §9).
+/// Why an admitted connection, or the connection to a ready publisher, ended. The host gets the reason once, in the
+/// last event of that connection ([contract §9](crate::manual::contract#9-observability)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LostReason {
@@ -225,8 +227,8 @@ pub enum LostReason {
     Transport,
     /// The peer's deadline passed. [`Silence`] says what was missing.
     Silence(Silence),
-    /// The peer sent something that WIRE.md does not allow. libzmq reports broken ZMTP and a frame above the limit only
-    /// as an ended transport.
+    /// The peer sent something that [the wire format](crate::manual::wire) does not allow. libzmq reports broken ZMTP
+    /// and a frame above the limit only as an ended transport.
     Protocol,
     /// The peer first admitted the connection, and refused it later.
     Rejected(RejectReason),
@@ -291,7 +293,7 @@ pub enum Failure {
     Refused(RejectReason),
     /// The other side's admission does not match what this host expects.
     Unexpected(RejectReason),
-    /// The other side sent something that WIRE.md does not allow.
+    /// The other side sent something that [the wire format](crate::manual::wire) does not allow.
     Protocol,
     /// The engine could not open a socket for the attempt.
     NoSocket,
@@ -463,7 +465,7 @@ impl PublisherInfo {
         &self.endpoint
     }
 
-    /// Returns the publisher's verified certificate; `None` without TLS.
+    /// Returns the publisher's verified certificate; `None` without TLS. **Needs the feature `tls`.**
     #[cfg(feature = "tls")]
     pub fn certificate(&self) -> Option<&PeerCertificate> {
         self.certificate.as_deref()

@@ -108,6 +108,7 @@ impl Session {
     }
 
     /// Returns the other end's verified certificate; `None` without TLS, or if this listener did not get one.
+    /// **Needs the feature `tls`.**
     #[cfg(feature = "tls")]
     pub fn certificate(&self) -> Option<&PeerCertificate> {
         self.certificate.as_deref()

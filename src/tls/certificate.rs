@@ -6,7 +6,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::x509::Fields;
 
-/// The verified certificate of a peer. The peer has proved that it has the key.
+/// The verified certificate of a peer. The peer has proved that it has the key. **Needs the feature `tls`.**
 #[derive(Clone)]
 pub struct PeerCertificate {
     /// The peer's own certificate comes first.

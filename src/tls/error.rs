@@ -3,7 +3,7 @@
 use thiserror::Error;
 
 /// The reason why a certificate, a key, authorities or a name were refused. `file` is `certificate`, `key` or
-/// `authorities`.
+/// `authorities`. **Needs the feature `tls`.**
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TlsError {

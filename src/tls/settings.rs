@@ -28,7 +28,7 @@ use super::{Side, TlsFailure, Warning};
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(ring::default_provider()));
 const HAS_VERSIONS: &str = "ring has ciphers for TLS 1.2 and 1.3";
 
-/// The certificate that an end presents, and the certificate authorities that it trusts. Needs the feature `tls`.
+/// The certificate that an end presents, and the certificate authorities that it trusts. **Needs the feature `tls`.**
 ///
 /// An end that listens needs a [certificate](Self::certificate), and an end that dials needs
 /// [authorities](Self::authorities). **A listener with authorities demands a certificate of each dialler.** Nothing

@@ -5,7 +5,8 @@ use std::fmt;
 use super::values::numbered;
 
 numbered! {
-    /// The reason why a request failed, as a reply can carry it (WIRE.md, `reply.outcome`).
+    /// The reason why a request failed, as a reply can carry it ([the wire format](crate::manual::wire),
+    /// `reply.outcome`).
     ///
     /// The set is closed: no other reason can cross the wire in this major version. So a `match` on it can be
     /// complete.
@@ -63,7 +64,7 @@ impl DeclineReason {
 impl std::error::Error for DeclineReason {}
 
 impl fmt::Display for DeclineReason {
-    /// Writes the reason's name, as WIRE.md spells it.
+    /// Writes the reason's name, as [the wire format](crate::manual::wire) spells it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }

@@ -32,8 +32,8 @@ pub enum RejectReason {
     InvalidDescriptor,
     /// A table is full.
     ResourceLimit,
-    /// Both nodes have the role [`ObjectRole::Client`](crate::ObjectRole::Client) and serve no channel, so
-    /// they need no connection (contract §3).
+    /// Both nodes have the role [`ObjectRole::Client`](crate::ObjectRole::Client) and serve no channel, so they need no
+    /// connection ([contract §3](crate::manual::contract#3-routemesh-and-clientserver)).
     NotRequired,
     /// The connection was never admitted, or the acceptor has ended it.
     NotAdmitted,
@@ -91,13 +91,13 @@ impl RejectReason {
         }
     }
 
-    /// Returns the reason's name, as WIRE.md spells it.
+    /// Returns the reason's name, as [the wire format](crate::manual::wire) spells it.
     pub fn name(self) -> &'static str {
         NAMED.iter().find(|(reason, _)| *reason == self).map_or(UNKNOWN, |&(_, name)| name)
     }
 
-    /// Returns whether another attempt could succeed. Only `NotRequired` ends an intent, and only between two
-    /// Object Clients of a mesh (contract §3).
+    /// Returns whether another attempt could succeed. Only `NotRequired` ends an intent, and only between two Object
+    /// Clients of a mesh ([contract §3](crate::manual::contract#3-routemesh-and-clientserver)).
     pub fn may_be_retried(self) -> bool {
         self != Self::NotRequired
     }

@@ -92,9 +92,9 @@ impl Lane {
 }
 
 numbered! {
-    /// The object role of a mesh node. The protocol reserves this role for objects, which this engine does
-    /// not implement (contract §1). A node only declares its role. A ClientServer peer uses the same field to say
-    /// which end it is, so its role is never `None`.
+    /// The object role of a mesh node. The protocol reserves this role for objects, which this engine does not
+    /// implement ([contract §1](crate::manual::contract#1-what-the-application-sees)). A node only declares its role. A
+    /// ClientServer peer uses the same field to say which end it is, so its role is never `None`.
     pub ObjectRole {
         /// The node has no part in objects.
         None = 0,

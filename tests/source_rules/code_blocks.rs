@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::api_docs::manual;
 use crate::links::{files_below, normalised, read};
 use crate::root;
 
@@ -9,11 +10,12 @@ use crate::root;
 fn every_page_with_rust_code_is_a_doc_test() {
     let files = files_below(root());
     let libraries = files.iter().filter(|file| file.ends_with("src/lib.rs"));
-    let included: Vec<PathBuf> = libraries.flat_map(|library| included_pages(library)).collect();
+    let mut included: Vec<PathBuf> = libraries.flat_map(|library| included_pages(library)).collect();
+    included.extend(manual().into_iter().filter(|page| page.is_tested).map(|page| page.path));
     let pages = pages_with_rust();
     assert!(pages.contains(&root().join("README.md")));
     let left_out: Vec<_> = pages.iter().filter(|page| !included.contains(page)).collect();
-    assert!(left_out.is_empty(), "add these to `mod manual` in src/lib.rs: {left_out:#?}");
+    assert!(left_out.is_empty(), "add these to src/manual.rs: {left_out:#?}");
 }
 
 #[test]

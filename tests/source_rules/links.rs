@@ -51,7 +51,7 @@ fn broken_links(files: &BTreeSet<PathBuf>) -> Vec<String> {
 }
 
 /// Returns the relative targets of inline links, images and link definitions.
-fn links(page: &str) -> Vec<String> {
+pub fn links(page: &str) -> Vec<String> {
     let text: String = prose(page).collect::<Vec<_>>().join("\n").split('`').step_by(2).collect();
     let inline = text.split("](").skip(1);
     let defined = text.lines().filter_map(|line| Some(line.strip_prefix('[')?.split_once("]: ")?.1));
@@ -60,7 +60,7 @@ fn links(page: &str) -> Vec<String> {
 }
 
 /// Returns the anchors of the headings, as GitHub makes them.
-fn anchors(page: &str) -> Vec<String> {
+pub fn anchors(page: &str) -> Vec<String> {
     let mut anchors = Vec::new();
     for heading in prose(page).filter(|line| line.starts_with('#')) {
         let mut plain = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");

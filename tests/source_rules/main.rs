@@ -5,6 +5,7 @@
 //! is a function that returns the violations in one file. Its test first runs the rule on small samples: some
 //! must be caught and some must pass. Then the test runs the rule on all of `src`.
 
+mod api_docs;
 mod code_blocks;
 mod links;
 mod source;
@@ -20,7 +21,7 @@ const ORDER: [(&str, &str); 11] = [
     (
         "src",
         "rng name keys secret endpoint resolve tls model task clock logs collections wire flow liveness rotation config io error \
-         requests state authority protocol registration host turn snapshot metrics engine internal",
+         requests state authority protocol registration host turn snapshot metrics engine internal manual",
     ),
     (
         "src/io",

@@ -62,8 +62,9 @@ calls!(
         registration::set_secret(self.lend().core, end, secret)
     }
 
-    /// Replaces [the engine's settings](crate::EngineBuilder::tls), for all later connections of the registrations that
-    /// have none of their own. Existing connections stay, until [`close_untrusted`](Self::close_untrusted) ends them.
+    /// Replaces [the engine's TLS settings](crate::EngineBuilder::tls), for all later connections of the registrations
+    /// that have none of their own. Existing connections stay, until [`close_untrusted`](Self::close_untrusted) ends
+    /// them. **Needs the feature `tls`.**
     ///
     /// # Errors
     ///
@@ -74,7 +75,8 @@ calls!(
         registration::tls::replace_shared(self.lend().core, tls)
     }
 
-    /// Does the same as [`set_tls`](Self::set_tls) for one registration. It no longer follows the engine's settings.
+    /// Replaces the TLS settings of one registration, like [`set_tls`](Self::set_tls). That registration no longer
+    /// follows the engine's settings. **Needs the feature `tls`.**
     ///
     /// # Errors
     ///
@@ -84,7 +86,8 @@ calls!(
         registration::set_tls(self.lend().core, end, tls)
     }
 
-    /// Does the same as [`set_tls`](Self::set_tls) for the session listener and the session dialler of this name.
+    /// Replaces the TLS settings of the session listener and the session dialler of this name, like
+    /// [`set_tls`](Self::set_tls). **Needs the feature `tls`.**
     ///
     /// # Errors
     ///
@@ -96,7 +99,7 @@ calls!(
 
     /// Ends each connection whose peer the present settings would not let in: its authority is gone, it has no
     /// certificate and needs one, or its certificate must name its RID and does not. Returns how many peers,
-    /// publishers, subscribers and sessions that were.
+    /// publishers, subscribers and sessions it has ended. **Needs the feature `tls`.**
     ///
     /// They are lost as [`LostReason::Untrusted`](crate::LostReason) or [`SessionEnd::Untrusted`](crate::SessionEnd),
     /// and none of their records reaches the host any more.

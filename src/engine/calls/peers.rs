@@ -56,10 +56,10 @@ calls!(
 
     /// Replaces a mesh node's own list of endpoints to dial. Endpoints in both lists are left alone.
     ///
-    /// The engine may learn that an endpoint needs no connection (`RejectReason::NotRequired`, contract §3). It
-    /// does not dial that endpoint again while the endpoint's entry in this list and the `configuration`
-    /// number stay the same. To have it dialled, change the endpoint, its expected RID or that number. The
-    /// `configuration` number is 0 at first.
+    /// The engine may learn that an endpoint needs no connection (`RejectReason::NotRequired`,
+    /// [contract §3](crate::manual::contract#3-routemesh-and-clientserver)). It does not dial that endpoint again while
+    /// the endpoint's entry in this list and the `configuration` number stay the same. To have it dialled, change the
+    /// endpoint, its expected RID or that number. The `configuration` number is 0 at first.
     ///
     /// The host gets one [`Event::Failed`](crate::Event::Failed) for such an endpoint. A snapshot shows it as
     /// `not_required` instead of `not_connected`, and [`Counters`](crate::Counters) counts it neither as
@@ -82,9 +82,9 @@ calls!(
 
     /// Replaces all descriptors of a mesh by a new snapshot of the host's service registry.
     ///
-    /// * **Who dials.** Of two described nodes that both listen, the node with the smaller RID dials. If only
-    ///   one node listens, the other node dials. Two nodes with the role
-    ///   [`ObjectRole::Client`](crate::ObjectRole) that serve no channel are not connected (contract §3).
+    /// * **Who dials.** Of two described nodes that both listen, the node with the smaller RID dials. If only one node
+    ///   listens, the other node dials. Two nodes with the role [`ObjectRole::Client`](crate::ObjectRole) that serve no
+    ///   channel are not connected ([contract §3](crate::manual::contract#3-routemesh-and-clientserver)).
     /// * **A described node** must match its descriptor on every connection, whichever side dialled. Another
     ///   lifecycle generation or security identity is refused. An existing connection that does not match is
     ///   lost as `Unverified`.
@@ -122,8 +122,8 @@ calls!(
     /// Replaces the publishers of a subscriber by a new snapshot of the host's service registry. Publishers
     /// in both snapshots are left alone. Publishers that are no longer named are lost as `Retired`.
     ///
-    /// If a new publisher has the endpoint or the RID of a retired one, the engine dials the new publisher
-    /// only after the old connection is physically closed (contract §5).
+    /// If a new publisher has the endpoint or the RID of a retired one, the engine dials the new publisher only after
+    /// the old connection is physically closed ([contract §5](crate::manual::contract#5-ready-and-not-ready)).
     ///
     /// # Errors
     ///
@@ -141,10 +141,10 @@ calls!(
     /// Reports that the host could not read its service registry. `topology` names a mesh, or the channel of
     /// a client or subscriber that was registered with descriptors.
     ///
-    /// This changes no connection. The last snapshot stays valid, its intents are still dialled, and checks
-    /// go on (contract §7). Until the host passes the next snapshot of the registry, the engine's own
-    /// [`Snapshot`](crate::Snapshot) shows the topology as degraded, with the age of the last registry
-    /// snapshot.
+    /// This changes no connection. The last snapshot stays valid, its intents are still dialled, and checks go on
+    /// ([contract §7](crate::manual::contract#7-the-registry-and-the-end-of-a-host)). Until the host passes the next
+    /// snapshot of the registry, the engine's own [`Snapshot`](crate::Snapshot) shows the topology as degraded, with
+    /// the age of the last registry snapshot.
     ///
     /// # Errors
     ///
@@ -159,6 +159,7 @@ calls!(
     ///
     /// `UnknownChannel` if this engine has no subscriber of that channel. Also `ReservedTopic`,
     /// `FilterTooLong` and `ShuttingDown`.
+    #[doc(alias = "ZMQ_SUBSCRIBE")]
     pub fn add_filter(&mut self, channel: &ChannelName, prefix: &[u8]) -> Result<bool, RegisterError> {
         registration::fanout::set_filter(self.lend().core, channel, prefix, true)
     }
@@ -168,6 +169,7 @@ calls!(
     /// # Errors
     ///
     /// The errors of [`add_filter`](Self::add_filter).
+    #[doc(alias("unsubscribe", "ZMQ_UNSUBSCRIBE"))]
     pub fn remove_filter(&mut self, channel: &ChannelName, prefix: &[u8]) -> Result<bool, RegisterError> {
         registration::fanout::set_filter(self.lend().core, channel, prefix, false)
     }
@@ -182,9 +184,9 @@ calls!(
         selection::takes_calls(&self.core.topologies, &self.core.table, connection, channel)
     }
 
-    /// Returns whether a mesh node can be reached, as far as the engine has seen. The answer applies only to
-    /// the run of the node's process that `generation` identifies. This is evidence for an
-    /// [`Authority`](crate::Authority) (contract §8).
+    /// Returns whether a mesh node can be reached, as far as the engine has seen. The answer applies only to the run of
+    /// the node's process that `generation` identifies. This is evidence for an [`Authority`](crate::Authority)
+    /// ([contract §8](crate::manual::contract#8-a-verdict-changes-no-authority)).
     pub fn evidence(&self, mesh: &MeshName, rid: &Rid, generation: Generation) -> Evidence {
         selection::evidence(&self.core.topologies, &self.core.table, mesh, rid, generation)
     }

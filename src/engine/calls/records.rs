@@ -22,7 +22,7 @@ calls!(
     const HEADING: &str = "Sending, answering and publishing";
 
     /// Sends a message of 1 to 255 parts to one peer. The message is sent once, and never again to any peer
-    /// (contract §6).
+    /// ([contract §6](crate::manual::contract#6-loss-and-reconnect)).
     ///
     /// ```
     /// # use wakeful::{EngineBuilder, Inbox, MeshName, MeshNode, Rid, SendError};
@@ -55,6 +55,7 @@ calls!(
     /// * `UnknownChannel` or `UnknownMesh` if this engine has no such client or node.
     /// * `ShuttingDown` while this host drains or is in error, and after it has stopped. A relocating host
     ///   gets this error for calls by channel only.
+    #[doc(alias = "zmq_send")]
     pub fn send<'t>(&mut self, to: impl Into<Target<'t>>, parts: &[&[u8]]) -> Result<(), SendError> {
         self.send_message(to.into(), parts)
     }
@@ -79,26 +80,31 @@ calls!(
     }
 
     /// Sends a request of 1 to 255 parts to one peer. The request ends exactly once, with
-    /// [`Event::Completed`](crate::Event::Completed). It times out when `timeout` of clock time is over and a turn has time for it.
+    /// [`Event::Completed`](crate::Event::Completed). It times out after `timeout` of clock time, in the first turn
+    /// whose budget allows. [The front page](crate#request-and-reply) has an example.
     ///
-    /// A reply that is only waiting for this host is not late. So before a request times out, the engine reads
-    /// what has arrived on its connection, and delivers the replies among it, with the messages ahead of them.
-    /// Messages alone, replies that come too late for their own requests, and input that arrives later do not put the
-    /// time-out off. The exception is a peer without flow control, whose late replies the host must handle to get to the rest.
-    /// Earlier time-outs of the connection go first. A pause that holds back replies cuts the wait short. At most one window of
-    /// replies can arrive between two turns. A strict budget can leave a time-out to a later turn, and what arrives until then counts too.
+    /// # Time-outs at a busy host
+    ///
+    /// A reply that has arrived is not late, even if this host has not read it yet. So before a request times out, the
+    /// engine reads what has arrived on its connection, and delivers the replies among it, with the messages ahead of
+    /// them. Three things do not postpone the time-out: messages with no reply behind them, replies to requests that
+    /// have already timed out, and input that arrives later. The exception is a peer without flow control, whose late
+    /// replies the host must handle to get to the rest.
+    ///
+    /// The time-outs of one connection come in order. If a pause holds the replies back, the time-out does not wait for
+    /// them. At most one window of replies can arrive between two turns. A strict budget can leave a time-out to a
+    /// later turn, and replies that arrive until then still count.
     ///
     /// libzmq does not count what has arrived. There the engine reads until the connection has no more, or at most
-    /// 131,072 records. From a peer without flow control, it reads one for each pending request plus 1,024 more. Replies behind
-    /// libzmq's full queue may come too late. If the host can stall, raise `queue_frames_max` to at least twice the replies and
-    /// messages that one connection can bring meanwhile.
+    /// 131,072 records. From a peer without flow control, it reads one record for each pending request plus 1,024 more.
+    /// Replies behind libzmq's full queue may come too late. If the host can stall, raise `queue_frames_max` to at
+    /// least twice the replies and messages that one connection can bring meanwhile.
     ///
     /// A request that times out or is ended by a stop while it is still queued is not sent, with the
     /// exceptions of [`cancel`](Self::cancel). It would only delay the requests that are still wanted.
     ///
-    /// A reply behind many messages can come long after its time-out.
-    /// One that still waits for credit, or for room in this
-    /// host's socket, has not arrived, and its request times out.
+    /// A reply behind many messages can be delivered long after `timeout`. A reply that still waits for credit, or for
+    /// room in this host's socket, has not arrived, and its request times out.
     ///
     /// # Errors
     ///
@@ -107,6 +113,7 @@ calls!(
     ///
     /// After `WouldBlock`, try again at [`Event::Writable`](crate::Event::Writable). After `TooManyRequests`,
     /// try again when a request has ended.
+    #[doc(alias = "rpc")]
     pub fn request<'t>(
         &mut self,
         to: impl Into<Target<'t>>,
@@ -118,8 +125,8 @@ calls!(
             .inspect_err(|error| outbox.note_refusal(*error))
     }
 
-    /// Answers a request with 0 to 255 parts. An error returns the right to answer, and [`ReplyError`] says
-    /// what to do with it.
+    /// Answers a request with 0 to 255 parts. An error gives the token back, and [`ReplyError`] says what to do with
+    /// it.
     ///
     /// Within the request's own handler, a reply to a caller with flow control never meets `WouldBlock`.
     ///
@@ -148,7 +155,7 @@ calls!(
         self.lend().answer(token, Outcome::Reply, parts)
     }
 
-    /// Declines a request, and tells the caller the reason. An error returns the right to answer, as in
+    /// Declines a request, and tells the caller the reason. An error gives the token back, as in
     /// [`reply`](Self::reply).
     ///
     /// # Errors
@@ -162,7 +169,8 @@ calls!(
     /// the request should be handled now. Otherwise the engine has declined it: in a drain, or by
     /// [`skip_expired_requests`](crate::Server::skip_expired_requests) or [`request_wait_max`](crate::Server::request_wait_max).
     ///
-    /// Call it when a worker takes the request. Call it for all that wait when a drain begins, so that their callers need not wait.
+    /// Call it when a worker takes the request. Call it for all queued requests when a drain begins, so that their
+    /// callers need not wait.
     pub fn check_request(&mut self, token: ReplyToken) -> Option<ReplyToken> {
         let outbox = &mut self.lend();
         let core = &mut *outbox.core;
@@ -178,9 +186,9 @@ calls!(
         is_wanted.then_some(token)
     }
 
-    /// Gives up answering a request. This frees the request's place among those that wait for an answer. The
-    /// caller waits for its own time-out. Call this method if the queue to the caller stays full and the host
-    /// will not wait. Returns whether the token was still valid.
+    /// Gives up answering a request. This frees the request's slot among those that wait for an answer. The caller
+    /// waits for its own time-out. Call this method if the queue to the caller stays full and the host will not wait.
+    /// Returns whether the token was still valid.
     pub fn forget(&mut self, token: impl Into<ReplyToken>) -> bool {
         let outbox = &mut self.lend();
         let token = token.into();
@@ -254,27 +262,30 @@ calls!(
         publishing::forget_retained(self.lend().core, channel, topic)
     }
 
-    /// Notes that a queue of the host has replaced so many `records` of a topic by a newer one, for a subscriber that
-    /// [keeps the latest](PublisherInfo::keeps_latest). The engine counts them with those that it skips itself. On a numbered
-    /// channel, [`Event::Gap`](crate::Event::Gap) follows.
+    /// Reports the number of `records` of a topic that your own queue has replaced by a newer one, for a subscriber
+    /// that [keeps the latest](PublisherInfo::keeps_latest). The engine counts them with those that it skips itself. On
+    /// a numbered channel, [`Event::Gap`](crate::Event::Gap) follows.
     pub fn note_skipped(&mut self, publisher: &PublisherInfo, topic: &[u8], records: u64) {
         subscribing::note_skipped(self.lend().core, publisher, topic, records);
     }
 
-    /// Sends a publisher's beacon now, in addition to those every 5 s. A new subscriber is ready at its first beacon,
-    /// or hangs up if it refuses the publisher. So a host can sort its subscribers out before it publishes.
+    /// Sends a publisher's beacon (its heartbeat) now, in addition to those every 5 s. A new subscriber is ready at its
+    /// first beacon, or hangs up if it refuses the publisher. So a host can learn which subscribers stay, before it
+    /// publishes.
     ///
     /// # Errors
     ///
     /// `UnknownChannel` of [`SendError`], and `ShuttingDown` after a stop.
+    #[doc(alias = "heartbeat")]
     pub fn send_beacon(&mut self, channel: &ChannelName) -> Result<(), SendError> {
         publishing::send_beacon(self.lend().core, channel)
     }
 
-    /// Sends what the calls so far have left in unfinished batches, as far as flow control allows. Without this call, that
+    /// Writes the records that wait in unfinished batches, as far as flow control allows. Without this call, that
     /// happens soon in a turn, when an outbox is dropped between turns, or as
     /// [`EngineBuilder::deferred_flush`](crate::EngineBuilder::deferred_flush) says. Under a
-    /// [strict budget](crate::EngineBuilder::strict_budget), this also writes all that earlier calls have left to the turns.
+    /// [strict budget](crate::EngineBuilder::strict_budget), this also writes all that earlier calls have left to the
+    /// turns.
     pub fn flush(&mut self) {
         self.lend().core.unbudgeted(|core| {
             scan::after_call(core);
@@ -306,7 +317,7 @@ calls!(
         self.settle(message, true);
     }
 
-    /// Does the same as [`confirm`](Self::confirm), but the sender learns that the message was
+    /// Ends a deferred confirmation like [`confirm`](Self::confirm), but tells the sender that the message was
     /// [discarded](Delivery::discarded).
     pub fn confirm_discarded(&mut self, message: Confirmation) {
         self.settle(message, false);

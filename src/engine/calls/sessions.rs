@@ -39,8 +39,9 @@ calls!(
     }
 
     /// Pushes a state of which only the newest matters. If the last packet of this name from this call or from
-    /// [`push_latest_many`](Self::push_latest_many) still waits whole, the new one takes its place in the queue. So a
-    /// slow client gets fewer states, and no old ones. The packet can overtake pushes that were made in between.
+    /// [`push_latest_many`](Self::push_latest_many) is still queued and none of it has been written, the new one takes
+    /// its place in the queue. So a slow client gets fewer states, and no old ones. The packet can overtake pushes that
+    /// were made in between.
     ///
     /// The first call limits the unsent bytes in the kernel to 16 KiB, unless `unsent_bytes_max` is set.
     ///
@@ -51,11 +52,13 @@ calls!(
     /// # Errors
     ///
     /// The errors of [`push`](Self::push). A packet that replaces one of at least its size never meets a full queue.
+    #[doc(alias = "conflation")]
     pub fn push_latest(&mut self, session: SessionId, packet: Packet<'_>) -> Result<(), SendError> {
         calls::push_latest(self.lend().core, session, &packet)
     }
 
-    /// Does the same as [`push_latest`](Self::push_latest) for many sessions, as [`push_many`](Self::push_many) does.
+    /// Pushes the newest state to many sessions. It combines [`push_latest`](Self::push_latest) and
+    /// [`push_many`](Self::push_many).
     ///
     /// # Errors
     ///
@@ -68,8 +71,8 @@ calls!(
         calls::push_many(self.lend().core, sessions.into_iter(), &packet, Earlier::IsReplaced)
     }
 
-    /// Frees a session of its listener's [`login_time_max`](crate::SessionListener::login_time_max). Returns whether
-    /// the session is open.
+    /// Exempts a session from its listener's [`login_time_max`](crate::SessionListener::login_time_max). Returns
+    /// whether the session is open.
     pub fn mark_logged_in(&mut self, session: SessionId) -> bool {
         calls::mark_logged_in(&mut self.lend().core.sessions, session)
     }

@@ -14,8 +14,9 @@ use crate::wire::HostState;
 calls!(
     const HEADING: &str = "Draining and pausing";
 
-    /// Enters the state `Preparing`: the host prepares its handlers (contract §5). To prepare them at the start,
-    /// call this before you register anything.
+    /// Enters the state `Preparing`: the host prepares its handlers
+    /// ([contract §5](crate::manual::contract#5-ready-and-not-ready)). To prepare them at the start, call this before
+    /// you register anything.
     ///
     /// The engine notifies the peers. It still dials and admits connections, but none becomes ready before
     /// [`resume`](Self::resume). Ready connections stay ready, but their peers make no new calls to this host. New
@@ -35,11 +36,11 @@ calls!(
     /// s of watched time, or no further probe for 15 s. A dialler that is itself preparing sends no probes,
     /// and may keep its connection without limit.
     ///
-    /// If a second connection arrives with the same RID, the next probe on the first connection refuses it.
-    /// If both ends of the first connection are preparing, there are no probes, and the engine decides within
-    /// 20 s of watched time. The pending connection wins if it has another generation or says that it serves, because a
-    /// serving dialler would have probed a connection that still worked. Otherwise it is refused. Unless RIDs
-    /// are bound to keys or certificates, any client can displace a preparing dialler in this way.
+    /// If a second connection arrives with the same RID, the next probe on the first connection refuses it. If both
+    /// ends of the first connection are preparing, there are no probes, and the engine decides within 20 s of watched
+    /// time. The second connection wins if it has another generation or says that it serves, because a serving dialler
+    /// would have probed a connection that still worked. Otherwise it is refused. Unless RIDs are bound to keys or
+    /// certificates, any client can displace a preparing dialler in this way.
     ///
     /// # Errors
     ///
@@ -69,22 +70,27 @@ calls!(
 
     /// Enters the state `Draining`: the host finishes its accepted work and takes no new work.
     ///
-    /// A drain first stops each source, and then takes everything that was already accepted. Peers stop calling this host,
-    /// and their earlier messages are still delivered. Requests that have not reached the host are declined as `ShuttingDown`.
-    /// The host can answer, get its replies and publish, but makes no new calls and takes no new peers.
+    /// A drain first stops each source of new work, and then takes everything that was already accepted. Peers stop
+    /// calling this host, and their earlier messages are still delivered. Requests that have not reached the host are
+    /// declined as `ShuttingDown`. The host can answer, get its replies and publish, but makes no new calls and takes
+    /// no new peers.
     ///
-    /// With a deadline, subscribers then cancel their filters and read their backlog. The engine stops when nothing is left
-    /// and the peers have taken its last records, which takes 200 ms or more, and at the deadline in any case. Turn until
-    /// [`Event::Stopped`](crate::Event), and then ask [`is_drain_complete`](Self::is_drain_complete).
+    /// With a deadline, subscribers then cancel their filters and read their backlog. The engine stops when nothing is
+    /// left and the peers have taken its last records, which takes at least the quiet period of 200 ms, and at the
+    /// deadline in any case. Turn until [`Event::Stopped`](crate::Event), and then ask
+    /// [`is_drain_complete`](Self::is_drain_complete).
     ///
     /// Without a deadline, the host drains until [`resume`](Self::resume). Call this again to set, change or remove the deadline.
     ///
-    /// End any pause first. A host that must forward its accepted work first [drains its front](Self::drain_registration).
-    /// `docs/lifecycle.md` says how each source ends, and lists every way to lose a message.
+    /// End any pause first. A host that must forward its accepted work first
+    /// [drains only the server](Self::drain_registration) that accepts it. The manual says
+    /// [what a drain waits for](crate::manual::lifecycle#what-a-drain-waits-for), and lists
+    /// [every way to lose a message](crate::manual::lifecycle#every-way-to-lose-a-message).
     ///
     /// # Errors
     ///
     /// `Already`, `DeadlinePassed` and `Stopped` of [`StateError`].
+    #[doc(alias("graceful shutdown", "linger", "ZMQ_LINGER"))]
     pub fn drain(&mut self, deadline: impl Into<Option<Instant>>) -> Result<(), StateError> {
         let until = deadline.into().map(|deadline| self.core.clock.at(deadline));
         host_state::enter(self.lend().core, HostState::Draining, until)
@@ -93,10 +99,10 @@ calls!(
     /// Returns whether the engine has stopped at the end of a [drain](Self::drain) or relocation that nothing has cut short.
     /// Ask at [`Event::Stopped`](crate::Event::Stopped) or later; until the stop it is false.
     ///
-    /// It stays false if accepted work may be lost: the deadline or [`stop`](crate::Engine::stop) came first, or the engine
-    /// gave up a peer before its last record, or it counted a record as unhandled or dropped during the drain.
-    /// A panic of the handler during the drain also makes it false.
-    /// It does not cover a gap, or a message that its receiver has discarded. `docs/lifecycle.md` lists all cases.
+    /// It stays false if accepted work may be lost: the deadline or [`stop`](crate::Engine::stop) came first, or the
+    /// engine gave up a peer before its last record, or it counted a record as unhandled or dropped during the drain. A
+    /// panic of the handler during the drain also makes it false. It does not cover a gap, or a message that its
+    /// receiver has discarded. The manual lists [all cases](crate::manual::lifecycle#every-way-to-lose-a-message).
     ///
     /// ```
     /// use std::time::{Duration, Instant};
@@ -139,12 +145,14 @@ calls!(
         host_state::enter(self.lend().core, HostState::Error, None)
     }
 
-    /// Drains one server or mesh node. Its peers see the state `Draining`, with the effects of [`drain`](Self::drain). But
-    /// the host serves on, and may make calls, also in that mesh. So a gateway can forward what it has accepted.
+    /// Drains one server or mesh node. Its peers see the state `Draining`, with the effects of [`drain`](Self::drain).
+    /// But the rest of the host keeps serving, and may make calls, also in that mesh. So a gateway can forward what it
+    /// has accepted.
     ///
     /// [`Event::Drained`](crate::Event::Drained) comes once: when the host has got all earlier messages, has answered
-    /// each request that it got, and 200 ms were quiet; or at the deadline. The connections stay, and the registration drains until it
-    /// is resumed, unregistered or stopped. A second call sets another deadline, and gets an event of its own.
+    /// each request that it got, and a quiet period of 200 ms has passed; or at the deadline. The connections stay, and
+    /// the registration drains until it is resumed, unregistered or stopped. A second call sets another deadline, and
+    /// gets an event of its own.
     ///
     /// As in any drain, requests that have not reached the host yet are declined. A peer without flow control
     /// cannot say which message is its last, so the engine waits 2 s for it, and then until it is quiet. No message
@@ -185,10 +193,11 @@ calls!(
         true
     }
 
-    /// Sets whether the host takes application records now (contract §9). The last call counts, for every present
-    /// and future connection of a server, a client or a mesh node. Published records are still delivered.
-    /// Replies of mesh nodes are still delivered, too, because they have a lane of their own. The replies
-    /// of servers are held back, so a host that also calls should [pause only its front](Self::set_registration_pressure).
+    /// Pauses or resumes the delivery of records to the host ([contract §9](crate::manual::contract#9-observability)).
+    /// The last call counts, for every present and future connection of a server, a client or a mesh node. Published
+    /// records are still delivered. Replies of mesh nodes are still delivered, too, because they have a lane of their
+    /// own. The replies of servers are held back, so a host that also calls should
+    /// [pause only its server](Self::set_registration_pressure).
     ///
     /// A pause withholds credit. Between peers with flow control it costs no connection and no record.
     ///
@@ -203,6 +212,7 @@ calls!(
     ///
     /// After a pause, the engine resumes reading before the host has handled the whole backlog, so that one
     /// peer's backlog does not delay another peer's ACK.
+    #[doc(alias("pause", "backpressure"))]
     pub fn set_pressure(&mut self, pressure: Pressure) {
         let outbox = &mut self.lend();
         pressure::set(outbox.core, None, pressure);

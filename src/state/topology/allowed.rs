@@ -16,6 +16,7 @@ use crate::wire::{Admission, RejectReason};
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "it does nothing until it is on a list"]
+#[doc(alias = "ZAP")]
 pub struct AllowedKey {
     pub(crate) key: PublicKey,
     pub(crate) is: BoundNames,

@@ -53,6 +53,7 @@ pub enum Target<'a> {
 /// probe while another is healthy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[doc(alias = "load balancing")]
 pub enum Balancing {
     /// In turn, by weight. Each engine begins at a random place.
     #[default]
