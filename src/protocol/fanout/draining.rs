@@ -286,6 +286,10 @@ pub(super) fn note_end(core: &mut Core, index: ConnectionIx, end: End) {
         _ if subscription.drain.as_ref().is_some_and(|it| it.stage == DrainStage::Done) => true,
         // A numbered publisher's stop notice follows its last record.
         End::Lost(LostReason::Orderly) => true,
+        // So does its marker.
+        End::Lost(LostReason::Transport) if subscription.has_ended() => {
+            !core.rotation.has_held(connection.account) && !connection.has_latest()
+        }
         // A classic publisher, which has no run, can only close by disconnecting. But after the cancel, this may be a
         // reset that the cancel has caused.
         End::Lost(LostReason::Transport) => connection.run.is_none() && !subscription.is_cancelled(),

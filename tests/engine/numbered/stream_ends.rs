@@ -425,3 +425,16 @@ fn the_marker_of_another_subscriber_does_not_make_a_drain_wait_for_one() {
     raw.send(STATUS, &[&marker(1)]);
     assert_eq!(drain(&mut sink, ms(100), ms(0), |_| {}), Drained::whole(0));
 }
+
+#[test]
+fn a_publisher_that_dies_after_its_marker_leaves_the_drain_complete() {
+    let (raw, mut sink) = silent_raw_pair(subscriber(true));
+    raw.send(STATUS, &[&marker(1)]);
+    raw.send(b"t", &[&records(0, 0, &["slow"; 100])]);
+    let drained = drain(&mut sink, ms(20), ms(20), |turn| match turn {
+        60 => raw.send(STATUS, &[&marker(2)]),
+        70 => raw.0.shutdown(std::net::Shutdown::Write).unwrap(),
+        _ => {}
+    });
+    assert_eq!(drained, Drained::whole(100));
+}
