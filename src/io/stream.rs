@@ -337,11 +337,18 @@ impl Stream {
         FULL_BYTES.min(self.buffer_bytes() / 4)
     }
 
-    /// Lets the stream seem empty so many `more` bytes behind all that has arrived. It [holds input](Self::holds_input) until the
+    /// Lets the stream seem empty behind all that has arrived. It [holds input](Self::holds_input) until the
     /// watermark is cleared.
-    pub(crate) fn set_watermark(&mut self, more: usize) {
+    pub(crate) fn set_watermark(&mut self) {
         // One more byte shows the end of the input, or what follows TCP's urgent byte.
-        self.socket.watermark = self.watermark() + 1 + more as u64;
+        self.socket.watermark = self.watermark() + 1;
+    }
+
+    /// Moves the watermark, if one is set. It may then lie before the position.
+    pub(super) fn move_watermark(&mut self, bytes: i64) {
+        if self.has_watermark() {
+            self.socket.watermark = self.socket.watermark.saturating_add_signed(bytes);
+        }
     }
 
     pub(crate) fn clear_watermark(&mut self) {
@@ -536,7 +543,7 @@ impl Wire for Socket {
         if let Some(memory) = &mut self.memory {
             return memory.read(into);
         }
-        let most = (self.watermark - self.position).min(into.len() as u64) as usize;
+        let most = self.watermark.saturating_sub(self.position).min(into.len() as u64) as usize;
         let into @ [_, ..] = &mut into[..most] else { return Some(0) };
         let bytes =
             if let Sharing::Off = self.sharing { self.read_plain(into) } else { self.read_shared(into) }?;

@@ -49,7 +49,7 @@ use mio::event::Event;
 use self::input::Unread;
 use self::link::{Links, Listing, Stage};
 use self::listener::{Listener, Port};
-use super::socket::{Arrival, FULL_BYTES, Limits, SocketEvent, SocketId, SubscriberCounts};
+use super::socket::{Arrival, Limits, SocketEvent, SocketId, SubscriberCounts};
 use super::stream::Stream;
 use crate::clock::{Clock, Moment, RealTime, nanos};
 use crate::collections::deadline_queue::DeadlineQueue;
@@ -440,13 +440,9 @@ impl Direct {
         };
         // The poll may not have reported the input yet.
         link.input.unread = link.input.unread.max(Unread::Maybe);
-        let is_after_gap = link.long_gaps_seen != self.long_gaps;
-        let prefetch_bytes = link.prefetch_bytes as usize;
-        let Some(stream) = link.stream_mut() else { return };
-        // A prefetch reads bytes that are still in the peer's kernel, so the watermark leaves room for one that is
-        // running or about to begin.
-        let will_prefetch = is_after_gap && stream.watermark() - stream.position() >= FULL_BYTES as u64;
-        stream.set_watermark(if will_prefetch { transfer::PREFETCH_BYTES } else { prefetch_bytes });
+        if let Some(stream) = link.stream_mut() {
+            stream.set_watermark();
+        }
     }
 
     #[cold]

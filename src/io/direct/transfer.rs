@@ -59,7 +59,7 @@ const FRAMES_PER_FILTER: usize = 16;
 /// The most that a link prefetches after a long gap, and the size of the buffer for that. It covers the default
 /// flow-control window over TCP, 896 KiB, which bounds what a peer with credit has in flight. With less, a closed
 /// peer's last records could be lost. With more, each busy link would take more memory and time after a long gap.
-pub(super) const PREFETCH_BYTES: usize = 1 << 20;
+const PREFETCH_BYTES: usize = 1 << 20;
 /// What the caller gets instead of bytes that violate ZMTP. The caller then ends the connection with a protocol error,
 /// as after any invalid record.
 const INVALID_MESSAGE: Message = Message { encoded: 0, bytes: 0, last: 0, parts: 0, is_truncated: true };
@@ -291,7 +291,7 @@ impl Direct {
         let mut cost = 0;
         while cost < shared.step_bytes {
             let before = position(&self.links.all[index]);
-            let filled = self.links.read(shared, index, 1, PREFETCH_BYTES);
+            let filled = self.read_past_watermark(shared, index);
             // `filled` has only the cost. Under a watermark that is a whole buffer, however short the read was.
             let read = position(&self.links.all[index]).saturating_sub(before) as u32;
             let Link { input, prefetch_bytes, .. } = &mut self.links.all[index];
@@ -311,6 +311,18 @@ impl Direct {
             }
         }
         false
+    }
+
+    /// Reads for a prefetch. The bytes in the peer's kernel lie behind any watermark, so this may pass it by up to
+    /// [`PREFETCH_BYTES`]. The watermark itself stays, or a flood with repeated gaps could postpone its deadline.
+    fn read_past_watermark(&mut self, shared: &mut Shared, index: u32) -> Filled {
+        let margin = i64::from(PREFETCH_BYTES as u32);
+        let move_watermark =
+            |link: &mut Link, bytes| link.stream_mut().map(|stream| stream.move_watermark(bytes));
+        move_watermark(&mut self.links.all[index], margin);
+        let filled = self.links.read(shared, index, 1, PREFETCH_BYTES);
+        move_watermark(&mut self.links.all[index], -margin);
+        filled
     }
 
     /// Notes the first complete record of an accepted link, which thereby stops being a pending connection.

@@ -158,7 +158,7 @@ fn first_record_bytes(core: &mut Core, index: ConnectionIx, frame: &Inbound) -> 
 /// Reads a session towards its watermark. A session has no hold, so the bytes wait in its own input buffer.
 fn read_session(core: &mut Core, index: u32) {
     if core.rotation.wants_watermark() {
-        core.sessions.links[index].stream.set_watermark(0);
+        core.sessions.links[index].stream.set_watermark();
         // Sessions never run on libzmq.
         let counts_bytes = true;
         core.rotation.note_watermark(counts_bytes);

@@ -269,3 +269,38 @@ fn time_outs_do_not_cost_the_replies_that_the_kernels_of_closed_servers_have_kep
     run(&mut ends, |ends| ends[0].host.lost.len() == 3);
     assert_eq!(ends[0].host.replies, 600);
 }
+
+/// After some of these numbers of turns, a time-out has set a watermark that is not reached yet.
+#[test]
+fn a_watermark_from_before_a_stall_does_not_cut_the_prefetch_short() {
+    transport::pin(Transport::Direct);
+    for turns in [2, 3, 6] {
+        let (mut ends, endpoints): (Vec<_>, Vec<_>) = (0..3).map(|_| TCP[0].receiver()).unzip();
+        ends.insert(0, TCP[0].sender(&endpoints));
+        let mut ends = ready(ends);
+        for _ in 0..3 {
+            ends[0].request(1, ms(50)).unwrap();
+        }
+        ends[0].ask(600);
+        run(&mut ends, |ends| ends[1..].iter().all(|server| server.host.tokens.len() == 201));
+        let _unanswered: Vec<_> = ends[1..].iter_mut().map(|server| server.host.tokens.remove(0)).collect();
+        for server in &mut ends[1..] {
+            for token in server.host.tokens.drain(..30) {
+                server.engine.reply(token, &[&[0; 1000]]).unwrap();
+            }
+            server.turn();
+        }
+        wakeful_testkit::arrive();
+        wakeful_testkit::clock::set_tick(ms(3));
+        ends[0].now = wakeful_testkit::clock::now() + ms(100);
+        (0..turns).for_each(|_| ends[0].turn());
+        wakeful_testkit::clock::set_tick(ms(2) / 1000);
+        for mut server in ends.drain(1..) {
+            server.answer(4000);
+            drop_and_wait(server);
+        }
+        pass(&mut ends, s(1));
+        run(&mut ends, |ends| ends[0].host.lost.len() == 3);
+        assert_eq!(ends[0].host.replies, 600, "{turns} turns");
+    }
+}
