@@ -347,7 +347,7 @@ impl EngineBuilder {
     ///
     /// The first wait after a loss is 100 to 200 ms. Further waits double up to this value. When a node
     /// returns, all its peers are connected again within this time plus the time that connecting takes. This
-    /// takes up to 1 s longer if packets to the absent node vanished without an error, and 3 s before Linux 6.5.
+    /// takes up to 1 s longer if packets to the absent node vanished without an error, and 4 s before Linux 6.5.
     ///
     /// A peer that has closed gracefully is likely to restart. So for a minute no wait exceeds a tenth of this value,
     /// or 100 ms if that is more.

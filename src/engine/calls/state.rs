@@ -155,7 +155,8 @@ calls!(
     /// gets an event of its own.
     ///
     /// As in any drain, requests that have not reached the host yet are declined. A peer without flow control
-    /// cannot say which message is its last, so the engine waits 2 s for it, and then until it is quiet. No message
+    /// cannot say which message is its last, so the engine waits 2 s for it, and then until it is quiet. At an
+    /// earlier deadline, the drain counts as complete if that peer has been quiet for its last 200 ms. No message
     /// follows an event whose `is_complete` is true.
     ///
     /// # Errors

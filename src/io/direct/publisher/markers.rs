@@ -36,8 +36,8 @@ pub(super) struct Markers {
     pub(super) ahead: usize,
     /// Whether a change has begun and not ended.
     pub(super) is_changing: bool,
-    /// Whether the full queue has dropped a message since the last beacon, whose counts reveal all earlier drops. The
-    /// marker reports this, because a draining subscriber does not wait for the next counts.
+    /// Whether the full queue has dropped a message since the last beacon, whose counts reveal earlier drops on known
+    /// topics. The marker reports this, because a draining subscriber does not wait for the next counts.
     pub(super) has_dropped: bool,
 }
 

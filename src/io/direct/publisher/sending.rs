@@ -77,8 +77,9 @@ impl Publisher {
         if would_overflow && (may_write || !links.all[link].is_full()) {
             self.make_room(shared, links, slot);
         }
-        // The counts that precede a beacon reveal all earlier drops, so no marker needs to report those. But a
-        // beacon stays in the buffer until all are served, so this subscriber may have had it, or dropped it, before.
+        // The counts that precede a beacon reveal earlier drops on the topics that the subscriber knows, so no marker
+        // needs to report those. But a beacon stays in the buffer until all are served, so this subscriber may have had
+        // it, or dropped it, before.
         if let Some(beacon) = self.staging.beacon {
             let subscriber = &mut self.subscribers[slot as usize];
             if subscriber.staged.iter().any(|range| range.contains(&beacon)) {
