@@ -43,13 +43,7 @@ page!(transports, "../docs/transports.md");
 page!(troubleshooting, "../docs/troubleshooting.md");
 page!(tuning, "../docs/tuning.md");
 page!(tutorial, "../docs/tutorial.md");
-// rustdoc takes the untagged blocks of this page for Rust.
-#[cfg(not(doctest))]
-page!(
-    #[allow(rustdoc::invalid_rust_codeblocks)]
-    wire,
-    "../docs/WIRE.md"
-);
+page!(wire, "../docs/WIRE.md");
 page!(zeromq, "../docs/zeromq.md");
 page!(changelog, "../CHANGELOG.md");
 page!(perf, "../PERF.md", "../benches/plots/peers-latency.svg", "../benches/plots/peers-throughput.svg");

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use wakeful::{ChannelName, Client, EngineBuilder, Rid};
+use wakeful::{ChannelName, Client, EngineBuilder, Rid, Transport};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful=info"));
     let endpoint = std::env::args().nth(1).unwrap_or("tcp://127.0.0.1:5555".into());
     let echo = ChannelName::new("echo")?;
-    let mut engine = EngineBuilder::new().build()?;
+    let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
     engine.connect(Client::new(echo.clone(), Rid::unique("client")?).server(endpoint.parse()?))?;
     let handle = wakeful_tokio::spawn(engine)?;
 

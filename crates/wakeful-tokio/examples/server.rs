@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
-use wakeful::{ChannelName, EngineBuilder, Rid, Server};
+use wakeful::{ChannelName, EngineBuilder, Rid, Server, Transport};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -15,7 +15,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let server = Server::new(echo.clone(), Rid::unique("server")?, endpoint.parse()?)
         .skip_expired_requests()
         .request_wait_max(Duration::from_millis(500));
-    let mut engine = EngineBuilder::new().build()?;
+    let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
     println!("{}", engine.serve(server)?);
 
     let mut requests = wakeful_tokio::spawn(engine)?.requests(&echo);
