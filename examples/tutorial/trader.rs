@@ -77,7 +77,7 @@ fn watch(mut engine: Engine) -> Result<(), Box<dyn Error>> {
 
     let mut printer = host_fn(|event, _| match event {
         Event::Published { topic, parts, .. } => {
-            println!("{} {}", topic.escape_ascii(), parts[0].escape_ascii())
+            println!("{} {}", topic.escape_ascii(), parts[0].escape_ascii());
         }
         Event::CaughtUp { .. } => println!("caught up"),
         Event::Gap { topic, missed, .. } => println!("missed {missed} prices of {}", topic.escape_ascii()),

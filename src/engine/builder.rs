@@ -204,8 +204,9 @@ impl EngineBuilder {
     /// direction (ZeroMQ's high-water marks). Default 128, 2 to 10,000.
     ///
     /// It also sizes the send queue, in which records wait for [credit](crate::manual::flow#windows) from their
-    /// receiver. That queue takes `count` records above 4 KiB. Smaller records have limits of their own: 32 × (`count`
-    /// + 33) records, and 8 KiB × (`count` + 33) in all. A queue of replies takes more. If the queue is full, a call
+    /// receiver. That queue takes `count` records above 4 KiB. Smaller records have limits of their own:
+    /// 32 × (`count` + 33) records, and 8 KiB × (`count` + 33) in all.
+    /// A queue of replies takes more. If the queue is full, a call
     /// returns `WouldBlock`. [`Client::queue_bytes_max`](crate::Client::queue_bytes_max) also bounds it in bytes.
     ///
     /// To a peer without flow control, a probe waits behind all queued frames and the kernel's buffers. The
