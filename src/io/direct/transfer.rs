@@ -23,7 +23,8 @@
 //! 112 KiB.
 //!
 //! This is best effort. The prefetch does not wait for bytes in transit, and it holds back no write that has another
-//! cause.
+//! cause, such as the grant for records that were held before the gap. Only a drain of the peer is exact, because it
+//! waits for our confirmation.
 
 use std::ops::Range;
 
