@@ -17,7 +17,7 @@
 //! ```
 //! use std::{thread, time::Duration};
 //! use wakeful::{ChannelName, Client, Completion, Endpoint, EngineBuilder, Event};
-//! use wakeful::{IoError, Rid, Server, Transport, host_fn};
+//! use wakeful::{HostState, IoError, Rid, Server, Transport, host_fn};
 //!
 //! let builder = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true);
 //! let prices = ChannelName::new("prices")?;
@@ -42,7 +42,7 @@
 //!     }
 //! });
 //!
-//! // The client sends one request, as soon as the server is ready.
+//! // The client sends a request as soon as the server is connected and serving.
 //! let mut engine = builder.build()?;
 //! let rid = Rid::unique("trader")?;
 //! let address = Endpoint::try_from(&bound)?;
@@ -51,9 +51,11 @@
 //! let mut is_done = false;
 //! while !is_done {
 //!     let mut host = host_fn(|event, outbox| match event {
-//!         Event::Ready { .. } => {
+//!         Event::Ready { .. } | Event::StateChanged { state: HostState::Serving, .. } => {
 //!             let timeout = Duration::from_secs(10);
-//!             outbox.request(&prices, &[b"EURUSD"], timeout).expect("a server is ready");
+//!             if let Err(error) = outbox.request(&prices, &[b"EURUSD"], timeout) {
+//!                 eprintln!("the request was not sent: {error}");
+//!             }
 //!         }
 //!         Event::Completed { outcome, .. } => {
 //!             match outcome {
