@@ -40,7 +40,7 @@ pub use builder::{EngineBuilder, with_test_clock};
 /// 2. **Register** its roles with [`serve`](Self::serve), [`connect`](Self::connect),
 ///    [`bind_publisher`](Self::bind_publisher), [`subscribe`](Self::subscribe), [`join`](Self::join) or
 ///    [`listen_sessions`](Self::listen_sessions). One engine can have many such *registrations*.
-/// 3. **Loop** over [`wait`](Self::wait) and [`turn`](Self::turn), or call [`turn_for`](Self::turn_for) once in each
+/// 3. **Loop** over [`wait`](Self::wait) and [`turn`](Self::turn), or call [`turn_for`](Self::turn_for) in each
 ///    frame. A turn passes events to your handler, a [`Host`](crate::Host).
 /// 4. **Send** with [`send`](Self::send), [`request`](Self::request), [`reply`](Self::reply) and
 ///    [`publish`](Self::publish). A handler finds the same methods on its [`Outbox`](crate::Outbox).

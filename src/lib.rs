@@ -130,7 +130,7 @@
 //! # The loop
 //!
 //! * **Keep turning, even if you only send.** Alternate [`Engine::wait`] and [`Engine::turn`], as above. A game's frame
-//!   loop calls [`Engine::turn_for`] once in each frame instead. You can also use
+//!   loop calls [`Engine::turn_for`] in each frame instead. You can also use
 //!   [your own poller](manual::loop#your-own-poller), or [tokio](manual::tokio).
 //! * **A turn never waits for input.** It receives records, sends heartbeats and runs timers. If its budget runs out,
 //!   the next turn continues the work.

@@ -52,7 +52,7 @@ impl Engine {
         self.run(begun.as_clock(), TurnBudget::of_call(begun, None), &mut host)
     }
 
-    /// Runs turns until no work is left or `budget` is spent. A frame loop calls this once in each frame, because a
+    /// Runs turns until no work is left or `budget` is spent. A frame loop calls this in each frame, because a
     /// single turn takes at most 64 records from a peer. The call never waits for input, and runs at least one turn.
     ///
     /// [`EngineBuilder::strict_budget`] keeps the budget to within one small step. The report counts the records of
