@@ -439,7 +439,10 @@ macro_rules! queues {
 
             /// Bounds this end's queue for each connection to `bytes`, in addition to
             /// [`queue_records_max`](Self::queue_records_max). `record_bytes_max` is the size of the largest record
-            /// with its topic, and must be at least 4,096. `bytes` must be at least four times that size.
+            /// with its topic, and must be at least 4,096.
+            ///
+            /// Every record counts as `record_bytes_max`, however small it is, and on a numbered channel as at least
+            /// 32 KiB. `bytes` must have room for four such records.
             ///
             /// A publisher refuses a larger record, and only a burst of up to half of its queue is sure to fit. A
             /// subscriber loses a publisher that sends a larger record.
