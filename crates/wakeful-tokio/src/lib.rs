@@ -28,7 +28,8 @@
 //! ```
 //!
 //! The engine lies behind one lock. A call takes the lock and writes to the socket itself, so it needs no other task.
-//! The driver takes the lock for one turn at a time. `docs/tokio.md` describes the queues and how the engine ends.
+//! The driver takes the lock for one turn at a time. [The manual](../wakeful/manual/tokio/index.html) describes the
+//! queues and how the engine ends.
 #![forbid(unsafe_code)]
 #![deny(missing_docs, unreachable_pub)]
 
