@@ -123,11 +123,12 @@ fn an_overloaded_exchange_declines_orders_before_they_time_out() {
 fn a_restart_loses_no_order_and_repeats_none() {
     let market = Market::new();
     let first = market.exchange();
-    let trader = market.trader("6", "1");
+    // Its first report comes after 3 s. Orders must be left by then, even on a busy machine.
+    let trader = market.trader("12", "1");
     trader.expect("Orders");
     let filled_before = first.interrupt();
     trader.expect("exchange is lost: the peer stopped");
     let second = market.exchange();
-    assert_eq!(trader.totals(), [0, 6, 0, 0]);
-    assert_eq!(filled_before + second.interrupt(), 6);
+    assert_eq!(trader.totals(), [0, 12, 0, 0]);
+    assert_eq!(filled_before + second.interrupt(), 12);
 }
