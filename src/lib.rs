@@ -42,7 +42,8 @@
 //!     }
 //! });
 //!
-//! // The client sends a request as soon as the server is connected and serving.
+//! // The client sends a request when the server is ready. If a server is not serving yet,
+//! // that call fails, and the client tries again at `StateChanged`.
 //! let mut engine = builder.build()?;
 //! let rid = Rid::unique("trader")?;
 //! let address = Endpoint::try_from(&bound)?;
