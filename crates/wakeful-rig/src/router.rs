@@ -31,6 +31,8 @@ pub struct State {
     pub path: Path,
     /// The source address and the DSCP of each packet so far.
     pub seen: BTreeSet<(Ipv4Addr, u8)>,
+    /// When each packet with the SYN flag was sent, even if it was dropped.
+    pub syns: Vec<Instant>,
     owners: HashMap<Ipv4Addr, Machine>,
     /// When each connection had its last packet.
     connections: HashMap<[SocketAddrV4; 2], Instant>,
@@ -94,6 +96,9 @@ impl State {
         let (now, path, Header { from, to, dscp, is_syn }) = (Instant::now(), self.path, Header::of(packet)?);
         self.owners.get(from.ip()).filter(|owner| Arc::ptr_eq(&owner.cable, cable))?;
         self.seen.insert((*from.ip(), dscp));
+        if is_syn {
+            self.syns.push(now);
+        }
         self.dice = self.dice.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
         let last = self.connections.entry([from.min(to), from.max(to)]).or_insert(now);
         if path.outage.is_some_and(|(begin, end)| (begin..end).contains(&now))

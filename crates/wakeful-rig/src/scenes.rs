@@ -1,6 +1,6 @@
 //! What the manual promises on a real network. Each scene panics, or returns what it has seen.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use wakeful::EngineBuilder;
 use wakeful::Transport::{self, Direct, Libzmq};
@@ -38,6 +38,8 @@ pub const ALL: &[Scene] = &[
     }),
     ("an outage of 40 s leaves a plain SUB connected", &[Direct], |it| plain_subscriber(&it)),
     ("an unanswered dial times out", BOTH, |it| unanswered_dial(&it)),
+    ("SYNs pause for the retry wait at most", BOTH, |it| syn_pauses(it, s(2))),
+    ("SYNs pause for a second with short waits", BOTH, |it| syn_pauses(it, ms(100))),
     ("traffic resumes after a minute", BOTH, |it| resumed(it, s(5))),
     ("traffic resumes sooner with shorter waits", BOTH, |it| resumed(it, s(1))),
     ("an upload at 400 ms uses its window", BOTH, |it| uses_window(it, ms(400))),
@@ -146,6 +148,19 @@ fn unanswered_dial(builder: &EngineBuilder) -> String {
     let took = stage.until("a failure", s(10), |stage| !stage.players[client].diary.failed_dials.is_empty());
     assert_eq!(stage.players[client].diary.failed_dials, [wakeful::Failure::TimedOut]);
     format!("after {took:.1?}")
+}
+
+/// The longest pause between two SYNs is the longest time that a client can take to notice the end of an outage.
+fn syn_pauses(builder: EngineBuilder, wait: Duration) -> String {
+    let mut stage = Stage::new(Path { cut_port: Some(PORT), ..Path::default() });
+    let builder = builder.retry_wait_max(wait);
+    stage.dial(Load::Quiet, || Host::client(&builder, PORT));
+    stage.play(s(70));
+    let mut times = stage.router.state().syns.clone();
+    times.push(Instant::now());
+    let longest = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
+    assert!(longest.abs_diff(wait.max(s(1))) <= ms(500), "{longest:?}");
+    format!("{longest:.2?}")
 }
 
 fn resumed(builder: EngineBuilder, wait: Duration) -> String {
