@@ -7,6 +7,7 @@ mod gaps;
 mod identity;
 mod latest;
 mod queues;
+mod restarts;
 mod retained;
 mod sequences;
 mod stream_ends;
