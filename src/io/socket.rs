@@ -33,11 +33,12 @@ pub(super) const SUBSCRIBER_KEEP_ALIVE: KeepAlive = (Duration::from_secs(1), Dur
 #[allow(dead_code, reason = "Rust 1.85 does not count the use in a constant assertion")]
 pub(crate) const KEEP_ALIVE_TIMEOUT: Duration =
     KEEP_ALIVE.0.saturating_add(KEEP_ALIVE.1.saturating_mul(KEEP_ALIVE.2.unsigned_abs()));
-/// How long a dial waits for TCP's answer, which is also the longest round trip that can connect.
+/// How long a dial waits for TCP's answer.
 ///
-/// Linux repeats a SYN each second for 5 s, then after 7, 11 and 19 s. With a longer time-out, more than a second would
-/// pass without a SYN, so the end of an outage would be noticed later.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
+/// From version 6.5 on, Linux repeats a SYN each second for 5 s, then after 7, 11 and 19 s. Giving up before the sixth
+/// second is over keeps the promise that peers reconnect within `retry_wait_max` plus 1 s. A shorter time-out would shut
+/// out more slow paths.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(5_900);
 
 /// Identifies a socket, open or closed. The id of a closed socket never means another socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,5 +1,6 @@
 //! The programs that embed an engine.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use wakeful::{
@@ -83,6 +84,21 @@ impl Host {
 
     pub fn calling_node(builder: &EngineBuilder) -> Self {
         let node = MeshNode::new(mesh(), rid("calling")).peer(endpoint(PORT));
+        Self::new(builder, Call::Request, |it| it.join(node))
+    }
+
+    /// A mesh node that both listens and dials. Its RID is its own address.
+    pub fn mutual_node(
+        builder: &EngineBuilder,
+        own: Ipv4Addr,
+        completion_port: u16,
+        other: Ipv4Addr,
+    ) -> Self {
+        let bind = |port| format!("tcp://{own}:{port}").parse().unwrap();
+        let node = MeshNode::new(mesh(), rid(&own.to_string()))
+            .listen(Lanes { application: bind(PORT), completion: bind(completion_port) })
+            .peer(format!("tcp://{other}:{PORT}").parse().unwrap());
+        let node = if own == LISTENER { node.serve(channel(), Weight::new(1).unwrap()) } else { node };
         Self::new(builder, Call::Request, |it| it.join(node))
     }
 

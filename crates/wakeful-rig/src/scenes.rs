@@ -22,6 +22,7 @@ pub const ALL: &[Scene] = &[
         quiet_behind_nat(&it, &it.clone().flow_control(false))
     }),
     ("a cut completion lane is noticed", BOTH, |it| cut_lane(&it)),
+    ("a mesh connects the other way past a blocked port", BOTH, other_way),
     ("a large reply crosses a link that has become slow", BOTH, |it| slow_reply(&it)),
     ("an outage of 7.5 s loses nobody", &[Direct], |it| survived(&Stack::Channel(it), ms(0), ms(7_500))),
     ("an outage of 7.5 s at 110 ms loses nobody", &[Direct], |it| {
@@ -38,8 +39,7 @@ pub const ALL: &[Scene] = &[
     }),
     ("an outage of 40 s leaves a plain SUB connected", &[Direct], |it| plain_subscriber(&it)),
     ("an unanswered dial times out", BOTH, |it| unanswered_dial(&it)),
-    ("SYNs pause for the retry wait at most", BOTH, |it| syn_pauses(it, s(2))),
-    ("SYNs pause for a second with short waits", BOTH, |it| syn_pauses(it, ms(100))),
+    ("SYNs pause no longer than the retry wait and a second", BOTH, syn_pauses),
     ("traffic resumes after a minute", BOTH, |it| resumed(it, s(5))),
     ("traffic resumes sooner with shorter waits", BOTH, |it| resumed(it, s(1))),
     ("an upload at 400 ms uses its window", BOTH, |it| uses_window(it, ms(400))),
@@ -82,6 +82,17 @@ fn cut_lane(builder: &EngineBuilder) -> String {
     stage.router.state().path.cut_port = Some(COMPLETION_PORT);
     let took = stage.until("the loss at both ends", s(15), |stage| stage.losses().len() == 2);
     assert!(stage.losses().contains(&"Silence(NoCompletionLane)"), "{:?}", stage.losses());
+    format!("after {took:.1?}")
+}
+
+/// The dial of the lower RID wins, but cannot open its completion lane. Its back-off must give the other node a turn.
+fn other_way(builder: EngineBuilder) -> String {
+    let builder = builder.retry_wait_max(s(1));
+    let blocked = COMPLETION_PORT + 1;
+    let mut stage = Stage::new(Path { round_trip: ms(20), cut_port: Some(blocked), ..Path::default() });
+    stage.listen(Load::Quiet, || Host::mutual_node(&builder, LISTENER, COMPLETION_PORT, DIALLER));
+    let caller = stage.dial(Load::Steady, || Host::mutual_node(&builder, DIALLER, blocked, LISTENER));
+    let took = stage.until("a reply", s(60), |stage| stage.players[caller].diary.replies > 0);
     format!("after {took:.1?}")
 }
 
@@ -151,7 +162,8 @@ fn unanswered_dial(builder: &EngineBuilder) -> String {
 }
 
 /// The longest pause between two SYNs is the longest time that a client can take to notice the end of an outage.
-fn syn_pauses(builder: EngineBuilder, wait: Duration) -> String {
+fn syn_pauses(builder: EngineBuilder) -> String {
+    let wait = ms(500);
     let mut stage = Stage::new(Path { cut_port: Some(PORT), ..Path::default() });
     let builder = builder.retry_wait_max(wait);
     stage.dial(Load::Quiet, || Host::client(&builder, PORT));
@@ -159,7 +171,7 @@ fn syn_pauses(builder: EngineBuilder, wait: Duration) -> String {
     let mut times = stage.router.state().syns.clone();
     times.push(Instant::now());
     let longest = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
-    assert!(longest.abs_diff(wait.max(s(1))) <= ms(500), "{longest:?}");
+    assert!(longest <= wait + s(1), "{longest:?}");
     format!("{longest:.2?}")
 }
 

@@ -10,7 +10,6 @@
 use std::time::Duration;
 
 use super::{authentication, dialling};
-use crate::clock::ClockTime;
 use crate::io::{Handshake, SocketEvent};
 use crate::logs::{About, Level, anonymous};
 use crate::protocol::fanout::publishing;
@@ -29,8 +28,7 @@ use crate::wire::RejectReason;
 /// closes at once, while a hung or absent one leaves the attempt to a time limit.
 ///
 /// With less, a refusal on a slow link would be reported as `TimedOut`. The value must stay below `CONNECT_TIMEOUT`
-/// (6 s), or an unanswered TCP connect would be reported as `Unreachable`. It is also the time of such a connect's last
-/// SYN, from which the back-off counts.
+/// (5.9 s), or an unanswered TCP connect would be reported as `Unreachable`.
 const UNANSWERED_AFTER: Duration = Duration::from_secs(5);
 
 /// Handles all monitor events that `io` has read.
@@ -104,31 +102,22 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: SocketEvent) {
             let failure = failure_of(core, dialled, how);
             lifecycle::end_as(core, connection, LostReason::Transport, failure);
         }
-        SocketEvent::Unreachable => connect_failed(core, connection),
-        SocketEvent::Disconnected => lifecycle::transport_lost(core, connection),
+        SocketEvent::Unreachable if has_waited_for_tcp(core, connection) => {
+            lifecycle::end_as(core, connection, LostReason::Transport, Failure::TimedOut);
+        }
+        SocketEvent::Unreachable | SocketEvent::Disconnected => {
+            lifecycle::transport_lost(core, connection);
+        }
         _ => {}
     }
 }
 
-/// Ends an attempt whose TCP connect was refused or has timed out.
-fn connect_failed(core: &mut Core, connection: ConnectionIx) {
-    let Some(since) = unanswered_since(core, connection) else {
-        return lifecycle::transport_lost(core, connection);
-    };
-    // TCP has sent nothing since then. The attempt stayed open only for an answer on a very slow path.
-    if let Some(intent) = core.table.get(connection).and_then(Connection::intent) {
-        core.table.intent_mut(intent).backoff.count_next_wait_from(since);
-    }
-    lifecycle::end_as(core, connection, LostReason::Transport, Failure::TimedOut);
-}
-
-/// Returns when a failed TCP connect had lasted [`UNANSWERED_AFTER`], or `None` if it failed sooner. libzmq does not say
-/// why one has failed. Only the time since this host's last stall counts: a prompt refusal may have lain unread during
-/// the stall.
-fn unanswered_since(core: &Core, connection: ConnectionIx) -> Option<ClockTime> {
-    let dialled_at = core.table.get(connection)?.dialled_at?;
-    let since = dialled_at.max(core.watch.moment().watching_since).plus(UNANSWERED_AFTER);
-    (since <= core.clock.now().as_clock()).then_some(since)
+/// Returns whether a TCP connect went unanswered for [`UNANSWERED_AFTER`], because libzmq does not say why one has
+/// failed. Only the time since this host's last stall counts: a prompt refusal may have lain unread during the stall.
+fn has_waited_for_tcp(core: &Core, connection: ConnectionIx) -> bool {
+    let dialled_at = core.table.get(connection).and_then(|it| it.dialled_at);
+    let since = dialled_at.map(|at| at.max(core.watch.moment().watching_since));
+    since.is_some_and(|at| core.clock.now().as_clock().since(at) >= UNANSWERED_AFTER)
 }
 
 /// Infers why an attempt has failed from the way in which its TLS or ZeroMQ handshake ended.

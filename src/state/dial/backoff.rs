@@ -36,8 +36,6 @@ pub(crate) struct Backoff {
     is_spread: bool,
     /// Until when a successor of the peer is likely.
     successor_until: ClockTime,
-    /// When the next wait began, if that was before the end of the attempt.
-    waiting_since: Option<ClockTime>,
     draws: Draws,
 }
 
@@ -50,7 +48,6 @@ impl Backoff {
             base: RETRY_FLOOR,
             is_spread: false,
             successor_until: ClockTime::START,
-            waiting_since: None,
             draws: Draws::new(seed),
         }
     }
@@ -60,23 +57,15 @@ impl Backoff {
         self.successor_until = now.plus(SUCCESSOR_TIMEOUT);
     }
 
-    /// Counts the time since this past moment towards the next wait.
-    pub(crate) fn count_next_wait_from(&mut self, since: ClockTime) {
-        self.waiting_since = Some(since);
-    }
-
     /// Returns when the next attempt is due. While a successor is likely, the waits stop growing at their cap, and
     /// are drawn from its upper half.
     pub(crate) fn next_attempt(&mut self, now: ClockTime) -> ClockTime {
         let cap = RETRY_FLOOR.max(self.wait_max / SUCCESSOR_PARTS);
-        let wait = if now < self.successor_until && self.base * 2 >= cap {
+        if now < self.successor_until && self.base * 2 >= cap {
             let least = RETRY_FLOOR.max(cap / 2);
-            least + fraction(cap - least, self.draws.next())
-        } else {
-            self.next()
-        };
-        let since = self.waiting_since.take().unwrap_or(now);
-        since.plus(wait).max(now)
+            return now.plus(least + fraction(cap - least, self.draws.next()));
+        }
+        now.plus(self.next())
     }
 
     /// Returns the next wait of an ordinary outage.
@@ -99,7 +88,6 @@ impl Backoff {
         self.base = RETRY_FLOOR;
         self.is_spread = false;
         self.successor_until = ClockTime::START;
-        self.waiting_since = None;
     }
 }
 
@@ -166,20 +154,6 @@ mod tests {
             }
             assert_eq!(last, ms(wait_max));
         }
-    }
-
-    #[test]
-    fn time_already_waited_shortens_only_the_next_wait() {
-        let at = |millis| ClockTime::START.plus(ms(millis));
-        let mut backoff = Backoff::new(ms(100), 1);
-        for (since, due) in [(970, 1_070), (0, 1_000)] {
-            backoff.count_next_wait_from(at(since));
-            assert_eq!(backoff.next_attempt(at(1_000)), at(due));
-            assert_eq!(backoff.next_attempt(at(1_000)), at(1_100));
-        }
-        backoff.count_next_wait_from(at(970));
-        backoff.reset();
-        assert_eq!(backoff.next_attempt(at(1_000)), at(1_100));
     }
 
     #[test]
