@@ -35,10 +35,10 @@ pub(crate) const KEEP_ALIVE_TIMEOUT: Duration =
     KEEP_ALIVE.0.saturating_add(KEEP_ALIVE.1.saturating_mul(KEEP_ALIVE.2.unsigned_abs()));
 /// How long a dial waits for TCP's answer.
 ///
-/// From version 6.5 on, Linux repeats a SYN each second for 5 s, then after 7, 11 and 19 s. Giving up before the sixth
-/// second is over keeps the promise that peers reconnect within `retry_wait_max` plus 1 s. A shorter time-out would shut
-/// out more slow paths.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(5_900);
+/// From version 6.5 on, Linux repeats a SYN each second for 5 s, then after 7, 11 and 19 s. No SYN leaves between
+/// the fifth second and the next attempt. So a longer time-out would break the promise that peers reconnect within
+/// `retry_wait_max` plus 1 s, and a shorter one would shut out more slow paths.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(5_500);
 
 /// Identifies a socket, open or closed. The id of a closed socket never means another socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

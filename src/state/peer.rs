@@ -280,7 +280,7 @@ pub enum Failure {
     /// Both sides close the connection at once. If the other side is first, the failure is reported as
     /// `NotZeroMq`.
     KeysWanted,
-    /// TCP got no answer for 5.9 s, the connection was not admitted within 20 s of watched time, or a publisher sent no
+    /// TCP got no answer for 5.5 s, the connection was not admitted within 20 s of watched time, or a publisher sent no
     /// first record.
     ///
     /// A mesh node also reports this if its host takes so long for the last records of the peer's earlier

@@ -39,7 +39,7 @@ pub const ALL: &[Scene] = &[
     }),
     ("an outage of 40 s leaves a plain SUB connected", &[Direct], |it| plain_subscriber(&it)),
     ("an unanswered dial times out", BOTH, |it| unanswered_dial(&it)),
-    ("SYNs pause no longer than the retry wait and a second", BOTH, syn_pauses),
+    ("SYNs pause for little more than the retry wait", BOTH, syn_pauses),
     ("traffic resumes after a minute", BOTH, |it| resumed(it, s(5))),
     ("traffic resumes sooner with shorter waits", BOTH, |it| resumed(it, s(1))),
     ("an upload at 400 ms uses its window", BOTH, |it| uses_window(it, ms(400))),
@@ -47,7 +47,7 @@ pub const ALL: &[Scene] = &[
     ("an upload with a large window keeps up with TCP", BOTH, keeps_up),
     ("an upload survives a slow link with loss", BOTH, slow_and_lossy),
     ("a round trip of 3 s loses nobody", &[Direct], very_long),
-    ("a dial succeeds at a round trip of 5.8 s", BOTH, |it| bloated(&it)),
+    ("a dial succeeds at a round trip of 5.3 s", BOTH, |it| bloated(&it)),
     ("a shrunk window outlasts an outage", &[Direct], |it| shrunk_windows(&it)),
     ("one source port serves several servers", &[Direct], few_ports),
     ("a publisher's address moves", &[Direct], |it| publisher_moves(&it)),
@@ -163,7 +163,7 @@ fn unanswered_dial(builder: &EngineBuilder) -> String {
 
 /// The longest pause between two SYNs is the longest time that a client can take to notice the end of an outage.
 fn syn_pauses(builder: EngineBuilder) -> String {
-    let wait = ms(500);
+    let wait = s(1);
     let mut stage = Stage::new(Path { cut_port: Some(PORT), ..Path::default() });
     let builder = builder.retry_wait_max(wait);
     stage.dial(Load::Quiet, || Host::client(&builder, PORT));
@@ -171,7 +171,8 @@ fn syn_pauses(builder: EngineBuilder) -> String {
     let mut times = stage.router.state().syns.clone();
     times.push(Instant::now());
     let longest = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
-    assert!(longest <= wait + s(1), "{longest:?}");
+    // The manual allows a second beyond the wait, and the handshake needs a part of that.
+    assert!(longest <= wait + ms(700), "{longest:?}");
     format!("{longest:.2?}")
 }
 
@@ -216,7 +217,7 @@ fn very_long(builder: EngineBuilder) -> String {
 
 /// With libzmq at both ends, ZeroMQ's greeting takes too many round trips for that.
 fn bloated(builder: &EngineBuilder) -> String {
-    let mut stage = Stage::new(Path { round_trip: ms(5_800), ..Path::default() });
+    let mut stage = Stage::new(Path { round_trip: ms(5_300), ..Path::default() });
     let server = stage.listen(Load::Quiet, || Host::server(&on(Direct), PORT));
     stage.dial(Load::Steady, || Host::client(builder, PORT));
     format!("traffic after {:.1?}", stage.until_traffic(&[server], s(35)))

@@ -28,7 +28,7 @@ use crate::wire::RejectReason;
 /// closes at once, while a hung or absent one leaves the attempt to a time limit.
 ///
 /// With less, a refusal on a slow link would be reported as `TimedOut`. The value must stay below `CONNECT_TIMEOUT`
-/// (5.9 s), or an unanswered TCP connect would be reported as `Unreachable`.
+/// (5.5 s), or an unanswered TCP connect would be reported as `Unreachable`.
 const UNANSWERED_AFTER: Duration = Duration::from_secs(5);
 
 /// Handles all monitor events that `io` has read.
