@@ -87,7 +87,7 @@ impl Host {
         Self::new(builder, Call::Request, |it| it.join(node))
     }
 
-    /// A mesh node that both listens and dials. Its RID is its own address.
+    /// A mesh node that both listens and dials. Its RID is its own address. Only the node at `LISTENER` serves requests.
     pub fn mutual_node(
         builder: &EngineBuilder,
         own: Ipv4Addr,

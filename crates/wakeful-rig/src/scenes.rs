@@ -162,6 +162,7 @@ fn unanswered_dial(builder: &EngineBuilder) -> String {
 }
 
 /// The longest pause between two SYNs is the longest time that a client can take to notice the end of an outage.
+/// The bound needs Linux 6.5 or later.
 fn syn_pauses(builder: EngineBuilder) -> String {
     let wait = s(1);
     let mut stage = Stage::new(Path { cut_port: Some(PORT), ..Path::default() });
