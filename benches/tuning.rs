@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use wakeful::{Config, Event, SessionEvent, host_fn};
 use wakeful_benchkit::contest::{Show, play_end, run};
 use wakeful_benchkit::engine::{PATIENCE, Wakeful, builder};
-use wakeful_benchkit::job::{Job, Traffic};
+use wakeful_benchkit::job::{HEADLINE_ROUNDS, Job, Traffic};
 use wakeful_benchkit::options::{full_or, rounds};
 use wakeful_benchkit::process::{Child, commands, end_with_parent, play_role, say_numbers};
 use wakeful_benchkit::session::listen;
@@ -77,7 +77,7 @@ fn main() {
 }
 
 fn print(label: &str, what: &str, measure: impl Fn(&str) -> f64) {
-    let runs: [_; 2] = alternate(rounds(7), |column| measure(["without", "with"][column]));
+    let runs: [_; 2] = alternate(rounds(HEADLINE_ROUNDS), |column| measure(["without", "with"][column]));
     row(label, [what.to_owned()].into_iter().chain(runs.map(|values| figure(median(&values)))));
 }
 

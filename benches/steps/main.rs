@@ -64,7 +64,7 @@ fn main() {
 
 fn print((_, has_libzmq, scene): Scene) {
     let mut runs: [Vec<Vec<Row>>; HOSTS.len()] = Default::default();
-    for _ in 0..rounds(1) {
+    for _ in 0..rounds(5) {
         for (runs, (key, kind, is_strict)) in runs.iter_mut().zip(HOSTS) {
             if is_chosen("--hosts", key) && (has_libzmq || kind != Kind::Libzmq) {
                 let mut stepper = Stepper::new(kind, is_strict);

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::{Event, Publisher, SendError, Subscriber};
 use wakeful_benchkit::engine::{PATIENCE, any_port, channel, engine_of, step};
+use wakeful_benchkit::job::HEADLINE_ROUNDS;
 use wakeful_benchkit::options::{full_or, is_chosen, option, rounds};
 use wakeful_benchkit::process::{Child, end_with_parent, say, say_numbers};
 use wakeful_benchkit::table::{alternate, figure, median, ratios, row, table};
@@ -69,7 +70,8 @@ fn measure<const N: usize>(kinds: [&str; N], show: impl Fn(&str, [Vec<f64>; N]))
     for (topics, label) in [("1", "one topic"), ("1000", "1,000 topics")] {
         for count in ["1", full_or("8", "2")] {
             if is_chosen("--rows", &format!("{topics}-to-{count}")) {
-                let rates = alternate(rounds(5), |column| {
+                let is_headline = (topics, count) == ("1", "1");
+                let rates = alternate(rounds(if is_headline { HEADLINE_ROUNDS } else { 5 }), |column| {
                     Child::start(&["publisher", kinds[column], topics, count]).numbers::<1>("rate")[0] / 1e3
                 });
                 show(&format!("{label}, {count} subscribed"), rates);

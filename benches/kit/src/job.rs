@@ -85,6 +85,15 @@ pub struct Job {
     pub rounds_min: usize,
 }
 
+/// The rounds for a figure that the README or a summary quotes.
+/// A median of five can differ severalfold between runs.
+pub const HEADLINE_ROUNDS: usize = 25;
+
+/// Gives a job [`HEADLINE_ROUNDS`].
+pub const fn headline(job: Job) -> Job {
+    Job { rounds_min: HEADLINE_ROUNDS, ..job }
+}
+
 impl Job {
     pub const fn new(traffic: Traffic, bytes: usize) -> Self {
         Self {

@@ -23,8 +23,8 @@ use std::time::Duration;
 use wakeful_benchkit::contest::Show::{P50, P99, Rate};
 use wakeful_benchkit::contest::{Column, Contest, Row};
 use wakeful_benchkit::engine::Wakeful;
-use wakeful_benchkit::job::Job;
 use wakeful_benchkit::job::Traffic::{Bursts, Closed, Flood, Singles};
+use wakeful_benchkit::job::{Job, headline};
 use wakeful_benchkit::process::play_role;
 use wakeful_benchkit::raw::Raw;
 use wakeful_benchkit::tcp;
@@ -74,11 +74,6 @@ const fn local(job: Job) -> Job {
     Job { is_ipc: true, reads_payload: true, ..job }
 }
 
-/// Marks a job that the README shows. With five rounds, a ratio can be off by 15 %.
-const fn headline(job: Job) -> Job {
-    Job { rounds_min: 25, ..job }
-}
-
 const CONTESTS: [Contest; 3] = [
     Contest {
         name: "peers-throughput",
@@ -88,7 +83,7 @@ const CONTESTS: [Contest; 3] = [
         versus: "omq",
         rows: &[
             Row("64", "64 B, in batches", Job::new(Bursts, 64), Rate),
-            Row("single", "64 B, one call each", Job::new(Singles, 64), Rate),
+            Row("single", "64 B, one call each", headline(Job::new(Singles, 64)), Rate),
             Row(
                 "deferred",
                 "64 B, one call each, `deferred_flush`",
@@ -111,7 +106,7 @@ const CONTESTS: [Contest; 3] = [
             Row("trip", "round trip p99", headline(TRIP), P99),
             Row("spin", "round trip p50, both spin", headline(Job { spins: true, ..TRIP }), P50),
             Row("spin", "round trip p99, both spin", headline(Job { spins: true, ..TRIP }), P99),
-            Row("ipc", "round trip p50, `ipc://`", Job { is_ipc: true, ..TRIP }, P50),
+            Row("ipc", "round trip p50, `ipc://`", headline(Job { is_ipc: true, ..TRIP }), P50),
             Row(
                 "cold",
                 "round trip p50, one core, cold caches",
