@@ -48,35 +48,36 @@ impl Contest<'_> {
         play_end(self.rows[row].2, self.columns[column].2[setting], end, endpoint);
     }
 
+    /// Measures the table, and prints it.
     pub fn print(&self) {
-        let is_wanted = |&column: &usize| is_chosen("--peers", self.columns[column].0);
-        let columns: Vec<usize> = (0..self.columns.len()).filter(is_wanted).collect();
-        let mut head = vec![self.unit];
-        head.extend(columns.iter().map(|&column| self.columns[column].1));
-        let versus = (1..columns.len()).find(|&at| self.columns[columns[at]].0 == self.versus);
-        let ratio = versus.map(|at| format!("{} ÷ {}", head[1], head[1 + at]));
-        head.extend(ratio.as_deref());
-        table(self.name, &head, || {
-            let (mut measured, mut runs) = (None, Vec::new());
-            for (index, &Row(key, label, job, show)) in self.rows.iter().enumerate() {
-                if !is_chosen("--rows", key) {
-                    continue;
-                }
-                if measured.replace(job) != Some(job) {
-                    runs = self.alternate(index, &columns);
-                }
-                let values: Vec<_> = columns.iter().map(|&column| best(&runs, column, show)).collect();
-                let cells = values.iter().map(|values| values.as_deref().map(median).map(figure));
-                let ratio = versus.map(|at| Some(ratios(values[0].as_ref()?, values[at].as_ref()?)));
-                row(label, cells.chain(ratio).map(Option::unwrap_or_default));
-            }
-        });
+        print_together(std::slice::from_ref(self));
     }
 
-    /// Runs every setting once in each round. Each round starts with another one.
-    fn alternate(&self, row: usize, columns: &[usize]) -> Vec<Entrant> {
-        let (job, mut entrants) = (self.rows[row].2, Vec::new());
-        for &column in columns {
+    fn chosen_columns(&self) -> Vec<usize> {
+        (0..self.columns.len()).filter(|&column| is_chosen("--peers", self.columns[column].0)).collect()
+    }
+
+    /// Returns an empty series for each job of the chosen rows.
+    fn plan(&self) -> Vec<Series> {
+        let is_wanted =
+            |&row: &usize| is_chosen("--tables", self.name) && is_chosen("--rows", self.rows[row].0);
+        let rows: Vec<usize> = (0..self.rows.len()).filter(is_wanted).collect();
+        let series = |rows: &[usize]| {
+            let job = self.rows[rows[0]].2;
+            Series {
+                rows: rows.to_vec(),
+                rounds: rounds(self.rounds.max(job.rounds_min)),
+                rounds_done: 0,
+                entrants: self.entrants(job),
+            }
+        };
+        rows.chunk_by(|&one, &next| self.rows[one].2 == self.rows[next].2).map(series).collect()
+    }
+
+    /// Returns the settings of the chosen columns that can do a job.
+    fn entrants(&self, job: Job) -> Vec<Entrant> {
+        let mut entrants = Vec::new();
+        for column in self.chosen_columns() {
             let settings = self.columns[column].2.iter().enumerate();
             let able = settings.filter(|(_, library)| {
                 library.supports(job)
@@ -85,15 +86,78 @@ impl Contest<'_> {
             });
             entrants.extend(able.map(|(setting, _)| Entrant { column, setting, runs: Vec::new() }));
         }
-        let count = entrants.len();
-        for step in (0..rounds(self.rounds.max(job.rounds_min))).flat_map(|round| round..round + count) {
-            let Entrant { column, setting, runs } = &mut entrants[step % count];
+        entrants
+    }
+
+    /// Runs every entrant once. Each round starts with another one.
+    fn measure_round(&self, series: &mut Series) {
+        let (row, count) = (series.rows[0], series.entrants.len());
+        for step in series.rounds_done..series.rounds_done + count {
+            let Entrant { column, setting, runs } = &mut series.entrants[step % count];
             let [row_text, column, setting] = [row, *column, *setting].map(|index| index.to_string());
             runs.push(run(self.rows[row].2, |end, endpoint| {
                 Child::start(&[self.name, &row_text, &column, &setting, end, endpoint])
             }));
         }
-        entrants
+        series.rounds_done += 1;
+    }
+
+    fn print_table(&self, measured: &[Series]) {
+        let columns = self.chosen_columns();
+        let mut head = vec![self.unit];
+        head.extend(columns.iter().map(|&column| self.columns[column].1));
+        let versus = (1..columns.len()).find(|&at| self.columns[columns[at]].0 == self.versus);
+        let ratio = versus.map(|at| format!("{} ÷ {}", head[1], head[1 + at]));
+        head.extend(ratio.as_deref());
+        table(self.name, &head, || {
+            for Series { rows, entrants, .. } in measured {
+                for &index in rows {
+                    let Row(_, label, _, show) = self.rows[index];
+                    let values: Vec<_> = columns.iter().map(|&column| best(entrants, column, show)).collect();
+                    let cells = values.iter().map(|values| values.as_deref().map(median).map(figure));
+                    let ratio = versus.map(|at| Some(ratios(values[0].as_ref()?, values[at].as_ref()?)));
+                    row(label, cells.chain(ratio).map(Option::unwrap_or_default));
+                }
+            }
+        });
+    }
+}
+
+/// Measures several tables in passes over all their rows, and then prints them.
+///
+/// A machine can be slow for minutes. The passes spread each row's rounds over the whole time, so that a slow period
+/// meets a few rounds of every row, which the median ignores, instead of all rounds of one.
+pub fn print_together(contests: &[Contest]) {
+    let mut plans: Vec<_> = contests.iter().map(Contest::plan).collect();
+    let passes = plans.iter().flatten().map(|series| series.rounds).max().unwrap_or(0);
+    for pass in 0..passes {
+        if passes > 1 {
+            eprintln!("pass {} of {passes}", pass + 1);
+        }
+        for (contest, plan) in contests.iter().zip(&mut plans) {
+            for series in plan.iter_mut().filter(|series| series.is_due(pass, passes)) {
+                contest.measure_round(series);
+            }
+        }
+    }
+    for (contest, plan) in contests.iter().zip(&plans) {
+        contest.print_table(plan);
+    }
+}
+
+/// All runs of one job.
+struct Series {
+    /// The indices of the rows that show it.
+    rows: Vec<usize>,
+    rounds: usize,
+    rounds_done: usize,
+    entrants: Vec<Entrant>,
+}
+
+impl Series {
+    /// Spaces the rounds evenly: with 5 rounds and 25 passes, one is due in every fifth pass.
+    fn is_due(&self, pass: usize, passes: usize) -> bool {
+        self.rounds_done * passes <= pass * self.rounds
     }
 }
 

@@ -21,7 +21,7 @@ mod zenoh;
 use std::time::Duration;
 
 use wakeful_benchkit::contest::Show::{P50, P99, Rate};
-use wakeful_benchkit::contest::{Column, Contest, Row};
+use wakeful_benchkit::contest::{Column, Contest, Row, print_together};
 use wakeful_benchkit::engine::Wakeful;
 use wakeful_benchkit::job::Traffic::{Bursts, Closed, Flood, Singles};
 use wakeful_benchkit::job::{Job, headline};
@@ -142,7 +142,7 @@ const CONTESTS: [Contest; 3] = [
 
 fn main() {
     play_role(|role| CONTESTS.iter().for_each(|contest| contest.play(role)));
-    CONTESTS.iter().for_each(Contest::print);
+    print_together(&CONTESTS);
     #[cfg(feature = "iceoryx2")]
     drop(iceoryx::node());
 }
