@@ -75,7 +75,7 @@ def headline(trip: dict[str, str], rate: dict[str, str], delay: dict[str, str]) 
     """Draws the README's picture from three rows."""
     panels = [
         (["Round trip of 64 B", "µs, median, on loopback", "less is better"], bars_of(trip)),
-        (["Million messages of 64 B a second", "one call each", "more is better"], bars_of(rate)),
-        (["A quiet peer's delay beside a flood", "µs, p99, on one listener", "less is better"], bars_of(delay)),
+        (["Million messages of 64 B a second", "wakeful with deferred_flush", "more is better"], bars_of(rate)),
+        (["A quiet peer's delay beside a flood", "µs, p99, one flooder on the same listener", "less is better"], bars_of(delay)),
     ]
     return picture(220, [part for at, it in enumerate(panels) for part in panel(MARGIN + at * PANEL, 26, *it)])
