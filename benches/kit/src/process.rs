@@ -18,6 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A process with a role, and the lines that it has printed.
 pub struct Child {
+    role: String,
     process: Process,
     lines: Receiver<(Instant, String)>,
     seen: Vec<(Instant, String)>,
@@ -56,13 +57,15 @@ impl Child {
         command.env(ROLE, role.join("\n")).args(std::env::args().skip(1)).envs(variables.iter().cloned());
         let mut process = Process::piped(&mut command);
         let lines = lines(process.stdout.take().unwrap(), |line| (Instant::now(), line));
-        Self { process, lines, seen: Vec::new() }
+        Self { role: role.join(" "), process, lines, seen: Vec::new() }
     }
 
     /// Waits for a line that begins with this word, and returns the rest of it.
     pub fn line(&mut self, word: &str) -> String {
         loop {
-            let (at, line) = self.lines.recv_timeout(PATIENCE).expect("the process answers");
+            let answer = self.lines.recv_timeout(PATIENCE);
+            let (at, line) =
+                answer.unwrap_or_else(|error| panic!("`{}` did not say `{word}`: {error}", self.role));
             if let Some(rest) = line.strip_prefix(word) {
                 return rest.trim().to_owned();
             }
