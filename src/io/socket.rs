@@ -37,7 +37,7 @@ pub(crate) const KEEP_ALIVE_TIMEOUT: Duration =
 ///
 /// From version 6.5 on, Linux repeats a SYN each second for 5 s, then after 7, 11 and 19 s. No SYN leaves between
 /// the fifth second and the next attempt. So a longer time-out would break the promise that peers reconnect within
-/// `retry_wait_max` plus 1 s, and a shorter one would shut out more slow paths.
+/// `retry_wait_max` plus 1 s on a local network, and a shorter one would shut out more slow paths.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(5_500);
 
 /// Identifies a socket, open or closed. The id of a closed socket never means another socket.

@@ -216,7 +216,7 @@ fn very_long(builder: EngineBuilder) -> String {
     format!("connected in {took:.1?}")
 }
 
-/// With libzmq at both ends, ZeroMQ's greeting takes too many round trips for that.
+/// The server is always direct, because a libzmq listener's handshake takes too many round trips for this path.
 fn bloated(builder: &EngineBuilder) -> String {
     let mut stage = Stage::new(Path { round_trip: ms(5_300), ..Path::default() });
     let server = stage.listen(Load::Quiet, || Host::server(&on(Direct), PORT));
