@@ -83,7 +83,7 @@ impl Child {
     pub fn join(&mut self) {
         // `wait` would close the input, which tells the child to end.
         let _input = self.process.stdin.take();
-        assert!(self.process.wait().unwrap().success());
+        assert!(self.process.wait().unwrap().success(), "`{}` failed", self.role);
     }
 
     pub fn say(&mut self, command: &str) {
