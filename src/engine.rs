@@ -30,6 +30,7 @@ use crate::protocol::handshake::monitor;
 use crate::protocol::session::scan as sessions;
 use crate::protocol::tasks;
 use crate::state::Core;
+use crate::state::outcome::WaitEnd;
 use crate::turn::{self, AnyHost, TurnBudget};
 
 pub use builder::{EngineBuilder, with_test_clock};
@@ -155,7 +156,7 @@ impl Engine {
         // This call blocks, so it has no budget to keep.
         (core.tuning.strict_budget, core.io.shared.step_bytes) = (false, usize::MAX);
         let (end, until) = (core.clock.now().plus(time), core.clock_now().plus(time));
-        core.note_cut();
+        core.end_wait(WaitEnd::Interrupted);
         host_state::stop(core, until);
         // The time of these turns stands still, so nothing else falls due. After a panic no turn may run.
         let now = core.watch.moment().now;

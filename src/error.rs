@@ -316,6 +316,10 @@ pub enum RegisterError {
     /// A subscriber has [`report_caught_up`](crate::Subscriber::report_caught_up), but is not numbered.
     #[error("report_caught_up needs a numbered channel")]
     CatchUpNeedsNumbered,
+    /// A subscriber has [`backpressure`](crate::Subscriber::backpressure), which keeps every record, and
+    /// [`keep_latest`](crate::Subscriber::keep_latest), which discards old ones.
+    #[error("backpressure keeps every record and keep_latest discards old ones, so choose one of them")]
+    BackpressureWithKeepLatest,
 }
 
 /// The reason why the host did not change its state. Nothing was changed.

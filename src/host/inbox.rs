@@ -146,6 +146,7 @@ pub enum OwnedEvent {
     CaughtUp {
         publisher: PublisherInfo,
         filter: Option<Vec<u8>>,
+        run: u64,
     },
     #[non_exhaustive]
     CatchUpUnsupported {
@@ -234,8 +235,8 @@ impl From<Event<'_>> for OwnedEvent {
                 Self::Writable { topology: topology.clone(), channel: channel.cloned(), peer: peer.cloned() }
             }
             Event::Gap { publisher, topic, missed } => Self::gap(publisher.clone(), topic, missed),
-            Event::CaughtUp { publisher, filter } => {
-                Self::CaughtUp { publisher: publisher.clone(), filter: filter.map(<[u8]>::to_vec) }
+            Event::CaughtUp { publisher, filter, run } => {
+                Self::CaughtUp { publisher: publisher.clone(), filter: filter.map(<[u8]>::to_vec), run }
             }
             Event::CatchUpUnsupported { publisher } => {
                 Self::CatchUpUnsupported { publisher: publisher.clone() }

@@ -234,7 +234,8 @@ pub enum Event<'a> {
         parts: Parts<'a>,
     },
     /// A call met [`SendError::WouldBlock`], and is worth trying again: the queue is at most half full, or the
-    /// call would now fail for another reason. The event comes once, however many calls were refused.
+    /// call would now fail for another reason, or [required subscribers](crate::Publisher::require_subscribers) may be
+    /// back. The event comes once, however many calls were refused.
     #[non_exhaustive]
     Writable {
         /// The mesh, or the channel of the client, server or publisher.
@@ -310,9 +311,11 @@ pub enum Event<'a> {
         publisher: &'a PublisherInfo,
         /// A filter from [`Outbox::add_filter`]. `None` stands for all filters that the subscriber had when the publisher became ready.
         filter: Option<&'a [u8]>,
+        /// The publisher's [run](crate::Sequence::run). Drop any state that you have from another run at this endpoint.
+        run: u64,
     },
-    /// A publisher will never cause [`Event::CaughtUp`], because it uses libzmq or is older than 0.1.5. Its records arrive as usual.
-    /// This follows [`Event::PublisherReady`] for a subscriber that [asks](crate::Subscriber::report_caught_up).
+    /// A publisher will never cause [`Event::CaughtUp`], because it uses libzmq, is older than 0.1.5, or is behind a ZeroMQ
+    /// proxy. Its records arrive as usual. This follows [`Event::PublisherReady`] for a subscriber that [asks](crate::Subscriber::report_caught_up).
     #[non_exhaustive]
     CatchUpUnsupported {
         /// The publisher.

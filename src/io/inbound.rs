@@ -411,6 +411,12 @@ impl Inbound {
         self.messages[..self.len].get_mut(usize::from(self.routed))?.gets("__fd")?.parse().ok()
     }
 
+    /// Returns whether an XPUB socket has sent the record. Allocates, so call it only once for a connection.
+    #[cfg(all(unix, not(wakeful_no_libzmq)))]
+    pub(super) fn is_from_xpub(&mut self) -> bool {
+        self.messages[..self.len].first_mut().and_then(|frame| frame.gets("Socket-Type")) == Some("XPUB")
+    }
+
     /// Returns the IP address of the record's connection. Allocates, so call it only for a hello.
     pub(crate) fn address(&mut self) -> Option<IpAddr> {
         let text = self.messages[..self.len].get_mut(usize::from(self.routed))?.gets("Peer-Address")?;

@@ -113,6 +113,8 @@ pub(crate) enum Listen {
         filters_max: u32,
         /// How many subscribers it takes, if that is limited.
         subscribers_max: Option<u32>,
+        /// How many subscribers must want the topic of a message that must not be dropped.
+        subscribers_required: u32,
         /// If a message replaces a waiting one of its topic: how many frames the direct transport queues then.
         latest_frames: Option<u32>,
         /// How many bytes of the newest messages the direct transport retains for later filters.

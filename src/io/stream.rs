@@ -82,6 +82,7 @@ struct Socket {
     position: u64,
     watermark: u64,
     is_reset: bool,
+    resets_at_exit: bool,
     /// What TCP last said of the output, or `Pending` after a write.
     written: Written,
     is_capped: bool,
@@ -109,6 +110,7 @@ impl From<Family> for Stream {
             position: 0,
             watermark: NO_WATERMARK,
             is_reset: false,
+            resets_at_exit: false,
             written: Written::Acknowledged,
             is_capped: false,
             has_written: false,
@@ -395,7 +397,29 @@ impl Stream {
         self.socket.is_reset
     }
 
+    /// Returns whether a peer that has closed had read all that was written to it. A close with unread bytes resets the
+    /// connection, and bytes that are still on their way are unacknowledged. If this end `is_shut`, the peer need not
+    /// have got the end of the stream.
+    pub(super) fn was_read_whole(&self, is_shut: bool) -> bool {
+        // TCP counts its FIN as one byte, and the closing alert of TLS has at most 31.
+        let end_bytes = usize::from(is_shut) * if self.tls.is_some() { 32 } else { 1 };
+        let undelivered = match &self.socket.family {
+            Family::Tcp(stream) => system::unacknowledged_bytes(stream).unwrap_or(0) + self.unsent(),
+            Family::Unix(_) => self.unsent(),
+        };
+        !self.is_reset() && !self.has_untaken_ring_output() && undelivered <= end_bytes
+    }
+
+    /// Makes the death of this process reset a TCP connection, even if all input was read from the socket. The peer can
+    /// then tell that from a close by [`Stream::end_writing`].
+    pub(super) fn reset_at_exit(&mut self) {
+        self.socket.resets_at_exit = self.socket.as_ref().set_linger(Some(Duration::ZERO)).is_ok();
+    }
+
     pub(crate) fn end_writing(&mut self) {
+        if std::mem::take(&mut self.socket.resets_at_exit) {
+            let _ = self.socket.as_ref().set_linger(None);
+        }
         if let Some(tls) = &mut self.tls {
             tls.end_writing(&mut self.socket);
         }

@@ -278,13 +278,13 @@ impl Io {
         }
     }
 
-    /// Returns whether all subscribers of a topic have room for a lossless message, or `None` if the transport cannot tell.
-    /// After `false`, [`SocketEvent::Writable`] follows.
+    /// Returns whether a topic has enough subscribers, and all have room for a lossless message behind `unstaged` others.
+    /// Returns `None` if the transport cannot tell. After `false`, [`SocketEvent::Writable`] follows.
     #[inline]
-    pub(crate) fn check_room(&mut self, socket: SocketId, topic: &[u8]) -> Option<bool> {
+    pub(crate) fn check_room(&mut self, socket: SocketId, topic: &[u8], unstaged: usize) -> Option<bool> {
         match &mut self.sockets {
             Sockets::Libzmq(_) => None,
-            Sockets::Direct(sockets) => Some(sockets.check_room(socket, topic)),
+            Sockets::Direct(sockets) => Some(sockets.check_room(socket, topic, unstaged)),
         }
     }
 
@@ -295,6 +295,12 @@ impl Io {
             Sockets::Libzmq(sockets) => sockets.filter(socket, prefix, wanted),
             Sockets::Direct(sockets) => sockets.filter(&mut self.shared, socket, prefix, wanted),
         }
+    }
+
+    /// Returns whether a subscriber's socket, which has brought a record, leads to an XPUB socket. That is the front of a
+    /// ZeroMQ proxy, whereas an engine publishes through a PUB socket.
+    pub(crate) fn has_xpub_peer(&self, socket: SocketId) -> bool {
+        either!(&self.sockets, sockets => sockets.has_xpub_peer(socket))
     }
 
     pub(crate) fn add_filter(&mut self, socket: SocketId, prefix: &[u8]) {
@@ -594,6 +600,11 @@ impl Io {
     /// Returns how many records all publishers have dropped.
     pub(crate) fn dropped(&self) -> u64 {
         self.own().map_or(0, Direct::dropped)
+    }
+
+    /// Returns how many subscribers have left, or were given up, without a sign that they had read all their records.
+    pub(crate) fn cut_subscribers(&self) -> u64 {
+        self.own().map_or(0, Direct::cut_subscribers)
     }
 
     /// Returns how many connections of subscribers were reset.

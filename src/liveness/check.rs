@@ -143,7 +143,7 @@ impl Check {
             _ if self.refused => Silence::NotAskable,
             FinalRead::Paused => Silence::NoAnswerPaused,
             FinalRead::Unread => Silence::NoAnswerUnread,
-            FinalRead::Empty | FinalRead::Begun => Silence::NoAnswer,
+            FinalRead::Empty | FinalRead::Begun | FinalRead::Unwatched => Silence::NoAnswer,
         }
     }
 }

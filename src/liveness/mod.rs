@@ -57,8 +57,6 @@ pub const SECOND_LOOK: Duration = Duration::from_millis(50);
 /// then at least 6 s old: an interval and a watch step. So an answer or a beacon is missing.
 const LATE: Duration = Duration::from_secs(9);
 
-/// The watched time from evidence to the first final read. The second is then at the deadline.
-const SUSPECT_AFTER: Duration = PEER_DEADLINE.saturating_sub(SECOND_LOOK);
 /// How many final reads a verdict needs if some of the time between them was unwatched.
 const FINAL_READS_ACROSS_GAPS: u8 = 3;
 /// The highest generation of a check. It is not the generation of a peer's process. This limit keeps every
@@ -109,6 +107,9 @@ pub(crate) enum FinalRead {
     Unread,
     /// The host's pause keeps the socket from being read.
     Paused,
+    /// The host has paused a subscriber for so long that the time is not watched. The deadline starts again, until the
+    /// end of the pause [sets it](Liveness::set_time_left).
+    Unwatched,
 }
 
 /// The reason for a *verdict*: the decision to give up a silent peer. It says what this engine did not receive, and
@@ -315,6 +316,13 @@ impl Liveness {
         }
     }
 
+    /// Gives a remote publisher this much time until its deadline, after a time in which its socket was not read.
+    pub(crate) fn set_time_left(&mut self, key: CheckKey, left: Duration, moment: &Moment) {
+        if self.find(key).is_some() {
+            self.arm(key.index, left, moment);
+        }
+    }
+
     /// Returns the earliest grid point.
     pub(crate) fn probes_at(&self) -> Option<ClockTime> {
         self.grid.first().map(|((at, _), _)| at)
@@ -358,6 +366,10 @@ impl Liveness {
         }
         let check = &mut self.checks[index as usize];
         let (owner, seen) = (check.owner, final_read(check.owner, has_begun));
+        if seen == FinalRead::Unwatched {
+            self.rearm(index, moment);
+            return None;
+        }
         // The second final read covers all that the first would, so only the first need not be complete.
         if seen == FinalRead::Begun && check.suspected.is_some() {
             return None;
@@ -429,11 +441,17 @@ impl Liveness {
 
     /// Handles evidence: restarts the deadline and clears a suspicion.
     fn rearm(&mut self, index: u32, moment: &Moment) {
+        self.arm(index, PEER_DEADLINE, moment);
+    }
+
+    /// Sets the deadline, and the first final read just before it.
+    #[inline]
+    fn arm(&mut self, index: u32, left: Duration, moment: &Moment) {
         let check = &mut self.checks[index as usize];
-        check.deadline = moment.watched.plus(PEER_DEADLINE);
+        check.deadline = moment.watched.plus(left);
         check.suspected = None;
         check.final_reads = 0;
-        self.final_reads.set(index, moment.watched.plus(SUSPECT_AFTER));
+        self.final_reads.set(index, moment.watched.plus(left.saturating_sub(SECOND_LOOK)));
     }
 
     fn remove(&mut self, index: u32) {

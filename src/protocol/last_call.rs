@@ -21,14 +21,16 @@
 
 use std::time::Duration;
 
-use super::transfer::egress;
+use super::transfer::{confirmation, egress};
 use crate::clock::WatchTime;
 use crate::flow::Control;
 use crate::liveness::PEER_DEADLINE;
 use crate::state::Core;
 use crate::state::connection::{Connection, LastCallStage, LastCallWait, Side};
 use crate::state::ends::Ends;
+use crate::state::events::Unfinished;
 use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::state::outcome::WaitEnd;
 use crate::state::topology::Topologies;
 use crate::wire::credit::RECORD_CHARGE;
 
@@ -55,16 +57,6 @@ const ANSWERED_RECORDS_MAX: u64 = 1 << 20;
 pub(crate) const REVIEW_INTERVAL: Duration = Duration::from_millis(10);
 /// Replaces [`REVIEW_INTERVAL`] while the host's pause holds back the peer's records, which can last long.
 const PAUSED_REVIEW_INTERVAL: Duration = Duration::from_millis(50);
-
-/// What a review finds.
-enum Outcome {
-    /// Earlier calls may still come.
-    Open,
-    /// The host has got the last call, as far as the peer can tell of one.
-    Complete,
-    /// The wait is given up, and calls may be lost.
-    Abandoned,
-}
 
 /// Begins to wait for the earlier calls of a peer.
 pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
@@ -145,27 +137,21 @@ pub(super) fn review(core: &mut Core, index: ConnectionIx) {
     let has_timed_out = advance_time_out(core, index, now);
     let Some(connection) = core.table.get_mut(index) else { return };
     let Some(wait) = &connection.calls.last_call else { return };
-    let outcome = if connection.ledger.taken >= wait.last {
+    let end = if connection.ledger.taken >= wait.last {
         // Without an answer, `last` is only a bound, and the peer is still sending.
-        if wait.is_answered { Outcome::Complete } else { Outcome::Abandoned }
+        if wait.is_answered { WaitEnd::LastCallTaken } else { WaitEnd::LastCallAbandoned }
     } else if !has_timed_out {
-        Outcome::Open
+        return schedule_review(&mut core.ends, connection, now);
     } else if must_name_last_call(&core.topologies, connection) {
-        Outcome::Abandoned
+        WaitEnd::LastCallAbandoned
     } else {
         // From a peer that owes no answer, silence is the normal end. For an ended connection, the sweep reports any
         // loss.
-        Outcome::Complete
+        WaitEnd::Quiet
     };
-    match outcome {
-        Outcome::Open => schedule_review(&mut core.ends, connection, now),
-        Outcome::Complete => core.ends.end_last_call(connection),
-        Outcome::Abandoned => {
-            let topology = connection.topology;
-            core.ends.end_last_call(connection);
-            core.note_loss(topology);
-        }
-    }
+    let topology = connection.topology;
+    core.ends.end_last_call(connection);
+    core.end_wait_in(topology, end);
 }
 
 /// Sets the timer for the next review, unless it is still running. Incoming records cause reviews, too.
@@ -245,6 +231,15 @@ fn advance_time_out(core: &mut Core, index: ConnectionIx, now: WatchTime) -> boo
     // `taken` never counts entries without a number, so an empty hold also ends the stage.
     let is_delivered = ledger.taken >= last || held == 0;
     is_delivered && loopback.calls(index) == 0
+}
+
+/// Returns whether the host has finished the calls that it has got or made, and its accepted sessions have closed. A
+/// message is unfinished while the host has deferred confirming it to its sender.
+pub(super) fn has_finished_calls(core: &Core) -> bool {
+    core.unfinished() == Unfinished::default()
+        && !core.sessions.has_accepted()
+        && !core.loopback.has_work()
+        && !core.topologies.iter().any(|(index, _)| confirmation::is_deferred_in(core, index))
 }
 
 /// Returns whether a topology still waits for earlier calls of any peer.

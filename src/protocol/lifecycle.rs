@@ -216,8 +216,7 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
     let Side::Dialled { intent } = connection.side else { return };
     let subscriber = core.topologies.get(connection.topology);
     let TopologyName::Fanout(channel) = &subscriber.name else { return };
-    let keeps_latest =
-        matches!(&subscriber.end, TopologyEnd::Subscriber(state) if state.latest_frames.is_some());
+    let TopologyEnd::Subscriber(state) = &subscriber.end else { return };
     let wanted = core.table.intent(intent);
     let source = Arc::new(PublisherInfo {
         channel: channel.clone(),
@@ -225,7 +224,8 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
         rid: wanted.expected.rid.clone(),
         generation: wanted.expected.generation,
         certificate: core.certificate(connection),
-        keeps_latest,
+        keeps_latest: state.latest_frames.is_some(),
+        has_backpressure: state.has_backpressure,
     });
     core.table.intent_mut(intent).note_ready(moment.now);
     let Some(connection) = core.table.get_mut(index) else { return };
@@ -445,7 +445,12 @@ pub(crate) fn end(core: &mut Core, index: ConnectionIx, end: End) {
         _ => end,
     };
     let is_requested = matches!(end, End::Lost(LostReason::Closed | LostReason::Retired));
-    let linger = if is_requested { Linger::Orderly } else { Linger::None };
+    // Under TLS, an alert follows a publisher's stop notice. If that stayed unread, the close would reset the connection,
+    // and the publisher would take its last records for lost.
+    let source = core.table.get(application).and_then(|connection| connection.source.as_ref());
+    let awaits_alert =
+        end == End::Lost(LostReason::Orderly) && source.is_some_and(|it| it.certificate.is_some());
+    let linger = if is_requested || awaits_alert { Linger::Orderly } else { Linger::None };
     stop_liveness_checks(core, application);
     queue_for_sweep(core, application, end, linger);
     if let Some(completion) = partner {

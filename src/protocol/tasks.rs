@@ -82,7 +82,7 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     ),
     row(Task::WriteRetries, write_retries, retry_writes),
     row(Task::Writes, |core| Need::work(flushing::has_waiting(core)), write),
-    row(Task::Links, links, |core| in_io(core, Io::step)),
+    row(Task::Links, links, step_link),
     row(Task::ClosedLinks, closed_links, |core| in_io(core, Io::end_overdue)),
     row(Task::Ports, ports, session::timers::wake),
     row(Task::Publishers, publishers, |core| in_io(core, Io::step_publisher)),
@@ -221,6 +221,13 @@ fn is_running(core: &Core) -> bool {
 fn in_io(core: &mut Core, step: fn(&mut Io)) {
     step(&mut core.io);
     intake::take_input(core);
+}
+
+/// The step may apply a subscriber's cancel. The records of an open envelope were accepted before that, and must still
+/// find the filter.
+fn step_link(core: &mut Core) {
+    publishing::send_envelopes(core);
+    in_io(core, Io::step);
 }
 
 fn write(core: &mut Core) {

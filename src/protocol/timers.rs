@@ -86,7 +86,7 @@ pub(super) fn judge(core: &mut Core) {
     let Core { liveness, table, rotation, watch, .. } = core;
     let mut late_ack = None;
     let due = liveness.judge(&watch.moment(), |owner, has_begun| {
-        let Some(Connection { account, watermark, source, held_ack, .. }) =
+        let Some(Connection { account, watermark, source, held_ack, subscription, .. }) =
             table.get_mut(ConnectionIx::of_number(owner))
         else {
             return FinalRead::Begun;
@@ -95,7 +95,9 @@ pub(super) fn judge(core: &mut Core) {
             // A new final read must cover all that has arrived by now.
             *watermark = None;
         }
-        if rotation.may_hide_acks(*account) {
+        if subscription.pause.is_some_and(|pause| pause.is_unwatched(watch.moment().watched)) {
+            FinalRead::Unwatched
+        } else if source.is_none() && rotation.may_hide_acks(*account) {
             // The host's pause can last for ever, so the verdict cannot wait for its end.
             FinalRead::Paused
         } else if let Some(id) = held_ack.take() {

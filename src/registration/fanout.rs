@@ -77,7 +77,7 @@ const KEYED_FRAME_BYTES_MAX: u32 = 512;
 /// * [`Counters::published_dropped`](crate::Counters::published_dropped) counts each unsent record once for each
 ///   subscriber. It includes records that met a full queue, and those queued for subscribers that went away.
 /// * [`Sockets::reset`](crate::Sockets::reset) counts the subscribers that went away with unread records in the
-///   kernel.
+///   kernel, and those on the direct transport whose process died.
 ///
 /// libzmq reports neither. It can also abort if a subscriber disconnects just as the closed socket's linger time
 /// expires (see [Security](crate::manual::security#what-remains-possible)), and only a socket that never closes would
@@ -94,6 +94,7 @@ pub struct Publisher {
     filters_queued_max: u32,
     filters_max: u32,
     subscribers_max: Option<u32>,
+    subscribers_required: u32,
     reports: bool,
     retained_bytes: Option<u64>,
 }
@@ -109,6 +110,7 @@ impl Publisher {
             filters_queued_max: 16,
             filters_max: 1 << 16,
             subscribers_max: None,
+            subscribers_required: 0,
             reports: false,
             retained_bytes: None,
         }
@@ -202,6 +204,23 @@ impl Publisher {
         self.subscribers_max = Some(subscribers);
         self
     }
+
+    /// Makes [`try_publish`](crate::Engine::try_publish) fail with `WouldBlock` while fewer than this many subscribers
+    /// want the record's topic. [`Event::Writable`](crate::Event::Writable) follows when they may be back. Default 0, and
+    /// at most [`subscribers_max`](Self::subscribers_max) or 1,000,000. [`publish`](crate::Engine::publish) ignores this
+    /// setting.
+    ///
+    /// A subscriber counts while one of its filters matches the topic, and so no longer once its drain has cancelled
+    /// them. [`Event::Subscribers`](crate::Event::Subscribers) counts it until it disconnects. The manual states
+    /// [the guarantee](crate::manual::fanout#publishing-without-loss) that this setting gives.
+    ///
+    /// The publisher counts connections, and does not know who is behind them. So a monitor, the second connection of a
+    /// subscriber, or a successor that starts early can stand in for a subscriber that is missing.
+    #[doc(alias("NOT_CONNECTED", "subscribers_min"))]
+    pub fn require_subscribers(mut self, subscribers: u32) -> Self {
+        self.subscribers_required = subscribers;
+        self
+    }
 }
 
 /// The settings of a subscriber, which receives one channel's records from one or more [`Publisher`]s.
@@ -229,6 +248,7 @@ pub struct Subscriber {
     queue: Queue,
     credentials: Credentials,
     reports_caught_up: bool,
+    has_backpressure: bool,
 }
 
 impl Subscriber {
@@ -244,6 +264,7 @@ impl Subscriber {
             queue: Queue::default(),
             credentials: Credentials::default(),
             reports_caught_up: false,
+            has_backpressure: false,
         }
     }
 
@@ -285,10 +306,26 @@ impl Subscriber {
     /// the events of the second can come up to 5 s late.
     ///
     /// A publisher on libzmq, or one older than 0.1.5, causes [`Event::CatchUpUnsupported`](crate::Event::CatchUpUnsupported) instead.
-    /// Behind a ZeroMQ proxy the event proves nothing, because the publisher takes the proxy for a single subscriber.
+    /// So does one behind a ZeroMQ proxy, because it takes the proxy for a single subscriber, and replays each filter only once.
     #[doc(alias = "wait_for_historical_data")]
     pub fn report_caught_up(mut self) -> Self {
         self.reports_caught_up = true;
+        self
+    }
+
+    /// Lets a full queue of the application stop this subscriber's reading, so that the queue need not discard records.
+    /// The queues of tokio and Python then do that by themselves. A host with a queue of its own pauses and resumes the
+    /// subscriber with [`set_registration_pressure`](crate::Outbox::set_registration_pressure).
+    ///
+    /// A pause takes effect before the next record, and holds up nothing else in the engine. The backlog builds up at the
+    /// publisher, whose [`try_publish`](crate::Engine::try_publish) then waits, whereas `publish` drops records. The
+    /// subscriber cannot have [`keep_latest`](Self::keep_latest) too.
+    ///
+    /// A pause counts as at most 1 s against a publisher's deadline, however long it lasts. A new publisher becomes ready,
+    /// and the last records and the end of a closed one arrive, only after the pause. A drain waits for that, too.
+    #[doc(alias("push back", "pause"))]
+    pub fn backpressure(mut self) -> Self {
+        self.has_backpressure = true;
         self
     }
 
@@ -364,8 +401,10 @@ macro_rules! queues {
             /// reported as gaps at once, up to 4,096 frames.
             ///
             /// Removing a filter and adding it again makes a topic's sequence numbers jump, although nothing that you
-            /// wanted was lost. So for each removal, the subscriber ignores one jump in each affected topic. From the
-            /// second beacon (the publisher's heartbeat) after the filter is back, it reports every jump again.
+            /// wanted was lost. So for each removal, the subscriber ignores one jump in each topic that no other filter
+            /// matches. It reports every jump again after the first record or beacon (the publisher's heartbeat) that the
+            /// publisher sends with the filter back. If the publisher uses libzmq or is behind a proxy, that can take until the
+            /// second beacon.
             ///
             /// Every record is delivered or reported, even across a reconnect, except these:
             ///
@@ -470,11 +509,17 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         filters_queued_max,
         filters_max,
         subscribers_max,
+        subscribers_required,
         reports,
         retained_bytes,
     } = publisher;
     bound("filters_max", filters_max.into(), 1..=1 << 24)?;
     bound("subscribers_max", subscribers_max.unwrap_or(1).into(), 1..=1_000_000)?;
+    bound(
+        "require_subscribers",
+        subscribers_required.into(),
+        0..=subscribers_max.unwrap_or(1_000_000).into(),
+    )?;
     bound("filters_queued_max", filters_queued_max.into(), 2..=1 << 16)?;
     if let Some(bytes) = retained_bytes {
         bound("retain_latest", bytes, 4 << 10..=1 << 40)?;
@@ -500,6 +545,7 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         filters_queued,
         filters_max,
         subscribers_max,
+        subscribers_required,
         latest_frames,
         retained_bytes,
         source,
@@ -522,11 +568,22 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
 
 /// Registers a subscriber. Its first attempts to connect are due at once.
 pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), RegisterError> {
-    let Subscriber { channel, endpoints, descriptors, filters, queue, credentials, reports_caught_up } =
-        subscriber;
+    let Subscriber {
+        channel,
+        endpoints,
+        descriptors,
+        filters,
+        queue,
+        credentials,
+        reports_caught_up,
+        has_backpressure,
+    } = subscriber;
     core.host.check_running()?;
     if reports_caught_up && !queue.is_numbered {
         return Err(RegisterError::CatchUpNeedsNumbered);
+    }
+    if has_backpressure && queue.keeps_latest {
+        return Err(RegisterError::BackpressureWithKeepLatest);
     }
     let (frames_max, bytes_max) = (queue.frames(core, 1)?, queue.record_bytes_max);
     let latest_frames = queue.latest_frames(core, frames_max)?;
@@ -549,7 +606,9 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
         filters: Filters::new(filters),
         frames_max,
         latest_frames,
+        has_backpressure,
         serial: 0,
+        newest_filter: 0,
         added_filters: reports_caught_up.then(BTreeMap::new),
         channel: queue.is_numbered.then(|| channel_id(&channel)),
         runs: Vec::new(),

@@ -70,7 +70,8 @@ pub(crate) fn set_pressure(
     pressure: Pressure,
 ) -> Result<(), RegisterError> {
     let index = core.registered(end)?;
-    if matches!(end, Registration::Publisher(_) | Registration::Subscriber(_)) {
+    let is_plain_subscriber = core.topologies.subscribing(index).is_some_and(|it| !it.has_backpressure);
+    if is_plain_subscriber || matches!(end, Registration::Publisher(_)) {
         return Err(RegisterError::NotApplicable);
     }
     pressure::set(core, Some(index), pressure);

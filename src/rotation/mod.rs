@@ -325,6 +325,14 @@ impl<R> Rotation<R> {
         self.set_holding(socket, Holding::Pause(limits));
     }
 
+    /// Pauses a socket, and stops reading it at once, even within its share.
+    pub(crate) fn stop_reading(&mut self, socket: SocketKey) {
+        self.pause(socket, HoldLimits { records: 0, bytes: 0 });
+        if self.serves(socket) {
+            self.stop(socket::Stop::PauseFull);
+        }
+    }
+
     /// Ends the socket's pause. Each peer's held records are served in order, before any record that is read
     /// from this peer later.
     ///

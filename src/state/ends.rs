@@ -21,7 +21,7 @@ pub(crate) struct Ends {
     pub(crate) last_calls: Tracked<DueTimes<WatchTime>>,
     /// Lanes of both kinds on which something has happened since the last review.
     pub(crate) touched: Tracked<Worklist<ConnectionId>>,
-    /// Publishers whose streams a drain has not finished, with the time of the next review.
+    /// Publishers whose streams are in a drain, with the time of the next review.
     pub(crate) streams: Tracked<DueTimes<WatchTime>>,
     /// Ended connections whose last records are still being read.
     pub(crate) half_closed: Tracked<Worklist<ConnectionIx>>,

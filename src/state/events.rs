@@ -76,7 +76,7 @@ pub(crate) enum HostEvent {
     // Stands for the ends of all requests that a closed session still has.
     Abandoned(Key),
     Gap { source: Arc<PublisherInfo>, topic: Arc<[u8]>, missed: u64 },
-    CaughtUp { source: Arc<PublisherInfo>, filter: Option<Arc<[u8]>> },
+    CaughtUp { source: Arc<PublisherInfo>, filter: Option<Arc<[u8]>>, run: u64 },
     CatchUpUnsupported(Arc<PublisherInfo>),
     Subscribers(ChannelName, usize),
     PeerWritable(Arc<Peer>),

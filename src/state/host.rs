@@ -6,6 +6,7 @@ use std::sync::Mutex;
 
 use super::events::{Pressure, Unfinished};
 use super::ids::ConnectionIx;
+use super::outcome::{Losses, Outcome};
 use super::peer::Confirmation;
 use crate::clock::ClockTime;
 use crate::error::RegisterError;
@@ -22,10 +23,9 @@ pub(crate) struct HostStatus {
     pub(crate) undone: Option<Unfinished>,
     /// The deadline of the drain that has ended in the stop. The last events may still wait for the host.
     pub(crate) left_by: Option<ClockTime>,
-    /// Whether the last drain or relocation may have lost accepted work.
-    pub(crate) is_drain_cut: bool,
-    /// How many records the engine had counted as lost when that began.
-    pub(crate) lost_before_drain: u64,
+    pub(crate) outcome: Outcome,
+    /// What the engine had counted as lost when the last drain or relocation began.
+    pub(crate) lost_before_drain: Losses,
 }
 
 impl HostStatus {
@@ -36,8 +36,8 @@ impl HostStatus {
         pressure: Pressure::Running,
         undone: None,
         left_by: None,
-        is_drain_cut: false,
-        lost_before_drain: 0,
+        outcome: Outcome::Open,
+        lost_before_drain: Losses::NONE,
     };
 
     /// Refuses a change of registrations after the stop.

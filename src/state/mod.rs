@@ -9,6 +9,7 @@ pub(crate) mod file_descriptors;
 pub(crate) mod hints;
 pub(crate) mod host;
 pub(crate) mod ids;
+pub(crate) mod outcome;
 pub(crate) mod peer;
 pub(crate) mod schedule;
 pub(crate) mod session_view;
@@ -51,6 +52,7 @@ use events::{Events, HostEvent, LOSSES_KEPT, Pressure, Unanswered, Unfinished};
 use file_descriptors::FileDescriptors;
 use host::{HandlerCall, HostStatus, Leaving};
 use ids::{ConnectionIx, IntentIx, SocketIx, TopologyIx};
+use outcome::{Loss, WaitEnd};
 use peer::{ConnectionId, LostReason, Peer};
 use sessions::Sessions;
 use stats::Stats;
@@ -236,19 +238,19 @@ impl Core {
         self.table.pair(index).filter_map(|lane| self.table.get(lane)).map(|it| it.ledger.unhandled()).sum()
     }
 
-    /// Notes that records of a topology's peer are lost, so that a drain under way is incomplete.
-    pub(crate) fn note_loss(&mut self, topology: TopologyIx) {
-        if let Some(drain) = &mut self.topologies.get_mut(topology).drain {
-            drain.has_lost = true;
+    /// Notes how a wait has ended, for the host's drain or relocation if one is under way.
+    pub(crate) fn end_wait(&mut self, end: WaitEnd) {
+        if self.host.state.is_leaving() || self.host.leaving.is_some() {
+            self.host.outcome.note(end);
         }
-        self.note_cut();
     }
 
-    /// Notes that accepted work may be lost. If the host drains or relocates, that drain is then incomplete.
-    pub(crate) fn note_cut(&mut self) {
-        if self.host.state.is_leaving() || self.host.leaving.is_some() {
-            self.host.is_drain_cut = true;
+    /// Notes how the wait for a peer has ended, for the drains of the host and of the peer's topology.
+    pub(crate) fn end_wait_in(&mut self, topology: TopologyIx, end: WaitEnd) {
+        if let Some(drain) = &mut self.topologies.get_mut(topology).drain {
+            drain.has_lost |= end.loss() == Loss::Input;
         }
+        self.end_wait(end);
     }
 
     /// Returns the peer of a pending request.

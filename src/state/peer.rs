@@ -445,6 +445,7 @@ pub struct PublisherInfo {
     pub(crate) generation: Option<Generation>,
     pub(crate) certificate: Option<Arc<PeerCertificate>>,
     pub(crate) keeps_latest: bool,
+    pub(crate) has_backpressure: bool,
 }
 
 impl fmt::Display for PublisherInfo {
@@ -475,6 +476,12 @@ impl PublisherInfo {
     /// host should then do the same, and call [`note_skipped`](crate::Outbox::note_skipped).
     pub fn keeps_latest(&self) -> bool {
         self.keeps_latest
+    }
+
+    /// Returns whether the subscriber has [`backpressure`](crate::Subscriber::backpressure). A full queue of the host should then
+    /// pause the subscriber, and discard nothing.
+    pub fn has_backpressure(&self) -> bool {
+        self.has_backpressure
     }
 
     /// Returns the publisher's RID, if a descriptor named it.

@@ -148,8 +148,8 @@ fn event_of(news: &HostEvent) -> Option<Event<'_>> {
         HostEvent::Abandoned(_) => return None,
         HostEvent::Session(news) => Event::Session(SessionEvent::of(news)),
         HostEvent::Gap { source, topic, missed } => Event::Gap { publisher: source, topic, missed: *missed },
-        HostEvent::CaughtUp { source, filter } => {
-            Event::CaughtUp { publisher: source, filter: filter.as_deref() }
+        HostEvent::CaughtUp { source, filter, run } => {
+            Event::CaughtUp { publisher: source, filter: filter.as_deref(), run: *run }
         }
         HostEvent::CatchUpUnsupported(publisher) => Event::CatchUpUnsupported { publisher },
         HostEvent::Subscribers(channel, count) => Event::Subscribers { channel, count: *count },

@@ -21,6 +21,7 @@ use crate::host::Outbox;
 use crate::protocol::lifecycle;
 use crate::protocol::transfer::confirmation;
 use crate::state::Core;
+use crate::state::outcome::WaitEnd;
 use crate::task::{Task, Tasks};
 use crate::wire::HostState;
 
@@ -37,8 +38,7 @@ pub(super) fn catch(outbox: &mut Outbox<'_>, handler: impl FnOnce(&mut Outbox<'_
 #[inline(never)]
 fn keep(core: &mut Core, payload: Box<dyn Any + Send>) {
     core.handler.panic = Some(Mutex::new(payload));
-    // The handler has not finished its work, so a drain under way must not report that it was complete.
-    core.note_cut();
+    core.end_wait(WaitEnd::Panic);
     core.rotation.interrupt();
     // The fast path in `batch.rs` does not ask the rotation between messages. Only a pending task stops it.
     core.schedule.pending_set.announce(Tasks::of(&[Task::Events]));
@@ -50,7 +50,7 @@ fn withhold_confirmation(core: &mut Core) {
     let Some(connection) = core.handler.message_from.and_then(|index| core.table.get(index)) else { return };
     let id = connection.id;
     let has_credit = connection.has_credit();
-    core.note_loss(connection.topology);
+    core.end_wait_in(connection.topology, WaitEnd::Panic);
     core.handler.failed_message = confirmation::defer(core, id);
     if has_credit && core.handler.failed_message.is_some() {
         lifecycle::send_control(core, id.index(), Control::Grant);

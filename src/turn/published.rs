@@ -34,7 +34,7 @@ use crate::state::peer::PublisherInfo;
 use crate::wire::batch;
 use crate::wire::numbered::RECORDS_AT;
 
-/// Tells the rotation that the host can take a record. A pause never holds back published records.
+/// Tells the rotation that the host can take a further record of an envelope. A pause ends the share, which holds it.
 const CAN_TAKE: bool = true;
 /// The sequence number of a classic record. Those of a numbered channel begin at 1.
 const UNNUMBERED: u64 = 0;
@@ -191,8 +191,7 @@ fn deliver_latest(core: &mut Core, index: ConnectionIx, records: &mut Records, h
     before_record(core, index, host);
     // A record that must wait for its `Gap` is held, and not put back. If a newer one could replace it meanwhile, the
     // host might get nothing but gaps.
-    if let Offer::Hold(offered) = core.rotation.offer(account, record.walk().record().bytes as u64, CAN_TAKE)
-    {
+    if let Offer::Hold(offered) = offer(core, account, &record) {
         let load = load_of(record.left());
         drop(core.rotation.hold_entry(offered, record, load));
         return;
@@ -200,6 +199,14 @@ fn deliver_latest(core: &mut Core, index: ConnectionIx, records: &mut Records, h
     deliver_records(core, index, &record, host, |_, _| Break(()));
     core.io.give_back(records, record);
     catching_up::report_if_delivered(core, index);
+}
+
+/// Asks the rotation whether the first record of a frame can be delivered. The handler of an event before it may have
+/// paused the subscriber.
+#[inline]
+fn offer(core: &mut Core, account: AccountKey, frame: &Inbound) -> Offer {
+    let can_take = !core.rotation.is_stopped(account);
+    core.rotation.offer(account, frame.walk().record().bytes as u64, can_take)
 }
 
 /// Handles the frame that was just read, and delivers its records.
@@ -264,7 +271,7 @@ fn deliver_or_hold(
         Offer::Deliver => Continue(()),
         other => Break(other),
     };
-    let offered = match core.rotation.offer(account, records.inbound.walk().record().bytes as u64, CAN_TAKE) {
+    let offered = match offer(core, account, &records.inbound) {
         Offer::Hold(offered) => offered,
         Offer::Deliver | Offer::Gone => {
             let Some((Offer::Hold(offered), rest)) =

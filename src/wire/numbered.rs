@@ -12,6 +12,12 @@ pub const STATUS_TOPIC: [u8; 6] = {
     let [a, b, c, d, last] = RESERVED_TOPIC;
     [a, b, c, d, last, 0x4E]
 };
+/// A subscriber sets and cancels this filter before its own. It thereby promises to end a change as soon as it has heard
+/// from the publisher.
+pub(crate) const JOINING_FILTER: [u8; 8] = {
+    let [a, b, c, d, e, last] = STATUS_TOPIC;
+    [a, b, c, d, e, last, 0, 0]
+};
 /// The most topics of one run of a numbered publisher.
 pub const TOPICS_MAX: usize = 1 << 18;
 /// The longest topic of a numbered channel, in bytes.

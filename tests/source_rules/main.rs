@@ -29,7 +29,7 @@ const ORDER: [(&str, &str); 11] = [
     ),
     (
         "src/state",
-        "ids hints schedule peer session_view events host stats connection ends dial table topology sessions timers file_descriptors",
+        "ids hints schedule peer session_view outcome events host stats connection ends dial table topology sessions timers file_descriptors",
     ),
     (
         "src/protocol",

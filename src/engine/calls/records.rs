@@ -221,17 +221,21 @@ calls!(
 
     /// Publishes a record only if every subscriber of its topic has room for it, like `ZMQ_XPUB_NODROP`. No queue drops the record
     /// afterwards, unless its connection ends or [`keep_latest`](crate::Publisher::keep_latest) replaces it. Without any subscriber,
-    /// the call succeeds.
+    /// the call succeeds, unless the publisher [requires some](crate::Publisher::require_subscribers).
     ///
     /// A queue is full from [`queue_records_max`](crate::Publisher::queue_records_max) records on, until half of them have left.
     /// So the slowest subscriber sets the pace, and one that stops reading holds up its topics for as long as it is connected.
     /// [`SubscriberStatus::is_full`](crate::SubscriberStatus::is_full) shows which one that is. To go on without it, call
     /// [`publish`](Self::publish).
     ///
+    /// A flood of `publish` cannot starve this call. A full queue that the call has met keeps an eighth of its slots for
+    /// the call's records, until the queue has room again.
+    ///
     /// # Errors
     ///
-    /// `WouldBlock` if a queue is full. No subscriber gets the record then, it takes no sequence number, and it is not retained.
-    /// [`Event::Writable`](crate::Event::Writable) follows when such a queue has room, or its subscriber leaves or removes a filter.
+    /// `WouldBlock` if a queue is full, or a required subscriber is missing. No subscriber gets the record then, it takes no sequence number, and it is not retained.
+    /// [`Event::Writable`](crate::Event::Writable) follows when such a queue has room, its subscriber leaves or removes a filter, or a
+    /// missing one may be back.
     /// It does not follow if the host itself ends the publisher, as by a drain.
     ///
     /// `NeedsDirect` on libzmq, and the errors of [`publish`](Self::publish).

@@ -9,6 +9,7 @@ use crate::protocol::notices;
 use crate::protocol::transfer::pressure;
 use crate::registration;
 use crate::state::events::Pressure;
+use crate::state::outcome::Outcome;
 use crate::wire::HostState;
 
 calls!(
@@ -50,7 +51,9 @@ calls!(
     }
 
     /// Enters the state `Serving`. Call this when the handlers are prepared, or to end the state
-    /// `Relocating`, `Draining` or `Error`. Subscribers set the filters again that a drain has cancelled.
+    /// `Relocating`, `Draining` or `Error`. If a drain has cancelled the filters of a subscriber, a numbered one sets
+    /// them again, and reports what it has missed as gaps. A classic one delivers its backlog, loses its publisher as
+    /// [`Closed`](crate::LostReason::Closed), and dials again.
     ///
     /// The connections that waited for the handlers become ready now, or in the next turn if no turn is
     /// running.
@@ -100,8 +103,8 @@ calls!(
     /// Ask at [`Event::Stopped`](crate::Event::Stopped) or later; until the stop it is false.
     ///
     /// It stays false if accepted work may be lost: the deadline or [`stop`](crate::Engine::stop) came first, or the
-    /// engine gave up a peer before its last record, or it counted a record as unhandled or dropped during the drain. A
-    /// panic of the handler during the drain also makes it false. It does not cover a gap, or a message that its
+    /// engine gave up a peer before its last record, or it counted a record as unhandled or dropped during the drain, or
+    /// a subscriber died or left without reading to the end. A panic of the handler during the drain also makes it false. It does not cover a gap, or a message that its
     /// receiver has discarded. The manual lists [all cases](crate::manual::lifecycle#every-way-to-lose-a-message).
     ///
     /// ```
@@ -118,11 +121,12 @@ calls!(
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn is_drain_complete(&self) -> bool {
-        self.core.host.left_by.is_some() && !self.core.host.is_drain_cut
+        self.core.host.outcome == Outcome::Complete
     }
 
     /// Enters the state `Relocating`. Works like [`drain`](Self::drain), for a host that first moves its stateful
-    /// work elsewhere. The host may still call mesh nodes by RID, but no channel.
+    /// work elsewhere. The host may still call mesh nodes by RID, but no channel. Its subscribers keep their filters
+    /// while a request is unfinished.
     ///
     /// # Errors
     ///
@@ -223,9 +227,11 @@ calls!(
     /// Sets the pressure of one server, client or mesh node. So a gateway can pause its front end, and still get
     /// the replies of its back end. A registration is paused while this pressure or that of [`set_pressure`](Self::set_pressure) says so.
     ///
+    /// It also pauses a subscriber that has [`backpressure`](crate::Subscriber::backpressure). Only this call does that.
+    ///
     /// # Errors
     ///
-    /// `UnknownChannel`, `UnknownMesh`, `ShuttingDown`, and `NotApplicable` for a publisher or a subscriber.
+    /// `UnknownChannel`, `UnknownMesh`, `ShuttingDown`, and `NotApplicable` for a publisher or any other subscriber.
     pub fn set_registration_pressure(
         &mut self,
         end: &Registration,

@@ -112,6 +112,7 @@ impl Direct {
     pub(super) fn unsubscribe(&mut self, shared: &mut Shared, index: u32) -> bool {
         let link = &mut self.links.all[index];
         let Some((listener, number)) = link.listener.zip(link.subscriber.take()) else { return false };
+        self.cut_subscribers += u64::from(!link.was_read_whole);
         if let Some(publisher) = self.listeners.get_mut(listener).and_then(|it| it.publisher.as_mut()) {
             publisher.remove(number, &mut shared.pool);
             self.schedule(listener);
@@ -311,7 +312,10 @@ impl Direct {
             // The poller does not report the remaining input again.
             Filled::Bytes(_) if self.links.all[index].may_have_input() => self.links.schedule(index),
             Filled::Bytes(_) | Filled::Empty => {}
-            Filled::Ended => self.remove(shared, index),
+            Filled::Ended => {
+                self.links.all[index].note_peer_close();
+                self.remove(shared, index);
+            }
         }
     }
 

@@ -74,6 +74,8 @@ pub struct PeerInfo {
     pub identity: Option<u8>,
     /// Whether the peer has asked for shared memory.
     pub wants_rings: bool,
+    /// Whether the peer is an XPUB socket.
+    pub is_xpub: bool,
 }
 
 /// One end of a handshake in progress.
@@ -225,7 +227,8 @@ impl Handshake {
             filters = rest;
         }
         let identity = if let [byte] = peer.identity { Some(*byte) } else { None };
-        PeerInfo { greeting: self.greeting, identity, wants_rings: peer.wants_rings }
+        let is_xpub = peer.socket_type == b"XPUB";
+        PeerInfo { greeting: self.greeting, identity, wants_rings: peer.wants_rings, is_xpub }
     }
 
     fn metadata(&self) -> Metadata<'_> {

@@ -152,6 +152,8 @@ pub(super) struct Link {
     pub(super) is_ending_reported: bool,
     /// Whether the engine probes the peer and has its own deadline for it. TCP must then not give up sooner.
     pub(super) has_peer_deadline: bool,
+    /// Whether a subscriber has closed the link, and had read all its output by then.
+    pub(super) was_read_whole: bool,
 }
 
 impl Link {
@@ -175,6 +177,7 @@ impl Link {
             is_step_queued: false,
             is_ending_reported: false,
             has_peer_deadline: false,
+            was_read_whole: false,
         }
     }
 
@@ -250,6 +253,15 @@ impl Link {
             self.listing = Listing::Listed;
             readable.push(index);
         }
+    }
+
+    /// Notes that a read has found the end of the input. For a subscriber, this is the only moment at which the link
+    /// can show that all its output was read.
+    pub(super) fn note_peer_close(&mut self) {
+        let is_shut = matches!(self.stage, Stage::Closing { shutdown: Shutdown::Done, .. });
+        self.was_read_whole = self.subscriber.is_some()
+            && !self.output.is_broken
+            && self.stream().is_some_and(|stream| stream.was_read_whole(is_shut));
     }
 
     /// Lets a link that is about to close buffer up to `messages` more messages behind a full socket.

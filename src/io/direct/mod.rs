@@ -110,6 +110,8 @@ pub(super) struct Direct {
     lingering_refusals: usize,
     /// The records dropped by publishers that have since been freed.
     dropped: u64,
+    /// How many links to subscribers have ended without a sign that all their output was read.
+    cut_subscribers: u64,
     /// Publishers with staged messages to write.
     unflushed: Tracked<Worklist<Key>>,
     /// Counts the deferred writes to subscribers and links, as a measure of progress.
@@ -141,6 +143,7 @@ impl Direct {
             linger_deadlines: pending_set.track(&[Task::ClosedLinks], TimerHeap::new()),
             lingering_refusals: 0,
             dropped: 0,
+            cut_subscribers: 0,
             unflushed: pending_set.list(&[Task::Writes]),
             served: 0,
             has_new_room: false,
@@ -157,6 +160,10 @@ impl Direct {
     /// Returns how many connections to subscribers were reset.
     pub(super) fn resets(&self) -> u64 {
         self.links.resets
+    }
+
+    pub(super) fn cut_subscribers(&self) -> u64 {
+        self.cut_subscribers
     }
 
     /// Returns how many records all publishers have dropped, including those that are gone.
@@ -455,6 +462,13 @@ impl Direct {
     /// Returns whether a link must write buffered output before it accepts another message.
     pub(super) fn is_full(&self, socket: SocketId) -> bool {
         self.links.all.get(socket.0).is_some_and(link::Link::has_buffered_output)
+    }
+
+    pub(super) fn has_xpub_peer(&self, socket: SocketId) -> bool {
+        self.links
+            .all
+            .get(socket.0)
+            .is_some_and(|link| matches!(link.stage, Stage::Open(peer) if peer.is_xpub))
     }
 
     pub(super) fn has_ended(&self, socket: SocketId) -> bool {

@@ -75,6 +75,7 @@ fn publisher_of(kind: Listen) -> Option<Publisher> {
         frames,
         filters_max,
         subscribers_max,
+        subscribers_required,
         latest_frames,
         retained_bytes,
         source,
@@ -83,7 +84,8 @@ fn publisher_of(kind: Listen) -> Option<Publisher> {
     else {
         return None;
     };
-    let mut publisher = Publisher::new(channel, frames, filters_max, subscribers_max);
+    let mut publisher = Publisher::new(channel, frames, filters_max, subscribers_max)
+        .require_subscribers(subscribers_required);
     if let Some(frames_max) = latest_frames {
         publisher = publisher.keep_latest(frames_max);
     }
@@ -128,12 +130,14 @@ impl Direct {
         handshake.wants_rings = stream.as_mut().is_some_and(|it| it.expect_offer(&shared.memory_budget));
         let mut link = Link::new(Stage::Handshaking(handshake), limit_of(frame_bytes_max));
         link.owner = Some(owner);
-        if let Some(stream) = stream {
-            stream.set_options(if socket_type == SocketType::Sub {
-                SUBSCRIBER_KEEP_ALIVE
+        if let Some(mut stream) = stream {
+            if socket_type == SocketType::Sub {
+                stream.set_options(SUBSCRIBER_KEEP_ALIVE);
+                // A subscriber confirms nothing, so its publisher's drain can go only by how the connection ends.
+                stream.reset_at_exit();
             } else {
-                KEEP_ALIVE
-            });
+                stream.set_options(KEEP_ALIVE);
+            }
             stream.limit_unacknowledged(Some(CONNECT_TIMEOUT));
             return Ok(SocketId(self.links.insert(shared, link, stream)?));
         }

@@ -20,6 +20,7 @@
 //! | `sending` | writes, queues or drops the staged messages |
 //! | `subscriptions` | applies the changes of filters, and counts the subscribers |
 //! | `backpressure` | lets `try_publish` refuse a message instead of dropping it |
+//! | `quorum` | lets `try_publish` refuse a message that too few subscribers want |
 //! | `retained` | keeps the newest message of each topic |
 //! | `owed` | lists the retained topics that one queue has dropped |
 //! | `replay` | sends retained messages for new filters and owed topics |
@@ -30,6 +31,7 @@ mod backpressure;
 mod closing;
 mod markers;
 mod owed;
+mod quorum;
 mod replay;
 mod retained;
 mod sending;
@@ -43,6 +45,7 @@ use slab::Slab;
 
 use self::backpressure::Room;
 use self::markers::Markers;
+use self::quorum::Quorum;
 use self::replay::Replay;
 use self::retained::{Retained, Version};
 use self::subscriptions::FilterWait;
@@ -86,6 +89,8 @@ struct Subscriber {
     written: usize,
     /// How many control messages the queue has.
     controls: usize,
+    /// How many messages of `try_publish` the queue has.
+    lossless: usize,
     replay: Replay,
     markers: Markers,
     room: Room,
@@ -97,6 +102,10 @@ struct Subscriber {
     dropped: u64,
     /// Set while the initial filters are awaited. The subscriber is not counted until then.
     filter_wait: Option<FilterWait>,
+    /// Whether the subscriber has yet to show that it has heard from this publisher (`quorum.rs`).
+    is_joining: bool,
+    /// The last check of the quorum that has counted the subscriber.
+    counted_in: u64,
 }
 
 impl Subscriber {
@@ -105,9 +114,10 @@ impl Subscriber {
         all.prefixes_of(topic).any(|prefix| self.filters.contains_key(prefix))
     }
 
-    /// Returns how many messages are queued or staged for the subscriber.
-    fn waiting(&self) -> usize {
-        self.queue.len() + self.staged.iter().map(Range::len).sum::<usize>()
+    /// Returns whether the queue may lack room for the staged messages.
+    fn would_overflow(&self, queue_max: usize) -> bool {
+        self.queue.len() + self.reserved(queue_max) + self.staged.iter().map(Range::len).sum::<usize>()
+            > queue_max
     }
 
     fn stream<'a>(&self, links: &'a Links) -> Option<&'a Stream> {
@@ -121,6 +131,7 @@ impl Subscriber {
         if let Some(latest) = &mut self.latest {
             latest.add(store.get(stored), self.queue.len());
         }
+        self.lossless += usize::from(store.is_lossless(stored));
         self.queue.push_back(stored);
     }
 }
@@ -167,8 +178,7 @@ impl Staging {
     #[inline]
     fn share(&mut self, index: u32, store: &mut Store, pool: &mut Pool) -> u32 {
         let StagedMessage { contents, stored, .. } = self.messages[index as usize];
-        let stored =
-            stored.unwrap_or_else(|| store.insert(self.message_bytes(index), contents.records, pool));
+        let stored = stored.unwrap_or_else(|| store.insert(self.message_bytes(index), contents, pool));
         self.messages[index as usize].stored = Some(stored);
         self.has_stored = true;
         store.add_reference(stored);
@@ -216,6 +226,7 @@ pub(super) struct Publisher {
     keeps_latest: bool,
     /// How many subscribers have no [`Room`]. While there is none, `try_publish` needs no extra look-up.
     full_queues: usize,
+    quorum: Quorum,
     /// Whether a refused `try_publish` is worth another attempt. The caller clears this and tells the host.
     pub(super) has_new_room: bool,
     /// How many connected subscribers have sent their initial filters.
@@ -257,6 +268,7 @@ impl Publisher {
             subscribers_max: subscribers_max.map_or(usize::MAX, |most| most as usize),
             keeps_latest: false,
             full_queues: 0,
+            quorum: Quorum::default(),
             has_new_room: false,
             count: 0,
             changes: Vec::new(),
@@ -278,6 +290,10 @@ impl Publisher {
 
     pub(super) fn numbered(self, source: Source) -> Self {
         Self { source: Some(source), ..self }
+    }
+
+    pub(super) fn require_subscribers(self, subscribers: u32) -> Self {
+        Self { quorum: Quorum::of(subscribers), ..self }
     }
 
     /// Returns whether a further subscriber must be refused.
@@ -308,6 +324,7 @@ impl Publisher {
             queue: VecDeque::new(),
             written: 0,
             controls: 0,
+            lossless: 0,
             replay: Replay::default(),
             markers: Markers::default(),
             room: Room::Free,
@@ -315,6 +332,8 @@ impl Publisher {
             latest: self.keeps_latest.then(Box::default),
             dropped: 0,
             filter_wait: Some(wait),
+            is_joining: false,
+            counted_in: 0,
         }) as u32
     }
 
@@ -338,6 +357,7 @@ impl Publisher {
         let subscriber = &mut self.subscribers[slot as usize];
         subscriber.written = 0;
         subscriber.controls = 0;
+        subscriber.lossless = 0;
         subscriber.replay = Replay::default();
         subscriber.markers = Markers::default();
         for message in mem::take(&mut subscriber.queue) {

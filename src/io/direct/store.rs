@@ -4,11 +4,14 @@
 use slab::Slab;
 
 use crate::collections::pool::Pool;
+use crate::io::socket::Contents;
 
 struct Stored {
     bytes: Vec<u8>,
     /// How many of the host's records it carries.
     records: u32,
+    /// Whether it comes from `try_publish`. A retained copy does not count.
+    is_lossless: bool,
     /// One for each entry of a queue, plus one while the message is staged or retained.
     references: u32,
 }
@@ -20,16 +23,17 @@ pub(super) struct Store {
 
 impl Store {
     /// Stores a copy of a message, and returns its key. The caller holds the first reference.
-    pub(super) fn insert(&mut self, message: &[u8], records: u32, pool: &mut Pool) -> u32 {
+    pub(super) fn insert(&mut self, message: &[u8], contents: Contents, pool: &mut Pool) -> u32 {
         // A much larger spare buffer would let a queue's memory exceed the host's `queue_bytes_max`.
         let mut bytes = pool.take_exact(message.len());
         bytes.extend_from_slice(message);
-        self.adopt(bytes, records)
+        let Contents { records, is_lossless, .. } = contents;
+        self.messages.insert(Stored { bytes, records, is_lossless, references: 1 }) as u32
     }
 
     /// Stores a message without copying it, and returns its key. The caller holds the first reference.
     pub(super) fn adopt(&mut self, bytes: Vec<u8>, records: u32) -> u32 {
-        self.messages.insert(Stored { bytes, records, references: 1 }) as u32
+        self.messages.insert(Stored { bytes, records, is_lossless: false, references: 1 }) as u32
     }
 
     pub(super) fn get(&self, key: u32) -> &[u8] {
@@ -38,6 +42,10 @@ impl Store {
 
     pub(super) fn records(&self, key: u32) -> u32 {
         self.messages[key as usize].records
+    }
+
+    pub(super) fn is_lossless(&self, key: u32) -> bool {
+        self.messages[key as usize].is_lossless
     }
 
     pub(super) fn add_reference(&mut self, key: u32) {

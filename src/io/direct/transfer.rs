@@ -486,7 +486,10 @@ impl Direct {
                 Decoded::Needs(needed) => match self.links.read(shared, index, needed, SMALL_READ_BYTES) {
                     Filled::Bytes(_) => READ_COST,
                     Filled::Empty => return Ok(FilterStream::Open),
-                    Filled::Ended => return Ok(FilterStream::Ended),
+                    Filled::Ended => {
+                        self.links.all[index].note_peer_close();
+                        return Ok(FilterStream::Ended);
+                    }
                 },
             };
             left = left.saturating_sub(work);

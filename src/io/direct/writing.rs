@@ -38,10 +38,10 @@ impl Direct {
         Ok(is_full)
     }
 
-    /// Returns whether every subscriber of `topic` has room for a message that must not be dropped.
+    /// Returns whether `topic` has enough subscribers, and all have room for a message that must not be dropped.
     #[inline]
-    pub(in crate::io) fn check_room(&mut self, socket: SocketId, topic: &[u8]) -> bool {
-        self.publisher_mut(socket).is_none_or(|publisher| publisher.check_room(topic))
+    pub(in crate::io) fn check_room(&mut self, socket: SocketId, topic: &[u8], unstaged: usize) -> bool {
+        self.publisher_mut(socket).is_none_or(|publisher| publisher.check_room(topic, unstaged))
     }
 
     /// Drops the message that a publisher retains for `topic`. Returns whether there was one.

@@ -52,6 +52,7 @@ impl Libzmq {
         fn settle(&mut usize) -> bool;
         fn refresh_once(SocketId);
         fn refresh(SocketId) -> bool;
+        fn has_xpub_peer(SocketId) -> bool;
         fn receive(SocketId, &mut Inbound, &mut Anchor) -> Reading;
         fn send(SocketId, Option<&[u8]>, &[u8], &[&[u8]], &mut Anchor) -> Result<(), SendRefused>;
         fn filter(SocketId, &[u8], bool) -> bool;

@@ -210,7 +210,8 @@ impl Libzmq {
     pub(super) fn receive(&mut self, socket: SocketId, into: &mut Inbound, anchor: &mut Anchor) -> Reading {
         self.fresh = None;
         into.offer_payload(anchor);
-        let Some(Socket { raw: Some(raw), routed, input, .. }) = self.socket_mut(socket) else {
+        let Some(Socket { raw: Some(raw), routed, input, has_xpub_peer, .. }) = self.socket_mut(socket)
+        else {
             into.clear();
             return Reading::Nothing;
         };
@@ -221,7 +222,14 @@ impl Libzmq {
             _ if is_in_excess => Input::UnreadExcess,
             _ => Input::Unread,
         };
+        if has_xpub_peer.is_none() && reading == Reading::Record {
+            *has_xpub_peer = Some(into.is_from_xpub());
+        }
         reading
+    }
+
+    pub(super) fn has_xpub_peer(&self, socket: SocketId) -> bool {
+        self.sockets.get(socket.0).is_some_and(|socket| socket.has_xpub_peer == Some(true))
     }
 
     /// Makes libzmq process its pending commands. Connections that have just become readable then join the

@@ -168,6 +168,8 @@ pub(super) struct Socket {
     pub(super) handshakes: Handshakes,
     pub(super) subscribers_max: Option<u32>,
     pub(super) kind: zmq::SocketType,
+    /// Whether the peer of a subscriber is an XPUB socket. libzmq tells that only with a record.
+    pub(super) has_xpub_peer: Option<bool>,
     /// The place of a socket that listens at `ipc://*`.
     pub(super) path: Option<TemporaryPath>,
 }
@@ -200,6 +202,7 @@ impl Socket {
             handshakes: Handshakes::default(),
             subscribers_max: plan.subscribers_max,
             kind: plan.socket_type,
+            has_xpub_peer: (plan.socket_type != zmq::XSUB).then_some(false),
             path: None,
         })
     }

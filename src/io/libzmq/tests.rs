@@ -24,6 +24,7 @@ fn publishing() -> Listen {
         filters_queued: 16,
         filters_max: 16,
         subscribers_max: None,
+        subscribers_required: 0,
         latest_frames: None,
         retained_bytes: None,
         source: None,

@@ -97,6 +97,12 @@ impl Stream {
         matches!(self.socket.sharing, Sharing::On(_))
     }
 
+    /// Returns whether the peer may not have read all that was written to its ring.
+    pub(super) fn has_untaken_ring_output(&self) -> bool {
+        matches!(&self.socket.sharing, Sharing::On(mapped) if !mapped.rings.is_all_taken())
+            || self.is_corrupt()
+    }
+
     pub(in crate::io) fn is_corrupt(&self) -> bool {
         matches!(self.socket.sharing, Sharing::Corrupt)
     }

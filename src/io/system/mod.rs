@@ -42,6 +42,14 @@ mod unix {
         usize::try_from(bytes).ok().filter(|_| result == 0)
     }
 
+    /// Returns how many bytes that were written to a TCP socket its peer has not acknowledged. It needs Linux.
+    pub(in crate::io) fn unacknowledged_bytes(socket: &impl AsRawFd) -> Option<usize> {
+        let mut bytes: libc::c_int = cfg!(target_os = "linux").then_some(0)?;
+        // SAFETY: `TIOCOUTQ` writes one `int` through its argument, and does nothing else.
+        let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &mut bytes) };
+        usize::try_from(bytes).ok().filter(|_| result == 0)
+    }
+
     /// Sets the longest time between two retransmissions of TCP, from 1 s to 120 s. It needs Linux 6.15.
     pub(in crate::io) fn set_retransmission_time_max(socket: &impl AsRawFd, time: Duration) -> Option<()> {
         const TCP_RTO_MAX_MS: libc::c_int = 44;
@@ -125,6 +133,10 @@ mod windows {
     }
 
     pub(in crate::io) fn set_retransmission_time_max(_: &impl AsRawSocket, _: Duration) -> Option<()> {
+        None
+    }
+
+    pub(in crate::io) fn unacknowledged_bytes(_: &impl AsRawSocket) -> Option<usize> {
         None
     }
 

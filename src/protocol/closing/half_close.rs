@@ -18,8 +18,8 @@
 //!
 //! Each turn reviews each half-closed connection, and derives its [`State`] anew. Two waits could be endless, and are
 //! limited to [`LAST_READ_TIMEOUT`]: that for a peer which keeps sending, and that for a paused host. Each control
-//! record restarts the latter, unless a new run of the peer is waiting to connect. Records that were held under credit
-//! have no limit, because the engine has promised to take them.
+//! record restarts the latter, unless a new run of the peer is waiting to connect. Records that were held under credit,
+//! and those of a paused subscriber, have no limit, because the engine has promised to take them.
 
 use std::time::Duration;
 
@@ -314,9 +314,11 @@ fn has_backlog(core: &Core, lane: &Connection) -> bool {
 }
 
 /// Returns whether records are held that the engine has promised to take. A half-closed connection gets no more
-/// credit, so their number is bounded. `may_deliver` is false once the connection has ended in another way.
+/// credit, so their number is bounded. A paused subscriber has made the same promise for all that its socket holds.
+/// `may_deliver` is false once the connection has ended in another way.
 fn has_promised_records(rotation: &Rotation<Inbound>, connection: &Connection) -> bool {
-    connection.has_credit() && connection.may_deliver() && rotation.has_held(connection.account)
+    let has_credited_records = connection.has_credit() && rotation.has_held(connection.account);
+    connection.may_deliver() && (has_credited_records || connection.subscription.pause.is_some())
 }
 
 /// Notes that this connection is over. If its partner on the other lane of the pair is half-closed and not over

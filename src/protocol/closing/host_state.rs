@@ -14,9 +14,7 @@
 //! at 0.5 s. Its peers then have the remaining 4.5 s to read our last records.
 //!
 //! [`next_step`] derives the next [`Step`] from the present state, so the turn budget can interrupt a shutdown
-//! anywhere. A drain must not claim to be complete after a known loss: whatever gives up on records calls
-//! `Core::note_cut`, directly or through `Core::note_loss`, which also marks the drain of one topology. And [`finish`]
-//! compares the loss counters with their values at the start.
+//! anywhere. `state/outcome.rs` decides whether the drain was complete.
 
 use super::scan;
 use super::{confirmed_close, drain, teardown};
@@ -29,14 +27,14 @@ use crate::protocol::flushing;
 use crate::protocol::last_call;
 use crate::protocol::session::accepting;
 use crate::protocol::session::scan as sessions;
-use crate::protocol::transfer::confirmation;
 use crate::state::Core;
 use crate::state::connection::sending::Sending;
 use crate::state::dial::intents::IntentPhase;
 use crate::state::ends::Stopping;
-use crate::state::events::{HostEvent, Unfinished};
+use crate::state::events::HostEvent;
 use crate::state::host::{Handlers, HostStatus, Leaving};
 use crate::state::ids::{ConnectionIx, SocketIx, TopologyIx};
+use crate::state::outcome::{Losses, Outcome, WaitEnd};
 use crate::state::peer::LostReason;
 use crate::state::schedule::{DueReason, Need};
 use crate::state::sessions::Sessions;
@@ -324,7 +322,7 @@ pub(crate) fn finish_stops(core: &mut Core, now: ClockTime) {
     }
 }
 
-/// Completes the stop of the engine: frees its buffers, decides whether the drain was complete, and tells the host.
+/// Completes the stop of the engine: frees its buffers, ends the last wait of a drain, and tells the host.
 fn finish(core: &mut Core) {
     // Clear the timers only now, because the sweep adds reminders and retries.
     *core.timers = Timers::default();
@@ -333,10 +331,9 @@ fn finish(core: &mut Core) {
     core.receiving.records = None;
     core.ends.forget_all();
     core.file_descriptors.stop();
-    // At the deadline, closes end without their confirmation, so records may be lost that no counter shows.
-    let is_late = core.host.leaving.is_some_and(|leaving| leaving.until <= core.watch.moment().now);
-    if is_late || lost_records(core) > core.host.lost_before_drain {
-        core.note_cut();
+    if let Some(Leaving { until, .. }) = core.host.leaving {
+        let lost = losses(core).since(core.host.lost_before_drain);
+        core.end_wait(WaitEnd::Stop { is_late: until <= core.watch.moment().now, lost });
     }
     core.host.left_by = core.host.leaving.take().map(|leaving| leaving.until);
     if let Some(unfinished) = core.host.undone.take() {
@@ -344,10 +341,12 @@ fn finish(core: &mut Core) {
     }
 }
 
-/// Returns how many records have arrived but not reached the host, or were published and dropped. A record that
-/// `keep_latest` has replaced by a newer one does not count.
-fn lost_records(core: &Core) -> u64 {
-    core.stats.counters.unhandled + core.io.dropped().saturating_sub(core.io.shared.replaced)
+/// Returns the engine's counts of losses. A record that `keep_latest` has replaced by a newer one does not count.
+fn losses(core: &Core) -> Losses {
+    Losses {
+        records: core.stats.counters.unhandled + core.io.dropped().saturating_sub(core.io.shared.replaced),
+        subscribers: core.io.cut_subscribers(),
+    }
 }
 
 /// Closes a socket that listens or publishes, and removes its accepted connections.
@@ -414,8 +413,8 @@ pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>)
     // Losses count from the start of a drain. A new deadline, or a change from relocating to draining, must not hide
     // them.
     if !before.is_leaving() {
-        core.host.is_drain_cut = false;
-        core.host.lost_before_drain = lost_records(core);
+        core.host.outcome = Outcome::Open;
+        core.host.lost_before_drain = losses(core);
     }
     for index in core.topologies.iter().map(|(index, _)| index).collect::<Vec<_>>() {
         drain::announce_state(core, index);
@@ -456,17 +455,8 @@ fn may_drain_subscribers(core: &Core) -> bool {
     core.host.leaving.is_some()
         && core.host.state != HostState::Stopped
         && draining::undrained(core).next().is_some()
-        && has_finished_calls(core)
+        && last_call::has_finished_calls(core)
         && !core.topologies.iter().any(|(index, _)| last_call::awaits_any(core, index))
-}
-
-/// Returns whether the host has finished the calls that it has got or made, and its accepted sessions have closed. A
-/// message is unfinished while the host has deferred confirming it to its sender.
-fn has_finished_calls(core: &Core) -> bool {
-    core.unfinished() == Unfinished::default()
-        && !core.sessions.has_accepted()
-        && !core.loopback.has_work()
-        && !core.topologies.iter().any(|(index, _)| confirmation::is_deferred_in(core, index))
 }
 
 /// Returns when a leaving host stops unless something changes: after the quiet time if its work is done, and otherwise
@@ -477,7 +467,7 @@ fn stops_at(core: &Core) -> Option<ClockTime> {
         return None;
     }
     // The handler of a queued event may still cause work.
-    let is_finished = core.events.is_empty() && has_finished_calls(core);
+    let is_finished = core.events.is_empty() && last_call::has_finished_calls(core);
     let quiet_at = quiet_since.plus(last_call::QUIET);
     // A time in the future only schedules a turn, which asks again. So the costly check for input can wait until then.
     let may_stop_early = is_finished && (quiet_at > core.watch.moment().now || !awaits_input(core));

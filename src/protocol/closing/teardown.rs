@@ -15,7 +15,6 @@
 use super::confirmed_close;
 use crate::flow::Control;
 use crate::io::{HANDSHAKE_TIMEOUT, KEEP_ALIVE_TIMEOUT, Linger};
-use crate::liveness::Silence;
 use crate::protocol::fanout::subscribing;
 use crate::protocol::handshake::{dialling, mesh, replacement, routes};
 use crate::protocol::lifecycle;
@@ -27,6 +26,7 @@ use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, PeerHandlers, Side};
 use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
+use crate::state::outcome::WaitEnd;
 use crate::state::peer::{Failure, FinalAccount, LostReason, PeerFacts};
 use crate::state::schedule::ITEMS_PER_STEP;
 use crate::wire::{HostState, Lane, RejectReason};
@@ -76,20 +76,8 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
         core.topologies.get_mut(topology).totals.unconfirmed += delivery.unconfirmed();
         let account = FinalAccount { delivery, confirmed, unhandled: core.unhandled(index) };
         core.stats.counters.unhandled += account.unhandled;
-
-        // Lost input makes the drain of this registration incomplete, and that of the host. Only `NoAnswer` says that
-        // the socket was read until empty, and without credit nothing tells how many records were left in it.
-        let is_unread = matches!(reason, LostReason::Silence(silence) if silence != Silence::NoAnswer);
-        let may_have_lost_input = account.unhandled > 0 || is_unread && !has_credit;
-        if may_have_lost_input {
-            core.note_loss(topology);
-        }
-        // The host's drain also covers our output. Without credit there are no confirmations to go by.
-        let is_verdict = matches!(reason, LostReason::Silence(_));
-        let may_have_lost_output = is_verdict || has_credit && delivery.pending > 0;
-        if may_have_lost_output {
-            core.note_cut();
-        }
+        let (unhandled, unconfirmed) = (account.unhandled, delivery.pending);
+        core.end_wait_in(topology, WaitEnd::Peer { reason, has_credit, unhandled, unconfirmed });
         let peer = PeerFacts { account: Some(account), ..PeerFacts::clone(&peer.0) }.into_peer();
         core.emit_end(index, HostEvent::Lost { peer, reason });
     }

@@ -1,4 +1,5 @@
-//! Raises `Event::CaughtUp` when the host has got all retained records that a publisher has for its filters.
+//! Finds the point in a publisher's stream from which it has the subscriber's filters, and has sent their retained
+//! records. Gap detection needs that point, and the host gets it as `Event::CaughtUp` if it has asked for that.
 //!
 //! Retained records look like new ones, so the subscriber needs a barrier to find their end. After a connect or a new
 //! filter, it sends an empty *change* of filters. The publisher acknowledges that with a *marker*, behind the retained
@@ -10,15 +11,18 @@
 //!
 //! A connection awaits one marker at a time, and the next one covers all filters that were added meanwhile. So adding
 //! 1,000 filters at once takes two round trips.
+//!
+//! Behind a ZeroMQ proxy, a marker proves nothing of the kind. The publisher takes the proxy for one subscriber, and so
+//! replays nothing for a filter that another subscriber has set before.
 
 use std::ops::Bound::{Excluded, Included};
 
 use crate::io::{Io, SocketId};
 use crate::state::Core;
-use crate::state::connection::subscription::Awaited;
+use crate::state::connection::subscription::{Awaited, Progress};
 use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
-use crate::wire::numbered::ChangeId;
+use crate::wire::numbered::{ChangeId, JOINING_FILTER};
 
 /// Tells a publisher that a change of filters begins, by subscribing to the reserved prefix of that change.
 pub(super) fn begin_change(io: &mut Io, socket: SocketId, change: ChangeId) {
@@ -37,23 +41,43 @@ pub(super) fn send_empty_change(core: &mut Core, index: ConnectionIx, change: Ch
     end_change(&mut core.io, socket.id, change);
 }
 
-/// Begins the first cycle at a publisher that has become ready, if the host has asked for `CaughtUp`.
+/// Opens the connection of a numbered subscriber, before its filters.
+///
+/// The first change finds out whether the publisher has markers. If so, one comes before all records. The reserved filter
+/// then promises the second change of [`begin`]. A publisher that knows neither takes them for filters, which cannot
+/// exceed its `filters_max` while no other is set.
+pub(super) fn join(core: &mut Core, index: ConnectionIx) {
+    send_empty_change(core, index, ChangeId::FIRST);
+    let Some(socket) = core.table.get(index).and_then(|it| core.table.socket(it.socket)) else { return };
+    core.io.add_filter(socket.id, &JOINING_FILTER);
+    core.io.remove_filter(socket.id, &JOINING_FILTER);
+}
+
+/// Begins the first cycle at a publisher that has become ready, by repeating the first change. That also tells the
+/// publisher that a drain would now wait for its stream, so that it may count this subscriber as a required one.
 pub(super) fn begin(core: &mut Core, index: ConnectionIx) {
-    let Some(connection) = core.table.get_mut(index) else { return };
-    let reports_caught_up =
-        core.topologies.subscribing(connection.topology).is_some_and(|it| it.added_filters.is_some());
-    if !reports_caught_up {
+    let Some(connection) = core.table.get(index) else { return };
+    let Some(state) = core.topologies.subscribing(connection.topology).filter(|it| it.channel.is_some())
+    else {
         return;
+    };
+    let (serial, reports_caught_up) = (state.serial, state.added_filters.is_some());
+    let is_proxy = core.table.socket(connection.socket).is_some_and(|it| core.io.has_xpub_peer(it.id));
+    let has_markers = connection.subscription.has_markers();
+    // A proxy may have withheld the first marker, and its publisher still waits for the promised change.
+    if has_markers || is_proxy {
+        send_empty_change(core, index, ChangeId::FIRST);
     }
-    if connection.subscription.has_markers() {
-        connection.subscription.progress = Some(Box::default());
-        ask(core, index);
-    } else if let Some(source) = connection.source.clone() {
+    let Some(connection) = core.table.get_mut(index) else { return };
+    if has_markers && !is_proxy {
+        let next = Some((serial, Awaited::Marker(ChangeId::FIRST)));
+        connection.subscription.progress = Some(Box::new(Progress { next, ..Progress::default() }));
+    } else if let Some(source) = connection.source.clone().filter(|_| reports_caught_up) {
         core.explain(index, HostEvent::CatchUpUnsupported(source));
     }
 }
 
-/// Asks for a marker, if none is under way and something is left to report.
+/// Asks for a marker, if none is under way and the last one has not covered all filters.
 pub(crate) fn ask(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
     let Some(state) = core.topologies.subscribing(connection.topology) else { return };
@@ -64,10 +88,9 @@ pub(crate) fn ask(core: &mut Core, index: ConnectionIx) {
     let subscription = &mut connection.subscription;
     let Some(progress) = &mut subscription.progress else { return };
     let Some(change) = &mut subscription.last_change else { return };
-    let Some(added) = &state.added_filters else { return };
-    let is_first_report = progress.reported == 0;
-    let has_unreported = is_first_report || added.range(progress.reported + 1..).next().is_some();
-    if has_unreported && progress.next.is_none() {
+    let is_first = progress.reported == 0;
+    let has_news = is_first || state.newest_filter > progress.reported || progress.is_resuming;
+    if has_news && progress.next.is_none() {
         *change = change.next();
         progress.next = Some((state.serial, Awaited::Marker(*change)));
         let change = *change;
@@ -86,11 +109,23 @@ pub(super) fn ask_again(core: &mut Core, index: ConnectionIx) {
 /// Handles the awaited marker. Ignores any other, such as an abandoned one or a drain's.
 pub(super) fn handle_marker(core: &mut Core, index: ConnectionIx, change: ChangeId) {
     let Some(connection) = core.table.get_mut(index) else { return };
-    let next = connection.subscription.progress.as_mut().and_then(|it| it.next.as_mut());
-    if let Some((_, awaited)) = next.filter(|(_, awaited)| *awaited == Awaited::Marker(change)) {
-        *awaited = Awaited::Delivery(connection.latest.as_ref().map_or(0, |it| it.end()));
-        report_if_delivered(core, index);
+    let Some(progress) = &mut connection.subscription.progress else { return };
+    let Some((serial, awaited)) = &mut progress.next else { return };
+    if *awaited != Awaited::Marker(change) {
+        return;
     }
+    *awaited = Awaited::Delivery(connection.latest.as_ref().map_or(0, |it| it.end()));
+    let was_resuming = std::mem::take(&mut progress.is_resuming);
+    let state = core.topologies.subscribing(connection.topology);
+    if let Some(topics) =
+        state.zip(connection.run).and_then(|(state, run)| state.topics_on(run, connection.id))
+    {
+        topics.note_confirmed(*serial);
+        if was_resuming {
+            topics.note_resumed();
+        }
+    }
+    report_if_delivered(core, index);
 }
 
 /// Queues the events for a marker, once the host has got all records before it.
@@ -101,16 +136,15 @@ pub(crate) fn report_if_delivered(core: &mut Core, index: ConnectionIx) {
     progress.next = None;
     let before = std::mem::replace(&mut progress.reported, serial);
     let added = core.topologies.subscribing(connection.topology).and_then(|it| it.added_filters.as_ref());
-    let Some(added) = added else { return };
-    let Some(source) = &connection.source else { return };
-    for (_, filter) in added.range((Excluded(before), Included(serial))) {
-        core.events.push(HostEvent::CaughtUp { source: source.clone(), filter: Some(filter.clone()) });
+    if let (Some(added), Some(source), Some(run)) = (added, &connection.source, connection.run) {
+        let filters =
+            added.range((Excluded(before), Included(serial))).map(|(_, filter)| Some(filter.clone()));
+        // The first report also has an event for the connect, which stands for all filters.
+        for filter in filters.chain((before == 0).then_some(None)) {
+            core.events.push(HostEvent::CaughtUp { source: source.clone(), filter, run });
+        }
+        core.rotation.await_event(connection.account, core.events.last());
     }
-    // The first report also has an event for the connect, which stands for all filters.
-    if before == 0 {
-        core.events.push(HostEvent::CaughtUp { source: source.clone(), filter: None });
-    }
-    core.rotation.await_event(connection.account, core.events.last());
     ask(core, index);
 }
 

@@ -11,8 +11,8 @@
 //!
 //! 1. The engine reads the backlog into memory, until the stream is quiet or up to 700 ms have passed. This comes first
 //!    because cancelling the filters can destroy unread records in two ways, which the subscriber cannot foresee. A
-//!    closed publisher's kernel answers with a reset. And a running one without markers ends its replay of retained
-//!    records.
+//!    closed publisher's kernel answers with a reset. And an older one ends its replay of retained records. The stage
+//!    also lasts while the host has unfinished calls, which may depend on the feed.
 //! 2. The engine cancels the host's filters on the wire. They stay in force locally, or the backlog would be discarded.
 //!    The filter for the publisher's heartbeat, the *beacon*, stays at both ends, or the publisher would be declared
 //!    dead.
@@ -21,7 +21,13 @@
 //!    end. The cancel does not restart that time, so an idle stream is done after 200 ms in all.
 //! 4. A marker can overtake records that wait under `keep_latest`. `Delivering` lasts until the host has got them.
 //!
-//! If the deadline or the end of the connection cuts this short, `Core::note_cut` marks the host's drain as incomplete.
+//! When the connection ends, [`note_end`] reports how far the stream has come, and `state/outcome.rs` judges that.
+//!
+//! # Taking a drain back
+//!
+//! The host wants a stream back if it resumes, or if new calls keep its engine running beyond `Done`. After the cancel,
+//! it has then missed records, and must be told. A numbered subscriber sets its filters again, and the sequence numbers
+//! show the gaps. A classic one has only the sign of a reconnect. So it finishes the drain, and dials anew.
 //!
 //! A *numbered* publisher sends sequence numbers, the id of its *run*, and regular *counts* of each topic's records,
 //! from which a subscriber detects gaps. A *classic* one sends only records and beacons, and a plain ZeroMQ PUB socket
@@ -32,12 +38,14 @@ use std::time::Duration;
 use super::catching_up;
 use crate::clock::WatchTime;
 use crate::io::SocketId;
-use crate::protocol::last_call::{QUIET, REVIEW_INTERVAL};
+use crate::protocol::last_call::{self, QUIET, REVIEW_INTERVAL};
+use crate::protocol::lifecycle;
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::connection::ending::End;
 use crate::state::connection::subscription::{DrainStage, StreamDrain};
 use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::state::outcome::{StreamPosition, WaitEnd};
 use crate::state::peer::LostReason;
 use crate::state::schedule::{DueReason, Need};
 use crate::state::topology::TopologyEnd;
@@ -83,21 +91,17 @@ pub(crate) fn awaits_any(core: &Core, index: TopologyIx) -> bool {
         let is_ready = connection.source.is_some();
         is_ready || connection.subscription.has_markers() || !core.rotation.is_empty(connection.account)
     };
-    !has_begun || streams.any(has_sent)
+    !has_begun || streams.any(|it| has_sent(it) && !it.subscription.is_delivered())
 }
 
 /// Begins or aborts the drain of a connection, to match its subscriber. Returns whether that has changed anything.
 pub(crate) fn follow(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(connection) = core.table.get(index).filter(|it| !it.awaits_sweep()) else { return false };
     let Some(state) = core.topologies.subscribing(connection.topology) else { return false };
-    let should_drain = state.drain.is_some();
-    if should_drain == connection.subscription.drain.is_some() {
-        return false;
-    }
-    if should_drain {
-        begin_stream(core, index);
-    } else {
-        resume_stream(core, index);
+    match (state.drain.is_some(), &connection.subscription.drain) {
+        (true, None) => begin_stream(core, index),
+        (false, Some(drain)) if !drain.must_reconnect => resume_stream(core, index),
+        _ => return false,
     }
     true
 }
@@ -112,6 +116,7 @@ fn begin_stream(core: &mut Core, index: ConnectionIx) {
         review_at,
         watermark: None,
         quiet_since: now,
+        must_reconnect: false,
     }));
     core.ends.streams.insert(connection, review_at);
     // Reading ahead goes on after the cancel, so that a slow handler here does not make a closing publisher miss its
@@ -125,27 +130,27 @@ fn read_ahead_time(core: &Core) -> Duration {
     (time_left / 4).clamp(QUIET, READ_AHEAD_TIME_MAX)
 }
 
-/// Aborts the drain of a connection, and sets the filters again if they were cancelled.
+/// Takes the drain of a connection back, or makes a classic stream reconnect at its end.
 fn resume_stream(core: &mut Core, index: ConnectionIx) {
     let socket = socket_of(core, index);
     let Some(connection) = core.table.get_mut(index) else { return };
+    let Some(state) = core.topologies.subscribing(connection.topology) else { return };
     let was_cancelled = connection.subscription.is_cancelled();
-    // A plain PUB socket has no beacons, so the cancel has silenced it. Its liveness deadline restarts now.
-    if connection.is_silenced() {
-        if let Some(key) = connection.check {
-            core.liveness.heard(key, &core.watch.moment());
-        }
+    if let Some(drain) =
+        connection.subscription.drain.as_mut().filter(|_| was_cancelled && state.channel.is_none())
+    {
+        drain.must_reconnect = true;
+        return schedule_review(core, index, core.watch.moment().watched);
     }
     let Some(drain) = connection.subscription.drain.take() else { return };
     core.ends.streams.remove(connection, drain.review_at);
     core.rotation.set_read_ahead(connection.account, false);
-    if !was_cancelled {
-        return;
-    }
-    let Some(socket) = socket else { return };
-    let Some(state) = core.topologies.subscribing(connection.topology) else { return };
+    let Some(socket) = socket.filter(|_| was_cancelled) else { return };
     for filter in state.filters.iter() {
         core.io.add_filter(socket, filter);
+    }
+    if let Some(progress) = &mut connection.subscription.progress {
+        progress.is_resuming = true;
     }
     catching_up::ask_again(core, index);
 }
@@ -161,30 +166,39 @@ pub(crate) fn step(core: &mut Core) {
     let now = core.watch.moment().watched;
     let Some(id) = core.ends.streams.due(now) else { return };
     let index = id.index();
+    let was_delivered =
+        core.table.get(index).is_some_and(|it| it.is_live() && it.subscription.is_delivered());
+    // This stream was done a quiet period ago, and the host has begun calls since its cancel. They may need the feed.
+    if was_delivered && !last_call::has_finished_calls(core) {
+        resume_stream(core, index);
+        follow(core, index);
+    }
     while let Some(stage) = advance(core, index, now) {
         if let Some(drain) = core.table.get_mut(index).and_then(|it| it.subscription.drain.as_mut()) {
             drain.stage = stage;
             drain.watermark = None;
         }
     }
-    schedule_review(core, index, now.plus(REVIEW_INTERVAL));
+    let drain = core.table.get(index).and_then(|it| it.subscription.drain.as_ref());
+    match drain.map(|it| (it.stage, it.must_reconnect)) {
+        Some((DrainStage::Done, true)) => lifecycle::end(core, index, End::Lost(LostReason::Closed)),
+        Some((DrainStage::Done, false)) => schedule_review(core, index, now.plus(QUIET)),
+        _ => schedule_review(core, index, now.plus(REVIEW_INTERVAL)),
+    }
 }
 
-/// Sets the next review of a stream. One that is done leaves the list instead, so the drain no longer waits for it.
 fn schedule_review(core: &mut Core, index: ConnectionIx, at: WatchTime) {
     let Some(connection) = core.table.get_mut(index).filter(|it| !it.awaits_sweep()) else { return };
     let Some(drain) = &mut connection.subscription.drain else { return };
-    let is_done = drain.stage == DrainStage::Done;
     let before = std::mem::replace(&mut drain.review_at, at);
     core.ends.streams.remove(connection, before);
-    if !is_done {
-        core.ends.streams.insert(connection, at);
-    }
+    core.ends.streams.insert(connection, at);
 }
 
 /// Ends the present stage of a stream if that is possible, and returns the next one.
 fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<DrainStage> {
     let socket = socket_of(core, index)?;
+    let has_finished_calls = last_call::has_finished_calls(core);
     // Only a ready publisher has shown whether it has markers. One that has disconnected stays in its stage, even in
     // `Delivering`: it is read until its connection ends, and `note_end` then judges the stream.
     let connection = core.table.get_mut(index).filter(|it| it.is_live())?;
@@ -196,7 +210,7 @@ fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<Drain
     let seems_quiet =
         now >= drain.quiet_since.plus(QUIET) && !has_backlog && !core.io.is_within_record(socket);
     let is_due = match drain.stage {
-        DrainStage::ReadingAhead { until } => seems_quiet || now >= until,
+        DrainStage::ReadingAhead { until } => has_finished_calls && (seems_quiet || now >= until),
         DrainStage::AwaitingQuiet => seems_quiet,
         DrainStage::Delivering => return (!has_backlog).then_some(DrainStage::Done),
         // Only `handle_marker` ends the wait for a marker.
@@ -212,6 +226,7 @@ fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<Drain
         return None;
     }
     if drain.stage == DrainStage::AwaitingQuiet {
+        core.end_wait(WaitEnd::Quiet);
         Some(DrainStage::Done)
     } else {
         cancel(core, index, socket)
@@ -221,18 +236,31 @@ fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<Drain
 /// Cancels the host's filters at one publisher. Returns the stage that waits for the end of its stream.
 fn cancel(core: &mut Core, index: ConnectionIx, socket: SocketId) -> Option<DrainStage> {
     let connection = core.table.get_mut(index)?;
+    let state = core.topologies.subscribing(connection.topology)?;
     let subscription = &mut connection.subscription;
-    // `last_change` is set only if the publisher has markers. The cancels are then bracketed as one change, which it
-    // acknowledges.
+    // `last_change` is set only if the publisher has markers.
     subscription.last_change = subscription.last_change.map(ChangeId::next);
-    if let Some(change) = subscription.last_change {
+    // Within a change, a cancel leaves the retained records that are still due. A classic publisher cannot show whether
+    // it knows changes, and an older one takes the change for one more filter. So the beacon's filter makes room for it
+    // under `filters_max`, until the first of the host's filters has gone.
+    let is_classic = state.channel.is_none() && !state.filters.is_empty();
+    let change = subscription.last_change.or(is_classic.then_some(ChangeId::FIRST));
+    if is_classic {
+        core.io.remove_filter(socket, &RESERVED_TOPIC);
+    }
+    if let Some(change) = change {
         catching_up::begin_change(&mut core.io, socket, change);
     }
-    for filter in core.topologies.subscribing(connection.topology)?.filters.iter() {
+    for (position, filter) in state.filters.iter().enumerate() {
         core.io.remove_filter(socket, filter);
+        if is_classic && position == 0 {
+            core.io.add_filter(socket, &RESERVED_TOPIC);
+        }
     }
-    if let Some(change) = subscription.last_change {
+    if let Some(change) = change {
         catching_up::end_change(&mut core.io, socket, change);
+    }
+    if subscription.has_markers() {
         return Some(DrainStage::AwaitingMarker);
     }
     Some(DrainStage::AwaitingQuiet)
@@ -254,7 +282,9 @@ pub(super) fn note_frame(drain: &mut StreamDrain, topic: &[u8], now: WatchTime) 
 /// Ends a stream at the marker for its cancel. A connection's first marker only shows that its publisher has markers.
 #[cold]
 pub(super) fn handle_marker(core: &mut Core, index: ConnectionIx, marker: Marker) {
-    let Some(Connection { subscription, source, .. }) = core.table.get_mut(index) else { return };
+    let Some(Connection { subscription, source, topology, run, id, .. }) = core.table.get_mut(index) else {
+        return;
+    };
     // The first marker must come before the publisher is ready. A later one may be another subscriber's, which a proxy
     // has passed on, and the drain would then wait for a marker that never comes.
     if source.is_none() {
@@ -269,35 +299,32 @@ pub(super) fn handle_marker(core: &mut Core, index: ConnectionIx, marker: Marker
     drain.stage = DrainStage::Delivering;
     // Later counts include records from after the cancel, so they are ignored. No `Gap` will thus report the
     // publisher's latest drops. Nor will one report what this connection has skipped while another led to the same
-    // publisher, if no counts have come since it took over (`lacks_counts`).
-    let has_loss = marker.has_loss || subscription.lacks_counts;
+    // publisher (`lacks_counts`), or what an earlier drain has skipped, unless counts or records have shown that since.
+    let topics =
+        core.topologies.subscribing(*topology).zip(*run).and_then(|(it, run)| it.topics_on(run, *id));
+    let is_resuming = subscription.progress.as_ref().is_some_and(|it| it.is_resuming);
+    let has_unchecked = topics.is_some_and(|it| is_resuming || it.has_unchecked());
+    let has_loss = marker.has_loss || subscription.lacks_counts || has_unchecked;
     schedule_review(core, index, core.watch.moment().watched);
-    if has_loss {
-        core.note_cut();
-    }
+    core.end_wait(WaitEnd::Marker { has_loss });
 }
 
-/// Notes the end of a ready publisher's connection. The drain is incomplete if that has cut the stream short. Outside a
-/// drain, `Core::note_cut` does nothing.
-pub(super) fn note_end(core: &mut Core, index: ConnectionIx, end: End) {
+/// Reports how far the stream of a ready publisher had come at the end of its connection.
+pub(super) fn note_end(core: &mut Core, index: ConnectionIx, reason: LostReason) {
     let Some(connection) = core.table.get(index) else { return };
     let subscription = &connection.subscription;
-    let is_complete = match end {
-        _ if subscription.drain.as_ref().is_some_and(|it| it.stage == DrainStage::Done) => true,
-        // A numbered publisher's stop notice follows its last record.
-        End::Lost(LostReason::Orderly) => true,
-        // So does its marker.
-        End::Lost(LostReason::Transport) if subscription.has_ended() => {
-            !core.rotation.has_held(connection.account) && !connection.has_latest()
-        }
-        // A classic publisher, which has no run, can only close by disconnecting. But after the cancel, this may be a
-        // reset that the cancel has caused.
-        End::Lost(LostReason::Transport) => connection.run.is_none() && !subscription.is_cancelled(),
-        _ => false,
+    // A connection that is half-closed stays in `Delivering` while its last records reach the host.
+    let has_backlog = core.rotation.has_held(connection.account) || connection.has_latest();
+    let stream = if subscription.is_delivered() || subscription.has_ended() && !has_backlog {
+        StreamPosition::Delivered
+    } else if subscription.is_cancelled() {
+        StreamPosition::Cancelled
+    } else if connection.run.is_some() {
+        StreamPosition::LiveNumbered
+    } else {
+        StreamPosition::LiveClassic
     };
-    if !is_complete {
-        core.note_cut();
-    }
+    core.end_wait(WaitEnd::Publisher { reason, stream });
 }
 
 fn socket_of(core: &Core, index: ConnectionIx) -> Option<SocketId> {

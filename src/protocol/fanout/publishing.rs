@@ -94,7 +94,8 @@ pub(crate) fn publish(
     let (mut sender, numbers) = Sender::of(io, table, *socket, state);
     let contents = Contents { records: 1, is_lossless: when_full == WhenFull::Refuse, is_stop: false };
     if contents.is_lossless {
-        sender.check_room(topic)?;
+        let has_unstaged = numbers.as_ref().is_some_and(|numbers| numbers.enveloped.is_lossless);
+        sender.check_room(topic, has_unstaged.into())?;
     }
     match numbers {
         None => sender.send(topic, parts, contents)?,
@@ -388,10 +389,11 @@ impl<'a> Sender<'a> {
         *self.frames = self.refresh_every;
     }
 
+    /// Fails unless a message that must not be dropped can be sent, behind `unstaged` such messages in the open envelope.
     #[inline]
-    fn check_room(&mut self, topic: &[u8]) -> Result<(), SendError> {
+    fn check_room(&mut self, topic: &[u8], unstaged: usize) -> Result<(), SendError> {
         let socket = self.table.socket(self.socket).ok_or(LOST)?.id;
-        match self.io.check_room(socket, topic) {
+        match self.io.check_room(socket, topic, unstaged) {
             Some(true) => Ok(()),
             Some(false) => Err(SendError::WouldBlock),
             None => Err(SendError::NeedsDirect),

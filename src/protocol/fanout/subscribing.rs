@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 use super::{catching_up, draining, standby};
 use crate::io::{Inbound, Reading, Received, Records, SocketId};
+use crate::protocol::transfer::pressure;
 use crate::protocol::{hints, lifecycle};
 use crate::rotation::AccountKey;
 use crate::state::Core;
@@ -33,13 +34,14 @@ use crate::state::connection::latest::{Latest, Waiting};
 use crate::state::connection::phase::Phase;
 use crate::state::events::HostEvent;
 use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::state::outcome::WaitEnd;
 use crate::state::peer::{Failure, LostReason, PublisherInfo};
 use crate::state::table::Table;
 use crate::state::topology::Topology;
 use crate::state::topology::TopologyEnd;
-use crate::state::topology::subscribing::Gap;
+use crate::state::topology::gaps::Gap;
 use crate::wire::RejectReason;
-use crate::wire::numbered::{self, ChangeId, Content, ENVELOPE_BYTES_MAX, EnvelopeError, STATUS_TOPIC};
+use crate::wire::numbered::{self, Content, ENVELOPE_BYTES_MAX, EnvelopeError, STATUS_TOPIC};
 use crate::wire::{FanoutRecord, HostState, RESERVED_TOPIC, classify};
 
 /// The most reads from the socket of an ended connection, whose publisher may go on sending. With more, the step that
@@ -67,10 +69,7 @@ pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
     connection.latest = state.latest_frames.map(|frames| Box::new(Latest::new(frames)));
     let Connection { socket, topology, .. } = *connection;
     if state.channel.is_some() {
-        // This finds out whether the publisher acknowledges changes of filters with *markers*. If so, one comes before
-        // all records. Any other publisher takes the change for a filter, which cannot exceed its `filters_max` while
-        // no other is set.
-        catching_up::send_empty_change(core, index, ChangeId::FIRST);
+        catching_up::join(core, index);
     }
     let Some(socket) = core.table.socket(socket) else { return };
     let Some(state) = core.topologies.subscribing(topology) else { return };
@@ -78,7 +77,8 @@ pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
         core.io.add_filter(socket.id, filter);
     }
     core.io.add_filter(socket.id, &RESERVED_TOPIC);
-    // The subscriber may be draining already.
+    // The subscriber may be paused or draining already.
+    pressure::follow(core, index);
     draining::follow(core, index);
 }
 
@@ -233,7 +233,7 @@ fn handle_envelope(
     match content {
         Content::Records { topic, first, count } => {
             let last = first + u64::from(count);
-            let (is_new, gap) = state.records(run_index, topic, name, first..last);
+            let (is_new, gap) = state.note_records(run_index, topic, name, first..last);
             if let Some(gap) = gap {
                 report(gap);
             }
@@ -241,14 +241,8 @@ fn handle_envelope(
         }
         // After a drain has found the end of the stream, counts include records that the host no longer wants.
         Content::Counts { topic, counts } if !connection.subscription.has_ended() => {
-            let counts =
-                counts.chunks_exact(8).filter_map(|bytes| bytes.try_into().ok().map(u64::from_be_bytes));
-            state.runs[run_index].note_starts(topic as usize, counts.clone());
-            for (topic, count) in (topic as usize..).zip(counts) {
-                if let Some(gap) = state.runs[run_index].count(topic, count, &state.filters) {
-                    report(gap);
-                }
-            }
+            let counts = counts.chunks_exact(8).map(|bytes| bytes.try_into().map_or(0, u64::from_be_bytes));
+            state.runs[run_index].topics.note_counts(topic as usize, counts, report);
             table.get_mut(index)?.subscription.lacks_counts = false;
         }
         Content::Counts { .. } | Content::Stopped | Content::Marker(_) => {}
@@ -436,7 +430,9 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     let Some(&Connection { account, socket, run, source: Some(_), .. }) = core.table.get(index) else {
         return;
     };
-    draining::note_end(core, index, how);
+    // A publisher that was ready can only be lost.
+    let End::Lost(reason) = how else { return core.end_wait(WaitEnd::Interrupted) };
+    draining::note_end(core, index, reason);
     // A classic channel reports no gaps, so its socket is not worth reading.
     let socket = if run.is_some() { core.table.socket(socket).map(|entry| entry.id) } else { None };
     let undelivered = Undelivered { account, socket, reads_left: FINAL_READS_MAX };
@@ -447,7 +443,7 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
         report_dropped(core, index, record.content().head, 1);
     }
     let source = core.table.get_mut(index).and_then(|connection| connection.source.take());
-    if let (Some(source), End::Lost(reason)) = (source, how) {
+    if let Some(source) = source {
         core.count_lost(index, reason);
         core.emit_end(index, HostEvent::PublisherLost { source, reason });
     }

@@ -32,6 +32,7 @@ use crate::state::connection::ending::{Ending, LastProbe};
 use crate::state::connection::phase::Phase;
 use crate::state::connection::{Connection, Side};
 use crate::state::ids::ConnectionIx;
+use crate::state::outcome::WaitEnd;
 use crate::state::peer::{Failure, LostReason};
 use crate::state::stats::totals::{DECLINED, REPLIED};
 use crate::state::topology::Topologies;
@@ -447,7 +448,7 @@ fn refuse_work(core: &mut Core, owner: ConnectionIx, state: HostState, record: R
     core.stats.counters.work_refused += 1;
     if record.is_message() {
         let topology = connection.topology;
-        core.note_loss(topology);
+        core.end_wait_in(topology, WaitEnd::MessageRefused);
     }
     if let Some((correlation, ..)) = record.request() {
         let reason =

@@ -26,6 +26,7 @@ use crate::rotation::Rotation;
 use crate::state::Core;
 use crate::state::dial::backoff::{Backoff, STABLE_AFTER};
 use crate::state::events::{HostEvent, SessionNews, Unanswered};
+use crate::state::outcome::{Loss, WaitEnd};
 use crate::state::session_view::{Session, SessionEnd};
 use crate::state::sessions::{IN_FLIGHT_BYTES_MAX, InputEnd, Limits, Linger, Open, Role, SessionLink, Stage};
 use crate::wire::HostState;
@@ -120,8 +121,8 @@ fn close_as(
 
     // Loss is judged by the real cause. But after a drain's notice, the host is told that the drain has ended the
     // session, unless the host has closed the session itself, which includes `close_untrusted`.
-    let is_cut = may_lack_packets(link, end);
-    group.is_drain_cut |= is_cut && group.is_draining;
+    let wait_end = WaitEnd::Session { end, is_reset: link.stream.is_reset() };
+    group.is_drain_cut |= group.is_draining && wait_end.loss() != Loss::None;
     if has_drain_notice && !matches!(end, SessionEnd::Closed(_) | SessionEnd::Untrusted) {
         end = if session.is_dialled { SessionEnd::Stopped } else { SessionEnd::Drained };
         text = "".into();
@@ -138,9 +139,7 @@ fn close_as(
         let at = redial_time(backoff, end, opened_at, now);
         core.sessions.wake_group(group_key, at);
     }
-    if is_cut {
-        core.note_cut();
-    }
+    core.end_wait(wait_end);
     // If this session has sent no request, those under its index belong to an earlier session in the same slot.
     if has_sent_request {
         end_first_requests(core, key);
@@ -192,17 +191,6 @@ fn end_first_requests(core: &mut Core, key: Key) {
     for _ in 0..REQUESTS_AT_ONCE_MAX {
         let Some(ended) = end_request(core, key) else { break };
         core.emit(ended);
-    }
-}
-
-/// Returns whether a session that ends for this cause may have lost incoming packets. Only the peer's graceful close
-/// proves that all have arrived: at a reset, its kernel may have discarded some. The host's own close does not count as
-/// a loss.
-fn may_lack_packets(link: &SessionLink, end: SessionEnd) -> bool {
-    match end {
-        SessionEnd::PeerClosed(_) | SessionEnd::Closed(_) => false,
-        SessionEnd::Disconnected => link.stream.is_reset(),
-        _ => true,
     }
 }
 

@@ -4,14 +4,20 @@
 //! or greeting has withheld credit is flagged `owed_credit`. It must get a grant after the pause: its sender may have
 //! no credit left, and then no traffic would cause one.
 //!
+//! A subscriber has no credit to withhold. Only its own pressure pauses it, and its sockets are then not read at all, so
+//! that TCP holds its publishers back. Their beacons stay unread too, so such a pause is no watched time.
+//!
 //! There can be thousands of connections, so [`set`] only begins a scan, which calls [`follow`] for each in steps.
 
 use smallvec::SmallVec;
 
 use super::credit;
+use crate::clock::WATCH_STEP;
+use crate::liveness::PEER_DEADLINE;
 use crate::logs::About;
 use crate::state::Core;
 use crate::state::connection::Connection;
+use crate::state::connection::subscription::Pause;
 use crate::state::events::Pressure;
 use crate::state::ids::{ConnectionIx, SocketIx, TopologyIx};
 use crate::state::table::Traffic;
@@ -42,8 +48,13 @@ pub(crate) fn set(core: &mut Core, topology: Option<TopologyIx>, pressure: Press
 /// Pauses or resumes a connection, as its topology demands.
 pub(crate) fn follow(core: &mut Core, index: ConnectionIx) {
     let Some(&Connection { socket, topology, .. }) = core.table.get(index) else { return };
-    follow_socket(core, socket, topology);
-    if core.is_paused(topology) {
+    let is_paused = if core.topologies.subscribing(topology).is_some() {
+        follow_subscriber(core, index)
+    } else {
+        follow_socket(core, socket, topology);
+        core.is_paused(topology)
+    };
+    if is_paused {
         return;
     }
     let Some(connection) = core.table.get_mut(index) else { return };
@@ -57,7 +68,30 @@ pub(crate) fn follow(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-/// Pauses or resumes a socket in the rotation. Completion lanes and published records are never paused.
+/// Stops or resumes reading from a publisher, as its subscriber demands. Returns whether the connection is paused.
+fn follow_subscriber(core: &mut Core, index: ConnectionIx) -> bool {
+    let Core { table, topologies, rotation, liveness, watch, .. } = core;
+    let moment = watch.moment();
+    let Some(key) = table.get(index).and_then(|it| table.socket(it.socket)).map(|it| it.key) else {
+        return false;
+    };
+    let Some(Connection { subscription, topology, check, .. }) = table.get_mut(index) else { return false };
+    if topologies.get(*topology).pressure == Pressure::Paused {
+        rotation.stop_reading(key);
+        let time_left =
+            check.and_then(|it| liveness.standing(it, &moment)).map_or(PEER_DEADLINE, |it| it.left);
+        subscription.pause.get_or_insert(Pause { since: moment.watched, time_left });
+        return true;
+    }
+    let Some(pause) = subscription.pause.take() else { return false };
+    rotation.resume(key);
+    if let Some(check) = check.filter(|_| pause.is_unwatched(moment.watched)) {
+        liveness.set_time_left(check, pause.time_left.saturating_sub(WATCH_STEP), &moment);
+    }
+    false
+}
+
+/// Pauses or resumes a socket in the rotation. Completion lanes are never paused.
 fn follow_socket(core: &mut Core, socket: SocketIx, topology: TopologyIx) {
     let Some(socket) = core.table.socket(socket).filter(|it| it.traffic == Traffic::Application) else {
         return;

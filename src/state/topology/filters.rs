@@ -36,9 +36,17 @@ impl Filters {
         self.0.keys().map(Vec::as_slice)
     }
 
-    /// Returns whether a topic begins with a prefix that is older than this serial.
-    pub(crate) fn fit_before(&self, topic: &[u8], serial: u64) -> bool {
-        (0..=topic.len()).any(|length| self.0.get(&topic[..length]).is_some_and(|added| *added < serial))
+    /// Returns the serial of the oldest prefix with which a topic begins.
+    pub(crate) fn oldest_match(&self, topic: &[u8]) -> Option<u64> {
+        if self.0.len() <= FEW {
+            return self
+                .0
+                .iter()
+                .filter(|(prefix, _)| topic.starts_with(prefix))
+                .map(|(_, added)| *added)
+                .min();
+        }
+        (0..=topic.len()).filter_map(|length| self.0.get(&topic[..length]).copied()).min()
     }
 
     /// Returns whether a topic begins with one of the prefixes.
@@ -79,7 +87,8 @@ mod tests {
         #[test]
         fn a_topic_matches_if_it_begins_with_any_filter(prefixes in vec(text(), 0..12), topic in text()) {
             let expected = prefixes.iter().any(|prefix| topic.starts_with(prefix));
-            prop_assert_eq!(Filters::new(prefixes).fit(&topic), expected);
+            let filters = Filters::new(prefixes);
+            prop_assert_eq!((filters.fit(&topic), filters.oldest_match(&topic).is_some()), (expected, expected));
         }
 
         #[test]

@@ -2,6 +2,7 @@
 
 pub(crate) mod allowed;
 pub(crate) mod filters;
+pub(crate) mod gaps;
 pub(crate) mod handover;
 pub(crate) mod members;
 pub(crate) mod publishing;

@@ -1,24 +1,29 @@
-//! The state of a subscriber: its filters, and on a numbered channel the next number of each topic.
+//! The state of a subscriber: its filters, and on a numbered channel the *runs* (lifetimes) of its publishers. `gaps.rs`
+//! follows the topics of each run.
+//!
+//! Dials, added filters and removed filters draw *serials* from one counter, which tells their order.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound::{Included, Unbounded};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::filters::Filters;
+use super::gaps::{Gap, Interest, Topics};
 use crate::clock::WatchTime;
 use crate::collections::worklist::ScanEnd;
 use crate::state::peer::ConnectionId;
-use crate::wire::numbered::COUNTS_MAX;
 
 /// The most runs without a connection whose numbers are kept for a reconnect.
 const ABSENT_RUNS_MAX: usize = 64;
-/// A second path to a publisher takes over if the first has brought nothing for this watched time.
+/// A second path to a publisher takes over if the first has brought nothing for this watched time. A working path brings
+/// a beacon every 5 s, so with less, the paths of a quiet channel would keep changing roles. With more, records would be
+/// ignored for longer.
 const PATH_TIMEOUT: Duration = Duration::from_secs(6);
-/// After this many counts, a change of filters has reached the publisher.
-const COUNTS_IN_DOUBT: u8 = 2;
-/// How many removed filters are remembered, and for how long, for topics whose first record is still on its way.
+/// How many removed filters are remembered.
 const REMOVED_MAX: usize = 256;
+/// How long a removed filter is remembered, for topics whose first record was on its way at the removal. With less, such
+/// a record behind a long backlog could lead to a false gap. With more, new topics would expect a jump for longer.
 const REMOVED_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -28,8 +33,12 @@ pub(crate) struct Subscribing {
     pub(crate) frames_max: u32,
     /// If the host gets only the newest record of each topic: how many may wait.
     pub(crate) latest_frames: Option<u32>,
-    /// Counts dials and added filters, to tell their order.
+    /// Whether the host may pause it.
+    pub(crate) has_backpressure: bool,
+    /// The last serial that was drawn.
     pub(crate) serial: u64,
+    /// The serial of the filter that was added last.
+    pub(crate) newest_filter: u64,
     /// If the host has asked for `CaughtUp`: the filters that it has added since the registration, by their serials.
     pub(crate) added_filters: Option<BTreeMap<u64, Arc<[u8]>>>,
     /// The number that stands for the channel, if it is numbered.
@@ -39,9 +48,17 @@ pub(crate) struct Subscribing {
     /// How many filters were removed.
     pub(crate) removals: u64,
     /// The last of them, the oldest first.
-    pub(crate) removed: VecDeque<(WatchTime, Box<[u8]>)>,
+    pub(crate) removed: VecDeque<RemovedFilter>,
     /// Set while the subscriber drains: where the scan has begun that on all connections.
     pub(crate) drain: Option<ScanEnd>,
+}
+
+#[derive(Debug)]
+pub(crate) struct RemovedFilter {
+    prefix: Box<[u8]>,
+    /// The serials of its addition and its removal.
+    in_force: Range<u64>,
+    removed_at: WatchTime,
 }
 
 /// One run of a publisher.
@@ -54,28 +71,8 @@ pub(crate) struct Run {
     heard_at: WatchTime,
     /// The serial of its first connection. The publisher knew all older filters before it sent any count.
     first_serial: u64,
-    /// The first count of each topic, or `u64::MAX`. If the list `is_whole`, all further topics have begun since.
-    starts: Vec<u64>,
-    is_whole: bool,
-    topics: Vec<Option<Topic>>,
-    /// The index of each topic that has arrived, so that a filter finds its topics.
-    indexes: BTreeMap<Arc<[u8]>, u32>,
+    pub(crate) topics: Topics,
 }
-
-#[derive(Debug)]
-struct Topic {
-    name: Arc<[u8]>,
-    next: u64,
-    /// How many jumps of the numbers removed filters may still explain: one for each removal.
-    allowed_jumps: u32,
-    /// For how many more counts they may, once a filter matches again.
-    doubt: u8,
-    /// Whether the host has missed the last record, or has removed its filter since. It then wants a retained copy.
-    lacks_last: bool,
-}
-
-/// Records of a topic that never arrived.
-pub(crate) type Gap = (Arc<[u8]>, u64);
 
 impl Subscribing {
     pub(crate) fn next_serial(&mut self) -> u64 {
@@ -83,8 +80,8 @@ impl Subscribing {
         self.serial
     }
 
-    /// Returns the place of a run, unless its records count on another connection. Also returns the connection on
-    /// which they have counted until now.
+    /// Returns the index of a run in `runs`, unless its records count on another connection. Also returns the connection
+    /// on which they have counted until now.
     #[inline]
     pub(crate) fn run_on(
         &mut self,
@@ -93,16 +90,11 @@ impl Subscribing {
         now: WatchTime,
         is_up: impl Fn(ConnectionId) -> bool,
     ) -> Option<(usize, ConnectionId)> {
-        let at = self.runs.binary_search_by_key(&id, |run| run.id).unwrap_or_else(|_| {
-            let absent = || self.runs.iter().enumerate().filter(|(_, run)| !is_up(run.path));
-            if let Some((at, _)) =
-                absent().min_by_key(|(_, run)| run.heard_at).filter(|_| absent().count() >= ABSENT_RUNS_MAX)
-            {
-                self.runs.remove(at);
-            }
-            let at = self.runs.partition_point(|run| run.id < id);
-            self.runs.insert(at, Run::new(id, (path, serial), now));
-            at
+        let at = self.index_of(id).unwrap_or_else(|| {
+            self.add_run(
+                Run { id, path, heard_at: now, first_serial: serial, topics: Topics::default() },
+                &is_up,
+            )
         });
         let run = &mut self.runs[at];
         if run.path != path && is_up(run.path) && now.since(run.heard_at) < PATH_TIMEOUT {
@@ -112,34 +104,50 @@ impl Subscribing {
         Some((at, std::mem::replace(&mut run.path, path)))
     }
 
+    #[inline]
+    fn index_of(&self, run: u64) -> Option<usize> {
+        self.runs.binary_search_by_key(&run, |it| it.id).ok()
+    }
+
+    /// Adds a run, and returns its index. If too many runs are without a connection, forgets the longest silent one.
+    #[cold]
+    fn add_run(&mut self, run: Run, is_up: &dyn Fn(ConnectionId) -> bool) -> usize {
+        let absent = || self.runs.iter().enumerate().filter(|(_, it)| !is_up(it.path));
+        if absent().count() >= ABSENT_RUNS_MAX {
+            if let Some((oldest, _)) = absent().min_by_key(|(_, it)| it.heard_at) {
+                self.runs.remove(oldest);
+            }
+        }
+        let at = self.runs.partition_point(|it| it.id < run.id);
+        self.runs.insert(at, run);
+        at
+    }
+
     /// Returns the connection on which the records of a run count.
     pub(crate) fn path_of(&self, run: u64) -> Option<ConnectionId> {
-        self.runs.binary_search_by_key(&run, |it| it.id).ok().map(|at| self.runs[at].path)
+        self.index_of(run).map(|at| self.runs[at].path)
+    }
+
+    /// Returns the topics of a run, if its records count on this connection.
+    pub(crate) fn topics_on(&mut self, run: u64, path: ConnectionId) -> Option<&mut Topics> {
+        let at = self.index_of(run).filter(|at| self.runs[*at].path == path)?;
+        Some(&mut self.runs[at].topics)
     }
 
     /// Adds a filter. Returns whether it is new.
     pub(crate) fn add_filter(&mut self, prefix: &[u8]) -> bool {
         let serial = self.next_serial();
-        let is_new = self.filters.add(prefix, serial);
-        if let Some(added) = self.added_filters.as_mut().filter(|_| is_new) {
+        if !self.filters.add(prefix, serial) {
+            return false;
+        }
+        self.newest_filter = serial;
+        if let Some(added) = &mut self.added_filters {
             added.insert(serial, prefix.into());
         }
-        is_new
-    }
-
-    /// Notes that the last records of a topic were read, and did not reach the host.
-    pub(crate) fn note_dropped(&mut self, run: Option<u64>, name: &[u8]) {
-        let run = self.runs.iter_mut().find(|it| Some(it.id) == run);
-        if let Some(topic) = run.and_then(|run| run.topics[*run.indexes.get(name)? as usize].as_mut()) {
-            topic.lacks_last = true;
+        for run in &mut self.runs {
+            run.topics.note_addition(prefix, serial);
         }
-    }
-
-    /// Returns the name of a topic for an event. That allocates only if the run does not know the topic.
-    pub(crate) fn shared_name(&self, run: u64, name: &[u8]) -> Arc<[u8]> {
-        let at = self.runs.binary_search_by_key(&run, |it| it.id).ok();
-        let known = at.and_then(|at| self.runs[at].indexes.get_key_value(name));
-        known.map_or_else(|| name.into(), |(known, _)| known.clone())
+        true
     }
 
     /// Removes a filter. Returns whether it existed.
@@ -149,112 +157,73 @@ impl Subscribing {
             added.remove(&serial);
         }
         self.removals += 1;
-        if self.channel.is_none() || self.filters.fit(prefix) {
+        if self.channel.is_none() {
             return true;
         }
         if self.removed.len() == REMOVED_MAX {
             self.removed.pop_front();
         }
-        self.removed.push_back((now, prefix.into()));
-        for Run { topics, indexes, .. } in &mut self.runs {
-            let named = indexes
-                .range::<[u8], _>((Included(prefix), Unbounded))
-                .take_while(|it| it.0.starts_with(prefix));
-            for (_, &index) in named.filter(|(name, _)| !self.filters.fit(name)) {
-                if let Some(topic) = &mut topics[index as usize] {
-                    (topic.allowed_jumps, topic.doubt) =
-                        (topic.allowed_jumps.saturating_add(1), COUNTS_IN_DOUBT);
-                    topic.lacks_last = true;
-                }
+        let in_force = serial..self.next_serial();
+        self.removed.push_back(RemovedFilter { prefix: prefix.into(), in_force, removed_at: now });
+        // A shorter filter that covers this one keeps all its topics wanted.
+        if !self.filters.fit(prefix) {
+            for run in &mut self.runs {
+                run.topics.note_removal(prefix, |topic| self.filters.fit(topic));
             }
         }
         true
     }
 
-    /// Notes the records of one envelope of the run at this place. Returns whether they are new, and the gap before them.
+    /// Notes that the last records of a topic were read, and did not reach the host.
+    pub(crate) fn note_dropped(&mut self, run: Option<u64>, name: &[u8]) {
+        if let Some(at) = run.and_then(|run| self.index_of(run)) {
+            self.runs[at].topics.note_dropped(name);
+        }
+    }
+
+    /// Returns the name of a topic for an event. That allocates only if the run does not know the topic.
+    pub(crate) fn shared_name(&self, run: u64, name: &[u8]) -> Arc<[u8]> {
+        self.index_of(run).and_then(|at| self.runs[at].topics.name(name)).unwrap_or_else(|| name.into())
+    }
+
+    /// Notes the records of one envelope of the run at the index `at`. Returns whether they are new, and the gap before
+    /// them.
     #[inline]
-    pub(crate) fn records(
+    pub(crate) fn note_records(
         &mut self,
         at: usize,
-        index: u32,
+        topic: u32,
         name: &[u8],
-        numbers: std::ops::Range<u64>,
+        numbers: Range<u64>,
     ) -> (bool, Option<Gap>) {
-        let Run { topics, indexes, heard_at, first_serial, starts, is_whole, .. } = &mut self.runs[at];
-        if topics.len() <= index as usize {
-            topics.resize_with(index as usize + 1, || None);
+        if !self.runs[at].topics.knows(topic) {
+            self.learn_topic(at, topic, name, numbers.start);
         }
-        let topic = topics[index as usize].get_or_insert_with(|| {
-            let recent =
-                self.removed.iter().rev().take_while(|(at, _)| heard_at.since(*at) < REMOVED_TIMEOUT);
-            let removals = recent.filter(|(_, prefix)| name.starts_with(prefix)).count() as u32;
-            let allowed_jumps = removals.max((!self.filters.fit(name)).into());
-            let start = starts.get(index as usize).copied().or(is_whole.then_some(0));
-            let start =
-                start.filter(|start| *start < numbers.start && self.filters.fit_before(name, *first_serial));
-            let name = Arc::<[u8]>::from(name);
-            indexes.insert(name.clone(), index);
-            Topic {
-                name,
-                next: start.unwrap_or(numbers.start),
-                allowed_jumps,
-                doubt: COUNTS_IN_DOUBT,
-                lacks_last: true,
-            }
-        });
-        let is_retained = || topic.lacks_last && (numbers.start + 1, numbers.end) == (topic.next, topic.next);
-        let Some(missed) = numbers.start.checked_sub(topic.next).or_else(|| is_retained().then_some(0))
-        else {
-            return (false, None);
-        };
-        (topic.next, topic.lacks_last) = (numbers.end, topic.lacks_last && !self.filters.fit(name));
-        if missed == 0 || !self.filters.fit(name) {
-            return (true, None);
-        }
-        let gap = (topic.allowed_jumps == 0).then(|| (topic.name.clone(), missed));
-        topic.allowed_jumps = topic.allowed_jumps.saturating_sub(1);
-        (true, gap)
-    }
-}
-
-impl Run {
-    fn new(id: u64, (path, serial): (ConnectionId, u64), now: WatchTime) -> Self {
-        Self {
-            id,
-            path,
-            heard_at: now,
-            first_serial: serial,
-            starts: Vec::new(),
-            is_whole: false,
-            topics: Vec::new(),
-            indexes: BTreeMap::new(),
-        }
+        self.runs[at].topics.note_records(topic, numbers)
     }
 
-    /// Keeps the first counts of the topics from this index on. Their names come only with their records.
-    pub(crate) fn note_starts(&mut self, first: usize, counts: impl Iterator<Item = u64> + Clone) {
-        if !self.is_whole {
-            let length = counts.clone().count();
-            self.starts.resize(self.starts.len().max(first + length), u64::MAX);
-            self.is_whole = (1..COUNTS_MAX).contains(&length);
-        }
-        self.starts.iter_mut().skip(first).zip(counts).for_each(|(start, count)| *start = count.min(*start));
+    /// Adds a topic to a run at its first record. Changes of filters could not mark the topic while its name was
+    /// unknown, so its state follows from the recent ones.
+    #[cold]
+    fn learn_topic(&mut self, at: usize, topic: u32, name: &[u8], before: u64) {
+        let Run { heard_at, first_serial, .. } = self.runs[at];
+        let filter = self.filters.oldest_match(name);
+        let interest = Interest::at_first_record(filter, self.interruptions(name, filter, heard_at));
+        let was_always_wanted = filter.is_some_and(|serial| serial < first_serial);
+        self.runs[at].topics.learn(topic, name, before, interest, was_always_wanted);
     }
 
-    /// Notes how many records were published on a topic. Returns the gap that this shows.
-    pub(crate) fn count(&mut self, index: usize, count: u64, filters: &Filters) -> Option<Gap> {
-        let topic = self.topics.get_mut(index)?.as_mut()?;
-        let missed = count.saturating_sub(topic.next);
-        topic.lacks_last |= missed > 0;
-        if topic.allowed_jumps == 0 {
-            topic.next += missed;
-            return (missed > 0).then(|| (topic.name.clone(), missed));
+    /// Returns how often a recent removal has left a topic without any filter. `filter` is the serial of the oldest one
+    /// that matches now. With the filters `EUR` and `EUR/USD`, removing the first is no interruption for `EUR/USD`.
+    fn interruptions(&self, name: &[u8], filter: Option<u64>, now: WatchTime) -> u32 {
+        let recent = self.removed.iter().rev().take_while(|it| now.since(it.removed_at) < REMOVED_TIMEOUT);
+        // Going back in time, this is when the oldest of the filters was added that have outlasted the removal at hand.
+        let mut matched_since = filter.unwrap_or(u64::MAX);
+        let mut interruptions = 0;
+        for removed in recent.filter(|it| name.starts_with(&it.prefix)) {
+            interruptions += u32::from(removed.in_force.end < matched_since);
+            matched_since = matched_since.min(removed.in_force.start);
         }
-        // The jump may still grow, so it is left to the next record until the doubt ends.
-        topic.doubt -= u8::from(filters.fit(&topic.name));
-        if topic.doubt == 0 {
-            (topic.allowed_jumps, topic.next) = (0, topic.next + missed);
-        }
-        None
+        interruptions
     }
 }

@@ -1,37 +1,85 @@
-//! Backpressure for `try_publish`: refuses a message that a queue might drop, and tells when to try again.
+//! Backpressure for `try_publish`: refuses a *lossless* message that a queue might drop, and tells when to try again.
 //!
 //! A queue counts as full at half of its bound, because the staging buffer may hold as many messages again. It stays
 //! full until it has shrunk to a quarter (hysteresis), so that a slow subscriber does not wake the host for each
 //! message. With a bound of 2,000, calls are refused from 1,000 queued messages on, and accepted again at 500.
 //!
+//! `publish` is never refused, so a flood of it would keep a queue full for ever. Therefore a full queue that
+//! `try_publish` has met sets a *reserve* aside: an eighth of its bound, which only lossless messages may take. In the
+//! example, a flood then fills 1,750 slots, and up to 250 lossless messages can wait among its messages. A queue that
+//! `try_publish` has filled by itself has more of those already, so there the reserve changes nothing.
+//!
 //! A refused host waits for `Event::Writable`. So everything that can end a refusal must set `has_new_room`: the queue
 //! shrinks, the subscriber departs, or it removes a filter.
 
-use super::Publisher;
+use super::{Publisher, Staging, Subscriber};
 
-/// Whether the queue of a subscriber has room for messages that must not be dropped.
+/// The reserve is the bound of a queue divided by this. With a smaller reserve, fewer lossless messages would pass in
+/// the time that the queue takes to empty. With a larger one, `publish` would drop sooner. It must be at least 4, so
+/// that a queue of lossless messages has no free reserve while it counts as full.
+const RESERVE_DIVISOR: usize = 8;
+
+/// Whether the queue of a subscriber has room for lossless messages.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Room {
     Free,
+    /// The queue is full, and no lossless message has asked for room since it filled.
     Full,
-    /// The full queue has made a call fail, so the host waits to hear of room.
-    FullAndAwaited,
+    /// The queue is full, and keeps its reserve.
+    Reserved,
+    /// The queue keeps its reserve, and has made a call fail. So the host waits to hear of room.
+    Awaited,
+}
+
+fn reserve_of(queue_max: usize) -> usize {
+    (queue_max / RESERVE_DIVISOR).max(1)
+}
+
+impl Subscriber {
+    /// Returns how many slots of the queue other messages must leave free for lossless ones.
+    pub(super) fn reserved(&self, queue_max: usize) -> usize {
+        match self.room {
+            Room::Free | Room::Full => 0,
+            Room::Reserved | Room::Awaited => reserve_of(queue_max).saturating_sub(self.lossless),
+        }
+    }
+
+    /// Returns how many of the reserved slots are free. A new reserve is still taken by earlier messages.
+    fn free_reserve(&self, queue_max: usize) -> usize {
+        self.reserved(queue_max).min(queue_max.saturating_sub(self.queue.len()))
+    }
+
+    fn staged_lossless(&self, staging: &Staging) -> usize {
+        let staged = self.staged.iter().cloned().flatten();
+        staged.filter(|index| staging.messages[*index as usize].contents.is_lossless).count()
+    }
 }
 
 impl Publisher {
-    /// Returns whether all subscribers of a topic have room. Notes for each full queue that the host waits for it.
+    /// Returns whether a lossless message can be published: enough subscribers want its topic, and all of them have
+    /// room. Otherwise notes what the host waits for. The caller has accepted `unstaged` lossless messages that it has
+    /// not published yet.
     #[inline]
-    pub(in crate::io::direct) fn check_room(&mut self, topic: &[u8]) -> bool {
+    pub(in crate::io::direct) fn check_room(&mut self, topic: &[u8], unstaged: usize) -> bool {
+        self.check_quorum(topic) && (self.full_queues == 0 || self.check_reserves(topic, unstaged))
+    }
+
+    /// Returns whether each full queue for a topic has a free slot in its reserve.
+    fn check_reserves(&mut self, topic: &[u8], unstaged: usize) -> bool {
         let mut has_room = true;
-        if self.full_queues > 0 {
-            self.filters.find(topic, |slot| {
-                let room = &mut self.subscribers[slot as usize].room;
-                if *room != Room::Free {
-                    *room = Room::FullAndAwaited;
-                    has_room = false;
-                }
-            });
-        }
+        self.filters.find(topic, |slot| {
+            let subscriber = &mut self.subscribers[slot as usize];
+            match subscriber.room {
+                Room::Free => return,
+                Room::Full => subscriber.room = Room::Reserved,
+                Room::Reserved | Room::Awaited => {}
+            }
+            let free = subscriber.free_reserve(self.queue_max).saturating_sub(unstaged);
+            if free == 0 || free <= subscriber.staged_lossless(&self.staging) {
+                subscriber.room = Room::Awaited;
+                has_room = false;
+            }
+        });
         has_room
     }
 
@@ -40,21 +88,25 @@ impl Publisher {
         let subscriber = &mut self.subscribers[slot as usize];
         // Replayed messages do not count, or a long replay would keep a short queue full until its end.
         let queued = subscriber.queue.len().saturating_sub(subscriber.replay.round.messages);
-        if subscriber.room == Room::Free && queued >= self.queue_max / 2 {
-            subscriber.room = Room::Full;
-            self.full_queues += 1;
-        } else if subscriber.room != Room::Free && queued <= self.queue_max / 4 {
-            self.has_new_room |= subscriber.room == Room::FullAndAwaited;
+        if subscriber.room == Room::Free {
+            if queued >= self.queue_max / 2 {
+                subscriber.room = Room::Full;
+                self.full_queues += 1;
+            }
+        } else if queued <= self.queue_max / 4 {
+            self.has_new_room |= subscriber.room == Room::Awaited;
             subscriber.room = Room::Free;
             self.full_queues -= 1;
+        } else if 2 * subscriber.free_reserve(self.queue_max) >= reserve_of(self.queue_max) {
+            self.invite_retry(slot);
         }
     }
 
-    /// Lets the host try again after a subscriber has removed a filter, which may have been the one that matched.
+    /// Lets the host try again if this subscriber has made a call fail.
     pub(super) fn invite_retry(&mut self, slot: u32) {
         let room = &mut self.subscribers[slot as usize].room;
-        if *room == Room::FullAndAwaited {
-            *room = Room::Full;
+        if *room == Room::Awaited {
+            *room = Room::Reserved;
             self.has_new_room = true;
         }
     }

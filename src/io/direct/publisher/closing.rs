@@ -35,7 +35,8 @@ impl Publisher {
             let Some(link) = self.subscribers[slot as usize].link else { continue };
             // A staged message may be older than the retained one of its topic, and must not follow that.
             self.queue_staged(shared, links, slot);
-            self.queue_replays_at_once(links, slot, u64::MAX);
+            self.queue_replays_at_once(slot);
+            self.limit_kernel_queue(links, slot);
             self.send_marker(shared, links, slot);
             links.list_writer(link);
         }
@@ -47,7 +48,7 @@ impl Publisher {
     pub(super) fn refill_closing_queue(&mut self, shared: &mut Shared, slot: u32) -> bool {
         let subscriber = &mut self.subscribers[slot as usize];
         if !subscriber.replay.owed.is_empty() {
-            self.queue_owed(slot);
+            self.queue_owed(slot, UNBOUNDED);
             return true;
         }
         let is_stop_owed = std::mem::take(&mut subscriber.is_stop_owed);

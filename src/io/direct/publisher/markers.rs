@@ -8,11 +8,17 @@
 //! the replays for its filters. A full queue does not drop a marker. Instead, a queue holds only one at a time, and a
 //! newer change replaces one whose marker is not queued yet. So a subscriber that never reads cannot fill the memory.
 //!
-//! A replay is completed even if the change cancels its filter, as a drain does. Its rest is then queued at once, and
-//! the filter ends. A paced replay would keep the filter in force, and new records could delay the marker without
-//! bound.
+//! A draining subscriber cancels its filters in a change, and must still get the retained messages that it lacks. So
+//! where messages are retained, the cancels of a change take effect only with its marker. The rest of the replays and
+//! all owed topics are then queued at once. A paced replay would keep the filters in force, and new records could delay
+//! the marker without bound.
+//!
+//! A classic publisher follows changes in the same way, but has no envelope in which to send the marker.
+
+use std::collections::BTreeSet;
 
 use super::{Publisher, Subscriber};
+use crate::io::direct::filters::Prefix;
 use crate::io::direct::link::Links;
 use crate::io::shared::Shared;
 use crate::wire::numbered::{ChangeId, Marker, STATUS_TOPIC, Source};
@@ -30,13 +36,13 @@ pub(super) struct PendingMarker {
 #[derive(Default)]
 pub(super) struct Markers {
     pending: Option<PendingMarker>,
-    /// Whether a change has cancelled a filter whose replay is not over.
-    pub(super) has_cancelled_replay: bool,
+    /// The filters that changes have cancelled, and that stay in force until the next marker.
+    pub(super) cancelled: BTreeSet<Prefix>,
     /// How many messages must leave the queue until it holds no marker.
     pub(super) ahead: usize,
     /// Whether a change has begun and not ended.
     pub(super) is_changing: bool,
-    /// Whether the full queue has dropped a message since the last beacon, whose counts reveal earlier drops on known
+    /// Whether the full queue has dropped a record since the last beacon, whose counts reveal earlier drops on known
     /// topics. The marker reports this, because a draining subscriber does not wait for the next counts.
     pub(super) has_dropped: bool,
 }
@@ -62,7 +68,7 @@ impl Subscriber {
         }
         // After a cancel, `send_marker` completes the replays itself.
         let awaits_replay =
-            !self.markers.has_cancelled_replay && self.replay.has_filters_up_to(pending.serial);
+            self.markers.cancelled.is_empty() && self.replay.has_filters_up_to(pending.serial);
         (!awaits_replay).then_some(pending)
     }
 }
@@ -71,13 +77,18 @@ impl Publisher {
     /// Sends a subscriber its marker, if one is due.
     pub(in crate::io::direct) fn send_marker(&mut self, shared: &mut Shared, links: &mut Links, slot: u32) {
         let subscriber = &mut self.subscribers[slot as usize];
-        let Some(PendingMarker { change, serial }) = subscriber.due_marker() else { return };
+        let Some(PendingMarker { change, .. }) = subscriber.due_marker() else { return };
         let Some(link) = subscriber.link else { return };
         subscriber.markers.pending = None;
-        let has_cancelled_replay = std::mem::take(&mut subscriber.markers.has_cancelled_replay);
+        let cancelled = std::mem::take(&mut subscriber.markers.cancelled);
         self.write_staged(shared, links, slot);
-        if has_cancelled_replay {
-            self.queue_replays_at_once(links, slot, serial);
+        if !cancelled.is_empty() {
+            self.queue_replays_at_once(slot);
+            self.queue_owed_at_once(slot);
+            self.limit_kernel_queue(links, slot);
+        }
+        for filter in cancelled {
+            self.remove_filter(slot, &filter);
         }
         let marker = Marker { change, has_loss: self.subscribers[slot as usize].markers.has_dropped };
         self.queue_status(shared, slot, |source, envelope| source.emit_marker(marker, envelope));

@@ -74,8 +74,8 @@ pub(super) struct Round {
 
 impl Round {
     /// Returns whether the round takes another message. A round is at most half of `queue_max`, which is at least 2, so
-    /// a replay alone never fills a queue. `UNBOUNDED` turns pacing off, for a closing publisher and for
-    /// [`Publisher::queue_replays_at_once`].
+    /// a replay alone never fills a queue. `UNBOUNDED` turns pacing off, for a closing publisher and a
+    /// draining subscriber.
     fn has_room(&self, queue_max: usize) -> bool {
         queue_max == UNBOUNDED
             || (self.messages < ROUND_MESSAGES_MAX.min(queue_max / 2) && self.bytes < ROUND_BYTES_MAX)
@@ -95,16 +95,13 @@ pub(super) struct FilterReplay {
     /// The topic at which the replay resumes. Its first `filter_bytes` are the filter.
     next_topic: Prefix,
     filter_bytes: usize,
-    /// Whether the subscriber has cancelled the filter, which stays until the end of this replay. A draining subscriber
-    /// cancels its filters, and must still get all that was due to it.
-    pub(super) is_cancelled: bool,
     /// Whether the replay has no filter of its own, but sends exactly the topics of all older filters again.
     is_repeat: bool,
 }
 
 impl FilterReplay {
     pub(super) fn new(filter: &[u8]) -> Self {
-        Self { next_topic: filter.into(), filter_bytes: filter.len(), is_cancelled: false, is_repeat: false }
+        Self { next_topic: filter.into(), filter_bytes: filter.len(), is_repeat: false }
     }
 
     fn filter(&self) -> &[u8] {
@@ -130,8 +127,8 @@ impl Publisher {
         let subscriber = &mut self.subscribers[slot as usize];
         if self.retained.is_some() {
             self.serial += 1;
-            // The repeat covers all unfinished replays. A cancelled one must stay, because its end removes its filter.
-            subscriber.replay.filters.retain(|_, replay| replay.is_cancelled);
+            // The repeat covers all unfinished replays.
+            subscriber.replay.filters.clear();
             let repeat = FilterReplay { is_repeat: true, ..FilterReplay::new(&[]) };
             subscriber.replay.filters.insert(self.serial, repeat);
         }
@@ -170,7 +167,7 @@ impl Publisher {
 
     /// Limits the kernel's unsent bytes during a replay, and lifts the limit afterwards. Otherwise the kernel would
     /// take round after round, and new messages would wait behind megabytes.
-    fn limit_kernel_queue(&self, links: &Links, slot: u32) {
+    pub(super) fn limit_kernel_queue(&self, links: &Links, slot: u32) {
         // `keep_latest` has a permanent limit of its own.
         if self.keeps_latest {
             return;
@@ -182,13 +179,20 @@ impl Publisher {
         stream.limit_unsent(if is_paced { ROUND_BYTES_MAX as u32 } else { NO_UNSENT_LIMIT });
     }
 
-    /// Queues the rest of the replays for the filters up to `serial`, without pacing. A queue holds only store keys, so
-    /// no message is copied. The caller must have written or queued the staged messages.
-    pub(super) fn queue_replays_at_once(&mut self, links: &Links, slot: u32, serial: u64) {
-        while self.subscribers[slot as usize].replay.has_filters_up_to(serial) {
+    /// Queues the rest of the replays for a subscriber's filters, without pacing. A queue holds only store keys, so no
+    /// message is copied. The caller must have written or queued the staged messages.
+    pub(super) fn queue_replays_at_once(&mut self, slot: u32) {
+        while !self.subscribers[slot as usize].replay.filters.is_empty() {
             self.queue_for_filters(slot, UNBOUNDED);
         }
-        self.limit_kernel_queue(links, slot);
+    }
+
+    /// Queues all topics that a subscriber is owed, without pacing. The caller must have written or queued the staged
+    /// messages.
+    pub(super) fn queue_owed_at_once(&mut self, slot: u32) {
+        while !self.subscribers[slot as usize].replay.owed.is_empty() {
+            self.queue_owed(slot, UNBOUNDED);
+        }
     }
 
     /// Queues the next retained messages for a subscriber, as far as one step and its round allow.
@@ -197,7 +201,7 @@ impl Publisher {
         replay.has_served_owed =
             !replay.owed.is_empty() && (replay.filters.is_empty() || !replay.has_served_owed);
         if replay.has_served_owed {
-            self.queue_owed(slot);
+            self.queue_owed(slot, self.queue_max);
         } else {
             self.queue_for_filters(slot, self.queue_max);
         }
@@ -205,11 +209,11 @@ impl Publisher {
 
     /// Takes one step over the topics that a subscriber is owed, and queues those that it still wants. The caller must
     /// have written or queued the staged messages.
-    pub(super) fn queue_owed(&mut self, slot: u32) {
+    pub(super) fn queue_owed(&mut self, slot: u32, queue_max: usize) {
         let Some(retained) = &self.retained else { return };
         let subscriber = &mut self.subscribers[slot as usize];
         for _ in 0..VISITS_MAX {
-            if !subscriber.replay.round.has_room(self.queue_max) {
+            if !subscriber.replay.round.has_room(queue_max) {
                 return;
             }
             let Some(version) = subscriber.replay.owed.take() else { return };
@@ -252,9 +256,6 @@ impl Publisher {
                 }
             }
             visits += 1;
-            if rest.is_cancelled {
-                self.remove_filter(slot, rest.filter());
-            }
         }
     }
 }

@@ -73,19 +73,17 @@ impl Publisher {
         let Some(link) = subscriber.link else { return };
         // A full socket may have gained room since the last poll, so it is tried again before a drop. Beyond the budget
         // it is not, or one `publish` would make a system call for every stalled subscriber.
-        let would_overflow = subscriber.waiting() > self.queue_max;
+        let would_overflow = subscriber.would_overflow(self.queue_max);
         if would_overflow && (may_write || !links.all[link].is_full()) {
             self.make_room(shared, links, slot);
         }
         // The counts that precede a beacon reveal earlier drops on the topics that the subscriber knows, so no marker
         // needs to report those. But a beacon stays in the buffer until all are served, so this subscriber may have had
         // it, or dropped it, before.
-        if let Some(beacon) = self.staging.beacon {
-            let subscriber = &mut self.subscribers[slot as usize];
-            if subscriber.staged.iter().any(|range| range.contains(&beacon)) {
-                subscriber.markers.has_dropped = false;
-            }
-        }
+        let subscriber = &mut self.subscribers[slot as usize];
+        let has_beacon = |beacon| subscriber.staged.iter().any(|range| range.contains(&beacon));
+        let reveals_drops =
+            self.staging.beacon.is_some_and(has_beacon) && mem::take(&mut subscriber.markers.has_dropped);
         self.limit_unsent_for_latest(links, slot, link);
 
         // The stop notice may be among the staged messages, and only `enqueue` keeps it behind the owed topics.
@@ -105,7 +103,7 @@ impl Publisher {
 
         let held_by_tls = links.all[link].unsent().min(written);
         self.subscribers[slot as usize].written += held_by_tls;
-        self.enqueue(shared, slot, written - held_by_tls);
+        self.enqueue(shared, slot, written - held_by_tls, reveals_drops);
         if writes_directly {
             links.set_wants_room(shared, link, true);
         } else if !links.all[link].wants_room() {
@@ -144,16 +142,16 @@ impl Publisher {
             let is_drained = self.drain(shared, links, slot);
             let subscriber = &self.subscribers[slot as usize];
             let is_stuck = subscriber.queue.len() == queued_before && subscriber.written == written_before;
-            if is_drained || subscriber.waiting() <= self.queue_max || is_stuck {
+            if is_drained || !subscriber.would_overflow(self.queue_max) || is_stuck {
                 return;
             }
         }
     }
 
     /// Queues a subscriber's staged messages, and drops those that find no room. The socket has taken their first
-    /// `sent` bytes.
+    /// `sent` bytes. `reveals_drops` says that earlier drops rely on the counts among these messages.
     #[cold]
-    fn enqueue(&mut self, shared: &mut Shared, slot: u32, mut sent: usize) {
+    fn enqueue(&mut self, shared: &mut Shared, slot: u32, mut sent: usize, reveals_drops: bool) {
         let subscriber = &mut self.subscribers[slot as usize];
         let mut staged = mem::take(&mut subscriber.staged);
         let mut dropped = 0;
@@ -163,7 +161,7 @@ impl Publisher {
             let bytes = self.staging.message_bytes(index);
             let Contents { records, is_lossless, is_stop } = self.staging.messages[index as usize].contents;
             let is_control = records == 0;
-            let has_room = subscriber.queue.len() < self.queue_max
+            let has_room = subscriber.queue.len() + subscriber.reserved(self.queue_max) < self.queue_max
                 && (!is_control || subscriber.controls < self.controls_max);
             if sent >= bytes.len() {
                 sent -= bytes.len();
@@ -173,6 +171,8 @@ impl Publisher {
             } else if let Some(position) = subscriber.find_replaceable(bytes, &self.store) {
                 let stored = self.staging.share(index, &mut self.store, &mut shared.pool);
                 let old = mem::replace(&mut subscriber.queue[position], stored);
+                subscriber.lossless += usize::from(is_lossless);
+                subscriber.lossless -= usize::from(self.store.is_lossless(old));
                 let replaced = u64::from(self.store.records(old));
                 dropped += replaced;
                 shared.replaced += replaced;
@@ -186,7 +186,7 @@ impl Publisher {
             } else {
                 dropped += u64::from(records);
                 has_overflowed |= !is_control;
-                subscriber.markers.has_dropped = true;
+                subscriber.markers.has_dropped |= !is_control || reveals_drops;
                 if let Some(&Some(version)) = self.staging.versions.get(index as usize) {
                     subscriber.replay.owed.add(version);
                 }
@@ -280,6 +280,7 @@ impl Subscriber {
             }
             self.written -= bytes;
             self.controls -= usize::from(store.records(first) == 0);
+            self.lossless -= usize::from(store.is_lossless(first));
             self.replay.round.advance();
             self.markers.ahead = self.markers.ahead.saturating_sub(1);
             self.queue.pop_front();

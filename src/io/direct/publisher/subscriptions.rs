@@ -15,7 +15,7 @@ use super::replay::FilterReplay;
 use crate::clock::WatchTime;
 use crate::io::direct::link::Links;
 use crate::wire::RESERVED_TOPIC;
-use crate::wire::numbered::ChangeId;
+use crate::wire::numbered::{ChangeId, JOINING_FILTER};
 use crate::wire::zmtp::{Command, Fault};
 
 /// A pause of this length ends the initial filters. With less, a delay in the network would pass for their end. With
@@ -57,17 +57,14 @@ impl Publisher {
     ) -> Result<(), Fault> {
         let (Command::Subscribe(prefix) | Command::Cancel(prefix)) = command else { return Ok(()) };
         let is_subscribe = matches!(command, Command::Subscribe(_));
+        if let Some(change) = ChangeId::of_filter(prefix) {
+            self.follow_change(slot, change, is_subscribe);
+            return Ok(());
+        }
         let subscriber = &mut self.subscribers[slot as usize];
-        // On a numbered channel, reserved prefixes are no filters, but begin and end a change (`markers.rs`).
-        let change = if self.source.is_some() { ChangeId::of_filter(prefix) } else { None };
-        if let Some(change) = change {
-            subscriber.is_adding_filters = false;
-            match change {
-                ChangeId::REPEAT if is_subscribe => {}
-                ChangeId::REPEAT => self.repeat_replays(slot),
-                _ if is_subscribe => subscriber.markers.begin_change(),
-                _ => subscriber.markers.end_change(change, self.serial),
-            }
+        if prefix == JOINING_FILTER {
+            // With filters, this is a proxy, whose earlier subscribers must go on counting.
+            subscriber.is_joining |= subscriber.filters.is_empty();
             return Ok(());
         }
         if let Some(wait) = &mut subscriber.filter_wait {
@@ -75,15 +72,36 @@ impl Publisher {
             wait.quiet_at = if is_last { now } else { now.plus(FILTERS_QUIET).min(wait.timeout_at) };
             bring_forward(&mut self.counts_at, wait.quiet_at);
         }
-        let existing = subscriber.filters.get(prefix).copied();
-        subscriber.is_adding_filters = is_subscribe && existing.is_none();
-        match existing {
-            None if is_subscribe => self.add_filter(slot, prefix)?,
-            None => {}
-            Some(serial) if is_subscribe => self.restore_filter(slot, serial),
-            Some(serial) => self.cancel_filter(slot, prefix, serial),
+        let exists = subscriber.filters.contains_key(prefix);
+        subscriber.is_adding_filters = is_subscribe && !exists;
+        match (is_subscribe, exists) {
+            (true, false) => self.add_filter(slot, prefix)?,
+            (true, true) => _ = subscriber.markers.cancelled.remove(prefix),
+            (false, false) => {}
+            // The marker of this change promises the retained messages of the filter (`markers.rs`).
+            (false, true) if subscriber.markers.is_changing && self.retained.is_some() => {
+                subscriber.markers.cancelled.insert(prefix.into());
+            }
+            (false, true) => self.remove_filter(slot, prefix),
         }
         Ok(())
+    }
+
+    /// Handles a reserved prefix, which is no filter, but begins or ends a change (`markers.rs`).
+    fn follow_change(&mut self, slot: u32, change: ChangeId, is_begin: bool) {
+        let subscriber = &mut self.subscribers[slot as usize];
+        subscriber.is_adding_filters = false;
+        match change {
+            ChangeId::REPEAT if is_begin => {}
+            ChangeId::REPEAT => self.repeat_replays(slot),
+            _ if is_begin => subscriber.markers.begin_change(),
+            _ => {
+                subscriber.markers.end_change(change, self.serial);
+                if std::mem::take(&mut subscriber.is_joining) {
+                    self.note_interest(slot, &[]);
+                }
+            }
+        }
     }
 
     /// Adds a filter that the subscriber does not have, and begins the replay of its retained messages.
@@ -100,28 +118,9 @@ impl Publisher {
             self.list_replay(slot);
         }
         self.filters.add(prefix, slot);
+        self.note_interest(slot, prefix);
         self.clean_up_departed(REMOVALS_PER_NEW_FILTER);
         Ok(())
-    }
-
-    /// Handles a CANCEL. Within a change, an unfinished replay defers the removal of the filter, because the marker of
-    /// that change promises the whole replay.
-    fn cancel_filter(&mut self, slot: u32, prefix: &[u8], serial: u64) {
-        let subscriber = &mut self.subscribers[slot as usize];
-        match subscriber.replay.filters.get_mut(&serial) {
-            Some(replay) if subscriber.markers.is_changing => {
-                replay.is_cancelled = true;
-                subscriber.markers.has_cancelled_replay = true;
-            }
-            _ => self.remove_filter(slot, prefix),
-        }
-    }
-
-    /// Handles a SUBSCRIBE for an existing filter, which only revokes a deferred removal.
-    fn restore_filter(&mut self, slot: u32, serial: u64) {
-        if let Some(replay) = self.subscribers[slot as usize].replay.filters.get_mut(&serial) {
-            replay.is_cancelled = false;
-        }
     }
 
     /// Removes a filter of a subscriber, with the rest of its replay.
@@ -129,6 +128,7 @@ impl Publisher {
         let subscriber = &mut self.subscribers[slot as usize];
         if let Some(serial) = subscriber.filters.remove(prefix) {
             subscriber.replay.filters.remove(&serial);
+            subscriber.markers.cancelled.remove(prefix);
             self.filters.remove(prefix, slot);
             self.invite_retry(slot);
         }

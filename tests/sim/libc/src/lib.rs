@@ -6,15 +6,21 @@ pub use real::*;
 /// Asks how many bytes have arrived and are not read.
 pub const FIONREAD: u64 = 0x541B;
 
-/// Answers [`FIONREAD`] for the TCP socket with this descriptor.
+/// Asks how many bytes are written and not acknowledged.
+pub const TIOCOUTQ: u64 = 0x5411;
+
+/// Answers [`FIONREAD`] or [`TIOCOUTQ`] for the TCP socket with this descriptor.
 ///
 /// # Safety
 ///
 /// It needs none, and has only the signature of the real call.
 pub unsafe fn ioctl(descriptor: c_int, request: u64, bytes: &mut c_int) -> c_int {
-    assert_eq!(request, FIONREAD, "no other request is simulated");
     std::simulated::call();
-    *bytes = mio::tcp::with(|network| network.ends[descriptor as usize].count_input()) as c_int;
+    *bytes = mio::tcp::with(|network| match request {
+        FIONREAD => network.ends[descriptor as usize].count_input(),
+        TIOCOUTQ => network.ends[descriptor as usize].output.len(),
+        _ => panic!("no other request is simulated"),
+    }) as c_int;
     0
 }
 

@@ -1,0 +1,316 @@
+//! Gap detection: follows the sequence numbers of each topic in one *run* (lifetime) of a numbered publisher. This
+//! module must not know a connection.
+//!
+//! A topic's numbers *jump* when a record or a count lies beyond the number that is expected next. That means either
+//! that records were lost, which is a *gap*, or that the publisher had no matching filter meanwhile. The topic's
+//! [`Interest`] tells which:
+//!
+//! | state | a jump is | the next state |
+//! |---|---|---|
+//! | `Continuous` | a gap | `Removed` when the last matching filter is removed; `Unchecked` when a drain is taken back |
+//! | `Unchecked` | a gap | `Continuous` at the next record or count; `Removed` as above |
+//! | `Removed` | expected | `Returning` when a matching filter is added |
+//! | `Returning` | expected, once for each removal | `Continuous` when no such jump can follow; `Removed` as above |
+//!
+//! For example, the host removes its filter after record 7, and adds it again. Record 8 may have been on its way, and
+//! record 20 is the first that the publisher sends with the new filter. The jump to 20 is expected, and ends
+//! `Returning`. A later jump from 20 to 25 is a gap of four.
+//!
+//! If nothing was published while the filter was gone, no jump comes, and `Returning` must end in another way. A
+//! publisher with markers confirms the new filter, so the first record or count behind that marker is exact. With any
+//! other publisher, [`COUNTS_IN_DOUBT`] counts must pass.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::wire::numbered::COUNTS_MAX;
+
+/// A publisher that confirms no filter has a new one by its second count afterwards, at least 5 s later. The first count
+/// may have crossed the filter, so with fewer, the expected jump could be reported as a gap. With more, a real gap could
+/// pass for that jump for longer.
+const COUNTS_IN_DOUBT: u8 = 2;
+
+/// Records of a topic that never arrived.
+pub(crate) type Gap = (Arc<[u8]>, u64);
+
+/// Whether the publisher has had a filter for a topic since the last record or count that we have seen of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Interest {
+    /// A filter has matched all along.
+    Continuous,
+    /// The host has wanted the topic all along, but a drain had cancelled its filters for a while. Nothing has shown yet
+    /// whether records were published meanwhile.
+    Unchecked,
+    /// No filter matches. Each removal may still cause one of these `jumps`.
+    Removed { jumps: u32 },
+    /// A filter matches again, but what arrives may be from before the publisher got it.
+    Returning {
+        jumps: u32,
+        /// The serial of that filter, which a marker will confirm.
+        filter: u64,
+        counts_left: u8,
+    },
+}
+
+/// What a record or a count shows of a topic.
+#[derive(Clone, Copy)]
+enum Sighting {
+    Record { has_jumped: bool },
+    Count,
+}
+
+/// What follows from a [`Sighting`] beyond the expected number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Jump {
+    Gap,
+    Expected,
+    /// The publisher may still lack the filter, so the jump can grow. The count is ignored.
+    Unfinished,
+}
+
+impl Interest {
+    /// Returns the state of a topic whose first record has just arrived. `filter` is the serial of the oldest filter that
+    /// matches, and `removals` is how often the topic has lately been left without any.
+    pub(super) fn at_first_record(filter: Option<u64>, removals: u32) -> Self {
+        match (filter, removals) {
+            (Some(_), 0) => Self::Continuous,
+            (Some(filter), jumps) => Self::Removed { jumps }.after_addition(filter),
+            (None, jumps) => Self::Removed { jumps: jumps.max(1) },
+        }
+    }
+
+    /// The host has removed the last filter that matches.
+    fn after_removal(self) -> Self {
+        match self {
+            Self::Continuous | Self::Unchecked => Self::Removed { jumps: 1 },
+            Self::Removed { jumps } | Self::Returning { jumps, .. } => {
+                Self::Removed { jumps: jumps.saturating_add(1) }
+            }
+        }
+    }
+
+    /// The host has added a filter that matches.
+    fn after_addition(self, filter: u64) -> Self {
+        match self {
+            Self::Removed { jumps } => Self::Returning { jumps, filter, counts_left: COUNTS_IN_DOUBT },
+            Self::Continuous | Self::Unchecked | Self::Returning { .. } => self,
+        }
+    }
+
+    /// Returns the next state, and what a jump in this sighting means. The publisher has `confirmed` the filters up to
+    /// that serial.
+    #[inline]
+    fn after(self, sighting: Sighting, confirmed: u64) -> (Self, Jump) {
+        match (self, sighting) {
+            (Self::Continuous | Self::Unchecked, _) => (Self::Continuous, Jump::Gap),
+            (Self::Removed { .. }, Sighting::Record { .. }) => (self, Jump::Expected),
+            (Self::Removed { .. }, Sighting::Count) => (self, Jump::Unfinished),
+            (Self::Returning { filter, .. }, _) if filter <= confirmed => (Self::Continuous, Jump::Expected),
+            (Self::Returning { jumps: 1, .. }, Sighting::Record { has_jumped: true })
+            | (Self::Returning { counts_left: 1, .. }, Sighting::Count) => (Self::Continuous, Jump::Expected),
+            (Self::Returning { jumps, filter, counts_left }, Sighting::Record { has_jumped }) => (
+                Self::Returning { jumps: jumps - u32::from(has_jumped), filter, counts_left },
+                Jump::Expected,
+            ),
+            (Self::Returning { jumps, filter, counts_left }, Sighting::Count) => {
+                (Self::Returning { jumps, filter, counts_left: counts_left - 1 }, Jump::Unfinished)
+            }
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Topic {
+    name: Arc<[u8]>,
+    /// How many records the topic has had, as far as they were delivered, reported or not wanted.
+    seen: u64,
+    interest: Interest,
+    /// Whether the host has missed the last of them, or has removed its filter since. It then wants a retained copy.
+    lacks_last: bool,
+}
+
+impl Topic {
+    /// Advances to a sighting which shows that the topic has had `count` records. Returns the gap before that.
+    #[inline]
+    fn advance(&mut self, sighting: Sighting, count: u64, confirmed: u64) -> Option<Gap> {
+        let missed = count.saturating_sub(self.seen);
+        let (interest, jump) = self.interest.after(sighting, confirmed);
+        self.interest = interest;
+        if jump != Jump::Unfinished {
+            self.seen += missed;
+        }
+        (missed > 0 && jump == Jump::Gap).then(|| (self.name.clone(), missed))
+    }
+}
+
+/// The topics of one run, by the indexes that its publisher has given them.
+#[derive(Debug, Default)]
+pub(crate) struct Topics {
+    /// A topic is known from its first record on, because only records carry its name.
+    known: Vec<Option<Topic>>,
+    /// The index of each known topic, so that a filter finds its topics.
+    indexes: BTreeMap<Arc<[u8]>, u32>,
+    /// The first count of each topic, or `u64::MAX`. It shows whether records were lost before the first that arrives.
+    first_counts: Vec<u64>,
+    /// Whether `first_counts` has reached the publisher's last topic. All further topics have then begun since.
+    has_all_first_counts: bool,
+    /// The serial up to which the publisher has confirmed the filters.
+    confirmed: u64,
+}
+
+impl Topics {
+    #[inline]
+    pub(super) fn knows(&self, index: u32) -> bool {
+        self.known.get(index as usize).is_some_and(Option::is_some)
+    }
+
+    /// Adds a topic whose first record has arrived, behind `before` that have not. Those are a gap only if the topic
+    /// `was_always_wanted`, and as far as they have followed its first count.
+    pub(super) fn learn(
+        &mut self,
+        index: u32,
+        name: &[u8],
+        before: u64,
+        interest: Interest,
+        was_always_wanted: bool,
+    ) {
+        let at = index as usize;
+        let first_count = self.first_counts.get(at).copied().or(self.has_all_first_counts.then_some(0));
+        let seen = first_count.filter(|_| was_always_wanted).map_or(before, |count| count.min(before));
+        let name = Arc::<[u8]>::from(name);
+        self.indexes.insert(name.clone(), index);
+        if self.known.len() <= at {
+            self.known.resize_with(at + 1, || None);
+        }
+        self.known[at] = Some(Topic { name, seen, interest, lacks_last: true });
+    }
+
+    /// Notes the records of one envelope of a known topic. Returns whether they are new, and the gap before them.
+    #[inline]
+    pub(super) fn note_records(&mut self, index: u32, numbers: Range<u64>) -> (bool, Option<Gap>) {
+        let Some(Some(topic)) = self.known.get_mut(index as usize) else { return (false, None) };
+        let is_wanted_copy = || topic.lacks_last && numbers == (topic.seen - 1..topic.seen);
+        if numbers.start < topic.seen && !is_wanted_copy() {
+            return (false, None);
+        }
+        let sighting = Sighting::Record { has_jumped: numbers.start > topic.seen };
+        let gap = topic.advance(sighting, numbers.start, self.confirmed);
+        topic.seen = numbers.end;
+        topic.lacks_last = matches!(topic.interest, Interest::Removed { .. });
+        (true, gap)
+    }
+
+    /// Notes how many records were published on each topic from the index `first` on, and reports the gaps that this
+    /// shows.
+    pub(crate) fn note_counts(
+        &mut self,
+        first: usize,
+        counts: impl ExactSizeIterator<Item = u64>,
+        mut report: impl FnMut(Gap),
+    ) {
+        if !self.has_all_first_counts {
+            self.first_counts.resize(self.first_counts.len().max(first + counts.len()), u64::MAX);
+            // Only the last envelope of counts is not full.
+            self.has_all_first_counts = (1..COUNTS_MAX).contains(&counts.len());
+        }
+        for (index, count) in (first..).zip(counts) {
+            if let Some(first_count) = self.first_counts.get_mut(index) {
+                *first_count = count.min(*first_count);
+            }
+            let Some(Some(topic)) = self.known.get_mut(index) else { continue };
+            topic.lacks_last |= count > topic.seen;
+            if let Some(gap) = topic.advance(Sighting::Count, count, self.confirmed) {
+                report(gap);
+            }
+        }
+    }
+
+    /// Notes that the last records of a topic were read, and did not reach the host.
+    pub(super) fn note_dropped(&mut self, name: &[u8]) {
+        if let Some(topic) = self.indexes.get(name).and_then(|index| self.known[*index as usize].as_mut()) {
+            topic.lacks_last = true;
+        }
+    }
+
+    /// Returns the shared name of a known topic.
+    pub(super) fn name(&self, name: &[u8]) -> Option<Arc<[u8]>> {
+        self.indexes.get_key_value(name).map(|(known, _)| known.clone())
+    }
+
+    /// Notes that the host has added the filter `prefix`, with this serial.
+    pub(super) fn note_addition(&mut self, prefix: &[u8], serial: u64) {
+        self.visit(prefix, |topic| topic.interest = topic.interest.after_addition(serial));
+    }
+
+    /// Notes that the host has removed the filter `prefix`. `is_wanted` tells which topics match another filter.
+    pub(super) fn note_removal(&mut self, prefix: &[u8], is_wanted: impl Fn(&[u8]) -> bool) {
+        self.visit(prefix, |topic| {
+            if !is_wanted(&topic.name) {
+                topic.interest = topic.interest.after_removal();
+                topic.lacks_last = true;
+            }
+        });
+    }
+
+    /// Notes that all further records and counts are from after the publisher got the filters up to this serial.
+    pub(crate) fn note_confirmed(&mut self, serial: u64) {
+        self.confirmed = self.confirmed.max(serial);
+    }
+
+    /// Notes that the publisher has the filters back that a drain had cancelled.
+    pub(crate) fn note_resumed(&mut self) {
+        for topic in self.known.iter_mut().flatten().filter(|it| it.interest == Interest::Continuous) {
+            topic.interest = Interest::Unchecked;
+        }
+    }
+
+    /// Returns whether a topic may have a gap from an earlier drain that nothing has shown yet.
+    pub(crate) fn has_unchecked(&self) -> bool {
+        self.known.iter().flatten().any(|topic| topic.interest == Interest::Unchecked)
+    }
+
+    /// Calls `change` with each known topic that begins with `prefix`.
+    fn visit(&mut self, prefix: &[u8], mut change: impl FnMut(&mut Topic)) {
+        let from_prefix = self.indexes.range::<[u8], _>((Included(prefix), Unbounded));
+        for (_, &index) in from_prefix.take_while(|(name, _)| name.starts_with(prefix)) {
+            if let Some(topic) = &mut self.known[index as usize] {
+                change(topic);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Interest::{Continuous, Removed, Returning, Unchecked};
+    use super::*;
+
+    const fn returning(jumps: u32, counts_left: u8) -> Interest {
+        Returning { jumps, filter: 5, counts_left }
+    }
+
+    #[test]
+    fn each_state_treats_a_record_and_a_count_as_the_table_says() {
+        const NEXT: Sighting = Sighting::Record { has_jumped: false };
+        const JUMP: Sighting = Sighting::Record { has_jumped: true };
+        let cases = [
+            (Continuous, JUMP, 0, Continuous, Jump::Gap),
+            (Unchecked, NEXT, 0, Continuous, Jump::Gap),
+            (Unchecked, Sighting::Count, 0, Continuous, Jump::Gap),
+            (Removed { jumps: 1 }, JUMP, 9, Removed { jumps: 1 }, Jump::Expected),
+            (Removed { jumps: 1 }, Sighting::Count, 9, Removed { jumps: 1 }, Jump::Unfinished),
+            (returning(1, 2), NEXT, 4, returning(1, 2), Jump::Expected),
+            (returning(2, 2), JUMP, 4, returning(1, 2), Jump::Expected),
+            (returning(1, 2), JUMP, 4, Continuous, Jump::Expected),
+            (returning(2, 2), Sighting::Count, 4, returning(2, 1), Jump::Unfinished),
+            (returning(2, 1), Sighting::Count, 4, Continuous, Jump::Expected),
+            (returning(2, 2), NEXT, 5, Continuous, Jump::Expected),
+            (returning(2, 2), Sighting::Count, 5, Continuous, Jump::Expected),
+        ];
+        for (at, (before, sighting, confirmed, after, jump)) in cases.into_iter().enumerate() {
+            assert_eq!(before.after(sighting, confirmed), (after, jump), "case {at}");
+        }
+    }
+}
