@@ -175,9 +175,11 @@ enum wakeful_event_kind
     // has got all earlier messages and has answered every request, and 0 if the time has run out first.
     WAKEFUL_EVENT_DRAINED = 33,
     // The host has got all that the publisher `peer` retains for a filter, and that filter is in force. If `value` is 1, this is about
-    // the added filter `name`. If it is 0, it is about all filters from before the publisher was ready.
+    // the added filter `name`. If it is 0, it is about all filters from before the publisher was ready. `other_value` is the
+    // publisher's run.
     WAKEFUL_EVENT_CAUGHT_UP = 34,
-    // The publisher `peer` will never cause `WAKEFUL_EVENT_CAUGHT_UP`, because it uses libzmq or is older than 0.1.5.
+    // The publisher `peer` will never cause `WAKEFUL_EVENT_CAUGHT_UP`, because it uses libzmq, is older than 0.1.5, or is
+    // behind a ZeroMQ proxy.
     WAKEFUL_EVENT_CATCH_UP_UNSUPPORTED = 35,
 };
 #ifndef __cplusplus
@@ -253,6 +255,8 @@ enum wakeful_flag
     WAKEFUL_FLAG_KEEP_LATEST = 2048,
     // Subscriber: asks for `WAKEFUL_EVENT_CAUGHT_UP`. It needs `WAKEFUL_FLAG_NUMBERED`.
     WAKEFUL_FLAG_REPORT_CAUGHT_UP = 4096,
+    // Subscriber: `wakeful_set_registration_paused` can stop its reading. Not with `WAKEFUL_FLAG_KEEP_LATEST`.
+    WAKEFUL_FLAG_BACKPRESSURE = 8192,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -866,6 +870,9 @@ typedef struct wakeful_registration {
     // Publisher on the direct transport: retains the newest record of each topic for late subscribers, in so many bytes.
     // Beyond them, publishing fails with `WAKEFUL_ERROR_TOO_LARGE`. Default none; 4 KiB to 1 TiB.
     uint64_t retain_latest;
+    // Publisher: `wakeful_try_publish` meets `WAKEFUL_ERROR_WOULD_BLOCK` while fewer subscribers want the topic.
+    // Default 0; 0 to 1,000,000.
+    uint64_t require_subscribers;
 } wakeful_registration;
 
 // A pair of CURVE keys. Each is 40 characters of Z85 and a NUL.
@@ -959,7 +966,7 @@ wakeful_status wakeful_publish(struct wakeful_engine *engine,
 
 // Publishes a record only if every subscriber of its topic has room. Otherwise it fails with `WAKEFUL_ERROR_WOULD_BLOCK` and
 // changes nothing, and `WAKEFUL_EVENT_WRITABLE` follows when that subscriber has room or leaves. `wakeful_snapshot` shows it
-// as full. This needs the direct transport.
+// as full. The same holds while fewer than `require_subscribers` want the topic. This needs the direct transport.
 wakeful_status wakeful_try_publish(struct wakeful_engine *engine,
                                    const struct wakeful_target *target,
                                    struct wakeful_bytes topic,
@@ -1225,7 +1232,8 @@ wakeful_status wakeful_is_drain_complete(struct wakeful_engine *engine, bool *is
 wakeful_status wakeful_set_paused(struct wakeful_engine *engine, bool is_paused);
 
 // Pauses one server, client or mesh node. So a gateway can pause its front end, and still get replies from its
-// back end. A registration is paused while this call or `wakeful_set_paused` says so.
+// back end. A registration is paused while this call or `wakeful_set_paused` says so. This call alone also pauses a
+// subscriber that has `WAKEFUL_FLAG_BACKPRESSURE`.
 wakeful_status wakeful_set_registration_paused(struct wakeful_engine *engine,
                                                uint32_t role,
                                                wakeful_text name,

@@ -243,7 +243,7 @@ pub unsafe extern "C" fn wakeful_publish(
 
 /// Publishes a record only if every subscriber of its topic has room. Otherwise it fails with `WAKEFUL_ERROR_WOULD_BLOCK` and
 /// changes nothing, and `WAKEFUL_EVENT_WRITABLE` follows when that subscriber has room or leaves. `wakeful_snapshot` shows it
-/// as full. This needs the direct transport.
+/// as full. The same holds while fewer than `require_subscribers` want the topic. This needs the direct transport.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn wakeful_try_publish(
     engine: Option<&wakeful_engine>,

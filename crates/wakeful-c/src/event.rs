@@ -89,9 +89,11 @@ pub enum wakeful_event_kind {
     /// has got all earlier messages and has answered every request, and 0 if the time has run out first.
     WAKEFUL_EVENT_DRAINED = 33,
     /// The host has got all that the publisher `peer` retains for a filter, and that filter is in force. If `value` is 1, this is about
-    /// the added filter `name`. If it is 0, it is about all filters from before the publisher was ready.
+    /// the added filter `name`. If it is 0, it is about all filters from before the publisher was ready. `other_value` is the
+    /// publisher's run.
     WAKEFUL_EVENT_CAUGHT_UP = 34,
-    /// The publisher `peer` will never cause `WAKEFUL_EVENT_CAUGHT_UP`, because it uses libzmq or is older than 0.1.5.
+    /// The publisher `peer` will never cause `WAKEFUL_EVENT_CAUGHT_UP`, because it uses libzmq, is older than 0.1.5, or is
+    /// behind a ZeroMQ proxy.
     WAKEFUL_EVENT_CATCH_UP_UNSUPPORTED = 35,
 }
 

@@ -213,9 +213,9 @@ impl<'a> Foreign<'a> {
             Event::Gap { publisher, topic, missed, .. } => {
                 WAKEFUL_EVENT_GAP.about(other_end.insert(source(publisher))).name(topic).value(missed)
             }
-            Event::CaughtUp { publisher, filter, .. } => {
+            Event::CaughtUp { publisher, filter, run, .. } => {
                 let event = WAKEFUL_EVENT_CAUGHT_UP.about(other_end.insert(source(publisher)));
-                event.name(filter.unwrap_or_default()).value(filter.is_some().into())
+                event.name(filter.unwrap_or_default()).values(filter.is_some().into(), run)
             }
             Event::CatchUpUnsupported { publisher, .. } => {
                 WAKEFUL_EVENT_CATCH_UP_UNSUPPORTED.about(other_end.insert(source(publisher)))

@@ -95,7 +95,8 @@ pub extern "C" fn wakeful_set_paused(engine: Option<&wakeful_engine>, is_paused:
 }
 
 /// Pauses one server, client or mesh node. So a gateway can pause its front end, and still get replies from its
-/// back end. A registration is paused while this call or `wakeful_set_paused` says so.
+/// back end. A registration is paused while this call or `wakeful_set_paused` says so. This call alone also pauses a
+/// subscriber that has `WAKEFUL_FLAG_BACKPRESSURE`.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_set_registration_paused(
     engine: Option<&wakeful_engine>,

@@ -201,7 +201,8 @@ fn the_header_states_the_true_default_and_bounds_of_each_setting_of_a_registrati
         end(WAKEFUL_SESSION_LISTENER) => message_bytes_max;
         end(WAKEFUL_SERVER) => message_bytes_max queue_bytes_max request_wait_max weight window_bytes_max;
         wakeful_registration { message_bytes_max: 4096, ..end(WAKEFUL_SUBSCRIBER) } => queue_bytes_max;
-        end(WAKEFUL_PUBLISHER) => queue_records_max filters_queued_max filters_max subscribers_max retain_latest;
+        end(WAKEFUL_PUBLISHER) => queue_records_max filters_queued_max filters_max subscribers_max retain_latest
+            require_subscribers;
         end(WAKEFUL_SESSION_LISTENER) => queue_bytes_max sessions_max frame_time_max write_time_max handshake_time_max
             unsent_bytes_max bytes_per_second_min queue_budget_bytes sessions_per_address_max login_time_max
             idle_time_max input_budget_bytes;

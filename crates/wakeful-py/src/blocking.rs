@@ -100,6 +100,7 @@ impl Engine {
     }
 
     /// Publishes a record once every subscriber of its topic has room, so that no queue drops it. It needs the direct transport.
+    /// It also waits while fewer than `require_subscribers` want the topic.
     ///
     /// After `timeout` it raises `WouldBlockError`, and nothing was published. Without a time-out, it waits for as long as a subscriber
     /// that does not read stays connected. `snapshot()` shows that subscriber as full.

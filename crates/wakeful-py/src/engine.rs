@@ -183,7 +183,7 @@ impl BaseEngine {
     /// Becomes the publisher of a channel. Returns the endpoint, with the actual port.
     ///
     /// Settings: `secret`, `tls`, `numbered`, `keep_latest`, `queue_records_max`, `queue_bytes_max`, `filters_max`,
-    /// `filters_queued_max`, `subscribers_max`, `retain_latest`, `report_subscribers`.
+    /// `filters_queued_max`, `subscribers_max`, `retain_latest`, `report_subscribers`, `require_subscribers`.
     #[pyo3(signature = (channel, bind, **options))]
     fn bind_publisher(
         &self,
@@ -201,10 +201,13 @@ impl BaseEngine {
     /// With `keep_latest=True`, which the publisher should set too, the inbox holds only the newest record of each
     /// publisher and topic. A record is no longer replaced once the program has taken its `Gap`.
     ///
+    /// With `backpressure=True`, the inbox drops no record. This subscriber stops reading instead, while
+    /// `inbox_records_max` or `inbox_bytes_max` of its records wait.
+    ///
     /// With `one_family=True`, the IPv6 addresses of a host name are dialled only while no IPv4 address connects.
     ///
     /// Settings: `secret`, `tls`, `numbered`, `keep_latest`, `queue_records_max`, `queue_bytes_max`, `filters`,
-    /// `message_bytes_max`, `one_family`, `report_caught_up`.
+    /// `message_bytes_max`, `one_family`, `report_caught_up`, `backpressure`.
     #[pyo3(signature = (channel, publishers, **options))]
     fn subscribe(
         &self,

@@ -78,9 +78,11 @@ impl Notice {
                 from("PublisherLost", publisher, vec![text(reason.name())])
             }
             Event::Gap { publisher, topic, missed, .. } => Self::gap(publisher, topic, missed),
-            Event::CaughtUp { publisher, filter, .. } => {
-                from("CaughtUp", publisher, vec![Field::MaybeBytes(filter.map(<[u8]>::to_vec))])
-            }
+            Event::CaughtUp { publisher, filter, run, .. } => from(
+                "CaughtUp",
+                publisher,
+                vec![Field::MaybeBytes(filter.map(<[u8]>::to_vec)), Field::Count(run)],
+            ),
             Event::CatchUpUnsupported { publisher, .. } => from("CatchUpUnsupported", publisher, vec![]),
             Event::Subscribers { channel, count, .. } => {
                 Self("Subscribers", vec![text(channel), Field::Count(count as u64)])

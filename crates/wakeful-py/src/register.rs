@@ -109,6 +109,7 @@ pub(crate) fn publisher(channel: &str, bind: &str, options: Options<'_>) -> PyRe
     let mut end = w::Publisher::new(parse("channel", channel)?, parse("bind", bind)?);
     apply_to_fanout!(options, end);
     apply!(options, end: filters_max, filters_queued_max, subscribers_max, retain_latest; report_subscribers);
+    apply!(options, end: require_subscribers);
     options.finish().map(|()| end)
 }
 
@@ -118,7 +119,7 @@ pub(crate) fn subscriber(channel: w::ChannelName, options: Options<'_>) -> PyRes
         end = end.filter(&prefix.0);
     }
     apply_to_fanout!(options, end);
-    apply!(options, end: message_bytes_max; report_caught_up);
+    apply!(options, end: message_bytes_max; report_caught_up, backpressure);
     options.finish().map(|()| end)
 }
 

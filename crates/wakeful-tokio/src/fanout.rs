@@ -1,13 +1,15 @@
-//! Queues published records: lets a newer one replace a waiting one, reports discards as gaps, and keeps `CaughtUp` behind its records.
+//! Queues published records: pauses a subscriber with backpressure, lets a newer record replace a waiting one, reports
+//! discards as gaps, and keeps `CaughtUp` behind its records.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 
-use wakeful::{Outbox, OwnedEvent, PublisherInfo};
+use wakeful::{Outbox, OwnedEvent, PublisherInfo, Registration};
 
+use crate::pauses::Place;
 use crate::queue::{Bounds, Entry, Queue};
 use crate::records::Published;
-use crate::state::{Dispatcher, PUBLISHED};
+use crate::state::{Dispatcher, MESSAGES, PUBLISHED};
 
 /// The length to which a queue shrinks while it keeps overflowing.
 const OVERLOADED_RECORDS_MAX: usize = 16_384;
@@ -56,6 +58,9 @@ impl Dispatcher {
     pub(crate) fn queue_published(&mut self, record: Published, outbox: &mut Outbox<'_>) {
         let index = self.published.index(record.publisher.channel().as_str(), false);
         let queue = &mut self.published.all[index];
+        if record.publisher.has_backpressure() {
+            return self.queue_with_backpressure(index, record, outbox);
+        }
         if !queue.is_bounded_by_host {
             queue.adapt_bound(record.publisher.keeps_latest());
         }
@@ -73,6 +78,23 @@ impl Dispatcher {
             queue.index_next(key);
         }
         self.discard_published(index, bounds, outbox);
+        self.published.all[index].push(Entry::new(record, bytes), &mut self.wakeups);
+    }
+
+    /// Queues a record, and pauses its subscriber if that fills the queue. Only a drain without a stream forbids the pause,
+    /// and the queue then discards beyond its reserve.
+    #[inline]
+    fn queue_with_backpressure(&mut self, index: usize, record: Published, outbox: &mut Outbox<'_>) {
+        let queue = &mut self.published.all[index];
+        if !queue.is_bounded_by_host {
+            queue.bounds = MESSAGES;
+        }
+        let (channel, bytes) = (record.publisher.channel(), record.parts.size());
+        let end = queue.is_filled_by(bytes).then(|| Registration::Subscriber(channel.clone()));
+        let bounds = queue.bounds.with_reserve();
+        if end.is_some_and(|end| !self.pause_registration(Place::Published(index), end, outbox)) {
+            self.discard_published(index, bounds, outbox);
+        }
         self.published.all[index].push(Entry::new(record, bytes), &mut self.wakeups);
     }
 

@@ -198,7 +198,8 @@ impl Handle {
         .await
     }
 
-    /// Publishes a record once every subscriber of its topic has room, as [`Engine::try_publish`] does. It needs the direct transport.
+    /// Publishes a record once every subscriber of its topic has room, and the [required](wakeful::Publisher::require_subscribers)
+    /// ones are there, as [`Engine::try_publish`] does. It needs the direct transport.
     /// If the future is dropped before it is ready, nothing was published.
     ///
     /// # Errors
@@ -253,7 +254,9 @@ impl Handle {
 
     /// Returns a stream of the records that the subscriber of a channel receives. If it is too slow, the queue keeps
     /// the newest records, and [counts](Incoming::discarded) and logs the others. With
-    /// [`keep_latest`](wakeful::Subscriber::keep_latest), it keeps one record of each publisher and topic.
+    /// [`keep_latest`](wakeful::Subscriber::keep_latest), it keeps one record of each publisher and topic. With
+    /// [`backpressure`](wakeful::Subscriber::backpressure), a full queue instead stops the subscriber's reading until it is
+    /// half empty. It then discards only if the engine drains while no stream is open.
     ///
     /// On a numbered channel, a `Gap` among the [events](Self::events) reports each discard. `CaughtUp` appears there only when the
     /// records before it have left this queue, so read both streams. It is left out if its publisher is lost first. Discarded records have left

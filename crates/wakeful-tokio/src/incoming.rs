@@ -127,6 +127,7 @@ impl<T> Incoming<T> {
     /// | requests | 256, 4 MiB | the senders wait |
     /// | messages | 1,024, 4 MiB | the senders wait |
     /// | published records | 262,144, 64 MiB | the oldest is [discarded](Self::discarded) |
+    /// | published records with [`backpressure`](wakeful::Subscriber::backpressure) | 1,024, 4 MiB | the subscriber stops reading |
     /// | events | 16,384, 64 MiB | the same |
     ///
     /// A default queue of published records that keeps overflowing shrinks to 16,384, until it has been emptied. That keeps the records

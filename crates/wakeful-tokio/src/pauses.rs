@@ -15,6 +15,8 @@ use crate::state::Dispatcher;
 pub(crate) enum Place {
     Requests(usize),
     Messages(usize),
+    /// The queue of a subscriber with backpressure.
+    Published(usize),
 }
 
 #[derive(Default)]
@@ -44,17 +46,32 @@ impl Pauses {
 impl Dispatcher {
     /// Pauses the registration of a peer whose call has filled the queue, unless that would do harm.
     pub(crate) fn pause(&mut self, place: Place, peer: &Peer, outbox: &mut Outbox<'_>) {
-        let Some(end) = registration_of(peer).filter(|end| self.must_pause(end, place, outbox)) else {
-            return;
-        };
-        // This fails only for a registration that is gone, and that delivers no more.
-        if outbox.set_registration_pressure(&end, Pressure::Paused).is_ok() {
-            self.pauses.all.retain(|(other, _)| *other != end);
-            self.pauses.all.push((end, place));
-            if let Place::Messages(queue) = place {
-                self.messages.all[queue].warn_if_streamless();
-            }
+        if let Some(end) = registration_of(peer) {
+            self.pause_registration(place, end, outbox);
         }
+    }
+
+    /// Pauses a registration that has filled its queue, unless that would do harm. Returns whether it did.
+    pub(crate) fn pause_registration(
+        &mut self,
+        place: Place,
+        end: Registration,
+        outbox: &mut Outbox<'_>,
+    ) -> bool {
+        // The call fails only for a registration that is gone, and that delivers no more.
+        if !self.must_pause(&end, place, outbox)
+            || outbox.set_registration_pressure(&end, Pressure::Paused).is_err()
+        {
+            return false;
+        }
+        self.pauses.all.retain(|(other, _)| *other != end);
+        self.pauses.all.push((end, place));
+        match place {
+            Place::Requests(_) => {}
+            Place::Messages(queue) => self.messages.all[queue].warn_if_streamless(),
+            Place::Published(queue) => self.published.all[queue].warn_if_streamless(),
+        }
+        true
     }
 
     /// Ends the pauses whose queues are at most half full.
@@ -104,12 +121,15 @@ impl Dispatcher {
         match place {
             Place::Requests(queue) => self.requests.all[queue].level(),
             Place::Messages(queue) => self.messages.all[queue].level(),
+            Place::Published(queue) => self.published.all[queue].level(),
         }
     }
 
     fn must_pause(&mut self, end: &Registration, place: Place, outbox: &Outbox<'_>) -> bool {
         let level = self.level(place);
         match place {
+            // Records that the program may never read must not hold up the end.
+            Place::Published(_) => level.has_stream || !self.is_draining,
             _ if level.has_stream => !(level.has_reserve && self.holds_own_calls(end, outbox)),
             Place::Requests(_) => false,
             // Messages that the program may never read must not hold up what it does use, nor the end.

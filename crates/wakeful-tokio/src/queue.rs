@@ -145,6 +145,15 @@ impl<T> Queue<T> {
         self.has_reached(self.bounds)
     }
 
+    /// Returns whether the queue is full once it has taken a record of this size.
+    #[inline]
+    pub(crate) fn is_filled_by(&self, bytes: usize) -> bool {
+        self.has_reached(Bounds {
+            records: self.bounds.records - 1,
+            bytes: self.bounds.bytes.saturating_sub(bytes),
+        })
+    }
+
     fn has_reached(&self, bounds: Bounds) -> bool {
         self.len() - self.gaps.min(TOPICS_MAX) >= bounds.records || self.bytes >= bounds.bytes
     }

@@ -23,8 +23,8 @@ use crate::queue::{Bounds, Entry, Queue, Queues, Wakeups};
 use crate::records::{Message, Published, Request, Responder};
 
 const REQUESTS: Bounds = Bounds { records: 256, bytes: 4 << 20 };
-const MESSAGES: Bounds = Bounds { records: 1024, bytes: 4 << 20 };
-/// Nothing slows the source of published records and events, so their queues must hold a whole burst.
+pub(crate) const MESSAGES: Bounds = Bounds { records: 1024, bytes: 4 << 20 };
+/// Without backpressure, nothing slows the source of published records or events, so their queues must hold a whole burst.
 pub(crate) const PUBLISHED: Bounds = Bounds { records: wakeful::TOPICS_MAX, bytes: 64 << 20 };
 const EVENTS: Bounds = Bounds { records: 16_384, bytes: 64 << 20 };
 /// How long messages wait for a stream before their senders are told not to count on them. Until then no later message

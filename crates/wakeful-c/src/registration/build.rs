@@ -19,7 +19,7 @@ use crate::status::{Result, invalid};
 use crate::tls::read_tls;
 use crate::values::OBJECT_ROLES;
 
-const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_REPORT_CAUGHT_UP as u64 - 1;
+const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_BACKPRESSURE as u64 - 1;
 
 /// Calls a builder's method only for what the host has given.
 trait Builder: Sized {
@@ -136,6 +136,7 @@ impl wakeful_registration {
             ("window_bytes_max", self.window_bytes_max != 0, answers || client),
             ("filters_max", self.filters_max != 0, publisher),
             ("retain_latest", self.retain_latest != 0, publisher),
+            ("require_subscribers", self.require_subscribers != 0, publisher),
             ("subscribers_max", self.subscribers_max != 0, publisher),
             ("filters_queued_max", self.filters_queued_max != 0, publisher),
             ("sessions_max", self.sessions_max != 0, listener),
@@ -164,6 +165,7 @@ impl wakeful_registration {
             ("WAKEFUL_FLAG_TCP_HEALTH_CHECKS", self.has(WAKEFUL_FLAG_TCP_HEALTH_CHECKS), listener),
             ("WAKEFUL_FLAG_KEEP_KEY_ORDER", self.has(WAKEFUL_FLAG_KEEP_KEY_ORDER), client || node),
             ("WAKEFUL_FLAG_KEEP_LATEST", self.has(WAKEFUL_FLAG_KEEP_LATEST), fanout),
+            ("WAKEFUL_FLAG_BACKPRESSURE", self.has(WAKEFUL_FLAG_BACKPRESSURE), subscriber),
             ("WAKEFUL_FLAG_REPORT_CAUGHT_UP", self.has(WAKEFUL_FLAG_REPORT_CAUGHT_UP), subscriber),
             ("an unknown flag", self.flags > FLAGS_KNOWN, false),
         ];
@@ -308,6 +310,7 @@ impl wakeful_registration {
                 end.queue_bytes_max(bytes, self.message_bytes_max)
             })
             .when(self.has(WAKEFUL_FLAG_KEEP_LATEST), Publisher::keep_latest)
+            .require_subscribers(u32::try_from(self.require_subscribers).unwrap_or(u32::MAX))
             .with(given(self.retain_latest), Publisher::retain_latest)
             .when(self.has(WAKEFUL_FLAG_NUMBERED), Publisher::numbered)
             .when(self.has(WAKEFUL_FLAG_REPORT_SUBSCRIBERS), Publisher::report_subscribers))
@@ -324,6 +327,7 @@ impl wakeful_registration {
                 end.queue_bytes_max(bytes, self.message_bytes_max)
             })
             .when(self.has(WAKEFUL_FLAG_KEEP_LATEST), Subscriber::keep_latest)
+            .when(self.has(WAKEFUL_FLAG_BACKPRESSURE), Subscriber::backpressure)
             .when(self.has(WAKEFUL_FLAG_REPORT_CAUGHT_UP), Subscriber::report_caught_up)
             .when(self.has(WAKEFUL_FLAG_NUMBERED), Subscriber::numbered);
         // SAFETY: As in `register`.

@@ -50,6 +50,8 @@ pub enum wakeful_flag {
     WAKEFUL_FLAG_KEEP_LATEST = 2048,
     /// Subscriber: asks for `WAKEFUL_EVENT_CAUGHT_UP`. It needs `WAKEFUL_FLAG_NUMBERED`.
     WAKEFUL_FLAG_REPORT_CAUGHT_UP = 4096,
+    /// Subscriber: `wakeful_set_registration_paused` can stop its reading. Not with `WAKEFUL_FLAG_KEEP_LATEST`.
+    WAKEFUL_FLAG_BACKPRESSURE = 8192,
 }
 
 /// A registration. A field or flag that its role does not take is an error.
@@ -163,6 +165,9 @@ pub struct wakeful_registration {
     /// Publisher on the direct transport: retains the newest record of each topic for late subscribers, in so many bytes.
     /// Beyond them, publishing fails with `WAKEFUL_ERROR_TOO_LARGE`. Default none; 4 KiB to 1 TiB.
     pub retain_latest: u64,
+    /// Publisher: `wakeful_try_publish` meets `WAKEFUL_ERROR_WOULD_BLOCK` while fewer subscribers want the topic.
+    /// Default 0; 0 to 1,000,000.
+    pub require_subscribers: u64,
 }
 
 // SAFETY: Numbers and raw pointers after the size, without padding.

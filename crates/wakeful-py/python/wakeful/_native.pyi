@@ -126,12 +126,14 @@ class _PublisherOptions(_Fanout, total=False):
     subscribers_max: int
     retain_latest: int
     report_subscribers: bool
+    require_subscribers: int
 
 @type_check_only
 class _SubscriberOptions(_Fanout, total=False):
     filters: str | Buffer | Iterable[str | Buffer]
     one_family: bool
     report_caught_up: bool
+    backpressure: bool
     message_bytes_max: int
 
 @type_check_only

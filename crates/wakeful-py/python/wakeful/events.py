@@ -1,6 +1,6 @@
 """The events of an engine. Later versions may add classes, and keyword fields."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from ._native import Message, Packet, Peer, Published, Reply, Request, RequestId, Session, SessionRequest
@@ -113,16 +113,20 @@ class Gap:
 
 @dataclass(frozen=True, slots=True)
 class CaughtUp:
-    """A subscriber with `report_caught_up` has the present state for an added filter, or with `None` for a connect."""
+    """A subscriber with `report_caught_up` has the present state for an added filter, or with `None` for a connect.
+
+    `run` is that of the records' `sequence`. Drop any state from another run at this endpoint. `==` ignores this field.
+    """
 
     channel: str
     endpoint: str
     filter: bytes | None
+    run: int = field(default=0, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
 class CatchUpUnsupported:
-    """A publisher will never cause `CaughtUp`, because it uses libzmq or is older than 0.1.5."""
+    """A publisher will never cause `CaughtUp`, because it uses libzmq, is older than 0.1.5, or is behind a proxy."""
 
     channel: str
     endpoint: str

@@ -22,6 +22,11 @@ impl Inbox {
         parts: w::Parts<'_>,
         outbox: &mut Outbox<'_>,
     ) {
+        if publisher.has_backpressure() {
+            let bytes =
+                self.push_published(publisher, topic, (Copied::of(parts), outbox.sequence()), Kind::Paced);
+            return self.feeds.load(publisher.channel(), bytes, self.bound, outbox);
+        }
         if publisher.keeps_latest() && self.replace(publisher, topic, parts, outbox) {
             return;
         }
@@ -43,15 +48,22 @@ impl Inbox {
         } else if let Some(records) = &mut self.shrunk_by {
             *records = records.saturating_add(1);
         }
-        let copied = Copied::of(parts);
-        let bytes = topic.len() + copied.bytes();
-        let item = Item::Published(
-            self.share(publisher),
-            SmallVec::from_slice(topic),
-            (copied, outbox.sequence()),
-            0,
-        );
+        self.push_published(publisher, topic, (Copied::of(parts), outbox.sequence()), kind);
+    }
+
+    /// Adds a record, and returns its size.
+    #[inline]
+    fn push_published(
+        &mut self,
+        publisher: &w::PublisherInfo,
+        topic: &[u8],
+        record: Numbered,
+        kind: Kind,
+    ) -> usize {
+        let bytes = topic.len() + record.0.bytes();
+        let item = Item::Published(self.share(publisher), SmallVec::from_slice(topic), record, 0);
         self.push(item, kind, bytes);
+        bytes
     }
 
     /// Returns how many published records may wait. The large ceiling is for bursts: for a program that is always too slow, it would

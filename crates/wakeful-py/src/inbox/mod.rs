@@ -3,6 +3,7 @@
 //! Each kind of event has a load of its own, so one kind never takes the room of another. When a load is full, its
 //! senders are slowed. What cannot be slowed may grow to a ceiling, and is then refused or counted.
 
+mod backpressure;
 mod fanout;
 
 use std::collections::hash_map::Entry;
@@ -14,6 +15,7 @@ use pyo3::prelude::*;
 use smallvec::SmallVec;
 use wakeful::{self as w, Completion, Event, Outbox, Registration, SessionEvent, SessionOutcome};
 
+use self::backpressure::Feeds;
 use crate::answers::{Duty, Request, SessionRequest, Unsent};
 use crate::engine::BaseEngine;
 use crate::errors;
@@ -40,6 +42,8 @@ enum Kind {
     Published,
     /// Published records that newer ones replace. More turns add none, so they never crowd the inbox.
     Latest,
+    /// Published records of subscribers with backpressure, which `Feeds` bounds.
+    Paced,
     Session,
     Notice,
     Gap,
@@ -107,7 +111,8 @@ pub(crate) struct Inbox {
     latest: HashMap<u64, u64>,
     /// What each waiting `Item::Gap` will report, by the key of its topic.
     gaps: HashMap<u64, u64>,
-    loads: [Load; 8],
+    loads: [Load; 9],
+    feeds: Feeds,
     /// What the latest `Item::Dropped` will report, while it waits.
     dropped: Option<(u64, u64)>,
     /// From the start of a drain on: whether an event has been dropped since.
@@ -199,7 +204,7 @@ impl Inbox {
     }
 
     pub(crate) fn is_paused(&self) -> bool {
-        self.paused != [false; 2]
+        self.paused != [false; 2] || self.feeds.has_resumable()
     }
 
     /// Returns which ends should be paused. A pause lasts until a sixteenth of the bound is free: soon enough for
@@ -218,11 +223,12 @@ impl Inbox {
 
     #[inline]
     pub(crate) fn needs_regulation(&self) -> bool {
-        self.due_pauses() != self.paused
+        self.due_pauses() != self.paused || self.feeds.has_resumable()
     }
 
     /// Pauses and resumes the registrations as the loads demand.
     pub(crate) fn regulate(&mut self, outbox: &mut Outbox<'_>) {
+        self.feeds.resume(outbox);
         self.paused = self.due_pauses();
         for end in &self.pausable {
             let is_paused = self.paused[usize::from(matches!(end, Registration::Client(_)))];
@@ -327,6 +333,10 @@ impl Inbox {
             }
             Item::Gap(publisher, topic, missed) => {
                 *missed = self.gaps.remove(&self.key(publisher, topic)).unwrap_or_default();
+                None
+            }
+            Item::Published(publisher, ..) if matches!(kind, Kind::Paced) => {
+                self.feeds.unload(publisher.channel(), bytes, self.bound);
                 None
             }
             Item::SessionPacket(_, session, _) | Item::SessionRequest(session, ..) => Some(session.id()),
