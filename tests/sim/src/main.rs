@@ -5,6 +5,7 @@
 
 mod budget;
 mod drains;
+mod feeds;
 mod foreign;
 mod fuzz;
 mod guest;
