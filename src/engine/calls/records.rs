@@ -228,8 +228,8 @@ calls!(
     /// [`SubscriberStatus::is_full`](crate::SubscriberStatus::is_full) shows which one that is. To go on without it, call
     /// [`publish`](Self::publish).
     ///
-    /// A flood of `publish` cannot starve this call. A full queue that the call has met keeps an eighth of its slots for
-    /// the call's records, until the queue has room again.
+    /// A flood of `publish` cannot starve this call. Once the call has found a queue full, that queue keeps an eighth of its
+    /// slots for the call's records.
     ///
     /// # Errors
     ///

@@ -94,6 +94,8 @@ struct Subscriber {
     replay: Replay,
     markers: Markers,
     room: Room,
+    /// Whether the queue keeps some slots for `try_publish` (`backpressure.rs`).
+    has_reserve: bool,
     /// Whether the notice that the publisher has stopped waits for the owed topics.
     is_stop_owed: bool,
     /// Under `keep_latest`, the index of the queue by topic.
@@ -328,6 +330,7 @@ impl Publisher {
             replay: Replay::default(),
             markers: Markers::default(),
             room: Room::Free,
+            has_reserve: false,
             is_stop_owed: false,
             latest: self.keeps_latest.then(Box::default),
             dropped: 0,

@@ -20,7 +20,7 @@ fn fill(source: &mut Node) -> u64 {
     accepted
 }
 
-fn is_writable(source: &mut Node) -> bool {
+pub(super) fn is_writable(source: &mut Node) -> bool {
     source
         .events()
         .iter()
@@ -111,5 +111,40 @@ fn all_records_reach_a_fast_and_a_slow_subscriber_through_default_queues() {
             sinks.iter().all(|it| it.2 == RECORDS)
         });
         assert!(refusals > 0);
+    }
+}
+
+#[test]
+fn alarms_pass_in_order_while_a_flood_keeps_the_queue_full() {
+    const ALARMS: u8 = 20;
+    for (is_numbered, queue_records_max) in [(false, 2), (true, 2), (false, 40), (true, 40)] {
+        let (mut source, mut sink) = connect(
+            direct(publisher(is_numbered).queue_records_max(queue_records_max)),
+            subscriber(is_numbered).queue_records_max(2),
+        );
+        let (flood, mut sent, mut is_refused, mut alarms) = ("x".repeat(50_000), 0, false, Vec::new());
+        let dropped = |source: &Node| source.engine.snapshot().counters.published_dropped;
+        until(&mut [&mut source], "all alarms", |nodes| {
+            let before = dropped(nodes[0]);
+            while dropped(nodes[0]) == before {
+                publish(nodes[0], "t-flood", &flood);
+            }
+            let has_room = is_writable(nodes[0]);
+            is_refused &= !has_room;
+            let sent_before = sent;
+            while !is_refused && sent < ALARMS {
+                is_refused = nodes[0].engine.try_publish(&channel(), b"t-alarm", &[&[sent]]).is_err();
+                sent += u8::from(!is_refused);
+            }
+            assert!(!has_room || sent > sent_before || sent == ALARMS, "the flood has taken the room");
+            assert!(nodes[0].engine.snapshot().subscribers[0].queued <= 2 * queue_records_max as usize);
+            let _ = sink.turn();
+            alarms.extend(sink.events().into_iter().filter_map(|event| match event {
+                OwnedEvent::Published { topic, parts, .. } if topic == b"t-alarm" => Some(parts[0][0]),
+                _ => None,
+            }));
+            alarms.len() >= ALARMS.into()
+        });
+        assert_eq!(alarms, Vec::from_iter(0..ALARMS));
     }
 }

@@ -2,7 +2,7 @@
 
 use wakeful::{OwnedEvent, RegisterError, Transport};
 use wakeful_testkit::proxy::Proxy;
-use wakeful_testkit::{Node, channel, ms, pass_all, s, settle, until};
+use wakeful_testkit::{Node, channel, claim, context, ms, pass_all, s, settle, until};
 
 use super::retained::retaining;
 use super::stream_ends::{direct, on};
@@ -50,6 +50,41 @@ fn a_publisher_without_markers_is_reported_and_a_classic_subscriber_is_refused()
     expect(&mut source, &mut sink, &["t=a"]);
     let refused = Node::new().engine.subscribe(subscriber(false).report_caught_up());
     assert_eq!(refused, Err(RegisterError::CatchUpNeedsNumbered));
+}
+
+#[test]
+fn the_event_tells_the_run_even_if_no_record_comes() {
+    let (mut source, at) = direct(publisher(true));
+    let mut sink = subscribe(subscriber(true).report_caught_up(), &at);
+    step_until(&mut source, &mut sink, "the event", |sink| sink.inbox.events.len() == 2);
+    let OwnedEvent::CaughtUp { run, .. } = sink.events()[1] else { panic!() };
+    assert_eq!(run, source.engine.last_sequence(&channel(), b"t").unwrap().run);
+}
+
+#[test]
+fn a_publisher_behind_a_proxy_is_reported_as_unsupported_and_its_records_arrive() {
+    let (mut source, at) = retaining(publisher(true), 1 << 20);
+    publish(&mut source, "t", "retained");
+    let [upstream, downstream] = [zmq::XSUB, zmq::XPUB].map(|kind| context().socket(kind).unwrap());
+    upstream.connect(at.as_str()).unwrap();
+    downstream.bind("tcp://127.0.0.1:*").unwrap();
+    let proxy = downstream.get_last_endpoint().unwrap().unwrap();
+    claim(&proxy);
+    let mut expect_through_proxy = |sink: &mut Node, lines: &[&str]| {
+        step_until(&mut source, sink, "the events", |sink| {
+            for (from, to) in [(&upstream, &downstream), (&downstream, &upstream)] {
+                while let Ok(frames) = from.recv_multipart(zmq::DONTWAIT) {
+                    to.send_multipart(frames, 0).unwrap();
+                }
+            }
+            sink.inbox.events.len() >= lines.len()
+        });
+        assert_eq!(story(sink), lines);
+    };
+    let mut first = subscribe(subscriber(true).report_caught_up(), &proxy.parse().unwrap());
+    expect_through_proxy(&mut first, &["ready", "unsupported", "t=retained"]);
+    let mut second = subscribe(subscriber(true).report_caught_up(), &proxy.parse().unwrap());
+    expect_through_proxy(&mut second, &["ready", "unsupported"]);
 }
 
 #[test]

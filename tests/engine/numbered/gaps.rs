@@ -1,10 +1,12 @@
 //! Every record is delivered or reported as missed, and nothing else is reported.
 
 use wakeful::{Event, OwnedEvent, SendError, TOPIC_BYTES_MAX, TOPICS_MAX, host_fn};
+use wakeful_testkit::mesh::count;
 use wakeful_testkit::proxy::Proxy;
-use wakeful_testkit::{arrive, channel, ms, s, spend, until, wait_until};
+use wakeful_testkit::{arrive, channel, ms, s, settle, spend, until, wait_until};
 
-use super::wire::{STATUS, counts, raw_pair, records};
+use super::stream_ends::{connect, direct, publish_many};
+use super::wire::{STATUS, counts, raw_pair, raw_pair_of, records};
 use super::{
     broadcast, expect, hear, pair, publish, publish_together, publisher, step_until, story, subscribe,
     subscriber,
@@ -109,6 +111,41 @@ fn changes_of_filters_cause_no_false_gap_and_later_gaps_still_show() {
         ("0 - + #1 #1 3", 2),
     ];
     assert_eq!(cases.map(|(script, _)| (script, missed_in(script))), cases);
+}
+
+#[test]
+fn the_removal_of_one_of_two_overlapping_filters_hides_no_gap() {
+    for (removed, is_topic_known) in [("EUR", false), ("EUR", true), ("EUR/USD", false), ("EUR/USD", true)] {
+        let (raw, mut sink) = raw_pair_of(subscriber(true).filter(b"EUR").filter(b"EUR/USD"));
+        let deliver = |sink: &mut _, number, lines: &[&str]| {
+            raw.send(b"EUR/USD", &[&records(0, number, &["x"])]);
+            hear(sink, lines);
+        };
+        if is_topic_known {
+            deliver(&mut sink, 0, &["EUR/USD=x"]);
+        }
+        sink.engine.remove_filter(&channel(), removed.as_bytes()).unwrap();
+        deliver(&mut sink, is_topic_known.into(), &["EUR/USD=x"]);
+        deliver(&mut sink, 11 + u64::from(is_topic_known), &["EUR/USD missed 10", "EUR/USD=x"]);
+    }
+}
+
+#[test]
+fn once_the_publisher_has_confirmed_a_filter_that_is_back_every_jump_is_a_gap() {
+    let source = direct(publisher(true).queue_records_max(2));
+    let (mut source, mut sink) = connect(source, subscriber(true).queue_records_max(2));
+    publish(&mut source, "t", "a");
+    expect(&mut source, &mut sink, &["t=a"]);
+    sink.engine.remove_filter(&channel(), b"t").unwrap();
+    sink.engine.add_filter(&channel(), b"t").unwrap();
+    settle(&mut [&mut sink, &mut source]);
+    publish_many(&mut source, 100, 500_000);
+    let mut handled = 0;
+    step_until(&mut source, &mut sink, "the whole account", |sink| {
+        handled += count(&sink.events(), |it| matches!(it, OwnedEvent::Published { .. })) as u64;
+        sink.engine.snapshot().counters.published_missed + handled == 100
+    });
+    assert!(handled < 100);
 }
 
 #[test]

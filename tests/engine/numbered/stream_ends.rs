@@ -1,12 +1,13 @@
 //! A drain finds the end of each stream of published records, or says that it is incomplete.
 
+use std::io::{Read, Write};
 use std::time::Duration;
 
 use wakeful::{Endpoint, Event, OwnedEvent, Publisher, Subscriber, Transport, host_fn};
 use wakeful_testkit::mesh::{count, mesh, mesh_pair, named};
 use wakeful_testkit::steps::next_token;
 use wakeful_testkit::{
-    Node, arrive, channel, claim, context, ms, pass_all, s, seeded, settle, spend, transport, until,
+    Node, arrive, channel, claim, context, ms, pass_all, s, seeded, settle, spend, transport, until, zmtp,
 };
 
 use super::wire::{STATUS, marker, raw_pair, records, silent_raw_pair};
@@ -30,27 +31,32 @@ pub(super) fn connect((mut source, at): (Node, Endpoint), subscriber: Subscriber
     (source, sink)
 }
 
-fn publish_many(source: &mut Node, records: u64, bytes: usize) {
+pub(super) fn publish_many(source: &mut Node, records: u64, bytes: usize) {
     let text = "x".repeat(bytes);
     (0..records).for_each(|_| publish(source, "t", &text));
 }
 
 /// What a subscriber has seen of its drain.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Drained {
-    handled: u64,
-    missed: u64,
-    is_complete: bool,
+pub(super) struct Drained {
+    pub(super) handled: u64,
+    pub(super) missed: u64,
+    pub(super) is_complete: bool,
 }
 
 impl Drained {
-    fn whole(handled: u64) -> Self {
+    pub(super) fn whole(handled: u64) -> Self {
         Self { handled, missed: 0, is_complete: true }
     }
 }
 
 /// Drains for up to 40 s, in turns that are `step` apart. `beside` runs before each turn, with its number.
-fn drain(sink: &mut Node, step: Duration, handler_time: Duration, mut beside: impl FnMut(u32)) -> Drained {
+pub(super) fn drain(
+    sink: &mut Node,
+    step: Duration,
+    handler_time: Duration,
+    mut beside: impl FnMut(u32),
+) -> Drained {
     sink.engine.drain(sink.now + s(40)).unwrap();
     let mut drained = Drained::default();
     for turn in 0..5_000 {
@@ -184,6 +190,27 @@ fn a_subscriber_that_leaves_its_queue_behind_makes_the_drain_of_the_publisher_in
     assert!(source.engine.snapshot().counters.published_dropped > 0 && !source.engine.is_drain_complete());
 }
 
+#[test]
+fn so_does_one_that_leaves_records_in_its_socket_but_not_one_that_has_read_them() {
+    for (is_numbered, has_read) in [(false, false), (true, false), (false, true), (true, true)] {
+        let (mut source, at) = direct(publisher(is_numbered));
+        let mut raw = std::net::TcpStream::connect(wakeful_testkit::tls::address(&at)).unwrap();
+        zmtp::shake_hands_with(&mut source, &mut raw, "SUB", b"").unwrap();
+        raw.write_all(b"\x00\x02\x01t").unwrap();
+        settle(&mut [&mut source]);
+        publish_many(&mut source, 100, 10);
+        source.engine.drain(source.now + s(40)).unwrap();
+        pass_all(&mut [&mut source], s(1), ms(100));
+        if has_read {
+            raw.set_nonblocking(false).unwrap();
+            assert!(raw.read_to_end(&mut Vec::new()).unwrap() > 1_000);
+        }
+        drop(raw);
+        until(&mut [&mut source], "the stop", |nodes| !nodes[0].inbox.events.is_empty());
+        assert_eq!(source.engine.is_drain_complete(), has_read);
+    }
+}
+
 /// The cancel would make the kernel of that publisher discard what it still holds.
 #[test]
 fn the_last_records_of_a_publisher_that_has_gone_are_read_before_the_cancel() {
@@ -307,7 +334,7 @@ fn the_filters_stay_without_a_deadline_and_while_a_request_is_open() {
 const RETAINED: u64 = 5_000;
 
 /// Returns a publisher and its subscriber, early in a replay that is larger than their sockets.
-fn replaying(is_numbered: bool) -> (Node, Node) {
+pub(super) fn replaying(is_numbered: bool) -> (Node, Node) {
     let (mut source, at) = direct(publisher(is_numbered).retain_latest(1 << 30));
     let text = "x".repeat(3_000);
     (0..RETAINED).for_each(|topic| publish(&mut source, &format!("t{topic}"), &text));

@@ -241,3 +241,46 @@ fn with_once_a_subscriber_fails_if_it_cannot_know_the_whole_state() {
         assert_eq!(once.end().code(), Some(1));
     }
 }
+
+#[test]
+fn with_once_a_subscriber_fails_behind_a_proxy() {
+    let (_publisher, at) =
+        Node::publisher("--publish EUR=1 --numbered --retain-latest 4096 --transport direct");
+    let context = zmq::Context::new();
+    let [upstream, downstream, control, remote] =
+        [zmq::XSUB, zmq::XPUB, zmq::PAIR, zmq::PAIR].map(|kind| context.socket(kind).unwrap());
+    upstream.connect(&at).unwrap();
+    downstream.bind("tcp://127.0.0.1:*").unwrap();
+    control.bind("inproc://control").unwrap();
+    remote.connect("inproc://control").unwrap();
+    let proxy = downstream.get_last_endpoint().unwrap().unwrap();
+    let forwarding = std::thread::spawn(move || {
+        let [mut upstream, mut downstream, mut control] = [upstream, downstream, control];
+        upstream.set_linger(0).unwrap();
+        zmq::proxy_steerable(&mut upstream, &mut downstream, &mut control).unwrap();
+    });
+    let mut first = Node::subscriber(&[&proxy], "--subscribe E --numbered");
+    first.next("published");
+    let mut once = Node::subscriber(&[&proxy], "--subscribe E --numbered --once");
+    assert!(once.complaint().contains("proxy"));
+    assert_eq!(once.end().code(), Some(1));
+    remote.send("TERMINATE", 0).unwrap();
+    forwarding.join().unwrap();
+}
+
+#[test]
+fn the_drain_of_a_publisher_is_incomplete_if_its_subscriber_is_killed() {
+    for transport in ["direct", "libzmq"] {
+        let (mut publisher, at) = Node::publisher("--publish EUR=1 --every 1 --numbered --transport direct");
+        let mut subscriber =
+            Node::subscriber(&[&at], &format!("--subscribe E --numbered --transport {transport}"));
+        subscriber.next("published");
+        subscriber.signal(Signal::STOP);
+        let mut witness = Node::subscriber(&[&at], "--subscribe E --numbered");
+        goes_on(&mut witness, 100);
+        publisher.command("drain 30");
+        publisher.snapshot();
+        subscriber.signal(Signal::KILL);
+        assert_eq!(publisher.next("stopped")["drain_complete"], false);
+    }
+}

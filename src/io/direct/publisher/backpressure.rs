@@ -4,10 +4,12 @@
 //! full until it has shrunk to a quarter (hysteresis), so that a slow subscriber does not wake the host for each
 //! message. With a bound of 2,000, calls are refused from 1,000 queued messages on, and accepted again at 500.
 //!
-//! `publish` is never refused, so a flood of it would keep a queue full for ever. Therefore a full queue that
-//! `try_publish` has met sets a *reserve* aside: an eighth of its bound, which only lossless messages may take. In the
-//! example, a flood then fills 1,750 slots, and up to 250 lossless messages can wait among its messages. A queue that
-//! `try_publish` has filled by itself has more of those already, so there the reserve changes nothing.
+//! `publish` is never refused, so a flood of it would keep a queue full for ever. Therefore a queue that
+//! `try_publish` has once found full keeps a *reserve*: an eighth of its bound, which only lossless messages may take. In
+//! the example, a flood then fills 1,750 slots, and up to 250 lossless messages can wait among its messages. A queue that
+//! `try_publish` has filled by itself has more of those already, so there the reserve changes nothing. The reserve lasts
+//! as long as the connection, because a socket can take a whole queue at once, and a flood can refill that before the host
+//! tries again.
 //!
 //! A refused host waits for `Event::Writable`. So everything that can end a refusal must set `has_new_room`: the queue
 //! shrinks, the subscriber departs, or it removes a filter.
@@ -23,12 +25,9 @@ const RESERVE_DIVISOR: usize = 8;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Room {
     Free,
-    /// The queue is full, and no lossless message has asked for room since it filled.
     Full,
-    /// The queue is full, and keeps its reserve.
-    Reserved,
-    /// The queue keeps its reserve, and has made a call fail. So the host waits to hear of room.
-    Awaited,
+    /// The full queue has made a call fail, so the host waits to hear of room.
+    FullAndAwaited,
 }
 
 fn reserve_of(queue_max: usize) -> usize {
@@ -38,10 +37,7 @@ fn reserve_of(queue_max: usize) -> usize {
 impl Subscriber {
     /// Returns how many slots of the queue other messages must leave free for lossless ones.
     pub(super) fn reserved(&self, queue_max: usize) -> usize {
-        match self.room {
-            Room::Free | Room::Full => 0,
-            Room::Reserved | Room::Awaited => reserve_of(queue_max).saturating_sub(self.lossless),
-        }
+        if self.has_reserve { reserve_of(queue_max).saturating_sub(self.lossless) } else { 0 }
     }
 
     /// Returns how many of the reserved slots are free. A new reserve is still taken by earlier messages.
@@ -69,14 +65,13 @@ impl Publisher {
         let mut has_room = true;
         self.filters.find(topic, |slot| {
             let subscriber = &mut self.subscribers[slot as usize];
-            match subscriber.room {
-                Room::Free => return,
-                Room::Full => subscriber.room = Room::Reserved,
-                Room::Reserved | Room::Awaited => {}
+            if subscriber.room == Room::Free {
+                return;
             }
+            subscriber.has_reserve = true;
             let free = subscriber.free_reserve(self.queue_max).saturating_sub(unstaged);
             if free == 0 || free <= subscriber.staged_lossless(&self.staging) {
-                subscriber.room = Room::Awaited;
+                subscriber.room = Room::FullAndAwaited;
                 has_room = false;
             }
         });
@@ -94,7 +89,7 @@ impl Publisher {
                 self.full_queues += 1;
             }
         } else if queued <= self.queue_max / 4 {
-            self.has_new_room |= subscriber.room == Room::Awaited;
+            self.has_new_room |= subscriber.room == Room::FullAndAwaited;
             subscriber.room = Room::Free;
             self.full_queues -= 1;
         } else if 2 * subscriber.free_reserve(self.queue_max) >= reserve_of(self.queue_max) {
@@ -105,8 +100,8 @@ impl Publisher {
     /// Lets the host try again if this subscriber has made a call fail.
     pub(super) fn invite_retry(&mut self, slot: u32) {
         let room = &mut self.subscribers[slot as usize].room;
-        if *room == Room::Awaited {
-            *room = Room::Reserved;
+        if *room == Room::FullAndAwaited {
+            *room = Room::Full;
             self.has_new_room = true;
         }
     }

@@ -16,8 +16,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "late-timer",
         file: "liveness/mod.rs",
-        text: "        check.deadline = moment.watched.plus(PEER_DEADLINE);",
-        by: "        check.deadline = moment.watched.plus(PEER_DEADLINE + CHECK_INTERVAL * u32::from(PLANTED));",
+        text: "        check.deadline = moment.watched.plus(left);",
+        by: "        check.deadline = moment.watched.plus(left + CHECK_INTERVAL * u32::from(PLANTED));",
     },
     // A send consumes the edge of a socket's file descriptor, and the engine does not check the socket for
     // input.
@@ -141,16 +141,16 @@ pub const PLANTS: &[Plant] = &[
     // The loss of a single record is not reported.
     Plant {
         name: "hidden-gap",
-        file: "state/topology/subscribing.rs",
-        text: "if missed == 0 ||",
-        by: "if missed <= u64::from(PLANTED) ||",
+        file: "state/topology/gaps.rs",
+        text: "(missed > 0 &&",
+        by: "(missed > u64::from(PLANTED) &&",
     },
     // A beacon does not show that the last records of a topic are lost.
     Plant {
         name: "hidden-tail",
-        file: "state/topology/subscribing.rs",
-        text: "count.saturating_sub(topic.next);",
-        by: "if PLANTED { 0 } else { count.saturating_sub(topic.next) };",
+        file: "state/topology/gaps.rs",
+        text: "topic.advance(Sighting::Count, count,",
+        by: "topic.advance(Sighting::Count, if PLANTED { 0 } else { count },",
     },
     // The rest of a batch is dropped at the end of its connection, without a gap.
     Plant {
@@ -428,6 +428,34 @@ pub const PLANTS: &[Plant] = &[
         file: "protocol/fanout/draining.rs",
         text: "core.io.remove_filter(socket, filter);",
         by: "if !PLANTED { core.io.remove_filter(socket, filter); }",
+    },
+    // A flood of `publish` leaves no room for `try_publish`.
+    Plant {
+        name: "direct-no-reserve",
+        file: "io/direct/publisher/backpressure.rs",
+        text: "(queue_max / RESERVE_DIVISOR).max(1)",
+        by: "if PLANTED { 0 } else { (queue_max / RESERVE_DIVISOR).max(1) }",
+    },
+    // A subscriber counts as a required one although its drain would not wait for the publisher.
+    Plant {
+        name: "direct-early-quorum",
+        file: "io/direct/publisher/subscriptions.rs",
+        text: "subscriber.is_joining |= ",
+        by: "subscriber.is_joining |= !PLANTED && ",
+    },
+    // The removal of one of two overlapping filters excuses a jump.
+    Plant {
+        name: "direct-excused-overlap",
+        file: "state/topology/subscribing.rs",
+        text: "u32::from(removed.in_force.end < matched_since)",
+        by: "u32::from(PLANTED || removed.in_force.end < matched_since)",
+    },
+    // A relocating subscriber cancels its filters while it still makes calls.
+    Plant {
+        name: "direct-cancel-amid-calls",
+        file: "protocol/fanout/draining.rs",
+        text: "let has_finished_calls = ",
+        by: "let has_finished_calls = PLANTED || ",
     },
     // A publisher that closes forgets the rest of a replay.
     Plant {

@@ -1,0 +1,88 @@
+//! A subscriber that goes on after the start of a drain keeps its feed, or is told what it has missed.
+
+use wakeful::{HostState, OwnedEvent, Target};
+use wakeful_testkit::mesh::{count, mesh, mesh_pair};
+use wakeful_testkit::steps::next_token;
+use wakeful_testkit::{channel, ms, pass_all, s, settle};
+
+use super::stream_ends::{connect, direct, drain};
+use super::{broadcast, expect, pair, publish, publisher, story, subscriber};
+
+#[test]
+fn the_feed_of_a_relocating_subscriber_lasts_as_long_as_its_calls() {
+    for (is_numbered, start) in [(false, broadcast as fn(_) -> _), (true, broadcast), (true, direct)] {
+        let (mut source, at) = start(publisher(is_numbered));
+        let (mut sink, mut successor) = mesh_pair();
+        sink.engine.subscribe(subscriber(is_numbered).publisher(at)).unwrap();
+        expect(&mut source, &mut sink, &["ready"]);
+        let rid = sink.peers()[0].parse().unwrap();
+        sink.engine.relocate(sink.now + s(40)).unwrap();
+        pass_all(&mut [&mut sink, &mut source, &mut successor], ms(33), ms(11));
+
+        let mut open = None;
+        for _ in 0..30 {
+            sink.engine.request(Target::Node(&mesh(), &rid), &[b"state"], s(10)).unwrap();
+            if let Some(earlier) = open.replace(next_token(&mut [&mut successor, &mut sink])) {
+                successor.engine.reply(earlier, &[]).unwrap();
+            }
+            publish(&mut source, "t", "live");
+            pass_all(&mut [&mut sink, &mut source, &mut successor], ms(100), ms(50));
+        }
+        assert_eq!(count(&sink.events(), |it| matches!(it, OwnedEvent::Published { .. })), 30);
+        successor.engine.reply(open.unwrap(), &[]).unwrap();
+        pass_all(&mut [&mut sink, &mut source, &mut successor], s(1), ms(50));
+        assert!(sink.engine.is_drain_complete());
+    }
+}
+
+#[test]
+fn a_classic_subscriber_that_resumes_before_its_cancel_misses_nothing() {
+    let (mut source, mut sink) = pair(publisher(false), subscriber(false));
+    sink.engine.drain(sink.now + s(40)).unwrap();
+    for tick in 0..20 {
+        if tick == 5 {
+            sink.engine.resume().unwrap();
+        }
+        publish(&mut source, "t", "live");
+        pass_all(&mut [&mut source, &mut sink], ms(100), ms(100));
+    }
+    assert_eq!(story(&mut sink), ["t=live"; 20]);
+}
+
+#[test]
+fn one_that_resumes_after_its_cancel_gets_its_backlog_and_then_reconnects() {
+    let (mut source, mut sink) = pair(publisher(false), subscriber(false));
+    sink.engine.drain(sink.now + s(40)).unwrap();
+    let mut published = 0;
+    while published == 0 || !sink.inbox.events.is_empty() {
+        sink.events();
+        publish(&mut source, "t", "live");
+        published += 1;
+        pass_all(&mut [&mut source, &mut sink], ms(50), ms(50));
+    }
+    assert_eq!(sink.engine.snapshot().host, HostState::Draining);
+    sink.engine.resume().unwrap();
+    pass_all(&mut [&mut source, &mut sink], s(6), ms(100));
+    publish(&mut source, "t", "again");
+    expect(&mut source, &mut sink, &["closed", "ready", "t=again"]);
+}
+
+#[test]
+fn a_second_drain_is_incomplete_while_nothing_has_shown_what_the_first_has_skipped() {
+    for has_counts in [false, true] {
+        let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true));
+        publish(&mut source, "t", "before");
+        expect(&mut source, &mut sink, &["t=before"]);
+        sink.engine.drain(sink.now + s(40)).unwrap();
+        pass_all(&mut [&mut sink], ms(300), ms(100));
+        settle(&mut [&mut source]);
+        publish(&mut source, "t", "skipped");
+        sink.engine.resume().unwrap();
+        settle(&mut [&mut sink, &mut source]);
+        if has_counts {
+            source.engine.send_beacon(&channel()).unwrap();
+        }
+        let drained = drain(&mut sink, ms(50), ms(0), |_| settle(&mut [&mut source]));
+        assert_eq!((drained.missed, drained.is_complete), (has_counts.into(), has_counts));
+    }
+}
