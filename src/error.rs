@@ -320,6 +320,10 @@ pub enum RegisterError {
     /// [`keep_latest`](crate::Subscriber::keep_latest), which discards old ones.
     #[error("backpressure keeps every record and keep_latest discards old ones, so choose one of them")]
     BackpressureWithKeepLatest,
+    /// A publisher on libzmq has [`require_subscribers`](crate::Publisher::require_subscribers). That setting is for
+    /// `try_publish`, which needs the direct transport.
+    #[error("libzmq cannot require subscribers: choose the direct transport (`Transport::Direct`)")]
+    RequireNeedsDirect,
 }
 
 /// The reason why the host did not change its state. Nothing was changed.
@@ -356,8 +360,9 @@ pub enum SendError {
     RouteNotConnected(NoRoute),
     /// The queue to the peer is full. For a call by channel, the queues to all its servers or nodes are full. A call by
     /// key also gets this error if the key has moved, and [waits for its old owner](crate::Client::keep_key_order).
+    /// For `try_publish`, it can also mean that a [required subscriber](crate::Publisher::require_subscribers) is missing.
     /// Nothing was sent. Try again at [`Event::Writable`](crate::Event::Writable).
-    #[error("the queue to the peer is full; try again later")]
+    #[error("the queue to the peer is full, or a required subscriber is missing; try again later")]
     #[doc(alias("EAGAIN", "backpressure"))]
     WouldBlock,
     /// This engine has no client or publisher for that channel. A server names a client by `Target::Peer`.

@@ -208,7 +208,7 @@ impl Publisher {
     /// Makes [`try_publish`](crate::Engine::try_publish) fail with `WouldBlock` while fewer than this many subscribers
     /// want the record's topic. [`Event::Writable`](crate::Event::Writable) follows when they may be back. Default 0, and
     /// at most [`subscribers_max`](Self::subscribers_max) or 1,000,000. [`publish`](crate::Engine::publish) ignores this
-    /// setting.
+    /// setting. It needs the direct transport.
     ///
     /// A subscriber counts while one of its filters matches the topic, and so no longer once its drain has cancelled
     /// them. [`Event::Subscribers`](crate::Event::Subscribers) counts it until it disconnects. The manual states
@@ -323,6 +323,9 @@ impl Subscriber {
     ///
     /// A pause counts as at most 1 s against a publisher's deadline, however long it lasts. A new publisher becomes ready,
     /// and the last records and the end of a closed one arrive, only after the pause. A drain waits for that, too.
+    ///
+    /// With this setting, a drain does not read ahead from a numbered publisher on the direct transport. So it does not
+    /// release a producer that waits in `try_publish`, and the backlog does not grow.
     #[doc(alias("push back", "pause"))]
     pub fn backpressure(mut self) -> Self {
         self.has_backpressure = true;
@@ -520,6 +523,9 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         subscribers_required.into(),
         0..=subscribers_max.unwrap_or(1_000_000).into(),
     )?;
+    if subscribers_required > 0 && core.tuning.transport != Transport::Direct {
+        return Err(RegisterError::RequireNeedsDirect);
+    }
     bound("filters_queued_max", filters_queued_max.into(), 2..=1 << 16)?;
     if let Some(bytes) = retained_bytes {
         bound("retain_latest", bytes, 4 << 10..=1 << 40)?;

@@ -18,8 +18,8 @@ use crate::wire::HostState;
 
 /// Whether the host takes application records now ([contract §9](crate::manual::contract#9-observability)).
 ///
-/// A pause changes neither readiness nor any deadline. It does not apply to published records: they are still
-/// delivered.
+/// A pause changes neither readiness nor any deadline. Published records are still delivered, unless the host pauses
+/// a subscriber that has [`backpressure`](crate::Subscriber::backpressure).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Pressure {
     /// Application records are delivered.

@@ -870,8 +870,8 @@ typedef struct wakeful_registration {
     // Publisher on the direct transport: retains the newest record of each topic for late subscribers, in so many bytes.
     // Beyond them, publishing fails with `WAKEFUL_ERROR_TOO_LARGE`. Default none; 4 KiB to 1 TiB.
     uint64_t retain_latest;
-    // Publisher: `wakeful_try_publish` meets `WAKEFUL_ERROR_WOULD_BLOCK` while fewer subscribers want the topic.
-    // Default 0; 0 to 1,000,000.
+    // Publisher on the direct transport: `wakeful_try_publish` meets `WAKEFUL_ERROR_WOULD_BLOCK` while fewer subscribers
+    // want the topic. Default 0; 0 to 1,000,000.
     uint64_t require_subscribers;
 } wakeful_registration;
 

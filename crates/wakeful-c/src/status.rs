@@ -134,6 +134,7 @@ impl From<RegisterError> for wakeful_status {
             | RegisterError::KeysNeedLibzmq
             | RegisterError::TlsNeedsDirect
             | RegisterError::RetainNeedsDirect
+            | RegisterError::RequireNeedsDirect
             | RegisterError::FeatureMissing { .. } => WAKEFUL_ERROR_UNSUPPORTED,
             RegisterError::ShuttingDown => WAKEFUL_ERROR_STATE,
             _ => WAKEFUL_ERROR_INVALID,

@@ -529,6 +529,34 @@ TEST(a_subscriber_catches_up_and_then_holds_up_a_publisher_that_refuses_to_drop)
     for (uint64_t n = 1; n <= accepted; n++) assert(p.next(p.near, WAKEFUL_EVENT_PUBLISHED).value == n);
 }
 
+TEST(a_publisher_waits_for_its_required_subscriber_which_can_pause) {
+    auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
+    auto direct = sized<wakeful_config>();
+    direct.transport = WAKEFUL_TRANSPORT_DIRECT, publisher.require_subscribers = 1;
+    publisher.flags = WAKEFUL_FLAG_NUMBERED;
+    subscriber.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_REPORT_CAUGHT_UP | WAKEFUL_FLAG_BACKPRESSURE;
+    Pair p(publisher, subscriber, remote(nullptr), direct);
+    uint64_t run = 0;
+    p.far.last_sequence("orders", "EUR", &run);
+    assert(p.next(p.near, WAKEFUL_EVENT_CAUGHT_UP).other_value == run);
+    FAILS(p.far.try_publish(p.orders, "EUR", "early"), WOULD_BLOCK, "");
+    OK(wakeful_add_filter(p.near.get(), "orders", bytes("EUR")));
+    p.next(p.far, WAKEFUL_EVENT_WRITABLE);
+    p.next(p.near, WAKEFUL_EVENT_CAUGHT_UP);
+
+    p.near.set_registration_paused(WAKEFUL_SUBSCRIBER, "orders", true);
+    const std::string large(500'000, 'x');
+    uint64_t accepted = 0;
+    for (; accepted < 10; accepted++) {
+        OK(p.far.try_publish(p.orders, "EUR", large));
+        p.far.turn_for(2ms, p.far);
+        p.near.turn_for(2ms, p.near);
+    }
+    assert(p.near.seen.empty());
+    p.near.set_registration_paused(WAKEFUL_SUBSCRIBER, "orders", false);
+    for (uint64_t n = 1; n <= accepted; n++) assert(p.next(p.near, WAKEFUL_EVENT_PUBLISHED).value == n);
+}
+
 TEST(a_target_names_one_server) {
     Pair p;
     FAILS(p.near.send(Target::server("orders", "other"), "x"), NOT_CONNECTED, "");

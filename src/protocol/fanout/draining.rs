@@ -21,6 +21,9 @@
 //!    end. The cancel does not restart that time, so an idle stream is done after 200 ms in all.
 //! 4. A marker can overtake records that wait under `keep_latest`. `Delivering` lasts until the host has got them.
 //!
+//! A subscriber with backpressure reads nothing ahead from a publisher with markers. Reading would release a producer
+//! that waits in `try_publish`, which could then multiply the backlog at its own speed.
+//!
 //! When the connection ends, [`note_end`] reports how far the stream has come, and `state/outcome.rs` judges that.
 //!
 //! # Taking a drain back
@@ -110,6 +113,7 @@ fn begin_stream(core: &mut Core, index: ConnectionIx) {
     let now = core.watched_now();
     let until = now.plus(read_ahead_time(core));
     let review_at = now.plus(QUIET);
+    let holds_back = holds_publisher_back(core, index);
     let Some(connection) = core.table.get_mut(index) else { return };
     connection.subscription.drain = Some(Box::new(StreamDrain {
         stage: DrainStage::ReadingAhead { until },
@@ -121,7 +125,14 @@ fn begin_stream(core: &mut Core, index: ConnectionIx) {
     core.ends.streams.insert(connection, review_at);
     // Reading ahead goes on after the cancel, so that a slow handler here does not make a closing publisher miss its
     // deadline. Under `keep_latest` it would skip this socket, whose input is all read before any delivery anyway.
-    core.rotation.set_read_ahead(connection.account, connection.latest.is_none());
+    core.rotation.set_read_ahead(connection.account, connection.latest.is_none() && !holds_back);
+}
+
+/// Returns whether a stream is read only at the host's pace, and is cancelled without waiting for its backlog.
+fn holds_publisher_back(core: &mut Core, index: ConnectionIx) -> bool {
+    let Some(connection) = core.table.get(index) else { return false };
+    connection.subscription.has_markers()
+        && core.topologies.subscribing(connection.topology).is_some_and(|it| it.has_backpressure)
 }
 
 /// Returns how long a busy stream keeps its filters. Most of a short deadline is left for the backlog and the close.
@@ -199,6 +210,7 @@ fn schedule_review(core: &mut Core, index: ConnectionIx, at: WatchTime) {
 fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<DrainStage> {
     let socket = socket_of(core, index)?;
     let has_finished_calls = last_call::has_finished_calls(core);
+    let holds_back = holds_publisher_back(core, index);
     // Only a ready publisher has shown whether it has markers. One that has disconnected stays in its stage, even in
     // `Delivering`: it is read until its connection ends, and `note_end` then judges the stream.
     let connection = core.table.get_mut(index).filter(|it| it.is_live())?;
@@ -210,6 +222,9 @@ fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<Drain
     let seems_quiet =
         now >= drain.quiet_since.plus(QUIET) && !has_backlog && !core.io.is_within_record(socket);
     let is_due = match drain.stage {
+        DrainStage::ReadingAhead { .. } if holds_back && has_finished_calls => {
+            return cancel(core, index, socket);
+        }
         DrainStage::ReadingAhead { until } => has_finished_calls && (seems_quiet || now >= until),
         DrainStage::AwaitingQuiet => seems_quiet,
         DrainStage::Delivering => return (!has_backlog).then_some(DrainStage::Done),

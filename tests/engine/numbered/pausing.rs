@@ -3,7 +3,7 @@
 use wakeful::{Event, HostState, OwnedEvent, Pressure, RegisterError, Registration, SendError, host_fn};
 use wakeful_testkit::mesh::{mesh, mesh_pair, named};
 use wakeful_testkit::steps::next_token;
-use wakeful_testkit::{Node, arrive, channel, ms, pass_all, s, settle, until};
+use wakeful_testkit::{Node, arrive, channel, fill_by, ms, pass_all, s, settle, until};
 
 use super::stream_ends::{Drained, connect, direct, drain};
 use super::{
@@ -129,6 +129,25 @@ fn a_drain_waits_for_the_end_of_the_pause() {
         set(&mut sink, Pressure::Running);
         assert_eq!(drain(&mut sink, ms(50), ms(0), |_| settle(&mut [&mut source])), Drained::whole(1));
     }
+}
+
+#[test]
+fn a_drain_does_not_release_a_producer_that_waits() {
+    let source = direct(publisher(true).require_subscribers(1).queue_records_max(4));
+    let (mut source, mut sink) = connect(source, subscriber(true).backpressure().queue_records_max(2));
+    settle(&mut [&mut sink, &mut source]);
+    let produce = |source: &mut Node| {
+        fill_by(|| {
+            let _ = source.turn();
+            let offers =
+                std::iter::repeat_with(|| source.engine.try_publish(&channel(), b"t", &[&[0; 100_000]]));
+            offers.take_while(Result::is_ok).count()
+        })
+    };
+    let (backlog, mut more) = (produce(&mut source), 0);
+    let drained = drain(&mut sink, ms(50), ms(50), |_| more += produce(&mut source));
+    assert_eq!(drained, Drained::whole((backlog + more) as u64));
+    assert!(more < backlog, "{more} after {backlog}");
 }
 
 #[test]

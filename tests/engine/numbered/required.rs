@@ -1,7 +1,9 @@
 //! `try_publish` waits for the subscribers that a publisher requires, so that their restarts lose nothing.
 
-use wakeful::{Event, HostState, LostReason, OwnedEvent, RegisterError, SendError, Subscriber, host_fn};
-use wakeful_testkit::{Node, channel, context, ms, pass_all, s, settle, until};
+use wakeful::{
+    Event, HostState, LostReason, OwnedEvent, RegisterError, SendError, Subscriber, Transport, host_fn,
+};
+use wakeful_testkit::{Node, channel, context, ms, pass_all, s, seeded, settle, transport, until};
 
 use super::backpressure::is_writable;
 use super::stream_ends::{connect, direct};
@@ -101,6 +103,13 @@ fn more_subscribers_than_may_connect_cannot_be_required() {
     let refused =
         Node::new().engine.bind_publisher(publisher(true).subscribers_max(2).require_subscribers(3));
     assert!(matches!(&refused, Err(RegisterError::Setting(_))), "{refused:?}");
+}
+
+#[test]
+fn a_publisher_on_libzmq_cannot_require_any() {
+    let mut engine = transport::builder_on(Transport::Libzmq, seeded()).build().unwrap();
+    let refused = engine.bind_publisher(publisher(true).require_subscribers(1));
+    assert_eq!(refused, Err(RegisterError::RequireNeedsDirect));
 }
 
 #[test]

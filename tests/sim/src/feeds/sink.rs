@@ -54,6 +54,7 @@ pub(super) struct Sink<'a> {
     topics: [Topic; TOPICS.len()],
     /// How many records of each topic a complete drain must account for.
     owed: [u64; TOPICS.len()],
+    has_backpressure: bool,
     has_publisher: bool,
     has_resumed: bool,
     is_calling: bool,
@@ -79,6 +80,7 @@ impl<'a> Sink<'a> {
             filters: BTreeSet::from([&b"a"[..], FILTERS[below(FILTERS.len() as u64) as usize]]),
             topics: [Topic::default(); TOPICS.len()],
             owed: [0; TOPICS.len()],
+            has_backpressure: one_in(2),
             has_publisher: false,
             has_resumed: false,
             is_calling: false,
@@ -88,7 +90,8 @@ impl<'a> Sink<'a> {
     }
 
     fn subscribe(&mut self, engine: &mut Engine) {
-        let subscriber = Subscriber::new(channel()).numbered().backpressure().publisher(endpoint(SOURCE));
+        let subscriber = Subscriber::new(channel()).numbered().publisher(endpoint(SOURCE));
+        let subscriber = if self.has_backpressure { subscriber.backpressure() } else { subscriber };
         engine.subscribe(self.filters.iter().fold(subscriber, |it, filter| it.filter(filter))).unwrap();
         let own = rid(1 + self.reader * LIVES + self.predecessors);
         engine.connect(Client::new(calls(), own).server("tcp://10.0.0.0:5001".parse().unwrap())).unwrap();
@@ -251,7 +254,7 @@ impl Role for Sink<'_> {
             Life::Leaving { .. } if !self.is_calling => self.call(&mut engine.outbox()),
             Life::Leaving { .. } => {}
         }
-        if engine.snapshot().host != wakeful::HostState::Stopped {
+        if self.has_backpressure && engine.snapshot().host != wakeful::HostState::Stopped {
             self.toggle_pause(engine);
         }
         Some(Instant::at(self.acts_at))

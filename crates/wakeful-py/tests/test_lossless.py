@@ -1,0 +1,97 @@
+"""A publisher that requires its subscriber, and a subscriber that pushes back, lose no record between them."""
+
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from kit import ANY, PATIENCE, Make, count, running, until
+
+import wakeful as w
+
+RECORDS, LIVES = 1_000_000, 21
+
+
+def test_a_million_records_reach_a_reader_that_restarts_20_times(make: Make) -> None:
+    producer = make(thread=True)
+    at = producer.bind_publisher("orders", ANY, numbered=True, require_subscribers=1)
+    # The producer may run ahead only by one share, or the drains would take all records before the last restart.
+    shares = threading.Semaphore(0)
+
+    def produce() -> None:
+        for life in range(LIVES):
+            assert shares.acquire(timeout=PATIENCE)
+            for number in range(RECORDS * life // LIVES, RECORDS * (life + 1) // LIVES):
+                producer.publish_wait("orders", b"t", b"%d" % number, timeout=PATIENCE)
+
+    received = 0
+    with ThreadPoolExecutor(1) as pool:
+        producing = pool.submit(produce)
+        for life in range(LIVES):
+            drains_at = RECORDS if life == LIVES - 1 else received + 1
+            with w.Engine(transport=("direct", "libzmq")[life % 2], thread=life % 3 == 0) as consumer:
+                consumer.subscribe("orders", at, numbered=True, backpressure=True)
+                shares.release()
+                for event in consumer:
+                    assert not isinstance(event, w.Gap | w.Dropped)
+                    if isinstance(event, w.Published):
+                        assert int(event.data) == received
+                        received += 1
+                        if received == drains_at:
+                            consumer.drain(PATIENCE)
+                assert consumer.is_drain_complete()
+        producing.result()
+    assert received == RECORDS
+
+
+def fill(producer: w.Engine, frame: bytes) -> int:
+    """Publishes until a frame is refused for a while, and returns how many were accepted."""
+    producer.publish_wait("frames", b"t", frame, timeout=PATIENCE)
+    with pytest.raises(w.WouldBlockError):
+        for _ in range(200):
+            producer.publish_wait("frames", b"t", frame, timeout=0.3)
+    return producer.last_sequence("frames", b"t")[1]
+
+
+@pytest.mark.parametrize("transport", ["direct", "libzmq"])
+def test_a_full_inbox_stops_only_its_subscriber_and_drops_nothing(make: Make, transport: str) -> None:
+    producer, recorder = make(thread=True), make(thread=True, transport=transport, inbox_bytes_max=1 << 16)
+    at = producer.bind_publisher("frames", ANY, numbered=True, require_subscribers=1, queue_records_max=2)
+    recorder.subscribe("frames", at, numbered=True, backpressure=True, queue_records_max=2)
+    accepted = fill(producer, bytes(1 << 20))
+
+    recorder.connect("calls", producer.serve("calls", ANY))
+    with running(producer):
+        assert recorder.request("calls", b"?").data == b"?"
+    events = []
+    for event in recorder:
+        events.append(event)
+        if isinstance(event, w.Published) and event.sequence[1] == accepted:
+            break
+    assert [it.sequence[1] for it in events if isinstance(it, w.Published)] == list(range(1, accepted + 1))
+    assert not any(isinstance(it, w.Dropped | w.Gap) for it in events)
+    assert count(producer, "wakeful_published_dropped_total") == 0
+
+
+def test_an_async_reader_pushes_back(make: Make) -> None:
+    async def main() -> None:
+        producer = make(thread=True)
+        at = producer.bind_publisher("frames", ANY, numbered=True, require_subscribers=1, queue_records_max=2)
+        async with w.AsyncEngine(transport="direct", inbox_bytes_max=1 << 16) as recorder:
+            recorder.subscribe("frames", at, numbered=True, backpressure=True)
+            accepted = await asyncio.to_thread(fill, producer, bytes(1 << 20))
+            numbers = []
+            async for event in recorder:
+                if isinstance(event, w.Published):
+                    numbers.append(event.sequence[1])
+                if numbers[-1:] == [accepted]:
+                    break
+            assert numbers == list(range(1, accepted + 1))
+
+    asyncio.run(main())
+
+
+def test_caught_up_tells_the_run(make: Make) -> None:
+    producer, consumer = make(thread=True), make()
+    consumer.subscribe("orders", producer.bind_publisher("orders", ANY, numbered=True), numbered=True, report_caught_up=True)
+    assert until(consumer, w.CaughtUp).run == producer.last_sequence("orders", b"t")[0]

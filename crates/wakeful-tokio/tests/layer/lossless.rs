@@ -1,0 +1,109 @@
+//! A publisher that requires its subscriber, and a subscriber that pushes back, lose no record between them.
+
+use std::time::Duration;
+
+use wakeful::{ChannelName, Config, Endpoint, Engine, Publisher, SendError, Subscriber, Transport};
+use wakeful_tokio::Handle;
+
+use crate::support::*;
+
+fn orders() -> ChannelName {
+    channel("orders")
+}
+
+fn producer(queue_records_max: u32) -> (Handle, Endpoint) {
+    let builder = Engine::builder(Config::default()).transport(Transport::Direct).deferred_flush(true);
+    let mut engine = builder.build().unwrap();
+    let publisher = Publisher::new(orders(), any_port()).numbered().queue_records_max(queue_records_max);
+    let bound = engine.bind_publisher(publisher.require_subscribers(1)).unwrap();
+    (wakeful_tokio::spawn(engine).unwrap(), Endpoint::try_from(&bound).unwrap())
+}
+
+fn consumer(transport: Transport, at: &Endpoint) -> Handle {
+    let (handle, subscriber) = (start(transport), Subscriber::new(orders()).numbered().backpressure());
+    handle
+        .with(|engine| engine.subscribe(subscriber.queue_records_max(2).filter(b"").publisher(at.clone())))
+        .unwrap();
+    handle
+}
+
+/// Publishes large records until one is refused for a while. Returns how many were accepted.
+async fn fill_until_refused(producer: &Handle) -> u64 {
+    producer.publish_wait(&orders(), b"t", &[&LARGE], LONG).await.unwrap();
+    for accepted in 1..5_000 {
+        if let Err(error) =
+            producer.publish_wait(&orders(), b"t", &[&LARGE], Duration::from_millis(200)).await
+        {
+            assert_eq!(error, SendError::WouldBlock);
+            return accepted;
+        }
+    }
+    panic!("nothing pushes back");
+}
+
+#[tokio::test]
+async fn a_million_records_reach_a_reader_that_restarts_20_times() {
+    const RECORDS: u32 = 1_000_000;
+    const LIVES: u32 = 21;
+    let (producer, at) = producer(4);
+    // The producer may run ahead only so far, or the drains would take all records before the last restart.
+    let (limit, mut limits) = tokio::sync::watch::channel(0);
+    let producing = tokio::spawn(async move {
+        for number in 0..RECORDS {
+            limits.wait_for(|limit| number < *limit).await.unwrap();
+            producer.publish_wait(&orders(), b"t", &[&number.to_be_bytes()], LONG).await.unwrap();
+        }
+        producer.drain(LONG).await
+    });
+    let mut received = 0_u32;
+    for life in 1..=LIVES {
+        let consumer = consumer([Transport::Direct, Transport::Libzmq][life as usize % 2], &at);
+        let mut records = consumer.published(&orders());
+        limit.send_replace(RECORDS * life / LIVES);
+        let mut read_until = async |end: u32| {
+            while received < end {
+                let Some(record) = records.recv().await else { break };
+                assert_eq!(record.parts[0], received.to_be_bytes());
+                received += 1;
+            }
+        };
+        read_until(if life < LIVES { RECORDS * (life - 1) / LIVES + 1 } else { RECORDS }).await;
+        let (drained, ()) = tokio::join!(consumer.drain(LONG), read_until(u32::MAX));
+        assert!(!drained.is_incomplete && drained.discarded == 0, "{drained:?}");
+    }
+    assert_eq!(received, RECORDS);
+    assert!(!producing.await.unwrap().is_incomplete);
+}
+
+#[test]
+fn a_full_queue_stops_only_its_subscriber_and_discards_nothing() {
+    everywhere(async |transport| {
+        let (producer, at) = producer(4);
+        let (consumer, calls) = (consumer(transport, &at), channel("calls"));
+        let mut records = consumer.published(&orders()).bounded(10, usize::MAX);
+        let accepted = fill_until_refused(&producer).await;
+        until(|| records.queued() >= 10).await;
+
+        let client = start(transport);
+        connect(&client, &calls, "client", serve(&consumer, &calls));
+        tokio::spawn(echo(consumer.requests(&calls)));
+        client.request(&calls, &[b"?"], LONG).await.unwrap();
+        assert_eq!((records.queued(), records.discarded()), (10, 0));
+        for number in 1..=accepted {
+            assert_eq!(records.recv().await.unwrap().sequence.unwrap().number, number);
+        }
+    });
+}
+
+#[test]
+fn a_drain_without_a_stream_ends_and_accounts_for_each_record() {
+    everywhere(async |transport| {
+        let (producer, at) = producer(4);
+        let consumer = consumer(transport, &at);
+        drop(consumer.published(&orders()).bounded(10, usize::MAX));
+        let accepted = fill_until_refused(&producer).await;
+        let drained = consumer.drain(LONG).await;
+        assert_eq!(drained.queued as u64 + drained.discarded, accepted, "{drained:?}");
+        assert_eq!(drained.is_incomplete, drained.discarded > 0);
+    });
+}
