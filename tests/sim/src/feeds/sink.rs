@@ -18,6 +18,8 @@ use crate::sessions::scene::Scene;
 use crate::sessions::scene::roles::Role;
 
 const FILTERS: [&[u8]; 7] = [b"", b"a", b"ab", b"ac", b"ad", b"ae", b"b"];
+/// The least time from the start of a drain to its cancel.
+const CANCEL_DELAY_MIN: u64 = 200 * MILLI;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Life {
@@ -57,7 +59,10 @@ pub(super) struct Sink<'a> {
     has_backpressure: bool,
     has_publisher: bool,
     has_resumed: bool,
+    left_at: u64,
     is_calling: bool,
+    /// Whether the present chain of calls has begun before the drain could cancel the filters.
+    has_called_in_time: bool,
     paused_until: Option<u64>,
     acts_at: u64,
 }
@@ -83,7 +88,9 @@ impl<'a> Sink<'a> {
             has_backpressure: one_in(2),
             has_publisher: false,
             has_resumed: false,
+            left_at: 0,
             is_calling: false,
+            has_called_in_time: false,
             paused_until: None,
             acts_at: 0,
         }
@@ -112,15 +119,22 @@ impl<'a> Sink<'a> {
         let resumes_at =
             if self.plan.has_resumes && one_in(2) { now + below(1_500 * MILLI) } else { u64::MAX };
         self.life = Life::Leaving { is_ample, calls, resumes_at };
+        self.left_at = now;
         self.owed = self.ledger.borrow().accepted;
     }
 
     /// Makes the next call of a relocation, if its time is not over.
     fn call(&mut self, outbox: &mut Outbox<'_>) {
+        let was_calling = std::mem::take(&mut self.is_calling);
         let Life::Leaving { calls: (from, until), .. } = self.life else { return };
         let server = Target::Server(&calls(), &rid(SOURCE));
         self.is_calling = (from..until).contains(&simulated::now())
             && outbox.request(server, &[b"?"], Duration::from_secs(30)).is_ok();
+        if !was_calling {
+            self.has_called_in_time = simulated::now() < self.left_at + CANCEL_DELAY_MIN;
+            // A later call can bring the feed back, as a resume does.
+            self.has_resumed |= self.is_calling && !self.has_called_in_time;
+        }
     }
 
     fn toggle_filter(&mut self, engine: &mut Engine) {
@@ -215,10 +229,9 @@ impl Host for Sink<'_> {
                 }
             }
             Event::Completed { .. } => {
-                self.is_calling = false;
                 self.call(outbox);
                 // The feed must last as long as the calls.
-                if self.is_calling {
+                if self.is_calling && self.has_called_in_time {
                     self.owed = self.ledger.borrow().accepted;
                 }
             }
