@@ -397,8 +397,8 @@ impl Stream {
         self.socket.is_reset
     }
 
-    /// Returns whether a peer that has closed had read all that was written to it. A close with unread bytes resets the
-    /// connection, and bytes that are still on their way are unacknowledged. If this end `is_shut`, the peer need not
+    /// Returns whether a peer that has closed without a reset had read all that was written to it. Unread bytes would have
+    /// caused a reset, and those that are still on their way are unacknowledged. If this end `is_shut`, the peer need not
     /// have got the end of the stream.
     pub(super) fn was_read_whole(&self, is_shut: bool) -> bool {
         // TCP counts its FIN as one byte, and the closing alert of TLS has at most 31.
@@ -407,7 +407,7 @@ impl Stream {
             Family::Tcp(stream) => system::unacknowledged_bytes(stream).unwrap_or(0) + self.unsent(),
             Family::Unix(_) => self.unsent(),
         };
-        !self.is_reset() && !self.has_untaken_ring_output() && undelivered <= end_bytes
+        !self.has_untaken_ring_output() && undelivered <= end_bytes
     }
 
     /// Makes the death of this process reset a TCP connection, even if all input was read from the socket. The peer can

@@ -614,7 +614,7 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
         latest_frames,
         has_backpressure,
         serial: 0,
-        newest_filter: 0,
+        newest_to_confirm: 0,
         added_filters: reports_caught_up.then(BTreeMap::new),
         channel: queue.is_numbered.then(|| channel_id(&channel)),
         runs: Vec::new(),

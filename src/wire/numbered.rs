@@ -12,8 +12,8 @@ pub const STATUS_TOPIC: [u8; 6] = {
     let [a, b, c, d, last] = RESERVED_TOPIC;
     [a, b, c, d, last, 0x4E]
 };
-/// A subscriber sets and cancels this filter before its own. It thereby promises to end a change as soon as it has heard
-/// from the publisher.
+/// A subscriber sets and cancels this filter before its own. It thereby offers to confirm, by one more change, that it has
+/// heard from the publisher.
 pub(crate) const JOINING_FILTER: [u8; 8] = {
     let [a, b, c, d, e, last] = STATUS_TOPIC;
     [a, b, c, d, e, last, 0, 0]
@@ -109,7 +109,8 @@ impl ChangeId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marker {
     pub(crate) change: ChangeId,
-    /// Whether records are missing before it that no gap may report.
+    /// Whether records are missing before it that no gap may report. In a connection's first marker, this instead asks a
+    /// [joining](JOINING_FILTER) subscriber for its confirmation.
     pub(crate) has_loss: bool,
 }
 

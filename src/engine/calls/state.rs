@@ -104,7 +104,7 @@ calls!(
     ///
     /// It stays false if accepted work may be lost: the deadline or [`stop`](crate::Engine::stop) came first, or the
     /// engine gave up a peer before its last record, or it counted a record as unhandled or dropped during the drain, or
-    /// a subscriber died or left without reading to the end. A panic of the handler during the drain also makes it false. It does not cover a gap, or a message that its
+    /// a subscriber's connection ended with unread records. A panic of the handler during the drain also makes it false. It does not cover a gap, or a message that its
     /// receiver has discarded. The manual lists [all cases](crate::manual::lifecycle#every-way-to-lose-a-message).
     ///
     /// ```
@@ -126,7 +126,7 @@ calls!(
 
     /// Enters the state `Relocating`. Works like [`drain`](Self::drain), for a host that first moves its stateful
     /// work elsewhere. The host may still call mesh nodes by RID, but no channel. Its subscribers keep their filters
-    /// while a request is unfinished.
+    /// while a request is unfinished, until 700 ms before the deadline.
     ///
     /// # Errors
     ///

@@ -37,7 +37,7 @@ use crate::io::shared::Shared;
 
 use super::handshake::{Awaited, Handshake};
 use super::input::{Filled, Unread};
-use super::link::{Link, Listing, Shutdown, Stage};
+use super::link::{Departure, Link, Listing, Shutdown, Stage};
 use super::listener::{Listener, Port};
 use super::publisher::Publisher;
 use super::{Direct, id_of_listener, key_of_listener};
@@ -112,8 +112,13 @@ impl Direct {
     pub(super) fn unsubscribe(&mut self, shared: &mut Shared, index: u32) -> bool {
         let link = &mut self.links.all[index];
         let Some((listener, number)) = link.listener.zip(link.subscriber.take()) else { return false };
-        self.cut_subscribers += u64::from(!link.was_read_whole);
         if let Some(publisher) = self.listeners.get_mut(listener).and_then(|it| it.publisher.as_mut()) {
+            self.cut_subscribers += u64::from(match link.departure {
+                Departure::Abrupt => true,
+                // Without filters, it has missed only beacons, or records that it has cancelled.
+                Departure::AheadOfOutput => publisher.has_own_filters(number),
+                Departure::AfterAllOutput => false,
+            });
             publisher.remove(number, &mut shared.pool);
             self.schedule(listener);
         }

@@ -118,6 +118,16 @@ struct Output {
     extra_messages: u16,
 }
 
+/// How a subscriber has left its link.
+#[derive(Clone, Copy)]
+pub(super) enum Departure {
+    /// The link was reset or given up, or is still open.
+    Abrupt,
+    /// The subscriber has closed while output was on its way.
+    AheadOfOutput,
+    AfterAllOutput,
+}
+
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct Link {
     /// `None` once the link has ended.
@@ -152,8 +162,8 @@ pub(super) struct Link {
     pub(super) is_ending_reported: bool,
     /// Whether the engine probes the peer and has its own deadline for it. TCP must then not give up sooner.
     pub(super) has_peer_deadline: bool,
-    /// Whether a subscriber has closed the link, and had read all its output by then.
-    pub(super) was_read_whole: bool,
+    /// How a subscriber has left.
+    pub(super) departure: Departure,
 }
 
 impl Link {
@@ -177,7 +187,7 @@ impl Link {
             is_step_queued: false,
             is_ending_reported: false,
             has_peer_deadline: false,
-            was_read_whole: false,
+            departure: Departure::Abrupt,
         }
     }
 
@@ -259,9 +269,11 @@ impl Link {
     /// can show that all its output was read.
     pub(super) fn note_peer_close(&mut self) {
         let is_shut = matches!(self.stage, Stage::Closing { shutdown: Shutdown::Done, .. });
-        self.was_read_whole = self.subscriber.is_some()
-            && !self.output.is_broken
-            && self.stream().is_some_and(|stream| stream.was_read_whole(is_shut));
+        let Some(stream) = self.stream().filter(|it| self.subscriber.is_some() && !it.is_reset()) else {
+            return;
+        };
+        let is_whole = !self.output.is_broken && stream.was_read_whole(is_shut);
+        self.departure = if is_whole { Departure::AfterAllOutput } else { Departure::AheadOfOutput };
     }
 
     /// Lets a link that is about to close buffer up to `messages` more messages behind a full socket.

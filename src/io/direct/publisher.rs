@@ -45,7 +45,7 @@ use slab::Slab;
 
 use self::backpressure::Room;
 use self::markers::Markers;
-use self::quorum::Quorum;
+use self::quorum::{Joining, Quorum};
 use self::replay::Replay;
 use self::retained::{Retained, Version};
 use self::subscriptions::FilterWait;
@@ -104,8 +104,7 @@ struct Subscriber {
     dropped: u64,
     /// Set while the initial filters are awaited. The subscriber is not counted until then.
     filter_wait: Option<FilterWait>,
-    /// Whether the subscriber has yet to show that it has heard from this publisher (`quorum.rs`).
-    is_joining: bool,
+    joining: Joining,
     /// The last check of the quorum that has counted the subscriber.
     counted_in: u64,
 }
@@ -298,6 +297,11 @@ impl Publisher {
         Self { quorum: Quorum::of(subscribers), ..self }
     }
 
+    /// Returns whether a subscriber has a filter other than the beacon's. One that drains has cancelled them all.
+    pub(super) fn has_own_filters(&self, slot: u32) -> bool {
+        self.subscribers[slot as usize].filters.keys().any(|filter| **filter != RESERVED_TOPIC)
+    }
+
     /// Returns whether a further subscriber must be refused.
     pub(super) fn is_full(&self) -> bool {
         self.subscribers.len() - self.departed.len() >= self.subscribers_max
@@ -335,7 +339,7 @@ impl Publisher {
             latest: self.keeps_latest.then(Box::default),
             dropped: 0,
             filter_wait: Some(wait),
-            is_joining: false,
+            joining: Joining::Done,
             counted_in: 0,
         }) as u32
     }

@@ -9,8 +9,11 @@
 //! 2. [`handle_marker`] sees the marker. Under `keep_latest`, earlier records may still wait for the host.
 //! 3. [`report_if_delivered`] reports the filters up to that serial, once those records are delivered.
 //!
-//! A connection awaits one marker at a time, and the next one covers all filters that were added meanwhile. So adding
-//! 1,000 filters at once takes two round trips.
+//! For `CaughtUp`, a connection awaits one marker at a time, and the next one covers all filters that were added meanwhile.
+//! So adding 1,000 filters at once takes two round trips.
+//!
+//! Without that event, the subscriber sends a change only together with a filter. If it wrote on its own account, the
+//! kernel of a publisher that has just closed would answer with a reset, and discard its last records.
 //!
 //! Behind a ZeroMQ proxy, a marker proves nothing of the kind. The publisher takes the proxy for one subscriber, and so
 //! replays nothing for a filter that another subscriber has set before.
@@ -22,7 +25,7 @@ use crate::state::Core;
 use crate::state::connection::subscription::{Awaited, Progress};
 use crate::state::events::HostEvent;
 use crate::state::ids::ConnectionIx;
-use crate::wire::numbered::{ChangeId, JOINING_FILTER};
+use crate::wire::numbered::{ChangeId, JOINING_FILTER, Marker};
 
 /// Tells a publisher that a change of filters begins, by subscribing to the reserved prefix of that change.
 pub(super) fn begin_change(io: &mut Io, socket: SocketId, change: ChangeId) {
@@ -43,18 +46,22 @@ pub(super) fn send_empty_change(core: &mut Core, index: ConnectionIx, change: Ch
 
 /// Opens the connection of a numbered subscriber, before its filters.
 ///
-/// The first change finds out whether the publisher has markers. If so, one comes before all records. The reserved filter
-/// then promises the second change of [`begin`]. A publisher that knows neither takes them for filters, which cannot
-/// exceed its `filters_max` while no other is set.
+/// The reserved filter offers to [`confirm`] that the publisher was heard. The first change then finds out whether the
+/// publisher has markers. If so, one comes before all records. A publisher that knows neither takes them for filters,
+/// which cannot exceed its `filters_max` while no other is set.
 pub(super) fn join(core: &mut Core, index: ConnectionIx) {
-    send_empty_change(core, index, ChangeId::FIRST);
     let Some(socket) = core.table.get(index).and_then(|it| core.table.socket(it.socket)) else { return };
     core.io.add_filter(socket.id, &JOINING_FILTER);
     core.io.remove_filter(socket.id, &JOINING_FILTER);
+    send_empty_change(core, index, ChangeId::FIRST);
 }
 
-/// Begins the first cycle at a publisher that has become ready, by repeating the first change. That also tells the
-/// publisher that a drain would now wait for its stream, so that it may count this subscriber as a required one.
+/// Tells a publisher that a drain would now wait for its stream, so that it may count this subscriber as a required one.
+fn confirm(core: &mut Core, index: ConnectionIx) {
+    send_empty_change(core, index, ChangeId::FIRST);
+}
+
+/// Begins to follow the markers of a publisher that has become ready.
 pub(super) fn begin(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get(index) else { return };
     let Some(state) = core.topologies.subscribing(connection.topology).filter(|it| it.channel.is_some())
@@ -64,20 +71,21 @@ pub(super) fn begin(core: &mut Core, index: ConnectionIx) {
     let (serial, reports_caught_up) = (state.serial, state.added_filters.is_some());
     let is_proxy = core.table.socket(connection.socket).is_some_and(|it| core.io.has_xpub_peer(it.id));
     let has_markers = connection.subscription.has_markers();
-    // A proxy may have withheld the first marker, and its publisher still waits for the promised change.
-    if has_markers || is_proxy {
-        send_empty_change(core, index, ChangeId::FIRST);
+    // A proxy may have withheld a first marker that asked for the confirmation.
+    if is_proxy && !has_markers {
+        confirm(core, index);
     }
     let Some(connection) = core.table.get_mut(index) else { return };
     if has_markers && !is_proxy {
-        let next = Some((serial, Awaited::Marker(ChangeId::FIRST)));
-        connection.subscription.progress = Some(Box::new(Progress { next, ..Progress::default() }));
+        let reported = if reports_caught_up { 0 } else { serial };
+        connection.subscription.progress = Some(Box::new(Progress { reported, ..Progress::default() }));
+        ask(core, index);
     } else if let Some(source) = connection.source.clone().filter(|_| reports_caught_up) {
         core.explain(index, HostEvent::CatchUpUnsupported(source));
     }
 }
 
-/// Asks for a marker, if none is under way and the last one has not covered all filters.
+/// Asks for a marker, if the last one does not cover all filters that need one.
 pub(crate) fn ask(core: &mut Core, index: ConnectionIx) {
     let Some(connection) = core.table.get_mut(index) else { return };
     let Some(state) = core.topologies.subscribing(connection.topology) else { return };
@@ -88,9 +96,11 @@ pub(crate) fn ask(core: &mut Core, index: ConnectionIx) {
     let subscription = &mut connection.subscription;
     let Some(progress) = &mut subscription.progress else { return };
     let Some(change) = &mut subscription.last_change else { return };
-    let is_first = progress.reported == 0;
-    let has_news = is_first || state.newest_filter > progress.reported || progress.is_resuming;
-    if has_news && progress.next.is_none() {
+    let is_due = match progress.next {
+        None => progress.reported == 0 || state.newest_to_confirm > progress.reported || progress.is_resuming,
+        Some((serial, _)) => state.added_filters.is_none() && state.newest_to_confirm > serial,
+    };
+    if is_due {
         *change = change.next();
         progress.next = Some((state.serial, Awaited::Marker(*change)));
         let change = *change;
@@ -107,8 +117,12 @@ pub(super) fn ask_again(core: &mut Core, index: ConnectionIx) {
 }
 
 /// Handles the awaited marker. Ignores any other, such as an abandoned one or a drain's.
-pub(super) fn handle_marker(core: &mut Core, index: ConnectionIx, change: ChangeId) {
+pub(super) fn handle_marker(core: &mut Core, index: ConnectionIx, Marker { change, has_loss }: Marker) {
     let Some(connection) = core.table.get_mut(index) else { return };
+    // Nothing can be lost before the first marker. There, the flag asks for the confirmation.
+    if connection.source.is_none() && has_loss {
+        return confirm(core, index);
+    }
     let Some(progress) = &mut connection.subscription.progress else { return };
     let Some((serial, awaited)) = &mut progress.next else { return };
     if *awaited != Awaited::Marker(change) {

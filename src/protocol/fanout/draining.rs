@@ -12,7 +12,8 @@
 //! 1. The engine reads the backlog into memory, until the stream is quiet or up to 700 ms have passed. This comes first
 //!    because cancelling the filters can destroy unread records in two ways, which the subscriber cannot foresee. A
 //!    closed publisher's kernel answers with a reset. And an older one ends its replay of retained records. The stage
-//!    also lasts while the host has unfinished calls, which may depend on the feed.
+//!    also lasts while the host has unfinished calls, which may depend on the feed. But the feed may in turn cause calls,
+//!    so they hold it only until 700 ms before the deadline.
 //! 2. The engine cancels the host's filters on the wire. They stay in force locally, or the backlog would be discarded.
 //!    The filter for the publisher's heartbeat, the *beacon*, stays at both ends, or the publisher would be declared
 //!    dead.
@@ -137,8 +138,11 @@ fn holds_publisher_back(core: &mut Core, index: ConnectionIx) -> bool {
 
 /// Returns how long a busy stream keeps its filters. Most of a short deadline is left for the backlog and the close.
 fn read_ahead_time(core: &Core) -> Duration {
-    let time_left = core.host.leaving.map_or(Duration::ZERO, |it| it.until.since(core.watch.moment().now));
-    (time_left / 4).clamp(QUIET, READ_AHEAD_TIME_MAX)
+    (time_left(core) / 4).clamp(QUIET, READ_AHEAD_TIME_MAX)
+}
+
+fn time_left(core: &Core) -> Duration {
+    core.host.leaving.map_or(Duration::ZERO, |it| it.until.since(core.watch.moment().now))
 }
 
 /// Takes the drain of a connection back, or makes a classic stream reconnect at its end.
@@ -209,7 +213,7 @@ fn schedule_review(core: &mut Core, index: ConnectionIx, at: WatchTime) {
 /// Ends the present stage of a stream if that is possible, and returns the next one.
 fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<DrainStage> {
     let socket = socket_of(core, index)?;
-    let has_finished_calls = last_call::has_finished_calls(core);
+    let may_cancel = last_call::has_finished_calls(core) || time_left(core) <= READ_AHEAD_TIME_MAX;
     let holds_back = holds_publisher_back(core, index);
     // Only a ready publisher has shown whether it has markers. One that has disconnected stays in its stage, even in
     // `Delivering`: it is read until its connection ends, and `note_end` then judges the stream.
@@ -222,10 +226,10 @@ fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<Drain
     let seems_quiet =
         now >= drain.quiet_since.plus(QUIET) && !has_backlog && !core.io.is_within_record(socket);
     let is_due = match drain.stage {
-        DrainStage::ReadingAhead { .. } if holds_back && has_finished_calls => {
+        DrainStage::ReadingAhead { .. } if holds_back && may_cancel => {
             return cancel(core, index, socket);
         }
-        DrainStage::ReadingAhead { until } => has_finished_calls && (seems_quiet || now >= until),
+        DrainStage::ReadingAhead { until } => may_cancel && (seems_quiet || now >= until),
         DrainStage::AwaitingQuiet => seems_quiet,
         DrainStage::Delivering => return (!has_backlog).then_some(DrainStage::Done),
         // Only `handle_marker` ends the wait for a marker.

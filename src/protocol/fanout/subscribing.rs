@@ -202,7 +202,7 @@ fn handle_envelope(
 ) -> Option<Published> {
     if let Content::Marker(marker) = content {
         draining::handle_marker(core, index, marker);
-        catching_up::handle_marker(core, index, marker.change);
+        catching_up::handle_marker(core, index, marker);
         return None;
     }
     if content == Content::Stopped {

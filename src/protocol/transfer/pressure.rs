@@ -75,7 +75,9 @@ fn follow_subscriber(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(key) = table.get(index).and_then(|it| table.socket(it.socket)).map(|it| it.key) else {
         return false;
     };
-    let Some(Connection { subscription, topology, check, .. }) = table.get_mut(index) else { return false };
+    let Some(Connection { subscription, topology, check, run, .. }) = table.get_mut(index) else {
+        return false;
+    };
     if topologies.get(*topology).pressure == Pressure::Paused {
         rotation.stop_reading(key);
         let time_left =
@@ -85,8 +87,14 @@ fn follow_subscriber(core: &mut Core, index: ConnectionIx) -> bool {
     }
     let Some(pause) = subscription.pause.take() else { return false };
     rotation.resume(key);
-    if let Some(check) = check.filter(|_| pause.is_unwatched(moment.watched)) {
+    if !pause.is_unwatched(moment.watched) {
+        return false;
+    }
+    if let Some(check) = *check {
         liveness.set_time_left(check, pause.time_left.saturating_sub(WATCH_STEP), &moment);
+    }
+    if let Some((state, run)) = topologies.subscribing(*topology).zip(*run) {
+        state.note_unwatched(run, moment.watched);
     }
     false
 }

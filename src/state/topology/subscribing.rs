@@ -37,8 +37,8 @@ pub(crate) struct Subscribing {
     pub(crate) has_backpressure: bool,
     /// The last serial that was drawn.
     pub(crate) serial: u64,
-    /// The serial of the filter that was added last.
-    pub(crate) newest_filter: u64,
+    /// The serial of the newest filter that needs a marker: for `CaughtUp`, or because it may bring removed topics back.
+    pub(crate) newest_to_confirm: u64,
     /// If the host has asked for `CaughtUp`: the filters that it has added since the registration, by their serials.
     pub(crate) added_filters: Option<BTreeMap<u64, Arc<[u8]>>>,
     /// The number that stands for the channel, if it is numbered.
@@ -128,6 +128,13 @@ impl Subscribing {
         self.index_of(run).map(|at| self.runs[at].path)
     }
 
+    /// Notes that a long pause has ended, in which the records of a run were not read. That is no silence of its path.
+    pub(crate) fn note_unwatched(&mut self, run: u64, now: WatchTime) {
+        if let Some(at) = self.index_of(run) {
+            self.runs[at].heard_at = now;
+        }
+    }
+
     /// Returns the topics of a run, if its records count on this connection.
     pub(crate) fn topics_on(&mut self, run: u64, path: ConnectionId) -> Option<&mut Topics> {
         let at = self.index_of(run).filter(|at| self.runs[*at].path == path)?;
@@ -140,7 +147,9 @@ impl Subscribing {
         if !self.filters.add(prefix, serial) {
             return false;
         }
-        self.newest_filter = serial;
+        if self.added_filters.is_some() || self.removals > 0 {
+            self.newest_to_confirm = serial;
+        }
         if let Some(added) = &mut self.added_filters {
             added.insert(serial, prefix.into());
         }

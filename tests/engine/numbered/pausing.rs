@@ -2,10 +2,11 @@
 
 use wakeful::{Event, HostState, OwnedEvent, Pressure, RegisterError, Registration, SendError, host_fn};
 use wakeful_testkit::mesh::{mesh, mesh_pair, named};
+use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::steps::next_token;
 use wakeful_testkit::{Node, arrive, channel, fill_by, ms, pass_all, s, settle, until};
 
-use super::stream_ends::{Drained, connect, direct, drain};
+use super::stream_ends::{Drained, connect, direct, drain, publish_many};
 use super::{
     broadcast, expect, hear, pair, publish, publish_together, publisher, story, subscribe, subscriber,
 };
@@ -43,6 +44,27 @@ fn a_publisher_that_fell_silent_in_the_rest_gets_its_verdict_afterwards() {
         assert!(sink.events().is_empty());
         pass_all(&mut [&mut sink], ms(3_100), ms(100));
         assert_eq!(story(&mut sink), ["noRecord"]);
+    }
+}
+
+#[test]
+fn a_rest_does_not_let_a_second_connection_take_over() {
+    let (mut source, at) = direct(publisher(true));
+    let detour = Proxy::to(&at);
+    let mut sink = subscribe(subscriber(true).backpressure().publisher(detour.endpoint.clone()), &at);
+    expect(&mut source, &mut sink, &["ready", "ready"]);
+    for rest in 0..4 {
+        set(&mut sink, Pressure::Paused);
+        publish_many(&mut source, 200, 1);
+        pass_all(&mut [&mut source, &mut sink], s(2), s(1));
+        // The standby discards its copies, while the host takes only the first of the others.
+        set(&mut sink, Pressure::Running);
+        let _ = sink.turn();
+        set(&mut sink, Pressure::Paused);
+        pass_all(&mut [&mut source, &mut sink], s(8), s(1));
+        set(&mut sink, Pressure::Running);
+        settle(&mut [&mut sink, &mut source]);
+        assert_eq!(story(&mut sink), ["t=x"; 200], "rest {rest}");
     }
 }
 

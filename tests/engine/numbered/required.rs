@@ -84,15 +84,18 @@ fn a_draining_subscriber_counts_until_its_cancel_and_is_reported_until_it_discon
 fn a_numbered_subscriber_counts_only_once_it_has_heard_from_the_publisher() {
     let (mut source, at) = direct(publisher(true).require_subscribers(1));
     let raw = context().socket(zmq::XSUB).unwrap();
+    raw.set_rcvtimeo(30_000).unwrap();
     raw.connect(wakeful_testkit::tls::through(&at).as_str()).unwrap();
     let change = |number: u8| [1, 0].map(|kind| [&[kind][..], b"\x01ZLF1N\x00", &[number]].concat());
-    for message in [&change(1)[..], &change(0), &[b"\x01t".to_vec()]].concat() {
+    for message in [&change(0)[..], &change(1), &[b"\x01t".to_vec()]].concat() {
         raw.send(message, 0).unwrap();
     }
     until(&mut [&mut source], "the filter", |nodes| {
         nodes[0].engine.snapshot().subscribers.iter().any(|it| it.filters == 1)
     });
     assert_eq!(offer(&mut source, "t"), Err(SendError::WouldBlock));
+    let first_marker = raw.recv_multipart(0).unwrap();
+    assert_eq!(first_marker[1][15..], [0, 0, 0, 3]);
     change(1).into_iter().for_each(|message| raw.send(message, 0).unwrap());
     until(&mut [&mut source], "writable", |nodes| is_writable(nodes[0]));
     assert_eq!(offer(&mut source, "t"), Ok(()));

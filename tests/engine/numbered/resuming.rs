@@ -36,6 +36,30 @@ fn the_feed_of_a_relocating_subscriber_lasts_as_long_as_its_calls() {
 }
 
 #[test]
+fn calls_that_the_feed_itself_causes_leave_time_for_a_complete_stop() {
+    let (mut source, at) = direct(publisher(true));
+    let (mut sink, mut successor) = mesh_pair();
+    sink.engine.subscribe(subscriber(true).publisher(at)).unwrap();
+    expect(&mut source, &mut sink, &["ready"]);
+    let rid = sink.peers()[0].parse().unwrap();
+    sink.engine.relocate(sink.now + s(3)).unwrap();
+    let mut open = None;
+    for _ in 0..60 {
+        publish(&mut source, "t", "live");
+        pass_all(&mut [&mut source, &mut sink, &mut successor], ms(50), ms(50));
+        let earlier = open.take();
+        if sink.events().iter().any(|it| matches!(it, OwnedEvent::Published { .. })) {
+            sink.engine.request(Target::Node(&mesh(), &rid), &[b"record"], s(10)).unwrap();
+            open = Some(next_token(&mut [&mut successor, &mut sink]));
+        }
+        if let Some(token) = earlier {
+            successor.engine.reply(token, &[]).unwrap();
+        }
+    }
+    assert!(sink.engine.is_drain_complete());
+}
+
+#[test]
 fn a_classic_subscriber_that_resumes_before_its_cancel_misses_nothing() {
     let (mut source, mut sink) = pair(publisher(false), subscriber(false));
     sink.engine.drain(sink.now + s(40)).unwrap();

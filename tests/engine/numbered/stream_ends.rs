@@ -191,7 +191,52 @@ fn a_subscriber_that_leaves_its_queue_behind_makes_the_drain_of_the_publisher_in
 }
 
 #[test]
-fn so_does_one_that_leaves_records_in_its_socket_but_not_one_that_has_read_them() {
+fn a_subscriber_without_filters_may_leave_ahead_of_the_output() {
+    for has_cancelled in [false, true] {
+        let (mut source, at) = direct(publisher(false));
+        let mut raw = std::net::TcpStream::connect(wakeful_testkit::tls::address(&at)).unwrap();
+        zmtp::shake_hands_with(&mut source, &mut raw, "SUB", b"").unwrap();
+        raw.write_all(b"\x00\x02\x01t").unwrap();
+        settle(&mut [&mut source]);
+        // These are more than its socket takes, and fewer than the publisher's does.
+        publish_many(&mut source, 30, 10_000);
+        if has_cancelled {
+            raw.write_all(b"\x00\x02\x00t").unwrap();
+        }
+        settle(&mut [&mut source]);
+        source.engine.drain(source.now + s(40)).unwrap();
+        raw.shutdown(std::net::Shutdown::Write).unwrap();
+        settle(&mut [&mut source]);
+        pass_all(&mut [&mut source], s(1), ms(100));
+        assert_eq!(source.engine.is_drain_complete(), has_cancelled);
+    }
+}
+
+/// Any write would make the kernel of that publisher discard what it still holds.
+#[test]
+fn a_subscriber_that_becomes_ready_after_its_publisher_has_gone_gets_the_last_records() {
+    transport::pin(Transport::Direct);
+    let (mut source, at) = direct(publisher(true));
+    let mut sink = subscribe(subscriber(true), &at);
+    until(&mut [&mut source], "the filters", |nodes| {
+        let has_filters = nodes[0].engine.snapshot().subscribers.iter().any(|it| it.filters == 1);
+        if !has_filters {
+            let _ = sink.turn();
+            arrive();
+        }
+        has_filters
+    });
+    assert!(sink.inbox.events.is_empty());
+    publish_many(&mut source, 400, 2_000);
+    drop(source.into_engine());
+    until(&mut [&mut sink], "the end", |nodes| {
+        matches!(nodes[0].inbox.events.last(), Some(OwnedEvent::PublisherLost { .. }))
+    });
+    assert_eq!(count(&sink.events(), |it| matches!(it, OwnedEvent::Published { .. })), 400);
+}
+
+#[test]
+fn a_subscriber_that_dies_makes_the_drain_incomplete_unless_it_has_read_all_records() {
     for (is_numbered, has_read) in [(false, false), (true, false), (false, true), (true, true)] {
         let (mut source, at) = direct(publisher(is_numbered));
         let mut raw = std::net::TcpStream::connect(wakeful_testkit::tls::address(&at)).unwrap();

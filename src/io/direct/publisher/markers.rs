@@ -90,7 +90,8 @@ impl Publisher {
         for filter in cancelled {
             self.remove_filter(slot, &filter);
         }
-        let marker = Marker { change, has_loss: self.subscribers[slot as usize].markers.has_dropped };
+        let has_loss = self.asks_to_confirm(slot) || self.subscribers[slot as usize].markers.has_dropped;
+        let marker = Marker { change, has_loss };
         self.queue_status(shared, slot, |source, envelope| source.emit_marker(marker, envelope));
         let Subscriber { markers, queue, .. } = &mut self.subscribers[slot as usize];
         markers.ahead = queue.len();

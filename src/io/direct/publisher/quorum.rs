@@ -3,11 +3,21 @@
 //!
 //! An accepted message must reach each subscriber that was counted for it, even one that is about to drain. A drain
 //! cancels the filters and reads up to a marker, which follows all that was accepted before the cancel. But a drain does
-//! not wait for a publisher of which it has heard nothing, because that one may not exist. So a subscriber that says
-//! that it is *joining* counts only from its next change on, by which it shows that it has heard from this publisher.
+//! not wait for a publisher of which it has heard nothing, because that one may not exist. So a subscriber that offers
+//! it is asked, in its first marker, to confirm that it has heard from this publisher. It counts only from then on.
 
 use super::Publisher;
 use crate::io::direct::filters::Prefix;
+
+/// How far a subscriber is from counting.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Joining {
+    /// It has offered a confirmation, for which its next marker must ask.
+    Offered,
+    /// The end of its next change is the confirmation.
+    Asked,
+    Done,
+}
 
 #[derive(Default)]
 pub(super) struct Quorum {
@@ -45,16 +55,45 @@ impl Publisher {
             let subscriber = &mut self.subscribers[slot as usize];
             let is_new =
                 std::mem::replace(&mut subscriber.counted_in, self.quorum.checks) != self.quorum.checks;
-            wanting += usize::from(is_new && subscriber.link.is_some() && !subscriber.is_joining);
+            wanting +=
+                usize::from(is_new && subscriber.link.is_some() && subscriber.joining == Joining::Done);
         });
         wanting
+    }
+
+    /// Takes a subscriber's offer of a confirmation, if any subscriber is required.
+    pub(super) fn begin_joining(&mut self, slot: u32) {
+        let subscriber = &mut self.subscribers[slot as usize];
+        // With filters, this is a proxy, whose earlier subscribers must go on counting.
+        if self.quorum.required > 0 && subscriber.filters.is_empty() {
+            subscriber.joining = Joining::Offered;
+        }
+    }
+
+    /// Returns whether the marker that is about to be queued must ask for the confirmation.
+    pub(super) fn asks_to_confirm(&mut self, slot: u32) -> bool {
+        let joining = &mut self.subscribers[slot as usize].joining;
+        let is_offered = *joining == Joining::Offered;
+        if is_offered {
+            *joining = Joining::Asked;
+        }
+        is_offered
+    }
+
+    /// Notes the end of a subscriber's change, which may be its confirmation.
+    pub(super) fn end_joining(&mut self, slot: u32) {
+        let joining = &mut self.subscribers[slot as usize].joining;
+        if *joining == Joining::Asked {
+            *joining = Joining::Done;
+            self.note_interest(slot, &[]);
+        }
     }
 
     /// Lets the host try again if a subscriber's new filter may complete the quorum of a refused topic. A subscriber that
     /// has just joined passes the empty filter, which stands for all of its filters.
     pub(super) fn note_interest(&mut self, slot: u32, filter: &[u8]) {
         let connected = self.subscribers.len() - self.departed.len();
-        if connected >= self.quorum.required && !self.subscribers[slot as usize].is_joining {
+        if connected >= self.quorum.required && self.subscribers[slot as usize].joining == Joining::Done {
             let may_match = |topics: &mut Prefix| topics.starts_with(filter) || filter.starts_with(topics);
             self.has_new_room |= self.quorum.awaited.take_if(may_match).is_some();
         }

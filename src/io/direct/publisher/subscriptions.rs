@@ -61,12 +61,11 @@ impl Publisher {
             self.follow_change(slot, change, is_subscribe);
             return Ok(());
         }
-        let subscriber = &mut self.subscribers[slot as usize];
         if prefix == JOINING_FILTER {
-            // With filters, this is a proxy, whose earlier subscribers must go on counting.
-            subscriber.is_joining |= subscriber.filters.is_empty();
+            self.begin_joining(slot);
             return Ok(());
         }
+        let subscriber = &mut self.subscribers[slot as usize];
         if let Some(wait) = &mut subscriber.filter_wait {
             let is_last = is_subscribe && (prefix.is_empty() || prefix == RESERVED_TOPIC);
             wait.quiet_at = if is_last { now } else { now.plus(FILTERS_QUIET).min(wait.timeout_at) };
@@ -97,9 +96,7 @@ impl Publisher {
             _ if is_begin => subscriber.markers.begin_change(),
             _ => {
                 subscriber.markers.end_change(change, self.serial);
-                if std::mem::take(&mut subscriber.is_joining) {
-                    self.note_interest(slot, &[]);
-                }
+                self.end_joining(slot);
             }
         }
     }

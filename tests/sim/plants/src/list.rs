@@ -439,9 +439,9 @@ pub const PLANTS: &[Plant] = &[
     // A subscriber counts as a required one although its drain would not wait for the publisher.
     Plant {
         name: "direct-early-quorum",
-        file: "io/direct/publisher/subscriptions.rs",
-        text: "subscriber.is_joining |= ",
-        by: "subscriber.is_joining |= !PLANTED && ",
+        file: "io/direct/publisher/quorum.rs",
+        text: "if self.quorum.required > 0 && ",
+        by: "if !PLANTED && self.quorum.required > 0 && ",
     },
     // The removal of one of two overlapping filters excuses a jump.
     Plant {
@@ -454,8 +454,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-cancel-amid-calls",
         file: "protocol/fanout/draining.rs",
-        text: "let has_finished_calls = ",
-        by: "let has_finished_calls = PLANTED || ",
+        text: "let may_cancel = ",
+        by: "let may_cancel = PLANTED || ",
     },
     // A publisher that closes forgets the rest of a replay.
     Plant {
