@@ -44,13 +44,18 @@ def test_a_million_records_reach_a_reader_that_restarts_20_times(make: Make) -> 
     assert received == RECORDS
 
 
+def number_of(sequence: tuple[int, int] | None) -> int:
+    assert sequence
+    return sequence[1]
+
+
 def fill(producer: w.Engine, frame: bytes) -> int:
     """Publishes until a frame is refused for a while, and returns how many were accepted."""
     producer.publish_wait("frames", b"t", frame, timeout=PATIENCE)
     with pytest.raises(w.WouldBlockError):
         for _ in range(200):
             producer.publish_wait("frames", b"t", frame, timeout=0.3)
-    return producer.last_sequence("frames", b"t")[1]
+    return number_of(producer.last_sequence("frames", b"t"))
 
 
 @pytest.mark.parametrize("transport", ["direct", "libzmq"])
@@ -66,9 +71,9 @@ def test_a_full_inbox_stops_only_its_subscriber_and_drops_nothing(make: Make, tr
     events = []
     for event in recorder:
         events.append(event)
-        if isinstance(event, w.Published) and event.sequence[1] == accepted:
+        if isinstance(event, w.Published) and number_of(event.sequence) == accepted:
             break
-    assert [it.sequence[1] for it in events if isinstance(it, w.Published)] == list(range(1, accepted + 1))
+    assert [number_of(it.sequence) for it in events if isinstance(it, w.Published)] == list(range(1, accepted + 1))
     assert not any(isinstance(it, w.Dropped | w.Gap) for it in events)
     assert count(producer, "wakeful_published_dropped_total") == 0
 
@@ -83,7 +88,7 @@ def test_an_async_reader_pushes_back(make: Make) -> None:
             numbers = []
             async for event in recorder:
                 if isinstance(event, w.Published):
-                    numbers.append(event.sequence[1])
+                    numbers.append(number_of(event.sequence))
                 if numbers[-1:] == [accepted]:
                     break
             assert numbers == list(range(1, accepted + 1))
@@ -93,5 +98,7 @@ def test_an_async_reader_pushes_back(make: Make) -> None:
 
 def test_caught_up_tells_the_run(make: Make) -> None:
     producer, consumer = make(thread=True), make()
-    consumer.subscribe("orders", producer.bind_publisher("orders", ANY, numbered=True), numbered=True, report_caught_up=True)
-    assert until(consumer, w.CaughtUp).run == producer.last_sequence("orders", b"t")[0]
+    consumer.subscribe(
+        "orders", producer.bind_publisher("orders", ANY, numbered=True), numbered=True, report_caught_up=True
+    )
+    assert producer.last_sequence("orders", b"t") == (until(consumer, w.CaughtUp).run, 0)
