@@ -545,6 +545,7 @@ TEST(a_publisher_waits_for_its_required_subscriber_which_can_pause) {
     p.next(p.near, WAKEFUL_EVENT_CAUGHT_UP);
 
     p.near.set_registration_paused(WAKEFUL_SUBSCRIBER, "orders", true);
+    p.near.seen.clear();
     const std::string large(500'000, 'x');
     uint64_t accepted = 0;
     for (; accepted < 10; accepted++) {

@@ -141,6 +141,11 @@ fn read_ahead_time(core: &Core) -> Duration {
     (time_left(core) / 4).clamp(QUIET, READ_AHEAD_TIME_MAX)
 }
 
+/// Returns whether the host has unfinished calls, and there is time left to keep the feed for them.
+fn calls_need_feed(core: &Core) -> bool {
+    !last_call::has_finished_calls(core) && time_left(core) > READ_AHEAD_TIME_MAX
+}
+
 fn time_left(core: &Core) -> Duration {
     core.host.leaving.map_or(Duration::ZERO, |it| it.until.since(core.watch.moment().now))
 }
@@ -184,7 +189,7 @@ pub(crate) fn step(core: &mut Core) {
     let was_delivered =
         core.table.get(index).is_some_and(|it| it.is_live() && it.subscription.is_delivered());
     // This stream was done a quiet period ago, and the host has begun calls since its cancel. They may need the feed.
-    if was_delivered && !last_call::has_finished_calls(core) {
+    if was_delivered && calls_need_feed(core) {
         resume_stream(core, index);
         follow(core, index);
     }
@@ -213,7 +218,7 @@ fn schedule_review(core: &mut Core, index: ConnectionIx, at: WatchTime) {
 /// Ends the present stage of a stream if that is possible, and returns the next one.
 fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<DrainStage> {
     let socket = socket_of(core, index)?;
-    let may_cancel = last_call::has_finished_calls(core) || time_left(core) <= READ_AHEAD_TIME_MAX;
+    let may_cancel = !calls_need_feed(core);
     let holds_back = holds_publisher_back(core, index);
     // Only a ready publisher has shown whether it has markers. One that has disconnected stays in its stage, even in
     // `Delivering`: it is read until its connection ends, and `note_end` then judges the stream.

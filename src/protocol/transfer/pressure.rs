@@ -87,14 +87,11 @@ fn follow_subscriber(core: &mut Core, index: ConnectionIx) -> bool {
     }
     let Some(pause) = subscription.pause.take() else { return false };
     rotation.resume(key);
-    if !pause.is_unwatched(moment.watched) {
-        return false;
-    }
-    if let Some(check) = *check {
+    if let Some(check) = check.filter(|_| pause.is_unwatched(moment.watched)) {
         liveness.set_time_left(check, pause.time_left.saturating_sub(WATCH_STEP), &moment);
     }
     if let Some((state, run)) = topologies.subscribing(*topology).zip(*run) {
-        state.note_unwatched(run, moment.watched);
+        state.note_pause_end(run, moment.watched);
     }
     false
 }

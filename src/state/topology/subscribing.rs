@@ -101,6 +101,10 @@ impl Subscribing {
             return None;
         }
         run.heard_at = now;
+        if run.path != path {
+            // A connection has had all older filters from its start.
+            run.topics.note_confirmed(serial);
+        }
         Some((at, std::mem::replace(&mut run.path, path)))
     }
 
@@ -128,8 +132,8 @@ impl Subscribing {
         self.index_of(run).map(|at| self.runs[at].path)
     }
 
-    /// Notes that a long pause has ended, in which the records of a run were not read. That is no silence of its path.
-    pub(crate) fn note_unwatched(&mut self, run: u64, now: WatchTime) {
+    /// Notes that a pause has ended, in which the records of a run were not read. That is no silence of its path.
+    pub(crate) fn note_pause_end(&mut self, run: u64, now: WatchTime) {
         if let Some(at) = self.index_of(run) {
             self.runs[at].heard_at = now;
         }

@@ -145,6 +145,6 @@ fn alarms_pass_in_order_while_a_flood_keeps_the_queue_full() {
             }));
             alarms.len() >= ALARMS.into()
         });
-        assert_eq!(alarms, Vec::from_iter(0..ALARMS));
+        assert_eq!(alarms, (0..ALARMS).collect::<Vec<_>>());
     }
 }

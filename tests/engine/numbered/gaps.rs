@@ -132,20 +132,30 @@ fn the_removal_of_one_of_two_overlapping_filters_hides_no_gap() {
 
 #[test]
 fn once_the_publisher_has_confirmed_a_filter_that_is_back_every_jump_is_a_gap() {
-    let source = direct(publisher(true).queue_records_max(2));
-    let (mut source, mut sink) = connect(source, subscriber(true).queue_records_max(2));
-    publish(&mut source, "t", "a");
-    expect(&mut source, &mut sink, &["t=a"]);
-    sink.engine.remove_filter(&channel(), b"t").unwrap();
-    sink.engine.add_filter(&channel(), b"t").unwrap();
-    settle(&mut [&mut sink, &mut source]);
-    publish_many(&mut source, 100, 500_000);
-    let mut handled = 0;
-    step_until(&mut source, &mut sink, "the whole account", |sink| {
-        handled += count(&sink.events(), |it| matches!(it, OwnedEvent::Published { .. })) as u64;
-        sink.engine.snapshot().counters.published_missed + handled == 100
-    });
-    assert!(handled < 100);
+    for is_away in [false, true] {
+        let (source, at) = direct(publisher(true).queue_records_max(2));
+        let (mut source, mut sink) = connect((source, at.clone()), subscriber(true).queue_records_max(2));
+        publish(&mut source, "t", "a");
+        expect(&mut source, &mut sink, &["t=a"]);
+        if is_away {
+            sink.engine.set_publisher_endpoints(&channel(), &[]).unwrap();
+            expect(&mut source, &mut sink, &["retired"]);
+        }
+        sink.engine.remove_filter(&channel(), b"t").unwrap();
+        sink.engine.add_filter(&channel(), b"t").unwrap();
+        if is_away {
+            sink.engine.set_publisher_endpoints(&channel(), &[at]).unwrap();
+            expect(&mut source, &mut sink, &["ready"]);
+        }
+        settle(&mut [&mut sink, &mut source]);
+        publish_many(&mut source, 100, 500_000);
+        let mut handled = 0;
+        step_until(&mut source, &mut sink, "the whole account", |sink| {
+            handled += count(&sink.events(), |it| matches!(it, OwnedEvent::Published { .. })) as u64;
+            sink.engine.snapshot().counters.published_missed + handled == 100
+        });
+        assert!(handled < 100);
+    }
 }
 
 #[test]

@@ -158,11 +158,11 @@ fn a_drain_does_not_release_a_producer_that_waits() {
     let source = direct(publisher(true).require_subscribers(1).queue_records_max(4));
     let (mut source, mut sink) = connect(source, subscriber(true).backpressure().queue_records_max(2));
     settle(&mut [&mut sink, &mut source]);
+    let record = vec![0; 100_000];
     let produce = |source: &mut Node| {
         fill_by(|| {
             let _ = source.turn();
-            let offers =
-                std::iter::repeat_with(|| source.engine.try_publish(&channel(), b"t", &[&[0; 100_000]]));
+            let offers = std::iter::repeat_with(|| source.engine.try_publish(&channel(), b"t", &[&record]));
             offers.take_while(Result::is_ok).count()
         })
     };

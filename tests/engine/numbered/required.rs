@@ -96,7 +96,9 @@ fn a_numbered_subscriber_counts_only_once_it_has_heard_from_the_publisher() {
     assert_eq!(offer(&mut source, "t"), Err(SendError::WouldBlock));
     let first_marker = raw.recv_multipart(0).unwrap();
     assert_eq!(first_marker[1][15..], [0, 0, 0, 3]);
-    change(1).into_iter().for_each(|message| raw.send(message, 0).unwrap());
+    for message in change(1) {
+        raw.send(message, 0).unwrap();
+    }
     until(&mut [&mut source], "writable", |nodes| is_writable(nodes[0]));
     assert_eq!(offer(&mut source, "t"), Ok(()));
 }
@@ -116,14 +118,17 @@ fn a_publisher_on_libzmq_cannot_require_any() {
 }
 
 #[test]
-#[ignore = "computes long"]
+#[ignore = "computes very long"]
 fn a_million_records_reach_a_reader_that_restarts_20_times() {
     const RECORDS: u32 = 1_000_000;
     const LIVES: u32 = 21;
     let (mut source, at) = direct(publisher(true).require_subscribers(1).queue_records_max(4));
     let (mut sent, mut received) = (0_u32, 0_u32);
     for life in 1..=LIVES {
-        let mut sink = subscribe(subscriber(true), &at);
+        let transport = [Transport::Direct, Transport::Libzmq][life as usize % 2];
+        let mut sink = Node::of(transport::builder_on(transport, seeded()).build().unwrap());
+        let end = if life % 3 == 0 { subscriber(true).backpressure() } else { subscriber(true) };
+        sink.engine.subscribe(end.publisher(at.clone())).unwrap();
         let mut has_stopped = false;
         until(&mut [&mut source], "the end of a drain", |nodes| {
             let mut outbox = nodes[0].engine.outbox();

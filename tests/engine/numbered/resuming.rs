@@ -60,6 +60,27 @@ fn calls_that_the_feed_itself_causes_leave_time_for_a_complete_stop() {
 }
 
 #[test]
+fn a_call_that_ends_just_before_the_deadline_does_not_bring_the_feed_back() {
+    for is_numbered in [false, true] {
+        let (mut source, at) = direct(publisher(is_numbered));
+        let (mut sink, mut successor) = mesh_pair();
+        sink.engine.subscribe(subscriber(is_numbered).publisher(at)).unwrap();
+        expect(&mut source, &mut sink, &["ready"]);
+        publish(&mut source, "t", "known");
+        expect(&mut source, &mut sink, &["t=known"]);
+        let rid = sink.peers()[0].parse().unwrap();
+        sink.engine.relocate(sink.now + s(3)).unwrap();
+        pass_all(&mut [&mut source, &mut sink, &mut successor], ms(50), ms(50));
+        sink.engine.request(Target::Node(&mesh(), &rid), &[b"state"], s(10)).unwrap();
+        let token = next_token(&mut [&mut successor, &mut sink]);
+        pass_all(&mut [&mut source, &mut sink, &mut successor], ms(2_600), ms(20));
+        successor.engine.reply(token, &[]).unwrap();
+        pass_all(&mut [&mut source, &mut sink, &mut successor], ms(400), ms(20));
+        assert!(sink.engine.is_drain_complete() && !story(&mut sink).contains(&"closed".into()));
+    }
+}
+
+#[test]
 fn a_classic_subscriber_that_resumes_before_its_cancel_misses_nothing() {
     let (mut source, mut sink) = pair(publisher(false), subscriber(false));
     sink.engine.drain(sink.now + s(40)).unwrap();

@@ -44,7 +44,8 @@ fn the_topics_that_a_burst_has_dropped_all_arrive_from_a_publisher_that_turns_at
     for is_numbered in [false, true] {
         let source = direct(publisher(is_numbered).retain_latest(1 << 30));
         let (mut source, mut sink) = connect(source, subscriber(is_numbered));
-        let (topics, text) = (Vec::from_iter((0..TOPICS).map(|topic| format!("t{topic}"))), "x".repeat(200));
+        let topics: Vec<_> = (0..TOPICS).map(|topic| format!("t{topic}")).collect();
+        let text = "x".repeat(200);
         publish_together(&mut source, topics.iter().map(|topic| (topic.as_str(), &text)));
         let mut early = 0;
         // The beacon after 5 s lets the publisher forget that it has dropped records.

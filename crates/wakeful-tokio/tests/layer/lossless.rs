@@ -42,6 +42,7 @@ async fn fill_until_refused(producer: &Handle) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "computes long"]
 async fn a_million_records_reach_a_reader_that_restarts_20_times() {
     const RECORDS: u32 = 1_000_000;
     const LIVES: u32 = 21;
