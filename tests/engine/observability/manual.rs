@@ -229,7 +229,8 @@ fn the_manual_has_the_defaults_and_bounds_of_servers_clients_and_nodes() {
 #[test]
 fn the_manual_has_the_defaults_and_bounds_of_fanout() {
     let setters: &[Setter<Publisher>] = setters!(
-        queue_records_max filters_queued_max filters_max subscribers_max retain_latest; numbered keep_latest report_subscribers;
+        queue_records_max filters_queued_max filters_max subscribers_max retain_latest require_subscribers;
+        numbered keep_latest report_subscribers;
         "queue_bytes_max(bytes, _)" => |end, bytes| Some(end.queue_bytes_max(bytes, 4 << 10)),
         "queue_bytes_max(_, record)" => |end, bytes| Some(end.queue_bytes_max(u64::MAX, u32::of(bytes)?))
     );
@@ -241,7 +242,7 @@ fn the_manual_has_the_defaults_and_bounds_of_fanout() {
     );
 
     let setters: &[Setter<Subscriber>] = setters!(
-        queue_records_max message_bytes_max; numbered keep_latest report_caught_up;
+        queue_records_max message_bytes_max; numbered keep_latest report_caught_up backpressure;
         "queue_bytes_max(bytes, _)" => |end, bytes| Some(end.queue_bytes_max(bytes, 4 << 10)),
         "queue_bytes_max(_, record)" => |end, bytes| Some(end.queue_bytes_max(u64::MAX, u32::of(bytes)?))
     );
