@@ -82,7 +82,6 @@ struct Socket {
     position: u64,
     watermark: u64,
     is_reset: bool,
-    resets_at_exit: bool,
     /// What TCP last said of the output, or `Pending` after a write.
     written: Written,
     is_capped: bool,
@@ -110,7 +109,6 @@ impl From<Family> for Stream {
             position: 0,
             watermark: NO_WATERMARK,
             is_reset: false,
-            resets_at_exit: false,
             written: Written::Acknowledged,
             is_capped: false,
             has_written: false,
@@ -410,16 +408,7 @@ impl Stream {
         !self.has_untaken_ring_output() && undelivered <= end_bytes
     }
 
-    /// Makes the death of this process reset a TCP connection, even if all input was read from the socket. The peer can
-    /// then tell that from a close by [`Stream::end_writing`].
-    pub(super) fn reset_at_exit(&mut self) {
-        self.socket.resets_at_exit = self.socket.as_ref().set_linger(Some(Duration::ZERO)).is_ok();
-    }
-
     pub(crate) fn end_writing(&mut self) {
-        if std::mem::take(&mut self.socket.resets_at_exit) {
-            let _ = self.socket.as_ref().set_linger(None);
-        }
         if let Some(tls) = &mut self.tls {
             tls.end_writing(&mut self.socket);
         }

@@ -77,7 +77,7 @@ const KEYED_FRAME_BYTES_MAX: u32 = 512;
 /// * [`Counters::published_dropped`](crate::Counters::published_dropped) counts each unsent record once for each
 ///   subscriber. It includes records that met a full queue, and those queued for subscribers that went away.
 /// * [`Sockets::reset`](crate::Sockets::reset) counts the subscribers that went away with unread records in the
-///   kernel, and those on the direct transport whose process died.
+///   kernel.
 ///
 /// libzmq reports neither. It can also abort if a subscriber disconnects just as the closed socket's linger time
 /// expires (see [Security](crate::manual::security#what-remains-possible)), and only a socket that never closes would

@@ -67,8 +67,8 @@ impl Reach {
 pub struct Sockets {
     /// How many are open, or still send their last records.
     pub open: usize,
-    /// How many connections of subscribers were reset, as when a subscriber ends with unread records, or one on the
-    /// direct transport is killed. Only a direct publisher counts this.
+    /// How many connections of subscribers were reset, as when a subscriber ends with unread records. Only the direct
+    /// transport counts this.
     pub reset: u64,
 }
 

@@ -130,14 +130,12 @@ impl Direct {
         handshake.wants_rings = stream.as_mut().is_some_and(|it| it.expect_offer(&shared.memory_budget));
         let mut link = Link::new(Stage::Handshaking(handshake), limit_of(frame_bytes_max));
         link.owner = Some(owner);
-        if let Some(mut stream) = stream {
-            if socket_type == SocketType::Sub {
-                stream.set_options(SUBSCRIBER_KEEP_ALIVE);
-                // A subscriber confirms nothing, so its publisher's drain can go only by how the connection ends.
-                stream.reset_at_exit();
+        if let Some(stream) = stream {
+            stream.set_options(if socket_type == SocketType::Sub {
+                SUBSCRIBER_KEEP_ALIVE
             } else {
-                stream.set_options(KEEP_ALIVE);
-            }
+                KEEP_ALIVE
+            });
             stream.limit_unacknowledged(Some(CONNECT_TIMEOUT));
             return Ok(SocketId(self.links.insert(shared, link, stream)?));
         }
