@@ -871,7 +871,7 @@ typedef struct wakeful_registration {
     // Beyond them, publishing fails with `WAKEFUL_ERROR_TOO_LARGE`. Default none; 4 KiB to 1 TiB.
     uint64_t retain_latest;
     // Publisher on the direct transport: `wakeful_try_publish` meets `WAKEFUL_ERROR_WOULD_BLOCK` while fewer subscribers
-    // want the topic. Default 0; 0 to 1,000,000.
+    // want the topic. Default none; 1 to 1,000,000.
     uint64_t require_subscribers;
 } wakeful_registration;
 

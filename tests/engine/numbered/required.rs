@@ -129,10 +129,12 @@ fn a_million_records_reach_a_reader_that_restarts_20_times() {
         let mut sink = Node::of(transport::builder_on(transport, seeded()).build().unwrap());
         let end = if life % 3 == 0 { subscriber(true).backpressure() } else { subscriber(true) };
         sink.engine.subscribe(end.publisher(at.clone())).unwrap();
-        let mut has_stopped = false;
+        // The producer may run ahead only so far, or a drain could take all records before the last restart.
+        let limit = RECORDS * life / LIVES;
+        let (drains_at, mut has_stopped) = (if life < LIVES { sent + 1 } else { RECORDS }, false);
         until(&mut [&mut source], "the end of a drain", |nodes| {
             let mut outbox = nodes[0].engine.outbox();
-            for _ in 0..300.min(RECORDS - sent) {
+            for _ in 0..300.min(limit - sent) {
                 sent += u32::from(outbox.try_publish(&channel(), b"t", &[&sent.to_be_bytes()]).is_ok());
             }
             drop(outbox);
@@ -147,7 +149,7 @@ fn a_million_records_reach_a_reader_that_restarts_20_times() {
             });
             let _ = sink.engine.turn_at(sink.now, &mut host);
             match sink.engine.snapshot().host {
-                HostState::Serving if received >= RECORDS * life / LIVES => {
+                HostState::Serving if received >= drains_at => {
                     sink.engine.drain(sink.now + s(40)).unwrap();
                 }
                 HostState::Draining => sink.now += ms(10),

@@ -166,7 +166,7 @@ pub struct wakeful_registration {
     /// Beyond them, publishing fails with `WAKEFUL_ERROR_TOO_LARGE`. Default none; 4 KiB to 1 TiB.
     pub retain_latest: u64,
     /// Publisher on the direct transport: `wakeful_try_publish` meets `WAKEFUL_ERROR_WOULD_BLOCK` while fewer subscribers
-    /// want the topic. Default 0; 0 to 1,000,000.
+    /// want the topic. Default none; 1 to 1,000,000.
     pub require_subscribers: u64,
 }
 
