@@ -15,7 +15,7 @@
 //! Without that event, the subscriber sends a change only together with a filter. If it wrote on its own account, the
 //! kernel of a publisher that has just closed would answer with a reset, and discard its last records.
 //!
-//! Behind a ZeroMQ proxy, a marker proves nothing of the kind. The publisher takes the proxy for one subscriber, and so
+//! Behind a ZeroMQ proxy, a marker does not end a replay. The publisher takes the proxy for one subscriber, and so
 //! replays nothing for a filter that another subscriber has set before.
 
 use std::ops::Bound::{Excluded, Included};

@@ -3,8 +3,8 @@
 //!
 //! An accepted message must reach each subscriber that was counted for it, even one that is about to drain. A drain
 //! cancels the filters and reads up to a marker, which follows all that was accepted before the cancel. But a drain does
-//! not wait for a publisher of which it has heard nothing, because that one may not exist. So a subscriber that offers
-//! it is asked, in its first marker, to confirm that it has heard from this publisher. It counts only from then on.
+//! not wait for a publisher of which it has heard nothing, because that one may not exist. So a numbered subscriber offers
+//! to confirm that it has heard from this publisher. Its first marker asks for that, and it counts only once it has confirmed.
 
 use super::Publisher;
 use crate::io::direct::filters::Prefix;
