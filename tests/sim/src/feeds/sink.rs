@@ -230,8 +230,9 @@ impl Host for Sink<'_> {
             }
             Event::Completed { .. } => {
                 self.call(outbox);
-                // The feed must last as long as the calls.
-                if self.is_calling && self.has_called_in_time {
+                // The feed must last as long as the calls, except shortly before the deadline.
+                let is_ample = matches!(self.life, Life::Leaving { is_ample: true, .. });
+                if self.is_calling && self.has_called_in_time && is_ample {
                     self.owed = self.ledger.borrow().accepted;
                 }
             }
