@@ -1,6 +1,6 @@
 //! A drain finds the end of each stream of published records, or says that it is incomplete.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::time::Duration;
 
 use wakeful::{Endpoint, Event, OwnedEvent, Publisher, Subscriber, Transport, host_fn};
@@ -11,7 +11,7 @@ use wakeful_testkit::{
 };
 
 use super::wire::{STATUS, marker, raw_pair, records, silent_raw_pair};
-use super::{broadcast, expect, publish, publisher, step_until, subscribe, subscriber};
+use super::{broadcast, expect, hear, publish, publisher, step_until, subscribe, subscriber};
 
 /// Starts a publisher on the direct transport, which has markers if it is numbered. Subscribers keep the transport of the run.
 pub(super) fn direct(publisher: Publisher) -> (Node, Endpoint) {
@@ -212,27 +212,22 @@ fn a_subscriber_without_filters_may_leave_ahead_of_the_output() {
     }
 }
 
-/// Any write would make the kernel of that publisher discard what it still holds.
+/// The publisher may have closed by then. Any write would make its kernel discard what it still holds.
 #[test]
-fn a_subscriber_that_becomes_ready_after_its_publisher_has_gone_gets_the_last_records() {
-    transport::pin(Transport::Direct);
-    let (mut source, at) = direct(publisher(true));
-    let mut sink = subscribe(subscriber(true), &at);
-    until(&mut [&mut source], "the filters", |nodes| {
-        let has_filters = nodes[0].engine.snapshot().subscribers.iter().any(|it| it.filters == 1);
-        if !has_filters {
-            let _ = sink.turn();
-            arrive();
-        }
-        has_filters
-    });
-    assert!(sink.inbox.events.is_empty());
-    publish_many(&mut source, 400, 2_000);
-    drop(source.into_engine());
-    until(&mut [&mut sink], "the end", |nodes| {
-        matches!(nodes[0].inbox.events.last(), Some(OwnedEvent::PublisherLost { .. }))
-    });
-    assert_eq!(count(&sink.events(), |it| matches!(it, OwnedEvent::Published { .. })), 400);
+fn a_subscriber_writes_nothing_when_it_becomes_ready() {
+    let (raw, mut sink) = silent_raw_pair(subscriber(true));
+    raw.0.set_nonblocking(true).unwrap();
+    let written = |sink: &mut Node| {
+        settle(&mut [sink]);
+        let mut bytes = Vec::new();
+        assert_eq!((&raw.0).read_to_end(&mut bytes).unwrap_err().kind(), ErrorKind::WouldBlock);
+        bytes
+    };
+    assert!(!written(&mut sink).is_empty(), "the filters");
+    raw.send(STATUS, &[&marker(1)]);
+    raw.send(b"t", &[&records(0, 0, &["a"])]);
+    hear(&mut sink, &["ready", "t=a"]);
+    assert_eq!(written(&mut sink), b"");
 }
 
 #[test]
