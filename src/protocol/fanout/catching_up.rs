@@ -68,7 +68,7 @@ pub(super) fn begin(core: &mut Core, index: ConnectionIx) {
     else {
         return;
     };
-    let (serial, reports_caught_up) = (state.serial, state.added_filters.is_some());
+    let (serial, reports_caught_up) = (connection.serial, state.added_filters.is_some());
     let is_proxy = core.table.socket(connection.socket).is_some_and(|it| core.io.has_xpub_peer(it.id));
     let has_markers = connection.subscription.has_markers();
     // A proxy may have withheld a first marker that asked for the confirmation.

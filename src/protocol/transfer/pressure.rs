@@ -75,7 +75,7 @@ fn follow_subscriber(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(key) = table.get(index).and_then(|it| table.socket(it.socket)).map(|it| it.key) else {
         return false;
     };
-    let Some(Connection { subscription, topology, check, run, .. }) = table.get_mut(index) else {
+    let Some(Connection { subscription, topology, check, run, id, .. }) = table.get_mut(index) else {
         return false;
     };
     if topologies.get(*topology).pressure == Pressure::Paused {
@@ -91,7 +91,7 @@ fn follow_subscriber(core: &mut Core, index: ConnectionIx) -> bool {
         liveness.set_time_left(check, pause.time_left.saturating_sub(WATCH_STEP), &moment);
     }
     if let Some((state, run)) = topologies.subscribing(*topology).zip(*run) {
-        state.note_pause_end(run, moment.watched);
+        state.note_pause_end(run, *id, pause.since..moment.watched);
     }
     false
 }

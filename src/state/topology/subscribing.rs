@@ -101,10 +101,8 @@ impl Subscribing {
             return None;
         }
         run.heard_at = now;
-        if run.path != path {
-            // A connection has had all older filters from its start.
-            run.topics.note_confirmed(serial);
-        }
+        // A connection has had all older filters from its start.
+        run.topics.note_confirmed(serial);
         Some((at, std::mem::replace(&mut run.path, path)))
     }
 
@@ -132,10 +130,10 @@ impl Subscribing {
         self.index_of(run).map(|at| self.runs[at].path)
     }
 
-    /// Notes that a pause has ended, in which the records of a run were not read. That is no silence of its path.
-    pub(crate) fn note_pause_end(&mut self, run: u64, now: WatchTime) {
-        if let Some(at) = self.index_of(run) {
-            self.runs[at].heard_at = now;
+    /// Notes the time of a pause, in which a connection was not read. That time is no silence of this path.
+    pub(crate) fn note_pause_end(&mut self, run: u64, path: ConnectionId, pause: Range<WatchTime>) {
+        if let Some(run) = self.index_of(run).map(|at| &mut self.runs[at]).filter(|it| it.path == path) {
+            run.heard_at = run.heard_at.plus(pause.end.since(pause.start.max(run.heard_at)));
         }
     }
 

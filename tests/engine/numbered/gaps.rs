@@ -159,6 +159,30 @@ fn once_the_publisher_has_confirmed_a_filter_that_is_back_every_jump_is_a_gap() 
 }
 
 #[test]
+fn a_filter_that_returns_before_the_publisher_is_ready_excuses_no_gap() {
+    for has_dialled in [false, true] {
+        let (mut source, at) = direct(publisher(true).queue_records_max(2));
+        let mut sink = super::subscribe(subscriber(true).queue_records_max(2), &at);
+        if has_dialled {
+            let _ = sink.turn();
+        }
+        sink.engine.remove_filter(&channel(), b"t").unwrap();
+        sink.engine.add_filter(&channel(), b"t").unwrap();
+        expect(&mut source, &mut sink, &["ready"]);
+        settle(&mut [&mut sink, &mut source]);
+        publish_many(&mut source, 100, 500_000);
+        settle(&mut [&mut sink, &mut source]);
+        publish(&mut source, "t", "next");
+        let mut handled = 0;
+        step_until(&mut source, &mut sink, "the whole account", |sink| {
+            handled += count(&sink.events(), |it| matches!(it, OwnedEvent::Published { .. })) as u64;
+            sink.engine.snapshot().counters.published_missed + handled == 101
+        });
+        assert!(handled < 101);
+    }
+}
+
+#[test]
 fn a_filter_that_a_handler_removes_ends_the_batch() {
     let (mut source, mut sink) = pair(publisher(true), subscriber(true).filter(b"end"));
     publish_together(&mut source, ["t", "t", "t", "end"].map(|topic| (topic, "")));

@@ -69,6 +69,26 @@ fn a_rest_does_not_let_a_second_connection_take_over() {
 }
 
 #[test]
+fn short_pauses_do_not_keep_a_second_connection_from_taking_over() {
+    let (mut source, at) = direct(publisher(true));
+    let first = Proxy::to(&at);
+    let mut sink = subscribe(subscriber(true).backpressure(), &first.endpoint);
+    expect(&mut source, &mut sink, &["ready"]);
+    sink.engine.set_publisher_endpoints(&channel(), &[first.endpoint.clone(), at]).unwrap();
+    expect(&mut source, &mut sink, &["ready"]);
+    first.freeze();
+    for _ in 0..8 {
+        pass_all(&mut [&mut source, &mut sink], s(1), ms(500));
+        set(&mut sink, Pressure::Paused);
+        pass_all(&mut [&mut source, &mut sink], ms(20), ms(20));
+        set(&mut sink, Pressure::Running);
+    }
+    publish(&mut source, "t", "late");
+    settle(&mut [&mut source, &mut sink]);
+    assert_eq!(story(&mut sink), ["t=late"]);
+}
+
+#[test]
 fn short_pauses_do_not_hide_a_dead_publisher() {
     let (_frozen, mut sink) = paused_pair(true);
     for _ in 0..32 {
