@@ -27,6 +27,9 @@ const VERDICT_MAX: u64 = 17 * SECOND + 500 * MILLI;
 /// The same time for a peer whose queue was full. The queue may refuse each of three probes for a whole check
 /// interval.
 const UNASKABLE_MAX: u64 = 23 * SECOND;
+/// The same time for a mesh node without credit that leaves. Its notice can pass on the completion lane just before the
+/// verdict, and the wait for the last records of the other lane then takes another 15 s.
+const LAST_PROBE_MAX: u64 = VERDICT_MAX + 15 * SECOND;
 /// The longest time until a host hears of the end of a transport.
 const NOTICE_MAX: u64 = SECOND;
 /// The longest time until a record arrives over a connection that still stands, once no fault disturbs the
@@ -225,7 +228,10 @@ impl Run {
                 if now > since + VERDICT_MAX {
                     late.insert((at, on));
                 }
-                if now > since + UNASKABLE_MAX {
+                let is_leaving_node =
+                    |it: &Node| matches!(it.role, Role::Mesh { .. }) && it.leaves_by.is_some();
+                let gets_last_probe = self.nodes.get(on).is_some_and(is_leaving_node) && !has_credit(at, on);
+                if now > since + if gets_last_probe { LAST_PROBE_MAX } else { UNASKABLE_MAX } {
                     let mute_for = (now - mute_since) as f64 / 1e9;
                     self.fail(format!(
                         "node {at} has not judged node {on}, which has been mute for {mute_for:.3} s"
