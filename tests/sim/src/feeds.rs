@@ -43,6 +43,7 @@ fn calls() -> ChannelName {
 }
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the choices are independent")]
 struct Plan {
     readers: usize,
     /// Whether the publisher requires a subscriber for each reader.
@@ -58,22 +59,31 @@ struct Plan {
     /// Whether some drains get too little time.
     has_short_drains: bool,
     has_resumes: bool,
+    has_filter_changes: bool,
 }
 
 impl Plan {
     fn draw() -> Self {
-        Self {
+        let plan = Self {
             readers: between(1, 3).min(2) as usize,
             requires_all: !one_in(3),
             lossless: between(20, 600) as u32,
             burst_max: [0, 0, 2, 40][below(4) as usize],
             queue: [2, 8, 60][below(3) as usize],
             record_bytes_max: [50, 2_000][below(2) as usize],
-            latency: [200 * MICRO, 5 * MILLI, 80 * MILLI][below(3) as usize],
+            latency: [200 * MICRO, 5 * MILLI, 80 * MILLI, 400 * MILLI][below(4) as usize],
             handler_time: if one_in(3) { 0 } else { below(3 * MILLI) },
             has_short_drains: one_in(5),
             has_resumes: one_in(2),
+            has_filter_changes: true,
+        };
+        if !one_in(8) {
+            return plan;
         }
+        // This flood keeps a queue full, which is longer than its socket.
+        let flood =
+            Self { burst_max: 40, queue: 60, record_bytes_max: 2_000, handler_time: 3 * MILLI, ..plan };
+        Self { latency: 5 * MILLI, has_filter_changes: false, ..flood }
     }
 
     /// Begins a drain or a relocation. Returns whether it has ample time, and whether it is a relocation.

@@ -446,9 +446,9 @@ pub const PLANTS: &[Plant] = &[
     // The removal of one of two overlapping filters excuses a jump.
     Plant {
         name: "direct-excused-overlap",
-        file: "state/topology/subscribing.rs",
-        text: "u32::from(removed.in_force.end < matched_since)",
-        by: "u32::from(PLANTED || removed.in_force.end < matched_since)",
+        file: "state/topology/gaps.rs",
+        text: "if !is_wanted(&topic.name) {",
+        by: "if PLANTED || !is_wanted(&topic.name) {",
     },
     // A relocating subscriber cancels its filters while it still makes calls.
     Plant {

@@ -256,7 +256,7 @@ impl Role for Sink<'_> {
             }
             Life::Unborn => self.subscribe(engine),
             Life::Serving { leaves_at } if now >= leaves_at => self.leave(engine),
-            Life::Serving { .. } if one_in(10) => self.toggle_filter(engine),
+            Life::Serving { .. } if self.plan.has_filter_changes && one_in(10) => self.toggle_filter(engine),
             Life::Serving { .. } => {}
             Life::Leaving { resumes_at, .. } if now >= resumes_at => {
                 if engine.resume().is_ok() {
