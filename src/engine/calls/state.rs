@@ -105,7 +105,8 @@ calls!(
     /// It stays false if accepted work may be lost: the deadline or [`stop`](crate::Engine::stop) came first, or the
     /// engine gave up a peer before its last record, or it counted a record as unhandled or dropped during the drain, or
     /// a subscriber's connection ended with records unread in its socket. A panic of the handler during the drain also makes
-    /// it false. It does not cover a gap, or a record that its receiver has read and discarded. The manual lists [all cases](crate::manual::lifecycle#every-way-to-lose-a-message).
+    /// it false. It does not cover a gap, or a record that its receiver has read and discarded. The manual lists
+    /// [all cases](crate::manual::lifecycle#every-way-to-lose-a-message).
     ///
     /// ```
     /// use std::time::{Duration, Instant};

@@ -13,7 +13,9 @@
 //! So adding 1,000 filters at once takes two round trips.
 //!
 //! Without that event, the subscriber sends a change only together with a filter. If it wrote on its own account, the
-//! kernel of a publisher that has just closed would answer with a reset, and discard its last records.
+//! kernel of a publisher that has just closed would answer with a reset, and discard its last records. The exception is a
+//! removed filter that came back during the dial. Its change follows when the publisher is ready, or a real gap could pass
+//! for the effect of that removal.
 //!
 //! Behind a ZeroMQ proxy, a marker does not end a replay. The publisher takes the proxy for one subscriber, and so
 //! replays nothing for a filter that another subscriber has set before.

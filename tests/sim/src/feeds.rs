@@ -80,7 +80,7 @@ impl Plan {
         if !one_in(8) {
             return plan;
         }
-        // This flood keeps a queue full, which is longer than its socket.
+        // This flood never lets the queue empty, because the queue holds more than the socket.
         let flood =
             Self { burst_max: 40, queue: 60, record_bytes_max: 2_000, handler_time: 3 * MILLI, ..plan };
         Self { latency: 5 * MILLI, has_filter_changes: false, ..flood }
