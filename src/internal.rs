@@ -3,6 +3,8 @@
 
 pub use crate::clock::TestClock;
 pub use crate::engine::with_test_clock;
+#[cfg(unix)]
+pub use crate::io::Binding;
 pub use crate::io::direct::handshake;
 #[cfg(feature = "tls")]
 pub use crate::tls::x509;

@@ -50,7 +50,7 @@ impl Engine {
         self.register(|core| mesh::join(core, node))
     }
 
-    /// Registers a publisher and starts to listen. Returns the endpoint. If the given port or path is a
+    /// Registers a publisher and starts to listen. Returns its first endpoint. If the given port or path is a
     /// wildcard, the returned endpoint has the actual port or path.
     ///
     /// # Errors

@@ -55,6 +55,8 @@ pub(crate) use self::available::{is_unavailable_endpoint, unavailable_setting};
 pub use self::error::IoError;
 pub(crate) use self::error::SendRefused;
 pub(crate) use self::inbound::{Inbound, Reading, Received, Rest, Walk};
+#[cfg(unix)]
+pub use self::ipc::Binding;
 pub(crate) use self::libzmq::{generate_keys, has_curve};
 pub use self::parts::{Parts, PartsIter, Slices};
 pub(crate) use self::pending::{PENDING_MAX, PendingConnection};

@@ -163,6 +163,8 @@ pub(crate) enum SocketEvent {
     },
     /// The attempt to connect failed: nothing answers at the endpoint. The dialled socket is useless now.
     Unreachable,
+    /// The attempt to connect failed, because this process has no permission for the socket file.
+    Forbidden,
     /// The other side did not complete ZeroMQ's own handshake. A dialled socket is useless now. A listening
     /// socket continues. `Disconnected` or `Departed` follows.
     HandshakeFailed(Handshake),

@@ -35,10 +35,10 @@ impl Io {
         }
     }
 
-    /// Lets the listener with this key accept one connection. Returns whether it has.
-    pub(crate) fn accept(&mut self, listener: Key) -> bool {
+    /// Lets the listener with this key accept one connection at one of its sockets. Returns whether it has.
+    pub(crate) fn accept(&mut self, listener: Key, acceptor: Key) -> bool {
         let Sockets::Direct(sockets) = &mut self.sockets else { return false };
-        sockets.accept(&mut self.shared, listener).is_some()
+        sockets.accept(&mut self.shared, listener, acceptor).is_some()
     }
 
     /// Lets the kernel refuse further connections to a listener that is about to close. Otherwise the clients that dial again

@@ -9,6 +9,7 @@
     expect(clippy::match_same_arms, reason = "there a Unix socket has the type of a TCP socket")
 )]
 
+mod listening;
 mod sharing;
 
 use std::io::{self, ErrorKind, IoSlice, Read};
@@ -18,19 +19,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mio::event::Source;
-use mio::net::{TcpListener, TcpStream};
+use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use socket2::SockRef;
 
+pub(crate) use self::listening::{ListeningSocket, Unaccepted};
 use self::sharing::Sharing;
-use super::ipc::{self, UnixListener, UnixStream};
-use super::platform::{self, Census, EXHAUSTED, Edges, NO_SIGNAL};
+use super::ipc::{self, UnixStream};
+use super::platform::{self, Census, Edges, NO_SIGNAL};
 use super::poller::Poller;
 use super::retries::WriteRetries;
 use super::socket::{FULL_BYTES, KeepAlive};
 use super::system::Written;
 use super::{network, system};
 use crate::config::Network;
+use crate::endpoint::Endpoint;
 use crate::tls::{Layer, PeerCertificate, Side, Tls, TlsFailure, Wire};
 
 /// Nothing but this buffer moves bytes between two turns. TCP's grows to 4 MiB by itself. Linux doubles this number, and
@@ -38,12 +41,6 @@ use crate::tls::{Layer, PeerCertificate, Side, Tls, TlsFailure, Wire};
 const UNIX_BUFFER_BYTES: usize = 2 << 20;
 
 const NO_WATERMARK: u64 = u64::MAX;
-
-#[derive(Debug)]
-pub(crate) enum ListeningSocket {
-    Tcp(TcpListener),
-    Unix(UnixListener),
-}
 
 #[derive(Debug)]
 enum Family {
@@ -119,61 +116,18 @@ impl From<Family> for Stream {
     }
 }
 
-/// Why an attempt to accept has brought no connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Unaccepted {
-    /// No connection waits.
-    Empty,
-    /// This connection has ended already. Others may wait.
-    Gone,
-    /// The process or the system lacks file descriptors or memory.
-    Exhausted,
-    /// The attempt has failed for another reason.
-    Failing,
-}
-
-impl ListeningSocket {
-    /// Listens at a port. Returns the address that it got.
-    pub(super) fn at_port(at: SocketAddr, network: &Network) -> io::Result<(Self, SocketAddr)> {
-        let listener = network::listen(at, network)?;
-        let bound = listener.local_addr()?;
-        Ok((Self::Tcp(listener), bound))
-    }
-
-    pub(super) fn at_path(path: &str) -> io::Result<Self> {
-        ipc::listen(path).map(Self::Unix)
-    }
-
-    pub(super) fn source(&mut self) -> &mut dyn Source {
-        match self {
-            Self::Tcp(listener) => listener,
-            Self::Unix(listener) => listener,
-        }
-    }
-
-    pub(super) fn accept(&self, network: &Network) -> Result<(Stream, Option<SocketAddr>), Unaccepted> {
-        match self {
-            Self::Tcp(listener) => network::accept(listener, network)
-                .map(|(stream, remote)| (Family::Tcp(stream).into(), Some(remote))),
-            Self::Unix(listener) => listener.accept().map(|(stream, _)| (Family::Unix(stream).into(), None)),
-        }
-        .map_err(|error| unaccepted(&error))
-    }
-
-    /// A forked child can keep a closed socket alive, so it must leave the poller first.
-    pub(super) fn close(mut self, registry: &Registry) {
-        let _ = registry.deregister(self.source());
-    }
-}
-
 impl Stream {
     /// Begins to [connect](network::connect). A wake-up follows when [`Stream::is_connected`] knows the result.
     pub(super) fn to_port(to: SocketAddr, network: &Network) -> io::Result<Option<Self>> {
         Ok(network::connect(to, network)?.map(|stream| Family::Tcp(stream).into()))
     }
 
-    pub(super) fn to_path(path: &str) -> io::Result<Self> {
-        ipc::connect(path).map(|stream| Family::Unix(stream).into())
+    pub(super) fn to_path(endpoint: &Endpoint) -> io::Result<Self> {
+        ipc::connect(path_of(endpoint.as_str())).map(|stream| Family::Unix(stream).into())
+    }
+
+    pub(super) fn is_unix(&self) -> bool {
+        matches!(self.socket.family, Family::Unix(_))
     }
 
     /// Adds the socket to the poller, which reports input, and room for output if `wants_room`.
@@ -587,14 +541,8 @@ impl Wire for Socket {
     }
 }
 
-/// Says what an error of `accept` means.
-fn unaccepted(error: &io::Error) -> Unaccepted {
-    match error.kind() {
-        ErrorKind::WouldBlock => Unaccepted::Empty,
-        ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset => Unaccepted::Gone,
-        _ if error.raw_os_error().is_some_and(|it| EXHAUSTED.contains(&it)) => Unaccepted::Exhausted,
-        _ => Unaccepted::Failing,
-    }
+fn path_of(endpoint: &str) -> &str {
+    endpoint.strip_prefix("ipc://").unwrap_or(endpoint)
 }
 
 fn interest(wants_room: bool) -> Interest {
@@ -603,8 +551,6 @@ fn interest(wants_room: bool) -> Interest {
 
 #[cfg(test)]
 mod tests {
-    use rustix::io::Errno;
-
     use super::*;
 
     impl Stream {
@@ -631,16 +577,6 @@ mod tests {
             assert!((0..100_000).any(|_| io::Write::write(&mut sender, &vec![0; piece]).is_err()));
             let (waiting, full) = (stream.watermark(), stream.full_bytes() as u64);
             assert!((1..=waiting).contains(&full), "{waiting} of {full} bytes, in a buffer of {buffer}");
-        }
-    }
-
-    #[test]
-    fn only_a_lack_of_descriptors_or_memory_is_exhaustion() {
-        for errno in [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM] {
-            assert_eq!(unaccepted(&errno.into()), Unaccepted::Exhausted, "{errno}");
-        }
-        for errno in [Errno::PROTO, Errno::NETDOWN, Errno::HOSTUNREACH, Errno::PERM, Errno::INTR] {
-            assert_eq!(unaccepted(&errno.into()), Unaccepted::Failing, "{errno}");
         }
     }
 }

@@ -39,7 +39,7 @@ pub(super) fn accept(core: &mut Core, acceptor: Key) {
     let has_slot = vacancy.has_slot();
     let has_accepted = match owner {
         Owner::Sockets(_) if !has_slot => false,
-        Owner::Sockets(listener) => core.io.accept(listener),
+        Owner::Sockets(listener) => core.io.accept(listener, acceptor),
         Owner::Sessions(group) => session::accepting::step(core, group, has_slot),
     };
     // Evict last, because only a successful accept shows that another connection needs the slot.

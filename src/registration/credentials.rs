@@ -79,3 +79,11 @@ impl Checked {
         tls::apply(core, index, tls);
     }
 }
+
+/// Takes back a socket from [`Checked::listen`], because a later step of its registration has failed.
+pub(super) fn discard_listener(core: &mut Core, socket: SocketIx) {
+    let Some((id, key)) = core.table.close_socket(socket, None) else { return };
+    core.table.remove_socket(id);
+    core.rotation.remove_socket(key);
+    core.io.discard(id);
+}

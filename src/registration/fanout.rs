@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::credentials::Credentials;
+use super::credentials::{Credentials, discard_listener};
 use super::keys::ClientKind;
 use super::tls::takes_tls;
 use super::{client_server, intents, keys, registry};
@@ -20,7 +20,7 @@ use crate::rng::random;
 use crate::secret::Secret;
 use crate::state::Core;
 use crate::state::dial::descriptor::{Expected, PublisherDescriptor, Wanted};
-use crate::state::ids::TopologyIx;
+use crate::state::ids::{SocketIx, TopologyIx};
 use crate::state::table::{Attached, Traffic};
 use crate::state::topology::allowed::AllowedKey;
 use crate::state::topology::filters::Filters;
@@ -88,7 +88,8 @@ const KEYED_FRAME_BYTES_MAX: u32 = 512;
 #[doc(alias("PUB", "XPUB", "fanout", "pubsub"))]
 pub struct Publisher {
     channel: ChannelName,
-    bind: BindEndpoint,
+    /// At least one.
+    binds: Vec<BindEndpoint>,
     credentials: Credentials,
     queue: Queue,
     filters_queued_max: u32,
@@ -104,7 +105,7 @@ impl Publisher {
     pub fn new(channel: ChannelName, bind: BindEndpoint) -> Self {
         Self {
             channel,
-            bind,
+            binds: vec![bind],
             credentials: Credentials::default(),
             queue: Queue::default(),
             filters_queued_max: 16,
@@ -114,6 +115,26 @@ impl Publisher {
             reports: false,
             retained_bytes: None,
         }
+    }
+
+    /// Listens at a further endpoint, for example at a TCP port for other machines beside an `ipc://` path. You can call
+    /// this several times. If any endpoint cannot be bound, the registration fails and keeps none of them.
+    ///
+    /// All endpoints share the publisher's sequence numbers, retained records, limits, credentials and drain. TLS also
+    /// covers all of them, and so rules out [shared memory](crate::EngineBuilder::shared_memory_bytes_max).
+    ///
+    /// [`bind_publisher`](crate::Engine::bind_publisher) returns the first endpoint.
+    /// [`Snapshot::publishers`](crate::Snapshot::publishers) lists all of them, with their actual ports and paths.
+    ///
+    /// ```
+    /// use wakeful::{ChannelName, Publisher};
+    /// let camera = Publisher::new(ChannelName::new("frames")?, "ipc:///run/robot/frames".parse()?)
+    ///     .also_bind("tcp://0.0.0.0:5556".parse()?);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn also_bind(mut self, bind: BindEndpoint) -> Self {
+        self.binds.push(bind);
+        self
     }
 
     /// Sets the publisher's own keys. All its connections are then encrypted with CURVE. The linked ZeroMQ
@@ -506,7 +527,7 @@ takes_tls!(Subscriber, credentials.tls);
 pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint, RegisterError> {
     let Publisher {
         channel,
-        bind,
+        binds,
         credentials,
         queue,
         filters_queued_max,
@@ -540,7 +561,7 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         return Err(RegisterError::SecondPublisher { channel });
     }
     let topology = core.topologies.fanout(&channel)?;
-    let checked = credentials.check(core, (ClientKind::Unnamed, &[&bind]), None)?;
+    let checked = credentials.check(core, (ClientKind::Unnamed, &Vec::from_iter(&binds)), None)?;
     let is_keyed = checked.keys.is_some() || checked.secret.is_some();
     let frame_bytes_max = if is_keyed { KEYED_FRAME_BYTES_MAX } else { FILTER_FRAME_BYTES_MAX };
     let (filters_queued, latest_frames) = (filters_queued_max, queue.latest_frames(core, frames)?);
@@ -556,8 +577,13 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         retained_bytes,
         source,
     };
-    let (socket, bound) =
-        checked.listen(core, (kind, &bind), frame_bytes_max, (Attached::Publisher, Traffic::Published))?;
+    let (socket, first) = checked.listen(
+        core,
+        (kind, &binds[0]),
+        frame_bytes_max,
+        (Attached::Publisher, Traffic::Published),
+    )?;
+    let bound = [vec![first.clone()], also_listen(core, socket, &binds[1..])?].concat();
     let index = core.next_topology();
     let check = core.liveness.beacon(index.number(), &core.watch.moment());
     let state = Box::new(Publishing {
@@ -566,10 +592,24 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         numbers: source.map(|source| Numbers::new(source, retained_bytes.is_none())),
         ..Publishing::default()
     });
-    let end = TopologyEnd::Publisher { socket, bound: bound.clone(), check, state };
+    let end = TopologyEnd::Publisher { socket, bound, check, state };
     checked.register(core, index, Topology::new(topology, None, queue.record_bytes_max, None, end));
     publishing::beacon(core, index);
-    Ok(bound)
+    Ok(first)
+}
+
+/// Adds endpoints to a publisher's new socket, and returns them as bound. If one fails, the socket is closed.
+fn also_listen(
+    core: &mut Core,
+    socket: SocketIx,
+    binds: &[BindEndpoint],
+) -> Result<Vec<BindEndpoint>, RegisterError> {
+    let id = core.table.socket(socket).expect("the socket was just opened").id;
+    let listen = |bind: &BindEndpoint| {
+        core.io.also_listen(id, bind).map_err(|error| RegisterError::Io { endpoint: bind.clone(), error })
+    };
+    let bound: Result<Vec<_>, _> = binds.iter().map(listen).collect();
+    bound.inspect_err(|_| discard_listener(core, socket))
 }
 
 /// Registers a subscriber. Its first attempts to connect are due at once.

@@ -1,6 +1,6 @@
 //! Mesh nodes: their settings, their registration, and changes of their peers.
 
-use super::credentials::Checked;
+use super::credentials::{Checked, discard_listener};
 use super::keys::ClientKind;
 use super::node::{Node, says_of_itself};
 use super::policy::{FrameBound, makes_calls, sizes_its_queues, takes_calls};
@@ -256,10 +256,7 @@ fn listen(
             }
             Err(error) => {
                 for socket in opened {
-                    let Some((id, key)) = core.table.close_socket(socket, None) else { continue };
-                    core.table.remove_socket(id);
-                    core.rotation.remove_socket(key);
-                    core.io.discard(id);
+                    discard_listener(core, socket);
                 }
                 return Err(error);
             }

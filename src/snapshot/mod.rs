@@ -54,7 +54,7 @@ pub struct Snapshot {
     pub intents: Vec<IntentStatus>,
     /// The servers that listen.
     pub servers: Vec<ListenerStatus>,
-    /// The publishers that listen.
+    /// The publishers that listen. Each has one entry for each of its endpoints, in the order in which they were given.
     pub publishers: Vec<ListenerStatus>,
     /// The meshes in which this host has a node.
     pub meshes: Vec<MeshStatus>,

@@ -60,7 +60,7 @@ impl Snapshot {
         refill(&mut self.losses, core.stats.losses.iter().rev().map(|loss| loss_status(loss, now)));
         let each = || core.topologies.iter().map(|(_, topology)| topology);
         refill(&mut self.servers, each().filter_map(server_status));
-        refill(&mut self.publishers, each().filter_map(publisher_status));
+        refill(&mut self.publishers, each().flat_map(publisher_endpoints));
         refill(&mut self.registries, each().filter_map(|topology| registry_status(core, topology)));
         self.take_meshes(core, limit);
         self.begin_topologies(core);
@@ -247,9 +247,9 @@ fn server_status(topology: &Topology) -> Option<ListenerStatus> {
     Some(ListenerStatus { topology: topology.name.clone(), bound: bound.clone() })
 }
 
-fn publisher_status(topology: &Topology) -> Option<ListenerStatus> {
-    let TopologyEnd::Publisher { bound, .. } = &topology.end else { return None };
-    Some(ListenerStatus { topology: topology.name.clone(), bound: bound.clone() })
+fn publisher_endpoints(topology: &Topology) -> impl Iterator<Item = ListenerStatus> {
+    let all = if let TopologyEnd::Publisher { bound, .. } = &topology.end { &bound[..] } else { &[] };
+    all.iter().map(|bound| ListenerStatus { topology: topology.name.clone(), bound: bound.clone() })
 }
 
 fn intent_state(table: &Table, intent: &Intent) -> RouteState {

@@ -307,6 +307,9 @@ pub enum Failure {
     HttpStatus(u16),
     /// The handshake of TLS failed, or only one side uses TLS.
     Tls(TlsFailure),
+    /// This process may not write to the socket file of an `ipc://` endpoint, or may not enter one of its directories.
+    /// The manual shows [how to let other users in](crate::manual::security#paths).
+    PermissionDenied,
 }
 
 impl LostReason {
@@ -405,6 +408,7 @@ impl Failure {
         Self::NotNumbered => "notNumbered",
         Self::SecretRefused => "secretRefused",
         Self::NoSecret => "noSecret",
+        Self::PermissionDenied => "permissionDenied",
         ;
         Self::HttpStatus(_) => "httpStatus",
         Self::Tls(failure) => failure.name(),
@@ -431,6 +435,7 @@ impl fmt::Display for Failure {
             Self::NoSecret => "this side has a secret, and the other side takes none",
             Self::HttpStatus(status) => return write!(f, "the other side answered with HTTP status {status}"),
             Self::Tls(failure) => return failure.fmt(f),
+            Self::PermissionDenied => "permission denied: this user may not write to the socket file, or enter its directory",
             Self::NoSocket => "no socket could be opened for the attempt",
         })
     }

@@ -873,6 +873,10 @@ typedef struct wakeful_registration {
     // Publisher on the direct transport: `wakeful_try_publish` meets `WAKEFUL_ERROR_WOULD_BLOCK` while fewer subscribers
     // want the topic. Default none; 1 to 1,000,000.
     uint64_t require_subscribers;
+    // Publisher: further endpoints to listen at, with the same records, limits and credentials. `wakeful_register` reports
+    // only the endpoint of `bind`, so give these a fixed port or path.
+    const wakeful_text *also_bind;
+    size_t also_bind_count;
 } wakeful_registration;
 
 // A pair of CURVE keys. Each is 40 characters of Z85 and a NUL.

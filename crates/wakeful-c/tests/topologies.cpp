@@ -558,6 +558,29 @@ TEST(a_publisher_waits_for_its_required_subscriber_which_can_pause) {
     for (uint64_t n = 1; n <= accepted; n++) assert(p.next(p.near, WAKEFUL_EVENT_PUBLISHED).value == n);
 }
 
+TEST(a_publisher_listens_at_further_endpoints) {
+    auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
+    publisher.flags = subscriber.flags = WAKEFUL_FLAG_NUMBERED;
+    const std::string path = "ipc://@wakeful-further-" + std::to_string(getpid());
+    const char* further[] = {path.c_str(), nullptr};
+    publisher.bind = any_port;
+    publisher.also_bind = further;
+    publisher.also_bind_count = 1;
+    Pair p(publisher, subscriber);
+    p.next(p.near, WAKEFUL_EVENT_PUBLISHER_READY);
+    OK(wakeful_unregister(p.near.get(), WAKEFUL_SUBSCRIBER, "orders"));
+    const wakeful_remote to = remote(path.c_str());
+    subscriber.remotes = &to;
+    subscriber.remote_count = 1;
+    p.near.add(subscriber);
+    p.next(p.near, WAKEFUL_EVENT_PUBLISHER_READY);
+
+    publisher.also_bind_count = 2;
+    FAILS(wakeful_register(p.near.get(), &publisher, nullptr, nullptr), NULL, "also_bind");
+    publisher.role = WAKEFUL_SERVER;
+    FAILS(wakeful_register(p.near.get(), &publisher, nullptr, nullptr), INVALID, "also_bind");
+}
+
 TEST(a_target_names_one_server) {
     Pair p;
     FAILS(p.near.send(Target::server("orders", "other"), "x"), NOT_CONNECTED, "");

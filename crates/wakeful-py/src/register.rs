@@ -105,8 +105,14 @@ macro_rules! apply_to_fanout {
     };
 }
 
-pub(crate) fn publisher(channel: &str, bind: &str, options: Options<'_>) -> PyResult<w::Publisher> {
-    let mut end = w::Publisher::new(parse("channel", channel)?, parse("bind", bind)?);
+pub(crate) fn publisher(
+    channel: w::ChannelName,
+    binds: Vec<w::BindEndpoint>,
+    options: Options<'_>,
+) -> PyResult<w::Publisher> {
+    let mut binds = binds.into_iter();
+    let first = binds.next().ok_or_else(|| errors::argument("bind", "a publisher needs an endpoint"))?;
+    let mut end = binds.fold(w::Publisher::new(channel, first), w::Publisher::also_bind);
     apply_to_fanout!(options, end);
     apply!(options, end: filters_max, filters_queued_max, subscribers_max, retain_latest; report_subscribers);
     apply!(options, end: require_subscribers);

@@ -127,3 +127,19 @@ def test_no_record_overtakes_an_older_one_of_another_connection() -> None:
         records = [event for event in trader.turn() if isinstance(event, w.Published)]
         assert records[-1].sequence == feed.last_sequence("prices", b"EUR")
         assert len(records) == 3
+
+
+@pytest.mark.parametrize("transport", ["libzmq", "direct"])
+def test_a_publisher_listens_at_each_endpoint_of_a_list(make: Make, transport: str) -> None:
+    camera = make(transport=transport, thread=True)
+    camera.bind_publisher("other", ANY)
+    with pytest.raises(ValueError, match="bind"):
+        camera.bind_publisher("frames", [])
+    endpoints = camera.bind_publisher("frames", ["ipc://*", ANY], numbered=True)
+    assert [each[:3] for each in endpoints] == ["ipc", "tcp"]
+    viewers = [make(), make()]
+    for viewer, endpoint in zip(viewers, endpoints, strict=True):
+        viewer.subscribe("frames", endpoint, numbered=True)
+        until(viewer, w.PublisherReady)
+    camera.publish("frames", "front", b"pixels")
+    assert [until(viewer, w.Published).data for viewer in viewers] == [b"pixels"] * 2

@@ -238,6 +238,23 @@ def test_a_forked_child_is_refused_and_harms_nobody(make: Make, options: str) ->
         assert ending(process) == (0, "refused\n" * 4 + "0\n")
 
 
+@pytest.mark.parametrize("transport, scheme", [("libzmq", "ipc"), ("direct", "ipc"), ("direct", "tcp")])
+def test_a_server_with_a_forked_pool_can_close_and_serve_again(transport: str, scheme: str) -> None:
+    source = f"""
+        import multiprocessing, tempfile, warnings
+        warnings.simplefilter("ignore")
+        with tempfile.TemporaryDirectory() as folder:
+            first = w.Engine(transport="{transport}")
+            at = first.serve("orders", dict(ipc="ipc://" + folder + "/orders", tcp="{ANY}")["{scheme}"])
+            with multiprocessing.get_context("fork").Pool(2):
+                first.close()
+                with w.Engine(transport="{transport}") as second:
+                    print(second.serve("orders", at) == at)
+    """
+    with program(source) as process:
+        assert ending(process) == (0, "True\n")
+
+
 @pytest.mark.parametrize(
     "rest",
     [

@@ -32,16 +32,15 @@ use crate::wire::zmtp::Decoded;
 const PENDING_FRAME_BYTES_MAX: u32 = 2 * HEAD_BYTES_MAX as u32;
 
 impl Direct {
-    /// Accepts one connection at the listener `key`, and returns the index of the new link.
-    pub(in crate::io) fn accept(&mut self, shared: &mut Shared, key: Key) -> Option<u32> {
-        let accepted =
-            shared.acceptors.accept(self.listeners.get(key)?.acceptor()?, self.moment.now, &shared.network);
+    /// Accepts one connection at a listening socket of the listener `key`, and returns the index of the new link.
+    pub(in crate::io) fn accept(&mut self, shared: &mut Shared, key: Key, acceptor: Key) -> Option<u32> {
+        let accepted = shared.acceptors.accept(acceptor, self.moment.now, &shared.network);
         // A file descriptor was taken, or may have been lacking. The engine should check how many are left.
         if !matches!(accepted, Err(Unaccepted::Empty | Unaccepted::Gone)) {
             self.events.push_back((id_of_listener(key), SocketEvent::UsedDescriptors));
         }
         let (stream, remote) = accepted.ok()?;
-        let link = self.add_pending_link(shared, key, stream)?;
+        let link = self.add_pending_link(shared, key, acceptor, stream)?;
         self.links.all[link].remote = remote.map(|remote| remote.ip().to_canonical());
         // The first byte has usually arrived by now. Waiting for the next poll would cost a fixed-rate host a whole
         // frame.
@@ -61,9 +60,18 @@ impl Direct {
 
     /// Creates the link for an accepted stream, and starts its handshake and its time limit. Returns the link's index,
     /// or `None` if TLS or the poller fails, which closes the stream.
-    fn add_pending_link(&mut self, shared: &mut Shared, key: Key, mut stream: Stream) -> Option<u32> {
+    fn add_pending_link(
+        &mut self,
+        shared: &mut Shared,
+        key: Key,
+        acceptor: Key,
+        mut stream: Stream,
+    ) -> Option<u32> {
         let listener = &mut self.listeners[key.index()];
-        let mut handshake = Handshake::new(listener.own, None);
+        let mut own = listener.own;
+        // An offer of shared memory accompanies our READY, and must follow the dialler's.
+        own.defers_ready |= shared.memory_budget.is_on() && stream.is_unix();
+        let mut handshake = Handshake::new(own, None);
         if let Some(tls) = &listener.tls {
             stream.secure(tls, Side::Listener, TLS_WRITE_BYTES_MAX).ok()?;
             handshake.awaited = Awaited::Tls;
@@ -84,7 +92,7 @@ impl Direct {
         listener.pending_links += 1;
         shared.acceptors.set_deadline(
             PendingConnection::Link(link),
-            listener.acceptor(),
+            Some(acceptor),
             self.moment.watched.plus(HANDSHAKE_TIMEOUT),
         );
         if listener.tls.is_some() {

@@ -38,7 +38,7 @@ use crate::io::shared::Shared;
 use super::handshake::{Awaited, Handshake};
 use super::input::{Filled, Unread};
 use super::link::{Departure, Link, Listing, Shutdown, Stage};
-use super::listener::{Listener, Port};
+use super::listener::Port;
 use super::publisher::Publisher;
 use super::{Direct, id_of_listener, key_of_listener};
 use crate::clock::RealTime;
@@ -129,7 +129,7 @@ impl Direct {
     /// of dropped records final.
     fn remove_if_done(&mut self, key: Key) {
         let is_done = self.listeners.get(key).is_some_and(|listener| {
-            listener.acceptor().is_none()
+            !listener.is_open()
                 && listener.pending_links == 0
                 && listener.publisher.as_ref().is_none_or(|publisher| !publisher.has_links())
         });
@@ -157,7 +157,7 @@ impl Direct {
     /// Stops waiting for the subscribers of a closed publisher: the scan visits them again and ends their linger.
     /// Returns false if the listener is still open or already freed.
     pub(in crate::io) fn give_up(&mut self, socket: SocketId) -> bool {
-        let listener = self.listeners.get_mut(key_of_listener(socket)).filter(|it| it.acceptor().is_none());
+        let listener = self.listeners.get_mut(key_of_listener(socket)).filter(|it| !it.is_open());
         let Some(listener) = listener else { return false };
         listener.port = Port::GivenUp;
         self.close_scan.begin(self.links.all.end());
@@ -170,7 +170,8 @@ impl Direct {
 
     /// Makes the kernel refuse new connections to a listener that is about to close.
     pub(in crate::io) fn shut_port(&self, shared: &mut Shared, socket: SocketId) {
-        if let Some(acceptor) = self.listeners.get(key_of_listener(socket)).and_then(Listener::acceptor) {
+        let Some(listener) = self.listeners.get(key_of_listener(socket)) else { return };
+        for &acceptor in &listener.acceptors {
             shared.acceptors.shut(shared.poller.registry(), acceptor);
         }
     }
@@ -191,12 +192,12 @@ impl Direct {
         }
     }
 
-    /// Closes a listening socket, and begins the scan if the listener has links left.
+    /// Closes the listening sockets, and begins the scan if the listener has links left.
     fn close_listener(&mut self, shared: &mut Shared, key: Key, linger: Linger, until: RealTime) {
-        let Some(listener) = self.listeners.get_mut(key) else { return };
-        let Some(acceptor) = listener.acceptor() else { return };
-        shared.acceptors.close(shared.poller.registry(), acceptor);
-        listener.path = None;
+        let Some(listener) = self.listeners.get_mut(key).filter(|it| it.is_open()) else { return };
+        for acceptor in listener.acceptors.drain(..) {
+            shared.acceptors.close(shared.poller.registry(), acceptor);
+        }
         listener.port = if linger == Linger::None { Port::Closed } else { Port::Lingering { until } };
         self.remove_if_done(key);
         if self.listeners.contains(key) {
@@ -206,7 +207,8 @@ impl Direct {
 
     /// Frees a listener that was just opened and has no links yet. No event follows.
     pub(in crate::io) fn discard(&mut self, shared: &mut Shared, socket: SocketId) {
-        if let Some(acceptor) = self.listeners.remove(key_of_listener(socket)).and_then(|it| it.acceptor()) {
+        let Some(listener) = self.listeners.remove(key_of_listener(socket)) else { return };
+        for acceptor in listener.acceptors {
             shared.acceptors.close(shared.poller.registry(), acceptor);
         }
     }
@@ -233,7 +235,7 @@ impl Direct {
             Port::Closed => self.remove(shared, index),
             // The output may have waited only for the budget, so the subscriber still needs time to read it.
             Port::GivenUp if shared.is_strict() => self.shorten_linger(shared, index),
-            Port::Open(_) | Port::GivenUp => self.force_close(shared, index),
+            Port::Open | Port::GivenUp => self.force_close(shared, index),
         }
     }
 
@@ -246,7 +248,7 @@ impl Direct {
                 return None;
             }
             let listener = self.listeners.get(link.listener?)?;
-            listener.acceptor().is_none().then_some((index, listener.port))
+            (!listener.is_open()).then_some((index, listener.port))
         })
     }
 

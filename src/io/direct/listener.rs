@@ -5,15 +5,14 @@ use super::handshake::Own;
 use super::publisher::Publisher;
 use crate::clock::RealTime;
 use crate::collections::slots::Key;
-use crate::io::ipc::TemporaryPath;
 use crate::tls::Tls;
 
 /// Whether a listener is open, and otherwise what becomes of its subscribers. A closed listener stays in the table
 /// until its subscribers and pending connections are gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Port {
-    /// Listening. The key names the listening socket in `Shared::acceptors`.
-    Open(Key),
+    /// Listening.
+    Open,
     /// Closed without linger: subscribers are disconnected, and their queues dropped.
     Closed,
     /// Closed gracefully: subscribers have until this time to take their last messages.
@@ -24,8 +23,8 @@ pub(super) enum Port {
 
 pub(super) struct Listener {
     pub(super) port: Port,
-    /// The path that was chosen for `ipc://*`. Dropping this removes the socket file.
-    pub(super) path: Option<TemporaryPath>,
+    /// The listening sockets in `Shared::acceptors`: one for each endpoint, until the listener is closed.
+    pub(super) acceptors: Vec<Key>,
     /// The number by which the engine knows this listener.
     pub(super) owner: u32,
     /// How this end presents itself in ZMTP handshakes.
@@ -41,8 +40,7 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    /// Returns the key of the listening socket, or `None` once the listener is closed.
-    pub(super) fn acceptor(&self) -> Option<Key> {
-        if let Port::Open(acceptor) = self.port { Some(acceptor) } else { None }
+    pub(super) fn is_open(&self) -> bool {
+        self.port == Port::Open
     }
 }

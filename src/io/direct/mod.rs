@@ -307,7 +307,7 @@ impl Direct {
     pub(super) fn step_publisher(&mut self, shared: &mut Shared) {
         let now = self.moment.watched;
         let Some((index, _)) = self.scheduled.next(now) else { return };
-        let Some((key, Listener { port: Port::Open(_), publisher: Some(publisher), .. })) =
+        let Some((key, Listener { port: Port::Open, publisher: Some(publisher), .. })) =
             self.listeners.entry_at(index)
         else {
             return self.scheduled.remove(index);
@@ -513,11 +513,6 @@ impl Direct {
 
     /// Closes this process's copies of the sockets, and does nothing else to them: another process may use them.
     pub(super) fn abandon(&mut self, pending_set: &PendingSet) {
-        let keys: Vec<Key> = self.listeners.iter().map(|(key, _)| key).collect();
-        for key in keys {
-            // Dropping the path would remove the socket file.
-            mem::forget(self.listeners[key.index()].path.take());
-        }
         *self = Self::new(self.limits, self.clock, self.moment, pending_set);
     }
 }

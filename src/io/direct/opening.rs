@@ -21,7 +21,8 @@ use super::input::Filled;
 use super::link::{Link, Stage};
 use super::listener::{Listener, Port};
 use super::publisher::Publisher;
-use super::{Direct, SMALL_READ_BYTES, id_of_listener};
+use super::{Direct, SMALL_READ_BYTES, id_of_listener, key_of_listener};
+use crate::collections::slots::Key;
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::acceptor::Owner;
 use crate::io::error::IoError;
@@ -32,7 +33,7 @@ use crate::io::socket::{
     Answered, Arrival, CONNECT_TIMEOUT, Credential, Dial, Handshake as Failure, KEEP_ALIVE, Listen,
     Mechanism, Options, SUBSCRIBER_KEEP_ALIVE, SocketEvent, SocketId,
 };
-use crate::io::stream::{self, Stream};
+use crate::io::stream::{ListeningSocket, Stream};
 use crate::wire::zmtp::{self, Command, Decoded, GREETING_BYTES, SocketType};
 
 /// The most commands and reads in one step of a link that awaits its first record. With more, a flood of PINGs would
@@ -64,8 +65,15 @@ fn limit_of(frame_bytes_max: u32) -> u32 {
     if frame_bytes_max == 0 { u32::MAX } else { frame_bytes_max }
 }
 
-fn path_of(endpoint: &str) -> &str {
-    endpoint.strip_prefix("ipc://").unwrap_or(endpoint)
+/// Opens a listening socket for the listener `key`. Returns its key among the acceptors, and the endpoint that it got.
+fn open_acceptor(
+    shared: &mut Shared,
+    key: Key,
+    endpoint: &BindEndpoint,
+) -> Result<(Key, BindEndpoint), IoError> {
+    check_descriptors(shared)?;
+    let (listening, bound) = ListeningSocket::at(endpoint, &shared.network)?;
+    Ok((shared.acceptors.add(&mut shared.poller, listening, Owner::Sockets(key))?, bound))
 }
 
 /// Creates the publisher of a listener, or returns `None` for a ROUTER.
@@ -124,7 +132,7 @@ impl Direct {
         check_descriptors(shared)?;
         let mut stream = match endpoint.socket_addr() {
             Some(address) => Stream::to_port(address, &shared.network)?,
-            None => Stream::to_path(path_of(endpoint.as_str())).ok(),
+            None => Stream::to_path(endpoint).ok(),
         };
         let mut handshake = Handshake::new(own, secret);
         handshake.wants_rings = stream.as_mut().is_some_and(|it| it.expect_offer(&shared.memory_budget));
@@ -142,7 +150,7 @@ impl Direct {
         // The connect has failed at once. Report that like a later failure, so that the caller has only one case.
         link.stage = Stage::Ended;
         let socket = SocketId(self.links.all.insert(link));
-        self.events.push_back((socket, SocketEvent::Unreachable));
+        self.events.push_back((socket, ipc::failed_dial(endpoint)));
         Ok(socket)
     }
 
@@ -154,29 +162,17 @@ impl Direct {
         endpoint: &BindEndpoint,
         Options { owner, frame_bytes_max, mechanism }: Options<'_>,
     ) -> Result<(SocketId, BindEndpoint), IoError> {
-        let may_be_full = matches!(kind, Listen::Pub { subscribers_max: Some(_), .. });
+        // A full publisher answers the dialler's READY with a refusal, in place of its own READY.
+        let defers_ready = matches!(kind, Listen::Pub { subscribers_max: Some(_), .. });
         let identity = if let Listen::Router { identity } = kind { Some(identity) } else { None };
         let publisher = publisher_of(kind);
         let socket_type = if publisher.is_some() { SocketType::Pub } else { SocketType::Router };
-        let may_share = shared.memory_budget.is_on() && endpoint.socket_addr().is_none();
-        // A refusal replaces our READY, and an offer of shared memory accompanies it. Both follow the dialler's READY.
-        let defers_ready = may_be_full || may_share;
         let own =
             Own { socket_type, mechanism: mechanism_of(mechanism)?, identity, listens: true, defers_ready };
-        check_descriptors(shared)?;
-        let path = ipc::prepare(endpoint)?;
-        let endpoint = path.as_ref().map_or(endpoint, |path| &path.endpoint);
-        let (listening, bound) = if let Some(mut address) = endpoint.socket_addr() {
-            let (listening, bound) = stream::ListeningSocket::at_port(address, &shared.network)?;
-            address.set_port(bound.port());
-            (listening, address.into())
-        } else {
-            (stream::ListeningSocket::at_path(path_of(endpoint.as_str()))?, endpoint.clone())
-        };
-        let owned_by = Owner::Sockets(self.listeners.next_key());
+        let (acceptor, bound) = open_acceptor(shared, self.listeners.next_key(), endpoint)?;
         let key = self.listeners.insert(Listener {
-            port: Port::Open(shared.acceptors.add(&mut shared.poller, listening, owned_by)?),
-            path,
+            port: Port::Open,
+            acceptors: vec![acceptor],
             owner,
             own,
             frame_bytes_max: limit_of(frame_bytes_max),
@@ -185,6 +181,19 @@ impl Direct {
             tls: None,
         });
         Ok((id_of_listener(key), bound))
+    }
+
+    /// Adds an endpoint to a listener that was just opened.
+    pub(in crate::io) fn also_listen(
+        &mut self,
+        shared: &mut Shared,
+        socket: SocketId,
+        endpoint: &BindEndpoint,
+    ) -> Result<BindEndpoint, IoError> {
+        let key = key_of_listener(socket);
+        let (acceptor, bound) = open_acceptor(shared, key, endpoint)?;
+        self.listeners[key.index()].acceptors.push(acceptor);
+        Ok(bound)
     }
 
     /// Continues the ZMTP handshake with the input that has arrived, and writes the answers.

@@ -28,7 +28,7 @@ impl Direct {
     pub(in crate::io) fn secure(&mut self, shared: &mut Shared, socket: SocketId, tls: &Tls, side: Side<'_>) {
         if let Some(listener) = self.listeners.get_mut(key_of_listener(socket)) {
             listener.tls = Some(tls.clone());
-            if let Some(acceptor) = listener.acceptor() {
+            for &acceptor in &listener.acceptors {
                 shared.acceptors.secure(acceptor);
             }
         }

@@ -27,7 +27,7 @@ impl Direct {
         contents: Contents,
     ) -> Result<bool, SendRefused> {
         let key = key_of_listener(socket);
-        let listener = self.listeners.get_mut(key).filter(|listener| listener.acceptor().is_some());
+        let listener = self.listeners.get_mut(key).filter(|listener| listener.is_open());
         let publisher =
             listener.and_then(|listener| listener.publisher.as_mut()).ok_or(SendRefused::NoSocket)?;
         let is_full = publisher.publish(&mut shared.pool, topic, parts, contents)?;

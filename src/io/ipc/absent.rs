@@ -4,15 +4,26 @@ use std::io::{self, ErrorKind};
 
 pub(super) use mio::net::{TcpListener as UnixListener, TcpStream as UnixStream};
 
-use crate::endpoint::BindEndpoint;
+use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::error::IoError;
+use crate::io::socket::SocketEvent;
 
-pub(super) struct TemporaryPath {
+#[derive(Debug)]
+pub(super) struct Binding {
     pub(super) endpoint: BindEndpoint,
 }
 
-pub(super) fn prepare(endpoint: &BindEndpoint) -> Result<Option<TemporaryPath>, IoError> {
-    endpoint.socket_addr().map(|_| None).ok_or(IoError::Unsupported)
+impl Binding {
+    pub(super) fn prepare(endpoint: &BindEndpoint) -> Result<Self, IoError> {
+        endpoint.socket_addr().map(|_| Self { endpoint: endpoint.clone() }).ok_or(IoError::Unsupported)
+    }
+
+    #[expect(clippy::unused_self, reason = "Unix needs this signature")]
+    pub(super) fn note_bound(&mut self) {}
+}
+
+pub(super) fn failed_dial(_: &Endpoint) -> SocketEvent {
+    SocketEvent::Unreachable
 }
 
 pub(super) fn listen(_: &str) -> io::Result<UnixListener> {

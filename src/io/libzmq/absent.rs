@@ -38,6 +38,7 @@ impl Libzmq {
     absent! {
         fn dial(&Registry, Dial, &Endpoint, Options<'_>) -> Result<SocketId, IoError>;
         fn listen(&Registry, &Listen, &BindEndpoint, Options<'_>) -> Result<(SocketId, BindEndpoint), IoError>;
+        fn also_listen(&Registry, SocketId, &BindEndpoint) -> Result<BindEndpoint, IoError>;
         fn woken(Token);
         fn polled();
         fn has_unheard() -> bool;

@@ -27,7 +27,7 @@ use self::socket::{Input, Plan, Socket};
 use self::zap::ZapSocket;
 use super::error::{IoError, SendRefused};
 use super::inbound::{Inbound, Reading};
-use super::ipc;
+use super::ipc::{self, Binding};
 use super::platform::has_descriptors;
 use super::poller::DESCRIPTORS_SPARED;
 use super::socket::{
@@ -98,7 +98,7 @@ impl Libzmq {
         endpoint: &Endpoint,
         options: Options<'_>,
     ) -> Result<SocketId, IoError> {
-        let key = self.open(registry, &Plan::dial(kind, endpoint, options))?;
+        let key = self.open(registry, &Plan::dial(kind, options))?;
         let begun = self.sockets[key.index()].connect(endpoint);
         Ok(self.hand_out(registry, key, begun)?.0)
     }
@@ -110,11 +110,23 @@ impl Libzmq {
         endpoint: &BindEndpoint,
         options: Options<'_>,
     ) -> Result<(SocketId, BindEndpoint), IoError> {
-        let path = ipc::prepare(endpoint)?;
-        let key = self.open(registry, &Plan::listen(kind, endpoint, options))?;
-        self.sockets[key.index()].path = path;
-        let bound = self.sockets[key.index()].bind(endpoint);
+        let binding = Binding::prepare(endpoint)?;
+        let key = self.open(registry, &Plan::listen(kind, options))?;
+        let bound = self.sockets[key.index()].bind(binding);
         self.hand_out(registry, key, bound)
+    }
+
+    /// Adds an endpoint to a listener that was just opened.
+    pub(super) fn also_listen(
+        &mut self,
+        registry: &Registry,
+        socket: SocketId,
+        endpoint: &BindEndpoint,
+    ) -> Result<BindEndpoint, IoError> {
+        if !has_descriptors(registry, 1 + DESCRIPTORS_SPARED) {
+            return Err(IoError::TooManySockets);
+        }
+        self.sockets[socket.0.index()].bind(Binding::prepare(endpoint)?)
     }
 
     /// Notes a poll.
@@ -278,6 +290,7 @@ impl Libzmq {
         let Some(socket) = self.socket_mut(socket) else { return };
         let Some(raw) = socket.raw.take() else { return };
         socket.input = Input::Quiet;
+        socket.bindings.clear();
         // The socket closes when this function returns. Its monitor reports `Stopped` once the connections
         // are gone, too.
         forget(registry, &raw);
@@ -457,6 +470,10 @@ impl Libzmq {
             };
             let Some(event) = monitor::read(&socket.reader, socket.dialled, zmq::DONTWAIT) else {
                 return true;
+            };
+            let event = match (event, &socket.target) {
+                (SocketEvent::Unreachable, Some(endpoint)) => ipc::failed_dial(endpoint),
+                _ => event,
             };
             let (id, before) = (SocketId(key), socket.handshakes.complete());
             if socket.handshakes.reveals_failure(event) {

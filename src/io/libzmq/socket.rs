@@ -12,7 +12,7 @@ use super::zap::ZapSocket;
 use crate::collections::slots::Key;
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::error::IoError;
-use crate::io::ipc::TemporaryPath;
+use crate::io::ipc::Binding;
 use crate::io::socket::{
     CONNECT_TIMEOUT, Dial, HANDSHAKE_TIMEOUT, KEEP_ALIVE, LAST_RECORDS, Limits, Linger, Listen, Mechanism,
     Options,
@@ -35,7 +35,6 @@ pub(super) struct Plan<'k> {
     pub(super) socket_type: zmq::SocketType,
     pub(super) dialled: bool,
     pub(super) identity: Option<u8>,
-    pub(super) ipv6: bool,
     /// The high-water marks for sending and receiving, if the socket has its own.
     hwms: Option<(u32, u32)>,
     subscribers_max: Option<u32>,
@@ -43,32 +42,30 @@ pub(super) struct Plan<'k> {
 }
 
 impl<'k> Plan<'k> {
-    pub(super) fn dial(kind: Dial, endpoint: &Endpoint, options: Options<'k>) -> Self {
+    pub(super) fn dial(kind: Dial, options: Options<'k>) -> Self {
         let socket_type = match kind {
             Dial::Dealer => zmq::DEALER,
             Dial::Router => zmq::ROUTER,
             // A SUB would discard the records in its queue when a drain cancels their filter.
             Dial::Sub(_) => zmq::XSUB,
         };
-        let ipv6 = endpoint.is_ipv6();
         // A subscriber sends only its filters. It has no high-water mark for sending, so that libzmq drops none of them.
         let hwms = if let Dial::Sub(frames) = kind { Some((0, frames)) } else { None };
-        Self { socket_type, dialled: true, hwms, subscribers_max: None, identity: None, ipv6, options }
+        Self { socket_type, dialled: true, hwms, subscribers_max: None, identity: None, options }
     }
 
-    pub(super) fn listen(kind: &Listen, endpoint: &BindEndpoint, options: Options<'k>) -> Self {
+    pub(super) fn listen(kind: &Listen, options: Options<'k>) -> Self {
         let (socket_type, identity) = match *kind {
             Listen::Router { identity } => (zmq::ROUTER, Some(identity)),
             Listen::Pub { .. } => (zmq::PUB, None),
         };
-        let ipv6 = endpoint.is_ipv6();
         let (hwms, subscribers_max) = match *kind {
             Listen::Pub { frames, filters_queued, subscribers_max, .. } => {
                 (Some((frames, filters_queued)), subscribers_max)
             }
             Listen::Router { .. } => (None, None),
         };
-        Self { socket_type, dialled: false, hwms, subscribers_max, identity, ipv6, options }
+        Self { socket_type, dialled: false, hwms, subscribers_max, identity, options }
     }
 
     /// Returns whether clients of this socket must pass authentication.
@@ -104,7 +101,6 @@ impl<'k> Plan<'k> {
         raw.set_tcp_keepalive_idle(idle.as_secs() as i32)?;
         raw.set_tcp_keepalive_intvl(interval.as_secs() as i32)?;
         raw.set_tcp_keepalive_cnt(tries)?;
-        raw.set_ipv6(self.ipv6)?;
         if !self.dialled {
             // With a domain, libzmq closes a connection that does not begin with ZMTP 3, even under NULL. Without
             // one it takes any other bytes, such as an HTTP request, for ZMTP 1.0, and 4.3.5 keeps that open for ever.
@@ -156,6 +152,10 @@ pub(super) struct Socket {
     pub(super) dialled: bool,
     /// Whether records carry a routing id.
     pub(super) routed: bool,
+    /// The endpoint that the socket has dialled.
+    pub(super) target: Option<Endpoint>,
+    /// The endpoints of a listener. They come before `raw`, so that they are dropped first.
+    pub(super) bindings: Vec<Binding>,
     /// `None` once the socket is closed. The reader stays open until the monitor reports that the socket is
     /// gone.
     pub(super) raw: Option<zmq::Socket>,
@@ -170,8 +170,6 @@ pub(super) struct Socket {
     pub(super) kind: zmq::SocketType,
     /// Whether the peer of a subscriber is an XPUB socket. libzmq tells that only with a record.
     pub(super) has_xpub_peer: Option<bool>,
-    /// The place of a socket that listens at `ipc://*`.
-    pub(super) path: Option<TemporaryPath>,
 }
 
 impl Socket {
@@ -203,7 +201,8 @@ impl Socket {
             subscribers_max: plan.subscribers_max,
             kind: plan.socket_type,
             has_xpub_peer: (plan.socket_type != zmq::XSUB).then_some(false),
-            path: None,
+            target: None,
+            bindings: Vec::new(),
         })
     }
 
@@ -217,11 +216,14 @@ impl Socket {
     }
 
     /// Binds the socket. Returns the endpoint that it got.
-    pub(super) fn bind(&self, endpoint: &BindEndpoint) -> Result<BindEndpoint, IoError> {
+    pub(super) fn bind(&mut self, mut binding: Binding) -> Result<BindEndpoint, IoError> {
         let Some(raw) = &self.raw else { return Err(IoError::Unnamed) };
-        let endpoint = self.path.as_ref().map_or(endpoint, |path| &path.endpoint);
+        let endpoint = binding.endpoint.clone();
+        raw.set_ipv6(endpoint.is_ipv6())?;
         catch_panic(|| raw.bind(endpoint.as_str()))?;
-        let Some(mut address) = endpoint.socket_addr() else { return Ok(endpoint.clone()) };
+        binding.note_bound();
+        self.bindings.push(binding);
+        let Some(mut address) = endpoint.socket_addr() else { return Ok(endpoint) };
         let bound = raw.get_last_endpoint()?.map_err(|_| IoError::Unnamed)?;
         // Only the port can be new. libzmq also replaces the number of an interface by its name, and an
         // endpoint cannot have a name there.
@@ -231,8 +233,10 @@ impl Socket {
     }
 
     /// Starts to connect, in the background.
-    pub(super) fn connect(&self, endpoint: &Endpoint) -> Result<(), IoError> {
+    pub(super) fn connect(&mut self, endpoint: &Endpoint) -> Result<(), IoError> {
         let Some(raw) = &self.raw else { return Err(IoError::Unnamed) };
+        raw.set_ipv6(endpoint.is_ipv6())?;
+        self.target = Some(endpoint.clone());
         catch_panic(|| raw.connect(endpoint.as_str()))
     }
 

@@ -102,6 +102,9 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: SocketEvent) {
             let failure = failure_of(core, dialled, how);
             lifecycle::end_as(core, connection, LostReason::Transport, failure);
         }
+        SocketEvent::Forbidden => {
+            lifecycle::end_as(core, connection, LostReason::Transport, Failure::PermissionDenied);
+        }
         SocketEvent::Unreachable if has_waited_for_tcp(core, connection) => {
             lifecycle::end_as(core, connection, LostReason::Transport, Failure::TimedOut);
         }
@@ -185,6 +188,7 @@ fn listening(core: &mut Core, socket: SocketIx, event: SocketEvent) {
         SocketEvent::HandshakeFailed(how) => count_failed_handshake(core, socket, how),
         SocketEvent::Connected
         | SocketEvent::Unreachable
+        | SocketEvent::Forbidden
         | SocketEvent::Disconnected
         | SocketEvent::Corrupted
         | SocketEvent::Dropped(_)

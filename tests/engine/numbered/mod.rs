@@ -3,6 +3,7 @@
 mod backpressure;
 mod catching_up;
 mod draining;
+mod endpoints;
 mod gaps;
 mod identity;
 mod latest;

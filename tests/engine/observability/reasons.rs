@@ -26,7 +26,7 @@ const LOST: &str = "orderly transport noAnswer noAnswerUnread noAnswerPaused not
 /// All values of the label `reason` of `wakeful_connect_failures_total`.
 const FAILED: &str = "unreachable notZeroMq keyRefused wrongKey noKeys keysWanted timedOut refused unexpected protocol \
                       noSocket \
-    notNumbered secretRefused noSecret tlsWanted";
+    notNumbered secretRefused noSecret permissionDenied tlsWanted";
 
 /// Returns the reasons whose count in `metric` is above zero, with that count.
 fn counted(node: &Node, metric: &str, reasons: &str) -> Vec<(String, f64)> {

@@ -16,7 +16,7 @@ mod kills;
 mod mesh;
 mod operators;
 mod output;
-mod process;
+pub mod process;
 mod publish;
 mod slow_link;
 mod tls;

@@ -118,6 +118,7 @@ impl wakeful_registration {
             ("rid", self.rid.is_given(), answers || client),
             ("remotes", self.remote_count != 0, client || node || subscriber || dialler),
             ("bind", self.bind.is_given(), answers || publisher || listener),
+            ("also_bind", self.also_bind_count != 0, publisher),
             ("bind_completion", self.bind_completion.is_given(), node),
             ("advertised", self.advertised.is_given(), answers),
             ("advertised_completion", self.advertised_completion.is_given(), node),
@@ -297,7 +298,11 @@ impl wakeful_registration {
     }
 
     pub(crate) fn publisher(&self) -> Result<Publisher> {
+        // SAFETY: As in `register`.
+        let further = unsafe { array(self.also_bind, self.also_bind_count, "also_bind") }?;
+        let further: Result<Vec<_>> = further.iter().map(|text| text.parse("also_bind")).collect();
         Ok(Publisher::new(self.name.parse("name")?, self.bind.parse("bind")?)
+            .with(further?, Publisher::also_bind)
             .with(self.keys()?, Publisher::keys)
             .with(self.tls()?, Publisher::tls)
             .with(self.shared_secret()?, Publisher::secret)

@@ -168,6 +168,10 @@ pub struct wakeful_registration {
     /// Publisher on the direct transport: `wakeful_try_publish` meets `WAKEFUL_ERROR_WOULD_BLOCK` while fewer subscribers
     /// want the topic. Default none; 1 to 1,000,000.
     pub require_subscribers: u64,
+    /// Publisher: further endpoints to listen at, with the same records, limits and credentials. `wakeful_register` reports
+    /// only the endpoint of `bind`, so give these a fixed port or path.
+    pub also_bind: *const wakeful_text,
+    pub also_bind_count: usize,
 }
 
 // SAFETY: Numbers and raw pointers after the size, without padding.

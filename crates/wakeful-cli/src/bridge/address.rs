@@ -2,12 +2,12 @@
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::os::unix::fs::FileTypeExt;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
 use socket2::{SockAddr, Socket, Type};
+use wakeful::internal::Binding;
 use wakeful::{BindEndpoint, Endpoint};
 
 use crate::output::say;
@@ -32,6 +32,8 @@ fn socket_for(address: &SockAddr) -> io::Result<Socket> {
 }
 
 pub struct Listener {
+    /// Removes the socket file. It comes first, so that it is dropped before the socket.
+    _binding: Binding,
     pub socket: Socket,
     /// It has the actual port.
     pub endpoint: String,
@@ -39,25 +41,20 @@ pub struct Listener {
 
 impl Listener {
     pub fn at(endpoint: &BindEndpoint) -> io::Result<Self> {
+        let mut binding = Binding::prepare(endpoint).map_err(io::Error::other)?;
+        let endpoint = binding.endpoint.clone();
         let address =
             endpoint.socket_addr().map_or_else(|| address(endpoint.as_str()), |at| Ok(at.into()))?;
-        // Only the file of a dead socket may go.
-        if let Some(path) = address
-            .as_pathname()
-            .filter(|path| path.symlink_metadata().is_ok_and(|it| it.file_type().is_socket()))
-        {
-            if socket_for(&address)?
-                .connect(&address)
-                .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
-            {
-                fs::remove_file(path)?;
-            }
-        }
         let socket = socket_for(&address)?;
         socket.set_reuse_address(true)?;
         socket.bind(&address).and_then(|()| socket.listen(4_096))?;
+        binding.note_bound();
         let bound = socket.local_addr()?.as_socket();
-        Ok(Self { socket, endpoint: bound.map_or(endpoint.as_str().to_owned(), |at| format!("tcp://{at}")) })
+        Ok(Self {
+            _binding: binding,
+            socket,
+            endpoint: bound.map_or(endpoint.as_str().to_owned(), |at| format!("tcp://{at}")),
+        })
     }
 }
 

@@ -44,9 +44,10 @@ pub struct Flags {
     /// The address or host name of a server, mesh node or publisher of wakeful. Repeat the flag for more.
     #[arg(long, value_name = "EP", value_parser = name)]
     connect: Vec<String>,
-    /// The address that wakeful's clients, mesh nodes or subscribers dial.
+    /// The address that wakeful's clients, mesh nodes or subscribers dial. With --from pub, repeat the flag for more
+    /// addresses.
     #[arg(long, value_name = "EP")]
-    bind: Option<BindEndpoint>,
+    bind: Vec<BindEndpoint>,
     /// Call or serve the channel in this mesh.
     #[arg(long)]
     pub mesh: Option<MeshName>,
@@ -134,7 +135,8 @@ impl Flags {
 
     /// Refuses flags that do not fit the type of the plain sockets.
     pub fn check(&self) -> Result<(), Box<dyn Error>> {
-        let (is_mesh, binds, connects) = (self.mesh.is_some(), self.bind.is_some(), !self.connect.is_empty());
+        let (is_mesh, binds, connects) =
+            (self.mesh.is_some(), !self.bind.is_empty(), !self.connect.is_empty());
         let listens = self.to.is_some() != self.is_fanout();
         let makes_requests = matches!(self.to, Some(Receiver::Rep | Receiver::Router));
         let may_hang_up = self.from.is_some() && !self.is_fanout() && !self.plain_connect.is_empty();
@@ -151,6 +153,7 @@ impl Flags {
                 "a plain socket is at tcp:// or ipc://",
             ),
             (is_mesh && self.is_fanout(), "fanout has no --mesh"),
+            (self.bind.len() > 1 && !self.is_fanout(), "only a publisher takes --bind more than once"),
             (
                 is_mesh && has_half,
                 "in a mesh, --bind needs --bind-completion, and --advertise needs --advertise-completion",
@@ -213,7 +216,7 @@ impl Flags {
         } = self;
         let own = self.rid.map_or_else(|| Rid::unique("bridge"), Ok)?;
         let (rid, every, echo, keep_latest) = (Some(own.clone()), Duration::ZERO, false, false);
-        Ok(match (self.mesh, self.bind) {
+        Ok(match (self.mesh, self.bind.first().cloned()) {
             (Some(mesh), bind) => {
                 let weight = Weight::new(100)?;
                 let serve = Vec::from_iter(self.to.map(|_| Membership { channel, weight }));
@@ -236,9 +239,9 @@ impl Flags {
                     common,
                 })
             }
-            (None, Some(bind)) if is_fanout => Role::Publisher(PublisherFlags {
+            (None, Some(_)) if is_fanout => Role::Publisher(PublisherFlags {
                 channel,
-                bind,
+                bind: self.bind,
                 publish: None,
                 retain_latest: None,
                 numbered,

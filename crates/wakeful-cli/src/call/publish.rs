@@ -20,7 +20,7 @@ use crate::errors::usage;
 use crate::identity::random_generation;
 use crate::node::flags::{AccessFlags, topic};
 use crate::node::registry::{Part, Registry, RegistryFlags};
-use crate::node::roles::dialable;
+use crate::node::roles::{dialable, publisher_at};
 use crate::output::say;
 use crate::signals;
 use crate::time;
@@ -42,9 +42,10 @@ pub struct Flags {
     /// The name of the channel.
     #[arg(long)]
     channel: ChannelName,
-    /// The address to publish at, which the subscribers dial.
-    #[arg(long, value_name = "EP")]
-    bind: BindEndpoint,
+    /// The address to publish at, which the subscribers dial. Repeat the flag for more addresses. A registry gets the
+    /// first.
+    #[arg(long, value_name = "EP", required = true)]
+    bind: Vec<BindEndpoint>,
     /// The topic of the records.
     #[arg(long, value_parser = topic)]
     topic: String,
@@ -89,14 +90,15 @@ struct Broadcast {
 
 pub fn run(flags: Flags) -> Outcome {
     let mut engine = flags.connection.engine()?;
-    if engine.transport() == Transport::Libzmq && flags.bind.as_str().starts_with("ipc:") {
+    if engine.transport() == Transport::Libzmq && flags.bind.iter().any(|it| it.as_str().starts_with("ipc:"))
+    {
         return Err(usage("over ipc:// libzmq can lose the last records; use --transport direct"));
     }
     let mut records = Records::open(&flags.payload)?;
     signals::catch()?;
     let Flags { channel, topic, door, .. } = flags;
     let own = &flags.connection.credentials;
-    let publisher = Publisher::new(channel.clone(), flags.bind).report_subscribers();
+    let publisher = publisher_at(&channel, &flags.bind).report_subscribers();
     let mut publisher =
         own.protect(publisher.queue_records_max(QUEUE_RECORDS_MAX), Publisher::keys, Publisher::secret);
     if flags.numbered {
@@ -122,7 +124,7 @@ pub fn run(flags: Flags) -> Outcome {
         slow_since: None,
         first_record: None,
     };
-    broadcast.gather(flags.subscribers.into(), flags.timeout, &bound)?;
+    broadcast.gather(flags.subscribers.into(), flags.timeout)?;
     // What was published before a failure is still delivered.
     let outcome = broadcast.publish(&mut records).and(broadcast.close());
     outcome.map_err(|error| format!("{error}; records published: {}", records.taken()).into())
@@ -158,7 +160,7 @@ impl Broadcast {
 
     /// Waits until enough subscribers have stayed for a while. One that refuses this publisher hangs up in that time,
     /// and the filters of the others arrive, which libzmq does not report.
-    fn gather(&mut self, wanted: usize, timeout: Timeout, bound: &BindEndpoint) -> Outcome {
+    fn gather(&mut self, wanted: usize, timeout: Timeout) -> Outcome {
         let (end, mut since, mut has_hung_up) = (Instant::now() + timeout.time, None, false);
         loop {
             let (found, now) = (self.reach().0, Instant::now());
@@ -186,7 +188,9 @@ impl Broadcast {
                 let notice =
                     self.notice.as_ref().map(|text| format!("; registry: {text}")).unwrap_or_default();
                 let advice = timeout.advice();
-                let came = format!("{found} of {wanted} subscribers came to {}", bound.as_str());
+                let publishers = self.engine.snapshot().publishers;
+                let bound: Vec<_> = publishers.iter().map(|it| it.bound.as_str()).collect();
+                let came = format!("{found} of {wanted} subscribers came to {}", bound.join(" or "));
                 return Err(format!("nothing was published: {came}{others}{refusal}{notice}{advice}").into());
             }
             self.step(None)?;

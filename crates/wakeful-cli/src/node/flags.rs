@@ -171,9 +171,9 @@ pub struct PublisherFlags {
     #[arg(long)]
     pub channel: ChannelName,
     /// The address to publish at: tcp:// with a literal IP address and a port (0 or * for any), or ipc://
-    /// with a path.
-    #[arg(long, value_name = "EP")]
-    pub bind: BindEndpoint,
+    /// with a path. Repeat the flag for more addresses. A registry gets the first.
+    #[arg(long, value_name = "EP", required = true)]
+    pub bind: Vec<BindEndpoint>,
     /// A record to publish repeatedly. Its topic ends at the first =.
     #[arg(long, value_name = "TOPIC=TEXT", value_parser = publication)]
     pub publish: Option<Publication>,

@@ -4,8 +4,8 @@ use std::error::Error;
 use std::time::Duration;
 
 use wakeful::{
-    BindEndpoint, Client, Endpoint, Engine, Generation, Lanes, MeshNode, NodeDescriptor, PublicKey,
-    Publisher, PublisherDescriptor, RegisterError, Rid, SecurityId, Server, ServerDescriptor,
+    BindEndpoint, ChannelName, Client, Endpoint, Engine, Generation, Lanes, MeshNode, NodeDescriptor,
+    PublicKey, Publisher, PublisherDescriptor, RegisterError, Rid, SecurityId, Server, ServerDescriptor,
     SessionListener, Subscriber,
 };
 use wakeful_dns::Follower;
@@ -144,7 +144,7 @@ fn join(
 
 fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, CommonFlags), Box<dyn Error>> {
     let (mut node, own) = (Node::new(FANOUT, &flags.common), &flags.common.connection.credentials);
-    let mut publisher = Publisher::new(flags.channel.clone(), flags.bind);
+    let mut publisher = publisher_at(&flags.channel, &flags.bind);
     publisher = own.protect(publisher, Publisher::keys, Publisher::secret);
     if flags.numbered {
         publisher = publisher.numbered();
@@ -165,7 +165,9 @@ fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, Common
         ))
     })?;
     let identity = flags.registry.is_given().then_some((&rid, generation));
-    listening(&mut node, flags.channel.as_str(), identity, &bound, None, key);
+    for each in engine.snapshot().publishers {
+        listening(&mut node, flags.channel.as_str(), identity, &each.bound, None, key);
+    }
     let pace = (!flags.common.flood).then(|| Pace::new(node.lines.began, flags.every));
     node.sends.extend(flags.publish.map(|record| Sends::new(flags.channel, Sent::Record(record), pace)));
     Ok((node, flags.common))
@@ -231,6 +233,12 @@ fn listening(
     let (generation, key) = (generation.map(Generation::get), key.map(|key| key.to_string()));
     let line = Line::Listening { generation, completion: completion.map(BindEndpoint::as_str), key };
     node.lines.endpoint(name, endpoint.as_str(), rid, line);
+}
+
+/// Returns a publisher that listens at all of `binds`, which must not be empty.
+pub fn publisher_at(channel: &ChannelName, binds: &[BindEndpoint]) -> Publisher {
+    let first = Publisher::new(channel.clone(), binds[0].clone());
+    binds[1..].iter().cloned().fold(first, Publisher::also_bind)
 }
 
 /// Returns the endpoint to register.
