@@ -207,7 +207,8 @@ impl Default for SharedMemory {
 }
 
 impl SharedMemory {
-    const RING_BYTES: RangeInclusive<u64> = 64 << 10..=64 << 20;
+    pub(crate) const RING_BYTES_MAX: usize = 64 << 20;
+    const RING_BYTES: RangeInclusive<u64> = 64 << 10..=Self::RING_BYTES_MAX as u64;
 
     /// Returns the size of the rings that this engine offers.
     pub(crate) fn ring_size(self) -> usize {

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::medium::Fallback;
+use super::system::HEADER_BYTES;
 use crate::config::SharedMemory;
 use crate::logs::{Hint, anonymous};
 
@@ -18,6 +20,7 @@ pub(crate) struct MemoryBudget {
 #[derive(Debug, Default)]
 struct Usage {
     bytes: AtomicU64,
+    no_room: Hint,
     refusal: Hint,
 }
 
@@ -37,22 +40,49 @@ impl MemoryBudget {
         self.usage.bytes.load(Relaxed)
     }
 
-    /// Takes the memory for one connection. The first refusal is logged.
-    pub(super) fn reserve(&self, bytes: usize) -> Option<Reservation> {
-        let bytes = bytes as u64;
-        let free = self.settings.bytes_max - self.used_bytes();
-        if bytes <= free {
-            self.usage.bytes.fetch_add(bytes, Relaxed);
-            return Some(Reservation { usage: Arc::clone(&self.usage), bytes });
+    pub(super) fn free_bytes(&self) -> u64 {
+        self.settings.bytes_max - self.used_bytes()
+    }
+
+    /// Returns the memory of a connection that this engine accepts.
+    pub(super) fn offered_bytes(&self) -> u64 {
+        connection_bytes(self.settings.ring_size())
+    }
+
+    /// Takes the memory for one connection.
+    pub(super) fn reserve(&self, bytes: u64) -> Result<Reservation, Fallback> {
+        self.check_room(bytes)?;
+        self.usage.bytes.fetch_add(bytes, Relaxed);
+        Ok(Reservation { usage: Arc::clone(&self.usage), bytes })
+    }
+
+    /// Fails if the memory for one connection would exceed the bound. The first failure is logged.
+    pub(super) fn check_room(&self, bytes: u64) -> Result<(), Fallback> {
+        if bytes <= self.free_bytes() {
+            return Ok(());
         }
-        self.usage.refusal.give(anonymous!(
+        self.usage.no_room.give(anonymous!(
             "a connection stays on its socket: it needs {} bytes of shared memory, and {} are left; \
              raise `shared_memory_bytes_max`",
             bytes,
-            free
+            self.free_bytes()
         ));
-        None
+        Err(Fallback::NoRoom)
     }
+
+    /// Notes that the system would not create, map or pass the memory. The first refusal is logged.
+    pub(super) fn note_refusal(&self) -> Fallback {
+        self.usage.refusal.give(anonymous!(
+            "a connection stays on its socket: the system has refused its shared memory; that needs Linux with \
+             `memfd_create`, and room under `ulimit -f`, `-n` and `-v`, and under `-l` after `mlockall`"
+        ));
+        Fallback::Refused
+    }
+}
+
+/// Returns the memory of a connection whose two rings have this size.
+pub(super) fn connection_bytes(ring_size: usize) -> u64 {
+    (HEADER_BYTES + 2 * ring_size) as u64
 }
 
 impl Drop for Reservation {

@@ -31,6 +31,7 @@ mod inbound;
 mod ipc;
 #[cfg_attr(any(windows, wakeful_no_libzmq), path = "libzmq/absent.rs")]
 mod libzmq;
+mod medium;
 mod memory_budget;
 mod network;
 mod parts;
@@ -58,6 +59,7 @@ pub(crate) use self::inbound::{Inbound, Reading, Received, Rest, Walk};
 #[cfg(unix)]
 pub use self::ipc::Binding;
 pub(crate) use self::libzmq::{generate_keys, has_curve};
+pub(crate) use self::medium::Medium;
 pub use self::parts::{Parts, PartsIter, Slices};
 pub(crate) use self::pending::{PENDING_MAX, PendingConnection};
 pub use self::poller::Waker;

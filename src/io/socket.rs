@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::medium::Medium;
 use crate::collections::slots::Key;
 use crate::keys::{KeyPair, PublicKey};
 use crate::name::ChannelName;
@@ -184,6 +185,8 @@ pub(crate) enum SocketEvent {
     UsedDescriptors,
     /// A publisher now has this many subscribers. If it can know that, their filters have arrived.
     Subscribers(usize),
+    /// A publisher on the direct transport has a new subscriber at an `ipc://` endpoint.
+    LocalSubscriber(Medium),
     /// A publisher that had no room for a message may have room now.
     Writable,
     /// A publisher has closed a subscriber that broke the protocol or a bound.

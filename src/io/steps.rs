@@ -1,5 +1,7 @@
 //! The work that the direct transport leaves to turns, in steps. libzmq's threads do the same by themselves.
 
+use std::ops::Range;
+
 use super::direct::Direct;
 use super::shared::Quota;
 use super::socket::{Handshake, SocketId};
@@ -30,7 +32,7 @@ impl Io {
         for token in self.shared.poller.write_retries.take() {
             match Wakeup::of_room(token) {
                 Some(wakeup) => self.tcp_wakeups.push(wakeup),
-                None => on_direct!(self, sockets => sockets.wake_link(token.0 as u32, true)),
+                None => on_direct!(self, sockets => sockets.retry_write(token.0 as u32)),
             }
         }
     }
@@ -64,6 +66,12 @@ impl Io {
 
     pub(crate) fn stream(&self, link: Key) -> Option<&Stream> {
         self.own()?.stream(link)
+    }
+
+    /// Returns the [stream positions](Stream::position) of the input that has arrived but was not received. Only an `ipc://`
+    /// connection of the direct transport can tell.
+    pub(crate) fn unread(&self, socket: SocketId) -> Option<Range<u64>> {
+        self.own()?.unread(socket)
     }
 
     #[inline]

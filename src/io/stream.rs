@@ -26,6 +26,7 @@ use socket2::SockRef;
 pub(crate) use self::listening::{ListeningSocket, Unaccepted};
 use self::sharing::Sharing;
 use super::ipc::{self, UnixStream};
+use super::medium::Fallback;
 use super::platform::{self, Census, Edges, NO_SIGNAL};
 use super::poller::Poller;
 use super::retries::WriteRetries;
@@ -98,7 +99,7 @@ impl From<Family> for Stream {
     fn from(family: Family) -> Self {
         let socket = Socket {
             family,
-            sharing: Sharing::Off,
+            sharing: Sharing::Off(Fallback::NotSet),
             reports_room: false,
             edges: Edges::default(),
             counted: None,
@@ -238,7 +239,7 @@ impl Stream {
         match &mut self.tls {
             #[cfg(test)]
             None if self.socket.memory.is_some() => self.socket.write_slices(&[IoSlice::new(bytes)]),
-            None if !matches!(self.socket.sharing, Sharing::Off) => {
+            None if !matches!(self.socket.sharing, Sharing::Off(_)) => {
                 self.socket.write_shared(&[IoSlice::new(bytes)])
             }
             None => self.socket.transfer(Interest::WRITABLE, bytes.len(), |socket| {
@@ -374,7 +375,7 @@ impl Stream {
 impl Stream {
     /// Puts all further bytes under TLS. At most `batch_bytes` of them wait here for a full socket.
     pub(crate) fn secure(&mut self, tls: &Tls, side: Side<'_>, batch_bytes: usize) -> Result<(), TlsFailure> {
-        self.expect_no_offer();
+        self.socket.sharing = Sharing::Off(Fallback::Tls);
         tls.layer(side, batch_bytes).map(|layer| self.tls = Some(Box::new(layer)))
     }
 
@@ -513,7 +514,7 @@ impl Wire for Socket {
         let most = self.watermark.saturating_sub(self.position).min(into.len() as u64) as usize;
         let into @ [_, ..] = &mut into[..most] else { return Some(0) };
         let bytes =
-            if let Sharing::Off = self.sharing { self.read_plain(into) } else { self.read_shared(into) }?;
+            if let Sharing::Off(_) = self.sharing { self.read_plain(into) } else { self.read_shared(into) }?;
         self.position += bytes as u64;
         Some(bytes)
     }
@@ -523,7 +524,7 @@ impl Wire for Socket {
         if let Some(memory) = &mut self.memory {
             return memory.write_slices(slices);
         }
-        let written = if let Sharing::Off = self.sharing {
+        let written = if let Sharing::Off(_) = self.sharing {
             self.write_plain(slices)
         } else {
             self.write_shared(slices)

@@ -237,7 +237,7 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
     connection.source = Some(source.clone());
     core.topologies.get_mut(topology).totals.opened += 1;
     let has_filter = core.topologies.subscribing(topology).is_some_and(|state| !state.filters.is_empty());
-    core.explain(index, HostEvent::PublisherReady { source, has_filter });
+    core.explain(index, HostEvent::PublisherReady { source, has_filter, medium: core.medium(index) });
     // `transport_lost` has put off the end until this record. Now the connection can half-close, and deliver the rest.
     if is_lost {
         transport_lost(core, index);
@@ -292,7 +292,7 @@ fn make_ready(core: &mut Core, index: ConnectionIx) {
     if is_new {
         core.explain(index, HostEvent::Admitted(peer.clone()));
     }
-    core.explain(index, HostEvent::Ready(peer));
+    core.explain(index, HostEvent::Ready { peer, medium: core.medium(index) });
     // The host assumes that a ready peer serves, unless it is told otherwise.
     emit_state(core, index, HostState::Serving);
     watch_completion(core, index, key);

@@ -455,8 +455,8 @@ macro_rules! queues {
             /// ends. A newer record takes the older one's position in the queue, so no topic starves. Beacons are
             /// never skipped.
             ///
-            /// A subscriber reads all that has arrived before it delivers, or delivers every 20 ms if the input
-            /// never ends. It counts replaced records in
+            /// A subscriber reads all that has arrived before it delivers. If it cannot keep up with its input, it
+            /// delivers every 20 ms. It counts replaced records in
             /// [`Counters::published_skipped`](crate::Counters::published_skipped). A publisher's last records are
             /// delivered before `PublisherLost`, unless a protocol error or this host ended the connection. If your
             /// host has a queue of its own, check
@@ -523,8 +523,39 @@ queues!(Publisher Subscriber);
 takes_tls!(Publisher, credentials.tls);
 takes_tls!(Subscriber, credentials.tls);
 
+/// Checks the settings that only a publisher has.
+fn check_limits(publisher: &Publisher, transport: Transport) -> Result<(), RegisterError> {
+    let Publisher {
+        filters_max,
+        filters_queued_max,
+        subscribers_max,
+        subscribers_required,
+        retained_bytes,
+        ..
+    } = *publisher;
+    bound("filters_max", filters_max.into(), 1..=1 << 24)?;
+    bound("subscribers_max", subscribers_max.unwrap_or(1).into(), 1..=1_000_000)?;
+    bound(
+        "require_subscribers",
+        subscribers_required.into(),
+        0..=subscribers_max.unwrap_or(1_000_000).into(),
+    )?;
+    if subscribers_required > 0 && transport != Transport::Direct {
+        return Err(RegisterError::RequireNeedsDirect);
+    }
+    bound("filters_queued_max", filters_queued_max.into(), 2..=1 << 16)?;
+    if let Some(bytes) = retained_bytes {
+        bound("retain_latest", bytes, 4 << 10..=1 << 40)?;
+        if transport != Transport::Direct {
+            return Err(RegisterError::RetainNeedsDirect);
+        }
+    }
+    Ok(())
+}
+
 /// Registers a publisher. Its first beacon leaves at once.
 pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint, RegisterError> {
+    check_limits(&publisher, core.tuning.transport)?;
     let Publisher {
         channel,
         binds,
@@ -537,23 +568,6 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         reports,
         retained_bytes,
     } = publisher;
-    bound("filters_max", filters_max.into(), 1..=1 << 24)?;
-    bound("subscribers_max", subscribers_max.unwrap_or(1).into(), 1..=1_000_000)?;
-    bound(
-        "require_subscribers",
-        subscribers_required.into(),
-        0..=subscribers_max.unwrap_or(1_000_000).into(),
-    )?;
-    if subscribers_required > 0 && core.tuning.transport != Transport::Direct {
-        return Err(RegisterError::RequireNeedsDirect);
-    }
-    bound("filters_queued_max", filters_queued_max.into(), 2..=1 << 16)?;
-    if let Some(bytes) = retained_bytes {
-        bound("retain_latest", bytes, 4 << 10..=1 << 40)?;
-        if core.tuning.transport != Transport::Direct {
-            return Err(RegisterError::RetainNeedsDirect);
-        }
-    }
     // libzmq frees the slots of a queue only in halves, so only half of them are sure to be free for a burst.
     let frames = queue.frames(core, 2)?;
     core.host.check_running()?;

@@ -11,6 +11,7 @@ use super::session_view::{Session, SessionEnd};
 use crate::clock::ClockTime;
 use crate::collections::slots::Key;
 use crate::endpoint::Endpoint;
+use crate::io::Medium;
 use crate::name::{ChannelName, Registration, TopologyName};
 use crate::requests::outgoing::RequestId;
 use crate::task::{PendingSet, Task, Tracked};
@@ -65,7 +66,7 @@ impl fmt::Display for Whom {
 #[derive(Debug)]
 pub(crate) enum HostEvent {
     Admitted(Arc<Peer>),
-    Ready(Arc<Peer>),
+    Ready { peer: Arc<Peer>, medium: Option<Medium> },
     StateChanged { peer: Arc<Peer>, state: HostState },
     Missed { peer: Arc<Peer>, asks: u8 },
     Lost { peer: Arc<Peer>, reason: LostReason },
@@ -87,7 +88,7 @@ pub(crate) enum HostEvent {
     Ended { request: RequestId, why: Unanswered },
     Stalled { unwatched: Duration },
     Stopped(Unfinished),
-    PublisherReady { source: Arc<PublisherInfo>, has_filter: bool },
+    PublisherReady { source: Arc<PublisherInfo>, has_filter: bool, medium: Option<Medium> },
     PublisherLost { source: Arc<PublisherInfo>, reason: LostReason },
 }
 

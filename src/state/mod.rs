@@ -29,7 +29,7 @@ use crate::collections::slots::EngineNumber;
 use crate::config::{Config, Tuning};
 use crate::error::RegisterError;
 use crate::flow::{Budget, Delivery, Ledger};
-use crate::io::{Inbound, Io, Linger, Records};
+use crate::io::{Inbound, Io, Linger, Medium, Records};
 use crate::liveness::Liveness;
 use crate::logs::{self, About, Level, Line, Logs, anonymous};
 use crate::name::Registration;
@@ -327,6 +327,12 @@ impl Core {
     /// Returns what the peer of a connection has shown under TLS.
     pub(crate) fn certificate(&self, connection: &Connection) -> Option<Arc<PeerCertificate>> {
         self.io.certificate(self.table.socket(connection.socket)?.id)
+    }
+
+    /// Returns what carries an `ipc://` connection of the direct transport. If a lane of a pair stays on its socket, that counts.
+    pub(crate) fn medium(&self, index: ConnectionIx) -> Option<Medium> {
+        let of_lane = |lane| self.io.stream(self.table.socket(self.table.get(lane)?.socket)?.id.0)?.medium();
+        self.table.pair(index).filter_map(of_lane).min_by_key(|medium| *medium == Medium::SharedMemory)
     }
 
     /// Returns the topology of a registration that the host wants to change.

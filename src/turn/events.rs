@@ -154,7 +154,7 @@ fn event_of(news: &HostEvent) -> Option<Event<'_>> {
         HostEvent::CatchUpUnsupported(publisher) => Event::CatchUpUnsupported { publisher },
         HostEvent::Subscribers(channel, count) => Event::Subscribers { channel, count: *count },
         HostEvent::Admitted(peer) => Event::Admitted { peer },
-        HostEvent::Ready(peer) => Event::Ready { peer },
+        HostEvent::Ready { peer, .. } => Event::Ready { peer },
         HostEvent::StateChanged { peer, state } => Event::StateChanged { peer, state: *state },
         HostEvent::Missed { peer, asks } => Event::Missed { peer, asks: *asks },
         HostEvent::Lost { peer, reason } => Event::Lost { peer, reason: *reason },

@@ -123,20 +123,20 @@ pub fn read_greeting(bytes: &[u8], own: Mechanism) -> Result<Option<Greeting>, F
 pub struct Metadata<'a> {
     pub socket_type: &'a [u8],
     pub identity: &'a [u8],
-    /// Whether a dialler asks for shared memory.
-    pub wants_rings: bool,
+    /// How many bytes of shared memory a dialler has room for, or a listener needs. `None` if it shares none.
+    pub shared_bytes: Option<u64>,
 }
 
-/// The property with which a dialler asks for shared memory. Its value is ignored.
+/// The property that carries [`Metadata::shared_bytes`].
 const RINGS_PROPERTY: &[u8] = b"X-Wakeful-Rings";
 
 impl<'a> Metadata<'a> {
     pub const fn of(socket_type: SocketType, identity: &'a [u8]) -> Self {
-        Self { socket_type: socket_type.name(), identity, wants_rings: false }
+        Self { socket_type: socket_type.name(), identity, shared_bytes: None }
     }
 
     fn parse(mut bytes: &'a [u8]) -> Option<Self> {
-        let mut metadata = Self { socket_type: &[], identity: &[], wants_rings: false };
+        let mut metadata = Self { socket_type: &[], identity: &[], shared_bytes: None };
         while !bytes.is_empty() {
             let (name, rest) = split_short(bytes)?;
             let (length, rest) = rest.split_first_chunk()?;
@@ -146,7 +146,8 @@ impl<'a> Metadata<'a> {
             } else if name.eq_ignore_ascii_case(b"Identity") {
                 metadata.identity = value;
             } else if name.eq_ignore_ascii_case(RINGS_PROPERTY) {
-                metadata.wants_rings = true;
+                // A dialler of 0.1.5 sends one byte, and so states no limit.
+                metadata.shared_bytes = Some(value.try_into().map_or(u64::MAX, u64::from_be_bytes));
             }
             bytes = rest;
         }
@@ -163,8 +164,8 @@ impl<'a> Metadata<'a> {
         if !self.identity.is_empty() {
             property(b"Identity", self.identity);
         }
-        if self.wants_rings {
-            property(RINGS_PROPERTY, b"1");
+        if let Some(bytes) = self.shared_bytes {
+            property(RINGS_PROPERTY, &bytes.to_be_bytes());
         }
     }
 }

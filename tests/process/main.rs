@@ -27,6 +27,7 @@ mod resend_example;
 mod scarcity;
 mod secret;
 mod sessions;
+mod shared_memory;
 mod socket_files;
 #[cfg(target_os = "linux")]
 mod starved;

@@ -11,7 +11,7 @@ use wakeful_testkit::{Node, any, channel, ms, rid, seeded, settle, spend, transp
 use crate::child;
 
 /// Lets 1 s pass, and returns the events. That is too short for a heartbeat to repeat a write.
-fn events_of_a_second(nodes: &mut [Node; 2]) -> Vec<OwnedEvent> {
+pub fn events_of_a_second(nodes: &mut [Node; 2]) -> Vec<OwnedEvent> {
     for _ in 0..100 {
         for node in &mut *nodes {
             node.now += ms(10);

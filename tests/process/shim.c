@@ -38,7 +38,11 @@ int epoll_wait(int epoll, struct epoll_event *events, int most, int timeout) {
         errno = EBADF;
         return -1;
     }
-    return real(epoll, events, most, timeout);
+    int count = real(epoll, events, most, timeout);
+    /* With WAKEFUL_NO_HANG_UPS, the end of a connection shows only as input, as in older versions of gVisor. */
+    for (int index = 0; index < count && getenv("WAKEFUL_NO_HANG_UPS"); index++)
+        events[index].events &= EPOLLIN | EPOLLOUT;
+    return count;
 }
 
 /* With WAKEFUL_INTERRUPTED, one poll in three ends as if a signal had come. libzmq's own threads block all signals. */
@@ -66,6 +70,12 @@ static int lacks_buffers(void) {
 }
 
 ssize_t send(int socket, const void *bytes, size_t size, int flags) {
+    /* With WAKEFUL_NO_DOORBELLS, two of three writes of a single byte fail. */
+    static unsigned doorbells;
+    if (size == 1 && getenv("WAKEFUL_NO_DOORBELLS") && ++doorbells % 3 != 0) {
+        errno = ENOBUFS;
+        return -1;
+    }
     return lacks_buffers() ? -1 : sendto(socket, bytes, size, flags, NULL, 0);
 }
 

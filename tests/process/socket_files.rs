@@ -15,7 +15,9 @@ use wakeful::{
 };
 use wakeful_testkit::fanout::ticks;
 use wakeful_testkit::mesh::plain;
-use wakeful_testkit::{Node, any, channel, in_real_time, rid, s, settle, transport, until, until_ready};
+use wakeful_testkit::{
+    Node, any, channel, in_real_time, pass_all, rid, s, settle, transport, until, until_ready,
+};
 
 use crate::child;
 use crate::node::process::Node as Command;
@@ -88,7 +90,7 @@ fn the_owner_of_a_folder_can_follow_a_server_whose_file_it_could_not_use() {
         let file = folder.path().join("orders");
         let ends: [fn(&mut Node); 4] = [
             |node| node.engine.stop(&mut node.inbox),
-            |node| node.engine.drain(None).unwrap(),
+            |node| node.engine.drain(node.now + s(5)).unwrap(),
             |node| node.engine.unregister(&Registration::Server(channel())).unwrap(),
             |node| *node = Node::new(),
         ];
@@ -96,7 +98,7 @@ fn the_owner_of_a_folder_can_follow_a_server_whose_file_it_could_not_use() {
             let (mut server, _) = serve(bind_at(&file));
             set_mode(&file, 0o555);
             end(&mut server);
-            settle(&mut [&mut server]);
+            pass_all(&mut [&mut server], s(1), s(1));
             let (mut successor, at) = serve(bind_at(&file));
             drop(server);
             until_ready(&mut [&mut successor, &mut Node::client("client", &at)], 1);

@@ -25,7 +25,7 @@ const ORDER: [(&str, &str); 11] = [
     ),
     (
         "src/io",
-        "error frame anchor socket platform retries poller parts framed inbound records ipc system rings memory_budget network stream acceptor+pending shared tcp libzmq available direct transport steps",
+        "error frame anchor medium socket platform retries poller parts framed inbound records ipc system rings memory_budget network stream acceptor+pending shared tcp libzmq available direct transport steps",
     ),
     (
         "src/state",

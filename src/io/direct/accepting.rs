@@ -70,7 +70,7 @@ impl Direct {
         let listener = &mut self.listeners[key.index()];
         let mut own = listener.own;
         // An offer of shared memory accompanies our READY, and must follow the dialler's.
-        own.defers_ready |= shared.memory_budget.is_on() && stream.is_unix();
+        own.defers_ready |= stream.may_share(&shared.memory_budget);
         let mut handshake = Handshake::new(own, None);
         if let Some(tls) = &listener.tls {
             stream.secure(tls, Side::Listener, TLS_WRITE_BYTES_MAX).ok()?;

@@ -72,8 +72,6 @@ pub struct PeerInfo {
     pub greeting: Greeting,
     /// The peer's identity, if it is one byte long, as those of the engine's listeners are.
     pub identity: Option<u8>,
-    /// Whether the peer has asked for shared memory.
-    pub wants_rings: bool,
     /// Whether the peer is an XPUB socket.
     pub is_xpub: bool,
 }
@@ -91,8 +89,10 @@ pub struct Handshake {
     filters: Vec<u8>,
     /// An identity of any length, which is sent if [`Own::identity`] is `None`.
     pub name: Box<[u8]>,
-    /// Whether this dialler asks for shared memory.
-    pub(super) wants_rings: bool,
+    /// What this end [states](Metadata::shared_bytes) about shared memory.
+    pub(super) shared_bytes: Option<u64>,
+    /// What the peer has stated, once the handshake is complete.
+    pub(super) peer_shared_bytes: Option<u64>,
 }
 
 impl Handshake {
@@ -105,7 +105,8 @@ impl Handshake {
             greeting,
             filters: Vec::new(),
             name: Box::default(),
-            wants_rings: false,
+            shared_bytes: None,
+            peer_shared_bytes: None,
         }
     }
 
@@ -218,7 +219,10 @@ impl Handshake {
 
     /// Writes a listener's deferred READY, and a subscriber's stored filters in the form of the peer's ZMTP version.
     fn finish(&mut self, peer: Metadata<'_>, out: &mut Vec<u8>) -> PeerInfo {
+        self.peer_shared_bytes = peer.shared_bytes;
         if self.own.listens && !self.own.is_ready_at_once() {
+            // Only a dialler that has asked gets the property.
+            self.shared_bytes = peer.shared_bytes.and(self.shared_bytes);
             Command::Ready(self.metadata()).emit(out);
         }
         let mut filters = &self.filters[..];
@@ -228,11 +232,11 @@ impl Handshake {
         }
         let identity = if let [byte] = peer.identity { Some(*byte) } else { None };
         let is_xpub = peer.socket_type == b"XPUB";
-        PeerInfo { greeting: self.greeting, identity, wants_rings: peer.wants_rings, is_xpub }
+        PeerInfo { greeting: self.greeting, identity, is_xpub }
     }
 
     fn metadata(&self) -> Metadata<'_> {
         let identity = self.own.identity.as_ref().map_or(&*self.name, std::slice::from_ref);
-        Metadata { wants_rings: self.wants_rings, ..Metadata::of(self.own.socket_type, identity) }
+        Metadata { shared_bytes: self.shared_bytes, ..Metadata::of(self.own.socket_type, identity) }
     }
 }

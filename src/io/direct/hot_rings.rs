@@ -12,11 +12,10 @@
 //! A doorbell makes a ring hot. All rings are armed before the host may sleep, because input in a hot ring wakes
 //! nobody.
 
-use mio::event::Event;
-
 use super::input::Unread;
 use super::{Direct, Readiness};
 use crate::io::poller::Poller;
+use crate::io::stream::Stream;
 
 /// The most rings that stay hot after a poll. With more, an idle turn would scan more rings that were busy once. With
 /// fewer, more busy connections would pay for doorbells.
@@ -25,11 +24,11 @@ const HOT_RINGS_MAX: usize = 16;
 impl Direct {
     /// Handles a wake-up of a link with rings. A doorbell can mean input or room.
     #[inline(never)]
-    pub(super) fn note_doorbell(&mut self, index: u32, event: &Event) {
+    pub(super) fn note_doorbell(&mut self, index: u32) {
         if !self.hot_rings.contains(&index) {
             self.hot_rings.push(index);
         }
-        let has_ended = event.is_read_closed() || event.is_error();
+        let has_ended = self.links.all[index].stream().is_some_and(Stream::has_ring_input_ended);
         let unread = if has_ended { Unread::UntilEof } else { Unread::Maybe };
         self.note_readiness(index, Readiness { unread, has_room: true });
     }

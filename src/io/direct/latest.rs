@@ -37,11 +37,16 @@ impl Latest {
         written: usize,
     ) -> Option<usize> {
         let topic = zmtp::head_of(new);
-        let from_end = self.appended - self.ordinals.get(&self.ordinals.hasher().hash_one(topic))?;
-        let position = queue.len().checked_sub(usize::try_from(from_end).ok()?)?;
+        let position = self.position_of(topic, queue.len())?;
         let is_replaceable = is_unwritten(position, queue, store, written)
             && zmtp::head_of(store.get(queue[position])) == topic;
         is_replaceable.then_some(position)
+    }
+
+    /// Returns the position of the last message whose topic has the same hash, if that is still queued.
+    pub(super) fn position_of(&self, topic: &[u8], queue_len: usize) -> Option<usize> {
+        let from_end = self.appended - self.ordinals.get(&self.ordinals.hasher().hash_one(topic))?;
+        queue_len.checked_sub(usize::try_from(from_end).ok()?)
     }
 
     /// Notes that `new` is about to be appended to a queue of `queue_len` messages.

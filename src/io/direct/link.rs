@@ -40,6 +40,7 @@ use super::input::{Filled, Input, ReadSizes, Unread};
 use crate::collections::slots::{Key, Slots};
 use crate::collections::worklist::Worklist;
 use crate::io::error::SendRefused;
+use crate::io::memory_budget::MemoryBudget;
 use crate::io::stream::Stream;
 use crate::task::{PendingSet, Task, Tracked};
 use crate::tls::PeerCertificate;
@@ -160,6 +161,8 @@ pub(super) struct Link {
     pub(super) is_step_queued: bool,
     /// Whether `SocketEvent::Ending` was reported for this link.
     pub(super) is_ending_reported: bool,
+    /// Whether `SocketEvent::LocalSubscriber` was reported for this link.
+    pub(super) is_medium_reported: bool,
     /// Whether the engine probes the peer and has its own deadline for it. TCP must then not give up sooner.
     pub(super) has_peer_deadline: bool,
     /// How a subscriber has left.
@@ -186,6 +189,7 @@ impl Link {
             listing: Listing::Quiet,
             is_step_queued: false,
             is_ending_reported: false,
+            is_medium_reported: false,
             has_peer_deadline: false,
             departure: Departure::Abrupt,
         }
@@ -207,6 +211,13 @@ impl Link {
     /// Returns whether the link has an unfinished TLS handshake.
     pub(super) fn is_securing(&self) -> bool {
         self.stream().is_some_and(Stream::is_handshaking)
+    }
+
+    /// Updates what the handshake says about shared memory: how much a listener needs, or a dialler has left.
+    pub(super) fn state_memory(&mut self, budget: &MemoryBudget) {
+        let Self { stream: Some(stream), stage: Stage::Handshaking(handshake), .. } = self else { return };
+        let bytes = if self.listener.is_some() { budget.offered_bytes() } else { budget.free_bytes() };
+        handshake.shared_bytes = stream.may_share(budget).then_some(bytes);
     }
 
     /// Returns whether the bytes move through rings in shared memory.
@@ -491,13 +502,20 @@ impl Links {
         }
     }
 
-    /// Writes a listener's READY from `out` with an offer of shared memory, if one is possible. [`Links::write_out`]
-    /// must follow, for any bytes that are left.
-    pub(super) fn offer_rings(&mut self, shared: &mut Shared, index: u32) {
-        let Link { stream: Some(stream), output, .. } = &mut self.all[index] else { return };
-        if output.buffered.is_empty() {
-            let written = stream.write_with_offer(&self.out, &shared.memory_budget);
-            self.out.drain(..written.unwrap_or(0));
+    /// Acts on what the peer has stated about shared memory in a handshake that has just completed. A listener writes its
+    /// READY from `out` with an offer, if one is possible. [`Links::write_out`] must follow, for any bytes that are left.
+    pub(super) fn agree_on_memory(&mut self, shared: &mut Shared, index: u32) {
+        let Link { stream: Some(stream), stage: Stage::Handshaking(handshake), output, listener, .. } =
+            &mut self.all[index]
+        else {
+            return;
+        };
+        let stated = handshake.peer_shared_bytes;
+        if listener.is_none() {
+            stream.stop_expecting(stated);
+        } else if output.buffered.is_empty() {
+            let written = stream.write_with_offer(&self.out, stated, &shared.memory_budget);
+            self.out.drain(..written);
         }
     }
 

@@ -39,6 +39,7 @@ mod writing;
 
 use std::collections::VecDeque;
 use std::mem;
+use std::ops::Range;
 
 use super::socket::CLOSE_LINGER;
 use crate::collections::timer_heap::TimerHeap;
@@ -180,7 +181,7 @@ impl Direct {
         if let Some(stream) = all.at_mut(index).and_then(link::Link::stream_mut) {
             stream.woken(event.is_readable(), event.is_writable());
             if stream.answer_doorbell(event) {
-                return self.note_doorbell(index, event);
+                return self.note_doorbell(index);
             }
         }
         let is_only_input =
@@ -227,9 +228,17 @@ impl Direct {
         }
     }
 
+    /// Repeats a write or a doorbell for which the kernel had no buffers.
+    pub(super) fn retry_write(&mut self, index: u32) {
+        if let Some(stream) = self.links.all.at(index).and_then(link::Link::stream) {
+            stream.repeat_doorbell();
+        }
+        self.wake_link(index, true);
+    }
+
     /// Queues the next step of a handshake or a close. Lists an established link as a writer if it has waited for room
     /// and now `has_room`.
-    pub(super) fn wake_link(&mut self, index: u32, has_room: bool) {
+    fn wake_link(&mut self, index: u32, has_room: bool) {
         let Some(link) = self.links.all.at_mut(index) else { return };
         if !matches!(link.stage, Stage::Open(_) | Stage::Poisoned(_) | Stage::Subscribed) {
             self.links.schedule(index);
@@ -333,6 +342,14 @@ impl Direct {
 
     pub(super) fn stream(&self, link: Key) -> Option<&Stream> {
         self.links.all.get(link)?.stream()
+    }
+
+    /// Returns the stream positions of the input in a link's buffer and socket. Under TLS, the start is slightly too high.
+    /// Returns `None` for TCP, which keeps most of a backlog in the sender's kernel.
+    pub(super) fn unread(&self, socket: SocketId) -> Option<Range<u64>> {
+        let link = self.links.all.get(socket.0)?;
+        let stream = link.stream().filter(|stream| stream.is_unix())?;
+        Some(stream.position().saturating_sub(link.input.bytes().len() as u64)..stream.watermark())
     }
 
     /// Counts the links that use shared memory.

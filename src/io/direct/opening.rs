@@ -130,15 +130,15 @@ impl Direct {
         let secret =
             if let Mechanism::PlainDialler(secret) = mechanism { Some(secret.clone()) } else { None };
         check_descriptors(shared)?;
-        let mut stream = match endpoint.socket_addr() {
+        let stream = match endpoint.socket_addr() {
             Some(address) => Stream::to_port(address, &shared.network)?,
             None => Stream::to_path(endpoint).ok(),
         };
-        let mut handshake = Handshake::new(own, secret);
-        handshake.wants_rings = stream.as_mut().is_some_and(|it| it.expect_offer(&shared.memory_budget));
+        let handshake = Handshake::new(own, secret);
         let mut link = Link::new(Stage::Handshaking(handshake), limit_of(frame_bytes_max));
         link.owner = Some(owner);
-        if let Some(stream) = stream {
+        if let Some(mut stream) = stream {
+            stream.expect_offer(&shared.memory_budget);
             stream.set_options(if socket_type == SocketType::Sub {
                 SUBSCRIBER_KEEP_ALIVE
             } else {
@@ -206,6 +206,7 @@ impl Direct {
                 _ => return self.end(shared, index, Failure::CutOff),
             }
         }
+        link.state_memory(&shared.memory_budget);
         let before = self.links.all[index].awaited();
         let stepped = self.read_handshake(shared, index);
         let awaited = self.links.all[index].awaited();
@@ -216,11 +217,8 @@ impl Direct {
         } else if has_progressed {
             self.await_dialler(shared, index);
         }
-        // An offer takes from the memory budget, so only a dialler that has asked gets one.
-        let has_dialler_asked = matches!(stepped, Ok(Some(PeerInfo { wants_rings: true, .. })))
-            && self.links.all[index].listener.is_some();
-        if has_dialler_asked && shared.memory_budget.is_on() {
-            self.links.offer_rings(shared, index);
+        if let Ok(Some(_)) = stepped {
+            self.links.agree_on_memory(shared, index);
         }
         // The answers are written even after a failure, because they may tell the peer why.
         self.links.write_out(shared, index);
@@ -304,8 +302,6 @@ impl Direct {
             if let Some(stream) = link.stream_mut() {
                 // Lift `CONNECT_TIMEOUT`, or TCP would also end a live peer that merely does not read.
                 stream.limit_unacknowledged(None);
-                // An offer of shared memory comes with the listener's READY or not at all.
-                stream.expect_no_offer();
             }
             link.stage = Stage::Open(peer_info);
             self.events.push_back((SocketId(key), SocketEvent::Connected));

@@ -25,6 +25,7 @@
 //! | `owed` | lists the retained topics that one queue has dropped |
 //! | `replay` | sends retained messages for new filters and owed topics |
 //! | `markers` | acknowledges a change of filters |
+//! | `ring_hint` | warns of a ring that is too small for `keep_latest` |
 //! | `closing` | orders the last messages |
 
 mod backpressure;
@@ -34,6 +35,7 @@ mod owed;
 mod quorum;
 mod replay;
 mod retained;
+mod ring_hint;
 mod sending;
 mod subscriptions;
 
@@ -204,6 +206,7 @@ impl Staging {
 pub(super) struct Publisher {
     channel: ChannelName,
     overflow_hint: Hint,
+    ring_hint: Hint,
     subscribers: Slab<Subscriber>,
     filters: Filters,
     staging: Staging,
@@ -255,6 +258,7 @@ impl Publisher {
         Self {
             channel,
             overflow_hint: Hint::default(),
+            ring_hint: Hint::default(),
             subscribers: Slab::new(),
             filters: Filters::default(),
             staging: Staging::default(),

@@ -1,28 +1,32 @@
 //! Moves the bytes of a Unix socket to [`Rings`] in shared memory. The socket then carries only doorbells and the end of the connection.
 //!
-//! 1. If the dialler has asked for rings, the listener attaches the memory's descriptor to its READY, which ends the handshake.
+//! 1. The dialler's READY says how much memory it has room for. If that is enough, the listener attaches the memory's descriptor to its
+//!    own READY, which ends the handshake. So a dialler without room takes nothing from the listener's budget.
 //! 2. The dialler accepts in the memory's header, before it sends anything more.
 //! 3. As soon as the listener reads or writes another byte, it withdraws the offer, unless that was accepted.
 //!
 //! If any of this fails, the connection stays on its socket.
 
-use std::io::{IoSlice, Read};
+use std::io::{ErrorKind, IoSlice, Read};
 
-use mio::Interest;
 use mio::event::Event;
+use mio::{Interest, Token};
 
 use super::{Family, NO_SIGNAL, Socket, Stream};
 use crate::config::SharedMemory;
+use crate::io::medium::{Fallback, Medium};
 use crate::io::memory_budget::{MemoryBudget, Reservation};
+use crate::io::platform;
+use crate::io::retries::WriteRetries;
 use crate::io::rings::{Corrupt, Rings};
-use crate::io::system::{HEADER_BYTES, SealedFile};
+use crate::io::system::{Attachment, HEADER_BYTES, SealedFile};
 
-/// The most doorbells that one wake-up takes from the socket. A correct peer has sent two at most.
+/// The most doorbells that one read takes from the socket. A correct peer has sent two at most.
 const DOORBELLS_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(super) enum Sharing {
-    Off,
+    Off(Fallback),
     /// A dialler that has not got the listener's READY yet.
     Expecting(Box<MemoryBudget>),
     /// A listener that has no answer yet.
@@ -46,49 +50,98 @@ impl Mapped {
         Self { rings, has_input_ended: false, has_hung_up: false, _reservation: reservation }
     }
 
-    fn accept(file: &SealedFile, budget: &MemoryBudget) -> Option<Box<Self>> {
-        let size =
-            Some((file.bytes() - HEADER_BYTES) / 2).filter(|it| SharedMemory::is_ring_size(*it as u64))?;
-        let reservation = budget.reserve(file.bytes())?;
-        Some(Box::new(Self::new(Rings::accept(file.map()?, size)?, reservation)))
+    fn accept(file: &SealedFile, budget: &MemoryBudget) -> Result<Box<Self>, Fallback> {
+        let size = (file.bytes() - HEADER_BYTES) / 2;
+        if !SharedMemory::is_ring_size(size as u64) {
+            return Err(Fallback::PeerUnable);
+        }
+        let reservation = budget.reserve(file.bytes() as u64)?;
+        let memory = file.map().ok_or_else(|| budget.note_refusal())?;
+        let rings = Rings::accept(memory, size).ok_or(Fallback::PeerUnable)?;
+        Ok(Box::new(Self::new(rings, reservation)))
     }
 }
 
 impl Family {
+    /// Returns whether the doorbell was sent. If the kernel lacks buffers, [`Stream::repeat_doorbell`] follows.
     #[cold]
-    fn ring_doorbell(&self) -> bool {
-        self.as_ref().send_with_flags(&[0], NO_SIGNAL).is_ok()
+    fn ring_doorbell(&self, retries: Option<&(WriteRetries, Token)>) -> bool {
+        let Err(error) = self.as_ref().send_with_flags(&[0], NO_SIGNAL) else { return true };
+        let is_transient = platform::lacks_buffers(&error) || error.kind() == ErrorKind::Interrupted;
+        if let Some((retries, token)) = retries.filter(|_| is_transient) {
+            retries.add(*token);
+        }
+        false
+    }
+
+    /// Discards the doorbells that have arrived. Returns whether the socket's input has ended.
+    ///
+    /// Older versions of gVisor report a hang-up only as input. The end can lie behind doorbells, so it takes a second read.
+    fn take_doorbells(&mut self) -> bool {
+        let Self::Unix(socket) = self else { return false };
+        let mut doorbells = [0; DOORBELLS_MAX];
+        match socket.read(&mut doorbells).and_then(|_| socket.read(&mut doorbells)) {
+            Ok(bytes) => bytes == 0,
+            Err(error) => error.kind() == ErrorKind::ConnectionReset,
+        }
     }
 }
 
 impl Stream {
-    /// Writes a listener's READY, and attaches an offer. Returns how many bytes were written, or `None` without an offer.
+    /// Returns whether this end's settings allow shared memory for this stream.
+    pub(in crate::io) fn may_share(&self, budget: &MemoryBudget) -> bool {
+        budget.is_on() && self.is_unix() && self.tls.is_none()
+    }
+
+    /// Writes a listener's READY, and attaches an offer. `room` is what the dialler has stated. Returns how many bytes were
+    /// written, which is 0 if no offer is possible.
     ///
     /// No other write may carry the descriptor. A read stops short behind it, which a peer takes for an empty socket. That is true only
     /// here, where the dialler speaks next.
-    pub(in crate::io) fn write_with_offer(&mut self, bytes: &[u8], budget: &MemoryBudget) -> Option<usize> {
-        let (Family::Unix(socket), None) = (&self.socket.family, &self.tls) else { return None };
-        let size = budget.settings.ring_size();
-        let reservation = budget.reserve(HEADER_BYTES + 2 * size)?;
-        let file = SealedFile::create(HEADER_BYTES + 2 * size)?;
-        let rings = Rings::offer(file.map()?, size);
-        let written = file.send(socket, bytes)?;
-        self.socket.sharing = Sharing::Offered(Box::new(Mapped::new(rings, reservation)));
-        Some(written)
+    pub(in crate::io) fn write_with_offer(
+        &mut self,
+        bytes: &[u8],
+        room: Option<u64>,
+        budget: &MemoryBudget,
+    ) -> usize {
+        if !self.may_share(budget) {
+            return 0;
+        }
+        self.socket.offer(bytes, room, budget).unwrap_or_else(|fallback| {
+            self.socket.sharing = Sharing::Off(fallback);
+            0
+        })
     }
 
-    /// Lets a dialler accept an offer during its handshake. Returns whether it should ask for one.
-    pub(in crate::io) fn expect_offer(&mut self, budget: &MemoryBudget) -> bool {
-        let can_share = budget.is_on() && matches!(self.socket.family, Family::Unix(_));
-        if can_share {
+    /// Lets a dialler accept an offer during its handshake.
+    pub(in crate::io) fn expect_offer(&mut self, budget: &MemoryBudget) {
+        if self.may_share(budget) {
             self.socket.sharing = Sharing::Expecting(Box::new(budget.clone()));
         }
-        can_share
     }
 
-    pub(in crate::io) fn expect_no_offer(&mut self) {
-        if let Sharing::Expecting(_) = self.socket.sharing {
-            self.socket.sharing = Sharing::Off;
+    /// Notes that a dialler has got the listener's READY, after which no offer comes. `needed` is what that READY has stated.
+    pub(in crate::io) fn stop_expecting(&mut self, needed: Option<u64>) {
+        let Sharing::Expecting(budget) = &self.socket.sharing else { return };
+        self.socket.sharing = Sharing::Off(match needed {
+            None => Fallback::PeerNotSet,
+            Some(bytes) => budget.check_room(bytes).err().unwrap_or(Fallback::PeerUnable),
+        });
+    }
+
+    /// Returns what carries the bytes of a Unix socket, once that is decided.
+    pub(crate) fn medium(&self) -> Option<Medium> {
+        match (&self.socket.family, &self.socket.sharing) {
+            (_, Sharing::On(_)) => Some(Medium::SharedMemory),
+            (Family::Unix(_), Sharing::Off(fallback)) => Some(Medium::Socket(*fallback)),
+            _ => None,
+        }
+    }
+
+    /// Sends a doorbell again that the kernel has refused. Does nothing without rings.
+    pub(in crate::io) fn repeat_doorbell(&self) {
+        if self.has_rings() {
+            self.socket.family.ring_doorbell(self.socket.retries.as_ref());
         }
     }
 
@@ -101,6 +154,11 @@ impl Stream {
     pub(super) fn has_untaken_ring_output(&self) -> bool {
         matches!(&self.socket.sharing, Sharing::On(mapped) if !mapped.rings.is_all_taken())
             || self.is_corrupt()
+    }
+
+    /// Returns whether the peer will write no more to its ring.
+    pub(in crate::io) fn has_ring_input_ended(&self) -> bool {
+        matches!(&self.socket.sharing, Sharing::On(mapped) if mapped.has_input_ended)
     }
 
     pub(in crate::io) fn is_corrupt(&self) -> bool {
@@ -117,31 +175,50 @@ impl Stream {
     /// Takes a wake-up of the socket. Returns whether the stream has rings, whose input may now be disarmed.
     #[inline]
     pub(in crate::io) fn answer_doorbell(&mut self, event: &Event) -> bool {
-        !matches!(self.socket.sharing, Sharing::Off) && self.socket.answer_doorbell(event)
+        !matches!(self.socket.sharing, Sharing::Off(_)) && self.socket.answer_doorbell(event)
     }
 }
 
 impl Socket {
+    fn offer(&mut self, bytes: &[u8], room: Option<u64>, budget: &MemoryBudget) -> Result<usize, Fallback> {
+        let (Family::Unix(socket), Some(room)) = (&self.family, room) else {
+            return Err(Fallback::PeerNotSet);
+        };
+        let needed = budget.offered_bytes();
+        let reservation = budget.reserve(needed)?;
+        if room < needed {
+            return Err(Fallback::PeerUnable);
+        }
+        let file = SealedFile::create(needed as usize).ok_or_else(|| budget.note_refusal())?;
+        let memory = file.map().ok_or_else(|| budget.note_refusal())?;
+        let rings = Rings::offer(memory, budget.settings.ring_size());
+        let written = file.send(socket, bytes).map_err(|error| match error.kind() {
+            ErrorKind::BrokenPipe | ErrorKind::ConnectionReset => Fallback::PeerUnable,
+            _ => budget.note_refusal(),
+        })?;
+        self.sharing = Sharing::Offered(Box::new(Mapped::new(rings, reservation)));
+        Ok(written)
+    }
+
     #[inline(never)]
     fn answer_doorbell(&mut self, event: &Event) -> bool {
         if matches!(&self.sharing, Sharing::Offered(mapped) if mapped.rings.is_accepted()) {
             self.settle_offer();
         }
         let Sharing::On(mapped) = &mut self.sharing else { return false };
-        mapped.has_input_ended |= event.is_read_closed() || event.is_error();
+        let has_read_end = self.family.take_doorbells();
+        mapped.has_input_ended |= has_read_end || event.is_read_closed() || event.is_error();
         mapped.has_hung_up |= event.is_write_closed();
         // The socket's own error does not tell, because an unread doorbell causes that too.
         self.is_reset |= mapped.has_hung_up && !mapped.rings.is_all_taken();
-        if let Family::Unix(socket) = &mut self.family {
-            let _ = socket.read(&mut [0; DOORBELLS_MAX]);
-        }
         true
     }
 
     /// Withdraws the offer, unless the dialler has accepted it.
     #[cold]
     fn settle_offer(&mut self) {
-        let Sharing::Offered(mut mapped) = std::mem::replace(&mut self.sharing, Sharing::Off) else { return };
+        let declined = Sharing::Off(Fallback::PeerUnable);
+        let Sharing::Offered(mut mapped) = std::mem::replace(&mut self.sharing, declined) else { return };
         if !mapped.rings.withdraw() {
             // The ring must be armed again, because no poll reports a doorbell that `read_answer` has taken.
             mapped.rings.has_new_input(true);
@@ -171,7 +248,7 @@ impl Socket {
     #[inline]
     fn read_ring(&mut self, into: &mut [u8]) -> Option<usize> {
         let Sharing::On(mapped) = &mut self.sharing else { return None };
-        match mapped.rings.read(into, || self.family.ring_doorbell()) {
+        match mapped.rings.read(into, || self.family.ring_doorbell(self.retries.as_ref())) {
             Ok(bytes) => (bytes > 0 || !mapped.has_input_ended).then_some(bytes),
             Err(Corrupt) => self.note_corrupt(),
         }
@@ -183,12 +260,15 @@ impl Socket {
             let (Family::Unix(stream), Sharing::Expecting(budget)) = (&socket.family, &socket.sharing) else {
                 return Ok(0);
             };
-            let (bytes, file) = SealedFile::receive(stream, into)?;
-            if let Some(file) = file {
+            let (bytes, attachment) = SealedFile::receive(stream, into)?;
+            let accepted = match attachment {
+                Attachment::None => return Ok(bytes),
+                Attachment::Withheld => Err(budget.note_refusal()),
                 // After a full read, the rest of the listener's write could still be in the socket.
-                let accepted = if bytes < into.len() { Mapped::accept(&file, budget) } else { None };
-                socket.sharing = accepted.map_or(Sharing::Off, Sharing::On);
-            }
+                Attachment::File(_) if bytes == into.len() => Err(Fallback::PeerUnable),
+                Attachment::File(file) => Mapped::accept(&file, budget),
+            };
+            socket.sharing = accepted.map_or_else(Sharing::Off, Sharing::On);
             Ok(bytes)
         })
     }
@@ -208,7 +288,7 @@ impl Socket {
         match &mut self.sharing {
             Sharing::On(mapped) if !mapped.has_hung_up => mapped
                 .rings
-                .write(slices, || self.family.ring_doorbell())
+                .write(slices, || self.family.ring_doorbell(self.retries.as_ref()))
                 .ok()
                 .or_else(|| self.note_corrupt()),
             Sharing::On(_) | Sharing::Corrupt => None,
@@ -216,7 +296,7 @@ impl Socket {
                 self.settle_offer();
                 self.write_shared(slices)
             }
-            Sharing::Off | Sharing::Expecting(_) => self.write_plain(slices),
+            Sharing::Off(_) | Sharing::Expecting(_) => self.write_plain(slices),
         }
     }
 

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::os::fd::{AsRawFd, FromRawFd};
 use std::{io, mem, ptr};
 
-use super::{HEADER_BYTES, Word};
+use super::{Attachment, HEADER_BYTES, Word};
 
 /// The distance between two words of the header. Processors fetch cache lines in pairs.
 const WORD_STRIDE: usize = 128;
@@ -72,20 +72,17 @@ impl SealedFile {
     }
 
     /// Writes `bytes` to a Unix socket, with this file attached. Returns how many the socket took.
-    pub(in crate::io) fn send(&self, socket: &impl AsRawFd, bytes: &[u8]) -> Option<usize> {
+    pub(in crate::io) fn send(&self, socket: &impl AsRawFd, bytes: &[u8]) -> io::Result<usize> {
         let mut slice = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
         let mut rights = Rights::of(self.file.as_raw_fd());
         let message = rights.message(&mut slice);
         // SAFETY: The call only reads, and all that the message points to outlives it.
         let sent = unsafe { libc::sendmsg(socket.as_raw_fd(), &raw const message, libc::MSG_NOSIGNAL) };
-        usize::try_from(sent).ok()
+        usize::try_from(sent).map_err(|_| io::Error::last_os_error())
     }
 
     /// Reads from a Unix socket. Also returns the first attached file, if that is safe to map. All others are closed.
-    pub(in crate::io) fn receive(
-        socket: &impl AsRawFd,
-        into: &mut [u8],
-    ) -> io::Result<(usize, Option<Self>)> {
+    pub(in crate::io) fn receive(socket: &impl AsRawFd, into: &mut [u8]) -> io::Result<(usize, Attachment)> {
         let mut slice = libc::iovec { iov_base: into.as_mut_ptr().cast(), iov_len: into.len() };
         let mut rights = Rights::of(-1);
         let mut message = rights.message(&mut slice);
@@ -94,9 +91,12 @@ impl SealedFile {
         let read = usize::try_from(read).map_err(|_| io::Error::last_os_error())?;
         let has_file =
             message.msg_controllen > 0 && rights.header.cmsg_type == libc::SCM_RIGHTS && rights.fd >= 0;
+        if !has_file && message.msg_flags & libc::MSG_CTRUNC != 0 {
+            return Ok((read, Attachment::Withheld));
+        }
         // SAFETY: The call has just opened the descriptor, so nothing else owns it.
         let file = has_file.then(|| unsafe { File::from_raw_fd(rights.fd) });
-        Ok((read, file.and_then(Self::check)))
+        Ok((read, file.and_then(Self::check).map_or(Attachment::None, Attachment::File)))
     }
 }
 
@@ -132,6 +132,11 @@ impl Rights {
 }
 
 /// A header of atomic words, followed by data. Another process may write to both at any time, so the data can only be copied.
+///
+/// A correct peer never touches the bytes that this end is copying, because the rings' counters order the accesses. A faulty peer
+/// can. **Rust does not define a plain copy that races with a write,** and has no atomic `memcpy`. So for that case this type relies
+/// on the machine, where `memcpy` yields some value for each byte and has no other effect. A [`compiler_barrier`] then makes
+/// sure that the parser reads only the private copy, whose values no longer change.
 #[derive(Debug)]
 pub(in crate::io) struct Mapping {
     base: *mut libc::c_void,
@@ -159,11 +164,11 @@ impl Mapping {
 
     #[inline]
     pub(in crate::io) fn copy_out(&self, offset: usize, into: &mut [u8]) {
-        // SAFETY: `data` has checked the range. No reference points into the data, so `into` cannot overlap it. A faulty peer can
-        // write meanwhile, which changes only the values that are copied.
+        // SAFETY: `data` has checked the range. No reference points into the data, so `into` cannot overlap it. The type's
+        // documentation covers a faulty peer that writes meanwhile.
         unsafe { ptr::copy_nonoverlapping(self.data(offset, into.len()), into.as_mut_ptr(), into.len()) };
         // Otherwise the compiler could read the source again in place of the copy, after the parser has checked that.
-        std::hint::black_box(into);
+        compiler_barrier(into);
     }
 
     #[inline]
@@ -171,6 +176,36 @@ impl Mapping {
         assert!(offset <= self.data_bytes && bytes <= self.data_bytes - offset);
         self.base.wrapping_byte_add(HEADER_BYTES + offset).cast()
     }
+}
+
+/// Makes the compiler assume that `bytes` were read and overwritten here. It emits no instruction.
+#[inline]
+#[cfg(any(
+    target_arch = "x86",
+    target_arch = "x86_64",
+    target_arch = "arm",
+    target_arch = "aarch64",
+    target_arch = "riscv64"
+))]
+fn compiler_barrier(bytes: &mut [u8]) {
+    // SAFETY: The assembly is only a comment. Without `nomem` and `readonly`, it counts as free to write through the pointer.
+    unsafe { std::arch::asm!("/* {0} */", in(reg) bytes.as_mut_ptr(), options(nostack, preserves_flags)) };
+}
+
+/// Makes the compiler assume that `bytes` were read and overwritten here, without inline assembly. The compiler cannot know
+/// which function a volatile read returns.
+#[cfg(not(any(
+    target_arch = "x86",
+    target_arch = "x86_64",
+    target_arch = "arm",
+    target_arch = "aarch64",
+    target_arch = "riscv64"
+)))]
+fn compiler_barrier(bytes: &mut [u8]) {
+    let nothing: fn(&mut [u8]) = |_| {};
+    // SAFETY: The pointer leads to a local variable.
+    let unknown = unsafe { ptr::read_volatile(&raw const nothing) };
+    unknown(bytes);
 }
 
 impl Drop for Mapping {

@@ -16,6 +16,16 @@ pub(super) use self::windows::*;
 pub(super) const HEADER_BYTES: usize = 4 << 10;
 pub(super) type Word = std::sync::atomic::AtomicU64;
 
+/// What has come with the bytes of a Unix socket.
+#[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux shares memory"))]
+pub(super) enum Attachment {
+    /// No file that is safe to map.
+    None,
+    File(SealedFile),
+    /// The system has dropped a descriptor, because the process has too many or may not have this one.
+    Withheld,
+}
+
 /// What has become of the bytes that were written to a TCP socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(windows, allow(dead_code, reason = "only Linux tells"))]

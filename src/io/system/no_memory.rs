@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use super::Word;
+use super::{Attachment, Word};
 
 #[derive(Debug)]
 pub(in crate::io) enum SealedFile {}
@@ -20,15 +20,12 @@ impl SealedFile {
         match *self {}
     }
 
-    pub(in crate::io) fn send<S>(&self, _: &S, _: &[u8]) -> Option<usize> {
+    pub(in crate::io) fn send<S>(&self, _: &S, _: &[u8]) -> io::Result<usize> {
         match *self {}
     }
 
-    pub(in crate::io) fn receive(
-        mut socket: impl Read,
-        into: &mut [u8],
-    ) -> io::Result<(usize, Option<Self>)> {
-        Ok((socket.read(into)?, None))
+    pub(in crate::io) fn receive(mut socket: impl Read, into: &mut [u8]) -> io::Result<(usize, Attachment)> {
+        Ok((socket.read(into)?, Attachment::None))
     }
 }
 

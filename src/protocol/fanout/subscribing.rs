@@ -315,7 +315,15 @@ pub(crate) fn begin_latest(core: &mut Core, index: ConnectionIx, socket: SocketI
     let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
     if let Some(latest) = latest {
         latest.follow(core.receiving.catch_up, core.rotation.now(), is_full);
+        latest.measure_backlog(|| core.io.unread(socket));
         latest.shrink(core.watch.moment().now);
+    }
+}
+
+/// Notes that a connection under `keep_latest` has read all its input.
+pub(crate) fn note_empty_socket(core: &mut Core, index: ConnectionIx) {
+    if let Some(latest) = core.table.get_mut(index).and_then(|it| it.latest.as_mut()) {
+        latest.forget_backlog();
     }
 }
 

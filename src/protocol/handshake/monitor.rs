@@ -182,6 +182,15 @@ fn listening(core: &mut Core, socket: SocketIx, event: SocketEvent) {
                 );
             }
         }
+        SocketEvent::LocalSubscriber(medium) => {
+            if let Some(name) = core.topologies.listening_on(socket).map(|it| it.name.clone()) {
+                core.log(
+                    About::Connection,
+                    Level::Info,
+                    anonymous!("{}: a subscriber is connected; {}", name, medium),
+                );
+            }
+        }
         SocketEvent::Subscribers(count) => publishing::note_subscriber_count(core, socket, count),
         SocketEvent::Writable => publishing::note_room(core, socket),
         SocketEvent::UsedDescriptors => core.file_descriptors.note_use(),

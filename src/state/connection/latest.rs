@@ -2,13 +2,17 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasher;
+use std::ops::Range;
 use std::time::Duration;
 
+use super::backlog::Backlog;
 use crate::clock::{ClockTime, Moment, RealTime, STALE_INPUT_GAP};
 use crate::collections::pool::Pool;
 use crate::io::{Inbound, Records};
 
-/// The host gets the records although the socket has more, once the reading has taken so long.
+/// After reading for this long, the subscriber delivers, unless it is working off a [`Backlog`]. Watermarks alone would
+/// not do, because libzmq, TCP and a full ring hide how much waits behind them. With less, a slow handler would fall behind
+/// there. With more, a subscriber that cannot keep up would deliver more rarely.
 const READING_MAX: Duration = Duration::from_millis(20);
 /// A publisher with a backlog of large records begins the next one within this time.
 const NEXT_RECORD: Duration = Duration::from_millis(5);
@@ -57,6 +61,7 @@ pub(crate) struct Latest {
     read_since: Option<ClockTime>,
     /// Since when records are delivered although the socket has more. That takes no longer than the reading.
     flushing_since: Option<ClockTime>,
+    backlog: Backlog,
     /// The last catch-up that it has seen, and whether it still takes part in that.
     catch_up: CatchUp,
     is_behind: bool,
@@ -73,6 +78,7 @@ impl Latest {
             topics_max: topics_max as usize,
             read_since: None,
             flushing_since: None,
+            backlog: Backlog::Unmeasured,
             catch_up: CatchUp::NONE,
             is_behind: false,
             caught_up_at: RealTime::START,
@@ -112,11 +118,25 @@ impl Latest {
     /// Returns whether the records must go to the host before more is read.
     pub(crate) fn must_flush(&mut self, now: ClockTime) -> bool {
         let is_over = |since: ClockTime| now.since(since) >= READING_MAX;
-        self.flushing_since = self
-            .flushing_since
-            .filter(|since| !is_over(*since))
-            .or(self.read_since.filter(|since| is_over(*since)).map(|_| now));
+        let has_read_enough = self.read_since.is_some_and(is_over) && !self.backlog.delays_delivery();
+        self.flushing_since =
+            self.flushing_since.filter(|since| !is_over(*since)).or(has_read_enough.then_some(now));
         self.flushing_since.is_some() && !self.is_behind || self.waiting.len() > self.topics_max
+    }
+
+    /// Measures the backlog, if an earlier share has not finished its reading. `unread` may take a system call.
+    pub(crate) fn measure_backlog(&mut self, unread: impl FnOnce() -> Option<Range<u64>>) {
+        if self.read_since.is_some() && self.backlog != Backlog::Persistent {
+            match unread() {
+                Some(unread) => self.backlog.note(unread),
+                None => self.forget_backlog(),
+            }
+        }
+    }
+
+    /// Notes that the socket was found empty, or that another socket takes its place.
+    pub(crate) fn forget_backlog(&mut self) {
+        self.backlog = Backlog::Unmeasured;
     }
 
     /// Takes the record that was just `read`, which is the last of `records` in its frame. Returns how many records that skips.

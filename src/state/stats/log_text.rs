@@ -8,7 +8,7 @@ use super::traffic::Measured;
 use crate::clock::Watch;
 use crate::endpoint::Endpoint;
 use crate::error::SendError;
-use crate::io::IoError;
+use crate::io::{IoError, Medium};
 use crate::logs::{About, Anonymous, Composed, Level, Line, Logs, anonymous};
 use crate::name::{ChannelName, Registration, TopologyName};
 use crate::state::events::{HostEvent, SessionNews};
@@ -21,13 +21,16 @@ macro_rules! are_anonymous {
 
 // Numbers, the engine's own words, the names of registrations, and reasons, which hold only these.
 are_anonymous!(u8, u32, u64, usize, Duration, &'static str, ChannelName, TopologyName, Registration);
-are_anonymous!(HostState, LostReason, Failure, DeclineReason, IoError, SendError);
+are_anonymous!(HostState, LostReason, Failure, DeclineReason, IoError, SendError, Medium);
 
 impl<T: Anonymous> Anonymous for &T {}
 impl<T: Anonymous> Anonymous for &mut T {}
 
 /// A stall is not logged if less than this time has passed since the previous stall.
 const STALLS_APART: Duration = Duration::from_secs(60);
+
+const NO_FILTER: &str =
+    ", but no record will arrive until this subscriber has a `filter`; an empty prefix takes all topics";
 
 /// Logs an event. For the end of a connection, `carried` is what the connection carried.
 pub(in crate::state) fn log(logs: &mut Logs, watch: &Watch, event: &HostEvent, carried: Option<Carried>) {
@@ -57,7 +60,7 @@ pub(in crate::state) fn log(logs: &mut Logs, watch: &Watch, event: &HostEvent, c
 fn place(event: &HostEvent) -> Option<(About, Level)> {
     Some(match event {
         HostEvent::Subscribers(..) | HostEvent::Admitted(_) => (About::Connection, Level::Debug),
-        HostEvent::Ready(_)
+        HostEvent::Ready { .. }
         | HostEvent::StateChanged { .. }
         | HostEvent::PublisherReady { .. }
         | HostEvent::Disconnected { .. }
@@ -102,7 +105,7 @@ fn is_one_of_many(watch: &Watch, event: &HostEvent) -> bool {
 fn whom(event: &HostEvent) -> Option<Whom<'_>> {
     match event {
         HostEvent::Admitted(peer)
-        | HostEvent::Ready(peer)
+        | HostEvent::Ready { peer, .. }
         | HostEvent::StateChanged { peer, .. }
         | HostEvent::Missed { peer, .. }
         | HostEvent::Disconnected { peer, .. }
@@ -143,7 +146,9 @@ impl LogText<'_> {
     fn write(&self, put: &mut dyn FnMut(Line<'_>) -> fmt::Result) -> fmt::Result {
         match self.event {
             HostEvent::Admitted(peer) => put(anonymous!("{}: a peer is admitted", peer.topology())),
-            HostEvent::Ready(peer) => put(anonymous!("{}: a peer is ready", peer.topology())),
+            HostEvent::Ready { peer, medium } => {
+                put(anonymous!("{}: a peer is ready{}", peer.topology(), remark(*medium)))
+            }
             HostEvent::StateChanged { peer, state } => {
                 put(anonymous!("{}: the state of a peer's host: {}", peer.topology(), state))
             }
@@ -171,13 +176,10 @@ impl LogText<'_> {
             HostEvent::Session(SessionNews::Drained { channel, is_complete }) => {
                 put(anonymous!("sessions {}: {}", channel, drained(*is_complete)))
             }
-            HostEvent::PublisherReady { source, has_filter: false } => put(anonymous!(
-                "Fanout {}: a publisher is ready, but no record will arrive until this subscriber has a `filter`; \
-                 an empty prefix takes all topics",
-                source.channel
-            )),
-            HostEvent::PublisherReady { source, has_filter: true } => {
-                put(anonymous!("Fanout {}: a publisher is ready", source.channel))
+            HostEvent::PublisherReady { source, has_filter, medium } => {
+                let advice = if *has_filter { "" } else { NO_FILTER };
+                let remark = remark(*medium);
+                put(anonymous!("Fanout {}: a publisher is ready{}{}", source.channel, advice, remark))
             }
             HostEvent::PublisherLost { source, reason } => {
                 put(anonymous!("Fanout {}: a publisher is lost: {}", source.channel, reason))?;
@@ -211,6 +213,11 @@ impl LogText<'_> {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns the end of the line about a ready peer, which is empty unless the connection could use shared memory.
+fn remark(medium: Option<Medium>) -> impl Anonymous + fmt::Display {
+    Composed(move |put| medium.map_or(Ok(()), |medium| put(anonymous!("; {}", medium))))
 }
 
 fn drained(is_complete: bool) -> &'static str {

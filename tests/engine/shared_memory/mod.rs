@@ -1,6 +1,7 @@
 //! Connections whose bytes move through rings. With `TRANSPORT=rings`, the `ipc://` tests of all other subjects use them too.
 
 mod bad_peers;
+mod freshness;
 mod readiness;
 
 use wakeful::{
@@ -120,7 +121,7 @@ fn connections_beyond_the_bound_use_their_sockets() {
 fn a_subscriber_that_cannot_share_leaves_the_bound_to_one_that_can() {
     let (source, at) = publisher(sharing().shared_memory_bytes_max(MAPPED));
     let with_bound = |bytes| subscriber(sharing().shared_memory_bytes_max(bytes), at.clone());
-    // This one asks, and then declines the offer.
+    // This one asks, but has no room.
     let mut ends = vec![source, with_bound(1)];
     run(&mut ends, |ends| subscribers_with_rings(&ends[0]) == [false]);
     assert_eq!(mapped(&ends[0]), 0);
@@ -128,6 +129,16 @@ fn a_subscriber_that_cannot_share_leaves_the_bound_to_one_that_can() {
     run(&mut ends, |ends| subscribers_with_rings(&ends[0]).len() == 4);
     assert_eq!(subscribers_with_rings(&ends[0]), [false, false, false, true]);
     assert_eq!(ends[0].engine.snapshot().to_string().matches("shared memory").count(), 1);
+}
+
+#[test]
+fn a_crowd_without_room_takes_nothing_from_those_that_connect_with_it() {
+    let (source, at) = publisher(sharing().shared_memory_bytes_max(5 * MAPPED));
+    let bounds = [MAPPED - 1; 40].into_iter().chain([MAPPED; 5]);
+    let mut ends = vec![source];
+    ends.extend(bounds.map(|bytes| subscriber(sharing().shared_memory_bytes_max(bytes), at.clone())));
+    run(&mut ends, |ends| subscribers_with_rings(&ends[0]).len() == 45);
+    assert_eq!(ends[41..].iter().map(mapped).collect::<Vec<_>>(), [MAPPED; 5]);
 }
 
 #[test]

@@ -101,6 +101,9 @@ impl Publisher {
             return;
         }
 
+        if self.keeps_latest && links.all[link].has_rings() && links.all[link].is_full() {
+            self.note_full_ring(slot, shared.memory_budget.settings.ring_size());
+        }
         let held_by_tls = links.all[link].unsent().min(written);
         self.subscribers[slot as usize].written += held_by_tls;
         self.enqueue(shared, slot, written - held_by_tls, reveals_drops);

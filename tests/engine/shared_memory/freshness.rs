@@ -1,0 +1,104 @@
+//! Both ends have `keep_latest` and a strict budget, as on a robot.
+
+use std::time::Duration;
+
+use wakeful::{Event, Publisher, Subscriber, host_fn};
+use wakeful_testkit::{Node, any_path, channel, clock, ms, settle, spend, until};
+
+use super::sharing;
+
+struct Feed {
+    source: Node,
+    sink: Node,
+    /// The number of the newest sample.
+    newest: u32,
+}
+
+impl Feed {
+    fn new(ring_bytes: u32) -> Self {
+        let builder = sharing().strict_budget(true).shared_memory_bytes_max(1 << 30).ring_bytes(ring_bytes);
+        let [mut source, mut sink] = [(); 2].map(|()| Node::at_present(builder.clone().build().unwrap()));
+        let at = source
+            .engine
+            .bind_publisher(Publisher::new(channel(), any_path()).numbered().keep_latest())
+            .unwrap();
+        let subscriber = Subscriber::new(channel()).numbered().keep_latest().filter(b"");
+        sink.engine.subscribe(subscriber.publisher((&at).try_into().unwrap())).unwrap();
+        until(&mut [&mut source, &mut sink], "the publisher", |nodes| {
+            spend(ms(5));
+            nodes[0].now = clock::now();
+            !nodes[1].events().is_empty()
+        });
+        settle(&mut [&mut source, &mut sink]);
+        Self { source, sink, newest: 0 }
+    }
+
+    /// Publishes samples, each with one record for each topic.
+    fn publish(&mut self, samples: u32, topics: u8, payload: &[u8]) {
+        for _ in 0..samples {
+            self.newest += 1;
+            let mut outbox = self.source.engine.outbox();
+            for topic in 0..topics {
+                outbox.publish(&channel(), &[topic], &[&self.newest.to_be_bytes(), payload]).unwrap();
+            }
+            drop(outbox);
+            self.source.engine.turn_for(ms(30), &mut self.source.inbox).polled().unwrap();
+        }
+    }
+
+    /// Runs one cycle of the subscriber. Returns by how many samples each delivered record was behind.
+    fn cycle(&mut self, budget: Duration) -> Vec<u32> {
+        let mut lags = Vec::new();
+        let mut host = host_fn(|event, _| {
+            if let Event::Published { parts, .. } = event {
+                lags.push(self.newest - u32::from_be_bytes(parts[0].try_into().unwrap()));
+            }
+        });
+        for _ in 0..2 {
+            self.sink.engine.turn_for(budget, &mut host).polled().unwrap();
+        }
+        lags
+    }
+
+    /// Lets 10 ms pass with this many poses on each of ten topics, and runs a cycle of the controller.
+    fn control_cycle(&mut self, poses: u32) -> Vec<u32> {
+        self.publish(poses, 10, &[0; 60]);
+        spend(ms(10));
+        self.cycle(Duration::from_micros(400))
+    }
+}
+
+#[test]
+fn a_control_loop_that_has_missed_five_seconds_gets_only_fresh_poses() {
+    for ring_bytes in [4 << 20, 64 << 20] {
+        let mut feed = Feed::new(ring_bytes);
+        for absence in 0..2 {
+            feed.publish(5_000, 10, &[0; 60]);
+            spend(ms(5_000));
+            let lags: Vec<_> = (0..250).flat_map(|_| feed.control_cycle(10)).collect();
+            assert!(lags.len() >= 100, "{} poses after absence {absence}", lags.len());
+            assert!(lags.iter().max() <= Some(&20), "{:?} ms old after absence {absence}", lags.iter().max());
+        }
+    }
+}
+
+#[test]
+fn a_control_loop_that_cannot_keep_up_still_gets_poses_every_few_cycles() {
+    let mut feed = Feed::new(64 << 20);
+    let cycles: Vec<_> = (0..60).map(|_| feed.control_cycle(100)).collect();
+    assert!(cycles.concat().last() > Some(&1_000), "the subscriber has kept up");
+    assert!(cycles.windows(4).all(|four| !four.concat().is_empty()), "{cycles:?}");
+}
+
+#[test]
+fn the_advised_ring_gives_a_reader_the_newest_frame_without_a_turn_of_the_camera() {
+    for (ring_bytes, frame_bytes, every) in [(64 << 20, 1920 * 1080 * 3, 1), (32 << 20, 1280 * 720 * 3, 3)] {
+        let mut feed = Feed::new(ring_bytes);
+        let frame = vec![7; frame_bytes];
+        for _ in 0..12 {
+            feed.publish(every, 1, &frame);
+            spend(ms(34) * every);
+            assert_eq!(feed.cycle(ms(10)), [0]);
+        }
+    }
+}
