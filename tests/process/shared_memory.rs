@@ -107,8 +107,9 @@ fn a_killed_peer_is_lost_at_once_although_the_poller_reports_no_hang_up() {
 #[track_caller]
 fn assert_reports(of_listener: &str, of_dialler: &str) {
     let lines = texts("wakeful::connection");
-    let ends_of =
-        |start: &str| Vec::from_iter(lines.iter().filter_map(|(_, line)| Some(line.split_once(start)?.1)));
+    let ends_of = |start: &str| {
+        lines.iter().filter_map(|(_, line)| Some(line.split_once(start)?.1)).collect::<Vec<_>>()
+    };
     // The dialler is ready first.
     let said =
         ["a peer is ready; ", "a publisher is ready; ", "a subscriber is connected; "].map(ends_of).concat();
