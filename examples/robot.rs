@@ -10,8 +10,9 @@
 //! The camera publishes 1080p RGB at 30 Hz. The detector needs 100 ms for a frame, so it skips to the newest. The
 //! controller runs at 100 Hz, and gives the engine under a millisecond of each cycle.
 //!
-//! Without arguments, the program starts all four for three seconds. You can also start and restart them by hand, in any
-//! order. A viewer on another machine shows true ages only if the clocks are synchronised.
+//! Without arguments, the program starts all four for three seconds. You can also start them by hand, in any order. A
+//! reader ends when its feed stops gracefully, and waits for a feed that was killed.
+//! A viewer on another machine shows true ages only if the clocks are synchronised.
 //!
 //! ```sh
 //! robot camera ipc:///tmp/frames tcp://127.0.0.1:5556
@@ -22,10 +23,13 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a host has its own clock")]
 
 use std::error::Error;
-use std::process::{self, Command};
+use std::process::{self, Command, ExitCode};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime};
 use std::{env, thread};
 
+use signal_hook::consts::{SIGINT, SIGTERM};
 use wakeful::{
     ChannelName, Engine, EngineBuilder, Event, Host, LostReason, Outbox, Publisher, Registration, Subscriber,
     Transport, host_fn,
@@ -40,9 +44,25 @@ const CYCLE_TIME: Duration = Duration::from_millis(10);
 /// The engine's time before and after the work of a control cycle.
 const CYCLE_BUDGET: Duration = Duration::from_micros(400);
 
-fn main() -> Outcome {
+static IS_INTERRUPTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+
+fn is_running() -> bool {
+    !IS_INTERRUPTED.load(Ordering::Relaxed)
+}
+
+fn main() -> ExitCode {
     // Shows the engine's advice and its failures to connect. `RUST_LOG=info` also shows who uses shared memory.
     env_logger::init_from_env(env_logger::Env::new().default_filter_or("warn"));
+    run_role()
+        .inspect_err(|error| eprintln!("error: {error}"))
+        .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn run_role() -> Outcome {
+    // After Ctrl-C, each role leaves its loop and stops its engine, which removes its socket file.
+    for signal in [SIGINT, SIGTERM] {
+        signal_hook::flag::register(signal, Arc::clone(&IS_INTERRUPTED))?;
+    }
     let arguments: Vec<String> = env::args().skip(1).collect();
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [] => run_all(),
@@ -85,14 +105,14 @@ fn camera(local: &str, remote: &str) -> Outcome<Engine> {
 fn film(engine: &mut Engine, frames: u64) -> Outcome {
     let channel = ChannelName::new("frames")?;
     let pixels = vec![128; FRAME_BYTES];
-    for number in 1..=frames {
+    for number in (1..=frames).take_while(|_| is_running()) {
         let next_frame = Instant::now() + FRAME_TIME;
         let stamp = Stamp { number, taken_micros: wall_clock_micros() };
         engine.publish(&channel, b"front", &[&stamp.encode(), &pixels])?;
         // Frames move only during turns, so the engine gets all the time until the next one.
         while let Some(rest) = next_frame.checked_duration_since(Instant::now()) {
             engine.wait(Some(rest))?;
-            engine.turn(&mut host_fn(|_, _| {})).polled()?;
+            engine.turn_for(FRAME_TIME, &mut host_fn(|_, _| {})).polled()?;
         }
     }
     drain(engine)
@@ -103,7 +123,7 @@ fn detect(frames: &str, objects: &str) -> Outcome {
     let mut engine = subscribe("frames", frames)?;
     engine.bind_publisher(publisher("objects", objects)?)?;
     let mut reader = Reader::default();
-    while !reader.has_feed_ended {
+    while is_running() && !reader.has_feed_ended {
         engine.wait(None)?;
         engine.turn_for(FRAME_TIME, &mut reader).polled()?;
         if let Some(stamp) = reader.newest.take() {
@@ -119,7 +139,7 @@ fn detect(frames: &str, objects: &str) -> Outcome {
 fn control(objects: &str) -> Outcome {
     let mut engine = subscribe("objects", objects)?;
     let mut reader = Reader::default();
-    while !reader.has_feed_ended {
+    while is_running() && !reader.has_feed_ended {
         let next_cycle = Instant::now() + CYCLE_TIME;
         engine.turn_for(CYCLE_BUDGET, &mut reader).polled()?;
         if let Some(stamp) = reader.newest.take() {
@@ -134,9 +154,9 @@ fn control(objects: &str) -> Outcome {
 fn view(frames: &str) -> Outcome {
     let mut engine = subscribe("frames", frames)?;
     let mut reader = Reader::default();
-    while !reader.has_feed_ended {
+    while is_running() && !reader.has_feed_ended {
         engine.wait(None)?;
-        engine.turn(&mut reader).polled()?;
+        engine.turn_for(FRAME_TIME, &mut reader).polled()?;
         if let Some(stamp) = reader.newest.take() {
             stamp.print("viewer");
         }

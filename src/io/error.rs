@@ -16,8 +16,10 @@ pub enum IoError {
     /// No interface of this machine has that address.
     #[error("this machine has no such address")]
     AddressUnavailable,
-    /// This process may not use the port or the path.
-    #[error("this process has no permission to use the port or path")]
+    /// This process may not use the port or the path. If another user's socket file is left there, remove it.
+    #[error(
+        "this process has no permission to use the port or path; if another user has left a socket file there, remove it"
+    )]
     PermissionDenied,
     /// A directory of the `ipc://` path does not exist.
     #[error("no such directory in the ipc path")]

@@ -167,20 +167,21 @@ fn a_ring_that_keeps_frames_from_their_reader_brings_one_hint_with_a_size_that_d
     const FULL_HD: usize = 1920 * 1080 * 3;
     const HD: usize = 1280 * 720 * 3;
     read(LevelFilter::Warn);
-    for (ring_bytes, record_bytes, records_per_look, hint) in [
-        (4 << 20, FULL_HD, 2, Some("set `ring_bytes` to 67108864")),
-        (4 << 20, HD, 3, Some("set `ring_bytes` to 33554432")),
-        (32 << 20, HD, 3, None),
+    for (ring_bytes, record_bytes, topics, records_per_look, hint) in [
+        (4 << 20, FULL_HD, 1, 2, Some("set `ring_bytes` to 67108864")),
+        (4 << 20, HD, 1, 3, Some("set `ring_bytes` to 33554432")),
+        (32 << 20, HD, 1, 3, None),
+        (4 << 20, 640 * 480 * 3, 6, 18, Some("set `ring_bytes` to 67108864")),
         // Each frame streams through before the next.
-        (4 << 20, FULL_HD, 1, None),
+        (4 << 20, FULL_HD, 1, 1, None),
         // The subscriber has stalled, which no size would mend.
-        (64 << 10, 64, 2_000, None),
+        (64 << 10, 64, 10, 2_000, None),
     ] {
         let mut nodes = connected(ample().ring_bytes(ring_bytes), ample());
         let record = vec![7; record_bytes];
         for _ in 0..3 {
-            for _ in 0..records_per_look {
-                nodes[0].engine.publish(&ticks(), b"t", &[&record]).unwrap();
+            for topic in (0..topics).cycle().take(records_per_look) {
+                nodes[0].engine.publish(&ticks(), &[b't', topic], &[&record]).unwrap();
                 let _ = nodes[0].turn();
             }
             settle(&mut nodes.each_mut());

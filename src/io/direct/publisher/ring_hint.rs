@@ -3,44 +3,52 @@
 //! A subscriber can skip to the newest message only if that is in its ring. If the ring holds just one or two camera
 //! frames, the newest waits at the publisher, and the subscriber gets older ones although it reads all that has arrived.
 
-use super::Publisher;
+use super::{Publisher, Subscriber};
 use crate::config::SharedMemory;
 use crate::io::memory_budget::connection_bytes;
 use crate::logs::anonymous;
 use crate::wire::zmtp;
 
-/// How many messages a ring should hold. With fewer, the advice would not serve a reader that takes every fifth frame and
-/// is sometimes late. With more, a subscriber that has merely stalled would more often cause the hint.
-const MESSAGES_PER_RING: usize = 8;
+/// How many messages of each topic a ring should hold. With fewer, the advice would not serve a reader that takes every
+/// fifth frame and is sometimes late. With more, a subscriber that has merely stalled would more often cause the hint.
+const MESSAGES_PER_TOPIC: usize = 8;
+/// The most topics whose sizes are added up. With more, publishing to a stalled subscriber of many topics would get slower.
+const TOPICS_MAX: usize = 64;
 
 impl Publisher {
-    /// Notes that a subscriber's ring is full. Gives the hint if a staged message is large for that ring, and the previous
-    /// message of its topic has not left yet. A message that streams through before the next one does no harm.
+    /// Notes that a subscriber's ring is full, before its staged messages are queued.
+    ///
+    /// A message that streams through before the next of its topic does no harm. So the hint waits until the topic at the
+    /// head of the queue comes again. The queue then has one message of each topic that was published in between.
     #[cold]
     pub(super) fn note_full_ring(&self, slot: u32, ring_size: usize) {
-        let subscriber = &self.subscribers[slot as usize];
-        let Some(latest) = &subscriber.latest else { return };
-        for index in subscriber.staged.iter().cloned().flatten() {
-            let message = self.staging.message_bytes(index);
-            let advised = message
-                .len()
-                .saturating_mul(MESSAGES_PER_RING)
-                .min(SharedMemory::RING_BYTES_MAX)
-                .next_power_of_two();
-            if advised > ring_size
-                && latest.position_of(zmtp::head_of(message), subscriber.queue.len()).is_some()
-            {
-                self.ring_hint.give(anonymous!(
-                    "Fanout {}: a subscriber gets old records, because its ring of {} bytes is too small for records of \
-                     {} bytes; set `ring_bytes` to {} here, and allow {} for each connection in \
-                     `shared_memory_bytes_max` at both ends",
-                    self.channel,
-                    ring_size,
-                    message.len(),
-                    advised,
-                    connection_bytes(advised)
-                ));
-            }
+        let Subscriber { latest: Some(latest), queue, staged, .. } = &self.subscribers[slot as usize] else {
+            return;
+        };
+        let Some(oldest_topic) = queue.front().map(|message| zmtp::head_of(self.store.get(*message))) else {
+            return;
+        };
+        let mut topics =
+            staged.iter().cloned().flatten().map(|index| zmtp::head_of(self.staging.message_bytes(index)));
+        if !topics.any(|topic| topic == oldest_topic)
+            || latest.position_of(oldest_topic, queue.len()) != Some(0)
+        {
+            return;
+        }
+        let bytes: usize = queue.iter().take(TOPICS_MAX).map(|message| self.store.get(*message).len()).sum();
+        let advised =
+            bytes.saturating_mul(MESSAGES_PER_TOPIC).min(SharedMemory::RING_BYTES_MAX).next_power_of_two();
+        if advised > ring_size {
+            self.ring_hint.give(anonymous!(
+                "Fanout {}: a subscriber may get old records, because its ring of {} bytes is full, and one record of each \
+                 topic takes {}; set `ring_bytes` to {} here, and allow {} MiB for each connection in \
+                 `shared_memory_bytes_max` at both ends",
+                self.channel,
+                ring_size,
+                bytes,
+                advised,
+                connection_bytes(advised).div_ceil(1 << 20)
+            ));
         }
     }
 }
