@@ -33,3 +33,7 @@ pub(super) fn listen(_: &str) -> io::Result<UnixListener> {
 pub(super) fn connect(_: &str) -> io::Result<UnixStream> {
     Err(ErrorKind::Unsupported.into())
 }
+
+pub(super) fn reports_hang_ups() -> io::Result<bool> {
+    Err(ErrorKind::Unsupported.into())
+}

@@ -6,9 +6,12 @@
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt};
 use std::os::unix::net::{SocketAddr as UnixAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{env, fs, io, process};
 
+use mio::event::Event;
 pub(super) use mio::net::{UnixListener, UnixStream};
+use mio::{Events, Interest, Poll, Token};
 
 use super::error::IoError;
 use super::socket::SocketEvent;
@@ -145,6 +148,17 @@ pub(super) fn listen(path: &str) -> io::Result<UnixListener> {
 
 pub(super) fn connect(path: &str) -> io::Result<UnixStream> {
     UnixStream::connect_addr(&unix_address(path)?)
+}
+
+/// Tries whether the poller reports the end of a Unix socket as such. Older versions of gVisor report it only as input.
+pub(super) fn reports_hang_ups() -> io::Result<bool> {
+    let (mut socket, peer) = UnixStream::pair()?;
+    let mut poll = Poll::new()?;
+    poll.registry().register(&mut socket, Token(0), Interest::READABLE)?;
+    drop(peer);
+    let mut events = Events::with_capacity(1);
+    poll.poll(&mut events, Some(Duration::ZERO))?;
+    Ok(events.iter().any(Event::is_read_closed))
 }
 
 fn unix_address(path: &str) -> io::Result<UnixAddr> {

@@ -16,10 +16,10 @@ use super::{Family, NO_SIGNAL, Socket, Stream};
 use crate::config::SharedMemory;
 use crate::io::medium::{Fallback, Medium};
 use crate::io::memory_budget::{MemoryBudget, Reservation};
-use crate::io::platform;
 use crate::io::retries::WriteRetries;
 use crate::io::rings::{Corrupt, Rings};
 use crate::io::system::{Attachment, HEADER_BYTES, SealedFile};
+use crate::io::{ipc, platform};
 
 /// The most doorbells that one read takes from the socket. A correct peer has sent two at most.
 const DOORBELLS_MAX: usize = 64;
@@ -42,12 +42,20 @@ pub(super) struct Mapped {
     /// Whether the peer has shut down its writing. The input ends when the ring is empty.
     has_input_ended: bool,
     has_hung_up: bool,
+    /// Whether this system's poller can tell the end of the socket from a doorbell.
+    reports_hang_ups: bool,
     _reservation: Reservation,
 }
 
 impl Mapped {
     fn new(rings: Rings, reservation: Reservation) -> Self {
-        Self { rings, has_input_ended: false, has_hung_up: false, _reservation: reservation }
+        Self {
+            rings,
+            has_input_ended: false,
+            has_hung_up: false,
+            reports_hang_ups: ipc::reports_hang_ups().unwrap_or(false),
+            _reservation: reservation,
+        }
     }
 
     fn accept(file: &SealedFile, budget: &MemoryBudget) -> Result<Box<Self>, Fallback> {
@@ -76,11 +84,15 @@ impl Family {
 
     /// Discards the doorbells that have arrived. Returns whether the socket's input has ended.
     ///
-    /// Older versions of gVisor report a hang-up only as input. The end can lie behind doorbells, so it takes a second read.
-    fn take_doorbells(&mut self) -> bool {
+    /// The end can lie behind doorbells. So unless the poller `reports_hang_ups`, finding it takes a second read.
+    fn take_doorbells(&mut self, reports_hang_ups: bool) -> bool {
         let Self::Unix(socket) = self else { return false };
         let mut doorbells = [0; DOORBELLS_MAX];
-        match socket.read(&mut doorbells).and_then(|_| socket.read(&mut doorbells)) {
+        let mut read = socket.read(&mut doorbells);
+        if read.is_ok() && !reports_hang_ups {
+            read = socket.read(&mut doorbells);
+        }
+        match read {
             Ok(bytes) => bytes == 0,
             Err(error) => error.kind() == ErrorKind::ConnectionReset,
         }
@@ -206,7 +218,7 @@ impl Socket {
             self.settle_offer();
         }
         let Sharing::On(mapped) = &mut self.sharing else { return false };
-        let has_read_end = self.family.take_doorbells();
+        let has_read_end = self.family.take_doorbells(mapped.reports_hang_ups);
         mapped.has_input_ended |= has_read_end || event.is_read_closed() || event.is_error();
         mapped.has_hung_up |= event.is_write_closed();
         // The socket's own error does not tell, because an unread doorbell causes that too.

@@ -27,6 +27,11 @@ impl UnixListener {
 
 impl UnixStream {
     /// Fails.
+    pub fn pair() -> Result<(Self, Self)> {
+        Err(ErrorKind::Unsupported.into())
+    }
+
+    /// Fails.
     pub fn connect_addr(_: &SocketAddr) -> Result<Self> {
         Err(ErrorKind::Unsupported.into())
     }
