@@ -118,7 +118,8 @@ impl Publisher {
     }
 
     /// Listens at a further endpoint, for example at a TCP port for other machines beside an `ipc://` path. You can call
-    /// this several times. If any endpoint cannot be bound, the registration fails and keeps none of them.
+    /// this several times. If any endpoint cannot be bound, the registration fails and gives up all of them. libzmq
+    /// does that in the background, so its TCP ports can stay in use for a moment.
     ///
     /// All endpoints share the publisher's sequence numbers, retained records, limits, credentials and drain. TLS also
     /// covers all of them, and so rules out [shared memory](crate::EngineBuilder::shared_memory_bytes_max).
@@ -456,7 +457,7 @@ macro_rules! queues {
             /// never skipped.
             ///
             /// A subscriber reads all that has arrived before it delivers. If it cannot keep up with its input, it
-            /// delivers every 20 ms. It counts replaced records in
+            /// delivers every 20 ms, except [after a stall](crate::manual::fanout#only-the-newest-record). It counts replaced records in
             /// [`Counters::published_skipped`](crate::Counters::published_skipped). A publisher's last records are
             /// delivered before `PublisherLost`, unless a protocol error or this host ended the connection. If your
             /// host has a queue of its own, check

@@ -163,6 +163,26 @@ fn a_refusal_by_the_system_warns_once_and_is_named_for_each_peer() {
 }
 
 #[test]
+fn a_dialler_without_a_free_file_descriptor_for_the_memory_warns_and_uses_its_socket() {
+    child::alone(|| {
+        read(LevelFilter::Warn);
+        let mut server = sleeper(ample());
+        let at = server.serve(Server::new(channel(), rid("server"), any_path()));
+        let mut client = sleeper(ample()).dialling("client", &at);
+        while server.engine.snapshot().shared_memory_bytes == 0 {
+            assert_eq!(client.ready_peers(), 0, "no offer was made");
+            let _ = (client.turn(), server.turn());
+        }
+        child::limit(3);
+        let _ = client.turn();
+        child::limit(256);
+        until_ready(&mut [&mut server, &mut client], 1);
+        assert_eq!(server.engine.snapshot().shared_memory_bytes, 0);
+        assert_one_hint("the system has refused");
+    });
+}
+
+#[test]
 fn a_ring_that_keeps_frames_from_their_reader_brings_one_hint_with_a_size_that_does_not() {
     const FULL_HD: usize = 1920 * 1080 * 3;
     const HD: usize = 1280 * 720 * 3;

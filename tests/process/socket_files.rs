@@ -16,7 +16,7 @@ use wakeful::{
 use wakeful_testkit::fanout::ticks;
 use wakeful_testkit::mesh::plain;
 use wakeful_testkit::{
-    Node, any, channel, in_real_time, pass_all, rid, s, settle, transport, until, until_ready,
+    Node, any, any_path, channel, in_real_time, pass_all, rid, s, settle, transport, until, until_ready,
 };
 
 use crate::child;
@@ -199,6 +199,7 @@ fn a_parent_binds_again_while_a_child_has_a_copy_of_its_listener() {
             (Transport::Direct, server, path()),
             (Transport::Direct, server, any()),
             (Transport::Direct, publisher, any()),
+            (Transport::Direct, server, any_path()),
         ] {
             transport::pin(transport);
             let mut node = Node::new();
@@ -210,7 +211,13 @@ fn a_parent_binds_again_while_a_child_has_a_copy_of_its_listener() {
                 process::exit(0);
             }
             drop(node);
-            assert_eq!(listen(&mut Node::new(), bound.clone()), bound);
+            if bound.as_str().contains('@') {
+                // The name stays in use, but no dialler waits there in vain.
+                let mut client = Node::client("client", &(&bound).try_into().unwrap());
+                assert_eq!(first_failure(&mut client, &mut Node::new()), "unreachable");
+            } else {
+                assert_eq!(listen(&mut Node::new(), bound.clone()), bound);
+            }
         }
     });
 }

@@ -314,8 +314,7 @@ pub(crate) fn begin_latest(core: &mut Core, index: ConnectionIx, socket: SocketI
     };
     let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
     if let Some(latest) = latest {
-        latest.follow(core.receiving.catch_up, core.rotation.now(), is_full);
-        latest.measure_backlog(|| core.io.unread(socket));
+        latest.follow(core.receiving.catch_up, core.rotation.now(), is_full, || core.io.unread(socket));
         latest.shrink(core.watch.moment().now);
     }
 }

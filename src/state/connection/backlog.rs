@@ -1,43 +1,41 @@
-//! How far a `keep_latest` subscriber reads before it delivers, if it does not find its socket empty.
+//! The input that a `keep_latest` subscriber finds after an absence of its host.
 //!
-//! A ring or a Unix socket can hold seconds of records, and a small turn budget needs many turns to read them. Delivering meanwhile would
-//! give the host old records although newer ones have arrived. So the subscriber first reads up to a *watermark*, the end
-//! of what has arrived. More arrives during such a round, so it sets another watermark, for as long as each round at least
-//! halves the backlog. All rounds together thus read less than twice the first backlog.
+//! A ring or a Unix socket can hold seconds of records, and a small turn budget needs many turns to read them. Delivering
+//! meanwhile would give the host old records although newer ones have arrived. But a subscriber that cannot keep up must
+//! deliver, or its host would get nothing.
 //!
-//! For example, a subscriber that reads ten times as fast as its publisher writes takes rounds of 4 MB, 400 KB and 40 KB,
-//! and then finds its socket empty. One that cannot keep up leaves its round as soon as half as much again has arrived, and
-//! begins no other until its socket was empty.
+//! A *watermark*, the stream position at which the backlog ended, tells the two apart. Delivery waits while the subscriber
+//! has read at least twice as many bytes as have arrived behind the watermark. That needs no timer: by the time it has read
+//! twice the backlog, either its socket is empty or the condition has failed.
 //!
-//! The watermarks of `rotation` do not serve here, because they do not tell how many bytes lie before them.
+//! Reading only up to the watermark would not do. The records there are as old as the reading has taken, and older still
+//! if the ring was full.
 
 use std::ops::Range;
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Backlog {
-    /// There was no round since the socket was last empty.
-    #[default]
-    Unmeasured,
-    /// A round of `bytes` is under way, which ends at the stream position `watermark`.
-    Round { watermark: u64, bytes: u64 },
-    /// A round could not halve the backlog, so further ones would only keep records from the host.
-    Persistent,
+/// How many bytes must be read for each one that arrives. With less, the host of a subscriber that barely gains would get
+/// nothing for longer than it was away. With more, it would get old records where a short wait brings fresh ones.
+const READ_PER_ARRIVED: u64 = 2;
+
+#[derive(Debug)]
+pub(super) struct Backlog {
+    /// The stream positions of the backlog. Its end is the watermark.
+    found: Range<u64>,
+    /// Whether the subscriber was fast enough at the last review.
+    pub(super) is_shrinking: bool,
 }
 
 impl Backlog {
-    /// Notes the stream positions of the input that has arrived and is still unread.
-    pub(crate) fn note(&mut self, unread: Range<u64>) {
-        let behind = |position: u64| unread.end.saturating_sub(position.max(unread.start));
-        *self = match *self {
-            Self::Persistent => return,
-            Self::Round { watermark, bytes } if 2 * behind(watermark) >= bytes => Self::Persistent,
-            Self::Round { watermark, .. } if unread.start < watermark => return,
-            Self::Round { .. } | Self::Unmeasured => Self::Round { watermark: unread.end, bytes: behind(0) },
-        };
+    pub(super) fn of(unread: Range<u64>) -> Self {
+        Self { found: unread, is_shrinking: false }
     }
 
-    pub(crate) fn delays_delivery(self) -> bool {
-        matches!(self, Self::Round { .. })
+    /// Compares the backlog with the input that is `unread` now. Returns `None` once it can no longer delay a delivery.
+    pub(super) fn review(self, unread: Range<u64>) -> Option<Self> {
+        let read = unread.start.saturating_sub(self.found.start);
+        let arrived = unread.end.saturating_sub(self.found.end);
+        let is_shrinking = read > 0 && read >= READ_PER_ARRIVED * arrived;
+        (arrived < self.found.end - self.found.start).then_some(Self { is_shrinking, ..self })
     }
 }
 
@@ -46,20 +44,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fast_reader_gets_to_the_end_and_a_slow_one_gives_up_within_its_first_round() {
+    fn a_fast_reader_waits_for_the_end_of_its_input_and_a_slow_one_never_waits() {
         for percent in 0..300 {
-            let arrived = |read: u64| 1_000 + read * percent / 100;
-            let mut backlog = Backlog::default();
-            let mut positions = 0..2_000;
-            let read = positions.find(|&read| {
-                backlog.note(read..arrived(read));
-                !backlog.delays_delivery()
-            });
-            let read = read.expect("the rounds end within twice the backlog");
-            if percent >= 50 {
-                assert_eq!(read, 50_000_u64.div_ceil(percent), "{percent}");
-            } else if percent < 40 {
-                assert!(arrived(read).saturating_sub(read) <= 10, "{percent}");
+            let end_after = |read: u64| 10_000 + read * percent / 100;
+            for read in (100..50_000).step_by(100).take_while(|&read| read < end_after(read)) {
+                let backlog = Backlog::of(0..10_000).review(read..end_after(read));
+                assert_eq!(backlog.is_some_and(|it| it.is_shrinking), percent <= 50, "{percent} % at {read}");
             }
         }
     }

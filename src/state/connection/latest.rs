@@ -61,7 +61,8 @@ pub(crate) struct Latest {
     read_since: Option<ClockTime>,
     /// Since when records are delivered although the socket has more. That takes no longer than the reading.
     flushing_since: Option<ClockTime>,
-    backlog: Backlog,
+    /// What the last absence has left, until the socket is empty.
+    backlog: Option<Backlog>,
     /// The last catch-up that it has seen, and whether it still takes part in that.
     catch_up: CatchUp,
     is_behind: bool,
@@ -78,7 +79,7 @@ impl Latest {
             topics_max: topics_max as usize,
             read_since: None,
             flushing_since: None,
-            backlog: Backlog::Unmeasured,
+            backlog: None,
             catch_up: CatchUp::NONE,
             is_behind: false,
             caught_up_at: RealTime::START,
@@ -99,10 +100,21 @@ impl Latest {
         self.delivered >= position
     }
 
-    /// Takes part in a new catch-up if the socket `is_full`, and leaves one that is over. No record waits through two catch-ups.
-    pub(crate) fn follow(&mut self, catch_up: CatchUp, now: RealTime, is_full: impl FnOnce() -> bool) {
+    /// Takes part in a new catch-up if the socket `is_full`, and leaves one that is over. No record waits through two catch-ups,
+    /// unless its backlog is shrinking. `unread` returns the stream positions of the input, and may take a system call.
+    pub(crate) fn follow(
+        &mut self,
+        catch_up: CatchUp,
+        now: RealTime,
+        is_full: impl FnOnce() -> bool,
+        unread: impl Fn() -> Option<Range<u64>>,
+    ) {
+        self.backlog = self.backlog.take().and_then(|backlog| backlog.review(unread()?));
         if std::mem::replace(&mut self.catch_up, catch_up) != catch_up {
             self.is_behind = self.read_since.is_none() && is_full();
+            if !self.is_backlog_shrinking() {
+                self.backlog = unread().map(Backlog::of);
+            }
         }
         self.is_behind &= now < catch_up.until;
     }
@@ -118,25 +130,19 @@ impl Latest {
     /// Returns whether the records must go to the host before more is read.
     pub(crate) fn must_flush(&mut self, now: ClockTime) -> bool {
         let is_over = |since: ClockTime| now.since(since) >= READING_MAX;
-        let has_read_enough = self.read_since.is_some_and(is_over) && !self.backlog.delays_delivery();
+        let has_read_enough = self.read_since.is_some_and(is_over) && !self.is_backlog_shrinking();
         self.flushing_since =
             self.flushing_since.filter(|since| !is_over(*since)).or(has_read_enough.then_some(now));
         self.flushing_since.is_some() && !self.is_behind || self.waiting.len() > self.topics_max
     }
 
-    /// Measures the backlog, if an earlier share has not finished its reading. `unread` may take a system call.
-    pub(crate) fn measure_backlog(&mut self, unread: impl FnOnce() -> Option<Range<u64>>) {
-        if self.read_since.is_some() && self.backlog != Backlog::Persistent {
-            match unread() {
-                Some(unread) => self.backlog.note(unread),
-                None => self.forget_backlog(),
-            }
-        }
+    fn is_backlog_shrinking(&self) -> bool {
+        self.backlog.as_ref().is_some_and(|backlog| backlog.is_shrinking)
     }
 
     /// Notes that the socket was found empty, or that another socket takes its place.
     pub(crate) fn forget_backlog(&mut self) {
-        self.backlog = Backlog::Unmeasured;
+        self.backlog = None;
     }
 
     /// Takes the record that was just `read`, which is the last of `records` in its frame. Returns how many records that skips.

@@ -1,7 +1,7 @@
 //! A physical connection: our end of it, its phase, and the records that wait for a slot. A connection is
 //! never reused after its end. This module knows no socket and no other connection.
 
-pub(crate) mod backlog;
+mod backlog;
 pub(crate) mod ending;
 pub(crate) mod latest;
 pub(crate) mod loopback;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wakeful::{Event, Publisher, Subscriber, host_fn};
+use wakeful::{EngineBuilder, Event, Publisher, Subscriber, host_fn};
 use wakeful_testkit::{Node, any_path, channel, clock, ms, settle, spend, until};
 
 use super::sharing;
@@ -16,7 +16,11 @@ struct Feed {
 
 impl Feed {
     fn new(ring_bytes: u32) -> Self {
-        let builder = sharing().strict_budget(true).shared_memory_bytes_max(1 << 30).ring_bytes(ring_bytes);
+        Self::of(sharing().shared_memory_bytes_max(1 << 30).ring_bytes(ring_bytes))
+    }
+
+    fn of(builder: EngineBuilder) -> Self {
+        let builder = builder.strict_budget(true);
         let [mut source, mut sink] = [(); 2].map(|()| Node::at_present(builder.clone().build().unwrap()));
         let at = source
             .engine
@@ -70,8 +74,8 @@ impl Feed {
 
 #[test]
 fn a_control_loop_that_has_missed_five_seconds_gets_only_fresh_poses() {
-    for ring_bytes in [4 << 20, 64 << 20] {
-        let mut feed = Feed::new(ring_bytes);
+    for ring_bytes in [Some(4 << 20), Some(64 << 20), None] {
+        let mut feed = ring_bytes.map_or_else(|| Feed::of(sharing().shared_memory_bytes_max(0)), Feed::new);
         for absence in 0..2 {
             feed.publish(5_000, 10, &[0; 60]);
             spend(ms(5_000));
@@ -88,6 +92,31 @@ fn a_control_loop_that_cannot_keep_up_still_gets_poses_every_few_cycles() {
     let cycles: Vec<_> = (0..60).map(|_| feed.control_cycle(100)).collect();
     assert!(cycles.concat().last() > Some(&1_000), "the subscriber has kept up");
     assert!(cycles.windows(4).all(|four| !four.concat().is_empty()), "{cycles:?}");
+    feed.publish(5_000, 10, &[0; 60]);
+    spend(ms(500));
+    let cycles: Vec<_> = (0..30).map(|_| feed.control_cycle(100)).collect();
+    assert!(cycles.windows(12).all(|some| !some.concat().is_empty()), "{cycles:?}");
+}
+
+#[test]
+fn a_stall_in_the_middle_of_reading_leaves_at_most_one_old_pose_of_each_topic() {
+    let mut feed = Feed::new(64 << 20);
+    feed.publish(150, 10, &[0; 60]);
+    spend(ms(150));
+    assert_eq!(feed.control_cycle(10), [0; 0]);
+    feed.publish(2_000, 10, &[0; 60]);
+    spend(ms(2_000));
+    let (old, fresh): (Vec<_>, Vec<_>) =
+        (0..120).flat_map(|_| feed.control_cycle(10)).partition(|lag| *lag > 20);
+    assert!(old.len() <= 10 && fresh.len() >= 100, "{old:?} and {} fresh poses", fresh.len());
+}
+
+#[test]
+fn without_a_stall_no_record_waits_for_the_end_of_a_later_burst() {
+    let mut feed = Feed::new(64 << 20);
+    feed.control_cycle(1);
+    feed.publish(1_000, 10, &[0; 60]);
+    assert_eq!((0..3).flat_map(|_| feed.control_cycle(0)).count(), 10);
 }
 
 #[test]

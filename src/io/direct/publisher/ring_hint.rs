@@ -41,8 +41,8 @@ impl Publisher {
         if advised > ring_size {
             self.ring_hint.give(anonymous!(
                 "Fanout {}: a subscriber may get old records, because its ring of {} bytes is full, and one record of each \
-                 topic takes {}; set `ring_bytes` to {} here, and allow {} MiB for each connection in \
-                 `shared_memory_bytes_max` at both ends",
+                 topic takes {}; if that subscriber has `keep_latest` too, set `ring_bytes` to {} here, and allow {} MiB \
+                 for each connection in `shared_memory_bytes_max` at both ends",
                 self.channel,
                 ring_size,
                 bytes,
