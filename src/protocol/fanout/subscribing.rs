@@ -312,9 +312,10 @@ pub(crate) fn begin_latest(core: &mut Core, index: ConnectionIx, socket: SocketI
         let unread = stream.watermark() - stream.position();
         unread >= stream.full_bytes() as u64
     };
-    let latest = core.table.get_mut(index).and_then(|it| it.latest.as_mut());
-    if let Some(latest) = latest {
-        latest.follow(core.receiving.catch_up, core.rotation.now(), is_full, || core.io.unread(socket));
+    if let Some(Connection { latest: Some(latest), subscription, .. }) = core.table.get_mut(index) {
+        // A drain does not wait for the end of a backlog, because its deadline could come first.
+        let unread = || if subscription.drain.is_some() { None } else { core.io.unread(socket) };
+        latest.follow(core.receiving.catch_up, core.rotation.now(), is_full, unread);
         latest.shrink(core.watch.moment().now);
     }
 }

@@ -24,15 +24,18 @@ const KEPT_TOPICS: usize = 256;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CatchUp {
     until: RealTime,
+    /// The later limit for a subscriber whose [`Backlog`] is shrinking.
+    backlog_until: RealTime,
 }
 
 impl CatchUp {
-    pub(crate) const NONE: Self = Self { until: RealTime::START };
+    pub(crate) const NONE: Self = Self { until: RealTime::START, backlog_until: RealTime::START };
 
     pub(crate) fn note_turn(&mut self, moment: &Moment, now: RealTime) {
         if moment.gap() >= STALE_INPUT_GAP {
             // The records in a full socket are old by now. Catching up may take a quarter of the gap.
             self.until = now.plus(STALE_INPUT_GAP.min(moment.gap() / 4));
+            self.backlog_until = now.plus(moment.gap());
         }
     }
 }
@@ -109,11 +112,14 @@ impl Latest {
         is_full: impl FnOnce() -> bool,
         unread: impl Fn() -> Option<Range<u64>>,
     ) {
-        self.backlog = self.backlog.take().and_then(|backlog| backlog.review(unread()?));
+        self.backlog = self.backlog.take().and_then(|backlog| backlog.review(unread()?, now));
         if std::mem::replace(&mut self.catch_up, catch_up) != catch_up {
             self.is_behind = self.read_since.is_none() && is_full();
             if !self.is_backlog_shrinking() {
-                self.backlog = unread().map(Backlog::of);
+                // A short absence must not take away the time that a long one has left.
+                let earlier = self.backlog.as_ref().map_or(RealTime::START, |backlog| backlog.until);
+                self.backlog =
+                    unread().map(|unread| Backlog::new(unread, earlier.max(catch_up.backlog_until)));
             }
         }
         self.is_behind &= now < catch_up.until;

@@ -120,6 +120,26 @@ fn without_a_stall_no_record_waits_for_the_end_of_a_later_burst() {
 }
 
 #[test]
+fn a_host_that_is_away_between_all_its_cycles_gets_poses_although_a_backlog_lasts() {
+    let mut feed = Feed::new(64 << 20);
+    feed.publish(1_000, 10, &[0; 60]);
+    let cycles = [(); 8].map(|()| {
+        spend(ms(200));
+        feed.control_cycle(0).len()
+    });
+    assert_eq!(cycles[1..], [10; 7]);
+}
+
+#[test]
+fn a_drain_that_is_too_short_for_the_backlog_delivers_what_was_read() {
+    let mut feed = Feed::new(64 << 20);
+    feed.publish(3_000, 10, &[0; 60]);
+    spend(ms(3_000));
+    feed.sink.engine.drain(clock::now() + ms(300)).unwrap();
+    assert!((0..25).flat_map(|_| feed.control_cycle(0)).count() >= 10);
+}
+
+#[test]
 fn the_advised_ring_gives_a_reader_the_newest_frame_without_a_turn_of_the_camera() {
     for (ring_bytes, frame_bytes, every) in [(64 << 20, 1920 * 1080 * 3, 1), (32 << 20, 1280 * 720 * 3, 3)] {
         let mut feed = Feed::new(ring_bytes);

@@ -12,7 +12,7 @@ use crate::wire::zmtp;
 /// How many messages of each topic a ring should hold. With fewer, the advice would not serve a reader that takes every
 /// fifth frame and is sometimes late. With more, a subscriber that has merely stalled would more often cause the hint.
 const MESSAGES_PER_TOPIC: usize = 8;
-/// The most topics whose sizes are added up. With more, publishing to a stalled subscriber of many topics would get slower.
+/// The average size is taken over this many topics. With more, publishing to a stalled subscriber would get slower.
 const TOPICS_MAX: usize = 64;
 
 impl Publisher {
@@ -35,13 +35,15 @@ impl Publisher {
         {
             return;
         }
-        let bytes: usize = queue.iter().take(TOPICS_MAX).map(|message| self.store.get(*message).len()).sum();
+        let sampled: usize =
+            queue.iter().take(TOPICS_MAX).map(|message| self.store.get(*message).len()).sum();
+        let bytes = (sampled / queue.len().min(TOPICS_MAX)).saturating_mul(queue.len());
         let advised =
             bytes.saturating_mul(MESSAGES_PER_TOPIC).min(SharedMemory::RING_BYTES_MAX).next_power_of_two();
         if advised > ring_size {
             self.ring_hint.give(anonymous!(
                 "Fanout {}: a subscriber may get old records, because its ring of {} bytes is full, and one record of each \
-                 topic takes {}; if that subscriber has `keep_latest` too, set `ring_bytes` to {} here, and allow {} MiB \
+                 topic takes about {}; if that subscriber has `keep_latest` too, set `ring_bytes` to {} here, and allow {} MiB \
                  for each connection in `shared_memory_bytes_max` at both ends",
                 self.channel,
                 ring_size,
