@@ -122,10 +122,13 @@ fn without_a_stall_no_record_waits_for_the_end_of_a_later_burst() {
 #[test]
 fn a_host_that_is_away_between_all_its_cycles_gets_poses_although_a_backlog_lasts() {
     let mut feed = Feed::new(64 << 20);
+    let mut next_cycle = clock::now();
+    feed.cycle(Duration::from_micros(400));
     feed.publish(1_000, 10, &[0; 60]);
     let cycles = [(); 8].map(|()| {
-        spend(ms(200));
-        feed.control_cycle(0).len()
+        next_cycle += ms(200);
+        spend(next_cycle - clock::now());
+        feed.cycle(Duration::from_micros(400)).len()
     });
     assert_eq!(cycles[1..], [10; 7]);
 }
