@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 import wakeful as w
 
+PRELUDE = "import os, sys, wakeful as w\n"
 ANY = "tcp://127.0.0.1:0"
 PATIENCE = 30.0
 T = TypeVar("T")
@@ -84,7 +85,7 @@ def pair(make: Make, **options: Any) -> tuple[w.Engine, w.Engine]:
 @contextmanager
 def program(source: str, *arguments: str) -> Iterator["subprocess.Popen[str]"]:
     """Runs a program that has imported `os`, `sys` and `wakeful as w`."""
-    command = [sys.executable, "-uc", "import os, sys, wakeful as w\n" + textwrap.dedent(source), *arguments]
+    command = [sys.executable, "-uc", PRELUDE + textwrap.dedent(source), *arguments]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, text=True) as process:
         try:

@@ -211,3 +211,16 @@ def test_every_iterating_task_ends_when_another_takes_the_last_event() -> None:
             assert await asyncio.wait_for(waiting, PATIENCE) is None
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("transport", ["direct", "libzmq"])
+def test_no_callback_of_the_loop_fails_under_bursts_of_requests(transport: str, loop_kind: str) -> None:
+    async def scene(server: w.AsyncEngine, client: w.AsyncEngine) -> None:
+        assert type(asyncio.get_running_loop()).__module__.startswith(loop_kind)
+        orders = [b"%d" % number for number in range(500)]
+        with serving(server):
+            for _ in range(20):
+                replies = await asyncio.gather(*(client.request("orders", order) for order in orders))
+                assert [reply.data for reply in replies] == orders
+
+    play(scene, transport=transport)

@@ -77,7 +77,9 @@ class AsyncEngine(BaseEngine):
         self._requests: dict[RequestId, asyncio.Future[Any]] = {}
         self._readers = _Line()
         self._senders: dict[tuple[object, bool], _Line] = {}
-        self._timer: asyncio.TimerHandle | None = None
+        # For a short delay, uvloop returns a plain handle, which does not know its time.
+        self._timer: asyncio.Handle | None = None
+        self._timer_at = 0.0
         self._yield_at = 0.0
         self._callbacks = _Callbacks(self)
         self._descriptor, self._bell = self._descriptors()
@@ -284,8 +286,9 @@ class AsyncEngine(BaseEngine):
         # A timer that comes too early does no harm, so most turns leave it alone.
         if seconds is not None:
             when = self._loop.time() + seconds
-            if self._timer is None or when < self._timer.when() - 0.001:
+            if self._timer is None or when < self._timer_at - 0.001:
                 if self._timer:
                     self._timer.cancel()
                 self._timer = self._loop.call_at(when, self._callbacks.on_timer)
+                self._timer_at = when
         self._log()
