@@ -6,8 +6,9 @@ pub use crate::engine::with_test_clock;
 #[cfg(unix)]
 pub use crate::io::Binding;
 pub use crate::io::direct::handshake;
+pub use crate::logs::deferral::{Deferrable, Deferral};
 #[cfg(feature = "tls")]
-pub use crate::tls::x509;
+pub use crate::tls::{server_verifier, x509};
 pub use crate::wire::zmtp;
 
 /// The private parsers, for `crates/fuzz`.

@@ -3,6 +3,9 @@
 //! connection (contract §9). The types see to that: such a line is a [`Line`], whose values are all [`Anonymous`]. Only a
 //! *detail* is free text, and it has the level `Debug`.
 
+#[doc(hidden)]
+pub(crate) mod deferral;
+
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,6 +13,7 @@ use std::time::Duration;
 
 pub(crate) use log::Level;
 
+use self::deferral::Deferrable;
 use crate::clock::ClockTime;
 
 /// The most lines of one target in one [`INTERVAL`]. The line that reports the number of omitted lines counts
@@ -198,7 +202,7 @@ fn is_read(about: About, level: Level) -> bool {
 
 /// Writes one line without the limit. Callers use this only for lines that cannot repeat.
 pub(crate) fn write(about: About, level: Level, line: Line<'_>) {
-    guarded(|| log::log!(target: about.target(), level, "{}", Escaped(line.0)));
+    guarded(|| log::log!(logger: Deferrable, target: about.target(), level, "{}", Escaped(line.0)));
 }
 
 /// Escapes control characters. A name may have them, and they would end the line or command a terminal.

@@ -47,21 +47,22 @@ impl Authorities {
         }
         let trusted =
             Trusted::new(certificates).map_err(|at| TlsError::Damaged { file: FILE, block: at + 1 })?;
-        let has_hints =
-            trusted.roots.roots.iter().map(|root| root.subject.len() + 6).sum::<usize>() <= HINT_BYTES_MAX;
         let algorithms = provider.signature_verification_algorithms;
-        let unsupported = trusted.unsupported(algorithms.all);
         let of_diallers =
             WebPkiClientVerifier::builder_with_provider(trusted.roots.clone(), provider).build();
         let of_diallers = of_diallers.map_err(|_| TlsError::NoCertificate { file: FILE })?;
-        Ok(Self {
-            trusted,
-            has_hints,
-            of_diallers,
-            algorithms,
-            unsupported,
-            is_reviewed: AtomicBool::new(false),
-        })
+        Ok(Self::new(trusted, of_diallers, algorithms))
+    }
+
+    fn new(
+        trusted: Trusted,
+        of_diallers: Arc<dyn ClientCertVerifier>,
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> Self {
+        let has_hints =
+            trusted.roots.roots.iter().map(|root| root.subject.len() + 6).sum::<usize>() <= HINT_BYTES_MAX;
+        let unsupported = trusted.unsupported(algorithms.all);
+        Self { trusted, has_hints, of_diallers, algorithms, unsupported, is_reviewed: AtomicBool::new(false) }
     }
 
     /// Returns its warning, but only once.
@@ -140,6 +141,16 @@ pub(super) struct Verifier {
     /// What a listener must show in place of the name that was dialled.
     pub(super) name: Option<Expected>,
     pub(super) allows_anonymous: bool,
+}
+
+/// Returns the engine's check of a listener, for a TLS client outside the engine. If nothing is `trusted`, every issuer is unknown.
+pub fn server_verifier(trusted: Trusted, provider: &CryptoProvider) -> Arc<dyn ServerCertVerifier> {
+    let authorities = Authorities::new(
+        trusted,
+        WebPkiClientVerifier::no_client_auth(),
+        provider.signature_verification_algorithms,
+    );
+    Arc::new(Verifier { authorities: Arc::new(authorities), name: None, allows_anonymous: false })
 }
 
 /// Defines the checks of a handshake's signature, which are the same in both directions.

@@ -39,7 +39,7 @@ pub use failure::TlsFailure;
 #[cfg(feature = "tls")]
 pub(crate) use layer::Layer;
 #[cfg(feature = "tls")]
-pub use {certificate::PeerCertificate, error::TlsError, settings::Tls};
+pub use {authorities::server_verifier, certificate::PeerCertificate, error::TlsError, settings::Tls};
 
 /// The socket below a [`Layer`]. A transfer returns how many bytes it moved, or `None` if the connection has ended.
 #[cfg_attr(not(feature = "tls"), allow(dead_code))]

@@ -61,7 +61,12 @@ const BANS: [(&[&str], Scope, &[&str], &str); 13] = [
         &["src/io/system/"],
         "add a safe function to that module",
     ),
-    (&["log ::"], Shipped, &["src/logs.rs"], "log through `Core::log` or `crate::logs`"),
+    (
+        &["log ::"],
+        Shipped,
+        &["src/logs.rs", "src/logs/deferral.rs"],
+        "log through `Core::log` or `crate::logs`",
+    ),
     (
         &["Line :: unchecked", "Anonymous for"],
         Shipped,

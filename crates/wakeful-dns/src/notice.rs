@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use wakeful::internal::Deferrable;
 use wakeful::{Endpoint, RegisterError, Registration, ResolveError};
 
 use crate::name::Name;
@@ -39,8 +40,8 @@ impl Notice {
             Self::Unresolved { .. } => (log::Level::Warn, "a host name does not resolve"),
             Self::Refused(_) => (log::Level::Warn, "the engine has refused the endpoints of a host name"),
         };
-        log::log!(target: "wakeful::names", level, "{end}: {what}");
-        log::debug!(target: "wakeful::names", "{self}");
+        log::log!(logger: Deferrable, target: "wakeful::names", level, "{end}: {what}");
+        log::debug!(logger: Deferrable, target: "wakeful::names", "{self}");
     }
     /// Returns the name of the variant in lower case.
     pub fn name(&self) -> &'static str {

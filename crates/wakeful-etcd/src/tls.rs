@@ -6,15 +6,13 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::crypto::{self, CryptoProvider};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use rustls::{ClientConfig, Error};
 use tokio_rustls::TlsConnector;
+use wakeful::internal::server_verifier;
 use wakeful::internal::x509::{self, Trusted};
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -156,12 +154,11 @@ impl Tls {
     fn connector(&self) -> TlsConnector {
         let trusted =
             self.authorities.as_ref().map_or_else(system_roots, |pem| roots(pem).expect("it was checked"));
-        let verifier = Verifier { trusted, algorithms: provider().signature_verification_algorithms };
         let builder = ClientConfig::builder_with_provider(Arc::new(provider()))
             .with_safe_default_protocol_versions()
             .expect("ring has the default versions")
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
+            .with_custom_certificate_verifier(server_verifier(trusted, &provider()));
         let mut config = match &self.identity {
             Some((chain, key)) => {
                 let pair = identity(chain, key).expect("it was checked");
@@ -179,52 +176,6 @@ fn system_roots() -> Trusted {
     let mut all = rustls_native_certs::load_native_certs().certs;
     all.retain(|certificate| webpki::anchor_from_trusted_cert(certificate).is_ok());
     Trusted::new(all).expect("each was checked")
-}
-
-/// Checks a member by the rules that the engine has for its peers.
-#[derive(Debug)]
-struct Verifier {
-    trusted: Trusted,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let (parsed, algorithms) = (ParsedCertificate::try_from(own)?, self.algorithms.all);
-        let verified =
-            verify_server_cert_signed_by_trust_anchor(&parsed, &self.trusted.roots, others, now, algorithms);
-        self.trusted.judge(verified, (own, others), true, algorithms, now)?;
-        verify_server_name(&parsed, name).map(|()| ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
 }
 
 #[allow(deprecated, reason = "the other provider has post-quantum key exchange, but a much longer build")]

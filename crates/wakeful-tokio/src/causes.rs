@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use wakeful::internal::Deferrable;
 use wakeful::{
     ConnectionStatus, Endpoint, Engine, Failure, HostState, IntentStatus, LastFailure, Peer, Registration,
     RejectReason, ResolveError, Rid, RouteState, Snapshot, Target, TopologyName,
@@ -182,7 +183,10 @@ impl Causes {
         // Only a line of `Debug` may name a peer.
         let cause =
             self.of(to, engine).first().map_or("no attempt to connect has failed".into(), Cause::reason);
-        log::warn!("{end}: a request found no peer in its time: {cause}; `Handle::causes` has the details");
+        log::warn!(
+            logger: Deferrable,
+            "{end}: a request found no peer in its time: {cause}; `Handle::causes` has the details"
+        );
     }
 }
 

@@ -135,8 +135,8 @@ impl Driver {
     fn turn(&mut self) -> (Report, Option<Instant>) {
         // A handler that panics is not put back, so the stop does not call it again.
         let mut sessions = self.sessions.take();
-        let has_handler = sessions.is_some();
-        let mut turn = |State { engine, host }: &mut State| {
+        // Even without a handler, a turn can run the user's code: rustls and tungstenite call the logger directly.
+        let report = self.state.lend(|State { engine, host }| {
             let mut end = None;
             loop {
                 let report = engine.turn(&mut with_sessions(host, &mut sessions));
@@ -146,8 +146,7 @@ impl Driver {
                     return (report, host.run_timers(engine));
                 }
             }
-        };
-        let report = if has_handler { self.state.lend(turn) } else { turn(&mut self.state.lock()) };
+        });
         self.sessions = sessions;
         report
     }

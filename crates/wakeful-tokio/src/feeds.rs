@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use wakeful::internal::Deferrable;
 use wakeful::{Engine, Registration, Snapshot, TopologyState};
 
 use crate::clock;
@@ -110,6 +111,7 @@ impl Dispatcher {
             let known: Vec<_> = ends().map(ToString::to_string).collect();
             let known = if known.is_empty() { "no registration".into() } else { known.join(", ") };
             log::warn!(
+                logger: Deferrable,
                 "a stream waits for {label}, but nothing brings those: check the name; this engine has {known}"
             );
             self.feeds.has_named_stream = true;

@@ -1,11 +1,15 @@
 //! The lock around the state. A user's closure runs under it, and may drop things that need it. That work is deferred
 //! until the closure has returned.
+//!
+//! The host's logger may need the lock too. So every log line under it must go through `logger: Deferrable`.
 
 use std::mem;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::thread::{self, ThreadId};
+
+use wakeful::internal::Deferral;
 
 use crate::state::State;
 
@@ -30,8 +34,8 @@ impl Lock {
     /// Takes the lock. Returns `None` within a user's closure, which has it already.
     #[inline]
     pub(crate) fn lock_unless_lent(&self) -> Option<Locked<'_>> {
-        let state = self.state.try_lock().ok();
-        Some(Locked(Some(state.or_else(|| self.wait_unless_lent())?)))
+        let state = self.state.try_lock().ok().or_else(|| self.wait_unless_lent())?;
+        Some(Locked { state: Some(state), _log_lines: Deferral::begin() })
     }
 
     #[cold]
@@ -44,7 +48,7 @@ impl Lock {
     #[inline]
     pub(crate) fn lock(&self) -> Locked<'_> {
         self.lock_unless_lent()
-            .expect("within `Handle::with` or a handler of sessions, use its argument for calls")
+            .expect("within `Handle::with` or a handler of sessions, use its argument for calls; a logger may call a handle only for the lines of wakeful")
     }
 
     /// Runs a job now, or after the user's closure that this thread is in.
@@ -79,8 +83,12 @@ impl Drop for Lent<'_> {
     }
 }
 
-/// The locked state. It wakes tasks only after it has freed the lock, so that none of them runs into it.
-pub(crate) struct Locked<'a>(Option<MutexGuard<'a, State>>);
+/// The locked state. It wakes tasks and calls the logger only after it has freed the lock, so that neither runs into it.
+pub(crate) struct Locked<'a> {
+    state: Option<MutexGuard<'a, State>>,
+    /// Fields drop in order, so this one must come last.
+    _log_lines: Deferral,
+}
 
 const IS_HELD: &str = "only the drop frees the lock";
 
@@ -89,21 +97,21 @@ impl Deref for Locked<'_> {
 
     #[inline]
     fn deref(&self) -> &State {
-        self.0.as_ref().expect(IS_HELD)
+        self.state.as_ref().expect(IS_HELD)
     }
 }
 
 impl DerefMut for Locked<'_> {
     #[inline]
     fn deref_mut(&mut self) -> &mut State {
-        self.0.as_mut().expect(IS_HELD)
+        self.state.as_mut().expect(IS_HELD)
     }
 }
 
 impl Drop for Locked<'_> {
     #[inline]
     fn drop(&mut self) {
-        if let Some(state) = self.0.take_if(|state| !state.host.wakeups.is_empty()) {
+        if let Some(state) = self.state.take_if(|state| !state.host.wakeups.is_empty()) {
             free_and_wake(state);
         }
     }

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use slab::Slab;
 use smallvec::SmallVec;
+use wakeful::internal::Deferrable;
 use wakeful::{
     ChannelName, Confirmation, ConnectionId, MeshName, Outbox, OwnedEvent, Peer, TOPICS_MAX, TopologyName,
 };
@@ -172,7 +173,10 @@ impl<T> Queue<T> {
         let is_news = self.streams.is_empty() && !self.has_warned;
         if let Some(label) = self.label.as_ref().filter(|_| is_news) {
             self.has_warned = true;
-            log::warn!("{label} have filled their queue, so their senders wait until a stream takes them");
+            log::warn!(
+                logger: Deferrable,
+                "{label} have filled their queue, so their senders wait until a stream takes them"
+            );
         }
     }
 
@@ -186,9 +190,15 @@ impl<T> Queue<T> {
         {
             self.has_warned = true;
             if !self.streams.is_empty() {
-                log::warn!("{label} wait, because their stream is not read: read it in a task of its own");
+                log::warn!(
+                    logger: Deferrable,
+                    "{label} wait, because their stream is not read: read it in a task of its own"
+                );
             } else if !is_explained {
-                log::warn!("{label} wait, because they have no stream: open one through the `Handle`");
+                log::warn!(
+                    logger: Deferrable,
+                    "{label} wait, because they have no stream: open one through the `Handle`"
+                );
             }
         }
         is_waiting && !self.has_warned
@@ -290,7 +300,7 @@ impl<T> Queue<T> {
         {
             let why =
                 if self.streams.is_empty() { "no stream takes them" } else { "their stream is too slow" };
-            log::warn!("{label} are discarded, because {why}: {} so far", self.discarded);
+            log::warn!(logger: Deferrable, "{label} are discarded, because {why}: {} so far", self.discarded);
         }
         Some(entry)
     }
@@ -303,7 +313,10 @@ impl<T> Queue<T> {
 impl<T> Drop for Queue<T> {
     fn drop(&mut self) {
         if let Some(label) = self.label.as_ref().filter(|_| !self.records.is_empty()) {
-            log::warn!("{label} were never taken from their queue: {}", self.records.len());
+            log::warn!(
+                logger: Deferrable,
+                "{label} were never taken from their queue: {}", self.records.len()
+            );
         }
     }
 }

@@ -5,6 +5,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashMap;
+use wakeful::internal::Deferrable;
 use wakeful::{
     Completion, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent, OwnedSessionEvent,
     Registration, Report, RequestId, SendError, SessionEvent, Snapshot, StateError, Unfinished,
@@ -281,7 +282,10 @@ impl Dispatcher {
     fn stop(&mut self, unfinished: Unfinished) {
         self.stopped = Some(unfinished);
         if self.unconfirmed > 0 {
-            log::warn!("the engine has stopped, and messages were never confirmed: {}", self.unconfirmed);
+            log::warn!(
+                logger: Deferrable,
+                "the engine has stopped, and messages were never confirmed: {}", self.unconfirmed
+            );
         }
         for queue in &mut self.requests.all {
             while queue.pop().is_some() {}

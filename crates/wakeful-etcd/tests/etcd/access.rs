@@ -117,6 +117,21 @@ fn under_tls_a_member_must_have_its_name_from_a_trusted_authority() {
 
 #[test]
 #[ignore = "needs etcd"]
+fn a_member_is_refused_if_its_chain_is_tangled() {
+    let mut etcd = Etcd::stopped();
+    let all = Certificates::new(&etcd);
+    let mut chain = fs::read(all.path("member.pem")).unwrap();
+    for _ in 0..3 {
+        all.make("namesake", "-CA ca.pem -CAkey ca.key");
+        chain.extend(fs::read(all.path("namesake.pem")).unwrap());
+    }
+    fs::write(all.path("member.pem"), chain).unwrap();
+    all.start(&mut etcd, false);
+    is_denied(&all.trusting(&etcd), "BadEncoding");
+}
+
+#[test]
+#[ignore = "needs etcd"]
 fn a_member_is_refused_if_its_issuer_may_not_sign_certificates() {
     let mut etcd = Etcd::stopped();
     let all = Certificates::new(&etcd);

@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use wakeful::{
@@ -11,32 +11,8 @@ use wakeful::{
 };
 use wakeful_tokio::{Cause, Handle, Names, RequestError};
 
+use crate::logger::warnings;
 use crate::support::*;
-
-struct Warnings(Mutex<Vec<String>>);
-
-static WARNINGS: Warnings = Warnings(Mutex::new(Vec::new()));
-
-impl log::Log for Warnings {
-    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
-        true
-    }
-
-    fn log(&self, record: &log::Record<'_>) {
-        if record.target().starts_with("wakeful_tokio") {
-            self.0.lock().unwrap().push(record.args().to_string());
-        }
-    }
-
-    fn flush(&self) {}
-}
-
-/// Returns the layer's warnings that contain this word, since the first call.
-fn warnings(word: &str) -> Vec<String> {
-    let _ = log::set_logger(&WARNINGS);
-    log::set_max_level(log::LevelFilter::Warn);
-    WARNINGS.0.lock().unwrap().iter().filter(|line| line.contains(word)).cloned().collect()
-}
 
 fn names(text: &str) -> Names {
     Names::new([text.parse().unwrap()])

@@ -6,6 +6,7 @@ mod ends;
 mod fanout;
 mod hints;
 mod lending;
+mod logger;
 mod lossless;
 mod manual;
 mod queues;
