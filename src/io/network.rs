@@ -106,10 +106,26 @@ pub(super) fn keep_alive(stream: &TcpStream, (idle, interval, tries): KeepAlive)
     let _ = SockRef::from(stream).set_tcp_keepalive(&settings);
 }
 
-/// Caps the doubling of TCP's retransmission time-out, so that traffic resumes soon after an outage. TCP still tries for longer
-/// than `patience`: its 15 retries take 13 times the smallest cap, and 7.7 times the largest. Returns whether the system has such a cap.
-pub(super) fn cap_retransmission(stream: &TcpStream, patience: Duration) -> bool {
-    system::set_retransmission_time_max(stream, (patience / 15 * 2).clamp(CAP_MIN, CAP_MAX)).is_some()
+/// A cap on the doubling of TCP's retransmission time-out, so that traffic resumes soon after an outage.
+#[derive(Debug)]
+pub(super) struct RetransmissionCap {
+    /// What the socket had before: the administrator's `tcp_rto_max_ms`.
+    system_millis: u32,
+}
+
+impl RetransmissionCap {
+    /// Sets a cap under which TCP still tries for longer than `patience`: its 15 retries take 13 times the smallest cap, and
+    /// 7.7 times the largest. A lower value of the system stays. Returns `None` if the system has no such cap.
+    pub(super) fn set(stream: &TcpStream, patience: Duration) -> Option<Self> {
+        let system_millis = system::retransmission_millis_max(stream)?;
+        let millis = (patience / 15 * 2).clamp(CAP_MIN, CAP_MAX).as_millis() as u32;
+        system::set_retransmission_millis_max(stream, millis.min(system_millis))?;
+        Some(Self { system_millis })
+    }
+
+    pub(super) fn lift(self, stream: &TcpStream) {
+        system::set_retransmission_millis_max(stream, self.system_millis);
+    }
 }
 
 #[cfg(test)]

@@ -67,7 +67,6 @@ impl Family {
 }
 
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 struct Socket {
     family: Family,
     sharing: Sharing,
@@ -82,7 +81,7 @@ struct Socket {
     is_reset: bool,
     /// What TCP last said of the output, or `Pending` after a write.
     written: Written,
-    is_capped: bool,
+    cap: Option<network::RetransmissionCap>,
     has_written: bool,
     /// Takes the place of the socket in reads and writes.
     #[cfg(test)]
@@ -108,7 +107,7 @@ impl From<Family> for Stream {
             watermark: NO_WATERMARK,
             is_reset: false,
             written: Written::Acknowledged,
-            is_capped: false,
+            cap: None,
             has_written: false,
             #[cfg(test)]
             memory: None,
@@ -179,7 +178,7 @@ impl Stream {
         self.socket.written != Written::Acknowledged && matches!(self.socket.family, Family::Tcp(_))
     }
 
-    /// [Caps](network::cap_retransmission) the retransmission time-out if TCP gets no answer, and otherwise lifts the cap. The
+    /// [Caps](network::RetransmissionCap) the retransmission time-out if TCP gets no answer, and otherwise lifts the cap. The
     /// peer may be silent for the time `patience`.
     ///
     /// A cap also makes TCP give up sooner, and Linux can count that time from an earlier outage. So if the engine has a
@@ -189,17 +188,17 @@ impl Stream {
         self.socket.written = system::written(stream).unwrap_or(Written::Acknowledged);
         if self.socket.written != Written::Unanswered {
             self.lift_cap();
-        } else if !self.socket.is_capped && network::cap_retransmission(stream, patience) {
-            self.socket.is_capped = true;
+        } else if self.socket.cap.is_none() {
+            let Some(cap) = network::RetransmissionCap::set(stream, patience) else { return };
+            self.socket.cap = Some(cap);
             self.limit_unacknowledged(deadline.map(|time| time + network::RETRANSMISSION_TIME));
         }
     }
 
     fn lift_cap(&mut self) {
-        if let (Family::Tcp(stream), true) = (&self.socket.family, self.socket.is_capped) {
-            network::cap_retransmission(stream, Duration::MAX);
+        if let (Family::Tcp(stream), Some(cap)) = (&self.socket.family, self.socket.cap.take()) {
+            cap.lift(stream);
             self.limit_unacknowledged(None);
-            self.socket.is_capped = false;
         }
     }
 

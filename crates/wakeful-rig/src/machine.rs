@@ -4,7 +4,8 @@
 use std::fs::File;
 use std::io;
 use std::net::Ipv4Addr;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 use std::sync::Arc;
 
@@ -48,11 +49,39 @@ impl Machine {
         self.ip(&format!("address del {address}/32 dev tun0"));
     }
 
+    /// Returns the limit on the retransmission time-out of each TCP socket of the machine, in milliseconds.
+    pub fn retransmission_limits(&self) -> Vec<u32> {
+        const SO_NETNS_COOKIE: libc::c_int = 71;
+        const TCP_RTO_MAX_MS: libc::c_int = 44;
+        self.enter();
+        let namespace_of = |descriptor| socket_option::<8>(descriptor, libc::SOL_SOCKET, SO_NETNS_COOKIE);
+        let own = namespace_of(UnixDatagram::unbound().unwrap().as_raw_fd());
+        let files = std::fs::read_dir("/proc/self/fd").unwrap();
+        files
+            .filter_map(|file| file.ok()?.file_name().to_str()?.parse().ok())
+            .filter(|descriptor| namespace_of(*descriptor) == own)
+            .filter_map(|descriptor| socket_option(descriptor, libc::IPPROTO_TCP, TCP_RTO_MAX_MS))
+            .map(u32::from_ne_bytes)
+            .collect()
+    }
+
     fn ip(&self, arguments: &str) {
         self.enter();
         let status = Command::new("ip").args(arguments.split(' ')).status().expect("the rig needs iproute2");
         assert!(status.success(), "ip {arguments}");
     }
+}
+
+fn socket_option<const N: usize>(
+    descriptor: RawFd,
+    level: libc::c_int,
+    name: libc::c_int,
+) -> Option<[u8; N]> {
+    let (mut value, mut size) = ([0; N], N as libc::socklen_t);
+    // SAFETY: The call writes at most `size` bytes at `value`, and changes no socket.
+    let result =
+        unsafe { libc::getsockopt(descriptor, level, name, value.as_mut_ptr().cast(), &raw mut size) };
+    (result == 0).then_some(value)
 }
 
 fn check(result: libc::c_int, what: &str) {

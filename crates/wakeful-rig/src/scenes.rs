@@ -34,6 +34,7 @@ pub const ALL: &[Scene] = &[
         survived(&Stack::Session(it, 5), ms(100), ms(1_500))
     }),
     ("an outage of 8 s loses peers without the cap", &[Direct], uncapped),
+    ("the system's own cap is never raised, and is restored", &[Direct], |it| system_cap(&it)),
     ("an outage of 40 s fits a heartbeat of 60 s", &[Direct], |it| {
         survived(&Stack::Session(it, 60), ms(0), s(40))
     }),
@@ -142,6 +143,28 @@ fn uncapped(builder: EngineBuilder) -> String {
     let (losses, _) = Stack::Channel(builder.cap_retransmission(false)).outage(ms(0), s(8));
     assert_ne!(losses, 0, "losses");
     format!("{losses} of 20 ends")
+}
+
+fn system_cap(builder: &EngineBuilder) -> String {
+    let (channel, session) = (Stack::Channel(builder.clone()), Stack::Session(builder.clone(), 60));
+    for (stack, system, capped) in [
+        (&channel, 1_000, 1_000),
+        (&channel, 2_000, 2_000),
+        (&channel, 30_000, 2_000),
+        (&session, 2_000, 2_000),
+    ] {
+        let mut stage = Stage::new(Path::default());
+        stage.dialler.enter();
+        std::fs::write("/proc/sys/net/ipv4/tcp_rto_max_ms", system.to_string()).unwrap();
+        let receiver = stack.start(&mut stage, Load::Steady);
+        stage.until_traffic(&[receiver], s(10));
+        stage.router.fail_for(s(5));
+        stage.play(s(4));
+        assert_eq!(stage.dialler.retransmission_limits(), [capped], "in the outage");
+        stage.play(s(8));
+        assert_eq!((stage.dialler.retransmission_limits(), stage.losses()), (vec![system], vec![]));
+    }
+    "of 1 s, 2 s and 30 s".into()
 }
 
 fn plain_subscriber(builder: &EngineBuilder) -> String {

@@ -40,7 +40,6 @@ pub(super) enum Written {
 #[cfg(unix)]
 mod unix {
     use std::os::fd::AsRawFd;
-    use std::time::Duration;
 
     use super::Written;
 
@@ -60,10 +59,16 @@ mod unix {
         usize::try_from(bytes).ok().filter(|_| result == 0)
     }
 
+    const TCP_RTO_MAX_MS: libc::c_int = 44;
+
+    /// Returns the longest time between two retransmissions of TCP. It needs Linux 6.15.
+    pub(in crate::io) fn retransmission_millis_max(socket: &impl AsRawFd) -> Option<u32> {
+        linux_tcp_option(socket, TCP_RTO_MAX_MS).map(u32::from_ne_bytes)
+    }
+
     /// Sets the longest time between two retransmissions of TCP, from 1 s to 120 s. It needs Linux 6.15.
-    pub(in crate::io) fn set_retransmission_time_max(socket: &impl AsRawFd, time: Duration) -> Option<()> {
-        const TCP_RTO_MAX_MS: libc::c_int = 44;
-        set_linux_option(socket, libc::IPPROTO_TCP, TCP_RTO_MAX_MS, time.as_millis().try_into().ok()?)
+    pub(in crate::io) fn set_retransmission_millis_max(socket: &impl AsRawFd, millis: u32) -> Option<()> {
+        set_linux_option(socket, libc::IPPROTO_TCP, TCP_RTO_MAX_MS, millis.try_into().ok()?)
     }
 
     /// Lets `connect` choose the port of a bound socket, so that connections to different peers can share one. It needs Linux.
@@ -89,6 +94,16 @@ mod unix {
         (result == 0).then_some(())
     }
 
+    /// Returns the first `N` bytes of an option. Those that an older kernel lacks are zero.
+    fn linux_tcp_option<const N: usize>(socket: &impl AsRawFd, name: libc::c_int) -> Option<[u8; N]> {
+        let mut bytes = cfg!(target_os = "linux").then_some([0_u8; N])?;
+        let (value, mut size) = (bytes.as_mut_ptr().cast(), N as libc::socklen_t);
+        // SAFETY: The call writes at most `size` bytes at `value`, and keeps no pointer.
+        let result =
+            unsafe { libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, name, value, &raw mut size) };
+        (result == 0).then_some(bytes)
+    }
+
     /// Returns what has become of the written bytes. It needs Linux.
     pub(in crate::io) fn written(socket: &impl AsRawFd) -> Option<Written> {
         const TCP_INFO: libc::c_int = 11;
@@ -98,16 +113,11 @@ mod unix {
         const UNACKED: usize = 24;
         const NOTSENT_BYTES: usize = 144;
         const SND_WND: usize = 228;
-        let mut info = cfg!(target_os = "linux").then_some([0_u8; SND_WND + 4])?;
-        let (value, mut size) = (info.as_mut_ptr().cast(), info.len() as libc::socklen_t);
-        // SAFETY: The call writes at most `size` bytes at `value`, and keeps no pointer.
-        let result = unsafe {
-            libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_INFO, value, &raw mut size)
-        };
+        let info: [u8; SND_WND + 4] = linux_tcp_option(socket, TCP_INFO)?;
         let is_zero = |at: usize| info[at..at + 4] == [0; 4];
         // With packets in flight to a closed window, Linux would end the connection after twice the cap without an answer.
         let has_shrunk = is_zero(SND_WND) && !is_zero(UNACKED);
-        (result == 0).then_some(if (info[RETRANSMITS] > 0 || info[PROBES] > 1) && !has_shrunk {
+        Some(if (info[RETRANSMITS] > 0 || info[PROBES] > 1) && !has_shrunk {
             Written::Unanswered
         } else if is_zero(UNACKED) && is_zero(NOTSENT_BYTES) {
             Written::Acknowledged
@@ -125,7 +135,6 @@ mod unix {
 #[cfg(windows)]
 mod windows {
     use std::os::windows::io::AsRawSocket;
-    use std::time::Duration;
 
     use super::Written;
 
@@ -142,7 +151,11 @@ mod windows {
         (result == 0).then_some(bytes as usize)
     }
 
-    pub(in crate::io) fn set_retransmission_time_max(_: &impl AsRawSocket, _: Duration) -> Option<()> {
+    pub(in crate::io) fn retransmission_millis_max(_: &impl AsRawSocket) -> Option<u32> {
+        None
+    }
+
+    pub(in crate::io) fn set_retransmission_millis_max(_: &impl AsRawSocket, _: u32) -> Option<()> {
         None
     }
 
