@@ -11,6 +11,7 @@ use crate::keys::{KeyPair, PublicKey};
 use crate::name::ChannelName;
 use crate::secret::Secret;
 use crate::tls::{PeerCertificate, TlsFailure};
+use crate::wire::SocketKind;
 use crate::wire::numbered::Source;
 
 /// The time limit of a handshake. It holds for a dial until the connection is ready, for an accepted connection until its first
@@ -213,8 +214,8 @@ pub enum Handshake {
     /// An accepted connection has closed without a byte, as a health check does. libzmq reports that as `CutOff`.
     NotBegun,
     /// The other side is a ZeroMQ socket of a type that does not fit. libzmq reports this only as a disconnect, as it does
-    /// for a foreign protocol.
-    WrongType,
+    /// for a foreign protocol, and so without the kind.
+    WrongType(Option<SocketKind>),
     /// The other side sent something that is not a ZeroMQ handshake.
     Broken,
     /// The handshake of TLS failed, which comes first, or only one side uses TLS.

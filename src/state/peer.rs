@@ -12,7 +12,7 @@ use crate::keys::PublicKey;
 use crate::liveness::Silence;
 use crate::name::{ChannelName, Generation, Rid, TopologyName};
 use crate::tls::{PeerCertificate, TlsFailure};
-use crate::wire::RejectReason;
+use crate::wire::{RejectReason, SocketKind};
 
 /// Defines the stable names of an enum's variants: `name`, and `NAMES` with all that come before the semicolon.
 macro_rules! stable_names {
@@ -310,6 +310,11 @@ pub enum Failure {
     /// This process may not write to the socket file of an `ipc://` endpoint, or may not enter one of its directories.
     /// The manual shows [how to let other users in](crate::manual::security#paths).
     PermissionDenied,
+    /// The other side is a kind of socket that this side cannot talk to, such as a publisher that a client has dialled.
+    ///
+    /// libzmq does not tell the kind. A dialler on libzmq reports `Unreachable` or `NotZeroMq` instead, and a dialler on the
+    /// direct transport reports `NotZeroMq` if a listener on libzmq closes first.
+    WrongSocket(SocketKind),
 }
 
 impl LostReason {
@@ -409,6 +414,7 @@ impl Failure {
         Self::SecretRefused => "secretRefused",
         Self::NoSecret => "noSecret",
         Self::PermissionDenied => "permissionDenied",
+        Self::WrongSocket(_) => "wrongSocket",
         ;
         Self::HttpStatus(_) => "httpStatus",
         Self::Tls(failure) => failure.name(),
@@ -421,7 +427,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Unreachable => "unreachable",
-            Self::NotZeroMq => "the other side closed the connection at once: only one side has a secret, keys or TLS, or it does not speak ZeroMQ",
+            Self::NotZeroMq => "the other side closed the connection at once: only one side has a secret, keys or TLS, it is another kind of socket, or it does not speak ZeroMQ",
             Self::KeyRefused => "the other side does not allow this side's key",
             Self::WrongKey => "the other side has a different key, or does not speak ZeroMQ",
             Self::NoKeys => "this side requires keys, and the other side has none",
@@ -436,6 +442,7 @@ impl fmt::Display for Failure {
             Self::HttpStatus(status) => return write!(f, "the other side answered with HTTP status {status}"),
             Self::Tls(failure) => return failure.fmt(f),
             Self::PermissionDenied => "permission denied: this user may not write to the socket file, or enter its directory",
+            Self::WrongSocket(kind) => return write!(f, "wrong kind of socket: the other side is {kind}"),
             Self::NoSocket => "no socket could be opened for the attempt",
         })
     }

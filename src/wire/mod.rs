@@ -28,6 +28,7 @@ mod record;
 mod reject;
 #[doc(hidden)]
 pub mod session;
+mod socket_kind;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -40,6 +41,7 @@ pub use self::{
     outcome::DeclineReason,
     record::Record,
     reject::{RejectReason, UnknownReason},
+    socket_kind::SocketKind,
     values::{HostState, ObjectRole},
 };
 pub(crate) use self::{

@@ -17,6 +17,7 @@ pub use crate::io::socket::Handshake as Failure;
 use crate::io::socket::{FULL_STATUS, REFUSED_STATUS};
 use crate::secret::Secret;
 use crate::tls::{self, TlsFailure};
+use crate::wire::SocketKind;
 use crate::wire::zmtp::{self, Command, GREETING_BEGINNING, Greeting, Mechanism, Metadata, SocketType};
 
 /// PLAIN requires a user name. The listener checks only the password.
@@ -179,7 +180,11 @@ impl Handshake {
             }
             (Awaited::Ready, Command::Ready(peer)) | (Awaited::Initiate, Command::Initiate(peer)) => {
                 if !self.own.socket_type.meets(peer.socket_type) {
-                    return Err(Failure::WrongType);
+                    if self.own.listens && !self.own.is_ready_at_once() {
+                        // Only this tells the dialler what it has met.
+                        Command::Ready(Metadata::of(self.own.socket_type, &[])).emit(out);
+                    }
+                    return Err(Failure::WrongType(Some(SocketKind::named(peer.socket_type))));
                 }
                 if is_full {
                     self.refuse(FULL_STATUS, out);

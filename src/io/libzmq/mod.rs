@@ -477,7 +477,7 @@ impl Libzmq {
             };
             let (id, before) = (SocketId(key), socket.handshakes.complete());
             if socket.handshakes.reveals_failure(event) {
-                self.heard.push_back((id, SocketEvent::HandshakeFailed(Handshake::WrongType)));
+                self.heard.push_back((id, SocketEvent::HandshakeFailed(Handshake::WrongType(None))));
             }
             if socket.kind == zmq::PUB && socket.handshakes.complete() != before {
                 self.heard.push_back((id, SocketEvent::Subscribers(socket.handshakes.complete())));

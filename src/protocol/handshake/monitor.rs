@@ -22,7 +22,7 @@ use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::peer::{Failure, LostReason};
 use crate::state::table::Attached;
 use crate::tls::TlsFailure;
-use crate::wire::RejectReason;
+use crate::wire::{RejectReason, SocketKind};
 
 /// A dial that is cut off after this time or later counts as timed out, and not as refused. A peer that refuses us
 /// closes at once, while a hung or absent one leaves the attempt to a time limit.
@@ -80,10 +80,17 @@ fn ending(core: &mut Core, connection: ConnectionIx) {
 
 /// Handles an event of a dialled socket.
 fn dialled(core: &mut Core, connection: ConnectionIx, event: SocketEvent) {
-    // libzmq reports a wrong type only as a disconnect within the handshake.
-    if let SocketEvent::HandshakeFailed(Handshake::WrongType | Handshake::CutOff)
-    | SocketEvent::Disconnected = event
-    {
+    let may_be_plain = match event {
+        // The failure names these, and wakeful's own listeners are such sockets.
+        SocketEvent::HandshakeFailed(Handshake::WrongType(Some(SocketKind::Pub | SocketKind::Router))) => {
+            false
+        }
+        // libzmq reports a wrong type only as a disconnect within the handshake.
+        SocketEvent::HandshakeFailed(Handshake::WrongType(_) | Handshake::CutOff)
+        | SocketEvent::Disconnected => true,
+        _ => false,
+    };
+    if may_be_plain {
         if let Some(dialled) = core.table.get(connection).filter(|it| it.phase() == Phase::Dialling) {
             plain::suspect(core, dialled.topology, Symptom::WrongType);
         }
@@ -136,7 +143,7 @@ fn failure_of(core: &Core, dialled: &Connection, how: Handshake) -> Failure {
             Failure::TimedOut
         }
         Handshake::Tls(failure) => Failure::Tls(failure),
-        Handshake::WrongType => Failure::Unreachable,
+        Handshake::WrongType(kind) => kind.map_or(Failure::Unreachable, Failure::WrongSocket),
         // Only a publisher says that it is full in this way. A foreign listener may use that status for any refusal.
         Handshake::Full if is_subscriber => Failure::Refused(RejectReason::ResourceLimit),
         Handshake::KeyRefused | Handshake::Full if has_secret => Failure::SecretRefused,
@@ -216,8 +223,8 @@ fn count_failed_handshake(core: &mut Core, socket: SocketIx, how: Handshake) {
             }
         }
         Handshake::NotBegun => core.stats.counters.failed_handshakes += 1,
-        Handshake::Mechanism | Handshake::CutOff | Handshake::WrongType | Handshake::Broken => {
-            if matches!(how, Handshake::WrongType | Handshake::CutOff) {
+        Handshake::Mechanism | Handshake::CutOff | Handshake::WrongType(_) | Handshake::Broken => {
+            if matches!(how, Handshake::WrongType(_) | Handshake::CutOff) {
                 if let Some(topology) = core.topologies.index_listening_on(socket) {
                     plain::suspect(core, topology, Symptom::WrongType);
                 }

@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 
+use wakeful::SocketKind::{Other, Pair, Router, Sub};
 use wakeful::{Endpoint, Failure, LastFailure, LostReason, OwnedEvent, RouteState, Silence, Subscriber};
 use wakeful_testkit::fanout::{PAYLOAD, RawPublisher, RawSubscriber, Stage, TOPIC, publisher_node, ticks};
 use wakeful_testkit::zmtp::{Trap, connect, greeting, is_closed, large, ready, record, shake_hands_with};
@@ -112,9 +113,12 @@ fn an_endpoint_without_a_listener_is_dialled_until_a_publisher_listens() {
 /// event for each kind of failure. The engine goes on dialling, and a publisher may listen there later.
 #[test]
 fn a_listener_that_is_no_publisher_is_refused_and_dialled_again() {
+    let (mut stage, trap) = beside_a_trap();
     // libzmq reports no reason when the socket type is wrong. It only closes the connection.
-    let kinds = ["SUB", "ROUTER", "PAIR", "", "PUBLISHER"];
-    let kinds = kinds.map(|kind| ([greeting(), ready(kind, b"")].concat(), Failure::Unreachable));
+    let failure =
+        |kind| if stage.node.is_direct() { Failure::WrongSocket(kind) } else { Failure::Unreachable };
+    let kinds = [("SUB", Sub), ("ROUTER", Router), ("PAIR", Pair), ("", Other), ("PUBLISHER", Other)];
+    let kinds = kinds.map(|(name, kind)| ([greeting(), ready(name, b"")].concat(), failure(kind)));
     // A listener that requires keys, and two listeners that break the handshake.
     let mut curve = greeting();
     curve[12..17].copy_from_slice(b"CURVE");
@@ -122,7 +126,6 @@ fn a_listener_that_is_no_publisher_is_refused_and_dialled_again() {
     let hello = [greeting(), b"\x04\x06\x05HELLO".to_vec()].concat();
     let beacon = [greeting(), record(&[TOPIC, PAYLOAD])].concat();
     let others = [hello, beacon].map(|said| (said, Failure::NotZeroMq));
-    let (mut stage, trap) = beside_a_trap();
     let (mut attempts, mut heard_of) = (0, HashSet::new());
     for (said, why) in kinds.into_iter().chain(keyed).chain(others) {
         let mut stream = trap.caught(&mut stage.node);

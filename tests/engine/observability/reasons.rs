@@ -6,8 +6,8 @@ use std::io::Write;
 use std::net::TcpListener;
 
 use wakeful::{
-    Config, Endpoint, Failure, LastFailure, LostReason, NodeEndpoint, OwnedEvent, Pressure, Registration,
-    RejectReason, Server, Silence,
+    Client, Config, Endpoint, Failure, LastFailure, LostReason, NodeEndpoint, OwnedEvent, Pressure,
+    Publisher, Registration, RejectReason, Secret, Server, Silence, SocketKind, Subscriber, Transport,
 };
 use wakeful_testkit::fanout::Stage;
 use wakeful_testkit::mesh::{listening, mesh, node_descriptor};
@@ -17,7 +17,7 @@ use wakeful_testkit::raw::{
 };
 use wakeful_testkit::steps::losses;
 use wakeful_testkit::{
-    CHANNEL, Node, any_path, arrive, channel, fill_by, ms, pair, rid, settle, until, until_ready,
+    CHANNEL, Node, any_path, arrive, channel, fill_by, ms, pair, rid, settle, transport, until, until_ready,
 };
 
 /// All values of the label `reason` of `wakeful_connections_lost_total`.
@@ -26,7 +26,7 @@ const LOST: &str = "orderly transport noAnswer noAnswerUnread noAnswerPaused not
 /// All values of the label `reason` of `wakeful_connect_failures_total`.
 const FAILED: &str = "unreachable notZeroMq keyRefused wrongKey noKeys keysWanted timedOut refused unexpected protocol \
                       noSocket \
-    notNumbered secretRefused noSecret permissionDenied tlsWanted";
+    notNumbered secretRefused noSecret permissionDenied wrongSocket tlsWanted";
 
 /// Returns the reasons whose count in `metric` is above zero, with that count.
 fn counted(node: &Node, metric: &str, reasons: &str) -> Vec<(String, f64)> {
@@ -321,4 +321,44 @@ fn the_lists_of_reasons_are_complete_and_have_no_duplicates() {
     let series = |metric: &str| exposed.series().into_iter().filter(|(name, _)| name == metric).count();
     assert_eq!(series("wakeful_connections_lost_total"), LOST.split_whitespace().count());
     assert_eq!(series("wakeful_connect_failures_total"), FAILED.split_whitespace().count());
+}
+
+/// A listener with a secret, shared memory or `subscribers_max` states its type only after the dialler has.
+#[test]
+fn a_dial_names_the_kind_of_socket_that_it_has_met() {
+    for case in ["plain", "secret", "shared memory", "subscribers_max"] {
+        let builder = transport::builder_on(Transport::Direct, Config::default())
+            .shared_memory_bytes_max(if case == "shared memory" { 1 << 30 } else { 0 });
+        let [mut listener, mut dialler] =
+            [(); 2].map(|()| Node::at_present(builder.clone().build().unwrap()));
+        let mut server = Server::new(channel(), rid("server"), any_path());
+        let mut publisher = Publisher::new(channel(), any_path());
+        let mut client = Client::new(channel(), rid("client"));
+        let mut subscriber = Subscriber::new(channel());
+        if case == "secret" {
+            let secret = || Secret::new("what all four of these ends know").unwrap();
+            (server, publisher) = (server.secret(secret()), publisher.secret(secret()));
+            (client, subscriber) = (client.secret(secret()), subscriber.secret(secret()));
+        } else if case == "subscribers_max" {
+            publisher = publisher.subscribers_max(1);
+        }
+        let [calls, feed] = [listener.engine.serve(server), listener.engine.bind_publisher(publisher)]
+            .map(|bound| Endpoint::try_from(&bound.unwrap()).unwrap());
+        dialler.engine.connect(client.server(feed.clone())).unwrap();
+        dialler.engine.subscribe(subscriber.publisher(calls)).unwrap();
+        let mut events = Vec::new();
+        until(&mut [&mut listener, &mut dialler], case, |nodes| {
+            events.extend(nodes[1].events());
+            events.len() >= 2
+        });
+        for event in events {
+            let OwnedEvent::Failed { endpoint, failure, .. } = event else { panic!("{case}: {event:?}") };
+            let kind = if endpoint == feed { SocketKind::Pub } else { SocketKind::Router };
+            assert_eq!(failure, Failure::WrongSocket(kind), "{case}");
+        }
+        assert_eq!(
+            counted(&dialler, "wakeful_connect_failures_total", FAILED),
+            [("wrongSocket".into(), 2.0)]
+        );
+    }
 }
