@@ -31,7 +31,7 @@ impl Host for Exchange {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful::hint"));
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("warn"));
     let ctrl_c = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(signal_hook::consts::SIGINT, Arc::clone(&ctrl_c))?;
     let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;

@@ -20,6 +20,7 @@ struct Orders {
 impl Host for Orders {
     fn on_event(&mut self, event: Event<'_>, _: &mut Outbox<'_>) {
         match event {
+            Event::Failed { endpoint, failure, .. } => println!("cannot connect to {endpoint}: {failure}"),
             Event::Ready { peer } => println!("{} is ready", peer.rid()),
             Event::Missed { peer, .. } => println!("{} has missed a heartbeat", peer.rid()),
             Event::Lost { peer, reason } => println!("{} is lost: {reason}", peer.rid()),
@@ -81,6 +82,7 @@ fn watch(mut engine: Engine) -> Result<(), Box<dyn Error>> {
         }
         Event::CaughtUp { .. } => println!("caught up"),
         Event::Gap { topic, missed, .. } => println!("missed {missed} prices of {}", topic.escape_ascii()),
+        Event::Failed { endpoint, failure, .. } => println!("cannot connect to {endpoint}: {failure}"),
         Event::PublisherLost { reason, .. } => println!("the feed is lost: {reason}"),
         _ => {}
     });
@@ -91,7 +93,7 @@ fn watch(mut engine: Engine) -> Result<(), Box<dyn Error>> {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful::hint"));
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("warn"));
     let engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match &arguments[..] {

@@ -22,11 +22,15 @@ impl Market {
         Self(["ORDERS", "PRICES"].map(|name| (name, any_path().to_string())))
     }
 
-    fn start(&self, program: &str, arguments: &[&str], first_line: &str) -> Terminal {
+    fn spawn(&self, program: &str, arguments: &[&str]) -> Terminal {
         let mut command = Command::new(example::build(program));
         let mut process = Process::piped(command.args(arguments).envs(self.0.clone()));
         let lines = lines(process.stdout.take().unwrap(), |line| line);
-        let terminal = Terminal { process, lines };
+        Terminal { process, lines }
+    }
+
+    fn start(&self, program: &str, arguments: &[&str], first_line: &str) -> Terminal {
+        let terminal = self.spawn(program, arguments);
         terminal.expect(first_line);
         terminal
     }
@@ -88,6 +92,23 @@ fn a_request_is_filled_and_a_late_subscriber_gets_the_retained_price() {
     watcher.expect("caught up");
     watcher.expect("oil ");
     assert_eq!(exchange.interrupt(), 1);
+}
+
+#[test]
+fn a_trader_with_a_wrong_endpoint_names_it_and_what_is_wrong() {
+    let market = Market::new();
+    let _exchange = market.exchange();
+    let ([(_, orders), (_, prices)], nowhere) = (&market.0, &any_path().to_string());
+    for (arguments, endpoint, why) in [
+        (&["1", "1"][..], nowhere, "unreachable"),
+        (&["watch"], nowhere, "unreachable"),
+        (&["1", "1"], prices, "a publisher (PUB socket)"),
+        (&["watch"], orders, "a server or mesh node (ROUTER socket)"),
+    ] {
+        let wrong = Market(["ORDERS", "PRICES"].map(|name| (name, endpoint.clone())));
+        let line = wrong.spawn("trader", arguments).expect("cannot connect to");
+        assert!(line.contains(endpoint) && line.ends_with(why), "{line}");
+    }
 }
 
 #[test]
