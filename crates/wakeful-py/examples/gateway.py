@@ -1,0 +1,64 @@
+"""A FastAPI gateway: each `POST /orders` becomes a request to the channel `orders`.
+
+pip install fastapi uvicorn uvloop
+ORDERS=tcp://127.0.0.1:5555 uvicorn gateway:app
+curl -d 'buy oil' http://127.0.0.1:8000/orders
+"""
+
+import asyncio
+import logging
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from fastapi import FastAPI, HTTPException, Request, Response
+
+import wakeful
+
+logging.basicConfig(format="%(levelname)s %(name)s: %(message)s")
+log = logging.getLogger("gateway")
+log.setLevel(logging.INFO)
+
+
+async def report(engine: wakeful.AsyncEngine) -> None:
+    async for event in engine:  # until the engine stops
+        match event:
+            case wakeful.Failed(endpoint=endpoint, text=text):
+                log.warning("cannot connect to %s: %s", endpoint, text)
+            case wakeful.Ready():
+                log.info("the server is ready")
+            case wakeful.Lost(reason=reason):
+                log.info("the server is lost: %s", reason)
+
+
+@asynccontextmanager
+async def lifespan(app: FastAPI) -> AsyncIterator[None]:
+    # An engine belongs to one event loop and one process, so each worker makes its own here.
+    async with wakeful.AsyncEngine(transport="direct") as engine:
+        engine.connect("orders", os.environ.get("ORDERS", "tcp://127.0.0.1:5555"))
+        app.state.engine = engine
+        reporting = asyncio.create_task(report(engine))
+        yield
+        # After SIGTERM, uvicorn first finishes its open HTTP requests.
+        engine.drain(timeout=5)
+        await reporting
+        log.info("drain complete: %s", engine.is_drain_complete())
+
+
+app = FastAPI(lifespan=lifespan)
+
+
+@app.post("/orders")
+async def order(request: Request) -> Response:
+    engine: wakeful.AsyncEngine = request.app.state.engine
+    try:
+        reply = await engine.request("orders", await request.body(), timeout=10)
+    except wakeful.TooLargeError as error:
+        raise HTTPException(413, "the order is too large") from error
+    except wakeful.SendError as error:
+        raise HTTPException(503, "the order was not sent, so it is safe to repeat") from error
+    except wakeful.DeclinedError as error:
+        raise HTTPException(502, f"the order was declined: {error.reason}") from error
+    except wakeful.UnansweredError as error:
+        raise HTTPException(504, f"the order may have been filled: {error.reason}") from error
+    return Response(reply.data, media_type="application/octet-stream")

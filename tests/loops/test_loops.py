@@ -1,0 +1,179 @@
+"""Runs the examples for libuv, Asio, GLib and uvicorn. `.ci/loops` builds them into the current directory."""
+
+import os
+import queue
+import re
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+
+import pytest
+import wakeful
+
+PATIENCE = 30
+TRADERS = ["libuv", "asio", "glib"]
+GATEWAYS = ["uvloop", "asyncio"]
+ECHO = """
+import sys, wakeful
+engine = wakeful.Engine()
+engine.serve("orders", sys.argv[1])
+for event in engine:
+    if isinstance(event, wakeful.Request):
+        event.reply(event.data)
+"""
+
+
+class Program(subprocess.Popen):
+    def __init__(self, *command, **environment):
+        super().__init__(
+            command, env=os.environ | environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+        )
+        self.lines = queue.Queue()
+        self.output = ""
+        self.reader = threading.Thread(target=self.read)
+        self.reader.start()
+
+    def read(self):
+        for line in self.stdout:
+            self.output += line
+            self.lines.put(line)
+
+    def __exit__(self, *error):
+        self.kill()
+        self.reader.join()
+        super().__exit__(*error)
+        print(self.output)
+        assert "Traceback" not in self.output
+
+    def expect(self, words):
+        """Returns the next line with these words."""
+        while words not in (line := self.lines.get(timeout=PATIENCE)):
+            pass
+        return line
+
+    def usage(self):
+        """Returns the processor time in seconds, and the number of sleeps."""
+        fields = Path(f"/proc/{self.pid}/stat").read_text().split()
+        sleeps = re.search(r"\bvoluntary_ctxt_switches:\s*(\d+)", Path(f"/proc/{self.pid}/status").read_text())
+        return (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK"), int(sleeps[1])
+
+
+@pytest.fixture
+def endpoint(tmp_path):
+    return f"ipc://{tmp_path}/orders"
+
+
+@pytest.fixture
+def server():
+    with wakeful.Engine(transport="direct", thread=True) as engine:
+        yield engine
+
+
+def take(server, count):
+    """Yields at least `count` requests."""
+    while count > 0:
+        began = time.monotonic()
+        while not (requests := [event for event in server.turn() if isinstance(event, wakeful.Request)]):
+            assert time.monotonic() - began < PATIENCE, f"{count} requests are missing"
+            server.wait(1)
+        count -= len(requests)
+        yield from requests
+
+
+def answer(requests):
+    """Echoes the requests, and returns their number."""
+    count = 0
+    for request in requests:
+        request.reply(request.data)
+        count += 1
+    return count
+
+
+def start_late_and_restart(client, server, endpoint):
+    client.expect(f"cannot connect to {endpoint}: unreachable")
+    with Program(sys.executable, "-c", ECHO, endpoint):
+        client.expect("the server is ready")
+    client.expect("the server is lost")
+    client.expect("cannot connect")
+    server.serve("orders", endpoint)
+    client.expect("the server is ready")
+
+
+@pytest.mark.parametrize("loop", TRADERS)
+def test_an_idle_trader_finds_a_late_and_a_restarted_server_and_then_sleeps(loop, server, endpoint):
+    # Without orders, only the engine's due time can cause the next dial.
+    with Program(f"./{loop}", endpoint, "0") as trader:
+        start_late_and_restart(trader, server, endpoint)
+        before = trader.usage()
+        time.sleep(6)
+        seconds, sleeps = (now - then for now, then in zip(trader.usage(), before, strict=True))
+        assert seconds < 0.1 and sleeps < 40, "the loop spins or polls"
+        trader.send_signal(signal.SIGINT)
+        assert trader.wait(PATIENCE) == 0
+
+
+@pytest.mark.parametrize("loop", TRADERS)
+def test_a_trader_sends_bursts_and_drains_its_open_orders(loop, server, endpoint):
+    burst = 5000
+    with Program(f"./{loop}", endpoint, str(burst)) as trader:
+        # The first burst waits for the server.
+        time.sleep(1.5)
+        server.serve("orders", endpoint)
+        answered = answer(take(server, 3 * burst))
+        held = list(take(server, 1))
+        trader.terminate()
+        trader.expect("draining")
+        time.sleep(0.3)
+        assert trader.poll() is None
+        answered += answer(held)
+        deadline = time.monotonic() + PATIENCE
+        while trader.poll() is None and time.monotonic() < deadline:
+            server.wait(0.05)
+            answered += answer(event for event in server.turn() if isinstance(event, wakeful.Request))
+        filled, failed, unsent = map(int, re.findall(r"\d+", trader.expect("filled")))
+        assert (trader.returncode, filled, failed, (filled + unsent) % burst) == (0, answered, 0, 0)
+
+
+def post(path, body):
+    caller = socket.socket(socket.AF_UNIX)
+    caller.connect(path)
+    caller.settimeout(PATIENCE)
+    caller.sendall(b"POST /orders HTTP/1.0\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+    return caller
+
+
+def response(caller):
+    with caller, caller.makefile("rb") as stream:
+        head, body = stream.read().split(b"\r\n\r\n", 1)
+    return int(head.split()[1]), body
+
+
+@pytest.mark.parametrize("loop", GATEWAYS)
+def test_the_gateway_outlives_its_server_takes_bursts_and_drains(loop, server, endpoint, tmp_path):
+    path = f"{tmp_path}/http"
+    arguments = ["-m", "uvicorn", "gateway:app", "--uds", path, "--loop", loop, "--no-access-log"]
+    with Program(sys.executable, *arguments, ORDERS=endpoint) as gateway:
+        start_late_and_restart(gateway, server, endpoint)
+        orders = [b"buy %d" % number for number in range(500)]
+        for _ in range(20):
+            callers = [post(path, order) for order in orders]
+            answer(take(server, len(orders)))
+            assert [response(caller) for caller in callers] == [(200, order) for order in orders]
+
+        caller = post(path, b"declined")
+        next(take(server, 1)).decline()
+        assert response(caller)[0] == 502
+
+        caller = post(path, b"last")
+        held = list(take(server, 1))
+        gateway.terminate()
+        gateway.expect("Waiting for connections to close")
+        answer(held)
+        assert response(caller) == (200, b"last")
+        gateway.expect("drain complete: True")
+        # uvicorn raises the signal again once it has shut down.
+        assert gateway.wait(PATIENCE) == -signal.SIGTERM
