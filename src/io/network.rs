@@ -115,11 +115,14 @@ pub(super) struct RetransmissionCap {
 
 impl RetransmissionCap {
     /// Sets a cap under which TCP still tries for longer than `patience`: its 15 retries take 13 times the smallest cap, and
-    /// 7.7 times the largest. A lower value of the system stays. Returns `None` if the system has no such cap.
+    /// 7.7 times the largest. Returns `None` if the system has no such cap.
+    ///
+    /// This replaces a lower value of the system too. While the machine has no route, TCP gives up after those retries whatever
+    /// its user time-out says, and would end a healthy connection.
     pub(super) fn set(stream: &TcpStream, patience: Duration) -> Option<Self> {
         let system_millis = system::retransmission_millis_max(stream)?;
         let millis = (patience / 15 * 2).clamp(CAP_MIN, CAP_MAX).as_millis() as u32;
-        system::set_retransmission_millis_max(stream, millis.min(system_millis))?;
+        system::set_retransmission_millis_max(stream, millis)?;
         Some(Self { system_millis })
     }
 

@@ -34,7 +34,8 @@ pub const ALL: &[Scene] = &[
         survived(&Stack::Session(it, 5), ms(100), ms(1_500))
     }),
     ("an outage of 8 s loses peers without the cap", &[Direct], uncapped),
-    ("the system's own cap is never raised, and is restored", &[Direct], |it| system_cap(&it)),
+    ("the system's own cap is restored after an outage", &[Direct], system_cap),
+    ("a session outlasts 40 s without an address under the system's cap", &[Direct], without_address),
     ("an outage of 40 s fits a heartbeat of 60 s", &[Direct], |it| {
         survived(&Stack::Session(it, 60), ms(0), s(40))
     }),
@@ -145,14 +146,9 @@ fn uncapped(builder: EngineBuilder) -> String {
     format!("{losses} of 20 ends")
 }
 
-fn system_cap(builder: &EngineBuilder) -> String {
-    let (channel, session) = (Stack::Channel(builder.clone()), Stack::Session(builder.clone(), 60));
-    for (stack, system, capped) in [
-        (&channel, 1_000, 1_000),
-        (&channel, 2_000, 2_000),
-        (&channel, 30_000, 2_000),
-        (&session, 2_000, 2_000),
-    ] {
+fn system_cap(builder: EngineBuilder) -> String {
+    let stack = Stack::Channel(builder);
+    for system in [1_000, 2_000, 30_000] {
         let mut stage = Stage::new(Path::default());
         stage.dialler.enter();
         std::fs::write("/proc/sys/net/ipv4/tcp_rto_max_ms", system.to_string()).unwrap();
@@ -160,11 +156,31 @@ fn system_cap(builder: &EngineBuilder) -> String {
         stage.until_traffic(&[receiver], s(10));
         stage.router.fail_for(s(5));
         stage.play(s(4));
-        assert_eq!(stage.dialler.retransmission_limits(), [capped], "in the outage");
+        assert_eq!(stage.dialler.retransmission_limits(), [2_000], "in the outage");
         stage.play(s(8));
         assert_eq!((stage.dialler.retransmission_limits(), stage.losses()), (vec![system], vec![]));
     }
     "of 1 s, 2 s and 30 s".into()
+}
+
+fn without_address(builder: EngineBuilder) -> String {
+    let mut stage = Stage::new(Path::default());
+    stage.dialler.enter();
+    std::fs::write("/proc/sys/net/ipv4/tcp_rto_max_ms", "2000").unwrap();
+    let receiver = Stack::Session(builder, 60).start(&mut stage, Load::Steady);
+    stage.until_traffic(&[receiver], s(10));
+    // TCP counts its retries only while nothing is in flight.
+    let loads: Vec<_> =
+        stage.players.iter_mut().map(|it| std::mem::replace(&mut it.load, Load::Quiet)).collect();
+    stage.play(ms(500));
+    stage.dialler.remove_address(DIALLER);
+    stage.players.iter_mut().zip(loads).for_each(|(player, load)| player.load = load);
+    stage.play(s(40));
+    stage.dialler.add_address(DIALLER);
+    let took = stage.until_traffic(&[receiver], s(15));
+    stage.play(s(5));
+    assert_eq!((stage.dialler.retransmission_limits(), stage.losses()), (vec![2_000], vec![]));
+    format!("traffic {took:.1?} later")
 }
 
 fn plain_subscriber(builder: &EngineBuilder) -> String {
