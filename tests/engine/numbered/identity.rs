@@ -4,7 +4,7 @@ use wakeful::{Event, LostReason, Publisher, Registration, host_fn};
 use wakeful_testkit::mesh::named;
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::STEP;
-use wakeful_testkit::{Node, any, channel, ms, settle, spend, until, wait_until};
+use wakeful_testkit::{Node, any, arrive, channel, ms, settle, spend, until, wait_until};
 
 use super::{
     broadcast, expect, hear, pair, publish, publish_together, publisher, story, subscribe, subscriber,
@@ -84,6 +84,8 @@ fn a_slow_handler_at_60_hz_gets_every_record_before_the_stop() {
     source.engine.stop(&mut source.inbox);
     let (mut next, mut end) = (0, None);
     wait_until("the stop", || {
+        // A starved I/O thread of libzmq would report the disconnect when only the notice of the stop is left.
+        arrive();
         let mut host = host_fn(|event, _| match event {
             Event::Published { parts, .. } => {
                 assert_eq!(parts.get(0), Some(next.to_string().as_bytes()));
