@@ -232,7 +232,9 @@ fn count_failed_handshake(core: &mut Core, socket: SocketIx, how: Handshake) {
             core.stats.counters.failed_handshakes += 1;
             // A peer without any secret fails here, before `authentication` could count it.
             let wants_secret = core.topologies.listening_on(socket).is_some_and(|it| it.secret.is_some());
-            core.stats.counters.secrets_refused += u64::from(wants_secret);
+            // A peer states its type only after its secret was accepted.
+            let has_secret = matches!(how, Handshake::WrongType(Some(_)));
+            core.stats.counters.secrets_refused += u64::from(wants_secret && !has_secret);
         }
         Handshake::Tls(failure) => {
             core.stats.counters.failed_handshakes += 1;

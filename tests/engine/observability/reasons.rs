@@ -9,7 +9,7 @@ use wakeful::{
     Client, Config, Endpoint, Failure, LastFailure, LostReason, NodeEndpoint, OwnedEvent, Pressure,
     Publisher, Registration, RejectReason, Secret, Server, Silence, SocketKind, Subscriber, Transport,
 };
-use wakeful_testkit::fanout::Stage;
+use wakeful_testkit::fanout::{Stage, ticks};
 use wakeful_testkit::mesh::{listening, mesh, node_descriptor};
 use wakeful_testkit::openmetrics::Exposed;
 use wakeful_testkit::raw::{
@@ -332,9 +332,9 @@ fn a_dial_names_the_kind_of_socket_that_it_has_met() {
         let [mut listener, mut dialler] =
             [(); 2].map(|()| Node::at_present(builder.clone().build().unwrap()));
         let mut server = Server::new(channel(), rid("server"), any_path());
-        let mut publisher = Publisher::new(channel(), any_path());
+        let mut publisher = Publisher::new(ticks(), any_path());
         let mut client = Client::new(channel(), rid("client"));
-        let mut subscriber = Subscriber::new(channel());
+        let mut subscriber = Subscriber::new(ticks());
         if case == "secret" {
             let secret = || Secret::new("what all four of these ends know").unwrap();
             (server, publisher) = (server.secret(secret()), publisher.secret(secret()));
@@ -356,9 +356,13 @@ fn a_dial_names_the_kind_of_socket_that_it_has_met() {
             let kind = if endpoint == feed { SocketKind::Pub } else { SocketKind::Router };
             assert_eq!(failure, Failure::WrongSocket(kind), "{case}");
         }
-        assert_eq!(
-            counted(&dialler, "wakeful_connect_failures_total", FAILED),
-            [("wrongSocket".into(), 2.0)]
-        );
+        settle(&mut [&mut listener]);
+        let counters = listener.engine.snapshot().counters;
+        assert_eq!((counters.failed_handshakes, counters.secrets_refused), (2, 0), "{case}");
+        let exposed = Exposed::read(&dialler.engine.metrics().to_string());
+        let counts = ["client", "subscriber"].map(|role| {
+            exposed.value("wakeful_connect_failures_total", &[("reason", "wrongSocket"), ("end", role)])
+        });
+        assert_eq!(counts.to_vec(), vec![1.0; 2]);
     }
 }

@@ -156,6 +156,14 @@ fn ping_finds_a_classic_publisher_by_its_beacon() {
 }
 
 #[test]
+fn a_subscriber_at_the_port_of_a_server_says_so() {
+    wakeful_testkit::transport::pin(wakeful::Transport::Direct);
+    let (_server, at) = Node::server("");
+    let said = Node::subscriber(&[&at], "--subscribe t").complaint();
+    assert!(said.contains(&format!("{at} is a server or mesh node")), "{said}");
+}
+
+#[test]
 fn a_subscriber_says_which_flag_it_lacks() {
     let (_numbered, numbered) = Node::publisher("--numbered --publish t=1 --every 20");
     let (_classic, classic) = Node::publisher("--publish t=1 --every 20");

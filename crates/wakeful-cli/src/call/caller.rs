@@ -369,9 +369,7 @@ fn trouble<'a>(event: &Event<'a>) -> Option<(&'a str, String)> {
 fn in_words(failure: Failure) -> String {
     let hint = match failure {
         Failure::Unreachable => "nothing listens there, or another kind of node does",
-        Failure::NotZeroMq => {
-            "it is another kind of node, or the ends differ in --keys, --secret-file or TLS"
-        }
+        Failure::NotZeroMq => "check the port, and whether the ends differ in --keys, --secret-file or TLS",
         Failure::Tls(TlsFailure::TlsWanted) => "give --tls-ca; sessions also need tls:// or wss://",
         Failure::Tls(TlsFailure::NoCertificate) => "give --tls-cert and --tls-key",
         Failure::Tls(TlsFailure::WrongName) => "--tls-name sets the name to expect",

@@ -1,4 +1,4 @@
-//! Tells the user of a subscriber, once, why it shows no records or only strange ones.
+//! Tells the user what a wrong port belongs to, and why a subscriber shows no records or only strange ones.
 
 use wakeful::{Event, Failure};
 
@@ -37,6 +37,10 @@ impl Hints {
             }
             (Some(true), Event::Failed { endpoint, failure: Failure::NotNumbered, .. }) => {
                 say!("hint: the publisher at {} is not numbered; leave out --numbered", endpoint.as_str());
+            }
+            (_, Event::Failed { endpoint, failure: Failure::WrongSocket(kind), .. }) => {
+                say!("hint: {} is {kind}; check the port", endpoint.as_str());
+                return;
             }
             _ => return,
         }
