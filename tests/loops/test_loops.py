@@ -97,14 +97,14 @@ def start_late_and_restart(client, server, endpoint):
     client.expect(f"cannot connect to {endpoint}: unreachable")
     with Program(sys.executable, "-c", ECHO, endpoint):
         client.expect("the server is ready")
-    client.expect("the server is lost")
+    client.expect("disconnected")
     client.expect("cannot connect")
     server.serve("orders", endpoint)
     client.expect("the server is ready")
 
 
 @pytest.mark.parametrize("loop", TRADERS)
-def test_an_idle_trader_finds_a_late_and_a_restarted_server_and_then_sleeps(loop, server, endpoint):
+def test_an_idle_trader_finds_a_late_and_a_restarted_server_and_sleeps_until_input(loop, server, endpoint):
     # Without orders, only the engine's due time can cause the next dial.
     with Program(f"./{loop}", endpoint, "0") as trader:
         start_late_and_restart(trader, server, endpoint)
@@ -112,6 +112,16 @@ def test_an_idle_trader_finds_a_late_and_a_restarted_server_and_then_sleeps(loop
         time.sleep(6)
         seconds, sleeps = (now - then for now, then in zip(trader.usage(), before, strict=True))
         assert seconds < 0.1 and sleeps < 40, "the loop spins or polls"
+
+        # Each message must wake it. The due time alone comes far too seldom for that.
+        peer = next(event.peer for event in server.turn() if isinstance(event, wakeful.Ready))
+        deadline = time.monotonic() + PATIENCE
+        for _ in range(300):
+            sleeps = trader.usage()[1]
+            server.send(peer, b"news")
+            while trader.usage()[1] == sleeps:
+                assert time.monotonic() < deadline, "the loop does not watch the descriptor"
+                time.sleep(0.001)
         trader.send_signal(signal.SIGINT)
         assert trader.wait(PATIENCE) == 0
 
@@ -120,9 +130,13 @@ def test_an_idle_trader_finds_a_late_and_a_restarted_server_and_then_sleeps(loop
 def test_a_trader_sends_bursts_and_drains_its_open_orders(loop, server, endpoint):
     burst = 5000
     with Program(f"./{loop}", endpoint, str(burst)) as trader:
-        # The first burst waits for the server.
+        # The first burst waits for the server to come into rotation, and some of it must be sent again.
+        server.serve("orders", endpoint, weight=0)
+        trader.expect("the server is ready")
         time.sleep(1.5)
-        server.serve("orders", endpoint)
+        server.set_weight("orders", 1)
+        for request in take(server, 100):
+            request.decline("ShuttingDown")
         answered = answer(take(server, 3 * burst))
         held = list(take(server, 1))
         trader.terminate()
@@ -135,7 +149,8 @@ def test_a_trader_sends_bursts_and_drains_its_open_orders(loop, server, endpoint
             server.wait(0.05)
             answered += answer(event for event in server.turn() if isinstance(event, wakeful.Request))
         filled, failed, unsent = map(int, re.findall(r"\d+", trader.expect("filled")))
-        assert (trader.returncode, filled, failed, (filled + unsent) % burst) == (0, answered, 0, 0)
+        assert (filled, failed, (filled + unsent) % burst) == (answered, 0, 0)
+        assert trader.returncode == (1 if unsent else 0)
 
 
 def post(path, body):
@@ -164,9 +179,10 @@ def test_the_gateway_outlives_its_server_takes_bursts_and_drains(loop, server, e
             answer(take(server, len(orders)))
             assert [response(caller) for caller in callers] == [(200, order) for order in orders]
 
-        caller = post(path, b"declined")
-        next(take(server, 1)).decline()
-        assert response(caller)[0] == 502
+        for reason, status in [("Rejected", 502), ("ShuttingDown", 503)]:
+            caller = post(path, b"declined")
+            next(take(server, 1)).decline(reason)
+            assert response(caller)[0] == status
 
         caller = post(path, b"last")
         held = list(take(server, 1))

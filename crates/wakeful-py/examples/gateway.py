@@ -3,6 +3,8 @@
 pip install fastapi uvicorn uvloop
 ORDERS=tcp://127.0.0.1:5555 uvicorn gateway:app
 curl -d 'buy oil' http://127.0.0.1:8000/orders
+
+It reads each body whole, so limit their size in the proxy in front of it.
 """
 
 import asyncio
@@ -12,6 +14,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from fastapi import FastAPI, HTTPException, Request, Response
+from starlette.requests import ClientDisconnect
 
 import wakeful
 
@@ -27,8 +30,8 @@ async def report(engine: wakeful.AsyncEngine) -> None:
                 log.warning("cannot connect to %s: %s", endpoint, text)
             case wakeful.Ready():
                 log.info("the server is ready")
-            case wakeful.Lost(reason=reason):
-                log.info("the server is lost: %s", reason)
+            case wakeful.Lost(reason=reason) if reason != "stopped":
+                log.info("disconnected: %s", reason)
 
 
 @asynccontextmanager
@@ -53,11 +56,15 @@ async def order(request: Request) -> Response:
     engine: wakeful.AsyncEngine = request.app.state.engine
     try:
         reply = await engine.request("orders", await request.body(), timeout=10)
+    except ClientDisconnect as error:
+        raise HTTPException(400, "the order is incomplete") from error
     except wakeful.TooLargeError as error:
         raise HTTPException(413, "the order is too large") from error
     except wakeful.SendError as error:
         raise HTTPException(503, "the order was not sent, so it is safe to repeat") from error
     except wakeful.DeclinedError as error:
+        if error.reason == "ShuttingDown":
+            raise HTTPException(503, "the server has not handled the order, so it is safe to repeat") from error
         raise HTTPException(502, f"the order was declined: {error.reason}") from error
     except wakeful.UnansweredError as error:
         raise HTTPException(504, f"the order may have been filled: {error.reason}") from error

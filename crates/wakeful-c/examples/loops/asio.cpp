@@ -1,6 +1,7 @@
 // Drives an engine from an Asio loop. A timer places orders each second, and SIGTERM or Ctrl-C begins a drain.
 //   c++ -std=c++17 asio.cpp -o asio $(pkg-config --cflags --libs wakeful)
 #include <asio.hpp>
+#include <cctype>
 #include <iostream>
 #include <random>
 #include <wakeful.hpp>
@@ -8,7 +9,7 @@
 using namespace std::chrono_literals;
 
 // Calls `turn` when the engine's descriptor is readable, and when a turn is due. If several threads run the context,
-// pass a strand, and use the engine only on that. Stop the context before you destroy the driver.
+// pass a strand, and use the engine only on that. Destroy the driver only after `run` has returned.
 class Driver {
 public:
     Driver(const asio::any_io_executor& executor, wakeful::Engine& engine, std::function<void()> turn)
@@ -17,14 +18,20 @@ public:
         reschedule();
     }
 
-    // The descriptor belongs to the engine, so Asio must not close it.
-    ~Driver() { input_.release(); }
+    ~Driver() { stop(); }
+
+    // Ends both waits. The descriptor belongs to the engine, so Asio must not close it.
+    void stop() {
+        input_.release();
+        due_.cancel();
+    }
 
     // Asio has no hook before its sleep. So call this whenever one of your handlers has called the engine.
     void reschedule() {
+        if (!input_.is_open()) return;
         due_.expires_after(engine_.next_due());
         due_.async_wait([this](asio::error_code cancelled) {
-            if (cancelled) return;
+            if (cancelled || !input_.is_open()) return;
             turn_();
             reschedule();
         });
@@ -33,6 +40,7 @@ public:
 private:
     void await_input() {
         input_.async_wait(asio::posix::descriptor::wait_read, [this](asio::error_code error) {
+            if (!input_.is_open()) return;
             if (error) throw asio::system_error(error);
             await_input();
             turn_();
@@ -58,8 +66,8 @@ struct Trader {
         if (is_draining) return;
         for (unsent += count; unsent > 0; unsent--) {
             const auto status = engine.request(orders, "buy oil", 10s);
-            if (status == WAKEFUL_ERROR_NOT_CONNECTED || status == WAKEFUL_ERROR_WOULD_BLOCK ||
-                status == WAKEFUL_ERROR_TOO_MANY_REQUESTS)
+            if (status == WAKEFUL_ERROR_NOT_CONNECTED || status == WAKEFUL_ERROR_NOT_FOUND ||
+                status == WAKEFUL_ERROR_WOULD_BLOCK || status == WAKEFUL_ERROR_TOO_MANY_REQUESTS)
                 return;
             wakeful::check(status);
         }
@@ -72,9 +80,16 @@ struct Trader {
                 std::cout << "cannot connect to " << wakeful::view(event.peer->endpoint) << ": " << text << std::endl;
                 break;
             case WAKEFUL_EVENT_READY: std::cout << "the server is ready" << std::endl; break;
-            case WAKEFUL_EVENT_LOST: std::cout << "the server is lost: " << text << std::endl; break;
+            case WAKEFUL_EVENT_LOST: std::cout << "disconnected: " << text << std::endl; break;
             case WAKEFUL_EVENT_REPLIED: filled++; break;
             case WAKEFUL_EVENT_DECLINED:
+                // A server that shuts down has not handled the order, so it is safe to send again.
+                if (event.value == WAKEFUL_DECLINE_SHUTTING_DOWN) {
+                    unsent++;
+                } else {
+                    failed++;
+                }
+                break;
             case WAKEFUL_EVENT_UNANSWERED: failed++; break;
             case WAKEFUL_EVENT_STOPPED: is_stopped = true; break;
             default: break;
@@ -99,7 +114,7 @@ static wakeful::Engine connect_to(const char* endpoint) {
 int main(int count, char** arguments) try {
     char* rest = nullptr;
     const unsigned long per_second = count == 3 ? std::strtoul(arguments[2], &rest, 10) : 0;
-    if (count != 3 || *rest != '\0') {
+    if (count != 3 || !std::isdigit(static_cast<unsigned char>(*arguments[2])) || *rest != '\0') {
         std::cerr << "usage: asio ENDPOINT ORDERS_PER_SECOND\n";
         return 2;
     }
@@ -108,11 +123,12 @@ int main(int count, char** arguments) try {
     Driver driver(context.get_executor(), app.engine, [&] {
         app.engine.turn([&](const wakeful::Event& event) { app.on_event(event); });
         app.place(0);
-        if (app.is_stopped) context.stop();
+        if (app.is_stopped) driver.stop();
     });
 
     asio::steady_timer tick(context, 1s);
     std::function<void(asio::error_code)> on_tick = [&](asio::error_code) {
+        if (app.is_draining) return;
         app.place(per_second);
         driver.reschedule();
         tick.expires_after(1s);
@@ -123,16 +139,16 @@ int main(int count, char** arguments) try {
     asio::signal_set signals(context, SIGTERM, SIGINT);
     signals.async_wait([&](asio::error_code, int) {
         app.is_draining = true;
+        tick.cancel();
         app.engine.drain(5s);
         driver.reschedule();
         std::cout << "draining" << std::endl;
     });
 
+    // This returns when nothing waits any more.
     context.run();
     std::cout << "filled " << app.filled << ", failed " << app.failed << ", unsent " << app.unsent << '\n';
-    if (app.engine.is_drain_complete()) return 0;
-    std::cout << "the drain was cut short\n";
-    return 1;
+    return app.failed + app.unsent == 0 ? 0 : 1;
 } catch (const std::exception& error) {
     std::cerr << error.what() << '\n';
     return 1;

@@ -1,6 +1,7 @@
 // The application that libuv.c and glib.c share: a client of the channel `orders`. It knows no event loop.
 #pragma once
 
+#include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/random.h>
@@ -27,7 +28,7 @@ static void check(wakeful_status status) {
 static trader trader_open(int count, char** arguments) {
     char* rest = NULL;
     trader self = {.per_second = count == 3 ? strtoul(arguments[2], &rest, 10) : 0};
-    if (count != 3 || *rest != '\0') {
+    if (count != 3 || !isdigit((unsigned char)*arguments[2]) || *rest != '\0') {
         fprintf(stderr, "usage: %s ENDPOINT ORDERS_PER_SECOND\n", arguments[0]);
         exit(2);
     }
@@ -59,8 +60,8 @@ static void trader_place(trader* self, unsigned long count) {
     const wakeful_bytes order = {"buy oil", 7};
     for (self->unsent += count; self->unsent > 0; self->unsent--) {
         const wakeful_status status = wakeful_request(self->engine, self->orders, &order, 1, 10 * SECOND, NULL);
-        if (status == WAKEFUL_ERROR_NOT_CONNECTED || status == WAKEFUL_ERROR_WOULD_BLOCK ||
-            status == WAKEFUL_ERROR_TOO_MANY_REQUESTS)
+        if (status == WAKEFUL_ERROR_NOT_CONNECTED || status == WAKEFUL_ERROR_NOT_FOUND ||
+            status == WAKEFUL_ERROR_WOULD_BLOCK || status == WAKEFUL_ERROR_TOO_MANY_REQUESTS)
             return;
         check(status);
     }
@@ -74,9 +75,16 @@ static void trader_on_event(void* context, wakeful_engine* engine, const wakeful
             printf("cannot connect to %.*s: %.*s\n", TEXT(event->peer->endpoint), TEXT(event->text));
             break;
         case WAKEFUL_EVENT_READY: puts("the server is ready"); break;
-        case WAKEFUL_EVENT_LOST: printf("the server is lost: %.*s\n", TEXT(event->text)); break;
+        case WAKEFUL_EVENT_LOST: printf("disconnected: %.*s\n", TEXT(event->text)); break;
         case WAKEFUL_EVENT_REPLIED: self->filled++; break;
         case WAKEFUL_EVENT_DECLINED:
+            // A server that shuts down has not handled the order, so it is safe to send again.
+            if (event->value == WAKEFUL_DECLINE_SHUTTING_DOWN) {
+                self->unsent++;
+            } else {
+                self->failed++;
+            }
+            break;
         case WAKEFUL_EVENT_UNANSWERED: self->failed++; break;
         case WAKEFUL_EVENT_STOPPED: self->is_stopped = true; break;
         default: break;
@@ -98,11 +106,8 @@ static void trader_drain(trader* self) {
 
 // Prints the totals, frees the engine, and returns the exit status.
 static int trader_close(trader* self) {
-    bool is_complete = false;
-    check(wakeful_is_drain_complete(self->engine, &is_complete));
     printf("filled %lu, failed %lu, unsent %lu\n", self->filled, self->failed, self->unsent);
-    if (!is_complete) puts("the drain was cut short");
     wakeful_target_free(self->orders);
     check(wakeful_engine_free(self->engine));
-    return is_complete ? 0 : 1;
+    return self->failed + self->unsent == 0 ? 0 : 1;
 }
