@@ -5,8 +5,8 @@ use std::error::Error;
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    ChannelName, Client, Completion, DeclineReason, Engine, EngineBuilder, Event, Host, Outbox, Rid,
-    SendError, Subscriber, Transport, host_fn,
+    ChannelName, Client, Completion, DeclineReason, Endpoint, Engine, EngineBuilder, Event, Host, Outbox,
+    Rid, SendError, Subscriber, Transport, host_fn,
 };
 
 #[derive(Debug, Default)]
@@ -36,10 +36,15 @@ impl Host for Orders {
     }
 }
 
+fn endpoint(variable: &str, default: &str) -> Result<Endpoint, String> {
+    let text = std::env::var(variable).unwrap_or(default.into());
+    text.parse().map_err(|error| format!("{text}: {error}"))
+}
+
 fn trade(mut engine: Engine, count: u32, per_second: u32) -> Result<(), Box<dyn Error>> {
     let channel = ChannelName::new("orders")?;
-    let endpoint = std::env::var("ORDERS").unwrap_or("tcp://127.0.0.1:5555".into());
-    let client = Client::new(channel.clone(), Rid::unique("trader")?).server(endpoint.parse()?);
+    let endpoint = endpoint("ORDERS", "tcp://127.0.0.1:5555")?;
+    let client = Client::new(channel.clone(), Rid::unique("trader")?).server(endpoint);
     engine.connect(client)?;
 
     let mut orders = Orders::default();
@@ -72,8 +77,8 @@ fn trade(mut engine: Engine, count: u32, per_second: u32) -> Result<(), Box<dyn 
 
 fn watch(mut engine: Engine) -> Result<(), Box<dyn Error>> {
     let channel = ChannelName::new("prices")?;
-    let endpoint = std::env::var("PRICES").unwrap_or("tcp://127.0.0.1:5556".into());
-    let subscriber = Subscriber::new(channel).publisher(endpoint.parse()?);
+    let endpoint = endpoint("PRICES", "tcp://127.0.0.1:5556")?;
+    let subscriber = Subscriber::new(channel).publisher(endpoint);
     engine.subscribe(subscriber.filter(b"").numbered().report_caught_up())?;
 
     let mut printer = host_fn(|event, _| match event {

@@ -10,7 +10,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let endpoint = std::env::args().nth(1).unwrap_or("tcp://127.0.0.1:5555".into());
     let echo = ChannelName::new("echo")?;
     let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
-    engine.connect(Client::new(echo.clone(), Rid::unique("client")?).server(endpoint.parse()?))?;
+    let server = endpoint.parse().map_err(|error| format!("{endpoint}: {error}"))?;
+    engine.connect(Client::new(echo.clone(), Rid::unique("client")?).server(server))?;
     let handle = wakeful_tokio::spawn(engine)?;
 
     let result = handle.request(&echo, &[b"hello"], Duration::from_secs(10)).await;

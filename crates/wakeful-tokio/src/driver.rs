@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::time::Sleep;
+use wakeful::internal::Deferrable;
 use wakeful::{DeclineReason, Engine, Event, Host, Outbox, Report, SessionEvent, host_fn};
 
 use crate::clock;
@@ -76,7 +77,7 @@ fn start(engine: Engine, sessions: Option<Sessions>) -> io::Result<Handle> {
     runtime.spawn(async move {
         let mut timer = pin!(timer);
         if let Err(error) = poll_fn(|context| driver.poll(&descriptor, timer.as_mut(), context)).await {
-            log::error!("the engine stops, because it cannot wait for input: {error}");
+            log::error!(logger: Deferrable, "the engine stops, because it cannot wait for input: {error}");
         }
         // A stop waits for the peers, whose tasks may need this thread.
         tokio::task::spawn_blocking(move || drop(driver));

@@ -136,3 +136,14 @@ fn a_logger_publishes_that_a_host_name_does_not_resolve() {
         host.follow(&Registration::Client(channel("typo")), names).unwrap();
     });
 }
+
+#[test]
+fn every_line_of_the_layer_can_be_deferred() {
+    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src")).unwrap() {
+        let path = file.unwrap().path();
+        for call in std::fs::read_to_string(&path).unwrap().split(" log::").skip(1) {
+            let arguments = call.split_once('(').unwrap().1.trim_start();
+            assert!(arguments.starts_with("logger: Deferrable"), "{}: log::{call:.80}", path.display());
+        }
+    }
+}
