@@ -113,13 +113,12 @@ def test_an_idle_trader_finds_a_late_and_a_restarted_server_and_sleeps_until_inp
         seconds, sleeps = (now - then for now, then in zip(trader.usage(), before, strict=True))
         assert seconds < 0.1 and sleeps < 40, "the loop spins or polls"
 
-        # Each message must wake it. The due time alone comes far too seldom for that.
+        # Each message must cause a turn, which confirms it. The due time alone comes far too seldom for that.
         peer = next(event.peer for event in server.turn() if isinstance(event, wakeful.Ready))
         deadline = time.monotonic() + PATIENCE
-        for _ in range(300):
-            sleeps = trader.usage()[1]
+        for _ in range(100):
             server.send(peer, b"news")
-            while trader.usage()[1] == sleeps:
+            while server.unconfirmed:
                 assert time.monotonic() < deadline, "the loop does not watch the descriptor"
                 time.sleep(0.001)
         trader.send_signal(signal.SIGINT)

@@ -4,6 +4,7 @@
 #include <cctype>
 #include <iostream>
 #include <random>
+#include <utility>
 #include <wakeful.hpp>
 
 using namespace std::chrono_literals;
@@ -58,7 +59,7 @@ private:
 struct Trader {
     wakeful::Engine engine;
     wakeful::Target orders = wakeful::Target::channel("orders");
-    unsigned long unsent = 0, filled = 0, failed = 0;
+    unsigned long unsent = 0, returned = 0, filled = 0, failed = 0;
     bool is_draining = false, is_stopped = false;
 
     // Adds `count` orders, and sends as many as the engine takes. The others wait for a later turn.
@@ -83,9 +84,9 @@ struct Trader {
             case WAKEFUL_EVENT_LOST: std::cout << "disconnected: " << text << std::endl; break;
             case WAKEFUL_EVENT_REPLIED: filled++; break;
             case WAKEFUL_EVENT_DECLINED:
-                // A server that shuts down has not handled the order, so it is safe to send again.
+                // A server that shuts down has not handled the order, so the next tick sends it again.
                 if (event.value == WAKEFUL_DECLINE_SHUTTING_DOWN) {
-                    unsent++;
+                    returned++;
                 } else {
                     failed++;
                 }
@@ -129,7 +130,7 @@ int main(int count, char** arguments) try {
     asio::steady_timer tick(context, 1s);
     std::function<void(asio::error_code)> on_tick = [&](asio::error_code) {
         if (app.is_draining) return;
-        app.place(per_second);
+        app.place(per_second + std::exchange(app.returned, 0));
         driver.reschedule();
         tick.expires_after(1s);
         tick.async_wait(on_tick);
@@ -147,6 +148,7 @@ int main(int count, char** arguments) try {
 
     // This returns when nothing waits any more.
     context.run();
+    app.unsent += app.returned;
     std::cout << "filled " << app.filled << ", failed " << app.failed << ", unsent " << app.unsent << '\n';
     return app.failed + app.unsent == 0 ? 0 : 1;
 } catch (const std::exception& error) {

@@ -26,7 +26,7 @@ static gboolean dispatch(GSource* source, GSourceFunc callback, gpointer context
 }
 
 static gboolean on_tick(gpointer context) {
-    trader_place(context, app.per_second);
+    trader_tick(context);
     return G_SOURCE_CONTINUE;
 }
 

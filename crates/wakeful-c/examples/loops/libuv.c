@@ -47,7 +47,7 @@ static void before_sleep(uv_prepare_t* prepare) {
 
 static void on_tick(uv_timer_t* timer) {
     (void)timer;
-    trader_place(&app, app.per_second);
+    trader_tick(&app);
 }
 
 static void on_signal(uv_signal_t* handle, int number) {

@@ -15,7 +15,7 @@
 typedef struct trader {
     wakeful_engine* engine;
     wakeful_target* orders;
-    unsigned long per_second, unsent, filled, failed;
+    unsigned long per_second, unsent, returned, filled, failed;
     bool is_draining, is_stopped;
 } trader;
 
@@ -67,6 +67,13 @@ static void trader_place(trader* self, unsigned long count) {
     }
 }
 
+// Call this once a second.
+static void trader_tick(trader* self) {
+    self->unsent += self->returned;
+    self->returned = 0;
+    trader_place(self, self->per_second);
+}
+
 static void trader_on_event(void* context, wakeful_engine* engine, const wakeful_event* event) {
     (void)engine;
     trader* self = context;
@@ -78,9 +85,9 @@ static void trader_on_event(void* context, wakeful_engine* engine, const wakeful
         case WAKEFUL_EVENT_LOST: printf("disconnected: %.*s\n", TEXT(event->text)); break;
         case WAKEFUL_EVENT_REPLIED: self->filled++; break;
         case WAKEFUL_EVENT_DECLINED:
-            // A server that shuts down has not handled the order, so it is safe to send again.
+            // A server that shuts down has not handled the order, so the next tick sends it again.
             if (event->value == WAKEFUL_DECLINE_SHUTTING_DOWN) {
-                self->unsent++;
+                self->returned++;
             } else {
                 self->failed++;
             }
@@ -106,6 +113,7 @@ static void trader_drain(trader* self) {
 
 // Prints the totals, frees the engine, and returns the exit status.
 static int trader_close(trader* self) {
+    self->unsent += self->returned;
     printf("filled %lu, failed %lu, unsent %lu\n", self->filled, self->failed, self->unsent);
     wakeful_target_free(self->orders);
     check(wakeful_engine_free(self->engine));
