@@ -11,7 +11,7 @@ use super::guarded;
 
 thread_local! {
     static IS_DEFERRING: Cell<bool> = const { Cell::new(false) };
-    /// The limits on log lines also bound this queue.
+    /// Log lines are rate-limited, so this queue needs no bound of its own.
     static LINES: RefCell<VecDeque<OwnedRecord>> = const { RefCell::new(VecDeque::new()) };
 }
 

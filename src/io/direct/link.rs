@@ -214,7 +214,7 @@ impl Link {
     }
 
     /// Updates what the handshake says about shared memory: how much a listener needs, or a dialler has left.
-    pub(super) fn state_memory(&mut self, budget: &MemoryBudget) {
+    pub(super) fn advertise_memory(&mut self, budget: &MemoryBudget) {
         let Self { stream: Some(stream), stage: Stage::Handshaking(handshake), .. } = self else { return };
         let bytes = if self.listener.is_some() { budget.offered_bytes() } else { budget.free_bytes() };
         handshake.shared_bytes = stream.may_share(budget).then_some(bytes);

@@ -206,7 +206,7 @@ impl Direct {
                 _ => return self.end(shared, index, Failure::CutOff),
             }
         }
-        link.state_memory(&shared.memory_budget);
+        link.advertise_memory(&shared.memory_budget);
         let before = self.links.all[index].awaited();
         let stepped = self.read_handshake(shared, index);
         let awaited = self.links.all[index].awaited();

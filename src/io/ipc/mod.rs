@@ -150,7 +150,7 @@ pub(super) fn connect(path: &str) -> io::Result<UnixStream> {
     UnixStream::connect_addr(&unix_address(path)?)
 }
 
-/// Tries whether the poller reports the end of a Unix socket as such. Older versions of gVisor report it only as input.
+/// Tests whether the poller reports the end of a Unix socket as such. Older versions of gVisor report it only as input.
 pub(super) fn reports_hang_ups() -> io::Result<bool> {
     let (mut socket, peer) = UnixStream::pair()?;
     let mut poll = Poll::new()?;

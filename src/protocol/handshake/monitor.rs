@@ -81,7 +81,7 @@ fn ending(core: &mut Core, connection: ConnectionIx) {
 /// Handles an event of a dialled socket.
 fn dialled(core: &mut Core, connection: ConnectionIx, event: SocketEvent) {
     let may_be_plain = match event {
-        // The failure names these, and wakeful's own listeners are such sockets.
+        // This is probably the wrong port of a wakeful peer, which `Failure::WrongSocket` says already.
         SocketEvent::HandshakeFailed(Handshake::WrongType(Some(SocketKind::Pub | SocketKind::Router))) => {
             false
         }
