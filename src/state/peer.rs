@@ -257,7 +257,7 @@ pub enum LostReason {
 #[non_exhaustive]
 pub enum Failure {
     /// No peer answers at the endpoint, or the connection ended before it was admitted. A ZeroMQ socket of an
-    /// unsuitable kind looks the same.
+    /// unsuitable kind looks the same on libzmq. The direct transport reports that as `WrongSocket`.
     Unreachable,
     /// ZeroMQ's own handshake failed. The other side speaks another protocol, or closed the connection at
     /// once.
