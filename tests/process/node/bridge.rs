@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -169,7 +170,7 @@ fn a_slow_pull_socket_stops_a_push_socket_across_two_bridges_and_their_drains_lo
     let place = push.get_last_endpoint().unwrap().unwrap();
     let reader =
         thread::spawn(move || ((0..sent).all(|number| pull.recv_bytes(0).unwrap() == record(number)), pull));
-    assert!(front.end().success());
+    assert!(front.end().success(), "{}", front.complaint());
     let _next =
         Node::start(&format!("bridge --from push --plain-bind {place} --channel orders --connect {at}"));
     wait_until("all have passed", || counts(&mut back)["forwarded"] == sent);
@@ -179,6 +180,30 @@ fn a_slow_pull_socket_stops_a_push_socket_across_two_bridges_and_their_drains_lo
         let last = bridge.all("bridged").pop().unwrap();
         assert_eq!([&last["dropped"], &last["unconfirmed"]], [0, 0]);
     }
+}
+
+#[test]
+fn a_drain_does_not_take_a_short_pause_of_a_blocked_sender_for_the_end_of_its_backlog() {
+    let ((mut server, at), place) = (Node::server(""), vacant());
+    server.signal(Signal::STOP);
+    let mut bridge = Node::start(&format!(
+        "bridge --from push --plain-bind {place} --channel orders --connect {at} --drain 1m"
+    ));
+    bridge.next("plain_listening");
+    let mut sender = zmtp::connect(&place.parse().unwrap());
+    zmtp::shake_hands(&mut sender, "PUSH", b"").unwrap();
+    sender.write_all(&zmtp::record(&[b"held back"])).unwrap();
+    wait_until("the message", || counts(&mut bridge)["waiting"] == 1);
+    bridge.signal(Signal::TERM);
+    let still_blocked = Instant::now();
+    // Between two snapshots, the bridge has tried the message again.
+    assert_eq!([(); 2].map(|()| counts(&mut bridge)["waiting"].clone()), [1, 1]);
+    server.signal(Signal::CONT);
+    sender.read_to_end(&mut Vec::new()).unwrap();
+    assert!(still_blocked.elapsed() >= Duration::from_millis(200));
+    drop(sender);
+    assert_eq!(server.next("message")["parts"][0], "held back");
+    assert!(bridge.end().success());
 }
 
 #[test]

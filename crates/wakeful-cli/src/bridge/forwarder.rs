@@ -30,6 +30,8 @@ pub struct Caller {
     refused_since: Option<Instant>,
     /// In a drain, since when it has sent nothing.
     pub quiet_since: Option<Instant>,
+    /// When it was last known to have more messages than the bridge could take.
+    pub backlog_at: Option<Instant>,
 }
 
 impl State for Caller {}
@@ -115,6 +117,7 @@ impl Forwarder {
             };
             if !is_taken {
                 link.state.refused_since.get_or_insert(now);
+                link.state.backlog_at = self.takes_messages().then_some(now);
                 return;
             }
             link.take();

@@ -88,18 +88,23 @@ impl FromPlain {
         for at in (first..first + count).map(|at| at % count) {
             let (link, before) = (&mut self.socket.links[at], self.forwarder.counts.forwarded);
             self.forwarder.serve(link, outbox, now);
-            if self.forwarder.counts.forwarded > before {
+            let has_forwarded = self.forwarder.counts.forwarded > before;
+            if has_forwarded {
                 self.cursor = at + 1;
             }
-            if self.forwarder.is_draining && link.can_answer() && link.state.open_requests == 0 {
+            if !self.forwarder.is_draining {
+                link.state.backlog_at.take_if(|at| now >= *at + LAST_RECORDS);
+            } else if link.can_answer() && link.state.open_requests == 0 {
                 // When a connection ends, libzmq drops what it has half written. If it has accepted the connection, it drops its whole
                 // queue, too, so such a sender must have been quiet.
                 let loses_queue = link.dial.is_some() && self.forwarder.takes_messages();
-                link.state.quiet_since = (link.is_idle() && self.forwarder.counts.forwarded == before)
-                    .then(|| link.state.quiet_since.unwrap_or(now));
-                let is_quiet = link.state.quiet_since.is_some_and(|since| now >= since + LAST_RECORDS);
-                if is_quiet || at_once || link.is_idle() && !loses_queue {
-                    self.forwarder.counts.cut_off += u64::from(loses_queue && !is_quiet && link.is_open());
+                let may_end = if loses_queue {
+                    watch_silence(link, has_forwarded, now)
+                } else {
+                    watch_backlog(link, now)
+                };
+                if may_end || at_once {
+                    self.forwarder.counts.cut_off += u64::from(loses_queue && !may_end && link.is_open());
                     link.end_writing();
                 }
             }
@@ -114,6 +119,26 @@ impl FromPlain {
             self.forwarder.counts.cut_off += self.socket.dropped - dropped;
         }
     }
+}
+
+/// Notes a round of a drain. Returns whether the sender has sent nothing for [`LAST_RECORDS`].
+fn watch_silence(link: &mut Link<Caller>, has_forwarded: bool, now: Instant) -> bool {
+    link.state.quiet_since =
+        (link.is_idle() && !has_forwarded).then(|| link.state.quiet_since.unwrap_or(now));
+    link.state.quiet_since.is_some_and(|since| now >= since + LAST_RECORDS)
+}
+
+/// Notes a round of a drain. Returns whether the bridge has taken all that the sender has to send.
+///
+/// A sender that was held back has a backlog in its own queue, and its socket can be empty for a moment in the middle of it.
+/// So that backlog counts as over only once no round has left input behind for [`LAST_RECORDS`].
+fn watch_backlog(link: &mut Link<Caller>, now: Instant) -> bool {
+    if link.is_idle() {
+        link.state.backlog_at.take_if(|at| now >= *at + LAST_RECORDS);
+        return link.state.backlog_at.is_none();
+    }
+    link.state.backlog_at = link.state.backlog_at.map(|_| now);
+    false
 }
 
 impl Direction for FromPlain {
