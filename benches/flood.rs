@@ -22,7 +22,7 @@ const QUIET: Contest = Contest {
         Column("libzmq", "wakeful, libzmq", &[&Wakeful::Libzmq]),
         Column("zmq", "raw zmq", &[&Raw::Plain]),
     ],
-    versus: "zmq",
+    versus: &["zmq"],
     rows: &[
         Row("small", "64 B, empty handler: thousand messages a second", headline(flood(1, 64, 0)), Rate),
         Row("small", "64 B, empty handler: quiet peer's delay, p99, µs", headline(flood(1, 64, 0)), P99),

@@ -25,7 +25,7 @@ pub const CONTEST: Contest = Contest {
         Column("to", "bridge from wakeful", &[&Hop::To]),
         Column("zmq", "nothing in between", &[&Raw::Plain]),
     ],
-    versus: "proxy",
+    versus: &["proxy"],
     rows: &[
         Row("trip", "round trip, p50, µs", Job::new(Traffic::Closed(1), 64), P50),
         Row("trip", "round trip, p99, µs", Job::new(Traffic::Closed(1), 64), P99),

@@ -26,7 +26,7 @@ const LOAD: Contest = Contest {
         Column("libzmq", "wakeful, libzmq", &[&Wakeful::Libzmq]),
         Column("zmq", "raw zmq", &[&Raw::Plain]),
     ],
-    versus: "zmq",
+    versus: &["zmq"],
     rows: &[
         Row("1k", "1,000 requests a second, p50", at(1_000), P50),
         Row("1k", "1,000 requests a second, p99", at(1_000), P99),

@@ -21,7 +21,7 @@ pub const CONTEST: Contest = Contest {
         Column("websocket", "session over WebSocket", &[&Session("ws")]),
         Column("tungstenite", "tungstenite with a poller", &[&Tungstenite]),
     ],
-    versus: "tcp",
+    versus: &["tcp"],
     rows: &[Row("trip", "p50", TRIP, P50), Row("trip", "p99", TRIP, P99)],
 };
 

@@ -13,6 +13,7 @@ use wakeful_benchkit::engine::{PATIENCE, any_port, channel, engine_of, step};
 use wakeful_benchkit::job::HEADLINE_ROUNDS;
 use wakeful_benchkit::options::{full_or, is_chosen, option, rounds};
 use wakeful_benchkit::process::{Child, end_with_parent, say, say_numbers};
+use wakeful_benchkit::system::processor_time;
 use wakeful_benchkit::table::{alternate, figure, median, ratios, row, table};
 
 const BURST: u64 = 1_000;
@@ -44,6 +45,20 @@ pub fn print() {
         );
     });
     print_lossless();
+    print_subscriber_time();
+}
+
+fn print_subscriber_time() {
+    let head = ["a numbered feed, direct", "1,000 topics", "one topic", "1,000 topics ÷ one topic"];
+    table("wide-feed", &head, || {
+        let nanos: [_; 2] = alternate(rounds(HEADLINE_ROUNDS), |column| {
+            Child::start(&["publisher", "numbered-direct", ["1000", "1"][column], "1"]).numbers::<1>("cost")
+                [0]
+                * 1e9
+        });
+        let cells = nanos.iter().map(|nanos| figure(median(nanos)));
+        row("the subscriber's processor time for a record, ns", cells.chain([ratios(&nanos[0], &nanos[1])]));
+    });
 }
 
 fn print_lossless() {
@@ -103,7 +118,7 @@ fn publish(kind: &str, topics: u64, count: usize) {
     let topics: Vec<_> = (0..BURST).map(|number| format!("topic{:03}", number % topics)).collect();
     let burst =
         |first: u64, length| topics.iter().map(String::as_bytes).zip((first..first + length).map(record));
-    let rate = if kind == "raw" {
+    let [rate, cost] = if kind == "raw" {
         let socket = zmq::Context::new().socket(zmq::PUB).unwrap();
         socket.set_sndhwm(QUEUE.try_into().unwrap()).unwrap();
         socket.set_linger(0).unwrap();
@@ -145,10 +160,12 @@ fn publish(kind: &str, topics: u64, count: usize) {
         })
     };
     say_numbers("rate", &[rate]);
+    say_numbers("cost", &[cost]);
 }
 
-/// Starts the subscribers, and returns the records a second. `emit` takes the first number and the length of a burst.
-fn pace(kind: &str, endpoint: &str, count: usize, mut emit: impl FnMut(u64, u64)) -> f64 {
+/// Starts the subscribers. Returns the records a second, and the last subscriber's processor seconds for a record.
+/// `emit` takes the first number and the length of a burst.
+fn pace(kind: &str, endpoint: &str, count: usize, mut emit: impl FnMut(u64, u64)) -> [f64; 2] {
     let mut subscribers: Vec<_> = (0..count).map(|_| Child::start(&["subscriber", kind, endpoint])).collect();
     let begin = Instant::now();
     while subscribers.iter_mut().any(|subscriber| subscriber.named("ready").is_empty()) {
@@ -158,19 +175,21 @@ fn pace(kind: &str, endpoint: &str, count: usize, mut emit: impl FnMut(u64, u64)
     }
     let (lap, mut sent, mut confirmed) = (lap(), 0, 0);
     let ahead_max = if is_lossless(kind) { u64::MAX } else { LAPS_AHEAD * lap };
+    let mut seconds = 0.0;
     let mut run = |span| {
-        let (begin, before) = (Instant::now(), sent);
+        let (begin, before, seconds_before) = (Instant::now(), sent, seconds);
         loop {
             while sent == before || sent - confirmed < ahead_max && begin.elapsed() < span {
                 (0..lap / BURST).for_each(|burst| emit(1 + sent + burst * BURST, BURST));
                 sent += lap;
             }
             if confirmed == sent {
-                return (sent - before) as f64 / begin.elapsed().as_secs_f64();
+                let records = (sent - before) as f64;
+                return [records / begin.elapsed().as_secs_f64(), (seconds - seconds_before) / records];
             }
             emit(0, 0);
             for subscriber in &mut subscribers {
-                subscriber.line("lap");
+                [seconds] = subscriber.numbers("lap");
             }
             confirmed += lap;
         }
@@ -193,7 +212,7 @@ fn subscribe(kind: &str, endpoint: &str) {
         assert_eq!(number, last, "a record is lost");
         if last == lap_end {
             lap_end += lap;
-            say("lap");
+            say_numbers("lap", &[processor_time().as_secs_f64()]);
         }
     };
     if kind == "raw" {

@@ -26,7 +26,7 @@ const CURVE: Contest = Contest {
         Column("curve", "CURVE", &[&Wakeful::Curve]),
         Column("plain", "no encryption", &[&Wakeful::Libzmq]),
     ],
-    versus: "plain",
+    versus: &["plain"],
     rows: &[
         Row("256", "messages of 256 B", Job::new(Bursts, 256), Rate),
         Row("16k", "messages of 16 KiB", Job::new(Bursts, 16 << 10), Rate),

@@ -28,7 +28,7 @@ const TLS: Contest = Contest {
         Column("rustls", "bare rustls", &[&Bare(0, Tcp::Blocking), &Bare(256 << 10, Tcp::Blocking)]),
         Column("polled", "rustls with a poller", &[&Bare(0, Tcp::Polled)]),
     ],
-    versus: "rustls",
+    versus: &["rustls"],
     rows: &[
         Row("trip", "round trip p50, µs", TRIP, P50),
         Row("1k", "1 KiB, thousand messages a second", Job::new(Traffic::Bursts, 1 << 10), Rate),

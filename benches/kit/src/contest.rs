@@ -1,12 +1,13 @@
 //! Tables with a job in each row and a library in each column. Every run has fresh processes.
 //!
 //! `--rows A,B` and `--peers A,B` choose by key. `--rounds N` and `--millis N` set the number of runs and the
-//! measured time of each.
+//! measured time of each. `--pool FILE` adds the rounds of earlier runs of the bench (`pool.rs`).
 
 use crate::job::{Job, Library, Sink, Source, Traffic, Trips};
 use crate::options::{is_chosen, rounds};
+use crate::pool::Pool;
 use crate::process::{Child, end_with_parent};
-use crate::system::{give_way, pin};
+use crate::system::{give_way, peak_resident_kib, pin};
 use crate::table::{figure, median, ratios, row, table};
 
 /// A key, a heading, and the settings of a library. A cell shows the setting with the best median.
@@ -22,18 +23,20 @@ pub enum Show {
     /// Microseconds of a round trip, or of a quiet peer's delay.
     P50,
     P99,
+    /// The peak memory of a sender of messages in MiB, with the setting that has the best rate.
+    SenderMemory,
 }
 
 /// The results of one run, in the order of [`Show`].
-pub type Run = [f64; 3];
+pub type Run = [f64; 4];
 
 pub struct Contest<'a> {
     pub name: &'a str,
     pub unit: &'a str,
     pub rounds: usize,
     pub columns: &'a [Column<'a>],
-    /// The key of a column. A last column is added, with the ratio of the first to this one.
-    pub versus: &'a str,
+    /// Keys of columns. For each, a column is added with the ratio of the first to it.
+    pub versus: &'a [&'a str],
     pub rows: &'a [Row<'a>],
 }
 
@@ -66,7 +69,7 @@ impl Contest<'_> {
             let job = self.rows[rows[0]].2;
             Series {
                 rows: rows.to_vec(),
-                rounds: rounds(self.rounds.max(job.rounds_min)),
+                rounds: Pool::rounds_of_this_run(rounds(self.rounds.max(job.rounds_min))),
                 rounds_done: 0,
                 entrants: self.entrants(job),
             }
@@ -102,21 +105,37 @@ impl Contest<'_> {
         series.rounds_done += 1;
     }
 
+    /// Adds this run's rounds to the pool, and replaces them with all that the pool has.
+    fn merge_with(&self, pool: &mut Pool, measured: &mut [Series]) {
+        for Series { rows, entrants, .. } in measured {
+            for Entrant { column, setting, runs } in entrants {
+                let (row, column) = (self.rows[rows[0]].0, self.columns[*column].0);
+                *runs = pool.merge(&format!("{}/{row}/{column}/{setting}", self.name), runs);
+            }
+        }
+    }
+
     fn print_table(&self, measured: &[Series]) {
         let columns = self.chosen_columns();
-        let mut head = vec![self.unit];
-        head.extend(columns.iter().map(|&column| self.columns[column].1));
-        let versus = (1..columns.len()).find(|&at| self.columns[columns[at]].0 == self.versus);
-        let ratio = versus.map(|at| format!("{} ÷ {}", head[1], head[1 + at]));
-        head.extend(ratio.as_deref());
-        table(self.name, &head, || {
+        let Some(&first) = columns.first() else { return };
+        let Column(_, subject, settings) = self.columns[first];
+        let rivals = || columns[1..].iter().filter(|&&column| self.versus.contains(&self.columns[column].0));
+        let names_set_up = settings.iter().any(|it| it.set_up() != settings[0].set_up());
+        let mut head = vec![self.unit.to_owned()];
+        head.extend(columns.iter().map(|&column| self.columns[column].1.to_owned()));
+        head.extend(rivals().map(|&rival| format!("{subject} ÷ {}", self.columns[rival].1)));
+        head.extend(names_set_up.then(|| format!("set-up of {subject}")));
+        table(self.name, &Vec::from_iter(head.iter().map(String::as_str)), || {
             for Series { rows, entrants, .. } in measured {
                 for &index in rows {
                     let Row(_, label, _, show) = self.rows[index];
-                    let values: Vec<_> = columns.iter().map(|&column| best(entrants, column, show)).collect();
-                    let cells = values.iter().map(|values| values.as_deref().map(median).map(figure));
-                    let ratio = versus.map(|at| Some(ratios(values[0].as_ref()?, values[at].as_ref()?)));
-                    row(label, cells.chain(ratio).map(Option::unwrap_or_default));
+                    let values = |column| Some(best(entrants, column, show)?.values(show));
+                    let cells = columns.iter().map(|&column| Some(figure(median(&values(column)?))));
+                    let ratios = rivals().map(|&rival| Some(ratios(&values(first)?, &values(rival)?)));
+                    let set_up =
+                        best(entrants, first, show).map(|it| settings[it.setting].set_up().to_owned());
+                    let cells = cells.chain(ratios).chain(names_set_up.then_some(set_up));
+                    row(label, cells.map(Option::unwrap_or_default));
                 }
             }
         });
@@ -140,7 +159,11 @@ pub fn print_together(contests: &[Contest]) {
             }
         }
     }
-    for (contest, plan) in contests.iter().zip(&plans) {
+    let mut pool = Pool::of_options();
+    for (contest, plan) in contests.iter().zip(&mut plans) {
+        if let Some(pool) = &mut pool {
+            contest.merge_with(pool, plan);
+        }
         contest.print_table(plan);
     }
 }
@@ -167,6 +190,13 @@ struct Entrant {
     runs: Vec<Run>,
 }
 
+impl Entrant {
+    /// Returns one figure of each round.
+    fn values(&self, show: Show) -> Vec<f64> {
+        self.runs.iter().map(|run| run[show as usize]).collect()
+    }
+}
+
 /// Plays one end of a job, in a process that [`run`] has started.
 pub fn play_end(job: Job, library: &dyn Library, end: &str, endpoint: &str) {
     end_with_parent();
@@ -189,10 +219,13 @@ pub fn run(job: Job, start: impl Fn(&str, &str) -> Child) -> Run {
     let mut server = start("server", "");
     let endpoints = server.line("listening");
     let (first, last) = endpoints.split_once(' ').unwrap_or((&endpoints, &endpoints));
+    let mut sender_kib = 0;
     let ([rate], [p50, p99]) = match job.traffic {
         Traffic::Bursts | Traffic::Singles => {
-            let _sender = start("sender", first);
-            (server.numbers("rate"), [0.0; 2])
+            let sender = start("sender", first);
+            let rate = server.numbers("rate");
+            sender_kib = peak_resident_kib(sender.id());
+            (rate, [0.0; 2])
         }
         Traffic::Closed(_) | Traffic::Open(_) => {
             let mut asker = start("asker", first);
@@ -207,14 +240,15 @@ pub fn run(job: Job, start: impl Fn(&str, &str) -> Child) -> Run {
             (rate, server.numbers("times"))
         }
     };
-    [rate / 1e3, p50 * 1e6, p99 * 1e6]
+    [rate / 1e3, p50 * 1e6, p99 * 1e6, sender_kib as f64 / 1024.0]
 }
 
-/// Returns the value of each round, for the best setting of a column.
-fn best(entrants: &[Entrant], column: usize, show: Show) -> Option<Vec<f64>> {
-    let sign = if matches!(show, Show::Rate) { -1.0 } else { 1.0 };
+/// Returns the best setting of a column.
+fn best(entrants: &[Entrant], column: usize, show: Show) -> Option<&Entrant> {
+    let cost = |entrant: &Entrant| match show {
+        Show::Rate | Show::SenderMemory => -median(&entrant.values(Show::Rate)),
+        Show::P50 | Show::P99 => median(&entrant.values(show)),
+    };
     let settings = entrants.iter().filter(|entrant| entrant.column == column);
-    let values =
-        settings.map(|entrant| entrant.runs.iter().map(|run| run[show as usize]).collect::<Vec<_>>());
-    values.min_by(|one, other| (sign * median(one)).total_cmp(&(sign * median(other))))
+    settings.min_by(|one, other| cost(one).total_cmp(&cost(other)))
 }

@@ -16,6 +16,11 @@ const BURST: usize = 1_024;
 
 /// One way to move records. Each method runs in a process of its own, which the parent kills.
 pub trait Library {
+    /// Names these settings in a table whose first column is the best of several.
+    fn set_up(&self) -> &'static str {
+        "default"
+    }
+
     fn supports(&self, _job: Job) -> bool {
         true
     }
@@ -285,7 +290,7 @@ pub struct Trips {
 }
 
 impl Trips {
-    pub(crate) fn new(job: Job) -> Self {
+    pub fn new(job: Job) -> Self {
         let times = Vec::with_capacity(1 << 20);
         Self {
             traffic: job.traffic,

@@ -79,7 +79,16 @@ pub fn allow_many_descriptors() {
 
 /// Returns the resident memory of a process, named by its id or as `self`.
 pub fn resident_kib(process: &str) -> u64 {
+    status_kib(process, "VmRSS:")
+}
+
+/// Returns the most resident memory that a process has had.
+pub fn peak_resident_kib(process: u32) -> u64 {
+    status_kib(&process.to_string(), "VmHWM:")
+}
+
+fn status_kib(process: &str, field: &str) -> u64 {
     let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
     line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0)
 }

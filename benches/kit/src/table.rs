@@ -49,6 +49,7 @@ pub fn median(values: &[f64]) -> f64 {
 
 /// Formats the median and the range of the ratios within each round.
 pub fn ratios(ours: &[f64], theirs: &[f64]) -> String {
+    assert_eq!(ours.len(), theirs.len(), "the columns are not from the same rounds");
     let ratios: Vec<f64> = ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect();
     let [low, middle, high] = [0, 50, 100].map(|percent| figure(percentile(&ratios, percent)));
     format!("{middle} ({low} to {high})")

@@ -1,19 +1,47 @@
 //! wakeful-tokio on the direct transport, with the runtime and the loops of omq-tokio's one thread.
 
 use std::cell::RefCell;
+use std::sync::{Arc, Mutex};
 
+use tokio::task::JoinSet;
 use wakeful::{ChannelName, Client, Config, Engine, Server, Transport};
 use wakeful_benchkit::engine::{PATIENCE, rid};
 use wakeful_benchkit::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
 use wakeful_tokio::{Handle, Incoming, Message};
 
-pub struct WakefulTokio;
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum WakefulTokio {
+    /// With `deferred_flush` only for batches, and for a job that asks for it.
+    AsTheJobSays,
+    Deferred,
+}
 
-fn run(job: Job, work: impl AsyncFnOnce(Handle)) {
-    let is_deferred = job.is_deferred || matches!(job.traffic, Traffic::Bursts | Traffic::Flood { .. });
-    let engine = Engine::builder(Config::default()).transport(Transport::Direct).deferred_flush(is_deferred);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { work(wakeful_tokio::spawn(engine.build().unwrap()).unwrap()).await });
+impl WakefulTokio {
+    fn run(self, job: Job, work: impl AsyncFnOnce(Handle)) {
+        let is_deferred = self == Self::Deferred
+            || job.is_deferred
+            || matches!(job.traffic, Traffic::Bursts | Traffic::Flood { .. });
+        let engine =
+            Engine::builder(Config::default()).transport(Transport::Direct).deferred_flush(is_deferred);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async { work(wakeful_tokio::spawn(engine.build().unwrap()).unwrap()).await });
+    }
+}
+
+/// Makes requests from one task for each of `callers`, until the job is done.
+async fn ask_concurrently(handle: Handle, job: Job, callers: usize) {
+    let (trips, mut tasks) = (Arc::new(Mutex::new(Trips::new(job))), JoinSet::new());
+    for _ in 0..callers {
+        let (handle, trips) = (handle.clone(), trips.clone());
+        tasks.spawn(async move {
+            let (channel, payload) = (channel(0), job.payload());
+            while trips.lock().unwrap().due().is_some() {
+                handle.request(&channel, &[&payload], PATIENCE).await.unwrap();
+                trips.lock().unwrap().replied();
+            }
+        });
+    }
+    tasks.join_next().await.unwrap().unwrap();
 }
 
 /// Each socket has a channel of its own.
@@ -44,7 +72,7 @@ impl Library for WakefulTokio {
     }
 
     fn serve(&self, job: Job, sink: Sink) {
-        run(job, async |handle| {
+        self.run(job, async |handle| {
             let channels: Vec<ChannelName> = (0..job.sockets()).map(channel).collect();
             announce(channels.iter().map(|channel| {
                 let server = Server::new(channel.clone(), rid("server"), job.bind().parse().unwrap());
@@ -64,7 +92,7 @@ impl Library for WakefulTokio {
     }
 
     fn stream(&self, job: Job, endpoint: &str, mut source: Source) {
-        run(job, async |handle| {
+        self.run(job, async |handle| {
             let socket = if source.pause.is_some() { job.sockets() - 1 } else { 0 };
             let channel = dial(&handle, socket, endpoint);
             loop {
@@ -80,8 +108,11 @@ impl Library for WakefulTokio {
     }
 
     fn ask(&self, job: Job, endpoint: &str, trips: &mut Trips) {
-        run(job, async |handle| {
+        self.run(job, async |handle| {
             let (channel, payload) = (dial(&handle, 0, endpoint), job.payload());
+            if let Traffic::Closed(callers @ 2..) = job.traffic {
+                return ask_concurrently(handle, job, callers).await;
+            }
             while trips.due().is_some() {
                 handle.request(&channel, &[&payload], PATIENCE).await.unwrap();
                 trips.replied();

@@ -20,7 +20,7 @@ mod zenoh;
 
 use std::time::Duration;
 
-use wakeful_benchkit::contest::Show::{P50, P99, Rate};
+use wakeful_benchkit::contest::Show::{P50, P99, Rate, SenderMemory};
 use wakeful_benchkit::contest::{Column, Contest, Row, print_together};
 use wakeful_benchkit::engine::Wakeful;
 use wakeful_benchkit::job::Traffic::{Bursts, Closed, Flood, Singles};
@@ -29,9 +29,12 @@ use wakeful_benchkit::process::play_role;
 use wakeful_benchkit::raw::Raw;
 use wakeful_benchkit::tcp;
 
-const DIRECT: Column = Column("direct", "wakeful, direct", &[&Wakeful::Direct, &Wakeful::DirectWide]);
+use crate::layer::WakefulTokio;
+
+const DIRECT: Column = Column("direct", "wakeful, direct", &[&Wakeful::Direct]);
+const DIRECT_BEST: Column = Column("direct", "wakeful, direct", &[&Wakeful::Direct, &Wakeful::DirectBulk]);
 const WAKEFUL: Column = Column("wakeful", "wakeful, libzmq", &[&Wakeful::Libzmq]);
-const TOKIO: Column = Column("tokio", "wakeful-tokio, direct", &[&layer::WakefulTokio]);
+const TOKIO: Column = Column("tokio", "wakeful-tokio, direct", &[&WakefulTokio::AsTheJobSays]);
 const ZMQ: Column = Column("zmq", "raw zmq", &[&Raw::Plain]);
 const BATCHED: Column = Column("batched", "raw zmq, batched", &[&Raw::Batched]);
 const OMQ: Column = Column("omq", "omq-tokio", &[&omq::Omq::OneThread, &omq::Omq::IoThread]);
@@ -43,8 +46,8 @@ const ZENOH: Column = Column("zenoh", "zenoh", &[]);
 const AERON: Column = Column("aeron", "Aeron", &[&aeron::Aeron::Default, &aeron::Aeron::Wide]);
 #[cfg(not(feature = "aeron"))]
 const AERON: Column = Column("aeron", "Aeron", &[]);
-const RINGS: Column = Column("rings", "wakeful, shared memory", &[&Wakeful::Rings]);
-const SOCKET: Column = Column("direct", "wakeful, Unix socket", &[&Wakeful::Direct]);
+const RINGS: Column = Column("rings", "wakeful, shared memory", &[&Wakeful::Rings, &Wakeful::RingsBulk]);
+const SOCKET: Column = Column("direct", "wakeful, Unix socket", &[&Wakeful::Direct, &Wakeful::DirectBulk]);
 const ICEORYX: Column = Column(
     "iceoryx",
     "iceoryx2",
@@ -74,15 +77,15 @@ const fn local(job: Job) -> Job {
     Job { is_ipc: true, reads_payload: true, ..job }
 }
 
-const CONTESTS: [Contest; 3] = [
+const CONTESTS: [Contest; 4] = [
     Contest {
         name: "peers-throughput",
         unit: "thousand messages a second",
         rounds: 5,
-        columns: &[DIRECT, WAKEFUL, TOKIO, ZMQ, BATCHED, OMQ, ZENOH, AERON, TCP],
-        versus: "omq",
+        columns: &[DIRECT_BEST, WAKEFUL, TOKIO, ZMQ, BATCHED, OMQ, ZENOH, AERON, TCP],
+        versus: &["omq", "aeron", "tcp"],
         rows: &[
-            Row("64", "64 B, in batches", Job::new(Bursts, 64), Rate),
+            Row("64", "64 B, in batches", headline(Job::new(Bursts, 64)), Rate),
             Row("single", "64 B, one call each", headline(Job::new(Singles, 64)), Rate),
             Row(
                 "deferred",
@@ -100,7 +103,7 @@ const CONTESTS: [Contest; 3] = [
         unit: "µs",
         rounds: 5,
         columns: &[DIRECT, WAKEFUL, TOKIO, ZMQ, OMQ, ZENOH, AERON, TCP, POLLED],
-        versus: "omq",
+        versus: &["omq", "aeron"],
         rows: &[
             Row("trip", "round trip p50", headline(TRIP), P50),
             Row("trip", "round trip p99", headline(TRIP), P99),
@@ -122,7 +125,7 @@ const CONTESTS: [Contest; 3] = [
         unit: "between processes of one machine",
         rounds: 5,
         columns: &[RINGS, SOCKET, ICEORYX, AERON_IPC],
-        versus: "iceoryx",
+        versus: &["iceoryx"],
         rows: &[
             Row("spin", "round trip p50, both spin, µs", headline(Job { spins: true, ..local(TRIP) }), P50),
             Row("spin", "round trip p99, both spin, µs", headline(Job { spins: true, ..local(TRIP) }), P99),
@@ -136,6 +139,27 @@ const CONTESTS: [Contest; 3] = [
             Row("64", "64 B, in batches, thousand a second", local(Job::new(Bursts, 64)), Rate),
             Row("64k", "64 KiB, thousand a second", local(Job::new(Bursts, 64 << 10)), Rate),
             Row("1m", "1 MiB, thousand a second", headline(local(Job::new(Bursts, 1 << 20))), Rate),
+            Row(
+                "1m",
+                "1 MiB, the sender's memory, MiB",
+                headline(local(Job::new(Bursts, 1 << 20))),
+                SenderMemory,
+            ),
+        ],
+    },
+    Contest {
+        name: "tokio",
+        unit: "requests of 64 B under tokio",
+        rounds: 15,
+        columns: &[
+            Column("deferred", "with `deferred_flush`", &[&WakefulTokio::Deferred]),
+            Column("tokio", "without", &[&WakefulTokio::AsTheJobSays]),
+        ],
+        versus: &["tokio"],
+        rows: &[
+            Row("trip", "one caller, round trip p50, µs", TRIP, P50),
+            Row("few", "4 callers, thousand a second", Job::new(Closed(4), 64), Rate),
+            Row("many", "64 callers, thousand a second", Job::new(Closed(64), 64), Rate),
         ],
     },
 ];
