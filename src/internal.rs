@@ -3,6 +3,7 @@
 
 pub use crate::clock::TestClock;
 pub use crate::engine::with_test_clock;
+use crate::host::Outbox;
 #[cfg(unix)]
 pub use crate::io::Binding;
 pub use crate::io::direct::handshake;
@@ -10,6 +11,19 @@ pub use crate::logs::deferral::{Deferrable, Deferral};
 #[cfg(feature = "tls")]
 pub use crate::tls::{server_verifier, x509};
 pub use crate::wire::zmtp;
+
+/// Lets an outbox write when it is dropped, as if `deferred_flush` were off. Unlike `Outbox::flush`, this keeps a strict
+/// budget, and leaves older backlogs to the turns.
+#[inline]
+pub fn flush_at_drop(outbox: &mut Outbox<'_>) {
+    outbox.is_urgent = true;
+}
+
+/// Returns whether the host owes an answer to any client or mesh node.
+#[inline]
+pub fn owes_answers(outbox: &Outbox<'_>) -> bool {
+    outbox.core.replies.len() > 0
+}
 
 /// The private parsers, for `crates/fuzz`.
 pub mod parsers {

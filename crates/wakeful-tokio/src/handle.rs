@@ -4,7 +4,7 @@ use std::collections::hash_map::Entry;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -103,6 +103,9 @@ impl Handle {
     /// Sends a request of 1 to 255 parts to one peer, and returns its reply. The time-out includes the wait for a ready
     /// peer and for room. The request is never sent twice.
     ///
+    /// If no other request is awaited, this one leaves at once, even with
+    /// [`deferred_flush`](wakeful::EngineBuilder::deferred_flush).
+    ///
     /// Dropping the future cancels the request, as [`Engine::cancel`] does.
     ///
     /// # Errors
@@ -121,12 +124,7 @@ impl Handle {
         let accepted = poll_fn(|context| {
             let left = timer.as_ref().as_pin_ref().map(|timer| timer.deadline() - Instant::now());
             if left != Some(Duration::ZERO) {
-                let sent = attempt.poll(context, |State { engine, host }| {
-                    let request = engine.request(to, parts, left.unwrap_or(timeout))?;
-                    host.calls.insert(request, Call::Pending(Waker::noop().clone()));
-                    host.resume_for(request, engine);
-                    Ok(request)
-                });
+                let sent = attempt.poll(context, |state| state.request(to, parts, left.unwrap_or(timeout)));
                 if sent.is_ready() {
                     return sent.map_err(RequestError::Refused);
                 }

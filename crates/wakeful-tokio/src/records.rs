@@ -6,7 +6,6 @@ use wakeful::{
 
 use crate::handle::Handle;
 use crate::parts::OwnedParts;
-use crate::state::State;
 
 /// A one-way message of a peer.
 #[derive(Debug, Clone)]
@@ -95,14 +94,14 @@ impl Responder {
     fn answer(&mut self, answer: Result<&[&[u8]], DeclineReason>) -> Result<(), SendError> {
         let (Some(handle), Some(token)) = (&self.handle, self.token.take()) else { return Ok(()) };
         let caller = self.caller;
-        if let Some(State { engine, host }) = handle.state().lock_unless_lent().as_deref_mut() {
-            return host.answers.send(&mut engine.outbox(), caller, token, answer);
+        if let Some(mut state) = handle.state().lock_unless_lent() {
+            return state.answer(caller, token, answer);
         }
         let copy = answer.map(|parts| OwnedParts::copy(&[], parts.iter().copied()));
-        handle.state().run_soon(move |State { engine, host }| {
+        handle.state().run_soon(move |state| {
             let _ = match &copy {
-                Ok(parts) => host.answers.send(&mut engine.outbox(), caller, token, Ok(&parts.slices())),
-                Err(reason) => host.answers.send(&mut engine.outbox(), caller, token, Err(*reason)),
+                Ok(parts) => state.answer(caller, token, Ok(&parts.slices())),
+                Err(reason) => state.answer(caller, token, Err(*reason)),
             };
         });
         Ok(())

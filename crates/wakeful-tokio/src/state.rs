@@ -5,10 +5,11 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashMap;
-use wakeful::internal::Deferrable;
+use wakeful::internal::{Deferrable, flush_at_drop, owes_answers};
 use wakeful::{
-    Completion, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent, OwnedSessionEvent,
-    Registration, Report, RequestId, SendError, SessionEvent, Snapshot, StateError, Unfinished,
+    Completion, ConnectionId, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent,
+    OwnedSessionEvent, Registration, ReplyToken, Report, RequestId, SendError, SessionEvent, Snapshot,
+    StateError, Target, Unfinished,
 };
 
 use crate::answers::Answers;
@@ -113,6 +114,44 @@ impl State {
             news: News::default(),
         };
         Self { engine, host }
+    }
+
+    /// Makes a request for a future that will await it.
+    ///
+    /// Deferring a write pays only if other records join it, so this follows Nagle's algorithm: a request leaves at once
+    /// unless another is awaited. A reply that its task has yet to take still counts, because that task will soon ask again.
+    pub(crate) fn request(
+        &mut self,
+        to: Target<'_>,
+        parts: &[&[u8]],
+        timeout: Duration,
+    ) -> Result<RequestId, SendError> {
+        let Self { engine, host } = self;
+        let request = if host.calls.is_empty() {
+            let mut outbox = engine.outbox();
+            flush_at_drop(&mut outbox);
+            outbox.request(to, parts, timeout)?
+        } else {
+            engine.request(to, parts, timeout)?
+        };
+        host.calls.insert(request, Call::Pending(Waker::noop().clone()));
+        host.resume_for(request, engine);
+        Ok(request)
+    }
+
+    /// Answers a request for a task. The answer to the last open request leaves at once, because no other can join it.
+    pub(crate) fn answer(
+        &mut self,
+        caller: ConnectionId,
+        token: ReplyToken,
+        answer: Result<&[&[u8]], DeclineReason>,
+    ) -> Result<(), SendError> {
+        let mut outbox = self.engine.outbox();
+        let result = self.host.answers.send(&mut outbox, caller, token, answer);
+        if !owes_answers(&outbox) {
+            flush_at_drop(&mut outbox);
+        }
+        result
     }
 
     /// Begins a drain, and declines the requests that no task has taken.
