@@ -1,5 +1,6 @@
 //! Containers that know nothing of their content.
 
+pub(crate) mod bytes;
 pub(crate) mod deadline_queue;
 pub(crate) mod histogram;
 pub(crate) mod pool;

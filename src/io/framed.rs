@@ -51,6 +51,12 @@ impl Framed {
         &self.buffer.as_ref().map_or(&self.own, |buffer| buffer)[self.at..][..self.message.encoded]
     }
 
+    /// Returns the whole read buffer, unless the record was copied out of it.
+    #[inline]
+    pub(super) fn buffer(&self) -> Option<&ReadBuffer> {
+        self.buffer.as_ref()
+    }
+
     /// Returns the head and the parts.
     #[inline]
     pub(super) fn split(&self) -> (&[u8], Parts<'_>) {

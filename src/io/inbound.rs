@@ -7,7 +7,7 @@ use super::anchor::{Anchor, FRAME_BYTES_MIN};
 use super::frame::Frame;
 use super::framed::Framed;
 use super::parts::{Frames, Parts};
-use crate::collections::pool::Pool;
+use crate::collections::pool::{Pool, ReadBuffer};
 use crate::keys::PublicKey;
 use crate::wire::batch::{self, Batched};
 use crate::wire::zmtp;
@@ -206,6 +206,12 @@ impl<'a> Received<'a> {
 }
 
 impl Inbound {
+    /// Returns the read buffer that the record shares with its link, on the direct transport.
+    #[inline]
+    pub(super) fn read_buffer(&self) -> Option<&ReadBuffer> {
+        self.framed.as_ref()?.buffer()
+    }
+
     /// Returns the routing id of the record's connection, if a ROUTER of libzmq received the record.
     #[inline]
     pub(crate) fn route(&self) -> Option<&[u8]> {

@@ -12,6 +12,7 @@
 
 use super::events::ToHost;
 use super::panics;
+use crate::collections::bytes::are_short_and_equal;
 use crate::host::{Event, Host, Outbox};
 use crate::io::Walk;
 use crate::name::TopologyName;
@@ -19,7 +20,6 @@ use crate::protocol::receiving::intake::step_done;
 use crate::protocol::receiving::records;
 use crate::rotation::Load;
 use crate::state::Core;
-use crate::state::connection::is_same_head;
 use crate::state::ids::ConnectionIx;
 use crate::state::peer::Peer;
 use crate::task::{Task, Tasks};
@@ -62,8 +62,8 @@ impl Run<'_, '_> {
         let mut is_first = true;
         let (records, bytes, has_more) =
             walk.take_run(head.len(), (limit.records, limit.bytes), |next, parts| {
-                let is_alike =
-                    is_same_head(head, next) && parts.get(0).is_some_and(|part| part.len() <= part_bytes_max);
+                let is_alike = are_short_and_equal(head, next)
+                    && parts.get(0).is_some_and(|part| part.len() <= part_bytes_max);
                 if !is_alike || is_invalidated(outbox.core) {
                     return false;
                 }

@@ -17,6 +17,7 @@ use crate::protocol::session::{closing, output, scan};
 use crate::rotation::AccountKey;
 use crate::state::Core;
 use crate::state::events::{BACKLOG_MAX, HostEvent, SessionNews};
+use crate::state::ids::ConnectionIx;
 
 use super::batch::{Delivered, Run};
 use super::panics;
@@ -95,6 +96,20 @@ impl<'a> ToHost<'a> {
         if core.events.last() > last_before {
             core.rotation.await_event(account, core.events.last());
         }
+    }
+
+    /// Passes a published record to the host. During that call, `Outbox::sequence` can find its sequence number.
+    #[inline(always)]
+    pub(super) fn pass_published(
+        &mut self,
+        core: &mut Core,
+        index: ConnectionIx,
+        sequence: u64,
+        record: Event<'_>,
+    ) {
+        core.receiving.published = Some((index, sequence));
+        self.pass(core, record);
+        core.receiving.published = None;
     }
 }
 

@@ -29,6 +29,9 @@ pub(crate) const RECORDS_AT: usize = 27;
 /// How many counts a publisher puts into each envelope but the last.
 pub(crate) const COUNTS_MAX: usize = (ENVELOPE_BYTES_MAX - RECORDS_AT) / 8;
 
+/// An envelope's records begin below this number, so that no sum overflows.
+const FIRST_END: u64 = 1 << 63;
+
 const MAGIC: [u8; 2] = [0x5A, 0x4E];
 const RECORDS: u8 = 1;
 const COUNTS: u8 = 2;
@@ -147,7 +150,7 @@ pub fn parse<'a>(
         let content = match (kind, topic == STATUS_TOPIC) {
             (RECORDS, false) if topic.len() <= TOPIC_BYTES_MAX => {
                 let first =
-                    Some(u64::from_be_bytes(*rest.first_chunk()?)).filter(|first| *first < 1 << 63)?;
+                    Some(u64::from_be_bytes(*rest.first_chunk()?)).filter(|first| *first < FIRST_END)?;
                 let (mut at, mut count) = (RECORDS_AT, 0);
                 while at < envelope.len() || count == 0 {
                     let fits = |record: &batch::Batched<'_>| {
@@ -173,7 +176,37 @@ pub fn parse<'a>(
     read().ok_or(EnvelopeError::Malformed)
 }
 
+/// The content of an envelope with one record.
+pub(crate) struct Single<'a> {
+    pub(crate) topic: u32,
+    /// How many records were published on the topic before.
+    pub(crate) first: u64,
+    pub(crate) record: batch::Batched<'a>,
+}
+
 impl Source {
+    /// A shortcut of [`parse`] for an envelope of this source with one record, and at most [`ENVELOPE_BYTES_MAX`]. Returns
+    /// `None` for all else. The caller must check the topic with its index, and the size of the record.
+    #[inline(always)]
+    pub(crate) fn parse_single(self, envelope: &[u8]) -> Option<Single<'_>> {
+        let (&[m0, m1, kind, channel @ ..], rest) = envelope.split_first_chunk::<7>()?;
+        let (run, rest) = rest.split_first_chunk()?;
+        let (topic, rest) = rest.split_first_chunk()?;
+        let first = u64::from_be_bytes(*rest.first_chunk()?);
+        let record = batch::cut(envelope, RECORDS_AT)?;
+        let is_own = [m0, m1] == MAGIC
+            && kind == RECORDS
+            && channel == self.channel.to_be_bytes()
+            && *run == self.run.to_be_bytes();
+        let is_single =
+            record.head.is_empty() && record.end == envelope.len() && record.end <= ENVELOPE_BYTES_MAX;
+        (is_own && is_single && first < FIRST_END).then_some(Single {
+            topic: u32::from_be_bytes(*topic),
+            first,
+            record,
+        })
+    }
+
     /// Begins an envelope. [`batch::put`] with an empty head adds each record.
     #[inline]
     pub fn begin_records(self, topic: u32, first: u64, out: &mut Vec<u8>) {

@@ -353,6 +353,22 @@ fn header(bytes: &[u8]) -> Option<(u8, u64, usize)> {
     }
 }
 
+/// If `input` begins with a whole message of two frames, returns both frames and the bytes behind them. The caller must
+/// limit their sizes.
+#[inline(always)]
+pub(crate) fn split_pair(input: &[u8]) -> Option<([&[u8]; 2], &[u8])> {
+    let (first, rest) = split_frame(input, MORE)?;
+    let (second, rest) = split_frame(rest, 0)?;
+    Some(([first, second], rest))
+}
+
+/// If `input` begins with a whole frame that has the flags `wanted`, returns that frame and the bytes behind it.
+#[inline(always)]
+fn split_frame(input: &[u8], wanted: u8) -> Option<(&[u8], &[u8])> {
+    let (_, length, at) = header(input).filter(|(flags, ..)| flags & !LONG == wanted)?;
+    input[at..].split_at_checked(length.try_into().ok()?)
+}
+
 /// Returns the first frame in the bytes of a decoded message, and the bytes behind it. Skips commands.
 #[inline]
 pub fn next_frame(mut bytes: &[u8]) -> Option<(&[u8], &[u8])> {

@@ -24,6 +24,7 @@ use super::ids::{ConnectionIx, IntentIx, SocketIx, TopologyIx};
 use super::peer::{ConnectionId, Peer, PublisherInfo};
 use super::stats::traffic::{RoundTrips, Sent};
 use crate::clock::{ClockTime, WatchTime};
+use crate::collections::bytes::{SHORT_BYTES_MAX, are_short_and_equal};
 use crate::endpoint::Endpoint;
 use crate::flow::{Assembly, Ledger, SendQueue, Window};
 use crate::io::Received;
@@ -36,7 +37,7 @@ use crate::wire::credit::FRAGMENT_HEAD;
 use crate::wire::{HostState, KeptAdmission, Lane, Pair, ProbeId, Record, batch};
 
 /// The longest message head that a connection remembers, in bytes.
-const FAST_PATH_HEAD_MAX: usize = 32;
+const FAST_PATH_HEAD_MAX: usize = SHORT_BYTES_MAX;
 
 /// Our end of the connection.
 #[derive(Debug)]
@@ -334,7 +335,7 @@ impl Connection {
     /// Returns whether the last message had this head.
     #[inline]
     pub(crate) fn is_fast_path_head(&self, head: &[u8]) -> bool {
-        is_same_head(&self.last_head, head)
+        are_short_and_equal(&self.last_head, head)
     }
 
     /// Remembers the head of a message that was parsed without error, if the head is short enough.
@@ -404,21 +405,4 @@ impl Connection {
     pub(crate) fn has_latest(&self) -> bool {
         self.latest.as_ref().is_some_and(|latest| !latest.is_empty())
     }
-}
-
-/// Returns whether two heads are equal and short enough to be remembered. Two loads cover such a head, which costs less than
-/// a call of `memcmp`.
-#[inline]
-pub(crate) fn is_same_head(one: &[u8], other: &[u8]) -> bool {
-    #[inline]
-    fn ends<const N: usize>(head: &[u8]) -> ([u8; N], [u8; N]) {
-        (head.first_chunk().copied().unwrap_or([0; N]), head.last_chunk().copied().unwrap_or([0; N]))
-    }
-    one.len() == other.len()
-        && match one.len() {
-            8..=16 => ends::<8>(one) == ends(other),
-            17..=FAST_PATH_HEAD_MAX => ends::<16>(one) == ends(other),
-            4..8 => ends::<4>(one) == ends(other),
-            _ => false,
-        }
 }

@@ -25,6 +25,7 @@ use std::ops::Bound::{Included, Unbounded};
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::collections::bytes::are_equal;
 use crate::wire::numbered::COUNTS_MAX;
 
 /// A publisher that confirms no filter has a new one by its second count afterwards, at least 5 s later. The first count
@@ -152,6 +153,8 @@ pub(crate) struct Topics {
     known: Vec<Option<Topic>>,
     /// The index of each known topic, so that a filter finds its topics.
     indexes: BTreeMap<Arc<[u8]>, u32>,
+    /// Whether a faulty publisher has given one name two indexes. Changes of filters then reach only the later one.
+    has_aliases: bool,
     /// The first count of each topic, or `u64::MAX`. It shows whether records were lost before the first that arrives.
     first_counts: Vec<u64>,
     /// Whether `first_counts` has reached the publisher's last topic. All further topics have then begun since.
@@ -180,16 +183,27 @@ impl Topics {
         let first_count = self.first_counts.get(at).copied().or(self.has_all_first_counts.then_some(0));
         let seen = first_count.filter(|_| was_always_wanted).map_or(before, |count| count.min(before));
         let name = Arc::<[u8]>::from(name);
-        self.indexes.insert(name.clone(), index);
+        self.has_aliases |= self.indexes.insert(name.clone(), index).is_some();
         if self.known.len() <= at {
             self.known.resize_with(at + 1, || None);
         }
         self.known[at] = Some(Topic { name, seen, interest, lacks_last: true });
     }
 
+    /// Returns whether the record that follows `before` others is the expected one of a topic that a filter matches.
+    /// [`Self::note_records`] then finds it new, and finds no gap.
+    #[inline(always)]
+    pub(crate) fn expects(&self, index: u32, name: &[u8], before: u64) -> bool {
+        let Some(Some(topic)) = self.known.get(index as usize) else { return false };
+        topic.seen == before
+            && topic.interest == Interest::Continuous
+            && are_equal(&topic.name, name)
+            && !self.has_aliases
+    }
+
     /// Notes the records of one envelope of a known topic. Returns whether they are new, and the gap before them.
-    #[inline]
-    pub(super) fn note_records(&mut self, index: u32, numbers: Range<u64>) -> (bool, Option<Gap>) {
+    #[inline(always)]
+    pub(crate) fn note_records(&mut self, index: u32, numbers: Range<u64>) -> (bool, Option<Gap>) {
         let Some(Some(topic)) = self.known.get_mut(index as usize) else { return (false, None) };
         let is_wanted_copy = || topic.lacks_last && numbers == (topic.seen - 1..topic.seen);
         if numbers.start < topic.seen && !is_wanted_copy() {

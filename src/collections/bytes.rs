@@ -1,0 +1,46 @@
+//! A comparison for the short byte strings that fast paths check for each record: heads and topics.
+
+/// The longest string that [`are_short_and_equal`] compares.
+pub(crate) const SHORT_BYTES_MAX: usize = 32;
+
+/// Returns `one == other`.
+#[inline(always)]
+pub(crate) fn are_equal(one: &[u8], other: &[u8]) -> bool {
+    are_short_and_equal(one, other) || one == other
+}
+
+/// Returns whether two strings are equal, and have 4 to 32 bytes. Two overlapping loads cover such a string, which costs
+/// less than a call of `memcmp`.
+#[inline]
+pub(crate) fn are_short_and_equal(one: &[u8], other: &[u8]) -> bool {
+    one.len() == other.len()
+        && match one.len() {
+            8..=16 => ends::<8>(one) == ends(other),
+            17..=SHORT_BYTES_MAX => ends::<16>(one) == ends(other),
+            4..8 => ends::<4>(one) == ends(other),
+            _ => false,
+        }
+}
+
+#[inline]
+fn ends<const N: usize>(bytes: &[u8]) -> ([u8; N], [u8; N]) {
+    (bytes.first_chunk().copied().unwrap_or([0; N]), bytes.last_chunk().copied().unwrap_or([0; N]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::are_equal;
+
+    #[test]
+    fn each_byte_and_the_length_count() {
+        for length in 0..70 {
+            let one = vec![7; length];
+            assert!(are_equal(&one, &one.clone()) && !are_equal(&one, &vec![7; length + 1]));
+            for at in 0..length {
+                let mut other = one.clone();
+                other[at] = 8;
+                assert!(!are_equal(&one, &other), "byte {at} of {length}");
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! The fast path for a numbered feed of many topics, on the direct transport.
+//!
+//! Only consecutive records of one topic share an envelope, so each quote of a market feed has its own. Such envelopes
+//! are delivered straight from the link's read buffer, behind a frame that has taken the general path. That frame has
+//! done what is the same for all of them, such as noting the publisher's sign of life.
+//!
+//! This path takes only the record that its topic expects next, and decides nothing else. It stops in front of a gap, a
+//! duplicate, a new or unwanted topic, and any other frame, which are all left to `published.rs`.
+//!
+//! A handler can pause, drain or close the subscriber, remove a filter, or panic. So each record is checked against the
+//! present state, and is out of the link's input before its handler runs.
+
+use super::events::ToHost;
+use crate::host::Event;
+use crate::io::{Received, SocketId};
+use crate::protocol::receiving::intake::step_done;
+use crate::state::Core;
+use crate::state::connection::Connection;
+use crate::state::ids::{ConnectionIx, TopologyIx};
+use crate::state::peer::ConnectionId;
+use crate::wire::numbered::{Single, Source};
+use crate::wire::zmtp;
+
+/// What stays the same for all envelopes of a connection.
+struct Feed {
+    connection: ConnectionId,
+    socket: SocketId,
+    topology: TopologyIx,
+    source: Source,
+    /// The largest record with its topic.
+    bytes_max: usize,
+}
+
+/// Delivers the envelopes at the beginning of `input`, for as long as they qualify and the share lasts. `input` is from
+/// `Io::peek`.
+#[inline(never)]
+pub(super) fn deliver(
+    core: &mut Core,
+    socket: SocketId,
+    index: ConnectionIx,
+    mut input: &[u8],
+    host: &mut ToHost<'_>,
+) {
+    let Some(feed) = Feed::of(core, socket, index) else { return };
+    let Some(&Connection { account, source: Some(ref publisher), .. }) = core.table.get(index) else {
+        return;
+    };
+    let publisher = &publisher.clone();
+    while core.rotation.may_read() && !core.is_in_the_way() {
+        let Some((topic, Single { first, record, .. })) = feed.take_next(core, &mut input) else { return };
+        let Received { parts, bytes, .. } = Received::batched(record);
+        core.rotation.charge_read(account, bytes as u64);
+        host.pass_published(core, index, first + 1, Event::Published { publisher, topic, parts });
+        step_done(core);
+    }
+}
+
+impl Feed {
+    fn of(core: &mut Core, socket: SocketId, index: ConnectionIx) -> Option<Self> {
+        let &Connection { id, topology, run, .. } = core.table.get(index)?;
+        let source = Source { channel: core.topologies.subscribing(topology)?.channel?, run: run? };
+        let bytes_max = match core.topologies.get(topology).bytes_max {
+            0 => usize::MAX,
+            limit => limit as usize,
+        };
+        Some(Self { connection: id, socket, topology, source, bytes_max })
+    }
+
+    /// Takes the next envelope out of the link and out of `input`, and returns it with the name of its topic. Changes
+    /// nothing if the envelope needs the general path.
+    #[inline(always)]
+    fn take_next<'a>(&self, core: &mut Core, input: &mut &'a [u8]) -> Option<(&'a [u8], Single<'a>)> {
+        let ([name, envelope], rest) = zmtp::split_pair(input)?;
+        let single = self.source.parse_single(envelope)?;
+        let connection = core.table.get(self.connection.index())?;
+        // A standby has no topics.
+        let topics =
+            core.topologies.subscribing(self.topology)?.topics_on(self.source.run, self.connection)?;
+        // A drain must see each frame, to know when the stream is quiet.
+        let qualifies = connection.may_deliver()
+            && connection.subscription.drain.is_none()
+            && name.len() + single.record.parts.len() <= self.bytes_max
+            && topics.expects(single.topic, name, single.first);
+        if !qualifies || !core.io.consume(self.socket, &input[..input.len() - rest.len()]) {
+            return None;
+        }
+        *input = rest;
+        let noted = topics.note_records(single.topic, single.first..single.first + 1);
+        debug_assert_eq!(noted, (true, None));
+        Some((name, single))
+    }
+}
