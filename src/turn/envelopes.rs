@@ -14,6 +14,7 @@ use super::events::ToHost;
 use crate::host::Event;
 use crate::io::{Received, SocketId};
 use crate::protocol::receiving::intake::step_done;
+use crate::rotation::Load;
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, TopologyIx};
@@ -46,11 +47,27 @@ pub(super) fn deliver(
         return;
     };
     let publisher = &publisher.clone();
-    while core.rotation.may_read() && !core.is_in_the_way() {
-        let Some((topic, Single { first, record, .. })) = feed.take_next(core, &mut input) else { return };
-        let Received { parts, bytes, .. } = Received::batched(record);
-        core.rotation.charge_read(account, bytes as u64);
-        host.pass_published(core, index, first + 1, Event::Published { publisher, topic, parts });
+    loop {
+        // As in `batch.rs`, the share is charged once for a run of records, which the rotation limits.
+        let (limit, mut run) = (core.rotation.run_max(account), Load::default());
+        while run.records < limit.records
+            && run.bytes < limit.bytes
+            && core.rotation.may_read()
+            && !core.is_in_the_way()
+        {
+            let Some((topic, Single { first, record, .. })) = feed.take_next(core, &mut input, limit.bytes)
+            else {
+                break;
+            };
+            let Received { parts, bytes, .. } = Received::batched(record);
+            run.records += 1;
+            run.bytes += bytes as u64;
+            host.pass_published(core, index, first + 1, Event::Published { publisher, topic, parts });
+        }
+        if run.records == 0 {
+            return;
+        }
+        core.rotation.charge_run(account, run);
         step_done(core);
     }
 }
@@ -67,9 +84,15 @@ impl Feed {
     }
 
     /// Takes the next envelope out of the link and out of `input`, and returns it with the name of its topic. Changes
-    /// nothing if the envelope needs the general path.
+    /// nothing if the envelope needs the general path. A record of `run_bytes` or more does, because the clock must be
+    /// read after a large one.
     #[inline(always)]
-    fn take_next<'a>(&self, core: &mut Core, input: &mut &'a [u8]) -> Option<(&'a [u8], Single<'a>)> {
+    fn take_next<'a>(
+        &self,
+        core: &mut Core,
+        input: &mut &'a [u8],
+        run_bytes: u64,
+    ) -> Option<(&'a [u8], Single<'a>)> {
         let ([name, envelope], rest) = zmtp::split_pair(input)?;
         let single = self.source.parse_single(envelope)?;
         let connection = core.table.get(self.connection.index())?;
@@ -80,6 +103,7 @@ impl Feed {
         let qualifies = connection.may_deliver()
             && connection.subscription.drain.is_none()
             && name.len() + single.record.parts.len() <= self.bytes_max
+            && (single.record.parts.len() as u64) < run_bytes
             && topics.expects(single.topic, name, single.first);
         if !qualifies || !core.io.consume(self.socket, &input[..input.len() - rest.len()]) {
             return None;

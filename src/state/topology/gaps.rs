@@ -134,7 +134,7 @@ struct Topic {
 
 impl Topic {
     /// Advances to a sighting which shows that the topic has had `count` records. Returns the gap before that.
-    #[inline]
+    #[inline(always)]
     fn advance(&mut self, sighting: Sighting, count: u64, confirmed: u64) -> Option<Gap> {
         let missed = count.saturating_sub(self.seen);
         let (interest, jump) = self.interest.after(sighting, confirmed);
