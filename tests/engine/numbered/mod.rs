@@ -16,6 +16,7 @@ mod retained;
 mod retained_drains;
 mod sequences;
 mod stream_ends;
+mod wide_feeds;
 mod wire;
 
 use wakeful::{Endpoint, OwnedEvent, Publisher, Subscriber};

@@ -129,6 +129,38 @@ fn deferred_messages_leave_without_a_further_call() {
     });
 }
 
+/// On one thread, no driver runs between a call and the snapshot behind it.
+#[tokio::test]
+async fn a_lone_request_and_the_last_reply_are_not_deferred_but_others_are() {
+    let has_queued =
+        |it: &wakeful_tokio::Handle| it.with(|engine| engine.snapshot().connections[0].flow.queued > 0);
+    for transport in [wakeful::Transport::Direct, wakeful::Transport::Libzmq] {
+        let [server, client] = [(); 2].map(|()| {
+            let builder = Engine::builder(Config::default()).transport(transport).deferred_flush(true);
+            wakeful_tokio::spawn(builder.build().unwrap()).unwrap()
+        });
+        let work = channel("work");
+        let mut requests = server.requests(&work);
+        connect(&client, &work, "client", serve(&server, &work));
+        ready(&client).await;
+        for _ in 0..2 {
+            let mut calls = [(); 2].map(|()| Box::pin(client.request(&work, &[b"ask"], LONG)));
+            for (call, is_deferred) in calls.iter_mut().zip([false, true]) {
+                assert!(poll_once(call.as_mut()).await.is_pending());
+                assert_eq!(has_queued(&client), is_deferred);
+            }
+            let open = [requests.recv().await.unwrap(), requests.recv().await.unwrap()];
+            for (request, is_deferred) in open.into_iter().zip([true, false]) {
+                request.responder.reply(&[b"answer"]).unwrap();
+                assert_eq!(has_queued(&server), is_deferred);
+            }
+            for call in calls {
+                assert_eq!(&call.await.unwrap()[0], b"answer");
+            }
+        }
+    }
+}
+
 /// Returns a flag that another task of the runtime raises as soon as it may run.
 fn neighbour() -> Arc<AtomicBool> {
     let has_run = Arc::new(AtomicBool::new(false));
