@@ -125,7 +125,7 @@ impl Contest<'_> {
         head.extend(columns.iter().map(|&column| self.columns[column].1.to_owned()));
         head.extend(rivals().map(|&rival| format!("{subject} ÷ {}", self.columns[rival].1)));
         head.extend(names_set_up.then(|| format!("set-up of {subject}")));
-        table(self.name, &Vec::from_iter(head.iter().map(String::as_str)), || {
+        table(self.name, &head.iter().map(String::as_str).collect::<Vec<_>>(), || {
             for Series { rows, entrants, .. } in measured {
                 for &index in rows {
                     let Row(_, label, _, show) = self.rows[index];

@@ -24,7 +24,8 @@ fn write(raw: &mut RawPublisher, frames: &[Vec<u8>]) {
 /// as its text.
 fn with_backlog(subscriber: Subscriber, count: usize) -> (RawPublisher, Node) {
     let (mut raw, sink) = raw_pair_of(subscriber);
-    write(&mut raw, &Vec::from_iter((0..count).map(|at| frame(at % 2, at as u64 / 2, &[&at.to_string()]))));
+    let frames: Vec<_> = (0..count).map(|at| frame(at % 2, at as u64 / 2, &[&at.to_string()])).collect();
+    write(&mut raw, &frames);
     (raw, sink)
 }
 
@@ -108,11 +109,11 @@ fn a_faulty_envelope_among_good_ones_ends_the_connection_in_its_place() {
     let others = [vec![[&good[..], &[0]].concat()], vec![good.clone(), Vec::new()], vec![too_large]];
     for parts in fields.into_iter().chain(others) {
         let (mut raw, mut sink) = raw_pair_of(subscriber(true).message_bytes_max(4_096));
-        let mut frames = Vec::from_iter((0..3).map(|first| frame(0, first, &["a"])));
-        frames.push(zmtp::record(&Vec::from_iter(
-            [&b"t0"[..]].into_iter().chain(parts.iter().map(Vec::as_slice)),
-        )));
-        write(&mut raw, &frames);
+        let faulty: Vec<_> = [&b"t0"[..]].into_iter().chain(parts.iter().map(Vec::as_slice)).collect();
+        write(
+            &mut raw,
+            &[frame(0, 0, &["a"]), frame(0, 1, &["a"]), frame(0, 2, &["a"]), zmtp::record(&faulty)],
+        );
         hear(&mut sink, &["t0=a", "t0=a", "t0=a", "protocol"]);
     }
 }
@@ -146,7 +147,7 @@ fn a_panic_or_a_pause_in_the_handler_keeps_all_later_records() {
         assert_eq!((outcome.is_err(), seen.len()), (panics, last + 1));
         set(&mut sink.engine.outbox(), Pressure::Running);
         take_all(&mut sink, &mut seen, |_, _| {});
-        assert_eq!(seen, Vec::from_iter(0..50));
+        assert_eq!(seen, (0..50).collect::<Vec<_>>());
     }
 }
 
@@ -158,7 +159,7 @@ fn a_drain_that_a_handler_begins_takes_each_record_once() {
             outbox.drain(None).unwrap();
         }
     });
-    assert_eq!(seen, Vec::from_iter(0..500));
+    assert_eq!(seen, (0..500).collect::<Vec<_>>());
 }
 
 #[test]
