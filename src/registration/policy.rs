@@ -23,6 +23,8 @@ macro_rules! sizes_its_queues {
             /// The queue accepts a record of any size while it holds fewer than `bytes`, so one record always fits.
             /// Records of up to 4 KiB are counted separately from larger ones, so a large upload does not lock them
             /// out. Ahead of such a record there are at most `bytes`, one more record and one window.
+            ///
+            /// A bound of 1 MiB makes a stream of [large records](crate::manual::flow#large-records) faster.
             pub fn queue_bytes_max(mut self, bytes: u64) -> Self {
                 self.policy.queue_bytes_max = bytes;
                 self

@@ -33,7 +33,7 @@ use crate::layer::WakefulTokio;
 
 const DIRECT: Column = Column("direct", "wakeful, direct", &[&Wakeful::Direct]);
 const DIRECT_BEST: Column = Column("direct", "wakeful, direct", &[&Wakeful::Direct, &Wakeful::DirectBulk]);
-const WAKEFUL: Column = Column("wakeful", "wakeful, libzmq", &[&Wakeful::Libzmq]);
+const WAKEFUL: Column = Column("wakeful", "wakeful, libzmq", &[&Wakeful::Libzmq, &Wakeful::LibzmqBulk]);
 const TOKIO: Column = Column("tokio", "wakeful-tokio, direct", &[&WakefulTokio::AsTheJobSays]);
 const ZMQ: Column = Column("zmq", "raw zmq", &[&Raw::Plain]);
 const BATCHED: Column = Column("batched", "raw zmq, batched", &[&Raw::Batched]);
