@@ -17,6 +17,9 @@ use crate::node::pace::Pace;
 
 /// How often the bridge asks what its servers have discarded.
 const COUNT_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a sender that was held back must have been idle in a drain, in all. With less, a sender that waits for a
+/// processor would be cut off in its backlog. With more, drains would take longer.
+const IDLE_TIME_MIN: Duration = Duration::from_millis(100);
 
 pub struct FromPlain {
     socket: Plain<Caller>,
@@ -92,9 +95,7 @@ impl FromPlain {
             if has_forwarded {
                 self.cursor = at + 1;
             }
-            if !self.forwarder.is_draining {
-                link.state.backlog_at.take_if(|at| now >= *at + LAST_RECORDS);
-            } else if link.can_answer() && link.state.open_requests == 0 {
+            if self.forwarder.is_draining && link.can_answer() && link.state.open_requests == 0 {
                 // When a connection ends, libzmq drops what it has half written. If it has accepted the connection, it drops its whole
                 // queue, too, so such a sender must have been quiet.
                 let loses_queue = link.dial.is_some() && self.forwarder.takes_messages();
@@ -130,15 +131,15 @@ fn watch_silence(link: &mut Link<Caller>, has_forwarded: bool, now: Instant) -> 
 
 /// Notes a round of a drain. Returns whether the bridge has taken all that the sender has to send.
 ///
-/// A sender that was held back has a backlog in its own queue, and its socket can be empty for a moment in the middle of it.
-/// So that backlog counts as over only once no round has left input behind for [`LAST_RECORDS`].
+/// A sender that was held back may have a backlog in its own queue, and its socket can be empty for a moment in the middle
+/// of it. Such moments add up to little, whereas the pauses of a sender that has caught up soon reach [`IDLE_TIME_MIN`].
 fn watch_backlog(link: &mut Link<Caller>, now: Instant) -> bool {
-    if link.is_idle() {
-        link.state.backlog_at.take_if(|at| now >= *at + LAST_RECORDS);
-        return link.state.backlog_at.is_none();
+    let is_idle = link.is_idle();
+    let Caller { quiet_since, was_held_back, idle_time, .. } = &mut link.state;
+    if let Some(since) = std::mem::replace(quiet_since, is_idle.then_some(now)) {
+        *idle_time += now - since;
     }
-    link.state.backlog_at = link.state.backlog_at.map(|_| now);
-    false
+    is_idle && (!*was_held_back || *idle_time >= IDLE_TIME_MIN)
 }
 
 impl Direction for FromPlain {
