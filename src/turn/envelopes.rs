@@ -1,7 +1,7 @@
 //! The fast path for a numbered feed of many topics, on the direct transport.
 //!
 //! Only consecutive records of one topic share an envelope, so each quote of a market feed has its own. Such envelopes
-//! are delivered straight from the link's read buffer, behind a frame that has taken the general path. That frame has
+//! are delivered straight from the link's read buffer, behind one that has taken the general path. That one has
 //! done what is the same for all of them, such as noting the publisher's sign of life.
 //!
 //! This path takes only the record that its topic expects next, and decides nothing else. It stops in front of a gap, a
@@ -47,7 +47,8 @@ pub(super) fn deliver(
         return;
     };
     let publisher = &publisher.clone();
-    loop {
+    let mut qualifies = true;
+    while qualifies {
         // As in `batch.rs`, the share is charged once for a run of records, which the rotation limits.
         let (limit, mut run) = (core.rotation.run_max(account), Load::default());
         while run.records < limit.records
@@ -57,6 +58,7 @@ pub(super) fn deliver(
         {
             let Some((topic, Single { first, record, .. })) = feed.take_next(core, &mut input, limit.bytes)
             else {
+                qualifies = false;
                 break;
             };
             let Received { parts, bytes, .. } = Received::batched(record);
