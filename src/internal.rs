@@ -19,12 +19,6 @@ pub fn flush_at_drop(outbox: &mut Outbox<'_>) {
     outbox.is_urgent = true;
 }
 
-/// Returns whether the host owes an answer to any client or mesh node.
-#[inline]
-pub fn owes_answers(outbox: &Outbox<'_>) -> bool {
-    outbox.core.replies.len() > 0
-}
-
 /// The private parsers, for `crates/fuzz`.
 pub mod parsers {
     pub use crate::collections::pool::Pool;

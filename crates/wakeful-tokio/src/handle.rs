@@ -103,7 +103,7 @@ impl Handle {
     /// Sends a request of 1 to 255 parts to one peer, and returns its reply. The time-out includes the wait for a ready
     /// peer and for room. The request is never sent twice.
     ///
-    /// If no other request is awaited, this one leaves at once, even with
+    /// While calls come one at a time, the request leaves at once, even with
     /// [`deferred_flush`](wakeful::EngineBuilder::deferred_flush).
     ///
     /// Dropping the future cancels the request, as [`Engine::cancel`] does.
@@ -190,6 +190,7 @@ impl Handle {
     ) -> Result<(), SendError> {
         poll_fn(|context| {
             let (budget, mut state) = (ready!(coop::poll_proceed(context)), self.lock());
+            state.host.bursts.note_call();
             state.host.pace.charge(&budget, context);
             Poll::Ready(state.engine.publish(channel, topic, parts))
         })
@@ -451,7 +452,7 @@ impl<'a> Attempt<'a> {
         let ticket =
             self.place.map(|it| it.0).or_else(|| (!lines.is_empty()).then(|| lines.ticket(self.wait)));
         let result = ticket.and_then(|ticket| lines.ahead_of(ticket)).map_or_else(|| call(&mut state), Err);
-        let Dispatcher { lines, pace, wakeups, .. } = &mut state.host;
+        let Dispatcher { bursts, lines, pace, wakeups, .. } = &mut state.host;
         match result {
             Err(error) if self.wait.outlasts(error) => {
                 let ticket = ticket.unwrap_or_else(|| lines.ticket(self.wait));
@@ -463,6 +464,7 @@ impl<'a> Attempt<'a> {
                 if let Some((ticket, _)) = self.place.take() {
                     lines.leave(ticket, wakeups);
                 }
+                bursts.note_call();
                 pace.charge(&budget, context);
                 Poll::Ready(result)
             }

@@ -5,7 +5,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashMap;
-use wakeful::internal::{Deferrable, flush_at_drop, owes_answers};
+use wakeful::internal::{Deferrable, flush_at_drop};
 use wakeful::{
     Completion, ConnectionId, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent,
     OwnedSessionEvent, Registration, ReplyToken, Report, RequestId, SendError, SessionEvent, Snapshot,
@@ -13,6 +13,7 @@ use wakeful::{
 };
 
 use crate::answers::Answers;
+use crate::bursts::Bursts;
 use crate::causes::Causes;
 use crate::clock;
 use crate::error::RequestError;
@@ -66,6 +67,7 @@ pub(crate) struct Dispatcher {
     /// The engine chooses the keys, so a fast hash is safe.
     pub(crate) calls: FxHashMap<RequestId, Call>,
     pub(crate) answers: Answers,
+    pub(crate) bursts: Bursts,
     pub(crate) causes: Causes,
     pub(crate) feeds: Feeds,
     pub(crate) lines: Lines,
@@ -98,6 +100,7 @@ impl State {
             events: Queues::new(None, EVENTS),
             calls: FxHashMap::default(),
             answers: Answers::default(),
+            bursts: Bursts::default(),
             causes: Causes::default(),
             feeds: Feeds::new(engine.waker()),
             lines: Lines::new(engine.waker()),
@@ -117,9 +120,6 @@ impl State {
     }
 
     /// Makes a request for a future that will await it.
-    ///
-    /// Deferring a write pays only if other records join it, so this follows Nagle's algorithm: a request leaves at once
-    /// unless another is awaited. A reply that its task has yet to take still counts, because that task will soon ask again.
     pub(crate) fn request(
         &mut self,
         to: Target<'_>,
@@ -127,7 +127,7 @@ impl State {
         timeout: Duration,
     ) -> Result<RequestId, SendError> {
         let Self { engine, host } = self;
-        let request = if host.calls.is_empty() {
+        let request = if host.bursts.expects_lone_call() {
             let mut outbox = engine.outbox();
             flush_at_drop(&mut outbox);
             outbox.request(to, parts, timeout)?
@@ -139,7 +139,7 @@ impl State {
         Ok(request)
     }
 
-    /// Answers a request for a task. The answer to the last open request leaves at once, because no other can join it.
+    /// Answers a request for a task.
     pub(crate) fn answer(
         &mut self,
         caller: ConnectionId,
@@ -147,11 +147,11 @@ impl State {
         answer: Result<&[&[u8]], DeclineReason>,
     ) -> Result<(), SendError> {
         let mut outbox = self.engine.outbox();
-        let result = self.host.answers.send(&mut outbox, caller, token, answer);
-        if !owes_answers(&outbox) {
+        if self.host.bursts.expects_lone_call() {
             flush_at_drop(&mut outbox);
         }
-        result
+        self.host.bursts.note_call();
+        self.host.answers.send(&mut outbox, caller, token, answer)
     }
 
     /// Begins a drain, and declines the requests that no task has taken.
@@ -230,6 +230,7 @@ impl Dispatcher {
     pub(crate) fn finish_turn(&mut self, report: &Report, engine: &mut Engine) {
         let News { records, has_ended_request, has_change, has_departure, has_drained } =
             mem::take(&mut self.news);
+        self.bursts.note_turn();
         self.causes.follow_names(engine);
         // A handler of sessions may have begun the drain.
         if has_drained || report.unfinished.is_some() {

@@ -36,9 +36,6 @@ use crate::wire::calls::CANCELS_MAX;
 use crate::wire::credit::FRAGMENT_HEAD;
 use crate::wire::{HostState, KeptAdmission, Lane, Pair, ProbeId, Record, batch};
 
-/// The longest message head that a connection remembers, in bytes.
-const FAST_PATH_HEAD_MAX: usize = SHORT_BYTES_MAX;
-
 /// Our end of the connection.
 #[derive(Debug)]
 pub(crate) enum Side {
@@ -226,7 +223,7 @@ pub(crate) struct Connection {
     pub(crate) ready_at: Option<ClockTime>,
     /// The head of the last message, if it is short. The next message usually has the same head and then
     /// needs no parsing.
-    pub(crate) last_head: SmallVec<[u8; FAST_PATH_HEAD_MAX]>,
+    pub(crate) last_head: SmallVec<[u8; SHORT_BYTES_MAX]>,
 }
 
 impl Connection {
@@ -341,7 +338,7 @@ impl Connection {
     /// Remembers the head of a message that was parsed without error, if the head is short enough.
     pub(crate) fn keep_head(&mut self, head: &[u8]) {
         self.last_head.clear();
-        if head.len() <= FAST_PATH_HEAD_MAX {
+        if head.len() <= SHORT_BYTES_MAX {
             self.last_head.extend_from_slice(head);
         }
     }

@@ -131,7 +131,7 @@ fn deferred_messages_leave_without_a_further_call() {
 
 /// On one thread, no driver runs between a call and the snapshot behind it.
 #[tokio::test]
-async fn a_lone_request_and_the_last_reply_are_not_deferred_but_others_are() {
+async fn requests_and_replies_are_deferred_only_in_and_after_a_burst() {
     let has_queued =
         |it: &wakeful_tokio::Handle| it.with(|engine| engine.snapshot().connections[0].flow.queued > 0);
     for transport in [wakeful::Transport::Direct, wakeful::Transport::Libzmq] {
@@ -143,14 +143,20 @@ async fn a_lone_request_and_the_last_reply_are_not_deferred_but_others_are() {
         let mut requests = server.requests(&work);
         connect(&client, &work, "client", serve(&server, &work));
         ready(&client).await;
-        for _ in 0..2 {
-            let mut calls = [(); 2].map(|()| Box::pin(client.request(&work, &[b"ask"], LONG)));
-            for (call, is_deferred) in calls.iter_mut().zip([false, true]) {
+        // For each round, whether each of its concurrent requests is deferred, and its reply too.
+        let rounds: [&[bool]; 4] = [&[false], &[false], &[false, true], &[true, true]];
+        for round in rounds.into_iter().chain([&[true][..]; 8]).chain([&[false][..]; 2]) {
+            let (mut calls, mut open) = (Vec::new(), Vec::new());
+            for &is_deferred in round {
+                let mut call = Box::pin(client.request(&work, &[b"ask"], LONG));
                 assert!(poll_once(call.as_mut()).await.is_pending());
                 assert_eq!(has_queued(&client), is_deferred);
+                calls.push(call);
             }
-            let open = [requests.recv().await.unwrap(), requests.recv().await.unwrap()];
-            for (request, is_deferred) in open.into_iter().zip([true, false]) {
+            for _ in round {
+                open.push(requests.recv().await.unwrap());
+            }
+            for (request, &is_deferred) in open.into_iter().zip(round) {
                 request.responder.reply(&[b"answer"]).unwrap();
                 assert_eq!(has_queued(&server), is_deferred);
             }
