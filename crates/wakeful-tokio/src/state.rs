@@ -120,6 +120,7 @@ impl State {
     }
 
     /// Makes a request for a future that will await it.
+    #[inline]
     pub(crate) fn request(
         &mut self,
         to: Target<'_>,
@@ -140,6 +141,7 @@ impl State {
     }
 
     /// Answers a request for a task.
+    #[inline]
     pub(crate) fn answer(
         &mut self,
         caller: ConnectionId,
