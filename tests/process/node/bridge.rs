@@ -1,8 +1,8 @@
 //! The bridge between plain ZeroMQ sockets and wakeful.
 
 use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::thread;
-use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -151,28 +151,55 @@ fn a_bridge_serves_only_while_its_service_is_connected() {
     assert_eq!(call.succeeds(), b"two\n");
 }
 
+/// Starts a bridge to a server. Returns also a PUSH peer whose bytes the test writes, and the bridge's plain endpoint.
+fn from_raw_push(server: &str) -> (Node, TcpStream, String) {
+    let place = vacant();
+    let mut bridge = Node::start(&format!(
+        "bridge --from push --plain-bind {place} --channel orders --connect {server} --drain 1m"
+    ));
+    bridge.next("plain_listening");
+    let mut push = zmtp::connect(&place.parse().unwrap());
+    zmtp::shake_hands(&mut push, "PUSH", b"").unwrap();
+    (bridge, push, place)
+}
+
+/// The sender completes its last message before it closes. libzmq may not, which is the subject of the next test.
 #[test]
 fn a_slow_pull_socket_stops_a_push_socket_across_two_bridges_and_their_drains_lose_nothing() {
     let (mut back, pull, at) = to(zmq::PULL, "--drain 1m");
-    let (mut front, push) = from(zmq::PUSH, &at, "--drain 1m");
-    let (record, mut sent) = (|number: u32| number.to_be_bytes().repeat(4_096), 0);
+    let (mut front, mut push, place) = from_raw_push(&at);
+    let record = |number: u32| number.to_be_bytes().repeat(4_096);
+    let (mut unwritten, mut sent) = (zmtp::record(&[&record(0)]), 1);
+    push.set_nonblocking(true).unwrap();
     wait_until("all queues are full", || {
         let is_full = [&mut front, &mut back].into_iter().all(|bridge| counts(bridge)["waiting"] != 0);
         let before = sent;
-        while push.send(record(sent), zmq::DONTWAIT).is_ok() {
-            sent += 1;
+        while let Ok(written) = push.write(&unwritten) {
+            unwritten.drain(..written);
+            if unwritten.is_empty() {
+                unwritten = zmtp::record(&[&record(sent)]);
+                sent += 1;
+            }
             assert!(sent < 20_000, "nothing slows the sender");
         }
         is_full && sent == before
     });
-    // Its successor takes what the sender still has.
     front.signal(Signal::TERM);
-    let place = push.get_last_endpoint().unwrap().unwrap();
+    // Its successor takes what the sender still has.
+    let later = sent..sent + 100;
+    let sent = later.end;
     let reader =
         thread::spawn(move || ((0..sent).all(|number| pull.recv_bytes(0).unwrap() == record(number)), pull));
+    push.set_nonblocking(false).unwrap();
+    push.write_all(&unwritten).unwrap();
+    push.read_to_end(&mut Vec::new()).unwrap();
+    drop(push);
     assert!(front.end().success(), "{}", front.complaint());
     let _next =
         Node::start(&format!("bridge --from push --plain-bind {place} --channel orders --connect {at}"));
+    let push = plain(zmq::PUSH);
+    push.connect(&place).unwrap();
+    later.for_each(|number| push.send(record(number), 0).unwrap());
     wait_until("all have passed", || counts(&mut back)["forwarded"] == sent);
     back.signal(Signal::TERM);
     assert!(back.end().success() && reader.join().unwrap().0);
@@ -183,25 +210,19 @@ fn a_slow_pull_socket_stops_a_push_socket_across_two_bridges_and_their_drains_lo
 }
 
 #[test]
-fn a_drain_does_not_take_a_short_pause_of_a_blocked_sender_for_the_end_of_its_backlog() {
-    let ((mut server, at), place) = (Node::server(""), vacant());
-    server.signal(Signal::STOP);
-    let mut bridge = Node::start(&format!(
-        "bridge --from push --plain-bind {place} --channel orders --connect {at} --drain 1m"
-    ));
-    bridge.next("plain_listening");
-    let mut sender = zmtp::connect(&place.parse().unwrap());
-    zmtp::shake_hands(&mut sender, "PUSH", b"").unwrap();
-    sender.write_all(&zmtp::record(&[b"held back"])).unwrap();
-    wait_until("the message", || counts(&mut bridge)["waiting"] == 1);
+fn a_message_that_its_sender_abandons_at_the_close_of_a_drain_is_counted_and_fails_the_drain() {
+    let (mut server, at) = Node::server("");
+    let (mut bridge, mut push, _) = from_raw_push(&at);
+    let message = zmtp::record(&[b"whole"]);
+    push.write_all(&message).unwrap();
+    server.next("message");
     bridge.signal(Signal::TERM);
-    let still_blocked = Instant::now();
-    server.signal(Signal::CONT);
-    sender.read_to_end(&mut Vec::new()).unwrap();
-    assert!(still_blocked.elapsed() >= Duration::from_millis(100));
-    drop(sender);
-    assert_eq!(server.next("message")["parts"][0], "held back");
-    assert!(bridge.end().success());
+    push.read_to_end(&mut Vec::new()).unwrap();
+    push.write_all(&message[..message.len() - 1]).unwrap();
+    drop(push);
+    assert_eq!(bridge.end().code(), Some(1));
+    let last = bridge.all("bridged").pop().unwrap();
+    assert_eq!([&last["forwarded"], &last["dropped"]], [1, 1]);
 }
 
 #[test]

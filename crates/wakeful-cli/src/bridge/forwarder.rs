@@ -30,10 +30,6 @@ pub struct Caller {
     refused_since: Option<Instant>,
     /// In a drain, since when it has sent nothing.
     pub quiet_since: Option<Instant>,
-    /// Whether one of its one-way messages has ever had to wait.
-    pub was_held_back: bool,
-    /// In a drain, for how long its socket has been empty in all.
-    pub idle_time: Duration,
 }
 
 impl State for Caller {}
@@ -119,7 +115,6 @@ impl Forwarder {
             };
             if !is_taken {
                 link.state.refused_since.get_or_insert(now);
-                link.state.was_held_back = self.takes_messages();
                 return;
             }
             link.take();

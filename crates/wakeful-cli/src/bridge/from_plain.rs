@@ -17,9 +17,6 @@ use crate::node::pace::Pace;
 
 /// How often the bridge asks what its servers have discarded.
 const COUNT_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a sender that was held back must have been idle in a drain, in all. With less, a sender that waits for a
-/// processor would be cut off in its backlog. With more, drains would take longer.
-const IDLE_TIME_MIN: Duration = Duration::from_millis(100);
 
 pub struct FromPlain {
     socket: Plain<Caller>,
@@ -91,21 +88,18 @@ impl FromPlain {
         for at in (first..first + count).map(|at| at % count) {
             let (link, before) = (&mut self.socket.links[at], self.forwarder.counts.forwarded);
             self.forwarder.serve(link, outbox, now);
-            let has_forwarded = self.forwarder.counts.forwarded > before;
-            if has_forwarded {
+            if self.forwarder.counts.forwarded > before {
                 self.cursor = at + 1;
             }
             if self.forwarder.is_draining && link.can_answer() && link.state.open_requests == 0 {
                 // When a connection ends, libzmq drops what it has half written. If it has accepted the connection, it drops its whole
                 // queue, too, so such a sender must have been quiet.
                 let loses_queue = link.dial.is_some() && self.forwarder.takes_messages();
-                let may_end = if loses_queue {
-                    watch_silence(link, has_forwarded, now)
-                } else {
-                    watch_backlog(link, now)
-                };
-                if may_end || at_once {
-                    self.forwarder.counts.cut_off += u64::from(loses_queue && !may_end && link.is_open());
+                link.state.quiet_since = (link.is_idle() && self.forwarder.counts.forwarded == before)
+                    .then(|| link.state.quiet_since.unwrap_or(now));
+                let is_quiet = link.state.quiet_since.is_some_and(|since| now >= since + LAST_RECORDS);
+                if is_quiet || at_once || link.is_idle() && !loses_queue {
+                    self.forwarder.counts.cut_off += u64::from(loses_queue && !is_quiet && link.is_open());
                     link.end_writing();
                 }
             }
@@ -120,26 +114,6 @@ impl FromPlain {
             self.forwarder.counts.cut_off += self.socket.dropped - dropped;
         }
     }
-}
-
-/// Notes a round of a drain. Returns whether the sender has sent nothing for [`LAST_RECORDS`].
-fn watch_silence(link: &mut Link<Caller>, has_forwarded: bool, now: Instant) -> bool {
-    link.state.quiet_since =
-        (link.is_idle() && !has_forwarded).then(|| link.state.quiet_since.unwrap_or(now));
-    link.state.quiet_since.is_some_and(|since| now >= since + LAST_RECORDS)
-}
-
-/// Notes a round of a drain. Returns whether the bridge has taken all that the sender has to send.
-///
-/// A sender that was held back may have a backlog in its own queue, and its socket can be empty for a moment in the middle
-/// of it. Such moments add up to little, whereas the pauses of a sender that has caught up soon reach [`IDLE_TIME_MIN`].
-fn watch_backlog(link: &mut Link<Caller>, now: Instant) -> bool {
-    let is_idle = link.is_idle();
-    let Caller { quiet_since, was_held_back, idle_time, .. } = &mut link.state;
-    if let Some(since) = std::mem::replace(quiet_since, is_idle.then_some(now)) {
-        *idle_time += now - since;
-    }
-    is_idle && (!*was_held_back || *idle_time >= IDLE_TIME_MIN)
 }
 
 impl Direction for FromPlain {

@@ -35,8 +35,6 @@ const CONCURRENCY: u16 = 32;
 const QUEUE_BYTES_MAX: usize = 16 << 20;
 /// The time that the last records get to leave after a stop, as in the engine.
 const LAST_RECORDS: Duration = Duration::from_millis(200);
-/// The longest sleep while plain peers are drained. A link should close within a pause of its sender, and no event marks that.
-const DRAIN_STEP: Duration = Duration::from_millis(5);
 
 /// One way across the bridge.
 trait Direction {
@@ -117,7 +115,6 @@ impl Bridge {
             self.is_engine_draining = engine.drain(Instant::now() + drain.left().max(LAST_RECORDS)).is_ok();
         }
         let due = engine.next_due().map_or(sleep_max, |due| due.at.saturating_duration_since(Instant::now()));
-        let sleep_max = if self.drain.is_some() && !is_done { sleep_max.min(DRAIN_STEP) } else { sleep_max };
         wait(self.direction.socket(), Some(engine.as_fd()), sleep_max.min(due));
     }
 
