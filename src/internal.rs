@@ -2,6 +2,7 @@
 //! version.
 
 pub use crate::clock::TestClock;
+use crate::engine::Engine;
 pub use crate::engine::with_test_clock;
 use crate::host::Outbox;
 #[cfg(unix)]
@@ -17,6 +18,11 @@ pub use crate::wire::zmtp;
 #[inline]
 pub fn flush_at_drop(outbox: &mut Outbox<'_>) {
     outbox.is_urgent = true;
+}
+
+/// Returns whether records wait for the next turn because of `deferred_flush`.
+pub fn has_deferred(engine: &Engine) -> bool {
+    engine.has_deferred()
 }
 
 /// The private parsers, for `crates/fuzz`.

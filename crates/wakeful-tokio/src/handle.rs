@@ -10,6 +10,7 @@ use std::{fmt, io};
 
 use tokio::task::coop;
 use tokio::time::{Instant, Sleep};
+use wakeful::internal::has_deferred;
 use wakeful::{
     ChannelName, Engine, OwnedEvent, Receipt, RegisterError, Registration, RequestId, SendError, Target,
     Unfinished,
@@ -293,7 +294,11 @@ impl Handle {
         self.state().lend(|state| {
             // The call may remove a registration or change the host's state, of which no event tells.
             state.host.wake_lines();
+            let had_deferred = has_deferred(&state.engine);
             let result = call(&mut state.engine);
+            if !had_deferred && has_deferred(&state.engine) {
+                state.host.bursts.note_call();
+            }
             state.host.check_requests(&mut state.engine, false);
             state.host.causes.followers.retain(|end, _| state.engine.is_registered(end));
             result

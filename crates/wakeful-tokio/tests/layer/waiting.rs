@@ -164,6 +164,9 @@ async fn requests_and_replies_are_deferred_only_in_and_after_a_burst() {
                 assert_eq!(&call.await.unwrap()[0], b"answer");
             }
         }
+        client.with(|engine| engine.send(&work, &[b"a call of its own"])).unwrap();
+        let mut second = Box::pin(client.request(&work, &[b"ask"], LONG));
+        assert!(poll_once(second.as_mut()).await.is_pending() && has_queued(&client));
     }
 }
 
