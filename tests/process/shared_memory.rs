@@ -193,10 +193,12 @@ fn a_ring_that_keeps_frames_from_their_reader_brings_one_hint_with_a_size_that_d
         (32 << 20, HD, 1, 3, None),
         (4 << 20, 640 * 480 * 3, 6, 18, Some("set `ring_bytes` to 67108864")),
         (4 << 20, 16_000, 200, 600, Some("set `ring_bytes` to 33554432")),
+        (64 << 20, FULL_HD, 2, 16, Some("`ring_bytes` is at its maximum")),
         // Each frame streams through before the next.
         (4 << 20, FULL_HD, 1, 1, None),
         // The subscriber has stalled, which no size would mend.
         (64 << 10, 64, 10, 2_000, None),
+        (64 << 20, FULL_HD, 1, 14, None),
     ] {
         let mut nodes = connected(ample().ring_bytes(ring_bytes), ample());
         let record = vec![7; record_bytes];

@@ -38,6 +38,13 @@ impl Publisher {
         let sampled: usize =
             queue.iter().take(TOPICS_MAX).map(|message| self.store.get(*message).len()).sum();
         let bytes = (sampled / queue.len().min(TOPICS_MAX)).saturating_mul(queue.len());
+        if bytes.saturating_mul(MESSAGES_PER_TOPIC) > ring_size {
+            self.give_ring_hint(ring_size, bytes);
+        }
+    }
+
+    /// Names a better size for a ring that is too small. One message of each topic takes `bytes` in all.
+    fn give_ring_hint(&self, ring_size: usize, bytes: usize) {
         let advised =
             bytes.saturating_mul(MESSAGES_PER_TOPIC).min(SharedMemory::RING_BYTES_MAX).next_power_of_two();
         if advised > ring_size {
@@ -50,6 +57,15 @@ impl Publisher {
                 bytes,
                 advised,
                 connection_bytes(advised).div_ceil(1 << 20)
+            ));
+        } else {
+            self.ring_hint.give(anonymous!(
+                "Fanout {}: a subscriber may get old records, because its ring of {} bytes is full, and one record of each \
+                 topic takes about {}; `ring_bytes` is at its maximum, so publish smaller records, or fewer topics on each \
+                 channel",
+                self.channel,
+                ring_size,
+                bytes
             ));
         }
     }
