@@ -39,6 +39,8 @@ type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 const FRAME_BYTES: usize = 1920 * 1080 * 3;
 const FRAME_TIME: Duration = Duration::from_nanos(1_000_000_000 / 30);
+/// A reader's turn returns as soon as it has copied all frames. With too small a budget, it would stop at an old one.
+const READING_BUDGET: Duration = Duration::from_millis(500);
 const DETECTION_TIME: Duration = Duration::from_millis(100);
 const CYCLE_TIME: Duration = Duration::from_millis(10);
 /// The engine's time before and after the work of a control cycle.
@@ -125,7 +127,7 @@ fn detect(frames: &str, objects: &str) -> Outcome {
     let mut reader = Reader::default();
     while is_running() && !reader.has_feed_ended {
         engine.wait(None)?;
-        engine.turn_for(FRAME_TIME, &mut reader).polled()?;
+        engine.turn_for(READING_BUDGET, &mut reader).polled()?;
         if let Some(stamp) = reader.newest.take() {
             stamp.print("detector");
             thread::sleep(DETECTION_TIME); // stands for the model
@@ -156,7 +158,7 @@ fn view(frames: &str) -> Outcome {
     let mut reader = Reader::default();
     while is_running() && !reader.has_feed_ended {
         engine.wait(None)?;
-        engine.turn_for(FRAME_TIME, &mut reader).polled()?;
+        engine.turn_for(READING_BUDGET, &mut reader).polled()?;
         if let Some(stamp) = reader.newest.take() {
             stamp.print("viewer");
         }
@@ -214,6 +216,7 @@ impl Host for Reader {
     fn on_event(&mut self, event: Event<'_>, _: &mut Outbox<'_>) {
         match event {
             Event::Published { parts, .. } => self.newest = parts.get(0).and_then(Stamp::decode),
+            Event::Failed { endpoint, failure, .. } => eprintln!("cannot connect to {endpoint}: {failure}"),
             // After any other loss, the engine dials until the publisher is back.
             Event::PublisherLost { reason: LostReason::Orderly, .. } => self.has_feed_ended = true,
             _ => {}
