@@ -168,6 +168,8 @@ fn from_raw_push(server: &str) -> (Node, TcpStream, String) {
 fn a_slow_pull_socket_stops_a_push_socket_across_two_bridges_and_their_drains_lose_nothing() {
     let (mut back, pull, at) = to(zmq::PULL, "--drain 1m");
     let (mut front, mut push, place) = from_raw_push(&at);
+    let idle = plain(zmq::PUSH);
+    idle.connect(&place).unwrap();
     let record = |number: u32| number.to_be_bytes().repeat(4_096);
     let (mut unwritten, mut sent) = (zmtp::record(&[&record(0)]), 1);
     push.set_nonblocking(true).unwrap();
@@ -185,7 +187,6 @@ fn a_slow_pull_socket_stops_a_push_socket_across_two_bridges_and_their_drains_lo
         is_full && sent == before
     });
     front.signal(Signal::TERM);
-    // Its successor takes what the sender still has.
     let later = sent..sent + 100;
     let sent = later.end;
     let reader =
@@ -195,11 +196,10 @@ fn a_slow_pull_socket_stops_a_push_socket_across_two_bridges_and_their_drains_lo
     push.read_to_end(&mut Vec::new()).unwrap();
     drop(push);
     assert!(front.end().success(), "{}", front.complaint());
+    // A libzmq socket that the drain has disconnected keeps its queue for the successor.
+    later.for_each(|number| idle.send(record(number), 0).unwrap());
     let _next =
         Node::start(&format!("bridge --from push --plain-bind {place} --channel orders --connect {at}"));
-    let push = plain(zmq::PUSH);
-    push.connect(&place).unwrap();
-    later.for_each(|number| push.send(record(number), 0).unwrap());
     wait_until("all have passed", || counts(&mut back)["forwarded"] == sent);
     back.signal(Signal::TERM);
     assert!(back.end().success() && reader.join().unwrap().0);
