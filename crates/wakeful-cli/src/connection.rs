@@ -30,7 +30,7 @@ pub struct ConnectionFlags {
     /// Let TCP wait longer than 2 s between retransmissions, for a link with a longer round trip.
     #[arg(long)]
     uncapped_retransmission: bool,
-    /// Move the bytes of ipc:// connections through shared memory, up to 256M or =BYTES in all. A connection takes just over 8M. Both ends need this flag, which selects the direct transport.
+    /// Move the bytes of ipc:// connections through shared memory, up to 256M or =BYTES in all. A connection usually takes just over 8M. Both ends need this flag, which selects the direct transport.
     #[arg(long, value_name = "BYTES", num_args = 0..=1, require_equals = true, default_missing_value = "256M", conflicts_with = "keys")]
     #[arg(value_parser = |text: &str| size::within(text, 1 << 20..=1 << 40))]
     shared_memory: Option<u64>,

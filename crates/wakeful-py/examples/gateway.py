@@ -1,6 +1,6 @@
 """A FastAPI gateway: each `POST /orders` becomes a request to the channel `orders`.
 
-pip install fastapi uvicorn uvloop
+pip install fastapi uvicorn uvloop    # beside wakeful: see docs/python.md
 ORDERS=tcp://127.0.0.1:5555 uvicorn gateway:app
 curl -d 'buy oil' http://127.0.0.1:8000/orders
 
