@@ -98,7 +98,6 @@ fn follows_long_gap(core: &Core, begun: RealTime) -> bool {
 /// records.
 #[inline]
 fn read_ahead_first(core: &mut Core, now: RealTime, end: RealTime) {
-    core.receiving.catch_up.note_turn(&core.watch.moment(), now);
     let rotation_nanos = end.nanos_since(now).min(core.rotation.turn_nanos());
     ahead::run_pass(core, now, now.plus_nanos(rotation_nanos / 2), PassScope::All);
     core.rotation.end_at(end);

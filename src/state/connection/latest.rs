@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::backlog::Backlog;
-use crate::clock::{ClockTime, Moment, RealTime, STALE_INPUT_GAP};
+use crate::clock::{ClockTime, Moment, RealTime, STALE_INPUT_GAP, nanos};
 use crate::collections::pool::Pool;
 use crate::io::{Inbound, Records};
 
@@ -31,8 +31,9 @@ pub(crate) struct CatchUp {
 impl CatchUp {
     pub(crate) const NONE: Self = Self { until: RealTime::START, backlog_until: RealTime::START };
 
+    #[inline]
     pub(crate) fn note_turn(&mut self, moment: &Moment, now: RealTime) {
-        if moment.gap() >= STALE_INPUT_GAP {
+        if moment.gap_nanos >= nanos(STALE_INPUT_GAP) {
             // The records in a full socket are old by now. Catching up may take a quarter of the gap.
             self.until = now.plus(STALE_INPUT_GAP.min(moment.gap() / 4));
             self.backlog_until = now.plus(moment.gap());

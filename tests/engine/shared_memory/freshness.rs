@@ -87,6 +87,23 @@ fn a_control_loop_that_has_missed_five_seconds_gets_only_fresh_poses() {
 }
 
 #[test]
+fn a_turn_that_spends_its_budget_on_the_event_of_the_stall_still_notes_the_absence() {
+    let mut feed = Feed::new(4 << 20);
+    feed.publish(5_000, 10, &[0; 60]);
+    spend(ms(5_000));
+    let mut events = 0;
+    let mut slow_host = host_fn(|event, _| {
+        assert!(matches!(event, Event::Stalled { .. }), "{event:?}");
+        events += 1;
+        spend(ms(1));
+    });
+    feed.sink.engine.turn_for(Duration::from_micros(400), &mut slow_host).polled().unwrap();
+    assert_eq!(events, 1);
+    let lags: Vec<_> = (0..250).flat_map(|_| feed.control_cycle(10)).collect();
+    assert!(lags.len() >= 100 && lags.iter().max() <= Some(&20), "{:?} ms old", lags.iter().max());
+}
+
+#[test]
 fn a_control_loop_that_cannot_keep_up_still_gets_poses_every_few_cycles() {
     let mut feed = Feed::new(64 << 20);
     let cycles: Vec<_> = (0..60).map(|_| feed.control_cycle(100)).collect();
