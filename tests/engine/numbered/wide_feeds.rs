@@ -163,6 +163,20 @@ fn a_drain_that_a_handler_begins_takes_each_record_once() {
 }
 
 #[test]
+fn no_record_follows_a_handler_that_removes_its_publisher() {
+    for last in [20, 21] {
+        let ((_raw, mut sink), mut seen) = (with_backlog(subscriber(true), 50), Vec::new());
+        take_all(&mut sink, &mut seen, |position, outbox| {
+            if position == last {
+                outbox.set_publisher_endpoints(&channel(), &[]).unwrap();
+            }
+        });
+        let missed = sink.engine.snapshot().counters.published_missed;
+        assert_eq!((seen.len(), missed), (last + 1, 49 - last as u64));
+    }
+}
+
+#[test]
 fn a_turn_takes_one_share_of_records_and_of_time() {
     let share = 64;
     let ((_raw, mut sink), mut seen) = (with_backlog(subscriber(true), 3 * share), Vec::new());
