@@ -154,6 +154,19 @@ fn a_stall_in_the_middle_of_reading_leaves_at_most_one_old_pose_of_each_topic() 
 }
 
 #[test]
+fn a_second_stall_that_is_almost_as_long_as_the_first_gets_its_own_time_to_catch_up() {
+    let mut feed = Feed::new(64 << 20);
+    feed.publish(500, 10, &[0; 60]);
+    spend(ms(1_000));
+    assert_eq!(feed.control_cycle(10), [0; 0]);
+    feed.publish(500, 10, &[0; 60]);
+    spend(ms(950));
+    let (old, fresh): (Vec<_>, Vec<_>) =
+        (0..60).flat_map(|_| feed.control_cycle(10)).partition(|lag| *lag > 20);
+    assert!(old.len() <= 10 && fresh.len() >= 100, "{} old and {} fresh poses", old.len(), fresh.len());
+}
+
+#[test]
 fn without_a_stall_no_record_waits_for_the_end_of_a_later_burst() {
     let mut feed = Feed::new(64 << 20);
     feed.control_cycle(1);
