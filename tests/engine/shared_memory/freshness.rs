@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use wakeful::{EngineBuilder, Event, Publisher, Subscriber, host_fn};
-use wakeful_testkit::{Node, any_path, channel, clock, ms, settle, spend, until};
+use wakeful::{BindEndpoint, EngineBuilder, Event, Publisher, Subscriber, host_fn};
+use wakeful_testkit::{Node, any, any_path, arrive, channel, clock, ms, settle, spend, until};
 
 use super::sharing;
 
@@ -20,11 +20,15 @@ impl Feed {
     }
 
     fn of(builder: EngineBuilder) -> Self {
+        Self::at(builder, any_path())
+    }
+
+    fn at(builder: EngineBuilder, endpoint: BindEndpoint) -> Self {
         let builder = builder.strict_budget(true);
         let [mut source, mut sink] = [(); 2].map(|()| Node::at_present(builder.clone().build().unwrap()));
         let at = source
             .engine
-            .bind_publisher(Publisher::new(channel(), any_path()).numbered().keep_latest())
+            .bind_publisher(Publisher::new(channel(), endpoint).numbered().keep_latest())
             .unwrap();
         let subscriber = Subscriber::new(channel()).numbered().keep_latest().filter(b"");
         sink.engine.subscribe(subscriber.publisher((&at).try_into().unwrap())).unwrap();
@@ -164,6 +168,49 @@ fn a_second_stall_that_is_almost_as_long_as_the_first_gets_its_own_time_to_catch
     let (old, fresh): (Vec<_>, Vec<_>) =
         (0..60).flat_map(|_| feed.control_cycle(10)).partition(|lag| *lag > 20);
     assert!(old.len() <= 10 && fresh.len() >= 100, "{} old and {} fresh poses", old.len(), fresh.len());
+}
+
+#[test]
+fn a_short_stall_does_not_take_away_the_time_that_a_long_one_has_left() {
+    let mut feed = Feed::new(64 << 20);
+    feed.publish(1_000, 10, &[0; 60]);
+    spend(ms(1_000));
+    assert_eq!(feed.control_cycle(10), [0; 0]);
+    feed.publish(150, 10, &[0; 60]);
+    spend(ms(150));
+    let (old, fresh): (Vec<_>, Vec<_>) =
+        (0..70).flat_map(|_| feed.control_cycle(10)).partition(|lag| *lag > 20);
+    assert!(old.len() <= 10 && fresh.len() >= 100, "{} old and {} fresh poses", old.len(), fresh.len());
+}
+
+#[test]
+fn a_host_that_is_away_between_all_its_cycles_gets_no_old_pose_while_its_backlog_shrinks() {
+    let mut feed = Feed::new(64 << 20);
+    feed.publish(1_000, 10, &[0; 60]);
+    spend(ms(2_000));
+    let mut lags = Vec::new();
+    for _ in 0..10 {
+        lags.extend(feed.cycle(ms(2)));
+        feed.publish(12, 10, &[0; 60]);
+        spend(ms(120));
+    }
+    assert!(lags.len() >= 10 && lags.iter().all(|lag| *lag == 0), "{lags:?}");
+}
+
+/// TCP hides the size of a backlog, so only the short wait after a stall keeps old poses from the host.
+#[test]
+fn over_tcp_a_stall_lets_the_subscriber_read_for_some_cycles_before_it_delivers() {
+    let mut feed = Feed::at(sharing(), any());
+    feed.publish(60, 10, &[0; 60]);
+    spend(ms(500));
+    let cycles = [(); 8].map(|()| {
+        feed.publish(1, 10, &[0; 60]);
+        arrive();
+        spend(ms(10));
+        feed.cycle(Duration::from_micros(150))
+    });
+    assert!(cycles[..3].concat().is_empty(), "{cycles:?}");
+    assert!(cycles.concat().len() >= 10 && cycles.concat().iter().max() <= Some(&20), "{cycles:?}");
 }
 
 #[test]
