@@ -31,13 +31,7 @@ impl Backlog {
     }
 
     /// Compares the backlog with the input that is `unread` now. Returns `None` once its time is over.
-    ///
-    /// While the publisher `is_refilling` a socket that was full, it writes records that have waited there during the
-    /// absence. They belong to the backlog, so the watermark moves behind them.
-    pub(super) fn review(mut self, unread: Range<u64>, is_refilling: bool, now: RealTime) -> Option<Self> {
-        if is_refilling {
-            self.found.end = unread.end;
-        }
+    pub(super) fn review(self, unread: Range<u64>, now: RealTime) -> Option<Self> {
         let read = unread.start.saturating_sub(self.found.start);
         let arrived = unread.end.saturating_sub(self.found.end);
         (now < self.until).then_some(Self { is_shrinking: read >= 2 * arrived, ..self })

@@ -113,9 +113,7 @@ impl Latest {
         is_full: impl FnOnce() -> bool,
         unread: impl Fn() -> Option<Range<u64>>,
     ) {
-        // The last catch-up may have ended during a further absence, whose records must count as new arrivals.
-        let is_refilling = self.is_behind && now < self.catch_up.until;
-        self.backlog = self.backlog.take().and_then(|backlog| backlog.review(unread()?, is_refilling, now));
+        self.backlog = self.backlog.take().and_then(|backlog| backlog.review(unread()?, now));
         if std::mem::replace(&mut self.catch_up, catch_up) != catch_up {
             self.is_behind = self.read_since.is_none() && is_full();
             if !self.is_backlog_shrinking() {

@@ -108,31 +108,6 @@ fn a_turn_that_spends_its_budget_on_the_event_of_the_stall_still_notes_the_absen
 }
 
 #[test]
-fn records_that_have_waited_behind_a_full_ring_belong_to_the_backlog() {
-    let mut feed = Feed::new(1 << 20);
-    // Each of 2,000 topics has a record in every 20th sample.
-    let publish_sample = |feed: &mut Feed| {
-        feed.newest += 1;
-        let mut outbox = feed.source.engine.outbox();
-        for topic in (feed.newest % 20..2_000).step_by(20) {
-            outbox
-                .publish(&channel(), &topic.to_be_bytes(), &[&feed.newest.to_be_bytes(), &[0; 60]])
-                .unwrap();
-        }
-        drop(outbox);
-        feed.source.engine.turn_for(ms(30), &mut feed.source.inbox).polled().unwrap();
-        spend(ms(10));
-    };
-    (0..300).for_each(|_| publish_sample(&mut feed));
-    let mut lags = Vec::new();
-    for _ in 0..100 {
-        lags.extend(feed.cycle(Duration::from_micros(400)));
-        publish_sample(&mut feed);
-    }
-    assert!(lags.len() >= 2_000 && lags.iter().max() <= Some(&40), "{:?} samples old", lags.iter().max());
-}
-
-#[test]
 fn a_control_loop_that_cannot_keep_up_still_gets_poses_every_few_cycles() {
     let mut feed = Feed::new(64 << 20);
     let cycles: Vec<_> = (0..60).map(|_| feed.control_cycle(100)).collect();
