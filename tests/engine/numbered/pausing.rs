@@ -1,10 +1,12 @@
 //! A subscriber with backpressure stops reading while its host has paused it, and does not watch that time.
 
-use wakeful::{Event, HostState, OwnedEvent, Pressure, RegisterError, Registration, SendError, host_fn};
+use wakeful::{
+    Event, HostState, OwnedEvent, Pressure, Publisher, RegisterError, Registration, SendError, host_fn,
+};
 use wakeful_testkit::mesh::{mesh, mesh_pair, named};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::steps::next_token;
-use wakeful_testkit::{Node, arrive, channel, fill_by, ms, pass_all, s, settle, until};
+use wakeful_testkit::{Node, any_path, arrive, channel, fill_by, ms, pass_all, s, settle, until};
 
 use super::stream_ends::{Drained, connect, direct, drain, publish_many};
 use super::{
@@ -175,7 +177,9 @@ fn a_drain_waits_for_the_end_of_the_pause() {
 
 #[test]
 fn a_drain_does_not_release_a_producer_that_waits() {
-    let source = direct(publisher(true).require_subscribers(1).queue_records_max(4));
+    // TCP's buffers grow while they are read, which would also make room for the producer.
+    let feed = Publisher::new(channel(), any_path()).numbered();
+    let source = direct(feed.require_subscribers(1).queue_records_max(4));
     let (mut source, mut sink) = connect(source, subscriber(true).backpressure().queue_records_max(2));
     settle(&mut [&mut sink, &mut source]);
     let record = vec![0; 100_000];
@@ -189,7 +193,7 @@ fn a_drain_does_not_release_a_producer_that_waits() {
     let (backlog, mut more) = (produce(&mut source), 0);
     let drained = drain(&mut sink, ms(50), ms(50), |_| more += produce(&mut source));
     assert_eq!(drained, Drained::whole((backlog + more) as u64));
-    assert!(more < backlog, "{more} after {backlog}");
+    assert!(more < backlog / 4, "{more} after {backlog}");
 }
 
 #[test]
