@@ -10,7 +10,7 @@ use wakeful_testkit::fanout::{PAYLOAD, TOPIC};
 use wakeful_testkit::raw::{self, Raw, channel_send, reply};
 use wakeful_testkit::scene::{Scene, name};
 use wakeful_testkit::zmtp::{Trap, record};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, s, spend, until};
+use wakeful_testkit::{CHANNEL, Node, arrive, channel, ms, s, spend, until};
 
 /// Creates two clients of one server. The time and byte caps are so high that only the cap of 64 records ends
 /// a share.
@@ -161,6 +161,8 @@ fn each_rotation_starts_after_the_publisher_where_the_last_one_stopped() {
         // A single write makes all records arrive together.
         stream.write_all(&record(&[b"t", &[number]]).repeat(EACH)).unwrap();
     }
+    // Under TLS, they must first pass the terminator in front of each publisher.
+    arrive();
 
     // Each record takes the host longer than one publisher's share may last. Two records take longer than a
     // whole turn may last.
