@@ -119,43 +119,34 @@ fn a_control_loop_that_cannot_keep_up_still_gets_poses_every_few_cycles() {
     assert!(cycles.windows(12).all(|some| !some.concat().is_empty()), "{cycles:?}");
 }
 
+/// Plays two stalls with one cycle between them, and then this many cycles. Each stall has a number of samples and a
+/// length. Only the poses that were read in that one cycle may be old.
+#[track_caller]
+fn assert_fresh_after(first: (u32, Duration), second: (u32, Duration), cycles: u32) {
+    let mut feed = Feed::new(64 << 20);
+    feed.publish(first.0, 10, &[0; 60]);
+    spend(first.1);
+    assert_eq!(feed.control_cycle(10), [0; 0]);
+    feed.publish(second.0, 10, &[0; 60]);
+    spend(second.1);
+    let (old, fresh): (Vec<_>, Vec<_>) =
+        (0..cycles).flat_map(|_| feed.control_cycle(10)).partition(|lag| *lag > 20);
+    assert!(old.len() <= 10 && fresh.len() >= 100, "{} old and {} fresh poses", old.len(), fresh.len());
+}
+
 #[test]
 fn a_stall_in_the_middle_of_reading_leaves_at_most_one_old_pose_of_each_topic() {
-    let mut feed = Feed::new(64 << 20);
-    feed.publish(150, 10, &[0; 60]);
-    spend(ms(150));
-    assert_eq!(feed.control_cycle(10), [0; 0]);
-    feed.publish(2_000, 10, &[0; 60]);
-    spend(ms(2_000));
-    let (old, fresh): (Vec<_>, Vec<_>) =
-        (0..120).flat_map(|_| feed.control_cycle(10)).partition(|lag| *lag > 20);
-    assert!(old.len() <= 10 && fresh.len() >= 100, "{old:?} and {} fresh poses", fresh.len());
+    assert_fresh_after((150, ms(150)), (2_000, ms(2_000)), 120);
 }
 
 #[test]
 fn a_second_stall_that_is_almost_as_long_as_the_first_gets_its_own_time_to_catch_up() {
-    let mut feed = Feed::new(64 << 20);
-    feed.publish(500, 10, &[0; 60]);
-    spend(ms(1_000));
-    assert_eq!(feed.control_cycle(10), [0; 0]);
-    feed.publish(500, 10, &[0; 60]);
-    spend(ms(950));
-    let (old, fresh): (Vec<_>, Vec<_>) =
-        (0..60).flat_map(|_| feed.control_cycle(10)).partition(|lag| *lag > 20);
-    assert!(old.len() <= 10 && fresh.len() >= 100, "{} old and {} fresh poses", old.len(), fresh.len());
+    assert_fresh_after((500, ms(1_000)), (500, ms(950)), 60);
 }
 
 #[test]
 fn a_short_stall_does_not_take_away_the_time_that_a_long_one_has_left() {
-    let mut feed = Feed::new(64 << 20);
-    feed.publish(1_000, 10, &[0; 60]);
-    spend(ms(1_000));
-    assert_eq!(feed.control_cycle(10), [0; 0]);
-    feed.publish(150, 10, &[0; 60]);
-    spend(ms(150));
-    let (old, fresh): (Vec<_>, Vec<_>) =
-        (0..70).flat_map(|_| feed.control_cycle(10)).partition(|lag| *lag > 20);
-    assert!(old.len() <= 10 && fresh.len() >= 100, "{} old and {} fresh poses", old.len(), fresh.len());
+    assert_fresh_after((1_000, ms(1_000)), (150, ms(150)), 70);
 }
 
 #[test]
