@@ -10,13 +10,28 @@
 //!
 //! The *batched size* of a record, `batched` in the code, is the size of its head, its parts and their length fields.
 
+use std::time::Duration;
+
 use smallvec::SmallVec;
 
 use super::control::Control;
 use super::credit::Credit;
+use crate::clock::ClockTime;
 use crate::wire::batch::{self, FIRST_AT, SENT_BYTES_MAX, SENT_RECORDS_MAX};
+use crate::wire::calls::millis;
 use crate::wire::credit::{self, FRAGMENT_HEAD, FRAME_CHARGE, WINDOW_MIN};
 use crate::wire::{Correlation, Record};
+
+/// The unit of a request's time left on the wire. A shorter wait in the queue is not worth an update.
+const TIME_UNIT: Duration = Duration::from_millis(1);
+
+/// Tells a queue how much time its requests have left.
+pub(crate) trait RequestClock {
+    fn now(&self) -> ClockTime;
+
+    /// Returns `None` for a request that has ended.
+    fn deadline_of(&self, request: Correlation) -> Option<ClockTime>;
+}
 
 /// What a queue gives to the transport.
 #[derive(Debug, Clone, Copy)]
@@ -84,6 +99,8 @@ pub(super) struct Entry {
     /// What this entry adds to the queue's load. Sent records count until the whole entry is freed.
     pub(super) load: Load,
     pub(super) is_batch: bool,
+    /// The earliest time at which one of its requests got its time left; `None` if no record has such a field.
+    pub(super) timed_at: Option<ClockTime>,
 }
 
 impl Load {
@@ -118,7 +135,7 @@ impl Load {
 impl Entry {
     #[inline]
     pub(super) fn new(bytes: Vec<u8>, serial: u64, is_batch: bool) -> Self {
-        Self { bytes, at: FIRST_AT, records: 0, serial, load: Load::default(), is_batch }
+        Self { bytes, at: FIRST_AT, records: 0, serial, load: Load::default(), is_batch, timed_at: None }
     }
 
     /// Counts a record that the caller appends to `bytes`.
@@ -148,6 +165,37 @@ impl Entry {
                 return Some(end - at);
             }
             at = end;
+        }
+    }
+
+    /// Subtracts their wait in the queue from the time left of the unsent requests. Otherwise an overloaded server could
+    /// not see that queue, and would answer requests whose callers are about to give up.
+    #[inline]
+    pub(super) fn update_times(&mut self, clock: &impl RequestClock) {
+        let Some(timed_at) = self.timed_at else { return };
+        let now = clock.now();
+        if now.since(timed_at) >= TIME_UNIT {
+            self.write_times(now, clock);
+        }
+    }
+
+    #[cold]
+    fn write_times(&mut self, now: ClockTime, clock: &impl RequestClock) {
+        // The first fragment has carried the head.
+        if self.has_sent_fragments() {
+            self.timed_at = None;
+            return;
+        }
+        self.timed_at = Some(now);
+        let mut at = self.at;
+        while let Some(record) = batch::cut(&self.bytes, at) {
+            let head_end = record.end - record.parts.len();
+            let head = head_end - record.head.len()..head_end;
+            at = record.end;
+            let Some((request, field)) = Record::time_field(&mut self.bytes[head]) else { continue };
+            if let Some(deadline) = clock.deadline_of(request) {
+                *field = millis(deadline.since(now)).to_be_bytes();
+            }
         }
     }
 

@@ -1,6 +1,6 @@
 //! Flow control for one connection: the send queue with its credit, the receive window, the assembly
-//! of large records, and the count of what the peer has confirmed. This module knows no socket, no other
-//! connection and no clock.
+//! of large records, and the count of what the peer has confirmed. This module knows no socket and no other
+//! connection, and gets the time from its caller.
 
 #[doc(hidden)]
 mod assembly;
@@ -22,7 +22,7 @@ pub(crate) use self::{
     budget::{Budget, CreditKind},
     ceiling::HostFrames,
     control::{Control, Controls},
-    entry::{FrameLimits, Outgoing, Refusal},
+    entry::{FrameLimits, Outgoing, Refusal, RequestClock},
     ledger::Ledger,
     queue::{SendQueue, TransportLost},
     window::{Overrun, Window},

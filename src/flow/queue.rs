@@ -19,7 +19,8 @@ use std::collections::VecDeque;
 
 use super::control::{Control, Controls};
 use super::credit::Credit;
-use super::entry::{Entry, FrameLimits, Load, Outgoing, Refusal, SizeClass, frame_cost};
+use super::entry::{Entry, FrameLimits, Load, Outgoing, Refusal, RequestClock, SizeClass, frame_cost};
+use crate::clock::ClockTime;
 use crate::collections::pool::Pool;
 use crate::wire::Correlation;
 use crate::wire::batch::{self, FIRST_AT, SENT_BYTES_MAX, SENT_RECORDS_MAX};
@@ -310,6 +311,15 @@ impl SendQueue {
         self.entries.back_mut().map(|entry| &mut entry.bytes)
     }
 
+    /// Notes that the newest record is a request that has got its time left at `now`. If any record still waits, that one
+    /// is in the last entry.
+    #[inline]
+    pub(crate) fn note_timed_request(&mut self, now: ClockTime) {
+        if let Some(last) = self.entries.back_mut() {
+            last.timed_at.get_or_insert(now);
+        }
+    }
+
     /// Removes a request, unless it has begun to leave. Returns whether it did.
     pub(crate) fn withdraw(&mut self, serial: u64, correlation: Correlation, pool: &mut Pool) -> bool {
         let Some(at) = self.entries.partition_point(|entry| entry.serial <= serial).checked_sub(1) else {
@@ -360,6 +370,7 @@ impl SendQueue {
     pub(crate) fn flush<T: AsMut<Pool>>(
         &mut self,
         deferred: Controls,
+        clock: &impl RequestClock,
         transport: &mut T,
         mut transmit: impl FnMut(&mut T, Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<(), TransportLost> {
@@ -368,10 +379,10 @@ impl SendQueue {
         let is_payload_first = !self.is_socket_full && !self.controls.contains(Control::Closing);
         let mut send = || {
             if is_payload_first {
-                self.send_payload(transport, &mut transmit)?;
+                self.send_payload(clock, transport, &mut transmit)?;
             }
             self.send_controls(deferred, |outgoing| transmit(transport, outgoing))?;
-            if is_payload_first { Ok(()) } else { self.send_payload(transport, &mut transmit) }
+            if is_payload_first { Ok(()) } else { self.send_payload(clock, transport, &mut transmit) }
         };
         let result = send();
         self.note_result(result)
@@ -381,10 +392,11 @@ impl SendQueue {
     #[inline]
     pub(crate) fn flush_payload<T: AsMut<Pool>>(
         &mut self,
+        clock: &impl RequestClock,
         transport: &mut T,
         mut transmit: impl FnMut(&mut T, Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<(), TransportLost> {
-        let result = self.send_payload(transport, &mut transmit);
+        let result = self.send_payload(clock, transport, &mut transmit);
         self.note_result(result)
     }
 
@@ -448,10 +460,12 @@ impl SendQueue {
     #[inline]
     fn send_payload<T: AsMut<Pool>>(
         &mut self,
+        clock: &impl RequestClock,
         transport: &mut T,
         transmit: &mut impl FnMut(&mut T, Outgoing<'_>) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         while let Some(entry) = self.entries.front_mut() {
+            entry.update_times(clock);
             let before = entry.rest().len();
             let sent =
                 entry.send(self.credit.as_ref(), self.frame_limits, &mut |frame| transmit(transport, frame));

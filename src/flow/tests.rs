@@ -19,6 +19,19 @@ type Parts = Vec<Vec<u8>>;
 /// The records of one frame, each with its head.
 type Frame = Vec<(Vec<u8>, Parts)>;
 
+/// The model sends only messages.
+struct NoRequests;
+
+impl RequestClock for NoRequests {
+    fn now(&self) -> ClockTime {
+        unreachable!("a queue without requests reads no clock")
+    }
+
+    fn deadline_of(&self, _: Correlation) -> Option<ClockTime> {
+        None
+    }
+}
+
 fn cost((head, parts): &(Vec<u8>, Parts)) -> u64 {
     credit::cost(head.len() + parts.iter().map(Vec::len).sum::<usize>(), parts.len())
 }
@@ -126,7 +139,7 @@ impl Link {
     fn flush(&mut self) {
         let mut waiting = if self.queue.is_socket_full() { self.queue.controls } else { Controls::default() };
         self.queue
-            .flush(Controls::default(), &mut self.pool, |_, outgoing| {
+            .flush(Controls::default(), &NoRequests, &mut self.pool, |_, outgoing| {
                 self.slots = self.slots.checked_sub(1).ok_or(Refusal::NoSlot)?;
                 match outgoing {
                     Outgoing::Control(kind) => {
@@ -302,7 +315,7 @@ fn a_queue_reports_a_lost_transport_to_its_caller() {
     let mut link = Link::new(true);
     link.send(vec![vec![1]]);
     assert_eq!(
-        link.queue.flush(Controls::default(), &mut link.pool, |_, _| Err(Refusal::Lost)),
+        link.queue.flush(Controls::default(), &NoRequests, &mut link.pool, |_, _| Err(Refusal::Lost)),
         Err(TransportLost)
     );
 }

@@ -206,10 +206,10 @@ fn request(
     let serial = picked.ledger.accepted + 1;
     let number = serial - picked.ledger.withdrawn.applied;
     let position = Position { serial, number, is_keyed: to.keyed().is_some(), is_late: false };
-    let deadline = core.call_time(called_at).plus(timeout);
+    let now = core.call_time(called_at);
     let request = core
         .requests
-        .begin_at(connection.number(), deadline, position)
+        .begin_at(connection.number(), now.plus(timeout), position)
         .map_err(|_| SendError::TooManyRequests)?;
     let correlation = Correlation::new(request.correlation()).ok_or(SendError::TooManyRequests)?;
     let sent = if is_timed {
@@ -221,6 +221,8 @@ fn request(
     if let Err(error) = sent {
         core.requests.abandon(request);
         note_keyed_refusal(core, to, connection, error);
+    } else if let Some(picked) = core.table.get_mut(connection).filter(|_| is_timed) {
+        picked.queue.note_timed_request(now);
     }
     sent.map(|()| request)
 }

@@ -7,9 +7,9 @@
 //! A cancel record names a request by its number among the records that the peer receives, so both ends must count
 //! alike. If records 1 to 5 are queued and 2 is withdrawn, the record with the *serial* 5 arrives as *number* 4.
 //!
-//! **The receiver** gets the time-out with the request, as a duration, so the clocks need not agree. [`open`] counts it
-//! from the request's arrival. If the host's `Policy` asks for that, a request that has expired or waited too long is
-//! declined before it reaches the handler.
+//! **The receiver** gets the time that the request had left when it left the caller's queue. That is a duration, so the
+//! clocks need not agree. [`open`] counts it from the request's arrival. If the host's `Policy` asks for that, a request
+//! that has expired or waited too long is declined before it reaches the handler.
 
 use super::calls;
 use super::transfer::egress;

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::admission::Admission;
 use super::bytes::{DecodeError, Fault, Reader, put_bytes8};
-use super::calls::CANCELS_MAX;
+use super::calls::{CANCELS_MAX, TIME_BYTES};
 use super::grant::Grant;
 use super::outcome::Outcome;
 use super::reject::RejectReason;
@@ -160,6 +160,15 @@ impl<'a> Record<'a> {
     pub(crate) fn is_request(head: &[u8]) -> bool {
         let command = head.get(3).and_then(|number| Command::from_number(*number));
         matches!(command, Some(Command::NodeRequest | Command::ChannelRequest | Command::TimedRequest))
+    }
+
+    /// Returns the correlation of a timed request and the field with its time left, or `None` for any other head.
+    pub(crate) fn time_field(head: &mut [u8]) -> Option<(Correlation, &mut [u8; TIME_BYTES])> {
+        if head.get(3).and_then(|number| Command::from_number(*number)) != Some(Command::TimedRequest) {
+            return None;
+        }
+        let (correlation, rest) = head.get_mut(BODY_AT..)?.split_first_chunk_mut()?;
+        Some((Correlation::new(u64::from_be_bytes(*correlation))?, rest.first_chunk_mut()?))
     }
 
     /// Returns whether a head is that of the request with this correlation, without parsing it.

@@ -19,8 +19,10 @@
 //! This file changes no phase of a connection. It returns [`TransportLost`], and the caller ends the connection.
 
 mod controls;
+mod request_times;
 
 use self::controls::ControlWriter;
+use self::request_times::RequestTimes;
 use crate::flow::{Control, Controls, Outgoing, Refusal, TransportLost};
 use crate::io::{Io, Quota, SendRefused, SocketId};
 use crate::logs::{About, Level, anonymous};
@@ -94,7 +96,7 @@ pub(crate) fn flush_soon(sending: &mut Sending, connection: &mut Connection) {
 
 /// Sends as much of a connection's queue as possible. Returns the kinds of control records that were sent.
 pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, TransportLost> {
-    let Core { table, io, sending, ends, .. } = core;
+    let Core { table, io, sending, ends, requests, clock, watch, .. } = core;
     let Some((connection, socket)) =
         table.with_socket(index).filter(|(connection, _)| !connection.has_ended())
     else {
@@ -106,7 +108,9 @@ pub(crate) fn flush(core: &mut Core, index: ConnectionIx) -> Result<Controls, Tr
     let was_socket_full = connection.queue.is_socket_full();
     let Connection { queue, side, bound_as, .. } = &mut *connection;
     let mut flush = Flush::new(io, socket, side.address(bound_as.as_ref()));
-    queue.flush_payload(io, |io, outgoing| flush.send(io, outgoing))?;
+    queue.flush_payload(&RequestTimes { requests, clock, watch }, io, |io, outgoing| {
+        flush.send(io, outgoing)
+    })?;
     flush.progress.note(was_socket_full, sending, ends, connection);
     // Most flushes empty a queue that nothing waits for, and can skip `note_room`.
     let is_room_awaited =
@@ -203,7 +207,7 @@ fn flush_with_controls(
     // Writing a grant resizes the window, which may have to shrink if the turns cannot keep up with the input.
     core.receiving.budget.is_reading_behind =
         core.tuning.strict_budget && core.schedule.is_reading_behind(core.watch.moment().now);
-    let Core { table, io, sending, receiving, topologies, watch, ends, .. } = core;
+    let Core { table, io, sending, receiving, topologies, watch, ends, requests, clock, .. } = core;
     let Some(connection) = table.get_mut(index) else { return Ok(sent_controls) };
     let Connection { queue, side, bound_as, control, window, ledger, topology, lane, pair, .. } = connection;
     let greeting = if matches!(side, Side::Dialled { .. }) { Announce::Hello } else { Announce::Admit };
@@ -225,7 +229,7 @@ fn flush_with_controls(
     let first_waiting = queue.first_serial();
     let mut flush = Flush::new(io, socket, to);
     let head = &mut sending.head;
-    queue.flush(deferred, io, |io, outgoing| match outgoing {
+    queue.flush(deferred, &RequestTimes { requests, clock, watch }, io, |io, outgoing| match outgoing {
         Outgoing::Payload(..) => flush.send(io, outgoing),
         Outgoing::Release(cost) => {
             head.clear();

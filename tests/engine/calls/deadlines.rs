@@ -76,6 +76,36 @@ fn cancelled_requests_that_wait_for_credit_never_leave() {
 }
 
 #[test]
+fn the_wait_in_the_queue_of_the_caller_is_subtracted_from_the_time_left() {
+    // These travel in a batch, in a frame of their own, and in fragments.
+    for (kind, bytes) in KINDS.into_iter().flat_map(|kind| [1, 30_000, 2 << 20].map(|bytes| (kind, bytes))) {
+        let (mut caller, mut server) = kind.pair(Policy::HandleAll);
+        let to = peer(&caller, "server");
+        caller.engine.send(&to, &[&vec![0; 1 << 20]]).unwrap();
+        for timeout in [s(2), s(3), Duration::MAX] {
+            caller.engine.request(&to, &[b"first", &vec![0; bytes]], timeout).unwrap();
+            caller.engine.send(&to, &[b"between"]).unwrap();
+            let _ = caller.pass(ms(300));
+        }
+        let all = await_tokens(&mut [&mut server, &mut caller], 3);
+        let left = Vec::from_iter(all.iter().map(|it| server.engine.request_status(it).unwrap().time_left));
+        assert_eq!(left, [Some(ms(1_100)), Some(ms(2_400)), None], "{kind:?}, {bytes} bytes");
+    }
+}
+
+#[test]
+fn the_wait_for_a_deferred_flush_is_subtracted_from_the_time_left() {
+    for kind in KINDS {
+        let caller = Node::of(transport::builder(seeded()).deferred_flush(true).build().unwrap());
+        let (mut caller, mut server) = kind.pair_of(caller, Node::new(), Policy::HandleAll);
+        kind.ask(&mut caller, ms(200));
+        let _ = caller.pass(ms(150));
+        let token = await_tokens(&mut [&mut server, &mut caller], 1).remove(0);
+        assert_eq!(server.engine.request_status(&token).unwrap().time_left, Some(ms(50)), "{kind:?}");
+    }
+}
+
+#[test]
 fn the_time_left_runs_down_on_the_clock_of_a_60_hz_server() {
     for kind in KINDS {
         let mut far_ahead = Node::new();
