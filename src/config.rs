@@ -32,6 +32,13 @@ pub(crate) const WINDOW_TCP_DEFAULT: u32 = 896 << 10;
 /// A link within one machine cannot collapse.
 const WINDOW_IPC_DEFAULT: u32 = 16 << 20;
 
+/// The bound of a send queue in the recommended set-up. It equals 128 records of 64 KiB, so only larger records wait
+/// sooner than without it. Less would slow a frame loop that sends much, and more would only cost memory.
+pub(crate) const RECOMMENDED_SEND_QUEUE_BYTES: u64 = 8 << 20;
+/// The bound of a publisher's queue for each subscriber in the recommended set-up. Less would drop smaller bursts. More
+/// would let a slow subscriber fall further behind, and tie up more memory.
+pub(crate) const RECOMMENDED_PUBLISHER_QUEUE_BYTES: u64 = 64 << 20;
+
 /// Some settings of an engine, as a plain struct for [`Engine::new`](crate::Engine::new).
 /// [`EngineBuilder`](crate::EngineBuilder) has all settings, and documents them.
 ///
@@ -222,11 +229,16 @@ impl SharedMemory {
 
 /// The settings that [`Config`] lacks, because a new field would break callers.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub(crate) struct Tuning {
     pub(crate) transport: Transport,
     pub(crate) network: Network,
     pub(crate) shared_memory: SharedMemory,
     pub(crate) deferred_flush: bool,
+    /// Whether registrations inherit the recommended bounds of queues, and load shedding.
+    pub(crate) is_recommended: bool,
+    /// Whether the host has set `published_records_max`, even to its default.
+    pub(crate) has_published_records_max: bool,
     pub(crate) strict_budget: bool,
     /// `receiving_time_max`, if the host has set it.
     pub(crate) chosen_budget: Option<Duration>,
@@ -247,6 +259,8 @@ impl Default for Tuning {
             network: Network::default(),
             shared_memory: SharedMemory::default(),
             deferred_flush: false,
+            is_recommended: false,
+            has_published_records_max: false,
             strict_budget: false,
             chosen_budget: None,
             reserved_connections: 0,

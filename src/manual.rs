@@ -23,6 +23,7 @@ page!(comparison, "../docs/comparison.md");
 page!(concepts, "../docs/concepts.md");
 page!(contract, "../docs/contract.md");
 page!(deploy, "../docs/deploy.md");
+page!(differences, "../docs/differences.md");
 page!(discovery, "../docs/discovery.md");
 page!(fanout, "../docs/fanout.md");
 page!(flow, "../docs/flow.md");

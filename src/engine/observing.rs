@@ -20,7 +20,7 @@ impl Engine {
     /// allocates only if there is more to write than before.
     ///
     /// ```
-    /// # let mut engine = wakeful::EngineBuilder::new().build()?;
+    /// # let mut engine = wakeful::EngineBuilder::recommended().build()?;
     /// let mut snapshot = wakeful::Snapshot::default();
     /// engine.snapshot_into(&mut snapshot);
     /// println!("{snapshot}");

@@ -70,7 +70,7 @@ impl Engine {
     /// the other peers their connections.
     ///
     /// ```
-    /// # let (mut engine, mut host) = (wakeful::EngineBuilder::new().build()?, wakeful::Inbox::default());
+    /// # let (mut engine, mut host) = (wakeful::EngineBuilder::recommended().build()?, wakeful::Inbox::default());
     /// let report = engine.turn_for(std::time::Duration::from_millis(2), &mut host);
     /// assert!(!report.work_left);
     /// # Ok::<(), wakeful::StartError>(())
@@ -228,7 +228,7 @@ impl Engine {
     /// Returns a handle with which any thread can end [`Engine::wait`], or the wait of the host's own poller.
     ///
     /// ```
-    /// # let (mut engine, mut host) = (wakeful::EngineBuilder::new().build()?, wakeful::Inbox::default());
+    /// # let (mut engine, mut host) = (wakeful::EngineBuilder::recommended().build()?, wakeful::Inbox::default());
     /// let (waker, (results, finished)) = (engine.waker(), std::sync::mpsc::channel());
     /// std::thread::spawn(move || {
     ///     let _ = results.send(6 * 7);

@@ -24,7 +24,7 @@ use crate::wire::{DeclineReason, HostState};
 /// ```
 /// use wakeful::{EngineBuilder, Inbox};
 ///
-/// let mut engine = EngineBuilder::new().build()?;
+/// let mut engine = EngineBuilder::recommended().build()?;
 /// let mut inbox = Inbox::default();
 /// engine.turn(&mut inbox);
 /// assert!(inbox.pop().is_none());

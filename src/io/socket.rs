@@ -109,6 +109,8 @@ pub(crate) enum Listen {
         channel: ChannelName,
         /// How many frames it queues to each subscriber.
         frames: u32,
+        /// If the direct transport bounds those queues in bytes instead: that bound.
+        queue_bytes: Option<u64>,
         /// How many changes of filters libzmq queues from each subscriber.
         filters_queued: u32,
         /// How many filters a subscriber may have on the direct transport.
@@ -124,6 +126,14 @@ pub(crate) enum Listen {
         /// If the channel is numbered: what the direct transport names in its markers.
         source: Option<Source>,
     },
+}
+
+/// A published message that must not be dropped, and for which the caller asks for room.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Lossless {
+    pub(crate) bytes: usize,
+    /// The size of an earlier such message that the caller has accepted, but not published yet.
+    pub(crate) unstaged_bytes: Option<usize>,
 }
 
 /// What becomes of records that were sent but have not left when a socket is closed.

@@ -23,7 +23,7 @@ use family::{Family, Read, Row};
 /// [`for_each`](Self::for_each) visits all samples.
 ///
 /// ```
-/// # let mut engine = wakeful::EngineBuilder::new().build()?;
+/// # let mut engine = wakeful::EngineBuilder::recommended().build()?;
 /// let mut metrics = wakeful::Metrics::default();
 /// engine.metrics_into(&mut metrics); // for example once a second; reuses the memory
 /// let text = metrics.to_string();

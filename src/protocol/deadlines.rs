@@ -30,6 +30,9 @@ use crate::wire::{Correlation, DeclineReason};
 /// the list is cleared. Renumbering visits each pending request, so this keeps its amortised cost constant. The value
 /// is not critical: a smaller one renumbers more often, and a larger one keeps a longer list.
 const RECENT_WITHDRAWALS: usize = 64;
+/// Under load shedding, a request may wait for this part of the time that it had left on arrival. The rest is for its
+/// handler and its reply. A larger divisor would decline shorter bursts, and a smaller one would let more answers be late.
+const WAIT_DIVISOR: u32 = 4;
 
 /// Ends a request of this host that was cancelled or has timed out. Returns whether it was pending.
 pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> bool {
@@ -178,6 +181,7 @@ pub(super) fn open(
             Err(_) => DeclineReason::CapacityExceeded,
         },
     };
+    core.rotation.note_shed();
     calls::decline(core, index, correlation, reason);
     None
 }
@@ -188,12 +192,18 @@ fn shed_reason(policy: &Policy, status: StatusNanos, counters: &mut Counters) ->
     if policy.skips_expired && status.status().is_expired() {
         counters.requests_expired += 1;
         Some(DeclineReason::DeadlineExceeded)
-    } else if policy.request_wait_max.is_some_and(|wait_max| status.status().waited > wait_max) {
+    } else if has_waited_too_long(policy, status.status()) {
         counters.requests_shed += 1;
         Some(DeclineReason::CapacityExceeded)
     } else {
         None
     }
+}
+
+fn has_waited_too_long(policy: &Policy, RequestStatus { time_left, waited, .. }: RequestStatus) -> bool {
+    let on_arrival = time_left.filter(|_| policy.sheds_load == Some(true)).map(|left| left + waited);
+    let wait_max = policy.request_wait_max.or(on_arrival.map(|left| left / WAIT_DIVISOR));
+    wait_max.is_some_and(|wait_max| waited > wait_max)
 }
 
 /// Checks a request again that has waited in a queue of the host, and declines it if it would be declined on arrival

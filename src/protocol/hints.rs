@@ -67,9 +67,8 @@ pub(crate) fn note_reply(core: &mut Core, token: &ReplyToken) {
     hints.overload_score += LATE_REPLY_WEIGHT;
     if hints.overload_score >= OVERLOAD_SCORE_MIN && now.since(hints.late_since) >= LATE_TIME_MIN {
         hints.overload.give(anonymous!(
-            "{}: replies keep leaving after their callers have timed out; if this server is overloaded, set \
-             `skip_expired_requests`, set `request_wait_max` to a quarter of the callers' time-out, and bound the \
-             requests that it works on at once",
+            "{}: replies keep leaving after their callers have timed out; if this server is overloaded, turn on \
+             `shed_load`, as the recommended set-up does, and bound the requests that it works on at once",
             name
         ));
     }

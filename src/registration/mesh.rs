@@ -3,7 +3,7 @@
 use super::credentials::{Checked, discard_listener};
 use super::keys::ClientKind;
 use super::node::{Node, says_of_itself};
-use super::policy::{FrameBound, makes_calls, sizes_its_queues, takes_calls};
+use super::policy::{FrameBound, inherit, makes_calls, sizes_its_queues, takes_calls};
 use super::tls::takes_tls;
 use super::{client_server, intents, keys, registry, verify};
 use crate::config::{SERVES_MAX, check_window};
@@ -198,6 +198,7 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
     members.arrived(&node.rid, loopback, None, serves);
     let end = TopologyEnd::Mesh(Box::new(Mesh { listening, members, loopback, configuration: 0 }));
     let topology = Topology::new(name, Some(body), node.bytes_max, None, end);
+    let policy = inherit(policy, &core.tuning);
     checked.register(core, index, Topology { policy, ..topology });
     let is_paused = core.is_paused(index);
     core.loopback.set_node(loopback, is_paused);

@@ -1,6 +1,6 @@
 //! The settings of windows, send queues and calls, which servers, clients and mesh nodes share.
 
-use crate::config::Tuning;
+use crate::config::{RECOMMENDED_SEND_QUEUE_BYTES, Tuning};
 use crate::endpoint::BindEndpoint;
 use crate::state::topology::Policy;
 use crate::wire::HEAD_BYTES_MAX;
@@ -17,8 +17,9 @@ macro_rules! sizes_its_queues {
                 self
             }
 
-            /// Bounds the send queue of each connection with flow control, in bytes. 0 means no bound and is the
-            /// default. The bound on the number of records applies too.
+            /// Bounds the send queue of each connection with flow control, in bytes. 0 means no bound. The default is
+            /// 8 MiB in the [recommended](crate::EngineBuilder::recommended) set-up, and otherwise 0. The bound on the
+            /// number of records applies too.
             ///
             /// The queue accepts a record of any size while it holds fewer than `bytes`, so one record always fits.
             /// Records of up to 4 KiB are counted separately from larger ones, so a large upload does not lock them
@@ -26,7 +27,7 @@ macro_rules! sizes_its_queues {
             ///
             /// A bound of 1 MiB makes a stream of [large records](crate::manual::flow#large-records) faster.
             pub fn queue_bytes_max(mut self, bytes: u64) -> Self {
-                self.policy.queue_bytes_max = bytes;
+                self.policy.queue_bytes_max = Some(bytes);
                 self
             }
         }
@@ -44,7 +45,7 @@ macro_rules! makes_calls {
             ///
             /// If the old owner has no flow control, its answer to the next probe counts as the confirmation. A
             /// request also ends by `cancel` or a time-out, and the old owner may still handle it afterwards unless
-            /// it sets `skip_expired_requests`. A draining owner declines its waiting requests, so later calls with
+            /// it sheds load. A draining owner declines its waiting requests, so later calls with
             /// their key may overtake those that the host repeats.
             pub fn keep_key_order(mut self) -> Self {
                 self.policy.keeps_key_order = true;
@@ -75,17 +76,38 @@ macro_rules! takes_calls {
                 self
             }
 
+            /// Sets whether the engine sheds load, so that an overloaded handler spends its time on answers that still
+            /// come in time. It is on in the [recommended](crate::EngineBuilder::recommended) set-up, and otherwise off.
+            ///
+            /// | the engine declines a request | as | and counts it in [`Counters`](crate::Counters) as |
+            /// |---|---|---|
+            /// | whose caller has cancelled it, has timed out or is gone | `DeadlineExceeded` | `requests_expired` |
+            /// | that has waited for more than a quarter of the time that it had left when it arrived | `CapacityExceeded` | `requests_shed` |
+            ///
+            /// So a burst is answered in full if you handle it within a quarter of its time-out. The wait includes a
+            /// [pause](crate::Outbox::set_pressure), and a queue of your own if you call
+            /// [`check_request`](crate::Engine::check_request). Requests of sessions, and of peers without flow control,
+            /// have no time-out, and never wait too long.
+            ///
+            /// [`request_wait_max`](Self::request_wait_max) replaces the quarter by a fixed time. That setting and
+            /// [`skip_expired_requests`](Self::skip_expired_requests) apply even if this one is off.
+            #[doc(alias("overload", "load shedding"))]
+            pub fn shed_load(mut self, is_on: bool) -> Self {
+                self.policy.sheds_load = Some(is_on);
+                self
+            }
+
             /// Keeps a request from your handler if its caller has cancelled it or has timed out. The engine declines
-            /// it, and counts it in [`Counters::requests_expired`](crate::Counters). By default the host gets every
-            /// request.
+            /// it, and counts it in [`Counters::requests_expired`](crate::Counters). [`shed_load`](Self::shed_load)
+            /// includes this.
             pub fn skip_expired_requests(mut self) -> Self {
                 self.policy.skips_expired = true;
                 self
             }
 
             /// Declines each request that has waited longer than this for the host, as `CapacityExceeded`. Time in the
-            /// queue of another engine does not count. Choose a time well below the callers' time-out. By default there
-            /// is no limit.
+            /// queue of another engine does not count. Choose a time well below the callers' time-out, or leave that to
+            /// [`shed_load`](Self::shed_load).
             pub fn request_wait_max(mut self, time: std::time::Duration) -> Self {
                 self.policy.request_wait_max = Some(time);
                 self
@@ -95,6 +117,19 @@ macro_rules! takes_calls {
 }
 
 pub(super) use {makes_calls, sizes_its_queues, takes_calls};
+
+/// Completes a policy by what a registration inherits from its engine.
+pub(super) fn inherit(own: Policy, tuning: &Tuning) -> Policy {
+    let sheds_load = own.sheds_load.unwrap_or(tuning.is_recommended);
+    Policy {
+        sheds_load: Some(sheds_load),
+        skips_expired: own.skips_expired || sheds_load,
+        queue_bytes_max: own
+            .queue_bytes_max
+            .or(tuning.is_recommended.then_some(RECOMMENDED_SEND_QUEUE_BYTES)),
+        ..own
+    }
+}
 
 /// What decides the largest frame of a listener. Nothing else bounds what libzmq stores of a stranger's handshake.
 #[derive(Clone, Copy)]

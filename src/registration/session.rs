@@ -47,7 +47,7 @@ const DEFAULTS: Limits = Limits {
 ///
 /// ```
 /// use wakeful::{EngineBuilder, Event, SessionEvent, SessionListener, host_fn};
-/// let mut engine = EngineBuilder::new().build()?;
+/// let mut engine = EngineBuilder::recommended().build()?;
 /// engine.listen_sessions(SessionListener::new("players".parse()?, "tcp://127.0.0.1:0".parse()?))?;
 /// let mut echo = host_fn(|event, outbox| {
 ///     if let Event::Session(SessionEvent::Request { packet, token, .. }) = event {

@@ -31,6 +31,12 @@ impl<R> Rotation<R> {
         self.needs_clock = None;
     }
 
+    /// Notes that the current record was shed, and so says nothing about the speed of the handler. Otherwise a few shed
+    /// requests would lengthen the stride, and an overloaded host would then handle 16 slow ones without a clock reading.
+    pub(crate) fn note_shed(&mut self) {
+        self.meter.retract_handled();
+    }
+
     /// Ends the service of a socket. If steps are left without a clock reading, reads the clock now, so that no
     /// peer of the next socket is charged for them.
     #[inline]

@@ -171,6 +171,14 @@ impl Meter {
         self.steps >= STRIDE_MAX || self.handled >= self.stride
     }
 
+    /// Turns the last handled record into a step that handled none.
+    pub(super) fn retract_handled(&mut self) {
+        if self.payer.records > 0 {
+            self.payer.records -= 1;
+            self.handled -= 1;
+        }
+    }
+
     /// Returns the peer to charge for the last records, and their number. A stale key is left out, because a charge
     /// also overwrites the peer's stride.
     #[inline]

@@ -36,9 +36,9 @@ const HAS_VERSIONS: &str = "ring has ciphers for TLS 1.2 and 1.3";
 ///
 /// ```no_run
 /// use std::fs::read;
-/// use wakeful::{EngineBuilder, Tls, Transport};
+/// use wakeful::{EngineBuilder, Tls};
 /// let tls = Tls::new().certificate(read("orders.pem")?, read("orders.key")?)?.authorities(read("ca.pem")?)?;
-/// let engine = EngineBuilder::new().transport(Transport::Direct).tls(tls).build()?;
+/// let engine = EngineBuilder::recommended().tls(tls).build()?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///

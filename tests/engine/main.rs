@@ -22,6 +22,7 @@ mod mesh;
 mod numbered;
 mod observability;
 mod packs;
+mod recommended;
 mod requests;
 mod secret;
 mod sessions;

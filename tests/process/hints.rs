@@ -164,7 +164,7 @@ fn a_server_that_keeps_replying_too_late_is_told_once_to_shed_load() {
             ends[0].answer(1);
             pass(&mut ends, s(2));
         }
-        for (late_replies, hint) in [(5, None), (4, None), (1, Some("`request_wait_max`")), (20, None)] {
+        for (late_replies, hint) in [(5, None), (4, None), (1, Some("`shed_load`")), (20, None)] {
             pass(&mut ends, s(1));
             let_time_out(&mut ends, late_replies);
             ends[0].answer(1);
@@ -176,7 +176,7 @@ fn a_server_that_keeps_replying_too_late_is_told_once_to_shed_load() {
 #[test]
 fn one_caller_among_satisfied_ones_brings_the_hint_only_if_many_replies_are_late() {
     read(LevelFilter::Warn);
-    for (timely_replies, hint) in [(40, None), (8, Some("`request_wait_max`"))] {
+    for (timely_replies, hint) in [(40, None), (8, Some("`shed_load`"))] {
         let end = || TCP[0].end(transport::builder(Config::default()).build().unwrap());
         let (server, at) = end().listening();
         let client = || end().dialling(std::slice::from_ref(&at));

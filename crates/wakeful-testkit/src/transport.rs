@@ -83,7 +83,18 @@ pub fn name(transport: Transport) -> &'static str {
 
 /// Returns a builder for the next engine of this test.
 pub fn builder(config: Config) -> EngineBuilder {
-    let builder = builder_on(next(), config).strict_budget(is_strict());
+    with_settings_of_run(builder_on(next(), config))
+}
+
+/// Returns a builder with the recommended set-up, which keeps its direct transport in every run.
+pub fn recommended() -> EngineBuilder {
+    crate::threads::own();
+    HAS_DIRECT.set(true);
+    with_settings_of_run(crate::clock::attach(EngineBuilder::recommended()).seed(7))
+}
+
+fn with_settings_of_run(builder: EngineBuilder) -> EngineBuilder {
+    let builder = builder.strict_budget(is_strict());
     let builder = builder.shared_memory_bytes_max(if has_rings() { 1 << 30 } else { 0 });
     if is_under_tls() { builder.tls(USUAL.1.trusting(&USUAL.0)) } else { builder }
 }

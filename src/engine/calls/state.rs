@@ -111,7 +111,7 @@ calls!(
     /// ```
     /// use std::time::{Duration, Instant};
     /// use wakeful::{Event, host_fn};
-    /// # let mut engine = wakeful::EngineBuilder::new().build()?;
+    /// # let mut engine = wakeful::EngineBuilder::recommended().build()?;
     /// engine.drain(Instant::now() + Duration::from_secs(60))?;
     /// let mut is_stopped = false;
     /// while !is_stopped {

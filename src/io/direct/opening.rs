@@ -81,6 +81,7 @@ fn publisher_of(kind: Listen) -> Option<Publisher> {
     let Listen::Pub {
         channel,
         frames,
+        queue_bytes,
         filters_max,
         subscribers_max,
         subscribers_required,
@@ -94,6 +95,9 @@ fn publisher_of(kind: Listen) -> Option<Publisher> {
     };
     let mut publisher = Publisher::new(channel, frames, filters_max, subscribers_max)
         .require_subscribers(subscribers_required);
+    if let Some(bytes_max) = queue_bytes {
+        publisher = publisher.count_bytes(bytes_max);
+    }
     if let Some(frames_max) = latest_frames {
         publisher = publisher.keep_latest(frames_max);
     }

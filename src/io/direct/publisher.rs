@@ -13,6 +13,9 @@
 //! A *message* is a ZeroMQ message, whose payload this module never parses. It carries one of the host's records, or an
 //! envelope of several on a numbered channel. A *control message*, such as a beacon, carries none.
 //!
+//! A queue is bounded in messages or in bytes. The *weight* of a message is its size in that [`Unit`]. An empty queue
+//! takes a message of any weight.
+//!
 //! Every record that is staged for a subscriber is either written or counted as dropped, also if the link ends.
 //!
 //! | module | job |
@@ -54,7 +57,7 @@ use self::subscriptions::FilterWait;
 use super::filters::{Filters, Prefix};
 use super::latest::Latest;
 use super::link::Links;
-use super::store::Store;
+use super::store::{Store, Unit};
 use crate::clock::WatchTime;
 use crate::collections::pool::Pool;
 use crate::io::error::SendRefused;
@@ -87,16 +90,18 @@ struct Subscriber {
     staged: Vec<Range<u32>>,
     /// The store keys of the messages that the socket has not taken in full. Each holds a reference.
     queue: VecDeque<u32>,
+    /// The weight of the queue's messages.
+    weight: usize,
     /// How many bytes at the front of the queue the link has taken. Under TLS they can span several messages.
     written: usize,
     /// How many control messages the queue has.
     controls: usize,
-    /// How many messages of `try_publish` the queue has.
+    /// The weight of the queue's messages of `try_publish`.
     lossless: usize,
     replay: Replay,
     markers: Markers,
     room: Room,
-    /// Whether the queue keeps some slots for `try_publish` (`backpressure.rs`).
+    /// Whether the queue keeps some room for `try_publish` (`backpressure.rs`).
     has_reserve: bool,
     /// Whether the notice that the publisher has stopped waits for the owed topics.
     is_stop_owed: bool,
@@ -118,9 +123,14 @@ impl Subscriber {
     }
 
     /// Returns whether the queue may lack room for the staged messages.
-    fn would_overflow(&self, queue_max: usize) -> bool {
-        self.queue.len() + self.reserved(queue_max) + self.staged.iter().map(Range::len).sum::<usize>()
-            > queue_max
+    fn would_overflow(&self, staging: &Staging, unit: Unit, queue_max: usize) -> bool {
+        let staged: usize = self.staged.iter().map(|range| staging.weight_of(range, unit)).sum();
+        self.weight + self.reserved(queue_max) + staged > queue_max
+    }
+
+    /// Returns whether the queue can take this much more weight.
+    fn fits(&self, weight: usize, queue_max: usize) -> bool {
+        self.queue.is_empty() || self.weight + weight <= queue_max
     }
 
     fn stream<'a>(&self, links: &'a Links) -> Option<&'a Stream> {
@@ -134,8 +144,20 @@ impl Subscriber {
         if let Some(latest) = &mut self.latest {
             latest.add(store.get(stored), self.queue.len());
         }
-        self.lossless += usize::from(store.is_lossless(stored));
+        self.add_weight(stored, store);
         self.queue.push_back(stored);
+    }
+
+    #[inline]
+    fn add_weight(&mut self, stored: u32, store: &Store) {
+        self.weight += store.weight(stored);
+        self.lossless += store.lossless_weight(stored);
+    }
+
+    #[inline]
+    fn remove_weight(&mut self, stored: u32, store: &Store) {
+        self.weight -= store.weight(stored);
+        self.lossless -= store.lossless_weight(stored);
     }
 }
 
@@ -169,6 +191,11 @@ impl Staging {
     fn bytes_of(&self, range: &Range<u32>) -> &[u8] {
         let end = self.messages.get(range.end as usize).map_or(self.bytes.len(), |next| next.offset);
         &self.bytes[self.messages[range.start as usize].offset..end]
+    }
+
+    #[inline]
+    fn weight_of(&self, range: &Range<u32>, unit: Unit) -> usize {
+        unit.weigh(range.len(), self.bytes_of(range).len())
     }
 
     #[inline]
@@ -220,10 +247,10 @@ pub(super) struct Publisher {
     /// The slots of the subscribers whose replay can take a step or whose marker is due, the longest wait first. An
     /// entry is stale if its subscriber has departed.
     replays: VecDeque<u32>,
-    /// The bound of each queue, in messages. By default it is twice the host's `queue_records_max`.
+    /// The bound on the weight of each queue. In messages, it is twice the host's `queue_records_max`.
     queue_max: usize,
-    /// The bound on control messages in each queue. It equals `queue_max`, unless `keep_latest` has raised that to fit
-    /// all topics. Beacons are never replaced, so those for a stalled subscriber would take all that room.
+    /// The bound on control messages in each queue. It equals `queue_max`, unless that is in bytes, or `keep_latest` has
+    /// raised it to fit all topics. Beacons are never replaced, so those for a stalled subscriber would take all that room.
     controls_max: usize,
     filters_max: usize,
     subscribers_max: usize,
@@ -289,6 +316,13 @@ impl Publisher {
         Self { keeps_latest: true, queue_max: queue_max as usize, ..self }
     }
 
+    /// Bounds the queues in bytes instead of messages.
+    pub(super) fn count_bytes(mut self, bytes_max: u64) -> Self {
+        self.store.unit = Unit::Bytes;
+        // Sums of weights must not overflow, and `UNBOUNDED` has a meaning of its own.
+        Self { queue_max: bytes_max.min(UNBOUNDED as u64 / 4) as usize, ..self }
+    }
+
     pub(super) fn retain_latest(self, bytes_max: u64) -> Self {
         Self { retained: Some(Retained::new(bytes_max)), ..self }
     }
@@ -332,6 +366,7 @@ impl Publisher {
             is_adding_filters: false,
             staged: Vec::new(),
             queue: VecDeque::new(),
+            weight: 0,
             written: 0,
             controls: 0,
             lossless: 0,
@@ -366,6 +401,7 @@ impl Publisher {
     /// Drops the queue, the replays and the marker of a subscriber whose link can carry nothing more.
     fn drop_queue(&mut self, slot: u32, pool: &mut Pool) {
         let subscriber = &mut self.subscribers[slot as usize];
+        subscriber.weight = 0;
         subscriber.written = 0;
         subscriber.controls = 0;
         subscriber.lossless = 0;

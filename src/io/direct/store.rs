@@ -6,6 +6,29 @@ use slab::Slab;
 use crate::collections::pool::Pool;
 use crate::io::socket::Contents;
 
+/// What a message costs besides its bytes: its entries here and in a queue, and the allocator's overhead. With less, a
+/// queue of tiny messages would take more memory than its bound. With more, 50,000 records of 1 KiB would not fit 64 MiB.
+const OVERHEAD_BYTES: usize = 256;
+
+/// The unit in which a publisher's queues are bounded. The *weight* of a message is its size in that unit.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Unit {
+    #[default]
+    Messages,
+    Bytes,
+}
+
+impl Unit {
+    /// Returns the weight of several messages that have `bytes` together.
+    #[inline]
+    pub(super) fn weigh(self, messages: usize, bytes: usize) -> usize {
+        match self {
+            Self::Messages => messages,
+            Self::Bytes => messages * OVERHEAD_BYTES + bytes,
+        }
+    }
+}
+
 struct Stored {
     bytes: Vec<u8>,
     /// How many of the host's records it carries.
@@ -19,6 +42,7 @@ struct Stored {
 #[derive(Default)]
 pub(super) struct Store {
     messages: Slab<Stored>,
+    pub(super) unit: Unit,
 }
 
 impl Store {
@@ -44,8 +68,13 @@ impl Store {
         self.messages[key as usize].records
     }
 
-    pub(super) fn is_lossless(&self, key: u32) -> bool {
-        self.messages[key as usize].is_lossless
+    pub(super) fn weight(&self, key: u32) -> usize {
+        self.unit.weigh(1, self.get(key).len())
+    }
+
+    /// Returns the weight of a message of `try_publish`, and 0 for any other.
+    pub(super) fn lossless_weight(&self, key: u32) -> usize {
+        if self.messages[key as usize].is_lossless { self.weight(key) } else { 0 }
     }
 
     pub(super) fn add_reference(&mut self, key: u32) {

@@ -21,6 +21,7 @@ fn publishing() -> Listen {
     Listen::Pub {
         channel: "prices".parse().unwrap(),
         frames: 1000,
+        queue_bytes: None,
         filters_queued: 16,
         filters_max: 16,
         subscribers_max: None,

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use crate::clock::ClockTime;
 use crate::error::{NoRoute, SendError};
-use crate::io::{Contents, Io, SendRefused, SocketId};
+use crate::io::{Contents, Io, Lossless, SendRefused, SocketId};
 use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
 use crate::protocol::calls::check_addressable;
@@ -94,8 +94,8 @@ pub(crate) fn publish(
     let (mut sender, numbers) = Sender::of(io, table, *socket, state);
     let contents = Contents { records: 1, is_lossless: when_full == WhenFull::Refuse, is_stop: false };
     if contents.is_lossless {
-        let has_unstaged = numbers.as_ref().is_some_and(|numbers| numbers.enveloped.is_lossless);
-        sender.check_room(topic, has_unstaged.into())?;
+        let open = numbers.as_ref().filter(|numbers| numbers.enveloped.is_lossless);
+        sender.check_room(topic, Lossless { bytes, unstaged_bytes: open.map(|it| it.envelope.len()) })?;
     }
     match numbers {
         None => sender.send(topic, parts, contents)?,
@@ -389,11 +389,11 @@ impl<'a> Sender<'a> {
         *self.frames = self.refresh_every;
     }
 
-    /// Fails unless a message that must not be dropped can be sent, behind `unstaged` such messages in the open envelope.
+    /// Fails unless a message that must not be dropped can be sent.
     #[inline]
-    fn check_room(&mut self, topic: &[u8], unstaged: usize) -> Result<(), SendError> {
+    fn check_room(&mut self, topic: &[u8], next: Lossless) -> Result<(), SendError> {
         let socket = self.table.socket(self.socket).ok_or(LOST)?.id;
-        match self.io.check_room(socket, topic, unstaged) {
+        match self.io.check_room(socket, topic, next) {
             Some(true) => Ok(()),
             Some(false) => Err(SendError::WouldBlock),
             None => Err(SendError::NeedsDirect),
@@ -455,6 +455,10 @@ impl<'a> Sender<'a> {
             sent?;
         }
         numbers.counts[numbers.index as usize] += 1;
+        // No record can join a large one, and the queues must count it before the next `try_publish` asks for room.
+        if numbers.envelope.len() > ENVELOPE_BYTES_MAX {
+            self.send_envelope(numbers);
+        }
         Ok(())
     }
 

@@ -75,8 +75,8 @@ pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'
     if carries_replies {
         connection.queue.widen_for_replies();
     }
-    if policy.queue_bytes_max > 0 {
-        connection.queue.bound(policy.queue_bytes_max);
+    if let Some(bytes_max @ 1..) = policy.queue_bytes_max {
+        connection.queue.bound(bytes_max);
     }
     let peer_offers = |wanted| greeting.extensions().any(|(id, content)| id == wanted && content.is_empty());
     connection.calls.is_extended = peer_offers(CALLS_EXTENSION);

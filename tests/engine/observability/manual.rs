@@ -7,8 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use wakeful::{
-    BindEndpoint, ChannelName, Client, Engine, EngineBuilder, MeshNode, Metric, MetricKind, Publisher,
-    Server, SessionDialler, SessionListener, Subscriber, Tls, Transport, Weight,
+    BindEndpoint, ChannelName, Client, Config, Engine, EngineBuilder, MeshNode, Metric, MetricKind,
+    Publisher, Server, SessionDialler, SessionListener, Subscriber, Tls, Transport, Weight,
 };
 
 /// The builders, and the manual's word for each.
@@ -166,7 +166,8 @@ fn check<B: Clone + Debug>(owner: &str, builder: &B, accepts: impl Fn(B) -> bool
             continue;
         };
         let shown = |number| format!("{:?}", setter(builder.clone(), number).unwrap());
-        if default == "unset" {
+        // A builder leaves an inherited setting unset. The tests of the recommended set-up check its value.
+        if default == "unset" || default.ends_with(", inherited") {
             let fills_an_option = shown(0).matches("None").count() < unchanged.matches("None").count();
             assert!(fills_an_option || shown(0) == unchanged, "{owner}: {setting} has a default");
         } else {
@@ -175,7 +176,7 @@ fn check<B: Clone + Debug>(owner: &str, builder: &B, accepts: impl Fn(B) -> bool
         }
         let takes = |number| setter(builder.clone(), number).is_some_and(&accepts);
         let (min, max) = match (bounds, bounds.split_once(" to ")) {
-            ("", _) if ["on", "off"].contains(&default) => continue,
+            ("", _) if ["on", "off", "on, inherited"].contains(&default) => continue,
             ("any", _) => (0, None),
             (_, Some((min, max))) => (number(min), Some(number(max))),
             (_, None) => (number(bounds.strip_prefix("from ").unwrap()), None),
@@ -188,7 +189,7 @@ fn check<B: Clone + Debug>(owner: &str, builder: &B, accepts: impl Fn(B) -> bool
 
 /// Returns an engine that never turns, so it dials nothing.
 fn engine() -> Engine {
-    EngineBuilder::new().transport(Transport::Direct).build().unwrap()
+    EngineBuilder::recommended().build().unwrap()
 }
 
 #[test]
@@ -199,16 +200,18 @@ fn the_manual_has_the_defaults_and_bounds_of_the_engine() {
         pause_bytes_max connections_max requests_max replies_max retry_wait_max snapshot_entries_max seed
         strict_budget reserve_connections dscp cap_retransmission shared_memory_bytes_max ring_bytes
     );
-    // The builder also notes that a budget was chosen, even the default one.
-    let chosen = EngineBuilder::new().receiving_time_max(wakeful::Config::default().receiving_time_max);
-    check("engine", &chosen, |builder| builder.transport(Transport::Direct).build().is_ok(), setters);
+    // The builder also notes that these two were chosen, even at their defaults.
+    let Config { receiving_time_max, published_records_max, .. } = Config::default();
+    let builder = EngineBuilder::recommended();
+    let chosen = builder.receiving_time_max(receiving_time_max).published_records_max(published_records_max);
+    check("engine", &chosen, |builder| builder.build().is_ok(), setters);
 }
 
 #[test]
 fn the_manual_has_the_defaults_and_bounds_of_servers_clients_and_nodes() {
     let server = Server::new(name("a"), "a".parse().unwrap(), any_port());
     let setters: &[Setter<Server>] = setters!(
-        window_bytes_max queue_bytes_max message_bytes_max request_wait_max weight;
+        window_bytes_max queue_bytes_max message_bytes_max request_wait_max shed_load weight;
         skip_expired_requests require_flow_control
     );
     check("server", &server, |server| engine().serve(server).is_ok(), setters);
@@ -220,7 +223,7 @@ fn the_manual_has_the_defaults_and_bounds_of_servers_clients_and_nodes() {
 
     let node = MeshNode::new("a".parse().unwrap(), "a".parse().unwrap());
     let setters: &[Setter<MeshNode>] = setters!(
-        window_bytes_max queue_bytes_max message_bytes_max request_wait_max;
+        window_bytes_max queue_bytes_max message_bytes_max request_wait_max shed_load;
         skip_expired_requests require_flow_control keep_key_order
     );
     check("node", &node, |node| engine().join(node).is_ok(), setters);

@@ -2,7 +2,8 @@
 //!
 //! A queue counts as full at half of its bound, because the staging buffer may hold as many messages again. It stays
 //! full until it has shrunk to a quarter (hysteresis), so that a slow subscriber does not wake the host for each
-//! message. With a bound of 2,000, calls are refused from 1,000 queued messages on, and accepted again at 500.
+//! message. With a bound of 2,000, calls are refused from 1,000 queued messages on, and accepted again at 500. In a
+//! queue that counts bytes, one message can weigh more than a quarter of the bound. Such a message also waits until it fits.
 //!
 //! `publish` is never refused, so a flood of it would keep a queue full for ever. Therefore a queue that
 //! `try_publish` has once found full keeps a *reserve*: an eighth of its bound, which only lossless messages may take. In
@@ -15,6 +16,8 @@
 //! shrinks, the subscriber departs, or it removes a filter.
 
 use super::{Publisher, Staging, Subscriber};
+use crate::io::direct::store::Unit;
+use crate::io::socket::Lossless;
 
 /// The reserve is the bound of a queue divided by this. With a smaller reserve, fewer lossless messages would pass in
 /// the time that the queue takes to empty. With a larger one, `publish` would drop sooner. It must be at least 4, so
@@ -35,42 +38,52 @@ fn reserve_of(queue_max: usize) -> usize {
 }
 
 impl Subscriber {
-    /// Returns how many slots of the queue other messages must leave free for lossless ones.
+    /// Returns how much of the queue other messages must leave free for lossless ones.
     pub(super) fn reserved(&self, queue_max: usize) -> usize {
         if self.has_reserve { reserve_of(queue_max).saturating_sub(self.lossless) } else { 0 }
     }
 
-    /// Returns how many of the reserved slots are free. A new reserve is still taken by earlier messages.
+    /// Returns how much of the reserve is free. A new reserve is still taken by earlier messages.
     fn free_reserve(&self, queue_max: usize) -> usize {
-        self.reserved(queue_max).min(queue_max.saturating_sub(self.queue.len()))
+        self.reserved(queue_max).min(queue_max.saturating_sub(self.weight))
     }
 
-    fn staged_lossless(&self, staging: &Staging) -> usize {
+    /// Returns whether the reserve can take `weight` behind the staged lossless messages.
+    fn fits_reserve(&self, weight: usize, staging: &Staging, unit: Unit, queue_max: usize) -> bool {
+        let Some(free) = self.free_reserve(queue_max).checked_sub(weight) else { return false };
         let staged = self.staged.iter().cloned().flatten();
-        staged.filter(|index| staging.messages[*index as usize].contents.is_lossless).count()
+        let lossless = staged.filter(|index| staging.messages[*index as usize].contents.is_lossless);
+        lossless.map(|index| staging.weight_of(&(index..index + 1), unit)).sum::<usize>() <= free
     }
 }
 
 impl Publisher {
     /// Returns whether a lossless message can be published: enough subscribers want its topic, and all of them have
-    /// room. Otherwise notes what the host waits for. The caller has accepted `unstaged` lossless messages that it has
-    /// not published yet.
+    /// room. Otherwise notes what the host waits for.
     #[inline]
-    pub(in crate::io::direct) fn check_room(&mut self, topic: &[u8], unstaged: usize) -> bool {
-        self.check_quorum(topic) && (self.full_queues == 0 || self.check_reserves(topic, unstaged))
+    pub(in crate::io::direct) fn check_room(&mut self, topic: &[u8], next: Lossless) -> bool {
+        let is_heavy = self.store.unit.weigh(1, next.bytes) > self.queue_max / 4;
+        self.check_quorum(topic)
+            && (self.full_queues == 0 && !is_heavy || self.check_queues(topic, next, is_heavy))
     }
 
-    /// Returns whether each full queue for a topic has a free slot in its reserve.
-    fn check_reserves(&mut self, topic: &[u8], unstaged: usize) -> bool {
+    /// Returns whether each queue for a topic takes a lossless message: into its reserve if it is full, and otherwise
+    /// unless a heavy message would exceed its bound.
+    fn check_queues(&mut self, topic: &[u8], next: Lossless, is_heavy: bool) -> bool {
+        let unit = self.store.unit;
+        let weight = unit.weigh(1, next.bytes) + next.unstaged_bytes.map_or(0, |bytes| unit.weigh(1, bytes));
+        let staged = unit.weigh(self.staging.messages.len(), self.staging.bytes.len());
         let mut has_room = true;
         self.filters.find(topic, |slot| {
             let subscriber = &mut self.subscribers[slot as usize];
-            if subscriber.room == Room::Free {
-                return;
-            }
-            subscriber.has_reserve = true;
-            let free = subscriber.free_reserve(self.queue_max).saturating_sub(unstaged);
-            if free == 0 || free <= subscriber.staged_lossless(&self.staging) {
+            let takes_it = if subscriber.room == Room::Free {
+                !is_heavy || subscriber.fits(staged + weight, self.queue_max)
+            } else {
+                subscriber.has_reserve = true;
+                subscriber.fits_reserve(weight, &self.staging, unit, self.queue_max)
+            };
+            if !takes_it {
+                self.full_queues += usize::from(subscriber.room == Room::Free);
                 subscriber.room = Room::FullAndAwaited;
                 has_room = false;
             }
@@ -82,7 +95,7 @@ impl Publisher {
     pub(super) fn update_room(&mut self, slot: u32) {
         let subscriber = &mut self.subscribers[slot as usize];
         // Replayed messages do not count, or a long replay would keep a short queue full until its end.
-        let queued = subscriber.queue.len().saturating_sub(subscriber.replay.round.messages);
+        let queued = subscriber.weight.saturating_sub(subscriber.replay.round.weight(self.store.unit));
         if subscriber.room == Room::Free {
             if queued >= self.queue_max / 2 {
                 subscriber.room = Room::Full;

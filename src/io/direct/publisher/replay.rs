@@ -25,7 +25,7 @@ use super::owed::OwedTopics;
 use super::{NO_UNSENT_LIMIT, Publisher, STAGING_BYTES_MAX, Subscriber, UNBOUNDED};
 use crate::io::direct::filters::Prefix;
 use crate::io::direct::link::Links;
-use crate::io::direct::store::Store;
+use crate::io::direct::store::{Store, Unit};
 use crate::io::shared::Shared;
 use crate::wire::zmtp;
 
@@ -66,7 +66,7 @@ impl Replay {
 /// The messages that replays have queued in this round. The round is over when all of them have left the queue.
 #[derive(Default)]
 pub(super) struct Round {
-    pub(super) messages: usize,
+    messages: usize,
     bytes: usize,
     /// How many messages of any kind must leave the queue until the round is over.
     ahead: usize,
@@ -79,6 +79,10 @@ impl Round {
     fn has_room(&self, queue_max: usize) -> bool {
         queue_max == UNBOUNDED
             || (self.messages < ROUND_MESSAGES_MAX.min(queue_max / 2) && self.bytes < ROUND_BYTES_MAX)
+    }
+
+    pub(super) fn weight(&self, unit: Unit) -> usize {
+        unit.weigh(self.messages, self.bytes)
     }
 
     /// Notes that the first message of the queue has left.

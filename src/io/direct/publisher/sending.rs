@@ -17,7 +17,7 @@ use std::mem;
 use super::{NO_UNSENT_LIMIT, Publisher, Subscriber};
 use crate::collections::pool::Pool;
 use crate::io::direct::link::Links;
-use crate::io::direct::store::Store;
+use crate::io::direct::store::{Store, Unit};
 use crate::io::shared::{Quota, Shared};
 use crate::io::socket::Contents;
 use crate::logs::anonymous;
@@ -73,7 +73,7 @@ impl Publisher {
         let Some(link) = subscriber.link else { return };
         // A full socket may have gained room since the last poll, so it is tried again before a drop. Beyond the budget
         // it is not, or one `publish` would make a system call for every stalled subscriber.
-        let would_overflow = subscriber.would_overflow(self.queue_max);
+        let would_overflow = subscriber.would_overflow(&self.staging, self.store.unit, self.queue_max);
         if would_overflow && (may_write || !links.all[link].is_full()) {
             self.make_room(shared, links, slot);
         }
@@ -106,7 +106,7 @@ impl Publisher {
         }
         let held_by_tls = links.all[link].unsent().min(written);
         self.subscribers[slot as usize].written += held_by_tls;
-        self.enqueue(shared, slot, written - held_by_tls, reveals_drops);
+        self.enqueue(shared, slot, (written, written - held_by_tls), reveals_drops);
         if writes_directly {
             links.set_wants_room(shared, link, true);
         } else if !links.all[link].wants_room() {
@@ -145,16 +145,24 @@ impl Publisher {
             let is_drained = self.drain(shared, links, slot);
             let subscriber = &self.subscribers[slot as usize];
             let is_stuck = subscriber.queue.len() == queued_before && subscriber.written == written_before;
-            if is_drained || !subscriber.would_overflow(self.queue_max) || is_stuck {
+            let would_overflow = subscriber.would_overflow(&self.staging, self.store.unit, self.queue_max);
+            if is_drained || !would_overflow || is_stuck {
                 return;
             }
         }
     }
 
-    /// Queues a subscriber's staged messages, and drops those that find no room. The socket has taken their first
-    /// `sent` bytes. `reveals_drops` says that earlier drops rely on the counts among these messages.
+    /// Queues a subscriber's staged messages, and drops those that find no room. The link has taken their first
+    /// `taken` bytes, and its socket `sent` of those. `reveals_drops` says that earlier drops rely on the counts among
+    /// these messages.
     #[cold]
-    fn enqueue(&mut self, shared: &mut Shared, slot: u32, mut sent: usize, reveals_drops: bool) {
+    fn enqueue(
+        &mut self,
+        shared: &mut Shared,
+        slot: u32,
+        (mut taken, mut sent): (usize, usize),
+        reveals_drops: bool,
+    ) {
         let subscriber = &mut self.subscribers[slot as usize];
         let mut staged = mem::take(&mut subscriber.staged);
         let mut dropped = 0;
@@ -164,8 +172,11 @@ impl Publisher {
             let bytes = self.staging.message_bytes(index);
             let Contents { records, is_lossless, is_stop } = self.staging.messages[index as usize].contents;
             let is_control = records == 0;
-            let has_room = subscriber.queue.len() + subscriber.reserved(self.queue_max) < self.queue_max
+            let needed = self.store.unit.weigh(1, bytes.len()) + subscriber.reserved(self.queue_max);
+            let has_room = subscriber.fits(needed, self.queue_max)
                 && (!is_control || subscriber.controls < self.controls_max);
+            let is_begun = taken > 0;
+            taken = taken.saturating_sub(bytes.len());
             if sent >= bytes.len() {
                 sent -= bytes.len();
             } else if is_stop && !subscriber.replay.owed.is_empty() {
@@ -174,17 +185,16 @@ impl Publisher {
             } else if let Some(position) = subscriber.find_replaceable(bytes, &self.store) {
                 let stored = self.staging.share(index, &mut self.store, &mut shared.pool);
                 let old = mem::replace(&mut subscriber.queue[position], stored);
-                subscriber.lossless += usize::from(is_lossless);
-                subscriber.lossless -= usize::from(self.store.is_lossless(old));
+                subscriber.add_weight(stored, &self.store);
+                subscriber.remove_weight(old, &self.store);
                 let replaced = u64::from(self.store.records(old));
                 dropped += replaced;
                 shared.replaced += replaced;
                 self.store.release(old, &mut shared.pool);
-            } else if has_room || is_lossless {
+            } else if has_room || is_lossless || is_begun {
                 let stored = self.staging.share(index, &mut self.store, &mut shared.pool);
                 subscriber.append(stored, &self.store);
                 subscriber.controls += usize::from(is_control);
-                // A partly written message always gets here: its queue was empty, and has room for all staged messages.
                 subscriber.written += mem::take(&mut sent);
             } else {
                 dropped += u64::from(records);
@@ -200,13 +210,19 @@ impl Publisher {
         subscriber.dropped += dropped;
         self.dropped += dropped;
         if has_overflowed {
-            self.overflow_hint.give(anonymous!(
-                "Fanout {}: records are dropped, because the queue to a subscriber is full; raise `queue_records_max` \
-                 for bursts, or wait for room with `try_publish` (`publish_wait` in tokio and Python)",
-                self.channel
-            ));
+            self.note_overflow();
         }
         self.update_room(slot);
+    }
+
+    fn note_overflow(&self) {
+        let setting = if self.store.unit == Unit::Bytes { "queue_bytes_max" } else { "queue_records_max" };
+        self.overflow_hint.give(anonymous!(
+            "Fanout {}: records are dropped, because the queue to a subscriber is full; raise `{}` for bursts, or wait \
+             for room with `try_publish` (`publish_wait` in tokio and Python)",
+            self.channel,
+            setting
+        ));
     }
 
     /// Begins to write a queue that has just got messages, unless its socket is waiting for room.
@@ -283,7 +299,7 @@ impl Subscriber {
             }
             self.written -= bytes;
             self.controls -= usize::from(store.records(first) == 0);
-            self.lossless -= usize::from(store.is_lossless(first));
+            self.remove_weight(first, store);
             self.replay.round.advance();
             self.markers.ahead = self.markers.ahead.saturating_sub(1);
             self.queue.pop_front();
