@@ -257,6 +257,11 @@ enum wakeful_flag
     WAKEFUL_FLAG_REPORT_CAUGHT_UP = 4096,
     // Subscriber: `wakeful_set_registration_paused` can stop its reading. Not with `WAKEFUL_FLAG_KEEP_LATEST`.
     WAKEFUL_FLAG_BACKPRESSURE = 8192,
+    // Server, mesh node: a request is declined if its caller has given up, or if it has waited for a quarter of the time that
+    // it had left. `request_wait_max` replaces that quarter. This is the default after `wakeful_recommend`.
+    WAKEFUL_FLAG_SHED_LOAD = 16384,
+    // Server, mesh node: turns off the load shedding that it would inherit. Not with `WAKEFUL_FLAG_SHED_LOAD`.
+    WAKEFUL_FLAG_NO_SHED_LOAD = 32768,
 };
 #ifndef __cplusplus
 #if __STDC_VERSION__ >= 202311L
@@ -561,7 +566,7 @@ typedef struct wakeful_tls {
     wakeful_text server_name;
 } wakeful_tls;
 
-// The settings of an engine.
+// The settings of an engine. Begin with `wakeful_recommend`.
 typedef struct wakeful_config {
     uint32_t size;
     // The length of the queue to and from each peer, in frames. Default 128; 2 to 10,000.
@@ -623,6 +628,8 @@ typedef struct wakeful_config {
     uint64_t shared_memory_bytes_max;
     // The shared memory for each direction of an accepted connection, rounded up to a power of two. Default 4 MiB; 64 KiB to 64 MiB.
     uint64_t ring_bytes;
+    // 1 if registrations inherit the recommended bounds of their queues, and load shedding. `wakeful_recommend` sets it.
+    uint64_t inherit_recommended;
 } wakeful_config;
 
 // The other end in an event: a peer, a publisher or a session. What is not known is zero or empty.
@@ -813,13 +820,15 @@ typedef struct wakeful_registration {
     // * Others: the largest record. A publisher takes it only with `queue_bytes_max`. Default none; from 4 KiB.
     uint32_t message_bytes_max;
     // Publisher, subscriber: the length of each queue; if unset, 262,144 topics fit under `WAKEFUL_FLAG_KEEP_LATEST`.
-    // Default `published_records_max`; 2 to 1,000,000.
+    // It replaces a publisher's 64 MiB of `wakeful_recommend`. Default `published_records_max`; 2 to 1,000,000.
     uint32_t queue_records_max;
     // The bytes in the queue of each connection.
     //
-    // * Server, client, mesh node: a record of any size is taken while less than this waits. Default none; from 1.
-    // * Publisher, subscriber: it needs `message_bytes_max`, and room for four such records. A numbered channel counts
-    //   a record as at least 32 KiB. Default none; from 16 KiB.
+    // * Server, client, mesh node: a record of any size is taken while less than this waits. `UINT64_MAX` turns off
+    //   the 8 MiB of `wakeful_recommend`. Default none; from 1.
+    // * Publisher, subscriber: it needs `message_bytes_max`, and room for four such records. It replaces a publisher's
+    //   64 MiB of `wakeful_recommend`. Any other queue counts each record as the largest, and on a numbered channel as
+    //   at least 32 KiB. Default none; from 16 KiB.
     // * Sessions: besides those in the kernel. Default 256 KiB; 1 KiB to 1 GiB.
     uint64_t queue_bytes_max;
     // Publisher on libzmq: how many filters of a subscriber may wait for the next turn. Default 16; 2 to 65,536.
@@ -1045,6 +1054,16 @@ wakeful_status wakeful_peer_of_request(struct wakeful_engine *engine, uint64_t r
 
 // Returns the version of the library, as a static text.
 const char *wakeful_version(void);
+
+// Puts the recommended set-up into a config: it sets `transport` to the direct one, and `deferred_flush` and
+// `inherit_recommended` to 1. It changes no other field. To turn a part off, set its field afterwards.
+//
+// Registrations then inherit these settings, unless they have their own:
+//
+// * Server, client, mesh node: a `queue_bytes_max` of 8 MiB.
+// * Server, mesh node: `WAKEFUL_FLAG_SHED_LOAD`.
+// * Publisher on the direct transport: a queue of 64 MiB for each subscriber, unless it has `WAKEFUL_FLAG_KEEP_LATEST`.
+wakeful_status wakeful_recommend(struct wakeful_config *config);
 
 // Makes an engine with nothing registered. `config` may be null.
 wakeful_status wakeful_engine_new(const struct wakeful_config *config, struct wakeful_engine **engine);

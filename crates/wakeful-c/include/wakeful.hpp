@@ -53,6 +53,13 @@ Struct sized() noexcept {
     return value;
 }
 
+// Returns a config with the recommended set-up: `wakeful::Engine engine(wakeful::recommended());`
+inline wakeful_config recommended() {
+    auto config = sized<wakeful_config>();
+    check(wakeful_recommend(&config));
+    return config;
+}
+
 namespace hpp_detail {
 
 // For the type that a forwarding reference has deduced: whether the argument is a string that is about to end.

@@ -1,7 +1,7 @@
 //! The life of an engine: its start, its loop, what it shows, and its end.
 
 use std::ffi::{c_char, c_int, c_void};
-use std::mem::MaybeUninit;
+use std::mem::{MaybeUninit, offset_of};
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ pub const WAKEFUL_TRANSPORT_LIBZMQ: u32 = 0;
 /// The engine's own sockets, without a thread. Only they can use TLS.
 pub const WAKEFUL_TRANSPORT_DIRECT: u32 = 1;
 
-/// The settings of an engine.
+/// The settings of an engine. Begin with `wakeful_recommend`.
 #[repr(C)]
 pub struct wakeful_config {
     pub size: u32,
@@ -84,6 +84,8 @@ pub struct wakeful_config {
     pub shared_memory_bytes_max: u64,
     /// The shared memory for each direction of an accepted connection, rounded up to a power of two. Default 4 MiB; 64 KiB to 64 MiB.
     pub ring_bytes: u64,
+    /// 1 if registrations inherit the recommended bounds of their queues, and load shedding. `wakeful_recommend` sets it.
+    pub inherit_recommended: u64,
 }
 
 /// What a turn has done.
@@ -111,18 +113,23 @@ unsafe impl Growing for wakeful_report {}
 
 impl wakeful_config {
     pub(crate) fn builder(&self) -> Result<EngineBuilder> {
-        let mut config = Config::default();
+        let mut builder =
+            if self.inherit_recommended == 0 { EngineBuilder::new() } else { EngineBuilder::recommended() };
         macro_rules! copy {
             ($convert:path: $($field:ident),*) => {$(
                 if self.$field != 0 {
-                    config.$field = $convert(self.$field);
+                    builder = builder.$field($convert(self.$field));
                 }
             )*};
         }
         copy!(From::from: queue_frames_max, published_records_max, share_bytes_max, pause_bytes_max, seed);
         copy!(From::from: pause_records_max, snapshot_entries_max, connections_max, requests_max, replies_max);
-        copy!(Duration::from_nanos: share_time_max, receiving_time_max, retry_wait_max);
-        let mut builder = Engine::builder(config).spin_time_max(Duration::from_nanos(self.spin_time_max));
+        copy!(From::from: window_bytes_max, window_budget_bytes);
+        copy!(Duration::from_nanos: share_time_max, retry_wait_max, spin_time_max, tls_time_max);
+        // As in a `Config`, the default budget counts as unset.
+        if self.receiving_time_max != nanos(Config::default().receiving_time_max) {
+            copy!(Duration::from_nanos: receiving_time_max);
+        }
         builder = builder.deferred_flush(self.deferred_flush != 0).transport(match self.transport {
             WAKEFUL_TRANSPORT_LIBZMQ => Transport::default(),
             WAKEFUL_TRANSPORT_DIRECT => Transport::Direct,
@@ -130,15 +137,6 @@ impl wakeful_config {
         });
         builder =
             builder.strict_budget(self.strict_budget != 0).reserve_connections(self.reserve_connections);
-        if self.window_bytes_max != 0 {
-            builder = builder.window_bytes_max(self.window_bytes_max);
-        }
-        if self.window_budget_bytes != 0 {
-            builder = builder.window_budget_bytes(self.window_budget_bytes);
-        }
-        if self.tls_time_max != 0 {
-            builder = builder.tls_time_max(Duration::from_nanos(self.tls_time_max));
-        }
         builder = builder.cap_retransmission(self.uncapped_retransmission == 0);
         if let Some(address) = self.source_address.optional("source_address")? {
             builder = builder.source_address(address);
@@ -167,6 +165,28 @@ pub(crate) fn now() -> Instant {
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_version() -> *const c_char {
     concat!(env!("CARGO_PKG_VERSION"), "\0").as_ptr().cast()
+}
+
+/// Puts the recommended set-up into a config: it sets `transport` to the direct one, and `deferred_flush` and
+/// `inherit_recommended` to 1. It changes no other field. To turn a part off, set its field afterwards.
+///
+/// Registrations then inherit these settings, unless they have their own:
+///
+/// * Server, client, mesh node: a `queue_bytes_max` of 8 MiB.
+/// * Server, mesh node: `WAKEFUL_FLAG_SHED_LOAD`.
+/// * Publisher on the direct transport: a queue of 64 MiB for each subscriber, unless it has `WAKEFUL_FLAG_KEEP_LATEST`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn wakeful_recommend(config: *mut wakeful_config) -> wakeful_status {
+    guard(|| {
+        // SAFETY: The caller's promise.
+        let (given, write) = unsafe { (abi::read(config, "config")?, abi::writer(config, "config")?) };
+        if (given.size as usize) <= offset_of!(wakeful_config, inherit_recommended) {
+            return Err(invalid("config", "size is too small; set it to the size of the struct"));
+        }
+        let transport = WAKEFUL_TRANSPORT_DIRECT;
+        write(wakeful_config { transport, deferred_flush: 1, inherit_recommended: 1, ..given });
+        Ok(())
+    })
 }
 
 /// Makes an engine with nothing registered. `config` may be null.

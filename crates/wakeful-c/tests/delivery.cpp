@@ -141,3 +141,38 @@ TEST(a_publisher_knows_its_reach_and_is_disconnected_ahead_of_its_records) {
     assert(p.next(p.near, WAKEFUL_EVENT_PUBLISHER_DISCONNECTED).endpoint == p.bound.endpoint);
     p.next(p.near, WAKEFUL_EVENT_PUBLISHER_LOST);
 }
+
+TEST(the_recommended_set_up_keeps_the_other_fields_and_needs_a_whole_config) {
+    auto config = sized<wakeful_config>();
+    config.connections_max = 7;
+    OK(wakeful_recommend(&config));
+    assert(config.transport == WAKEFUL_TRANSPORT_DIRECT && config.deferred_flush && config.inherit_recommended);
+    assert(config.size == sizeof config && config.connections_max == 7);
+    config.size = offsetof(wakeful_config, inherit_recommended);
+    FAILS(wakeful_recommend(&config), INVALID, "size");
+    FAILS(wakeful_recommend(nullptr), NULL, "config");
+}
+
+TEST(a_recommended_server_skips_a_cancelled_request_unless_its_flags_say_otherwise) {
+    for (const bool sheds : {true, false}) {
+        auto server = Pair::server();
+        if (!sheds) server.flags = WAKEFUL_FLAG_NO_SHED_LOAD;
+        Pair p(server, Pair::client(), remote(nullptr), recommended(), recommended());
+        p.next(p.near, WAKEFUL_EVENT_READY);
+        OK(wakeful_set_paused(p.far.get(), true));
+        uint64_t id = 0;
+        OK(p.near.request(p.orders, "cancelled", 60s, &id));
+        OK(wakeful_flush(p.near.get()));
+        OK(wakeful_cancel(p.near.get(), id));
+        OK(p.near.request(p.orders, "wanted", 60s, &id));
+        // The turn that reports the end also sends the cancellation, which the paused server then reads.
+        p.next(p.near, WAKEFUL_EVENT_UNANSWERED);
+        p.far.wait(1s);
+        p.far.turn(p.far);
+        OK(wakeful_set_paused(p.far.get(), false));
+        assert(p.next(p.far, WAKEFUL_EVENT_REQUEST).payload == (sheds ? "wanted" : "cancelled"));
+    }
+    auto both = Pair::server();
+    both.bind = any_port, both.flags = WAKEFUL_FLAG_SHED_LOAD | WAKEFUL_FLAG_NO_SHED_LOAD;
+    FAILS(wakeful_register(Engine().get(), &both, nullptr, nullptr), INVALID, "excludes");
+}

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use clap::builder::ArgPredicate;
 use clap::{Arg, Args, ValueEnum};
-use wakeful::{Config, Engine, EngineBuilder, Transport};
+use wakeful::{Engine, EngineBuilder, Transport};
 
 use crate::credentials::Credentials;
 use crate::logger::{CERTIFICATES, HINTS, Logger};
@@ -18,6 +18,9 @@ pub struct ConnectionFlags {
     pub credentials: Credentials,
     #[command(flatten)]
     pub tls: TlsFlags,
+    /// Use the recommended set-up: the direct transport unless --keys needs libzmq, batched writes, queues that are bounded in bytes, and load shedding. Other flags win over it.
+    #[arg(long)]
+    recommended: bool,
     /// How bytes move. The wire is the same, so each end chooses for itself [default: libzmq; direct if another flag needs it, or the build has no libzmq]
     #[arg(long, value_enum)]
     transport: Option<Choice>,
@@ -69,12 +72,14 @@ impl ConnectionFlags {
             || self.source_address.is_some()
             || self.dscp.is_some()
             || self.shared_memory.is_some();
-        let transport = match (self.transport, needs_direct) {
+        let prefers_direct = self.recommended && self.credentials.public().is_none();
+        let transport = match (self.transport, needs_direct || prefers_direct) {
             (None, false) => Transport::default(),
             (Some(Choice::Libzmq), _) => Transport::Libzmq,
             (Some(Choice::Direct), _) | (None, true) => Transport::Direct,
         };
-        let builder = Engine::builder(Config::default())
+        let builder = if self.recommended { EngineBuilder::recommended() } else { EngineBuilder::new() };
+        let builder = builder
             .transport(transport)
             .shared_memory_bytes_max(self.shared_memory.unwrap_or(0))
             .cap_retransmission(!self.uncapped_retransmission);

@@ -20,24 +20,16 @@ const WEIGHT: w::Weight = match w::Weight::new(100) {
 
 /// Returns the engine, its inbox, whether it gets a thread, and whether its budget is strict.
 pub(crate) fn engine(options: Options<'_>) -> PyResult<(w::Engine, Inbox, bool, bool)> {
-    let mut config = w::Config::default();
-    macro_rules! configure {
-        ($($field:ident),*) => {$(config.$field = options.take(stringify!($field))?.unwrap_or(config.$field);)*};
-    }
-    configure!(
-        queue_frames_max,
-        published_records_max,
-        connections_max,
-        requests_max,
-        replies_max,
-        retry_wait_max,
-        receiving_time_max
-    );
-    config.seed = options.take("seed")?;
-    let transport = options.take("transport")?.unwrap_or_default();
+    let is_recommended = options.take("recommended")?.unwrap_or(false);
     let is_strict: bool = options.take("strict_budget")?.unwrap_or(false);
-    let mut builder =
-        w::Engine::builder(config).transport(transport).deferred_flush(!is_strict).strict_budget(is_strict);
+    let mut builder = if is_recommended { w::EngineBuilder::recommended() } else { w::EngineBuilder::new() };
+    builder = builder.deferred_flush(!is_strict).strict_budget(is_strict);
+    // As in a `Config`, the default budget counts as unset.
+    let budget =
+        options.take("receiving_time_max")?.filter(|it| *it != w::Config::default().receiving_time_max);
+    builder = budget.into_iter().fold(builder, w::EngineBuilder::receiving_time_max);
+    apply!(options, builder: transport, queue_frames_max, published_records_max, connections_max, requests_max);
+    apply!(options, builder: replies_max, retry_wait_max, seed);
     apply!(options, builder: tls, window_bytes_max, window_budget_bytes, spin_time_max, reserve_connections);
     apply!(options, builder: source_address, dscp, cap_retransmission, shared_memory_bytes_max, ring_bytes);
     apply!(options, builder: share_time_max, share_bytes_max, tls_time_max, pause_records_max, pause_bytes_max);
@@ -67,7 +59,7 @@ macro_rules! apply_to_calls {
     };
     ($options:ident, $end:ident, serving) => {
         apply_to_calls!($options, $end);
-        apply!($options, $end: advertised, request_wait_max; require_flow_control, skip_expired_requests);
+        apply!($options, $end: advertised, shed_load, request_wait_max; require_flow_control, skip_expired_requests);
     };
 }
 

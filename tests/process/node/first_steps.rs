@@ -1,6 +1,7 @@
 //! What the command does about the first mistakes of a new user.
 
-use super::call::Call;
+use super::call::{Call, numbers};
+use super::process::Node;
 
 #[test]
 fn a_time_out_of_a_few_milliseconds_says_how_to_write_seconds_and_blames_no_firewall() {
@@ -31,4 +32,21 @@ fn retain_latest_takes_a_unit_and_selects_the_transport_unless_a_flag_names_one(
     let flags = "publisher --channel ticks --bind tcp://127.0.0.1:0 --retain-latest 64K --for 1ms";
     Call::start(flags, b"").succeeds();
     Call::start(&format!("{flags} --transport libzmq"), b"").fails(2, "libzmq cannot retain");
+}
+
+#[test]
+fn the_recommended_set_up_selects_the_direct_transport_unless_a_flag_names_one() {
+    let (_server, at) = Node::server("--recommended --echo --quiet");
+    for (more, transport) in [("", "direct"), ("--transport libzmq", "libzmq")] {
+        let bench = format!("bench --recommended --channel orders --connect {at} --json --for 10ms {more}");
+        let output = String::from_utf8(Call::start(&bench, b"").succeeds()).unwrap();
+        assert!(output.contains(&format!("\"transport\":\"{transport}\"")), "{output}");
+    }
+}
+
+#[test]
+fn a_recommended_server_sheds_the_requests_that_would_wait_too_long() {
+    let (_server, at) = Node::server("--recommended --echo --quiet --slow 200");
+    let request = format!("request --recommended --channel orders --connect {at} --lines --concurrency 20");
+    Call::start(&format!("{request} --timeout 6s"), &numbers(20, 2)).fails(1, "CapacityExceeded");
 }

@@ -19,7 +19,7 @@ use crate::status::{Result, invalid};
 use crate::tls::read_tls;
 use crate::values::OBJECT_ROLES;
 
-const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_BACKPRESSURE as u64 - 1;
+const FLAGS_KNOWN: u64 = 2 * WAKEFUL_FLAG_NO_SHED_LOAD as u64 - 1;
 
 /// Calls a builder's method only for what the host has given.
 trait Builder: Sized {
@@ -159,6 +159,8 @@ impl wakeful_registration {
             ("WAKEFUL_FLAG_FEWEST_PENDING", self.has(WAKEFUL_FLAG_FEWEST_PENDING), client || node),
             ("WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL", self.has(WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL), answers),
             ("WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS", self.has(WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS), answers),
+            ("WAKEFUL_FLAG_SHED_LOAD", self.has(WAKEFUL_FLAG_SHED_LOAD), answers),
+            ("WAKEFUL_FLAG_NO_SHED_LOAD", self.has(WAKEFUL_FLAG_NO_SHED_LOAD), answers),
             ("WAKEFUL_FLAG_NUMBERED", self.has(WAKEFUL_FLAG_NUMBERED), fanout),
             ("WAKEFUL_FLAG_REPORT_SUBSCRIBERS", self.has(WAKEFUL_FLAG_REPORT_SUBSCRIBERS), publisher),
             ("WAKEFUL_FLAG_SERVERS_LATER", self.has(WAKEFUL_FLAG_SERVERS_LATER), client),
@@ -182,6 +184,15 @@ impl wakeful_registration {
 
     fn balancing(&self) -> Option<Balancing> {
         self.has(WAKEFUL_FLAG_FEWEST_PENDING).then_some(Balancing::FewestPending)
+    }
+
+    fn sheds_load(&self) -> Result<Option<bool>> {
+        match (self.has(WAKEFUL_FLAG_SHED_LOAD), self.has(WAKEFUL_FLAG_NO_SHED_LOAD)) {
+            (true, true) => {
+                Err(invalid("flags", "WAKEFUL_FLAG_NO_SHED_LOAD excludes WAKEFUL_FLAG_SHED_LOAD"))
+            }
+            (is_on, is_off) => Ok((is_on || is_off).then_some(is_on)),
+        }
     }
 
     fn keys(&self) -> Result<Option<KeyPair>> {
@@ -219,6 +230,7 @@ impl wakeful_registration {
             .with(given(self.message_bytes_max), Server::message_bytes_max)
             .with(given(self.window_bytes_max), Server::window_bytes_max)
             .with(given(self.queue_bytes_max), Server::queue_bytes_max)
+            .with(self.sheds_load()?, Server::shed_load)
             .with(time(self.request_wait_max), Server::request_wait_max)
             .when(self.has(WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL), Server::require_flow_control)
             .when(self.has(WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS), Server::skip_expired_requests))
@@ -262,6 +274,7 @@ impl wakeful_registration {
             .with(given(self.queue_bytes_max), MeshNode::queue_bytes_max)
             .when(self.has(WAKEFUL_FLAG_KEEP_KEY_ORDER), MeshNode::keep_key_order)
             .with(self.balancing(), MeshNode::balancing)
+            .with(self.sheds_load()?, MeshNode::shed_load)
             .with(time(self.request_wait_max), MeshNode::request_wait_max)
             .when(self.has(WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL), MeshNode::require_flow_control)
             .when(self.has(WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS), MeshNode::skip_expired_requests)

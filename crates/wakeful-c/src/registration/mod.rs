@@ -52,6 +52,11 @@ pub enum wakeful_flag {
     WAKEFUL_FLAG_REPORT_CAUGHT_UP = 4096,
     /// Subscriber: `wakeful_set_registration_paused` can stop its reading. Not with `WAKEFUL_FLAG_KEEP_LATEST`.
     WAKEFUL_FLAG_BACKPRESSURE = 8192,
+    /// Server, mesh node: a request is declined if its caller has given up, or if it has waited for a quarter of the time that
+    /// it had left. `request_wait_max` replaces that quarter. This is the default after `wakeful_recommend`.
+    WAKEFUL_FLAG_SHED_LOAD = 16384,
+    /// Server, mesh node: turns off the load shedding that it would inherit. Not with `WAKEFUL_FLAG_SHED_LOAD`.
+    WAKEFUL_FLAG_NO_SHED_LOAD = 32768,
 }
 
 /// A registration. A field or flag that its role does not take is an error.
@@ -108,13 +113,15 @@ pub struct wakeful_registration {
     /// * Others: the largest record. A publisher takes it only with `queue_bytes_max`. Default none; from 4 KiB.
     pub message_bytes_max: u32,
     /// Publisher, subscriber: the length of each queue; if unset, 262,144 topics fit under `WAKEFUL_FLAG_KEEP_LATEST`.
-    /// Default `published_records_max`; 2 to 1,000,000.
+    /// It replaces a publisher's 64 MiB of `wakeful_recommend`. Default `published_records_max`; 2 to 1,000,000.
     pub queue_records_max: u32,
     /// The bytes in the queue of each connection.
     ///
-    /// * Server, client, mesh node: a record of any size is taken while less than this waits. Default none; from 1.
-    /// * Publisher, subscriber: it needs `message_bytes_max`, and room for four such records. A numbered channel counts
-    ///   a record as at least 32 KiB. Default none; from 16 KiB.
+    /// * Server, client, mesh node: a record of any size is taken while less than this waits. `UINT64_MAX` turns off
+    ///   the 8 MiB of `wakeful_recommend`. Default none; from 1.
+    /// * Publisher, subscriber: it needs `message_bytes_max`, and room for four such records. It replaces a publisher's
+    ///   64 MiB of `wakeful_recommend`. Any other queue counts each record as the largest, and on a numbered channel as
+    ///   at least 32 KiB. Default none; from 16 KiB.
     /// * Sessions: besides those in the kernel. Default 256 KiB; 1 KiB to 1 GiB.
     pub queue_bytes_max: u64,
     /// Publisher on libzmq: how many filters of a subscriber may wait for the next turn. Default 16; 2 to 65,536.

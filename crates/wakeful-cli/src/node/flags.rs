@@ -180,7 +180,7 @@ pub struct PublisherFlags {
     /// Number the records, so that subscribers with --numbered see what they miss.
     #[arg(long)]
     pub numbered: bool,
-    /// Keep only the newest record of each topic for a slow subscriber. It needs --transport direct.
+    /// Keep only the newest record of each topic for a slow subscriber. It needs --recommended or --transport direct.
     #[arg(long)]
     pub keep_latest: bool,
     /// Send late subscribers the newest record of each topic, and keep at most this much for that, such as 64K. It selects the direct transport.

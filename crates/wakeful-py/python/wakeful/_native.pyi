@@ -49,6 +49,7 @@ _DeclineReason: TypeAlias = Literal[
 
 @type_check_only
 class _EngineOptions(TypedDict, total=False):
+    recommended: bool
     transport: Literal["direct", "libzmq"]
     thread: bool
     tls: Tls | None
@@ -90,6 +91,7 @@ class _Calling(TypedDict, total=False):
 @type_check_only
 class _Serving(_Calling, total=False):
     weight: int
+    shed_load: bool
     request_wait_max: float
     require_flow_control: bool
     skip_expired_requests: bool
