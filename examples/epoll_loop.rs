@@ -37,9 +37,7 @@ mod gateway {
     use rustix::event::Timespec;
     use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
     use rustix::io::Errno;
-    use wakeful::{
-        ChannelName, Client, Completion, EngineBuilder, Event, Host, Outbox, RequestId, Rid, Transport,
-    };
+    use wakeful::{ChannelName, Client, Completion, EngineBuilder, Event, Host, Outbox, RequestId, Rid};
 
     use crate::backend::Backend;
 
@@ -75,7 +73,7 @@ mod gateway {
     pub fn run() -> Result<(), Box<dyn Error + Send + Sync>> {
         let backend = Backend::start()?;
         let echo = ChannelName::new("echo")?;
-        let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
+        let mut engine = EngineBuilder::recommended().build()?;
         engine
             .connect(Client::new(echo.clone(), Rid::unique("gateway")?).server(backend.endpoint.clone()))?;
 

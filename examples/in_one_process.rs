@@ -6,9 +6,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use wakeful::{
-    ChannelName, Client, Endpoint, EngineBuilder, Event, Inbox, Outbox, OwnedEvent, Rid, Server, Transport,
-};
+use wakeful::{ChannelName, Client, Endpoint, EngineBuilder, Event, Inbox, Outbox, OwnedEvent, Rid, Server};
 
 fn main() -> Result<(), Box<dyn Error>> {
     // Shows the engine's advice if the program makes a mistake. `RUST_LOG=info` shows more.
@@ -16,7 +14,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let orders = ChannelName::new("orders")?;
 
     // The server listens on a port that the system chooses. It prints its events and answers requests.
-    let mut server = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
+    let mut server = EngineBuilder::recommended().build()?;
     let listening =
         server.serve(Server::new(orders.clone(), Rid::new("gateway")?, "tcp://127.0.0.1:0".parse()?))?;
     let mut gateway = |event: Event<'_>, outbox: &mut Outbox<'_>| match event {
@@ -30,7 +28,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     };
 
     // The client collects its events and reads them between its turns.
-    let mut client = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
+    let mut client = EngineBuilder::recommended().build()?;
     client.connect(
         Client::new(orders.clone(), Rid::unique("trader")?).server(Endpoint::try_from(&listening)?),
     )?;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use wakeful::{
     BindEndpoint, ChannelName, Client, Completion, Endpoint, Engine, EngineBuilder, Event, Host, Outbox,
-    Parts, Publisher, RequestId, Sequence, Server, Subscriber, Transport, host_fn,
+    Parts, Publisher, RequestId, Sequence, Server, Subscriber, host_fn,
 };
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -160,7 +160,7 @@ impl Host for Trader {
 }
 
 fn direct_engine() -> Outcome<Engine> {
-    Ok(EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?)
+    Ok(EngineBuilder::recommended().build()?)
 }
 
 fn main() -> Outcome {

@@ -22,7 +22,7 @@ use std::{env, fs, process};
 use serde_json::{Value, json};
 use wakeful::{
     ChannelName, Client, Descriptors, Endpoint, Engine, EngineBuilder, Event, Generation, NoRoute, Rid,
-    SendError, Server, TopologyName, Transport, host_fn,
+    SendError, Server, TopologyName, host_fn,
 };
 use wakeful_cli::input;
 
@@ -52,10 +52,7 @@ struct Watcher {
 
 impl Watcher {
     fn new(file: PathBuf) -> Result<Self, Fault> {
-        let (mut engine, orders) = (
-            EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?,
-            ChannelName::new("orders")?,
-        );
+        let (mut engine, orders) = (EngineBuilder::recommended().build()?, ChannelName::new("orders")?);
         engine.connect(Client::new(orders.clone(), Rid::unique("watcher")?).described([]))?;
         Ok(Self { engine, orders, file, next: Instant::now(), fault: None })
     }
@@ -115,7 +112,7 @@ impl Watcher {
 
 /// Starts a run of a server. Returns the engine and the server's entry for the file.
 fn serve(rid: &str, run: u64) -> Result<(Engine, Value), Fault> {
-    let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
+    let mut engine = EngineBuilder::recommended().build()?;
     let server = Server::new(ChannelName::new("orders")?, Rid::new(rid)?, "tcp://127.0.0.1:0".parse()?);
     let bound = engine.serve(server.generation(Generation::new(run)?))?;
     let endpoint = Endpoint::try_from(&bound)?.to_string();

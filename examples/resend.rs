@@ -12,9 +12,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use wakeful::{
-    ChannelName, Client, ConnectionId, Engine, EngineBuilder, Event, Rid, Server, Transport, host_fn,
-};
+use wakeful::{ChannelName, Client, ConnectionId, Engine, EngineBuilder, Event, Rid, Server, host_fn};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -77,7 +75,7 @@ fn main() -> Result<()> {
             .push(std::thread::spawn(|| lines.filter_map(|line| line.parse().ok()).collect::<Vec<u64>>()));
         servers.push(server);
     }
-    let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
+    let mut engine = EngineBuilder::recommended().build()?;
     engine.connect(client)?;
     let resent = trade(&mut engine, &channel, &mut servers[0])?;
 
@@ -133,7 +131,7 @@ fn serve(channel: ChannelName, name: &str) -> Result<()> {
         let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
         std::process::exit(0)
     });
-    let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
+    let mut engine = EngineBuilder::recommended().build()?;
     println!("{}", engine.serve(Server::new(channel, Rid::new(name)?, "tcp://127.0.0.1:0".parse()?))?);
     let mut host = host_fn(|event, _| {
         let Event::Message { parts, .. } = event else { return };

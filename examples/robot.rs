@@ -32,7 +32,7 @@ use std::{env, thread};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use wakeful::{
     ChannelName, Engine, EngineBuilder, Event, Host, LostReason, Outbox, Publisher, Registration, Subscriber,
-    Transport, host_fn,
+    host_fn,
 };
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
@@ -78,11 +78,7 @@ fn run_role() -> Outcome {
 
 /// Returns the settings that all processes share.
 fn builder() -> EngineBuilder {
-    EngineBuilder::new()
-        .transport(Transport::Direct)
-        .deferred_flush(true)
-        .strict_budget(true)
-        .shared_memory_bytes_max(1 << 30)
+    EngineBuilder::recommended().strict_budget(true).shared_memory_bytes_max(1 << 30)
 }
 
 fn publisher(channel: &str, at: &str) -> Outcome<Publisher> {

@@ -31,7 +31,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use wakeful::{
     BindEndpoint, ChannelName, CloseReason, Codec, Completion, DeclineReason, EngineBuilder, Event, Host,
     MeshName, MeshNode, Outbox, Packet, ReplyToken, RequestId, Rid, Session, SessionEvent, SessionId,
-    SessionListener, Tls, Transport,
+    SessionListener, Tls,
 };
 
 use game::{Game, PLAYERS_MAX};
@@ -117,8 +117,7 @@ fn main() -> Result<()> {
         signal_hook::flag::register(signal, is_interrupted.clone())?;
     }
     let mut gateway = Gateway::new("game".parse()?, "accounts".parse()?, &flags);
-    let mut engine =
-        EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).strict_budget(true).build()?;
+    let mut engine = EngineBuilder::recommended().strict_budget(true).build()?;
     let accounts = start_accounts(gateway.mesh.clone(), gateway.accounts.clone())?;
     engine.join(MeshNode::new(gateway.mesh.clone(), Rid::new("gateway")?).peer(accounts))?;
     let begun = Instant::now();

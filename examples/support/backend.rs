@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use wakeful::{ChannelName, Endpoint, EngineBuilder, Event, Outbox, Rid, Server, Transport};
+use wakeful::{ChannelName, Endpoint, EngineBuilder, Event, Outbox, Rid, Server};
 
 /// Serves the channel `echo` until it is dropped.
 pub struct Backend {
@@ -18,7 +18,7 @@ pub struct Backend {
 
 impl Backend {
     pub fn start() -> Result<Self, Box<dyn Error + Send + Sync>> {
-        let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
+        let mut engine = EngineBuilder::recommended().build()?;
         let bind = "tcp://127.0.0.1:0".parse()?;
         let bound = engine.serve(Server::new(ChannelName::new("echo")?, Rid::new("backend")?, bind))?;
         let over = Arc::new(AtomicBool::new(false));

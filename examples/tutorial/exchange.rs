@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use wakeful::{ChannelName, EngineBuilder, Event, Host, Outbox, Publisher, Rid, Server, Transport};
+use wakeful::{ChannelName, EngineBuilder, Event, Host, Outbox, Publisher, Rid, Server};
 
 #[derive(Default)]
 struct Exchange {
@@ -34,14 +34,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     env_logger::init_from_env(env_logger::Env::new().default_filter_or("warn"));
     let ctrl_c = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(signal_hook::consts::SIGINT, Arc::clone(&ctrl_c))?;
-    let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
+    let mut engine = EngineBuilder::recommended().build()?;
 
     let orders = ChannelName::new("orders")?;
     let endpoint = std::env::var("ORDERS").unwrap_or("tcp://127.0.0.1:5555".into());
-    let server = Server::new(orders, Rid::new("exchange")?, endpoint.parse()?)
-        .skip_expired_requests()
-        .request_wait_max(Duration::from_millis(250));
-    engine.serve(server)?;
+    engine.serve(Server::new(orders, Rid::new("exchange")?, endpoint.parse()?))?;
 
     let prices = ChannelName::new("prices")?;
     let endpoint = std::env::var("PRICES").unwrap_or("tcp://127.0.0.1:5556".into());

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::{
     ChannelName, Client, Completion, DeclineReason, Endpoint, Engine, EngineBuilder, Event, Host, Outbox,
-    Rid, SendError, Subscriber, Transport, host_fn,
+    Rid, SendError, Subscriber, host_fn,
 };
 
 #[derive(Debug, Default)]
@@ -99,7 +99,7 @@ fn watch(mut engine: Engine) -> Result<(), Box<dyn Error>> {
 
 fn main() -> Result<(), Box<dyn Error>> {
     env_logger::init_from_env(env_logger::Env::new().default_filter_or("warn"));
-    let engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
+    let engine = EngineBuilder::recommended().build()?;
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match &arguments[..] {
         [count, per_second] => trade(engine, count.parse()?, per_second.parse()?),

@@ -5,7 +5,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use wakeful::{ChannelName, Endpoint, EngineBuilder, OwnedEvent, Publisher, Subscriber, Transport};
+use wakeful::{ChannelName, Endpoint, EngineBuilder, OwnedEvent, Publisher, Subscriber};
 use wakeful_tokio::Handle;
 
 const TICKS: u32 = 10_000;
@@ -60,11 +60,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let prices = ChannelName::new("prices")?;
 
     // Only the direct transport can wait for room. Both ends are numbered, so any loss shows as a `Gap`.
-    let mut feed = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
+    let mut feed = EngineBuilder::recommended().build()?;
     let publisher = Publisher::new(prices.clone(), "tcp://127.0.0.1:0".parse()?);
     let bound = feed.bind_publisher(publisher.numbered().report_subscribers())?;
 
-    let mut reader = EngineBuilder::new().transport(Transport::Direct).build()?;
+    let mut reader = EngineBuilder::recommended().build()?;
     let subscriber = Subscriber::new(prices.clone()).numbered().filter(b"EUR");
     reader.subscribe(subscriber.publisher(Endpoint::try_from(&bound)?))?;
 

@@ -4,18 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
-use wakeful::{ChannelName, EngineBuilder, Rid, Server, Transport};
+use wakeful::{ChannelName, EngineBuilder, Rid, Server};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful=info"));
     let endpoint = std::env::args().nth(1).unwrap_or("tcp://127.0.0.1:5555".into());
     let echo = ChannelName::new("echo")?;
-    // In overload, decline the requests that have waited too long. This suits callers with a time-out of 2 s or more.
-    let server = Server::new(echo.clone(), Rid::unique("server")?, endpoint.parse()?)
-        .skip_expired_requests()
-        .request_wait_max(Duration::from_millis(500));
-    let mut engine = EngineBuilder::new().transport(Transport::Direct).deferred_flush(true).build()?;
+    let server = Server::new(echo.clone(), Rid::unique("server")?, endpoint.parse()?);
+    let mut engine = EngineBuilder::recommended().build()?;
     println!("{}", engine.serve(server)?);
 
     let mut requests = wakeful_tokio::spawn(engine)?.requests(&echo);

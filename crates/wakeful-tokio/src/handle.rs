@@ -285,7 +285,7 @@ impl Handle {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let handle = wakeful_tokio::spawn(wakeful::EngineBuilder::new().build()?)?;
+    /// let handle = wakeful_tokio::spawn(wakeful::EngineBuilder::recommended().build()?)?;
     /// println!("{}", handle.with(|engine| engine.snapshot()));
     /// # Ok(())
     /// # }

@@ -14,7 +14,7 @@ struct World {
     };
 
     static wakeful_config strict() {
-        auto config = wakeful::sized<wakeful_config>();
+        auto config = wakeful::recommended();
         config.strict_budget = 1;
         return config;
     }
@@ -32,11 +32,11 @@ struct World {
             moves.push_back({engine.claim(event), wakeful::view(event.parts[0]) == "left" ? -1 : 1});
         });
         for (const Move& move : moves) position += move.distance;
-        engine.batch([&] {
-            for (Move& move : moves) {
-                if (move.token.reply(std::to_string(position)) != WAKEFUL_OK) std::cerr << wakeful_last_error() << '\n';
-            }
-        });
+        for (Move& move : moves) {
+            if (move.token.reply(std::to_string(position)) != WAKEFUL_OK) std::cerr << wakeful_last_error() << '\n';
+        }
+        // Without this, the replies would wait for the next frame.
+        engine.flush();
         moves.clear();
     }
 };
@@ -47,7 +47,7 @@ int main() try {
     server.bind = "tcp://127.0.0.1:0";
     const wakeful::Bound bound = world.engine.add(server);
 
-    wakeful::Engine player;
+    wakeful::Engine player(wakeful::recommended());
     const auto remote = wakeful::remote(bound.endpoint.c_str());
     auto client = wakeful::registration(WAKEFUL_CLIENT, "moves", "player");
     client.remotes = &remote;

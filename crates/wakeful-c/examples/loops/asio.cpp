@@ -99,10 +99,7 @@ struct Trader {
 };
 
 static wakeful::Engine connect_to(const char* endpoint) {
-    auto config = wakeful::sized<wakeful_config>();
-    config.transport = WAKEFUL_TRANSPORT_DIRECT;
-    config.deferred_flush = 1;
-    wakeful::Engine engine(config);
+    wakeful::Engine engine(wakeful::recommended());
     const auto server = wakeful::remote(endpoint);
     // Each copy needs an RID of its own, and process ids repeat among containers.
     auto client = wakeful::registration(WAKEFUL_CLIENT, "orders", "trader-" + std::to_string(std::random_device{}()));

@@ -29,6 +29,7 @@ function checked(prototype) {
   };
 }
 const wakeful = {
+  recommend: checked("recommend(void *config)"),
   engineNew: checked("engine_new(void *config, _Out_ void **engine)"),
   engineFree: checked("engine_free(void *engine)"),
   register: checked("register(void *engine, Registration *registration, void *bound, void *completion)"),
@@ -85,7 +86,11 @@ function handle(engine, event) {
   }
 }
 
-wakeful.engineNew(null, made);
+// A config begins with its size, and may be longer than the library's if the rest is zero.
+const config = new Uint32Array(128);
+config[0] = config.byteLength;
+wakeful.recommend(config);
+wakeful.engineNew(config, made);
 const [engine] = made;
 try {
   const remotes = { size: koffi.sizeof(Remote), objectRole: 0, endpoint };
