@@ -9,7 +9,7 @@
 //!   says that none is left. So the engine reads up to a watermark, waits, and reads up to a second watermark. Any
 //!   record starts this again. For example, if a disconnect is reported at 0 ms and one more record comes at 10 ms, the
 //!   connection ends at about 35 ms. If the transport is still up, the wait instead lasts until 200 ms after the
-//!   half-close. [`has_nothing_left`] can cut the wait short.
+//!   half-close. [`test_route`] can cut the wait short.
 //! * **A last probe.** Two mesh nodes have an application lane for calls, and a completion lane for replies. A node
 //!   says `stopped` on the completion lane, so that notice can overtake any number of calls. A node with credit waits
 //!   for their confirmation first. A node without credit cannot, and a quiet lane proves nothing. So the engine reads
@@ -193,7 +193,7 @@ fn await_quiet(
     // The period ends by the time of a poll, and not by `now`: a slow handler can use it up without the sockets being
     // checked.
     if quiet_end.is_some_and(|end| core.schedule.polled_at < end) {
-        let may_end_early = transport_is_lost && has_nothing_left(core, index);
+        let may_end_early = transport_is_lost && test_route(core, index) == Route::GoneAndEmpty;
         return Some(if may_end_early { State::Done } else { State::Quiet });
     }
     if !read_to_watermark(&mut core.rotation, connection, watermark) {
@@ -350,17 +350,29 @@ fn finish(core: &mut Core, index: ConnectionIx, mut reason: LostReason) -> bool 
     true
 }
 
-/// Returns whether libzmq has dropped the route to an accepted connection and has no unread input on its socket. Only a
-/// send shows that a route is gone, so this sends a reject. A missing route alone proves nothing, because libzmq drops
-/// the route before the connection's last records are read. A dialled socket has no routes.
-fn has_nothing_left(core: &mut Core, index: ConnectionIx) -> bool {
-    let Some(connection) = core.table.get(index) else { return true };
+/// What [`test_route`] has found.
+#[derive(PartialEq, Eq)]
+enum Route {
+    GoneAndEmpty,
+    MayHaveRecords,
+}
+
+/// Sends a reject to an accepted connection, because only a send shows whether libzmq has dropped its route. A missing
+/// route alone proves nothing, because libzmq drops the route before the connection's last records are read. So the
+/// socket must have no unread input either. A dialled socket has no routes.
+fn test_route(core: &mut Core, index: ConnectionIx) -> Route {
+    let Some(connection) = core.table.get(index) else { return Route::GoneAndEmpty };
+    if !connection.is_accepted() {
+        return Route::MayHaveRecords;
+    }
     let socket = core.table.socket(connection.socket).map(|entry| entry.id);
-    connection.is_accepted()
-        && egress::send_now(core, index, &Record::Reject(RejectReason::NotAdmitted))
-            == Err(SendRefused::NoRoute)
-        // `refresh` returns whether libzmq has unread records.
-        && !socket.is_some_and(|socket| core.io.refresh(socket))
+    let sent = egress::send_now(core, index, &Record::Reject(RejectReason::NotAdmitted));
+    // `refresh` returns whether libzmq has unread records.
+    if sent == Err(SendRefused::NoRoute) && !socket.is_some_and(|socket| core.io.refresh(socket)) {
+        Route::GoneAndEmpty
+    } else {
+        Route::MayHaveRecords
+    }
 }
 
 /// Returns when the quiet period of a connection ends, or `None` if none has begun.
