@@ -26,7 +26,7 @@ use crate::clock::WatchTime;
 use crate::flow::Control;
 use crate::liveness::PEER_DEADLINE;
 use crate::state::Core;
-use crate::state::connection::{Connection, LastCallStage, LastCallWait, Side};
+use crate::state::connection::{Connection, LastCallStage, LastCallWait, Notice, Side};
 use crate::state::ends::Ends;
 use crate::state::events::Unfinished;
 use crate::state::ids::{ConnectionIx, TopologyIx};
@@ -34,10 +34,6 @@ use crate::state::outcome::WaitEnd;
 use crate::state::topology::Topologies;
 use crate::wire::credit::RECORD_CHARGE;
 
-/// A drain's notice is an `update` record with the host's new state, and is identified by that record's revision. A
-/// later update can take it back, if the host resumes serving. This revision stands for a `closing` record, which is
-/// final.
-pub(crate) const CLOSING: u64 = u64::MAX;
 /// A drain is done when its accepted work is finished and no new work has arrived for this time. So a request that has
 /// crossed the notice gets a refusal, and not a broken connection. Less would not cover a long round trip, and more
 /// would delay every drain.
@@ -59,7 +55,7 @@ pub(crate) const REVIEW_INTERVAL: Duration = Duration::from_millis(10);
 const PAUSED_REVIEW_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Begins to wait for the earlier calls of a peer.
-pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
+pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, notice: Notice) {
     let now = core.watched_now();
     let Some(connection) = core.table.get_mut(index) else { return };
     // Nothing would take the wait of an ended connection off the list.
@@ -73,15 +69,16 @@ pub(super) fn begin_wait(core: &mut Core, index: ConnectionIx, revision: u64) {
     } else {
         window_end(connection) + UNANSWERED_RECORDS_MAX
     };
-    let until = now.plus(timeout(connection, revision));
+    let until = now.plus(timeout(connection, notice));
     connection.calls.last_call = Some(Box::new(LastCallWait {
-        revision,
+        notice,
         last,
         is_answered: is_loopback,
         until,
         review_at: until,
         progress: progress(connection),
-        ..LastCallWait::default()
+        stage: LastCallStage::Waiting,
+        is_held_back: false,
     }));
     core.ends.last_calls.insert(connection, until);
     core.ends.touch(connection);
@@ -99,9 +96,9 @@ fn window_end(connection: &Connection) -> u64 {
 
 /// The caller's side: queues the answer to a peer's notice. The number of the last call is filled in when the answer is
 /// written.
-pub(crate) fn answer(core: &mut Core, index: ConnectionIx, revision: u64) {
+pub(crate) fn answer(core: &mut Core, index: ConnectionIx, notice: Notice) {
     let Some(connection) = core.table.get_mut(index).filter(|each| each.has_credit()) else { return };
-    connection.control.peer_revision = connection.control.peer_revision.max(revision);
+    connection.control.peer_revision = connection.control.peer_revision.max(notice.revision());
     connection.queue.controls.insert(Control::LastCall);
     egress::flush_soon(&mut core.sending, connection);
 }
@@ -111,7 +108,7 @@ pub(crate) fn answer(core: &mut Core, index: ConnectionIx, revision: u64) {
 pub(crate) fn answered(connection: &mut Connection, revision: u64, records: u64) {
     let records_max = window_end(connection) + ANSWERED_RECORDS_MAX;
     let Some(wait) = &mut connection.calls.last_call else { return };
-    if !wait.is_answered && revision >= wait.revision {
+    if !wait.is_answered && revision >= wait.notice.revision() {
         wait.last = records.min(records_max);
         wait.is_answered = true;
         // If the connection ends before that record, the sweep reports the missing ones as lost.
@@ -167,8 +164,8 @@ fn schedule_review(ends: &mut Ends, connection: &mut Connection, now: WatchTime)
 /// Restarts the time-out if the peer's calls keep coming, or if the host has just ended a pause that held them back.
 fn extend(core: &mut Core, index: ConnectionIx, now: WatchTime) {
     let Some(connection) = core.table.get_mut(index) else { return };
-    let Some(revision) = connection.calls.last_call.as_ref().map(|wait| wait.revision) else { return };
-    let full_timeout = timeout(connection, revision);
+    let Some(notice) = connection.calls.last_call.as_ref().map(|wait| wait.notice) else { return };
+    let full_timeout = timeout(connection, notice);
     let progress = progress(connection);
     let has_credit = connection.has_credit();
     // A pause holds calls back at the sender by withholding credit, or here in the rotation.
@@ -178,7 +175,7 @@ fn extend(core: &mut Core, index: ConnectionIx, now: WatchTime) {
     let has_pause_ended = wait.is_held_back && !is_held_back;
     wait.is_held_back = is_held_back;
     let has_progressed = wait.progress != progress;
-    let time = if has_pause_ended || has_progressed && (wait.is_answered || revision == CLOSING) {
+    let time = if has_pause_ended || has_progressed && (wait.is_answered || notice == Notice::Closing) {
         full_timeout
     } else if has_progressed && !has_credit {
         QUIET
@@ -270,8 +267,8 @@ fn has_unhandled_input(core: &Core, connection: &Connection) -> bool {
 
 /// Returns the time-out of a wait. In a drain, a peer with credit gets as long as for the ACK of a probe, because its
 /// answer may be behind a whole window of records, too.
-fn timeout(connection: &Connection, revision: u64) -> Duration {
-    if connection.has_credit() && revision != CLOSING { PEER_DEADLINE } else { SHORT_TIMEOUT }
+fn timeout(connection: &Connection, notice: Notice) -> Duration {
+    if connection.has_credit() && notice != Notice::Closing { PEER_DEADLINE } else { SHORT_TIMEOUT }
 }
 
 /// Returns whether only the peer's answer, and the calls up to it, can complete the wait. A half-closed connection is

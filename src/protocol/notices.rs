@@ -11,6 +11,7 @@ use super::transfer::egress;
 use super::{last_call, lifecycle};
 use crate::flow::Control;
 use crate::state::Core;
+use crate::state::connection::Notice;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::wire::Lane;
 
@@ -73,7 +74,7 @@ pub(super) fn follow(core: &mut Core, index: ConnectionIx) -> bool {
     }
     if is_caller {
         if let Some((_, revision)) = new_wait {
-            last_call::begin_wait(core, index, revision);
+            last_call::begin_wait(core, index, Notice::Update { revision });
         }
     }
     // A host that waits for room must learn that it may make no more calls.

@@ -27,7 +27,7 @@ use crate::protocol::transfer::egress;
 use crate::protocol::{deadlines, last_call};
 use crate::state::Core;
 use crate::state::connection::ending::ConfirmedClose;
-use crate::state::connection::{Connection, Side};
+use crate::state::connection::{Connection, Notice, Side};
 use crate::state::ends::Ends;
 use crate::state::events::Unanswered;
 use crate::state::ids::ConnectionIx;
@@ -101,7 +101,7 @@ fn announce(core: &mut Core, index: ConnectionIx) {
     }
     // Calls of the peer may cross our `closing`. A host that keeps running must still handle them.
     if close.reason == LostReason::Retired && last_call::is_caller(&core.topologies, connection) {
-        last_call::begin_wait(core, index, last_call::CLOSING);
+        last_call::begin_wait(core, index, Notice::Closing);
     }
     set_pair_close(core, index, Some(ConfirmedClose { is_announced: true, ..close }));
     // `closing` entitles us to exceed the credit, but the queue does so only after `announce_closing`. A close with no

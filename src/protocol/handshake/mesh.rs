@@ -26,7 +26,7 @@ use crate::protocol::{last_call, lifecycle};
 use crate::state::Core;
 use crate::state::connection::ending::{End, Ending, Sweep};
 use crate::state::connection::phase::Phase;
-use crate::state::connection::{Connection, Side};
+use crate::state::connection::{Connection, Notice, Side};
 use crate::state::dial::descriptor::{NodeDescriptor, Serves};
 use crate::state::dial::intents::{Intent, IntentPhase};
 use crate::state::ids::ConnectionIx;
@@ -216,7 +216,7 @@ fn remember_newer(core: &mut Core, application: ConnectionIx, admission: &Admiss
         // The peer has begun to drain between the two greetings, and waits for our last call. Answer now, because its
         // update will have the same revision, and be ignored as a repetition.
         if admission.state().is_leaving() {
-            last_call::answer(core, application, admission.revision().get());
+            last_call::answer(core, application, Notice::Update { revision: admission.revision().get() });
         }
     }
 }

@@ -30,7 +30,7 @@ use crate::requests::outgoing::RequestId;
 use crate::state::Core;
 use crate::state::connection::ending::{Ending, LastProbe};
 use crate::state::connection::phase::Phase;
-use crate::state::connection::{Connection, Side};
+use crate::state::connection::{Connection, Notice, Side};
 use crate::state::ids::ConnectionIx;
 use crate::state::outcome::WaitEnd;
 use crate::state::peer::{Failure, LostReason};
@@ -320,7 +320,7 @@ fn handle_established<'a>(core: &mut Core, index: ConnectionIx, record: &Record<
             connection.window.is_closing = true;
             credit::grant_soon(&mut core.sending, connection);
             if connection.lane == Lane::Application {
-                last_call::answer(core, index, last_call::CLOSING);
+                last_call::answer(core, index, Notice::Closing);
                 // The peer takes no more calls, so the host must not go on waiting for room.
                 egress::emit_writable(core, index);
             }
@@ -497,7 +497,7 @@ fn apply_update(core: &mut Core, index: ConnectionIx, admission: &Admission<'_>)
         egress::emit_writable(core, index);
     }
     if admission.state().is_leaving() {
-        last_call::answer(core, index, admission.revision().get());
+        last_call::answer(core, index, Notice::Update { revision: admission.revision().get() });
     }
 }
 

@@ -92,11 +92,29 @@ pub(crate) struct CallState {
     pub(crate) last_call: Option<Box<LastCallWait>>,
 }
 
+/// How a host has told a peer that it leaves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Notice {
+    /// An `update` record with the state of a drain. A later update can take it back, if the host resumes serving.
+    Update { revision: u64 },
+    /// A `closing` record, which is final.
+    Closing,
+}
+
+impl Notice {
+    /// Returns the revision by which a `lastCall` record names this notice (WIRE.md).
+    pub(crate) fn revision(self) -> u64 {
+        match self {
+            Self::Update { revision } => revision,
+            Self::Closing => u64::MAX,
+        }
+    }
+}
+
 /// The wait for the calls that a peer made before it learned that this host leaves.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct LastCallWait {
-    /// The revision of our update.
-    pub(crate) revision: u64,
+    pub(crate) notice: Notice,
     /// The number of the peer's last record that counts as such a call.
     pub(crate) last: u64,
     /// Whether the peer has named that number. Until then it is only a bound.
