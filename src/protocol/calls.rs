@@ -19,8 +19,8 @@
 
 use std::time::Duration;
 
+use super::closing::notices;
 use super::lifecycle;
-use super::notices;
 use super::transfer::writable::has_room;
 use super::transfer::{egress, writable};
 use crate::clock::RealTime;

@@ -16,7 +16,8 @@ use source::Scope::{self, Shipped, TestsToo};
 use source::{File, code_lines, item_end, rust_files, sources, test_modules};
 
 /// The modules of some folders, lowest first. A module imports only from itself and from those listed before it; `lib.rs`
-/// and `mod.rs` import from all. Modules that `+` joins may import each other.
+/// and `mod.rs` import from all. Modules that `+` joins may import each other. A file such as `closing/notices` has a
+/// rank of its own, apart from its folder.
 const ORDER: [(&str, &str); 11] = [
     (
         "src",
@@ -33,8 +34,8 @@ const ORDER: [(&str, &str); 11] = [
     ),
     (
         "src/protocol",
-        "certificates retransmission hints plain transfer lifecycle last_call notices calls deadlines session accepting time_outs fanout flushing handshake \
-         closing receiving timers tasks",
+        "certificates retransmission hints plain transfer lifecycle closing/last_call closing/notices calls deadlines session \
+         accepting time_outs fanout flushing handshake closing receiving timers tasks",
     ),
     ("src/protocol/transfer", "egress credit confirmation pressure reclaim writable"),
     ("src/protocol/fanout", "publishing catching_up standby draining subscribing"),
@@ -42,7 +43,7 @@ const ORDER: [(&str, &str); 11] = [
         "src/protocol/handshake",
         "replacement dialling authentication monitor client_server mesh unidentified routes",
     ),
-    ("src/protocol/closing", "confirmed_close half_close teardown scan drain host_state"),
+    ("src/protocol/closing", "last_call notices confirmed_close half_close teardown scan drain host_state"),
     ("src/protocol/receiving", "acks records intake ahead"),
     (
         "src/protocol/session",
@@ -132,6 +133,9 @@ fn a_file_of_an_ordered_module_imports_only_from_files_listed_before_it() {
     catches(imports, "src/state/dial/backoff.rs", "use crate::state::table::Table;");
     catches(imports, "src/state/table.rs", "use super::Core;");
     catches(imports, "src/state/unlisted.rs", "struct S;");
+    catches(imports, "src/protocol/calls.rs", "use super::closing::{notices, scan};");
+    catches(imports, "src/protocol/closing/notices.rs", "use crate::protocol::calls;");
+    passes(imports, "src/protocol/calls.rs", "use super::closing::notices;");
     catches(imports, "src/registration/intents.rs", "fn f() { super::mesh::join(); }");
     passes(imports, "src/state/table.rs", "use super::{connection::Connection, dial::intents::Intent};");
     passes(imports, "src/state/mod.rs", "use table::Table;");
@@ -362,18 +366,21 @@ fn numbers_after<'a>(text: &'a str, word: &'a str) -> impl Iterator<Item = Strin
 fn imports(file: &File) -> Vec<String> {
     let mut breaches = Vec::new();
     for (folder, order) in ORDER {
-        let own =
-            file.path.strip_prefix(&format!("{folder}/")).and_then(|rest| rest.split(['/', '.']).next());
-        let Some(own) = own.filter(|own| !["lib", "mod"].contains(own)) else { continue };
+        let Some(path) = file.path.strip_prefix(&format!("{folder}/")) else { continue };
+        let Some(own) = path.split(['/', '.']).next().filter(|own| !["lib", "mod"].contains(own)) else {
+            continue;
+        };
         let rank = |name: &str| order.split(' ').position(|peers| peers.split('+').any(|each| each == name));
-        let Some(own) = rank(own) else {
+        let Some(own) = rank(path.trim_end_matches(".rs")).or(rank(own)) else {
             return vec![
                 file.breach(1, "this module is not listed; add it to ORDER and to docs/architecture.md"),
             ];
         };
         for import in file.named_below(folder).iter().filter(|import| !file.is_test(import)) {
             let name = &import.text;
-            let what = match rank(name) {
+            let files = file.named_below(&format!("{folder}/{name}"));
+            let highest = files.iter().map(|it| rank(&format!("{name}/{}", it.text)).or(rank(name))).max();
+            let what = match highest.unwrap_or(rank(name)) {
                 Some(other) if other <= own => continue,
                 Some(_) => {
                     format!("{name} is listed later in {folder}; move the shared code to an earlier module")

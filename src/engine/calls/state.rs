@@ -4,8 +4,8 @@ use std::time::Instant;
 
 use crate::error::{RegisterError, StateError};
 use crate::name::{ChannelName, Registration, Weight};
+use crate::protocol::closing::notices;
 use crate::protocol::closing::{host_state, scan};
-use crate::protocol::notices;
 use crate::protocol::transfer::pressure;
 use crate::registration;
 use crate::state::events::Pressure;

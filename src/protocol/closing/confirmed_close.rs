@@ -22,9 +22,10 @@
 use crate::clock::ClockTime;
 use crate::flow::Control;
 use crate::io::CLOSE_LINGER;
+use crate::protocol::closing::last_call;
+use crate::protocol::deadlines;
 use crate::protocol::lifecycle;
 use crate::protocol::transfer::egress;
-use crate::protocol::{deadlines, last_call};
 use crate::state::Core;
 use crate::state::connection::ending::ConfirmedClose;
 use crate::state::connection::{Connection, Notice, Side};

@@ -16,8 +16,8 @@
 use super::scan;
 use crate::clock::ClockTime;
 use crate::logs::{About, Level, anonymous};
+use crate::protocol::closing::{last_call, notices};
 use crate::protocol::transfer::{confirmation, egress};
-use crate::protocol::{last_call, notices};
 use crate::state::Core;
 use crate::state::events::HostEvent;
 use crate::state::ids::{ConnectionIx, TopologyIx};

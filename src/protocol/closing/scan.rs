@@ -10,10 +10,11 @@
 use super::{confirmed_close, teardown};
 use crate::collections::worklist::SCANNED_MAX;
 use crate::liveness::PEER_DEADLINE;
+use crate::protocol::closing::notices;
 use crate::protocol::fanout::draining;
 use crate::protocol::handshake::mesh;
+use crate::protocol::lifecycle;
 use crate::protocol::transfer::pressure;
-use crate::protocol::{lifecycle, notices};
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::dial::intents::IntentPhase;

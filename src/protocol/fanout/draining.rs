@@ -42,7 +42,7 @@ use std::time::Duration;
 use super::catching_up;
 use crate::clock::WatchTime;
 use crate::io::SocketId;
-use crate::protocol::last_call::{self, QUIET, REVIEW_INTERVAL};
+use crate::protocol::closing::last_call::{self, QUIET, REVIEW_INTERVAL};
 use crate::protocol::lifecycle;
 use crate::state::Core;
 use crate::state::connection::Connection;

@@ -467,7 +467,7 @@ pub const PLANTS: &[Plant] = &[
     // A drain gives up a peer without credit whose calls still come.
     Plant {
         name: "direct-hasty-last-call",
-        file: "protocol/last_call.rs",
+        file: "protocol/closing/last_call.rs",
         text: "} else if has_progressed && !has_credit {",
         by: "} else if !PLANTED && has_progressed && !has_credit {",
     },

@@ -21,10 +21,10 @@
 
 use std::time::Duration;
 
-use super::transfer::{confirmation, egress};
 use crate::clock::WatchTime;
 use crate::flow::Control;
 use crate::liveness::PEER_DEADLINE;
+use crate::protocol::transfer::{confirmation, egress};
 use crate::state::Core;
 use crate::state::connection::{Connection, LastCallStage, LastCallWait, Notice, Side};
 use crate::state::ends::Ends;
@@ -232,7 +232,7 @@ fn advance_time_out(core: &mut Core, index: ConnectionIx, now: WatchTime) -> boo
 
 /// Returns whether the host has finished the calls that it has got or made, and its accepted sessions have closed. A
 /// message is unfinished while the host has deferred confirming it to its sender.
-pub(super) fn has_finished_calls(core: &Core) -> bool {
+pub(in crate::protocol) fn has_finished_calls(core: &Core) -> bool {
     core.unfinished() == Unfinished::default()
         && !core.sessions.has_accepted()
         && !core.loopback.has_work()

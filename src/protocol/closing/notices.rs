@@ -7,9 +7,10 @@
 //!
 //! Changes coalesce: a connection at version 4 whose topology has reached 7 sends one update, with the newest state.
 
-use super::transfer::egress;
-use super::{last_call, lifecycle};
+use super::last_call;
 use crate::flow::Control;
+use crate::protocol::lifecycle;
+use crate::protocol::transfer::egress;
 use crate::state::Core;
 use crate::state::connection::Notice;
 use crate::state::ids::{ConnectionIx, TopologyIx};
@@ -48,7 +49,7 @@ fn set_last_call(core: &mut Core, topology: TopologyIx, revision: Option<u64>) {
 
 /// Applies the changes of its topology that a connection has missed. Returns whether there were any.
 #[cold]
-pub(super) fn follow(core: &mut Core, index: ConnectionIx) -> bool {
+pub(in crate::protocol) fn follow(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(connection) = core.table.get_mut(index) else { return false };
     let topology = core.topologies.get(connection.topology);
     let notices = topology.notices;
