@@ -217,7 +217,7 @@ impl Clock {
         self.origin + time.since(ClockTime::START)
     }
 
-    /// Does the same for a time that is often the same as in the last call.
+    /// Returns the instant of a time that is often the same as in the last call.
     #[inline]
     pub(crate) fn instant_again(&mut self, time: ClockTime) -> Instant {
         if self.converted.0 != time {

@@ -202,7 +202,7 @@ impl Engine {
         now
     }
 
-    /// Does the same for a call that has just read the clock.
+    /// Checks for a fork in a call that has just read the clock.
     #[inline]
     fn check_process_at(&mut self, now: RealTime) {
         let known_at = std::mem::replace(&mut self.process.1, now);

@@ -37,7 +37,7 @@ impl Framed {
         (self.at, self.message) = (at, message);
     }
 
-    /// Does the same for the last message of a buffer.
+    /// Points to the last message of a buffer, and takes that buffer over.
     #[inline]
     pub(super) fn take(&mut self, buffer: ReadBuffer, at: usize, message: Message, pool: &mut Pool) {
         (self.at, self.message) = (at, message);

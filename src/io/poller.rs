@@ -17,7 +17,7 @@ use crate::task::PendingSet;
 
 /// File descriptors that must stay free for the host when a socket is opened.
 pub(super) const DESCRIPTORS_SPARED: usize = 2;
-/// The most wake-ups that one call of the system returns, and the same under a strict budget, unless the platform needs more.
+/// The most wake-ups that one poll returns, by default and under a strict budget, unless the platform needs more.
 const EVENTS_PER_POLL: [usize; 2] = [256, 64];
 const WAKER: Token = Token(usize::MAX);
 

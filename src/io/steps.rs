@@ -112,7 +112,7 @@ impl Io {
         on_direct!(self, sockets => sockets.end(&mut self.shared, link.index(), Handshake::CutOff));
     }
 
-    /// Does the same, unless the link waits only for this engine.
+    /// Ends a handshake that has taken too long, unless the link waits only for this engine.
     pub(crate) fn time_out(&mut self, link: Key) {
         on_direct!(self, sockets => sockets.time_out(&mut self.shared, link));
     }

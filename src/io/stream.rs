@@ -248,7 +248,7 @@ impl Stream {
         }
     }
 
-    /// Does the same as [`Stream::write`] for several slices, in one call of the system.
+    /// Writes several slices in one system call. The result is that of [`Stream::write`].
     pub(super) fn write_slices(&mut self, slices: &[IoSlice<'_>]) -> Option<usize> {
         self.socket.written = Written::Pending;
         match &mut self.tls {
@@ -257,7 +257,7 @@ impl Stream {
         }
     }
 
-    /// Does the same as [`Stream::read`] on a TCP socket without TLS, but leaves the bytes there.
+    /// Reads from a TCP socket without TLS, but leaves the bytes there. The result is that of [`Stream::read`].
     pub(crate) fn peek(&mut self, into: &mut [u8]) -> Option<usize> {
         self.socket.transfer(Interest::READABLE, 1, |socket| match &socket.family {
             Family::Tcp(stream) => platform::peek(stream, into),

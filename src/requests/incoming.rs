@@ -75,7 +75,7 @@ impl Replies {
         self.open_as(owner, correlation, None)
     }
 
-    /// Does the same, and notes how it arrived.
+    /// Adds a request from connection `owner`, and notes how it arrived.
     #[inline]
     pub(crate) fn open_as(
         &mut self,

@@ -80,7 +80,7 @@ impl Requests {
         self.begin_at(owner, deadline, Position::default())
     }
 
-    /// Does the same, and notes as which record of its connection the request was accepted.
+    /// Begins a request, and notes as which record of its connection the request was accepted.
     #[inline]
     pub(crate) fn begin_at(
         &mut self,

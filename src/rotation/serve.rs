@@ -8,6 +8,17 @@
 //! 2. **Reading.** While `may_read` allows it, the caller reads a record and `offer`s it. The record is handled at once
 //!    if its peer has some share left and no hold. Otherwise it is held. [`Stop`] lists what ends this phase.
 //!
+//! The calls must come in this order, as they do in `turn/receive.rs`:
+//!
+//! ```text
+//! begin_until
+//! while next_socket
+//!     while next_holder:  next_held, handle the entry, finish its loan or give it back, done
+//!     while may_read:     read a record, offer it, handle it or hold_entry, done
+//!     leave
+//! end
+//! ```
+//!
 //! The rules below keep three invariants:
 //!
 //! * **Order.** A record never overtakes a held record of its peer. Only `offer_control` makes an exception.
@@ -198,6 +209,9 @@ pub(crate) struct Offered {
     bytes: u64,
     /// The peer of the record read before this one. If this record fills its hold, reading goes on for one round, which
     /// ends with that peer. If both peers are the same, as on a dedicated socket, reading ends at once.
+    ///
+    /// For example, libzmq takes the peers A, B and C in turn, and a record of B fills B's hold. Stopping there would give C
+    /// one record less than the others in each rotation. So the engine still reads one record of C and one of A.
     previous_sender: u32,
 }
 

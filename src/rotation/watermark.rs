@@ -158,8 +158,9 @@ impl Watermarks {
 impl<R> Rotation<R> {
     /// Returns how much was read from a peer since a watermark was requested, whether it was handled or is held.
     ///
-    /// Records that leave the hold unhandled (`drop_held`, `take_held`) drop out of the total. `records` can then wrap,
-    /// which reaches a watermark that has no byte count.
+    /// Records that leave the hold unhandled (`drop_held`, `take_held`) drop out of the total. `records` can then wrap to
+    /// a huge number, so that a watermark without a byte count is reached early. That is tolerated, and nothing relies on
+    /// it: a hold is emptied in that way only when its connection ends or hands its records to another.
     pub(crate) fn read_since(&self, key: AccountKey, watermark: Watermark) -> Load {
         let Some(peer) = self.peer(key) else { return Load::default() };
         Load {

@@ -37,7 +37,7 @@ impl Snapshot {
         self.take_with(core, limit, |_, _| {});
     }
 
-    /// Does the same, and passes each connection to `visit`, with the position of its topology in the list.
+    /// Copies the engine's present state, and passes each connection to `visit`, with the position of its topology in the list.
     pub(crate) fn take_with(&mut self, core: &Core, limit: usize, visit: impl FnMut(usize, &Connection)) {
         let watch = &core.watch;
         let now = watch.moment().now;

@@ -513,7 +513,7 @@ impl Core {
         self.logs.line(self.watch.moment().now, about, level, line);
     }
 
-    /// Does the same for a line of `Debug`, which may name a peer.
+    /// Writes a line at the level `Debug`, which may name a peer. The log limits the number of such lines.
     pub(crate) fn log_detail(&mut self, about: About, text: fmt::Arguments<'_>) {
         self.logs.detail(self.watch.moment().now, about, text);
     }

@@ -428,7 +428,10 @@ impl Schedule {
         }
         let ramp_length = nanos(COMPLETE_FROM) - nanos(OVERRUN_FROM);
         let linear = interval * lateness.saturating_sub(nanos(OVERRUN_FROM)) / ramp_length;
-        // A linear ramp alone would leave most of the work to the last and longest turns.
+        // A linear ramp alone would leave most of the work to the last and longest turns. So the budget first rises four
+        // times as fast, until the task gets half of the host's interval, and stays there until the ramp catches up. A
+        // steeper start would lengthen the turns for work that is barely late. A higher plateau would leave the host less
+        // than half of its time although the task is not urgent yet.
         let steep_start = (4 * linear).min(interval / 2);
         linear.max(steep_start)
     }

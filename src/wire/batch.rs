@@ -223,7 +223,7 @@ pub fn put(batch: &mut Vec<u8>, head: &[u8], parts: &[&[u8]]) {
     }
 }
 
-/// Does the same as [`put`] for a batch that has begun, and writes the head in place.
+/// Appends a record to a batch that has begun. Unlike [`put`], it writes the head in place.
 #[inline(always)]
 pub(crate) fn put_record(batch: &mut Vec<u8>, record: &Record<'_>, parts: &[&[u8]]) {
     if let (Record::ChannelSend { channel }, [part]) = (record, parts) {

@@ -119,7 +119,7 @@ impl<'a> Record<'a> {
         record.ending(body, parts)
     }
 
-    /// Does the same, but only for a valid application record. `command` is [that of the head](Command::of_head).
+    /// Parses a valid application record, and returns `None` for any other. `command` is [that of the head](Command::of_head).
     #[inline]
     pub(crate) fn parse_payload(command: Command, head: &'a [u8], parts: usize) -> Option<Self> {
         let mut body = Reader::new(head, BODY_AT);

@@ -427,7 +427,7 @@ impl Decoder {
         self.next_within::<COMMAND_BYTES_MAX>(input, frame_bytes_max)
     }
 
-    /// Does the same with another limit for the bytes of a command.
+    /// Decodes the beginning of `input`, where a command may have `BYTES_MAX` bytes.
     #[inline]
     pub fn next_within<const BYTES_MAX: usize>(
         &mut self,
@@ -461,7 +461,7 @@ impl Decoder {
         }
     }
 
-    /// Does the same, but only for a whole message of one frame.
+    /// Decodes the beginning of `input`, if that is a whole message of one frame.
     #[inline]
     pub fn single(&self, input: &[u8], frame_bytes_max: u32) -> Option<Message> {
         let (flags, length, header) = header(input)?;

@@ -13,7 +13,7 @@ use signal_hook::{flag, low_level};
 
 use crate::output::say;
 
-/// The time from a signal to the end of a process that is stuck in a call of the system.
+/// The time from a signal to the end of a process that is stuck in a system call.
 const END_TIME_MAX: Duration = Duration::from_secs(20);
 /// A drain begins a moment after its signal, and ends by itself unless the output is stuck.
 const DRAIN_MARGIN: Duration = Duration::from_millis(500);

@@ -46,7 +46,7 @@ pub fn spawn(engine: Engine) -> io::Result<Handle> {
     start(engine, None)
 }
 
-/// Does the same as [`spawn`], and passes every event of a STREAM session to `handler`.
+/// Starts the task that drives an engine, as [`spawn`] does, and passes every event of a session to `handler`.
 ///
 /// No pause holds sessions back, so a queue could only lose their packets. The handler runs within the turn, where
 /// a slow one slows the clients. The engine's lock is held, so the rules of [`Handle::with`] apply.

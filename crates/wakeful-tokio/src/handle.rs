@@ -162,7 +162,7 @@ impl Handle {
         self.until(Wait::Call { to, parts, is_request: false }, |state| state.engine.send(to, parts)).await
     }
 
-    /// Does the same as [`send`](Self::send), and returns where the message went.
+    /// Sends a message, as [`send`](Self::send) does, and returns where it went.
     ///
     /// # Errors
     ///

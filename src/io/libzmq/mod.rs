@@ -211,7 +211,7 @@ impl Libzmq {
         false
     }
 
-    /// Does the same as [`Libzmq::refresh`] before a read, unless the socket has just been found readable in this way.
+    /// [Refreshes](Libzmq::refresh) a socket before a read, unless the socket has just been found readable in this way.
     pub(super) fn refresh_once(&mut self, socket: SocketId) {
         if self.fresh.take() != Some(socket.0.index()) {
             self.refresh(socket);

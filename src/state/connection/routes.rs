@@ -95,7 +95,7 @@ impl Routes {
         Some(gone)
     }
 
-    /// Does the same, unless another connection is bound to that file descriptor.
+    /// Binds a connection to its file descriptor, unless another connection is bound to that.
     #[must_use]
     pub(crate) fn bind_if_free(&mut self, index: ConnectionIx) -> Option<ConnectionIx> {
         if self.bound_to(*self.fds.get(&index)?).is_some() { None } else { self.bind(index) }
