@@ -268,7 +268,7 @@ class AsyncEngine(BaseEngine):
                 self._loop.remove_reader(self._descriptor)
 
     def _turn(self) -> None:
-        answers, has_events, has_changed, is_resting, seconds = self._pump(not self._senders)
+        answers, pumped = self._pump(not self._senders)
         for request, result in answers:
             answer = self._requests.pop(request, None)
             if answer is None or answer.done():
@@ -277,14 +277,14 @@ class AsyncEngine(BaseEngine):
                 answer.set_exception(result)
             else:
                 answer.set_result(result)
-        if has_events:
+        if pumped.has_events:
             self._readers.advance()
-        if has_changed:
+        if pumped.has_changed:
             for line in self._senders.values():
                 line.advance()
-        self._watch(not is_resting)
+        self._watch(not pumped.is_resting)
         # A timer that comes too early does no harm, so most turns leave it alone.
-        if seconds is not None:
+        if (seconds := pumped.seconds) is not None:
             when = self._loop.time() + seconds
             if self._timer is None or when < self._timer_at - 0.001:
                 if self._timer:
