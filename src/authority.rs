@@ -2,7 +2,7 @@
 //!
 //! A look-up combines three facts, each from its own source:
 //! * The *authority* records the owner of each object. Only the host's own lifecycle changes it.
-//! * The *lease* of that owner comes from the host's Store.
+//! * The *lease* of that owner comes from the host's service registry.
 //! * The *evidence* whether the owner's node can be reached comes from the engine.
 //!
 //! A failed node or an expired lease makes an object unavailable, never free. Only an explicit release makes

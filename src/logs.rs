@@ -71,7 +71,7 @@ pub(crate) enum About {
     Host,
     /// Records that break the protocol.
     Record,
-    /// STREAM sessions.
+    /// sessions.
     Session,
     /// Peers that look like plain ZeroMQ sockets.
     Plain,

@@ -71,7 +71,7 @@ impl Engine {
         self.register(|core| fanout::subscribe(core, subscriber))
     }
 
-    /// Registers a listener of STREAM sessions. Returns its endpoint, with the actual port.
+    /// Registers a listener of sessions. Returns its endpoint, with the actual port.
     ///
     /// # Errors
     ///
@@ -80,7 +80,7 @@ impl Engine {
         self.register(|core| session::listen(core, listener))
     }
 
-    /// Registers a dialler of one STREAM session. It begins to connect in the next turn.
+    /// Registers a dialler of one session. It begins to connect in the next turn.
     ///
     /// # Errors
     ///

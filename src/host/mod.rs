@@ -245,7 +245,7 @@ pub enum Event<'a> {
         /// The peer, if a reply or a call to this one peer was refused.
         peer: Option<&'a Peer>,
     },
-    /// An event of a STREAM session.
+    /// An event of a session.
     Session(SessionEvent<'a>),
     /// Records of a numbered channel never arrived. The event comes before the next record of the topic, or with the
     /// publisher's next beacon. If the very first records of a topic are lost, the event comes only when a later one

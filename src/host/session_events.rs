@@ -1,4 +1,4 @@
-//! The events of STREAM sessions, borrowed and owned.
+//! The events of sessions, borrowed and owned.
 
 #[cfg(doc)]
 use super::Outbox;
@@ -10,7 +10,7 @@ use crate::state::peer::Failure;
 use crate::state::session_view::{Session, SessionEnd};
 use crate::wire::session::{OwnedPacket, Packet};
 
-/// An event of a STREAM session. The host gets none for pings and pongs, and a pause holds none back.
+/// An event of a session. The host gets none for pings and pongs, and a pause holds none back.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum SessionEvent<'a> {

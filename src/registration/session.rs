@@ -1,4 +1,4 @@
-//! The builders of a listener and a dialler of STREAM sessions, and their registration.
+//! The builders of a listener and a dialler of sessions, and their registration.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

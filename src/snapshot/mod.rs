@@ -89,7 +89,7 @@ pub struct Snapshot {
     pub counters: Counters,
     /// The number of entries that each list leaves out.
     pub left_out: LeftOut,
-    /// The listeners and diallers of STREAM sessions.
+    /// The listeners and diallers of sessions.
     pub session_groups: Vec<SessionGroupStatus>,
     /// The open sessions.
     pub sessions: Vec<SessionStatus>,

@@ -1,4 +1,4 @@
-//! STREAM sessions in a snapshot.
+//! sessions in a snapshot.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -80,7 +80,7 @@ pub enum DueReason {
     Confirmation,
     /// A connection that this host closes gracefully has run out of time, or is done.
     Closing,
-    /// A ping, a dial or a time limit of a STREAM session is due.
+    /// A ping, a dial or a time limit of a session is due.
     Session,
     /// It is time to look for credit and buffers that a burst has left unused.
     Reclaim,

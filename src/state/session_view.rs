@@ -1,4 +1,4 @@
-//! The host's view of a STREAM session, and the reasons of its end.
+//! The host's view of a session, and the reasons of its end.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ pub struct SessionId {
     pub(crate) engine: EngineNumber,
 }
 
-/// A STREAM session: one TCP or WebSocket connection to or from an end user's client.
+/// A session: one TCP or WebSocket connection to or from an end user's client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
     pub(crate) id: SessionId,

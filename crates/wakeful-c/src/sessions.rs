@@ -1,4 +1,4 @@
-//! Packets, and the calls on STREAM sessions.
+//! Packets, and the calls on sessions.
 #![allow(
     clippy::redundant_closure_for_method_calls,
     reason = "only a closure takes an outbox of any lifetime"

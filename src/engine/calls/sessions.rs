@@ -1,4 +1,4 @@
-//! The calls on STREAM sessions.
+//! The calls on sessions.
 
 use std::time::{Duration, Instant};
 

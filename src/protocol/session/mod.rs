@@ -1,4 +1,4 @@
-//! STREAM sessions: requests, replies and pushes over TCP or WebSocket, with a heartbeat of their own. They share the
+//! sessions: requests, replies and pushes over TCP or WebSocket, with a heartbeat of their own. They share the
 //! poller, the rotation and the host's state with the other connections, but no protocol.
 //!
 //! A *link* is one TCP connection, and a *group* is its listener or dialler. `state/sessions` has their data, and

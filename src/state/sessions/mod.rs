@@ -1,4 +1,4 @@
-//! The data of all STREAM sessions of one engine, with their listeners, diallers and timers. `protocol/session` acts on
+//! The data of all sessions of one engine, with their listeners, diallers and timers. `protocol/session` acts on
 //! it.
 //!
 //! A *group* is one listener or dialler. A *link* is one TCP connection of a group, and is a *session* while its stage

@@ -1,5 +1,5 @@
 //! The last snapshot of the host's service registry for a topology, and since when the registry cannot be
-//! read (contract §7, which calls the registry the Store). A registry that cannot be read changes no connection.
+//! read (contract §7). A registry that cannot be read changes no connection.
 //! Its last snapshot holds until a newer one arrives.
 
 use std::hash::Hash;

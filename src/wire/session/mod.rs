@@ -1,4 +1,4 @@
-//! The frames of STREAM sessions (WIRE.md). Parsing borrows from the input and allocates nothing.
+//! The frames of sessions (WIRE.md). Parsing borrows from the input and allocates nothing.
 
 pub mod http;
 mod library;

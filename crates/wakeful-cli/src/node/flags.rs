@@ -30,7 +30,7 @@ pub enum Role {
     Publisher(PublisherFlags),
     /// Run a subscriber of a fanout channel.
     Subscriber(SubscriberFlags),
-    /// Accept STREAM sessions of end users' clients over TCP or WebSocket.
+    /// Accept sessions of end users' clients over TCP or WebSocket.
     Sessions(SessionsFlags),
 }
 

@@ -1,4 +1,4 @@
-//! The host of a listener of STREAM sessions: prints their events and answers their requests.
+//! The host of a listener of sessions: prints their events and answers their requests.
 
 use std::collections::{BTreeMap, VecDeque};
 
