@@ -8,7 +8,7 @@ use wakeful::{
     Balancing, Client, Completion, DeclineReason, Engine, Event, Packet, Server, SessionDialler,
     SessionEvent, SessionId, SessionListener, SessionOutcome,
 };
-use wakeful_benchkit::engine::{PATIENCE, any_port, await_ready, channel, engine, offer, rid, step};
+use wakeful_benchkit::engine::{PATIENCE, any_port, await_ready, channel, offer, recommended, rid, step};
 use wakeful_benchkit::job::announce;
 use wakeful_benchkit::options::full_or;
 use wakeful_benchkit::process::{Child, end_with_parent};
@@ -18,24 +18,31 @@ use wakeful_benchkit::table::{figure, row, table, whole};
 /// The time that a handler needs for a request, and how many that makes in a second.
 const COST: Duration = Duration::from_millis(1);
 const CAPACITY: u32 = 1_000;
-/// The time-out of a request under overload.
+/// The usual time-out of a request under overload.
 const TIMEOUT: Duration = Duration::from_millis(200);
 const SESSIONS: usize = 100;
+/// The setting of a server that sheds no load.
+const UNPROTECTED: &str = "unprotected";
+
+/// The size and the time-out of each request.
+#[derive(Clone, Copy)]
+struct Requests {
+    bytes: usize,
+    timeout: Duration,
+}
+
+const USUAL: Requests = Requests { bytes: 64, timeout: TIMEOUT };
 
 /// Plays a server or a gateway, if that is the role. Any message makes a server hang.
 pub fn play(role: &[&str]) {
-    if let &["gateway", open_max, back_end] = role {
-        forward(open_max.parse().unwrap(), back_end);
+    if let &["gateway", back_end] = role {
+        forward(back_end);
     }
     let &["trouble", setting] = role else { return };
     end_with_parent();
     let server = Server::new(channel(), rid(&std::process::id().to_string()), any_port());
-    let server = match setting {
-        "skip" => server.skip_expired_requests(),
-        "both" => server.skip_expired_requests().request_wait_max(Duration::from_millis(50)),
-        _ => server,
-    };
-    let mut engine = engine();
+    let server = if setting == UNPROTECTED { server.shed_load(false) } else { server };
+    let mut engine = recommended();
     announce([engine.serve(server).unwrap().to_string()]);
     loop {
         step(&mut engine, PATIENCE, |event, outbox| match event {
@@ -50,10 +57,10 @@ pub fn play(role: &[&str]) {
     }
 }
 
-/// Forwards the requests of sessions, and declines those beyond so many open ones.
-fn forward(open_max: usize, back_end: &str) {
+/// Forwards the requests of sessions.
+fn forward(back_end: &str) {
     end_with_parent();
-    let (mut engine, channel, mut open) = (engine(), channel(), HashMap::new());
+    let (mut engine, channel, mut open) = (recommended(), channel(), HashMap::new());
     engine.connect(Client::new(channel.clone(), rid("gateway")).server(back_end.parse().unwrap())).unwrap();
     await_ready(&mut engine, 1);
     announce([engine
@@ -63,15 +70,15 @@ fn forward(open_max: usize, back_end: &str) {
     loop {
         step(&mut engine, PATIENCE, |event, outbox| match event {
             Event::Session(SessionEvent::Request { packet, token, .. }) => {
-                match (open.len() < open_max).then(|| outbox.request(&channel, &[packet.payload()], TIMEOUT))
-                {
-                    Some(Ok(request)) => drop(open.insert(request, token.claim())),
-                    _ => drop(outbox.decline(token, DeclineReason::CapacityExceeded)),
+                match outbox.request(&channel, &[packet.payload()], TIMEOUT) {
+                    Ok(request) => drop(open.insert(request, token.claim())),
+                    Err(_) => drop(outbox.decline(token, DeclineReason::CapacityExceeded)),
                 }
             }
             // The client has given up a request that has timed out here.
             Event::Completed { request, outcome } => match (open.remove(&request), outcome) {
                 (Some(token), Completion::Reply(_)) => drop(outbox.reply(token, &[&[7; 64]])),
+                (Some(token), Completion::Declined(reason)) => drop(outbox.decline(token, reason)),
                 (Some(token), _) => drop(outbox.forget(token)),
                 (None, _) => {}
             },
@@ -101,35 +108,36 @@ pub fn print() {
         "answered ÷ capacity",
     ];
     table("overload", &head, || {
-        for (setting, label) in [
-            ("", "default"),
-            ("skip", "`skip_expired_requests`"),
-            ("both", "the same, and a `request_wait_max` of 50 ms"),
+        let (large, patient) = (Requests { bytes: 4_096, ..USUAL }, Duration::from_secs(10));
+        for (label, setting, requests) in [
+            ("64 B, 200 ms", "", USUAL),
+            ("4 KiB, 200 ms", "", large),
+            ("256 B, 10 s", "", Requests { bytes: 256, timeout: patient }),
+            ("4 KiB, 10 s", "", Requests { timeout: patient, ..large }),
+            ("64 B, 200 ms, without `shed_load`", UNPROTECTED, USUAL),
         ] {
             let (mut engine, _server) = connect(1, setting, Balancing::RoundRobin);
-            overload(label, &mut engine, &[]);
+            overload(label, &mut engine, &[], requests);
         }
-        for (open_max, label) in
-            [("1000000", "a gateway in front"), ("50", "a gateway that declines beyond 50 open requests")]
-        {
-            let mut server = Child::start(&["trouble", ""]);
-            let mut gateway = Child::start(&["gateway", open_max, &server.line("listening")]);
-            let (mut engine, sessions) = dial(&gateway.line("listening"));
-            overload(label, &mut engine, &sessions);
-        }
+        let mut server = Child::start(&["trouble", ""]);
+        let mut gateway = Child::start(&["gateway", &server.line("listening")]);
+        let (mut engine, sessions) = dial(&gateway.line("listening"));
+        overload("64 B, 200 ms, through a gateway", &mut engine, &sessions, USUAL);
     });
 }
 
-fn overload(label: &str, engine: &mut Engine, sessions: &[SessionId]) {
+/// Offers twice the capacity for 5 s, or for three time-outs if that is longer.
+fn overload(label: &str, engine: &mut Engine, sessions: &[SessionId], requests: Requests) {
+    let seconds = u32::try_from((3 * requests.timeout).as_secs()).unwrap().max(5);
     let begin = Instant::now();
-    let tally = ask(engine, sessions, full_or(10_000, 20), 2 * CAPACITY, TIMEOUT);
+    let tally = ask(engine, sessions, full_or(2 * CAPACITY * seconds, 20), 2 * CAPACITY, requests);
     let share = f64::from(tally.answered) / begin.elapsed().div_duration_f64(COST);
     let counts = [tally.answered, tally.declined, tally.unanswered, tally.refused].map(whole);
     row(label, counts.into_iter().chain([figure(share)]));
 }
 
 fn dial(gateway: &str) -> (Engine, Vec<SessionId>) {
-    let (mut engine, mut sessions, begin) = (engine(), Vec::new(), Instant::now());
+    let (mut engine, mut sessions, begin) = (recommended(), Vec::new(), Instant::now());
     for number in 0..SESSIONS {
         engine
             .dial_session(SessionDialler::new(number.to_string().parse().unwrap(), gateway.parse().unwrap()))
@@ -149,13 +157,19 @@ fn dial(gateway: &str) -> (Engine, Vec<SessionId>) {
 fn hang(balancing: Balancing) -> Tally {
     let (mut engine, _servers) = connect(3, "", balancing);
     engine.send(&channel(), &[b"hang"]).unwrap();
-    ask(&mut engine, &[], full_or(1_500, 6), 100, Duration::from_millis(full_or(1_000, 50)))
+    ask(
+        &mut engine,
+        &[],
+        full_or(1_500, 6),
+        100,
+        Requests { timeout: Duration::from_millis(full_or(1_000, 50)), ..USUAL },
+    )
 }
 
 fn connect(count: usize, setting: &str, balancing: Balancing) -> (Engine, Vec<Child>) {
     let mut servers: Vec<_> = (0..count).map(|_| Child::start(&["trouble", setting])).collect();
     let endpoints = servers.iter_mut().map(|server| server.line("listening").parse().unwrap());
-    let (mut engine, client) = (engine(), Client::new(channel(), rid("client")).balancing(balancing));
+    let (mut engine, client) = (recommended(), Client::new(channel(), rid("client")).balancing(balancing));
     engine.connect(endpoints.fold(client, Client::server)).unwrap();
     await_ready(&mut engine, count);
     (engine, servers)
@@ -171,14 +185,15 @@ struct Tally {
 }
 
 /// Makes `rate` requests a second, whatever becomes of them, and waits until all have ended. They go through the `sessions` in turn, if there are any.
-fn ask(engine: &mut Engine, sessions: &[SessionId], count: u32, rate: u32, timeout: Duration) -> Tally {
+fn ask(engine: &mut Engine, sessions: &[SessionId], count: u32, rate: u32, requests: Requests) -> Tally {
+    let (payload, timeout) = (vec![7; requests.bytes], requests.timeout);
     let (begin, channel, mut tally) = (Instant::now(), channel(), Tally::default());
     while tally.refused + tally.answered + tally.declined + tally.unanswered < count {
         while tally.due < count && begin.elapsed() >= Duration::from_secs(tally.due.into()) / rate {
             tally.due += 1;
             let ask = || match sessions.get(tally.due as usize % SESSIONS) {
-                Some(session) => engine.session_request(*session, Packet::new("ask", &[7; 64]), timeout),
-                None => engine.request(&channel, &[&[7; 64]], timeout),
+                Some(session) => engine.session_request(*session, Packet::new("ask", &payload), timeout),
+                None => engine.request(&channel, &[&payload], timeout),
             };
             tally.refused += u32::from(offer(1, ask) == 0);
         }

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::sync::{Arc, Mutex};
 
 use tokio::task::JoinSet;
-use wakeful::{ChannelName, Client, Config, Engine, Server, Transport};
+use wakeful::{ChannelName, Client, EngineBuilder, Server};
 use wakeful_benchkit::engine::{PATIENCE, rid};
 use wakeful_benchkit::job::{Job, Library, Sink, Source, Traffic, Trips, announce};
 use wakeful_tokio::{Handle, Incoming, Message};
@@ -21,8 +21,7 @@ impl WakefulTokio {
         let is_deferred = self == Self::Deferred
             || job.is_deferred
             || matches!(job.traffic, Traffic::Bursts | Traffic::Flood { .. });
-        let engine =
-            Engine::builder(Config::default()).transport(Transport::Direct).deferred_flush(is_deferred);
+        let engine = EngineBuilder::recommended().deferred_flush(is_deferred);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async { work(wakeful_tokio::spawn(engine.build().unwrap()).unwrap()).await });
     }
