@@ -1,6 +1,7 @@
 """What `recommended=True` gives with nothing else set, and how its parts are turned off."""
 
 import time
+from typing import Any
 
 import pytest
 from kit import ANY, PATIENCE, Make, count, eventually, until
@@ -8,7 +9,7 @@ from kit import ANY, PATIENCE, Make, count, eventually, until
 import wakeful as w
 
 
-def recommended(make: Make, **options) -> w.Engine:
+def recommended(make: Make, **options: Any) -> w.Engine:
     return make(recommended=True, **{"transport": None, **options})
 
 
@@ -19,7 +20,9 @@ def test_the_transport_is_the_direct_one_unless_another_is_given(make: Make) -> 
 
 
 @pytest.mark.parametrize(("options", "is_shed"), [({}, True), ({"shed_load": False}, False)])
-def test_a_request_is_shed_after_a_quarter_of_its_time_out_in_the_inbox(make: Make, options, is_shed: bool) -> None:
+def test_a_request_is_shed_after_a_quarter_of_its_time_out_in_the_inbox(
+    make: Make, options: dict[str, Any], is_shed: bool
+) -> None:
     server, client = recommended(make, thread=True), recommended(make, thread=True)
     client.connect("orders", server.serve("orders", ANY, **options))
     until(client, w.Ready)
@@ -31,7 +34,7 @@ def test_a_request_is_shed_after_a_quarter_of_its_time_out_in_the_inbox(make: Ma
 
 
 @pytest.mark.parametrize(("options", "least", "most"), [({}, 8, 10), ({"queue_bytes_max": 0}, 127, 129)])
-def test_a_send_queue_holds_8_mib(make: Make, options, least: int, most: int) -> None:
+def test_a_send_queue_holds_8_mib(make: Make, options: dict[str, Any], least: int, most: int) -> None:
     server, client = recommended(make, thread=True), recommended(make)
     client.connect("orders", server.serve("orders", ANY), **options)
     until(client, w.Ready)
