@@ -235,10 +235,10 @@ pub(crate) struct Tuning {
     pub(crate) network: Network,
     pub(crate) shared_memory: SharedMemory,
     pub(crate) deferred_flush: bool,
-    /// Whether registrations inherit the recommended bounds of queues, and load shedding.
+    /// Whether registrations inherit the recommended bound of send queues, and load shedding.
     pub(crate) is_recommended: bool,
-    /// Whether the host has set `published_records_max`, even to its default.
-    pub(crate) has_published_records_max: bool,
+    /// The bound that publishers inherit for their queues. Without one, those queues count records.
+    pub(crate) publisher_queue_bytes: Option<u64>,
     pub(crate) strict_budget: bool,
     /// `receiving_time_max`, if the host has set it.
     pub(crate) chosen_budget: Option<Duration>,
@@ -260,7 +260,7 @@ impl Default for Tuning {
             shared_memory: SharedMemory::default(),
             deferred_flush: false,
             is_recommended: false,
-            has_published_records_max: false,
+            publisher_queue_bytes: None,
             strict_budget: false,
             chosen_budget: None,
             reserved_connections: 0,

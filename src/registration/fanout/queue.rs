@@ -1,6 +1,6 @@
 //! The settings that publishers and subscribers share, and the bounds of their queues that follow from those.
 
-use crate::config::{MESSAGE_BYTES_MIN, RECOMMENDED_PUBLISHER_QUEUE_BYTES, Transport, bound};
+use crate::config::{MESSAGE_BYTES_MIN, Transport, bound};
 use crate::error::RegisterError;
 use crate::registration::client_server;
 use crate::state::Core;
@@ -37,9 +37,9 @@ impl Queue {
     pub(super) fn counted_bytes(self, core: &Core) -> Option<u64> {
         let tuning = &core.tuning;
         let counts_records =
-            self.records_max.is_some() || tuning.has_published_records_max || self.keeps_latest;
-        (tuning.is_recommended && tuning.transport == Transport::Direct && !counts_records)
-            .then(|| self.bytes_max.unwrap_or(RECOMMENDED_PUBLISHER_QUEUE_BYTES))
+            self.records_max.is_some() || self.keeps_latest || tuning.transport != Transport::Direct;
+        let inherited = tuning.publisher_queue_bytes.filter(|_| !counts_records)?;
+        Some(self.bytes_max.unwrap_or(inherited))
     }
 
     fn within_bytes(self, frames: u32) -> Result<u32, RegisterError> {
