@@ -17,7 +17,7 @@ use crate::status::WAKEFUL_ERROR_INVALID;
 
 const HEADER: &str = include_str!("../include/wakeful.h");
 /// Fields that are no amounts.
-const CHOICES: [&str; 10] = [
+const CHOICES: [&str; 11] = [
     "size",
     "role",
     "flags",
@@ -28,6 +28,7 @@ const CHOICES: [&str; 10] = [
     "deferred_flush",
     "uncapped_retransmission",
     "strict_budget",
+    "inherit_recommended",
 ];
 const DAY: u64 = 86_400_000_000_000;
 
