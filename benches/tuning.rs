@@ -8,7 +8,7 @@ use std::process::{self, Command};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful::{Config, Event, SessionEvent, host_fn};
+use wakeful::{Event, SessionEvent, host_fn};
 use wakeful_benchkit::contest::{Show, play_end, run};
 use wakeful_benchkit::engine::{PATIENCE, Wakeful, builder};
 use wakeful_benchkit::job::{HEADLINE_ROUNDS, Job, Traffic};
@@ -85,7 +85,7 @@ fn print(label: &str, what: &str, measure: impl Fn(&str) -> f64) {
 fn accept(reserves: bool) -> f64 {
     // This starts a second thread. Only then does Linux wait for other processors when a table of descriptors grows.
     end_with_parent();
-    let builder = builder(Config::default()).strict_budget(true);
+    let builder = builder().strict_budget(true);
     let mut engine =
         if reserves { builder.reserve_connections(clients() as u32) } else { builder }.build().unwrap();
     let _crowd = Child::start(&["connect", listen(&mut engine, "tcp").trim_start_matches("tcp://")]);

@@ -8,7 +8,7 @@ use wakeful::{
     Balancing, Client, Completion, DeclineReason, Engine, Event, Packet, Server, SessionDialler,
     SessionEvent, SessionId, SessionListener, SessionOutcome,
 };
-use wakeful_benchkit::engine::{PATIENCE, any_port, await_ready, channel, offer, recommended, rid, step};
+use wakeful_benchkit::engine::{PATIENCE, any_port, await_ready, channel, engine, offer, rid, step};
 use wakeful_benchkit::job::announce;
 use wakeful_benchkit::options::full_or;
 use wakeful_benchkit::process::{Child, end_with_parent};
@@ -42,7 +42,7 @@ pub fn play(role: &[&str]) {
     end_with_parent();
     let server = Server::new(channel(), rid(&std::process::id().to_string()), any_port());
     let server = if setting == UNPROTECTED { server.shed_load(false) } else { server };
-    let mut engine = recommended();
+    let mut engine = engine();
     announce([engine.serve(server).unwrap().to_string()]);
     loop {
         step(&mut engine, PATIENCE, |event, outbox| match event {
@@ -60,7 +60,7 @@ pub fn play(role: &[&str]) {
 /// Forwards the requests of sessions.
 fn forward(back_end: &str) {
     end_with_parent();
-    let (mut engine, channel, mut open) = (recommended(), channel(), HashMap::new());
+    let (mut engine, channel, mut open) = (engine(), channel(), HashMap::new());
     engine.connect(Client::new(channel.clone(), rid("gateway")).server(back_end.parse().unwrap())).unwrap();
     await_ready(&mut engine, 1);
     announce([engine
@@ -137,7 +137,7 @@ fn overload(label: &str, engine: &mut Engine, sessions: &[SessionId], requests: 
 }
 
 fn dial(gateway: &str) -> (Engine, Vec<SessionId>) {
-    let (mut engine, mut sessions, begin) = (recommended(), Vec::new(), Instant::now());
+    let (mut engine, mut sessions, begin) = (engine(), Vec::new(), Instant::now());
     for number in 0..SESSIONS {
         engine
             .dial_session(SessionDialler::new(number.to_string().parse().unwrap(), gateway.parse().unwrap()))
@@ -169,7 +169,7 @@ fn hang(balancing: Balancing) -> Tally {
 fn connect(count: usize, setting: &str, balancing: Balancing) -> (Engine, Vec<Child>) {
     let mut servers: Vec<_> = (0..count).map(|_| Child::start(&["trouble", setting])).collect();
     let endpoints = servers.iter_mut().map(|server| server.line("listening").parse().unwrap());
-    let (mut engine, client) = (recommended(), Client::new(channel(), rid("client")).balancing(balancing));
+    let (mut engine, client) = (engine(), Client::new(channel(), rid("client")).balancing(balancing));
     engine.connect(endpoints.fold(client, Client::server)).unwrap();
     await_ready(&mut engine, count);
     (engine, servers)

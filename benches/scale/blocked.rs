@@ -4,7 +4,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful::{Config, Engine, Event, FlowStatus, Pressure, Transport};
+use wakeful::{Config, Engine, EngineBuilder, Event, FlowStatus, Pressure, Transport};
 use wakeful_benchkit::engine::{await_ready, channel, dial, listen, step, transport};
 use wakeful_benchkit::options::full_or;
 use wakeful_benchkit::process::Child;
@@ -17,7 +17,7 @@ const WINDOW_MIN: u64 = 64 << 10;
 
 /// Returns a row of the table `blocked`.
 pub fn receive(count: usize, budget_mib: u64, transport_name: &str) -> [f64; 4] {
-    let builder = Engine::builder(Config::default()).transport(transport(transport_name));
+    let builder = EngineBuilder::recommended().transport(transport(transport_name));
     let mut engine = builder.window_budget_bytes(budget_mib << 20).build().unwrap();
     // No record arrives until the memory of the idle connections is known.
     engine.set_pressure(Pressure::Paused);

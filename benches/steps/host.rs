@@ -49,8 +49,8 @@ pub struct Stepper {
 
 impl Stepper {
     pub fn new(kind: Kind, is_strict: bool) -> Self {
-        let builder = EngineBuilder::new().deferred_flush(true);
-        let builder = builder.strict_budget(is_strict).reserve_connections(full_or(5_000, 5));
+        let builder =
+            EngineBuilder::recommended().strict_budget(is_strict).reserve_connections(full_or(5_000, 5));
         let builder = match kind {
             Kind::Direct => builder.transport(Transport::Direct),
             Kind::Libzmq => builder.transport(Transport::Libzmq),

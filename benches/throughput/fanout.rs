@@ -133,7 +133,7 @@ fn publish(kind: &str, topics: u64, count: usize) {
         let (mut engine, channel) = (engine_of(kind), channel());
         let publisher = Publisher::new(channel.clone(), any_port());
         let is_lossless = is_lossless(kind);
-        let publisher = if is_lossless { publisher } else { publisher.queue_records_max(QUEUE) };
+        let publisher = if kind.ends_with("libzmq") { publisher.queue_records_max(QUEUE) } else { publisher };
         let bound = engine
             .broadcast(if kind.starts_with("numbered") { publisher.numbered() } else { publisher })
             .unwrap();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use wakeful_benchkit::tcp::Tcp;
 
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConnection};
-use wakeful::{Config, Engine, Tls, Transport};
+use wakeful::{Engine, EngineBuilder, Tls};
 use wakeful_benchkit::contest::Show::{P50, Rate};
 use wakeful_benchkit::contest::{Column, Contest, Row};
 use wakeful_benchkit::engine::{self, await_ready, channel};
@@ -61,8 +61,8 @@ struct Secured(Option<u32>);
 
 impl Secured {
     fn engine(&self, tls: Tls) -> Engine {
-        let builder = Engine::builder(Config::default()).transport(Transport::Direct).tls(tls);
-        self.0.into_iter().fold(builder, wakeful::EngineBuilder::window_bytes_max).build().unwrap()
+        let builder = EngineBuilder::recommended().tls(tls);
+        self.0.into_iter().fold(builder, EngineBuilder::window_bytes_max).build().unwrap()
     }
 
     fn dial(&self, word: &str) -> Engine {

@@ -19,7 +19,7 @@ pub enum Stack {
 }
 
 pub fn on(transport: Transport) -> EngineBuilder {
-    EngineBuilder::new().transport(transport)
+    EngineBuilder::recommended().transport(transport)
 }
 
 impl Stack {
