@@ -13,6 +13,10 @@
 //! | `--python PATH` | none | an interpreter that has the package; Python then plays beside tokio |
 //! | `--failures N` | 1 | the run ends after so many |
 //!
+//! Afterwards every connection must recover and every call must end. A scene also fails on a panic, a leak, a damaged, reordered or
+//! duplicated record, and on any abort, verdict or uncounted loss that the manual does not allow. A failure keeps the processes'
+//! output in a temporary folder, and prints a command that repeats its scene many times.
+//!
 //! Without `--seconds`, it plays one brief scene of each topology. `player.rs` describes the lines between the
 //! driver and its players.
 #![expect(clippy::disallowed_methods, reason = "a bench measures time")]

@@ -1,5 +1,41 @@
 //! Shared parts of the tests with real sockets: engines on loopback, driven in virtual time. Every wait has a
 //! limit.
+//!
+//! The kit lets tests use real sockets, with results that do not depend on the load of the machine. Two times are
+//! virtual:
+//!
+//! * **The time of a turn** drives probes and deadlines. A `Node` passes it to `turn_at`, and only the test advances it.
+//! * **The engine's own clock** measures budgets and short waits, such as the 200 ms of a stop. The kit replaces it. Each reading takes
+//!   2 µs, a slow handler calls `spend`, and a sleep counts only if the test's other threads had nothing left to do.
+//!
+//! A `Node` has an engine, a host that records its events, and the time of its next turn. `tests/engine/backpressure/turn_budget.rs` is a
+//! short example with a handler of its own.
+//!
+//! | to | use |
+//! |---|---|
+//! | get a connected server and client | `pair`; or `Node::server` and `Node::client` |
+//! | let time pass for probes and deadlines | `Node::pass`, `pass_all` |
+//! | wait for an event | `until`, `wait_until`, `Raw::wait` |
+//! | show that nothing happens | `settle`: turns the engines until nothing is left to do or on its way |
+//! | let records reach a socket without a turn | `arrive` |
+//! | fill a connection's queues and buffers | `fill_by`, over `any_path` |
+//! | show that calls do not wait | `Sleeps` |
+//! | simulate a slow handler or a busy host | `spend` |
+//! | read the engine's clock | `clock::now` |
+//! | show that a stop ends before its limit | `stream::with_time_to_stop`, or `stream::stop_beside` with the ends of `stream::Way::pair` |
+//! | let a command's time-out run out | `patiently` |
+//! | wait for a steady state, in which no buffer grows | `until_met` with `require` |
+//! | compare the cost of calls | `processor_time` |
+//! | follow the real clock, beside another process or a timer of libzmq | `in_real_time`, before the test makes its engines |
+//! | open a socket of libzmq | `context`; the waits see no thread of another context |
+//! | send hand-written records | `raw::Raw`, or `raw::RawNode` for a mesh; `zmtp` for raw bytes |
+//! | cut, freeze, throttle or close a connection | `proxy::Proxy` |
+//! | draw numbers from a seed | `Dice` |
+//!
+//! `settle` and `arrive` return when all threads of the test are asleep, including those of libzmq and proxies, and TCP is delaying
+//! no bytes. They know the ports of `Node::serve`, raw peers and proxies; add others with `claim`. They cannot see other
+//! processes, a thread that polls between sleeps, or one with a name of its own: the kit knows a test's threads by the name that
+//! they inherit. A wait fails after 60 s, not counting time spent waiting for a CPU.
 #![allow(clippy::disallowed_methods, reason = "a test on real sockets bounds its waits in real time")]
 #![allow(clippy::missing_panics_doc, clippy::missing_errors_doc, reason = "a helper fails its test")]
 #![allow(clippy::new_without_default, clippy::return_self_not_must_use, reason = "only tests call these")]
