@@ -31,6 +31,7 @@ page!(guide, "../docs/guide.md");
 page!(lifecycle, "../docs/lifecycle.md");
 page!(liveness, "../docs/liveness.md");
 page!(r#loop, "../docs/loop.md", "../docs/turn.svg");
+page!(measurements, "../docs/measurements.md");
 page!(observability, "../docs/observability.md");
 page!(platforms, "../docs/platforms.md");
 page!(python, "../docs/python.md");

@@ -34,6 +34,18 @@ impl Engine {
     /// Large jobs take long if the host turns at a low fixed rate although work is left. If a publisher on libzmq turns
     /// once a second, a subscriber with 600 filters finds it ready after 10 s, and one with 2,000 filters never does.
     ///
+    /// # Overruns
+    ///
+    /// Once a heartbeat or a verdict is 100 ms late, each turn gets extra time for it, which grows with the delay. The work is
+    /// thus at most 500 ms late, plus one gap between turns or one call of your handler. The same rule applies to reading from a
+    /// peer with flow control, and to stopping at the deadline of a drain. That stop delivers all remaining events, however long
+    /// they take. `stop`, `flush`, `snapshot` and `metrics_into` have no budget at all.
+    ///
+    /// Without [`EngineBuilder::strict_budget`], accepts, handshakes and closes that have waited for 100 ms also get extra time:
+    /// up to half of the time that the host has spent outside the engine since the last turn, and at most 500 ms. Time in
+    /// `wait` does not count, but a handler's overrun does. So while many peers connect to a loop that runs at 2 Hz, a turn can
+    /// take 250 ms, whatever its budget. This does not set `was_overdue`.
+    ///
     /// # The order of a turn
     ///
     /// 1. It reads the clock and polls the sockets. It may skip the poll if one has just happened, and may poll again later.
@@ -262,11 +274,36 @@ impl Engine {
     ///
     /// Probes, deadlines, verdicts, beacons, retries and the time-outs of requests follow the given time. The
     /// time-out of a new request is counted from the clock's time or from the last turn's time, whichever is
-    /// later. So a test should begin at `Instant::now()` and only add to it.
+    /// later. So a test should begin at `Instant::now()` and only add to it. Add at most 1 s for each turn, because only 1 s of
+    /// each gap counts towards a verdict. The sockets are real, so turn until the event that you expect has come.
     ///
     /// These always follow the real clock: the time limits on receiving, the waits of [`Engine::wait`] and
     /// [`Engine::stop`], and the least time in which the last records of an ended connection may still arrive (25 ms,
     /// or 200 ms if its transport is still up).
+    ///
+    /// ```
+    /// use std::time::{Duration, Instant};
+    /// use wakeful::{Client, EngineBuilder, Inbox, LostReason, OwnedEvent, Server, Silence};
+    ///
+    /// let (mut server, mut client) = (EngineBuilder::recommended().build()?, EngineBuilder::recommended().build()?);
+    /// let bound = server.serve(Server::new("orders".parse()?, "gateway".parse()?, "tcp://127.0.0.1:0".parse()?))?;
+    /// client.connect(Client::new("orders".parse()?, "trader".parse()?).server((&bound).try_into()?))?;
+    ///
+    /// let (start, mut events) = (Instant::now(), Inbox::default());
+    /// while !events.drain().any(|event| matches!(event, OwnedEvent::Ready { .. })) {
+    ///     assert!(start.elapsed() < Duration::from_secs(30), "the client never became ready");
+    ///     server.turn_at(start, &mut Inbox::default()).polled()?;
+    ///     client.turn_at(start, &mut events).polled()?;
+    /// }
+    ///
+    /// // From here on the server hangs: it gets no more turns.
+    /// for second in 1..=16 {
+    ///     client.turn_at(start + Duration::from_secs(second), &mut events).polled()?;
+    /// }
+    /// let silence = LostReason::Silence(Silence::NoAnswer);
+    /// assert!(events.drain().any(|event| matches!(event, OwnedEvent::Lost { reason, .. } if reason == silence)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn turn_at<H: Host + ?Sized>(&mut self, now: Instant, mut host: &mut H) -> Report {
         let begun = self.core.clock.now();
         self.run(self.core.clock.at(now), TurnBudget::of_call(begun, None), &mut host)

@@ -32,6 +32,11 @@ pub use session_events::{OwnedSessionEvent, SessionEvent, SessionOutcome};
 /// The engine calls the handler with one event at a time, and only within a turn or
 /// [`Engine::stop`](crate::Engine::stop). During the call the host may use the [`Outbox`].
 ///
+/// A panic of the handler reaches the caller of the turn. You may catch it and keep turning, and the next turn delivers the
+/// remaining events. A request that was being handled is declined. A message shows at its sender as `discarded`, or as
+/// `pending` if your process ends. The exception is a handler that closes the connection and then panics, because the close
+/// has already confirmed the message.
+///
 /// ```
 /// use wakeful::{Event, Host, Outbox};
 ///
@@ -206,7 +211,7 @@ pub enum Event<'a> {
         /// The work that was left undone. The callers of unanswered requests see their connection end.
         unfinished: Unfinished,
     },
-    /// A publisher is ready: its first valid record arrived. On a quiet channel this record is the next beacon
+    /// A publisher is ready: its first valid record arrived. On a quiet classic channel this record is the next beacon
     /// (heartbeat), up to 5 s after connecting ([`CHECK_INTERVAL`](crate::CHECK_INTERVAL)).
     ///
     /// The publisher sends a record only if it already knows a filter that matches. It knows all filters when
@@ -285,7 +290,8 @@ pub enum Event<'a> {
         /// How many records wait. More may be unread.
         unhandled: u64,
     },
-    /// A ready publisher is gone, but records of it still wait. [`Event::PublisherLost`] follows them.
+    /// A ready publisher is gone, but records of it still wait. [`Event::PublisherLost`] follows them. This event can be
+    /// seconds late, because the disconnect may wait behind a full socket.
     ///
     /// The subscriber dials again only after this backlog. To discard the backlog, remove the publisher from
     /// the subscriber's list and add it again.

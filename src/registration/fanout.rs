@@ -52,13 +52,13 @@ const KEYED_FRAME_BYTES_MAX: u32 = 512;
 ///
 /// ```
 /// use wakeful::{ChannelName, Publisher};
-/// let publisher = Publisher::new(ChannelName::new("ticks")?, "tcp://127.0.0.1:0".parse()?);
+/// let publisher = Publisher::new(ChannelName::new("ticks")?, "tcp://127.0.0.1:0".parse()?).numbered();
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
 /// # Untrusted subscribers
 ///
-/// **Any client that can connect can block the host's thread.** libzmq handles changes of filters inside a
+/// **On libzmq, any client that can connect can block the host's thread.** libzmq handles changes of filters inside a
 /// turn or a `publish`. It continues while more changes arrive. Two limits bound the effect of one subscriber
 /// that changes its filters without a pause: a short queue for filters, and
 /// [`FILTER_BYTES_MAX`](crate::FILTER_BYTES_MAX). On two busy cores, the longest call took 10 ms with filters
@@ -73,6 +73,10 @@ const KEYED_FRAME_BYTES_MAX: u32 = 512;
 /// during the drain, the records still have until that deadline. Dropping the engine during a drain waits until the
 /// deadline too, but for 700 ms at most. On libzmq, a thread then frees the sockets at the deadline.
 ///
+/// A complete drain means that the subscribers' engines have read the records, not that their applications have handled them. An
+/// engine reads many small records at once, and loses them if it is then killed, stopped or dropped. So a subscriber should
+/// end by [a drain of its own](Subscriber#closing), or wait for `PublisherLost`.
+///
 /// The direct transport counts what was lost. The counts are final once [`Engine::sockets`](crate::Engine::sockets)
 /// shows no open socket:
 ///
@@ -82,7 +86,7 @@ const KEYED_FRAME_BYTES_MAX: u32 = 512;
 ///   kernel.
 ///
 /// libzmq reports neither. It can also abort if a subscriber disconnects just as the closed socket's linger time
-/// expires (see [Security](crate::manual::security#what-remains-possible)), and only a socket that never closes would
+/// expires (see [the manual](crate::manual::differences#untrusted-clients-on-libzmq)), and only a socket that never closes would
 /// be safe from that. The engine therefore adds a random 30 to 100 ms to that time, so that a subscriber with the same
 /// deadline does not trigger the abort.
 #[derive(Debug, Clone)]
@@ -165,6 +169,11 @@ impl Publisher {
     /// `bytes_max` bounds all retained records together, from 4 KiB to 1 TiB. Each costs its size, its topic once more, and under
     /// 200 bytes; records of varying size can take twice that in memory. Beyond the bound, `publish` fails with [`RetainLimit`](crate::SendError::RetainLimit) until
     /// [`forget_retained`](crate::Outbox::forget_retained) makes room.
+    /// Subscribers are not told that a topic is forgotten.
+    ///
+    /// The guarantee ends at the subscriber's engine. In tokio and Python, set [`keep_latest`](Subscriber::keep_latest) on the
+    /// subscriber, so that their queues need room for only one record of each topic. If you publish faster than the link can carry, a
+    /// replay can take many seconds, unless the publisher has `keep_latest` too.
     ///
     /// Retained records leave as fast as their subscriber reads, between new records. If a topic
     /// gets a new record first, the subscriber gets only that. On a numbered channel, records no longer share frames. Up to 128 retained
@@ -185,8 +194,11 @@ impl Publisher {
         self
     }
 
-    /// Asks for [`Event::Subscribers`](crate::Event::Subscribers). It comes for each change, 15 ms after it,
-    /// so that the first filters of a new subscriber in a local network have arrived.
+    /// Asks for [`Event::Subscribers`](crate::Event::Subscribers). It comes for each change, 15 ms after it.
+    ///
+    /// On the direct transport, a subscriber is counted once all its filters have arrived. A plain ZeroMQ subscriber does not
+    /// tell when that is. It is counted when it subscribes to all topics, 100 ms after its latest filter, or 2 s after its
+    /// handshake, whichever comes first.
     ///
     /// At most 1,024 changes wait for their events. Even without this setting, the publisher's entry in
     /// [`Snapshot::topologies`](crate::Snapshot::topologies) shows the number of subscribers as `ready`.
@@ -258,9 +270,27 @@ impl Publisher {
 /// use wakeful::{ChannelName, Subscriber};
 /// let subscriber = Subscriber::new(ChannelName::new("ticks")?)
 ///     .publisher("tcp://127.0.0.1:5556".parse()?)
+///     .numbered()
 ///     .filter(b"EUR");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Closing
+///
+/// In a [drain](crate::Engine::drain) with a deadline, the feed lasts as long as the host has requests open, but only
+/// until 700 ms before the deadline. Then the subscriber does this for each publisher:
+///
+/// 1. It reads the backlog into memory until the stream is quiet. The time limit for that is a quarter of the time to the
+///    deadline, but at least 200 ms and at most 700 ms. [`backpressure`](Self::backpressure) omits this reading.
+/// 2. It cancels its filters, and handles the rest of the stream. That includes the retained records that it still lacks.
+///
+/// A numbered publisher on the direct transport marks the end of its stream, so the drain gets every queued record,
+/// however slow the link is. Later records are not reported as a gap. If the publisher closes without a drain of its own just
+/// then, the cancel can reset the connection and destroy the records in transit, which makes the drain incomplete.
+///
+/// If you begin a request after the cancel, and it outlasts the backlog, the feed comes back as after
+/// [`resume`](crate::Engine::resume). A second drain is then incomplete until each topic's next record, or a beacon, has
+/// arrived. If the records themselves cause your requests, remove your filters to stop sooner.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is registered"]
 #[doc(alias("SUB", "XSUB"))]
@@ -324,6 +354,9 @@ impl Subscriber {
     /// Asks for [`Event::CaughtUp`](crate::Event::CaughtUp), which follows the last [retained](Publisher::retain_latest) record of a
     /// connect or of an added filter. It also proves that the publisher has the filter, even if that publisher retains nothing.
     /// The subscriber must be [`numbered`](Self::numbered).
+    ///
+    /// Your state is then at least as new as the publisher's was when it received the filter. In tokio and Python, that holds only if
+    /// their queue has discarded nothing.
     ///
     /// Each connection brings one event for the connect. It also brings one for each filter from
     /// [`add_filter`](crate::Outbox::add_filter), unless you remove that filter first. If two connections lead to one publisher,

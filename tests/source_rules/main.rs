@@ -301,7 +301,7 @@ fn named_tests(line: &str) -> Vec<(&str, bool)> {
 #[test]
 fn every_path_in_the_documentation_exists() {
     let mut lost = Vec::new();
-    for line in document("docs/security.md").lines() {
+    for line in (document("docs/security.md") + &document("docs/differences.md")).lines() {
         let paths = line
             .split('`')
             .skip(1)

@@ -1,4 +1,4 @@
-//! The table of PERF.md.
+//! The table of a real network in docs/measurements.md.
 
 use std::thread;
 

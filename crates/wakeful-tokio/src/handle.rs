@@ -43,6 +43,12 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 ///
 /// Calls and streams that never have to wait still yield to other tasks, after 128 records or soon after 10 ms.
 /// Once the engine has stopped, calls fail as `ShuttingDown`.
+///
+/// # Deferred writes
+///
+/// With `deferred_flush`, as in the recommended set-up, a request or an answer still leaves at once while calls come one at a
+/// time. When a second call comes before the driver's next turn, all calls are deferred, until eight in a row have been alone.
+/// `send` and `publish` count as calls, so a task that publishes just before each request has all its requests deferred.
 #[derive(Clone)]
 pub struct Handle(Arc<Shared>);
 

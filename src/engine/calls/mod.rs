@@ -88,7 +88,8 @@ impl Engine {
 impl Outbox<'_> {
     /// Keeps the message that this handler has got on `connection` unconfirmed, until [`confirm`](Self::confirm) or
     /// [`confirm_discarded`](Self::confirm_discarded). For a host that only queues messages: if it dies, their senders
-    /// know that they may be lost. A drain waits for deferred confirmations, on both ends.
+    /// know that they may be lost. A drain waits for deferred confirmations, on both ends, also after a panic of the
+    /// handler. The receiver's `stop` and `unregister` do not wait.
     ///
     /// Call it first in the handler of [`Event::Message`](crate::Event). Returns `None` if there is nothing to defer:
     /// the peer has gone or has no flow control, or the message is deferred or confirmed already.

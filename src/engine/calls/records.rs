@@ -167,7 +167,7 @@ calls!(
 
     /// Checks a claimed request that has waited in a queue of the host, as the engine checks one that arrives. Returns the token if
     /// the request should be handled now. Otherwise the engine has declined it: in a drain, or by
-    /// [`skip_expired_requests`](crate::Server::skip_expired_requests) or [`request_wait_max`](crate::Server::request_wait_max).
+    /// [`shed_load`](crate::Server::shed_load) and the settings that it names.
     ///
     /// Call it when a worker takes the request. Call it for all queued requests when a drain begins, so that their
     /// callers need not wait.
@@ -223,13 +223,14 @@ calls!(
     /// afterwards, unless its connection ends or [`keep_latest`](crate::Publisher::keep_latest) replaces it. Without any subscriber,
     /// the call succeeds, unless the publisher [requires some](crate::Publisher::require_subscribers).
     ///
-    /// A queue is full from [`queue_records_max`](crate::Publisher::queue_records_max) records on, until half of them have left.
+    /// For this call, a queue is full from half of its [bytes](crate::Publisher::queue_bytes_max) on, or from
+    /// [`queue_records_max`](crate::Publisher::queue_records_max) records on. It stays full until half of that has left.
     /// So the slowest subscriber sets the pace, and one that stops reading holds up its topics for as long as it is connected.
     /// [`SubscriberStatus::is_full`](crate::SubscriberStatus::is_full) shows which one that is. To go on without it, call
     /// [`publish`](Self::publish).
     ///
     /// A flood of `publish` cannot starve this call. Once the call has found a queue full, that queue keeps an eighth of its
-    /// slots for the call's records.
+    /// room for the call's records. A record that is larger than this reserve waits until the flood leaves room for it.
     ///
     /// # Errors
     ///

@@ -78,7 +78,7 @@ calls!(
     /// declined as `ShuttingDown`. The host can answer, get its replies and publish, but makes no new calls and takes
     /// no new peers.
     ///
-    /// With a deadline, subscribers then cancel their filters and read their backlog. The engine stops when nothing is
+    /// With a deadline, [subscribers](crate::Subscriber#closing) then cancel their filters and read their backlog. The engine stops when nothing is
     /// left and the peers have taken its last records, which takes at least the quiet period of 200 ms, and at the
     /// deadline in any case. Turn until [`Event::Stopped`](crate::Event), and then ask
     /// [`is_drain_complete`](Self::is_drain_complete).

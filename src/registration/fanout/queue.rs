@@ -99,7 +99,7 @@ macro_rules! queues {
             /// never skipped.
             ///
             /// A subscriber reads all that has arrived before it delivers. If it cannot keep up with its input, it
-            /// delivers every 20 ms, except [after a stall](crate::manual::fanout#only-the-newest-record). It counts replaced records in
+            /// delivers every 20 ms, except after a stall. It counts replaced records in
             /// [`Counters::published_skipped`](crate::Counters::published_skipped). A publisher's last records are
             /// delivered before `PublisherLost`, unless a protocol error or this host ended the connection. If your
             /// host has a queue of its own, check
@@ -117,7 +117,18 @@ macro_rules! queues {
             /// publisher drops records as usual, and a subscriber delivers before it reads on, so it can fall
             /// behind.
             ///
-            /// If a subscriber's socket has filled during a gap of 100 ms or more between turns,
+            /// # After a stall
+        ///
+        /// After 100 ms or more without a turn, a subscriber first reads its whole backlog, and then delivers fresh records. That
+        /// needs `ipc://` on the direct transport, and a turn budget in which it reads at least twice as fast as the publisher
+        /// writes. At twenty times, a stall of 5 s is followed by about 250 ms without records of that publisher. Records that it
+        /// had read before the stall are still delivered first. The wait is never longer than the stall, and a drain ends it.
+        ///
+        /// If the stall has filled the ring or socket, the records that have waited at the publisher look like new ones. With 1,000
+        /// topics, the subscriber must then read about five times as fast as the publisher writes, or have a ring with room for
+        /// all records of the stall. A subscriber that cannot keep up at all may wait too, and then still gets old records.
+        ///
+        /// If a subscriber's socket has filled during the stall,
             /// `Report::work_left` stays true while a newer record is under way. The host's loop then spins for up
             /// to a quarter of that gap, and 100 ms at most. A lost publisher is dialled again only after its
             /// waiting records are delivered.
@@ -156,8 +167,9 @@ macro_rules! queues {
             ///
             /// **Any other queue counts every record as `record_bytes_max`,** however small it is, and on a numbered channel
             /// as at least 32 KiB. So 16 MiB hold at most 512 numbered records or batches, and only a burst of half as
-            /// many is sure to fit. This applies to subscribers, on libzmq, and with [`keep_latest`](Self::keep_latest) or
+            /// many is sure to fit. This applies to a subscriber's queue, on libzmq, and with [`keep_latest`](Self::keep_latest) or
             /// [`queue_records_max`](Self::queue_records_max), whose bound then holds too.
+            /// On the direct transport, a subscriber has a queue only with `keep_latest`.
             pub fn queue_bytes_max(mut self, bytes: u64, record_bytes_max: u32) -> Self {
                 (self.queue.bytes_max, self.queue.record_bytes_max) = (Some(bytes), record_bytes_max);
                 self
