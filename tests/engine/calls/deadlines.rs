@@ -88,7 +88,8 @@ fn the_wait_in_the_queue_of_the_caller_is_subtracted_from_the_time_left() {
             let _ = caller.pass(ms(300));
         }
         let all = await_tokens(&mut [&mut server, &mut caller], 3);
-        let left = Vec::from_iter(all.iter().map(|it| server.engine.request_status(it).unwrap().time_left));
+        let left =
+            all.iter().map(|it| server.engine.request_status(it).unwrap().time_left).collect::<Vec<_>>();
         assert_eq!(left, [Some(ms(1_100)), Some(ms(2_400)), None], "{kind:?}, {bytes} bytes");
     }
 }

@@ -84,14 +84,16 @@ fn the_queue_to_a_slow_subscriber_holds_64_mib() {
 
 #[test]
 fn an_explicit_bound_replaces_the_64_mib() {
-    let on_engine = node_with(|builder| builder.published_records_max(1_000));
     let cases = [
-        (node(), publisher().queue_bytes_max(8 << 20, 2 << 20), 100_000, 83),
-        (node(), publisher().queue_records_max(40), MIB, 80),
-        (node(), publisher().queue_records_max(40).queue_bytes_max(8 << 20, 2 << 20), 100_000, 4),
-        (on_engine, publisher(), 10_000, 2_000),
+        (None, publisher().queue_bytes_max(8 << 20, 2 << 20), 100_000, 83),
+        (None, publisher().queue_records_max(40), MIB, 80),
+        (None, publisher().queue_records_max(40).queue_bytes_max(8 << 20, 2 << 20), 100_000, 4),
+        (Some(1_000), publisher(), 10_000, 2_000),
     ];
-    for (at, (source, publisher, bytes, fitting)) in cases.into_iter().enumerate() {
+    for (at, (on_engine, publisher, bytes, fitting)) in cases.into_iter().enumerate() {
+        let source = node_with(|builder| {
+            on_engine.into_iter().fold(builder, wakeful::EngineBuilder::published_records_max)
+        });
         let (mut source, _sink) = feed(source, publisher);
         assert_eq!(flood(&mut source, fitting + 16 * MIB / bytes, bytes), fitting, "case {at}");
     }
@@ -153,7 +155,7 @@ fn try_publish_loses_no_record_of_any_size_and_stays_within_the_bound() {
         let (mut source, mut sink) = feed(node(), bounded);
         // A flood leaves room only for what fits the reserve.
         let largest = if has_flood { BOUND / 10 } else { BOUND / 4 - 1 };
-        let sizes = Vec::from_iter((0..RECORDS).map(|_| dice.index(largest) >> dice.index(3) * 6));
+        let sizes = (0..RECORDS).map(|_| dice.index(largest) >> (dice.index(3) * 6)).collect::<Vec<_>>();
         let (payload, mut sent, mut received, mut is_blocked) = (vec![0; BOUND], 0, Vec::new(), false);
         until(&mut [&mut source], "all records", |nodes| {
             is_blocked &= !nodes[0].events().iter().any(|it| matches!(it, OwnedEvent::Writable { .. }));

@@ -161,6 +161,6 @@ fn a_mesh_node_sheds_requests_that_have_waited_in_a_queue_of_its_host() {
         OwnedEvent::Request { token, .. } => node.engine.check_request(token).is_some(),
         other => panic!("{other:?}"),
     });
-    assert_eq!(Vec::from_iter(is_kept), [false, true]);
+    assert_eq!(is_kept.collect::<Vec<_>>(), [false, true]);
     assert_eq!(node.engine.snapshot().counters.requests_shed, 1);
 }
