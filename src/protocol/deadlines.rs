@@ -11,8 +11,8 @@
 //! clocks need not agree. [`open`] counts it from the request's arrival. If the host's `Policy` asks for that, a request
 //! that has expired or waited too long is declined before it reaches the handler.
 
-use super::calls;
 use super::transfer::egress;
+use super::{calls, hints};
 use crate::clock::ClockTime;
 use crate::flow::Control;
 use crate::requests::deadlines::{Asked, RequestStatus, StatusNanos};
@@ -22,7 +22,7 @@ use crate::state::Core;
 use crate::state::connection::{Connection, Side};
 use crate::state::events::{Counters, Unanswered};
 use crate::state::ids::ConnectionIx;
-use crate::state::topology::Policy;
+use crate::state::topology::{Policy, Topology};
 use crate::wire::calls::{GivenUp, time_left};
 use crate::wire::{Correlation, DeclineReason};
 
@@ -166,11 +166,12 @@ pub(super) fn open(
         arrived,
         deadline: time_left(millis).map(|left| arrived.plus_nanos(left)),
     };
-    let policy = &core.topologies.get(connection.topology).policy;
+    let topology = core.topologies.get(connection.topology);
+    let policy = &topology.policy;
     let status = status_on(connection, &asked, now);
     // Testing for rules here keeps the call of `shed_reason` off the fast path.
     let has_rules = policy.skips_expired || policy.request_wait_max.is_some();
-    let shed = if has_rules { shed_reason(policy, status, &mut core.stats.counters) } else { None };
+    let shed = if has_rules { shed_reason(topology, status, &mut core.stats.counters) } else { None };
     let reason = match shed {
         Some(reason) => reason,
         None => match core.replies.open_as(index.number(), correlation.get(), Some(asked)) {
@@ -188,12 +189,14 @@ pub(super) fn open(
 
 /// Returns the reason to decline a request if the host's policy sheds it, and counts that request.
 #[inline(never)]
-fn shed_reason(policy: &Policy, status: StatusNanos, counters: &mut Counters) -> Option<DeclineReason> {
+fn shed_reason(topology: &Topology, status: StatusNanos, counters: &mut Counters) -> Option<DeclineReason> {
+    let policy = &topology.policy;
     if policy.skips_expired && status.status().is_expired() {
         counters.requests_expired += 1;
         Some(DeclineReason::DeadlineExceeded)
     } else if has_waited_too_long(policy, status.status()) {
         counters.requests_shed += 1;
+        hints::note_shed(topology);
         Some(DeclineReason::CapacityExceeded)
     } else {
         None
@@ -218,8 +221,9 @@ pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
         core.stats.counters.work_refused += 1;
         DeclineReason::ShuttingDown
     } else {
-        let policy = &core.topologies.get(connection.topology).policy;
-        let Some(reason) = shed_reason(policy, status_on(connection, &asked, now), &mut core.stats.counters)
+        let topology = core.topologies.get(connection.topology);
+        let Some(reason) =
+            shed_reason(topology, status_on(connection, &asked, now), &mut core.stats.counters)
         else {
             return Some(true);
         };

@@ -42,6 +42,19 @@ pub(crate) fn note_numbered_publisher(core: &Core, topology: TopologyIx) {
     }
 }
 
+/// Notes that a request has waited too long and is declined, which its handler never sees. A host that has chosen the
+/// limit itself needs no hint.
+#[cold]
+pub(crate) fn note_shed(topology: &Topology) {
+    if topology.policy.request_wait_max.is_none() {
+        topology.hints.shedding.give(anonymous!(
+            "{}: requests are declined, because they have waited for a quarter of their time-out; if this is a burst \
+             and no overload, give them a longer time-out, or turn off `shed_load`",
+            topology.name
+        ));
+    }
+}
+
 /// Returns false if a reply on this connection can neither raise nor lower the overload score.
 #[inline]
 pub(crate) fn counts_replies(core: &Core, connection: &Connection) -> bool {

@@ -3,9 +3,13 @@
 use std::time::Duration;
 
 use log::{Level, LevelFilter};
-use wakeful::{Config, DeclineReason, EngineBuilder, Publisher, Subscriber, Transport};
+use wakeful::{
+    Client, Config, DeclineReason, EngineBuilder, Pressure, Publisher, Server, Subscriber, Transport,
+};
 use wakeful_testkit::stream::{End, STEP, TCP, Way, pass, ready, run};
-use wakeful_testkit::{Node, any_path, channel, clock, ms, pass_all, s, transport, until};
+use wakeful_testkit::{
+    Node, any_path, channel, clock, ms, pass_all, rid, s, settle, transport, until, until_ready,
+};
 
 use crate::logs::{read, texts};
 
@@ -168,6 +172,28 @@ fn a_server_that_keeps_replying_too_late_is_told_once_to_shed_load() {
             pass(&mut ends, s(1));
             let_time_out(&mut ends, late_replies);
             ends[0].answer(1);
+            assert_hint(hint);
+        }
+    }
+}
+
+#[test]
+fn a_server_that_sheds_load_is_told_once_unless_it_has_chosen_the_limit() {
+    read(LevelFilter::Warn);
+    for wait_max in [None, Some(ms(100))] {
+        let [mut near, mut far] = [(); 2].map(|()| Node::of(transport::recommended().build().unwrap()));
+        let server = Server::new(channel(), rid("server"), any_path());
+        let at = far.engine.serve(wait_max.into_iter().fold(server, Server::request_wait_max)).unwrap();
+        near.engine.connect(Client::new(channel(), rid("client")).server((&at).try_into().unwrap())).unwrap();
+        until_ready(&mut [&mut near, &mut far], 1);
+        for (shed, hint) in [(1, wait_max.is_none().then_some("requests are declined")), (2, None)] {
+            far.engine.set_pressure(Pressure::Paused);
+            near.engine.request(&channel(), &[b"?"], s(1)).unwrap();
+            settle(&mut [&mut near, &mut far]);
+            let _ = far.pass(ms(300));
+            far.engine.set_pressure(Pressure::Running);
+            settle(&mut [&mut far, &mut near]);
+            assert_eq!(far.engine.snapshot().counters.requests_shed, shed);
             assert_hint(hint);
         }
     }
