@@ -67,7 +67,7 @@ pub(crate) use self::records::Records;
 pub(crate) use self::shared::{Quota, STEP_BYTES, Shared, VISIT_BYTES};
 pub(crate) use self::socket::{
     Answered, Arrival, CLOSE_LINGER, Contents, Credential, Dial, HANDSHAKE_TIMEOUT, Handshake,
-    KEEP_ALIVE_TIMEOUT, LAST_RECORDS, Limits, Linger, Listen, Lossless, Mechanism, Options, SocketEvent,
-    SocketId, SubscriberCounts,
+    KEEP_ALIVE_TIMEOUT, LAST_RECORDS, Limits, Linger, Listen, Mechanism, Options, SocketEvent, SocketId,
+    SubscriberCounts,
 };
 pub(crate) use self::transport::Io;

@@ -128,14 +128,6 @@ pub(crate) enum Listen {
     },
 }
 
-/// A published message that must not be dropped, and for which the caller asks for room.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Lossless {
-    pub(crate) bytes: usize,
-    /// The size of an earlier such message that the caller has accepted, but not published yet.
-    pub(crate) unstaged_bytes: Option<usize>,
-}
-
 /// What becomes of records that were sent but have not left when a socket is closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Linger {

@@ -230,7 +230,7 @@ calls!(
     /// [`publish`](Self::publish).
     ///
     /// A flood of `publish` cannot starve this call. Once the call has found a queue full, that queue keeps an eighth of its
-    /// room for the call's records. A record that is larger than this reserve waits until the flood leaves room for it.
+    /// room for the call's records.
     ///
     /// # Errors
     ///

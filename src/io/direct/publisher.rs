@@ -13,8 +13,9 @@
 //! A *message* is a ZeroMQ message, whose payload this module never parses. It carries one of the host's records, or an
 //! envelope of several on a numbered channel. A *control message*, such as a beacon, carries none.
 //!
-//! A queue is bounded in messages or in bytes. The *weight* of a message is its size in that [`Unit`]. An empty queue
-//! takes a message of any weight.
+//! A queue is bounded in messages or in bytes. The *weight* of a message is its size in that [`Unit`]. A queue takes
+//! a message of any weight while it is below its bound, or small messages would take all the room that a large one waits for.
+//! The first message counts as at most half of the bound, or a very large one would shut out all others until it is written.
 //!
 //! Every record that is staged for a subscriber is either written or counted as dropped, also if the link ends.
 //!
@@ -122,15 +123,17 @@ impl Subscriber {
         all.prefixes_of(topic).any(|prefix| self.filters.contains_key(prefix))
     }
 
-    /// Returns whether the queue may lack room for the staged messages.
-    fn would_overflow(&self, staging: &Staging, unit: Unit, queue_max: usize) -> bool {
-        let staged: usize = self.staged.iter().map(|range| staging.weight_of(range, unit)).sum();
-        self.weight + self.reserved(queue_max) + staged > queue_max
+    /// Returns the weight that counts against the bound for a message that may be dropped.
+    fn load(&self, store: &Store, queue_max: usize) -> usize {
+        let first_bytes = self.queue.front().map_or(0, |first| store.get(*first).len());
+        let uncounted = store.unit.weigh(0, first_bytes.saturating_sub(queue_max / 2));
+        self.weight - uncounted + self.reserved(queue_max)
     }
 
-    /// Returns whether the queue can take this much more weight.
-    fn fits(&self, weight: usize, queue_max: usize) -> bool {
-        self.queue.is_empty() || self.weight + weight <= queue_max
+    /// Returns whether the queue may lack room for the staged messages.
+    fn would_overflow(&self, staging: &Staging, store: &Store, queue_max: usize) -> bool {
+        let staged: usize = self.staged.iter().map(|range| staging.weight_of(range, store.unit)).sum();
+        self.load(store, queue_max) + staged > queue_max
     }
 
     fn stream<'a>(&self, links: &'a Links) -> Option<&'a Stream> {

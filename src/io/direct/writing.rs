@@ -12,7 +12,7 @@ use super::{Direct, key_of_listener};
 use crate::collections::slots::Key;
 use crate::io::error::SendRefused;
 use crate::io::shared::{Quota, Shared};
-use crate::io::socket::{Contents, Lossless, SocketId};
+use crate::io::socket::{Contents, SocketId};
 
 impl Direct {
     /// Stages a message, so that several share one write to each subscriber. Returns whether the staging buffer is
@@ -40,8 +40,13 @@ impl Direct {
 
     /// Returns whether `topic` has enough subscribers, and all have room for a message that must not be dropped.
     #[inline]
-    pub(in crate::io) fn check_room(&mut self, socket: SocketId, topic: &[u8], next: Lossless) -> bool {
-        self.publisher_mut(socket).is_none_or(|publisher| publisher.check_room(topic, next))
+    pub(in crate::io) fn check_room(
+        &mut self,
+        socket: SocketId,
+        topic: &[u8],
+        unstaged_bytes: Option<usize>,
+    ) -> bool {
+        self.publisher_mut(socket).is_none_or(|publisher| publisher.check_room(topic, unstaged_bytes))
     }
 
     /// Drops the message that a publisher retains for `topic`. Returns whether there was one.

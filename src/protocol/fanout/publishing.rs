@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use crate::clock::ClockTime;
 use crate::error::{NoRoute, SendError};
-use crate::io::{Contents, Io, Lossless, SendRefused, SocketId};
+use crate::io::{Contents, Io, SendRefused, SocketId};
 use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
 use crate::protocol::calls::check_addressable;
@@ -95,7 +95,7 @@ pub(crate) fn publish(
     let contents = Contents { records: 1, is_lossless: when_full == WhenFull::Refuse, is_stop: false };
     if contents.is_lossless {
         let open = numbers.as_ref().filter(|numbers| numbers.enveloped.is_lossless);
-        sender.check_room(topic, Lossless { bytes, unstaged_bytes: open.map(|it| it.envelope.len()) })?;
+        sender.check_room(topic, open.map(|it| it.envelope.len()))?;
     }
     match numbers {
         None => sender.send(topic, parts, contents)?,
@@ -389,11 +389,11 @@ impl<'a> Sender<'a> {
         *self.frames = self.refresh_every;
     }
 
-    /// Fails unless a message that must not be dropped can be sent.
+    /// Fails unless a message that must not be dropped can be sent, behind one of `unstaged_bytes` in the open envelope.
     #[inline]
-    fn check_room(&mut self, topic: &[u8], next: Lossless) -> Result<(), SendError> {
+    fn check_room(&mut self, topic: &[u8], unstaged_bytes: Option<usize>) -> Result<(), SendError> {
         let socket = self.table.socket(self.socket).ok_or(LOST)?.id;
-        match self.io.check_room(socket, topic, next) {
+        match self.io.check_room(socket, topic, unstaged_bytes) {
             Some(true) => Ok(()),
             Some(false) => Err(SendError::WouldBlock),
             None => Err(SendError::NeedsDirect),

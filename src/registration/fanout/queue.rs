@@ -118,17 +118,17 @@ macro_rules! queues {
             /// behind.
             ///
             /// # After a stall
-        ///
-        /// After 100 ms or more without a turn, a subscriber first reads its whole backlog, and then delivers fresh records. That
-        /// needs `ipc://` on the direct transport, and a turn budget in which it reads at least twice as fast as the publisher
-        /// writes. At twenty times, a stall of 5 s is followed by about 250 ms without records of that publisher. Records that it
-        /// had read before the stall are still delivered first. The wait is never longer than the stall, and a drain ends it.
-        ///
-        /// If the stall has filled the ring or socket, the records that have waited at the publisher look like new ones. With 1,000
-        /// topics, the subscriber must then read about five times as fast as the publisher writes, or have a ring with room for
-        /// all records of the stall. A subscriber that cannot keep up at all may wait too, and then still gets old records.
-        ///
-        /// If a subscriber's socket has filled during the stall,
+            ///
+            /// After 100 ms or more without a turn, a subscriber first reads its whole backlog, and then delivers fresh records. That
+            /// needs `ipc://` on the direct transport, and a turn budget in which it reads at least twice as fast as the publisher
+            /// writes. At twenty times, a stall of 5 s is followed by about 250 ms without records of that publisher. Records that it
+            /// had read before the stall are still delivered first. The wait is never longer than the stall, and a drain ends it.
+            ///
+            /// If the stall has filled the ring or socket, the records that have waited at the publisher look like new ones. With 1,000
+            /// topics, the subscriber must then read about five times as fast as the publisher writes, or have a ring with room for
+            /// all records of the stall. A subscriber that cannot keep up at all may wait too, and then still gets old records.
+            ///
+            /// If a subscriber's socket has filled during the stall,
             /// `Report::work_left` stays true while a newer record is under way. The host's loop then spins for up
             /// to a quarter of that gap, and 100 ms at most. A lost publisher is dialled again only after its
             /// waiting records are delivered.
@@ -163,7 +163,9 @@ macro_rules! queues {
             ///
             /// **A publisher in the [recommended](crate::EngineBuilder::recommended) set-up counts real bytes,** and `bytes`
             /// replaces its 64 MiB. Each record, or batch of a numbered channel, counts as its size plus about 300 bytes.
-            /// An empty queue takes a record of any size. Up to 128 KiB that the engine has not yet tried to write come on top.
+            /// The queue takes a record of any size while it holds less than `bytes`, so the last one can exceed the bound.
+            /// The record that is being written counts as at most half of `bytes`. The engine also needs two buffers of
+            /// a record's size to publish it, and records of varying size can take up to twice their size in memory.
             ///
             /// **Any other queue counts every record as `record_bytes_max`,** however small it is, and on a numbered channel
             /// as at least 32 KiB. So 16 MiB hold at most 512 numbered records or batches, and only a burst of half as

@@ -74,8 +74,8 @@ fn a_burst_of_50_000_small_records_arrives_in_full() {
 }
 
 #[test]
-fn the_queue_to_a_slow_subscriber_holds_64_mib() {
-    for (bytes, fitting) in [(MIB, 63), (20 * MIB, 3), (40 * MIB, 1)] {
+fn the_queue_to_a_slow_subscriber_is_full_at_64_mib() {
+    for (bytes, fitting) in [(MIB, 64), (20 * MIB, 4), (40 * MIB, 2)] {
         let (mut source, _sink) = feed(node(), publisher());
         assert_eq!(flood(&mut source, fitting + 12, bytes), fitting, "{bytes} bytes");
         assert!(dropped(&source) > 0);
@@ -85,7 +85,7 @@ fn the_queue_to_a_slow_subscriber_holds_64_mib() {
 #[test]
 fn an_explicit_bound_replaces_the_64_mib() {
     let cases = [
-        (None, publisher().queue_bytes_max(8 << 20, 2 << 20), 100_000, 83),
+        (None, publisher().queue_bytes_max(8 << 20, 2 << 20), 100_000, 84),
         (None, publisher().queue_records_max(40), MIB, 80),
         (None, publisher().queue_records_max(40).queue_bytes_max(8 << 20, 2 << 20), 100_000, 4),
         (Some(1_000), publisher(), 10_000, 2_000),
@@ -120,28 +120,46 @@ fn on_libzmq_a_publisher_keeps_its_bound_in_records() {
 }
 
 #[test]
-fn a_record_that_is_larger_than_the_queue_gets_through() {
+fn a_record_that_is_larger_than_the_queue_gets_through_and_shuts_out_no_other() {
     let (mut source, mut sink) = feed(node(), publisher());
     let payload = vec![0; 70 * MIB];
     source.engine.publish(&channel(), b"small", &[b"1"]).unwrap();
     source.engine.publish(&channel(), b"large", &[&payload]).unwrap();
-    assert_eq!(receive(&mut source, &mut sink, 2), [1, payload.len()]);
+    source.engine.publish(&channel(), b"small", &[b"22"]).unwrap();
+    assert_eq!(receive(&mut source, &mut sink, 3), [1, payload.len(), 2]);
     source.engine.try_publish(&channel(), b"large", &[&payload]).unwrap();
     assert_eq!(source.engine.try_publish(&channel(), b"small", &[b"2"]), Err(SendError::WouldBlock));
     assert_eq!(receive(&mut source, &mut sink, 1), [payload.len()]);
 }
 
+/// Lets the subscriber read until the queue has become shorter.
+fn read_some(source: &mut Node, sink: &mut Node) {
+    let before = queued(source);
+    until(&mut [source, sink], "room", |nodes| queued(nodes[0]) < before);
+}
+
 #[test]
-fn try_publish_waits_until_a_large_record_fits() {
+fn a_large_record_needs_no_more_room_than_a_small_one() {
     let (mut source, mut sink) = feed(node(), publisher());
-    let (first, second) = (vec![0; 15 * MIB], vec![0; 50 * MIB]);
-    source.engine.try_publish(&channel(), b"t", &[&first]).unwrap();
-    assert_eq!(source.engine.try_publish(&channel(), b"t", &[&second]), Err(SendError::WouldBlock));
-    until(&mut [&mut source, &mut sink], "room", |nodes| {
-        let is_writable = nodes[0].events().iter().any(|it| matches!(it, OwnedEvent::Writable { .. }));
-        is_writable && nodes[0].engine.try_publish(&channel(), b"t", &[&second]).is_ok()
-    });
-    assert_eq!((queued(&source), dropped(&source)), (1, 0));
+    flood(&mut source, 1_300, 60_000);
+    read_some(&mut source, &mut sink);
+    read_some(&mut source, &mut sink);
+    let before = (queued(&source), dropped(&source));
+    assert!(before.0 > 1_000 && before.1 > 0, "{before:?}");
+    source.engine.publish(&channel(), b"large", &[&vec![0; 20 * MIB]]).unwrap();
+    assert_eq!(dropped(&source), before.1);
+}
+
+#[test]
+fn a_flood_of_publish_does_not_starve_a_large_record_of_try_publish() {
+    for flood_bytes in [60_000, 20 * MIB] {
+        let (mut source, _sink) = feed(node(), publisher());
+        flood(&mut source, 120 * MIB / flood_bytes, flood_bytes);
+        let (payload, before) = (vec![0; 9 * MIB], dropped(&source));
+        source.engine.try_publish(&channel(), b"t", &[&payload]).unwrap();
+        assert_eq!(source.engine.try_publish(&channel(), b"t", &[&payload]), Err(SendError::WouldBlock));
+        assert_eq!(dropped(&source), before);
+    }
 }
 
 /// The producer tries again only after `Event::Writable`, and a flood of `publish` joins it in every other run.
@@ -153,8 +171,7 @@ fn try_publish_loses_no_record_of_any_size_and_stays_within_the_bound() {
         let (mut dice, has_flood) = (Dice(seed), seed % 2 == 0);
         let bounded = publisher().queue_bytes_max(BOUND as u64, (BOUND / 4) as u32);
         let (mut source, mut sink) = feed(node(), bounded);
-        // A flood leaves room only for what fits the reserve.
-        let largest = if has_flood { BOUND / 10 } else { BOUND / 4 - 1 };
+        let largest = BOUND / 4 - 1;
         let sizes = (0..RECORDS).map(|_| dice.index(largest) >> (dice.index(3) * 6)).collect::<Vec<_>>();
         let (payload, mut sent, mut received, mut is_blocked) = (vec![0; BOUND], 0, Vec::new(), false);
         until(&mut [&mut source], "all records", |nodes| {

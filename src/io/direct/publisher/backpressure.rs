@@ -2,8 +2,7 @@
 //!
 //! A queue counts as full at half of its bound, because the staging buffer may hold as many messages again. It stays
 //! full until it has shrunk to a quarter (hysteresis), so that a slow subscriber does not wake the host for each
-//! message. With a bound of 2,000, calls are refused from 1,000 queued messages on, and accepted again at 500. In a
-//! queue that counts bytes, one message can weigh more than a quarter of the bound. Such a message also waits until it fits.
+//! message. With a bound of 2,000, calls are refused from 1,000 queued messages on, and accepted again at 500.
 //!
 //! `publish` is never refused, so a flood of it would keep a queue full for ever. Therefore a queue that
 //! `try_publish` has once found full keeps a *reserve*: an eighth of its bound, which only lossless messages may take. In
@@ -17,7 +16,6 @@
 
 use super::{Publisher, Staging, Subscriber};
 use crate::io::direct::store::Unit;
-use crate::io::socket::Lossless;
 
 /// The reserve is the bound of a queue divided by this. With a smaller reserve, fewer lossless messages would pass in
 /// the time that the queue takes to empty. With a larger one, `publish` would drop sooner. It must be at least 4, so
@@ -43,47 +41,45 @@ impl Subscriber {
         if self.has_reserve { reserve_of(queue_max).saturating_sub(self.lossless) } else { 0 }
     }
 
-    /// Returns how much of the reserve is free. A new reserve is still taken by earlier messages.
-    fn free_reserve(&self, queue_max: usize) -> usize {
-        self.reserved(queue_max).min(queue_max.saturating_sub(self.weight))
+    /// Returns how much of the reserve is free. A new reserve is still taken by earlier messages. But if the queue counts
+    /// bytes, a flood of large messages can keep it beyond its bound for ever, so there the reserve is free at once.
+    fn free_reserve(&self, unit: Unit, queue_max: usize) -> usize {
+        match unit {
+            Unit::Messages => self.reserved(queue_max).min(queue_max.saturating_sub(self.weight)),
+            Unit::Bytes => self.reserved(queue_max),
+        }
     }
 
-    /// Returns whether the reserve can take `weight` behind the staged lossless messages.
-    fn fits_reserve(&self, weight: usize, staging: &Staging, unit: Unit, queue_max: usize) -> bool {
-        let Some(free) = self.free_reserve(queue_max).checked_sub(weight) else { return false };
+    /// Returns the weight of the subscriber's lossless messages in the staging buffer.
+    fn staged_lossless(&self, staging: &Staging, unit: Unit) -> usize {
         let staged = self.staged.iter().cloned().flatten();
         let lossless = staged.filter(|index| staging.messages[*index as usize].contents.is_lossless);
-        lossless.map(|index| staging.weight_of(&(index..index + 1), unit)).sum::<usize>() <= free
+        lossless.map(|index| staging.weight_of(&(index..index + 1), unit)).sum()
     }
 }
 
 impl Publisher {
     /// Returns whether a lossless message can be published: enough subscribers want its topic, and all of them have
-    /// room. Otherwise notes what the host waits for.
+    /// room. Otherwise notes what the host waits for. The caller may have accepted a lossless message of `unstaged_bytes`
+    /// that it has not published yet.
     #[inline]
-    pub(in crate::io::direct) fn check_room(&mut self, topic: &[u8], next: Lossless) -> bool {
-        let is_heavy = self.store.unit.weigh(1, next.bytes) > self.queue_max / 4;
-        self.check_quorum(topic)
-            && (self.full_queues == 0 && !is_heavy || self.check_queues(topic, next, is_heavy))
+    pub(in crate::io::direct) fn check_room(&mut self, topic: &[u8], unstaged_bytes: Option<usize>) -> bool {
+        self.check_quorum(topic) && (self.full_queues == 0 || self.check_reserves(topic, unstaged_bytes))
     }
 
-    /// Returns whether each queue for a topic takes a lossless message: into its reserve if it is full, and otherwise
-    /// unless a heavy message would exceed its bound.
-    fn check_queues(&mut self, topic: &[u8], next: Lossless, is_heavy: bool) -> bool {
+    /// Returns whether each full queue for a topic has some of its reserve left. It then takes a message of any weight.
+    fn check_reserves(&mut self, topic: &[u8], unstaged_bytes: Option<usize>) -> bool {
         let unit = self.store.unit;
-        let weight = unit.weigh(1, next.bytes) + next.unstaged_bytes.map_or(0, |bytes| unit.weigh(1, bytes));
-        let staged = unit.weigh(self.staging.messages.len(), self.staging.bytes.len());
+        let unstaged = unstaged_bytes.map_or(0, |bytes| unit.weigh(1, bytes));
         let mut has_room = true;
         self.filters.find(topic, |slot| {
             let subscriber = &mut self.subscribers[slot as usize];
-            let takes_it = if subscriber.room == Room::Free {
-                !is_heavy || subscriber.fits(staged + weight, self.queue_max)
-            } else {
-                subscriber.has_reserve = true;
-                subscriber.fits_reserve(weight, &self.staging, unit, self.queue_max)
-            };
-            if !takes_it {
-                self.full_queues += usize::from(subscriber.room == Room::Free);
+            if subscriber.room == Room::Free {
+                return;
+            }
+            subscriber.has_reserve = true;
+            let free = subscriber.free_reserve(unit, self.queue_max).saturating_sub(unstaged);
+            if free == 0 || free <= subscriber.staged_lossless(&self.staging, unit) {
                 subscriber.room = Room::FullAndAwaited;
                 has_room = false;
             }
@@ -105,7 +101,7 @@ impl Publisher {
             self.has_new_room |= subscriber.room == Room::FullAndAwaited;
             subscriber.room = Room::Free;
             self.full_queues -= 1;
-        } else if 2 * subscriber.free_reserve(self.queue_max) >= reserve_of(self.queue_max) {
+        } else if 2 * subscriber.free_reserve(self.store.unit, self.queue_max) >= reserve_of(self.queue_max) {
             self.invite_retry(slot);
         }
     }

@@ -73,7 +73,7 @@ impl Publisher {
         let Some(link) = subscriber.link else { return };
         // A full socket may have gained room since the last poll, so it is tried again before a drop. Beyond the budget
         // it is not, or one `publish` would make a system call for every stalled subscriber.
-        let would_overflow = subscriber.would_overflow(&self.staging, self.store.unit, self.queue_max);
+        let would_overflow = subscriber.would_overflow(&self.staging, &self.store, self.queue_max);
         if would_overflow && (may_write || !links.all[link].is_full()) {
             self.make_room(shared, links, slot);
         }
@@ -145,7 +145,7 @@ impl Publisher {
             let is_drained = self.drain(shared, links, slot);
             let subscriber = &self.subscribers[slot as usize];
             let is_stuck = subscriber.queue.len() == queued_before && subscriber.written == written_before;
-            let would_overflow = subscriber.would_overflow(&self.staging, self.store.unit, self.queue_max);
+            let would_overflow = subscriber.would_overflow(&self.staging, &self.store, self.queue_max);
             if is_drained || !would_overflow || is_stuck {
                 return;
             }
@@ -172,8 +172,7 @@ impl Publisher {
             let bytes = self.staging.message_bytes(index);
             let Contents { records, is_lossless, is_stop } = self.staging.messages[index as usize].contents;
             let is_control = records == 0;
-            let needed = self.store.unit.weigh(1, bytes.len()) + subscriber.reserved(self.queue_max);
-            let has_room = subscriber.fits(needed, self.queue_max)
+            let has_room = subscriber.load(&self.store, self.queue_max) < self.queue_max
                 && (!is_control || subscriber.controls < self.controls_max);
             let is_begun = taken > 0;
             taken = taken.saturating_sub(bytes.len());
