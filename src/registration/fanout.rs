@@ -459,8 +459,7 @@ pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint
         reports,
         retained_bytes,
     } = publisher;
-    // libzmq frees the slots of a queue only in halves, so only half of them are sure to be free for a burst.
-    let frames = queue.frames(core, 2)?;
+    let frames = queue.publisher_frames(core)?;
     core.host.check_running()?;
     if core.topologies.publisher(&channel).is_some() {
         return Err(RegisterError::SecondPublisher { channel });

@@ -25,6 +25,17 @@ impl Queue {
         self.within_bytes(records * slots)
     }
 
+    /// Returns the bound in frames of a publisher's queues. If they count bytes, it bounds only control messages and the
+    /// staging buffer, so the size of the largest record must not lower it.
+    pub(super) fn publisher_frames(self, core: &Core) -> Result<u32, RegisterError> {
+        // libzmq frees the slots of a queue only in halves, so only half of them are sure to be free for a burst.
+        let frames = self.frames(core, 2)?;
+        if self.counted_bytes(core).is_none() {
+            return Ok(frames);
+        }
+        Self { bytes_max: None, ..self }.frames(core, 2)
+    }
+
     /// Returns the length of a queue that keeps the latest, if this one does. Unless the host bounds it, all topics fit.
     pub(super) fn latest_frames(self, core: &Core, frames: u32) -> Result<Option<u32>, RegisterError> {
         let is_bounded = self.records_max.or(core.config.chosen_published_records()).is_some();

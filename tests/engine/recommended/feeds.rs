@@ -100,6 +100,17 @@ fn an_explicit_bound_replaces_the_64_mib() {
 }
 
 #[test]
+fn a_large_limit_on_records_does_not_make_small_ones_leave_singly() {
+    let (mut source, mut sink) = feed(node(), publisher().queue_bytes_max(256 << 20, 64 << 20));
+    for topic in 0..100_u32 {
+        source.engine.publish(&channel(), &topic.to_be_bytes(), &[b"1"]).unwrap();
+    }
+    settle(&mut [&mut sink]);
+    assert!(sink.events().is_empty());
+    assert_eq!(receive(&mut source, &mut sink, 100).len(), 100);
+}
+
+#[test]
 fn under_keep_latest_each_topic_has_its_place() {
     let (mut source, _sink) = feed(node(), publisher().keep_latest());
     assert!(flood(&mut source, 80, MIB) > 64);
