@@ -21,6 +21,7 @@
 //!
 //! | module | job |
 //! |---|---|
+//! | `staging` | holds the encoded messages until all subscribers are served |
 //! | `sending` | writes, queues or drops the staged messages |
 //! | `subscriptions` | applies the changes of filters, and counts the subscribers |
 //! | `backpressure` | lets `try_publish` refuse a message instead of dropping it |
@@ -41,6 +42,7 @@ mod replay;
 mod retained;
 mod ring_hint;
 mod sending;
+mod staging;
 mod subscriptions;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -53,7 +55,8 @@ use self::backpressure::Room;
 use self::markers::Markers;
 use self::quorum::{Joining, Quorum};
 use self::replay::Replay;
-use self::retained::{Retained, Version};
+use self::retained::Retained;
+use self::staging::{StagedMessage, Staging};
 use self::subscriptions::FilterWait;
 use super::filters::{Filters, Prefix};
 use super::latest::Latest;
@@ -161,75 +164,6 @@ impl Subscriber {
     fn remove_weight(&mut self, stored: u32, store: &Store) {
         self.weight -= store.weight(stored);
         self.lossless -= store.lossless_weight(stored);
-    }
-}
-
-#[derive(Clone, Copy)]
-struct StagedMessage {
-    /// Where the message begins in [`Staging::bytes`].
-    offset: usize,
-    contents: Contents,
-    /// The key of its copy in the store, once a subscriber has had to queue it.
-    stored: Option<u32>,
-}
-
-/// The staging buffer: the messages that were published since all subscribers were last served.
-#[derive(Default)]
-struct Staging {
-    /// The messages in ZMTP's framing, back to back.
-    bytes: Vec<u8>,
-    messages: Vec<StagedMessage>,
-    /// The retained version of each message, or `None` for a control message. Empty unless the publisher retains.
-    versions: Vec<Option<Version>>,
-    /// Whether any message was copied to the store. If none was, `clear` need not visit the messages.
-    has_stored: bool,
-    /// The index of the last beacon.
-    beacon: Option<u32>,
-    /// The slots of the subscribers with staged messages, the longest wait first. An entry is stale if its subscriber
-    /// has departed or was served out of turn.
-    unserved: VecDeque<u32>,
-}
-
-impl Staging {
-    fn bytes_of(&self, range: &Range<u32>) -> &[u8] {
-        let end = self.messages.get(range.end as usize).map_or(self.bytes.len(), |next| next.offset);
-        &self.bytes[self.messages[range.start as usize].offset..end]
-    }
-
-    #[inline]
-    fn weight_of(&self, range: &Range<u32>, unit: Unit) -> usize {
-        unit.weigh(range.len(), self.bytes_of(range).len())
-    }
-
-    #[inline]
-    fn message_bytes(&self, index: u32) -> &[u8] {
-        self.bytes_of(&(index..index + 1))
-    }
-
-    /// Returns the store key of a message, with one reference for a queue. Only the first call copies the message. The
-    /// buffer keeps a reference of its own, so that the key stays valid for further subscribers.
-    #[inline]
-    fn share(&mut self, index: u32, store: &mut Store, pool: &mut Pool) -> u32 {
-        let StagedMessage { contents, stored, .. } = self.messages[index as usize];
-        let stored = stored.unwrap_or_else(|| store.insert(self.message_bytes(index), contents, pool));
-        self.messages[index as usize].stored = Some(stored);
-        self.has_stored = true;
-        store.add_reference(stored);
-        stored
-    }
-
-    /// Empties the buffer. No subscriber may have staged messages left.
-    #[inline]
-    fn clear(&mut self, store: &mut Store, pool: &mut Pool) {
-        if mem::take(&mut self.has_stored) {
-            for stored in self.messages.iter().filter_map(|message| message.stored) {
-                store.release(stored, pool);
-            }
-        }
-        self.messages.clear();
-        self.versions.clear();
-        self.beacon = None;
-        pool.give_back(mem::take(&mut self.bytes));
     }
 }
 

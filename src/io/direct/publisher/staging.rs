@@ -1,0 +1,80 @@
+//! The staging buffer, into which a publisher encodes each message once for all its subscribers. This module must not
+//! know a subscriber, except by its slot.
+
+use std::collections::VecDeque;
+use std::mem;
+use std::ops::Range;
+
+use super::retained::Version;
+use crate::collections::pool::Pool;
+use crate::io::direct::store::{Store, Unit};
+use crate::io::socket::Contents;
+
+#[derive(Clone, Copy)]
+pub(super) struct StagedMessage {
+    /// Where the message begins in [`Staging::bytes`].
+    pub(super) offset: usize,
+    pub(super) contents: Contents,
+    /// The key of its copy in the store, once a subscriber has had to queue it.
+    pub(super) stored: Option<u32>,
+}
+
+/// The staging buffer: the messages that were published since all subscribers were last served.
+#[derive(Default)]
+pub(super) struct Staging {
+    /// The messages in ZMTP's framing, back to back.
+    pub(super) bytes: Vec<u8>,
+    pub(super) messages: Vec<StagedMessage>,
+    /// The retained version of each message, or `None` for a control message. Empty unless the publisher retains.
+    pub(super) versions: Vec<Option<Version>>,
+    /// Whether any message was copied to the store. If none was, `clear` need not visit the messages.
+    pub(super) has_stored: bool,
+    /// The index of the last beacon.
+    pub(super) beacon: Option<u32>,
+    /// The slots of the subscribers with staged messages, the longest wait first. An entry is stale if its subscriber
+    /// has departed or was served out of turn.
+    pub(super) unserved: VecDeque<u32>,
+}
+
+impl Staging {
+    pub(super) fn bytes_of(&self, range: &Range<u32>) -> &[u8] {
+        let end = self.messages.get(range.end as usize).map_or(self.bytes.len(), |next| next.offset);
+        &self.bytes[self.messages[range.start as usize].offset..end]
+    }
+
+    #[inline]
+    pub(super) fn weight_of(&self, range: &Range<u32>, unit: Unit) -> usize {
+        unit.weigh(range.len(), self.bytes_of(range).len())
+    }
+
+    #[inline]
+    pub(super) fn message_bytes(&self, index: u32) -> &[u8] {
+        self.bytes_of(&(index..index + 1))
+    }
+
+    /// Returns the store key of a message, with one reference for a queue. Only the first call copies the message. The
+    /// buffer keeps a reference of its own, so that the key stays valid for further subscribers.
+    #[inline]
+    pub(super) fn share(&mut self, index: u32, store: &mut Store, pool: &mut Pool) -> u32 {
+        let StagedMessage { contents, stored, .. } = self.messages[index as usize];
+        let stored = stored.unwrap_or_else(|| store.insert(self.message_bytes(index), contents, pool));
+        self.messages[index as usize].stored = Some(stored);
+        self.has_stored = true;
+        store.add_reference(stored);
+        stored
+    }
+
+    /// Empties the buffer. No subscriber may have staged messages left.
+    #[inline]
+    pub(super) fn clear(&mut self, store: &mut Store, pool: &mut Pool) {
+        if mem::take(&mut self.has_stored) {
+            for stored in self.messages.iter().filter_map(|message| message.stored) {
+                store.release(stored, pool);
+            }
+        }
+        self.messages.clear();
+        self.versions.clear();
+        self.beacon = None;
+        pool.give_back(mem::take(&mut self.bytes));
+    }
+}
