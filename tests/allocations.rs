@@ -190,6 +190,36 @@ fn retaining_and_skipping_to_the_newest_published_record_allocates_nothing() {
     assert_eq!(allocations(&mut nodes, round), 0);
 }
 
+/// Returns a recommended engine that publishes, and its subscriber, which has had a record.
+fn feed(builder: wakeful::EngineBuilder) -> Nodes {
+    let all =
+        [builder, wakeful::EngineBuilder::recommended()].map(|it| (it.build().unwrap(), Counting::default()));
+    let mut nodes = Nodes { channel: channel(), all: all.into(), now: clock::now(), step: Duration::ZERO };
+    let publisher = Publisher::new(channel(), wakeful_testkit::any_path()).numbered();
+    let at = Endpoint::try_from(&nodes.all[0].0.bind_publisher(publisher).unwrap()).unwrap();
+    nodes.all[1].0.subscribe(Subscriber::new(channel()).numbered().filter(b"").publisher(at)).unwrap();
+    wait_until("a record", || {
+        nodes.all[0].0.publish(&nodes.channel, b"small", &PARTS).unwrap();
+        nodes.turn();
+        nodes.all[1].1.published > 0
+    });
+    nodes
+}
+
+#[test]
+fn publishing_small_and_large_records_in_turn_allocates_nothing() {
+    let (mut nodes, large) = (feed(wakeful::EngineBuilder::recommended()), vec![0; 300_000]);
+    for round in 0..20 {
+        let wanted = nodes.all[1].1.published + 2;
+        let used = heap::measure(|| {
+            nodes.all[0].0.publish(&nodes.channel, b"small", &PARTS).unwrap();
+            nodes.all[0].0.publish(&nodes.channel, b"large", &[&large]).unwrap();
+        });
+        assert!(round < 3 || used.count_total == 0, "round {round}: {used:?}");
+        nodes.until(|nodes| nodes[1].1.published >= wanted);
+    }
+}
+
 #[test]
 fn a_probe_and_its_ack_allocate_nothing() {
     let mut nodes = Nodes::new(3);

@@ -431,8 +431,12 @@ impl Publisher {
         };
         let index = self.staging.messages.len() as u32;
         if self.assign_to_subscribers(topic, index) {
-            if index == 0 {
-                self.staging.bytes = pool.take_for(parts.iter().map(|part| part.len()).sum());
+            let payload: usize = parts.iter().map(|part| part.len()).sum();
+            if payload >= STAGING_BYTES_MAX {
+                let framing = (1 + parts.len()) * zmtp::header_bytes(payload);
+                self.staging.make_room_for(topic.len() + payload + framing, pool);
+            } else if index == 0 {
+                self.staging.bytes = pool.take();
             }
             self.staging.messages.push(StagedMessage {
                 offset: self.staging.bytes.len(),

@@ -52,6 +52,15 @@ impl Staging {
         self.bytes_of(&(index..index + 1))
     }
 
+    /// Moves the buffer's content to a spare that has room for a large message too. If the buffer grew instead, it would
+    /// return to the pool in a class from which nobody takes it, and such spares would pile up.
+    #[cold]
+    pub(super) fn make_room_for(&mut self, bytes: usize, pool: &mut Pool) {
+        let mut larger = pool.take_exact(self.bytes.len() + bytes);
+        larger.extend_from_slice(&self.bytes);
+        pool.give_back(mem::replace(&mut self.bytes, larger));
+    }
+
     /// Returns the store key of a message, with one reference for a queue. Only the first call copies the message. The
     /// buffer keeps a reference of its own, so that the key stays valid for further subscribers.
     #[inline]
