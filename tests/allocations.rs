@@ -221,6 +221,35 @@ fn publishing_small_and_large_records_in_turn_allocates_nothing() {
 }
 
 #[test]
+fn the_queue_of_a_dead_subscriber_is_counted_at_once_and_freed_in_small_steps() {
+    let mut nodes = feed(wakeful::EngineBuilder::recommended().strict_budget(true));
+    for topic in 0..60_000_u32 {
+        nodes.all[0].0.publish(&nodes.channel, &(topic % 100).to_be_bytes(), &[&[0; 1_000]]).unwrap();
+    }
+    nodes.all[0].0.flush();
+    let before = nodes.all[0].0.snapshot();
+    drop(nodes.all.pop());
+    let (engine, host) = &mut nodes.all[0];
+    let (mut freed, mut is_counted) = (0, false);
+    wait_until("the end of the work", || {
+        let mut work_left = true;
+        let step =
+            heap::measure(|| work_left = engine.turn_for(Duration::ZERO, host).work_left).bytes_current;
+        assert!(step > -(1 << 20), "one step has freed {} bytes", -step);
+        freed -= step;
+        let after = engine.snapshot();
+        if after.subscribers.is_empty() {
+            let dropped = after.counters.published_dropped - before.counters.published_dropped;
+            assert!(dropped + 1_000 > before.subscribers[0].queued as u64, "{dropped} records");
+            is_counted = true;
+        }
+        is_counted && !work_left
+    });
+    // The pool keeps 32 MiB as spares for a while.
+    assert!(freed > 16 << 20, "{freed} bytes");
+}
+
+#[test]
 fn a_probe_and_its_ack_allocate_nothing() {
     let mut nodes = Nodes::new(3);
     let seen = RefCell::new(Snapshot::default());

@@ -322,8 +322,8 @@ impl Direct {
             return self.scheduled.remove(index);
         };
         let is_replaying = publisher.replay(shared, &mut self.links);
-        let has_filters_to_remove = publisher.step_upkeep(&self.links, now);
-        if is_replaying || has_filters_to_remove {
+        let has_cleanup = publisher.step_upkeep(&self.links, &mut shared.pool, now);
+        if is_replaying || has_cleanup {
             self.scheduled.set(index, now);
         } else {
             match publisher.counts_at {

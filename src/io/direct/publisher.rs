@@ -96,6 +96,8 @@ struct Subscriber {
     queue: VecDeque<u32>,
     /// The weight of the queue's messages.
     weight: usize,
+    /// How many of the host's records they carry.
+    records: u64,
     /// How many bytes at the front of the queue the link has taken. Under TLS they can span several messages.
     written: usize,
     /// How many control messages the queue has.
@@ -157,12 +159,14 @@ impl Subscriber {
     #[inline]
     fn add_weight(&mut self, stored: u32, store: &Store) {
         self.weight += store.weight(stored);
+        self.records += u64::from(store.records(stored));
         self.lossless += store.lossless_weight(stored);
     }
 
     #[inline]
     fn remove_weight(&mut self, stored: u32, store: &Store) {
         self.weight -= store.weight(stored);
+        self.records -= u64::from(store.records(stored));
         self.lossless -= store.lossless_weight(stored);
     }
 }
@@ -206,6 +210,8 @@ pub(super) struct Publisher {
     pub(super) counts_at: Option<WatchTime>,
     /// The slots of the subscribers whose link has ended, until all their filters are removed.
     departed: Vec<u32>,
+    /// The queues of links that have ended. Their records are counted as dropped, and wait to be freed in steps.
+    abandoned: Vec<VecDeque<u32>>,
     /// How many records were dropped or replaced, summed over all subscribers.
     pub(super) dropped: u64,
     /// Whether the publisher is on the transport's list of those that need a flush.
@@ -243,6 +249,7 @@ impl Publisher {
             changes: Vec::new(),
             counts_at: None,
             departed: Vec::new(),
+            abandoned: Vec::new(),
             is_listed: false,
             dropped: 0,
         }
@@ -304,6 +311,7 @@ impl Publisher {
             staged: Vec::new(),
             queue: VecDeque::new(),
             weight: 0,
+            records: 0,
             written: 0,
             controls: 0,
             lossless: 0,
@@ -320,9 +328,9 @@ impl Publisher {
         }) as u32
     }
 
-    /// Removes a subscriber whose link has ended. It may have thousands of filters, so [`Publisher::step_upkeep`]
-    /// removes those in steps, and then frees the slot.
-    pub(super) fn remove(&mut self, slot: u32, pool: &mut Pool) {
+    /// Removes a subscriber whose link has ended. It may have thousands of filters and queued messages, so
+    /// [`Publisher::step_upkeep`] removes those in steps, and then frees the slot.
+    pub(super) fn remove(&mut self, slot: u32) {
         let subscriber = &mut self.subscribers[slot as usize];
         subscriber.link = None;
         let was_counted = subscriber.filter_wait.take().is_none();
@@ -330,13 +338,13 @@ impl Publisher {
             self.count -= 1;
             self.changes.push(self.count);
         }
-        self.drop_queue(slot, pool);
+        self.drop_queue(slot);
         self.drop_staged(slot);
         self.departed.push(slot);
     }
 
     /// Drops the queue, the replays and the marker of a subscriber whose link can carry nothing more.
-    fn drop_queue(&mut self, slot: u32, pool: &mut Pool) {
+    fn drop_queue(&mut self, slot: u32) {
         let subscriber = &mut self.subscribers[slot as usize];
         subscriber.weight = 0;
         subscriber.written = 0;
@@ -344,11 +352,11 @@ impl Publisher {
         subscriber.lossless = 0;
         subscriber.replay = Replay::default();
         subscriber.markers = Markers::default();
-        for message in mem::take(&mut subscriber.queue) {
-            let records = u64::from(self.store.records(message));
-            subscriber.dropped += records;
-            self.dropped += records;
-            self.store.release(message, pool);
+        let records = mem::take(&mut subscriber.records);
+        subscriber.dropped += records;
+        self.dropped += records;
+        if !subscriber.queue.is_empty() {
+            self.abandoned.push(mem::take(&mut subscriber.queue));
         }
         self.update_room(slot);
     }

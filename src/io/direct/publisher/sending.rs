@@ -251,7 +251,7 @@ impl Publisher {
         let slices = subscriber.unwritten(&self.store);
         let written = shared.with_steps_of(step_bytes_min, |shared| links.write(shared, link, slices));
         if written == BROKEN {
-            self.drop_queue(slot, &mut shared.pool);
+            self.drop_queue(slot);
             return true;
         }
         subscriber.written += written;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use super::Publisher;
 use super::replay::FilterReplay;
 use crate::clock::WatchTime;
+use crate::collections::pool::Pool;
 use crate::io::direct::link::Links;
 use crate::wire::RESERVED_TOPIC;
 use crate::wire::numbered::{ChangeId, JOINING_FILTER};
@@ -27,6 +28,9 @@ const FILTERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many filters of departed subscribers one step removes. More would lengthen the step. With fewer, the filters
 /// would take memory and be matched for more steps.
 const REMOVALS_PER_STEP: usize = 64;
+/// How many queued messages of a departed subscriber one step frees. More would lengthen the step. With fewer, the
+/// messages would take memory for more steps.
+const RELEASES_PER_STEP: usize = 256;
 /// How many filters of departed subscribers each new filter removes. It exceeds 1, so that subscribers that come and go
 /// cannot add filters faster than they are removed.
 const REMOVALS_PER_NEW_FILTER: usize = 2;
@@ -133,12 +137,29 @@ impl Publisher {
 
     /// Takes one step of upkeep: counts new subscribers, and cleans up after departed ones. Returns whether more is
     /// left to clean up.
-    pub(in crate::io::direct) fn step_upkeep(&mut self, links: &Links, now: WatchTime) -> bool {
+    pub(in crate::io::direct) fn step_upkeep(
+        &mut self,
+        links: &Links,
+        pool: &mut Pool,
+        now: WatchTime,
+    ) -> bool {
         if self.counts_at.is_some_and(|at| at <= now) {
             self.count_new_subscribers(links, now);
         }
         self.clean_up_departed(REMOVALS_PER_STEP);
-        !self.departed.is_empty()
+        self.free_abandoned(pool);
+        !self.departed.is_empty() || !self.abandoned.is_empty()
+    }
+
+    /// Frees some messages of an abandoned queue.
+    fn free_abandoned(&mut self, pool: &mut Pool) {
+        let Some(queue) = self.abandoned.last_mut() else { return };
+        for message in queue.drain(..queue.len().min(RELEASES_PER_STEP)) {
+            self.store.release(message, pool);
+        }
+        if queue.is_empty() {
+            self.abandoned.pop();
+        }
     }
 
     /// Counts each subscriber whose wait for initial filters is over, and sets the timer for the others.
