@@ -24,6 +24,6 @@ pub(crate) use self::{
     control::{Control, Controls},
     entry::{FrameLimits, Outgoing, Refusal, RequestClock},
     ledger::Ledger,
-    queue::{SendQueue, TransportLost},
+    queue::{SMALL_BYTES_MAX, SendQueue, TransportLost},
     window::{Overrun, Window},
 };

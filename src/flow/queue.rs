@@ -28,7 +28,7 @@ use crate::wire::credit::{FRAME_CHARGE, Grant, Terms, WINDOW_MIN};
 
 /// The largest batched size of a small record. Without credit, only small records are batched, because two larger ones
 /// would not fit [`SENT_BYTES_MAX`]. A lower value makes more records compete with uploads for room.
-const SMALL_BYTES_MAX: usize = 4 << 10;
+pub(crate) const SMALL_BYTES_MAX: usize = 4 << 10;
 /// The base capacity for small records, in batches of [`SENT_RECORDS_MAX`] and [`SENT_BYTES_MAX`]: 32 full batches and
 /// an open one, or about 1,000 records. Less refuses shorter bursts. More takes more memory for each slow peer.
 const BATCHES_MAX: usize = 33;

@@ -201,7 +201,9 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
     let policy = inherit(policy, &core.tuning);
     checked.register(core, index, Topology { policy, ..topology });
     let is_paused = core.is_paused(index);
-    core.loopback.set_node(loopback, is_paused);
+    // With the older defaults, `queue_bytes_max` covers only the queues to peers.
+    let bytes_max = policy.queue_bytes_max.filter(|bytes| core.tuning.is_recommended && *bytes > 0);
+    core.loopback.add_node(loopback, is_paused, bytes_max);
     core.add_intents(index, wanted, false);
     Ok(bound)
 }

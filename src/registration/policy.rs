@@ -19,7 +19,7 @@ macro_rules! sizes_its_queues {
 
             /// Bounds the send queue of each connection with flow control, in bytes. 0 means no bound. The default is
             /// 8 MiB in the [recommended](crate::EngineBuilder::recommended) set-up, and otherwise 0. The bound on the
-            /// number of records applies too.
+            /// number of records applies too. In the recommended set-up, this also bounds a mesh node's calls to itself.
             ///
             /// The queue accepts a record of any size while it holds fewer than `bytes`, so one record always fits.
             /// Records of up to 4 KiB are counted separately from larger ones, so a large upload does not lock them

@@ -35,7 +35,7 @@ pub(crate) fn set(core: &mut Core, topology: Option<TopologyIx>, pressure: Press
         let end = &core.topologies.get(index).end;
         if let TopologyEnd::Mesh(node) = end {
             let is_paused = core.is_paused(index);
-            core.loopback.set_node(node.loopback, is_paused);
+            core.loopback.set_paused(node.loopback, is_paused);
         }
         // All peers of a libzmq listener share its socket. The scan would miss a socket that has no connection yet.
         for socket in end.listening().into_iter().flatten() {

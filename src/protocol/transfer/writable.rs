@@ -19,6 +19,7 @@ use smallvec::smallvec;
 
 use super::egress;
 use crate::config::Config;
+use crate::flow::SMALL_BYTES_MAX;
 use crate::name::ChannelName;
 use crate::state::Core;
 use crate::state::connection::loopback::Loopback;
@@ -42,7 +43,11 @@ pub(crate) fn has_room(
     config: &Config,
 ) -> bool {
     match connection.side {
-        Side::Loopback => loopback.calls(connection.id.index()) < loopback_calls_max(config),
+        Side::Loopback => {
+            let (bytes, bytes_max) = loopback.bytes(connection.id.index());
+            let has_bytes = batched <= SMALL_BYTES_MAX || bytes < bytes_max;
+            has_bytes && loopback.calls(connection.id.index()) < loopback_calls_max(config)
+        }
         Side::Dialled { .. } | Side::Accepted { .. } => connection.queue.has_room(batched),
     }
 }
@@ -50,7 +55,10 @@ pub(crate) fn has_room(
 /// Returns whether a queue is half empty, so that a refused host can send more than one record.
 fn is_writable(config: &Config, loopback: &Loopback, connection: &Connection) -> bool {
     match connection.side {
-        Side::Loopback => 2 * loopback.calls(connection.id.index()) < loopback_calls_max(config),
+        Side::Loopback => {
+            let (bytes, bytes_max) = loopback.bytes(connection.id.index());
+            bytes <= bytes_max / 2 && 2 * loopback.calls(connection.id.index()) < loopback_calls_max(config)
+        }
         Side::Dialled { .. } | Side::Accepted { .. } => connection.queue.is_writable(),
     }
 }

@@ -29,7 +29,11 @@ pub(crate) struct Loopback {
 struct OwnCalls {
     owner: ConnectionIx,
     is_paused: bool,
-    waiting: VecDeque<Inbound>,
+    /// Each record with its size.
+    waiting: VecDeque<(Inbound, u64)>,
+    /// The sum of those sizes, and the sum from which no large record is taken.
+    bytes: u64,
+    bytes_max: u64,
 }
 
 impl OwnCalls {
@@ -39,11 +43,15 @@ impl OwnCalls {
 }
 
 impl Loopback {
-    /// Adds a node if it is new, and sets whether its calls are held back.
-    pub(crate) fn set_node(&mut self, owner: ConnectionIx, is_paused: bool) {
-        match self.nodes.iter_mut().find(|node| node.owner == owner) {
-            Some(node) => node.is_paused = is_paused,
-            None => self.nodes.push_back(OwnCalls { owner, is_paused, waiting: VecDeque::new() }),
+    pub(crate) fn add_node(&mut self, owner: ConnectionIx, is_paused: bool, bytes_max: Option<u64>) {
+        let bytes_max = bytes_max.unwrap_or(u64::MAX);
+        self.nodes.push_back(OwnCalls { owner, is_paused, waiting: VecDeque::new(), bytes: 0, bytes_max });
+    }
+
+    /// Sets whether the calls of a node are held back.
+    pub(crate) fn set_paused(&mut self, owner: ConnectionIx, is_paused: bool) {
+        if let Some(node) = self.nodes.iter_mut().find(|node| node.owner == owner) {
+            node.is_paused = is_paused;
         }
     }
 
@@ -62,6 +70,14 @@ impl Loopback {
         self.nodes.iter().find(|node| node.owner == owner).map_or(0, |node| node.waiting.len())
     }
 
+    /// Returns the size of a node's waiting calls, and its bound.
+    pub(crate) fn bytes(&self, owner: ConnectionIx) -> (u64, u64) {
+        self.nodes
+            .iter()
+            .find(|node| node.owner == owner)
+            .map_or((0, u64::MAX), |node| (node.bytes, node.bytes_max))
+    }
+
     /// Returns how many replies were handled, and how many wait.
     pub(crate) fn replies(&self) -> (u64, u64) {
         (self.replied, self.replies.len() as u64)
@@ -75,7 +91,9 @@ impl Loopback {
         if is_reply {
             self.replies.push_back((owner, record));
         } else {
-            node.waiting.push_back(record);
+            let bytes = parts.iter().map(|part| part.len() as u64).sum();
+            node.bytes += bytes;
+            node.waiting.push_back((record, bytes));
         }
     }
 
@@ -85,7 +103,9 @@ impl Loopback {
             let at = self.nodes.iter().position(OwnCalls::has_work).filter(|_| takes_calls)?;
             self.nodes.rotate_left(at + 1);
             let node = self.nodes.back_mut()?;
-            Some((node.owner, node.waiting.pop_front()?))
+            let (record, bytes) = node.waiting.pop_front()?;
+            node.bytes -= bytes;
+            Some((node.owner, record))
         })
     }
 

@@ -2,7 +2,7 @@
 
 use wakeful::{Client, OwnedEvent, SendError, Target};
 use wakeful_testkit::mesh::{application, listening, mesh, plain};
-use wakeful_testkit::{Node, channel, fill_by, rid, until, until_ready};
+use wakeful_testkit::{Node, channel, fill_by, rid, settle, until, until_ready};
 
 use super::{client, node, pair, server};
 
@@ -53,4 +53,19 @@ fn a_message_that_is_larger_than_the_queue_gets_through() {
     near.engine.send(&channel(), &[&payload]).unwrap();
     until(&mut [&mut far, &mut near], "the message", |nodes| !nodes[0].inbox.events.is_empty());
     assert!(matches!(&far.events()[..], [OwnedEvent::Message { parts, .. }] if parts[0] == payload));
+}
+
+#[test]
+fn a_mesh_node_queues_8_mib_to_itself_and_then_only_small_calls() {
+    let (mut node, payload) = (node(), vec![0; MIB as usize]);
+    node.engine.join(plain("alone").serve(channel(), wakeful::Weight::new(1).unwrap())).unwrap();
+    for _ in 0..2 {
+        let mut send = |part: &[u8]| node.engine.send((&mesh(), &channel()), &[part]);
+        assert_eq!((0..20).map_while(|_| send(&payload).ok()).count(), 8);
+        assert_eq!((send(&payload), send(b"small")), (Err(SendError::WouldBlock), Ok(())));
+        settle(&mut [&mut node]);
+        let events = node.events();
+        assert_eq!(events.iter().filter(|it| matches!(it, OwnedEvent::Message { .. })).count(), 9);
+        assert_eq!(events.iter().filter(|it| matches!(it, OwnedEvent::Writable { .. })).count(), 1);
+    }
 }
