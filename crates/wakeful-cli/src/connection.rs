@@ -21,7 +21,7 @@ pub struct ConnectionFlags {
     /// Use the recommended set-up: the direct transport unless --keys needs libzmq, batched writes, queues that are bounded in bytes, and load shedding. Other flags win over it.
     #[arg(long)]
     recommended: bool,
-    /// How bytes move. The wire is the same, so each end chooses for itself [default: libzmq; direct if another flag needs it, or the build has no libzmq]
+    /// How bytes move. The wire is the same, so each end chooses for itself [default: libzmq; direct with --recommended, if another flag needs it, or the build has no libzmq]
     #[arg(long, value_enum)]
     transport: Option<Choice>,
     /// Dial from this address of the machine. Needs the direct transport.

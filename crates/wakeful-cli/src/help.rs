@@ -55,7 +55,7 @@ fn arrange_flag(mut flag: Arg) -> Arg {
 /// The flags without a heading come first. They say what the subcommand does.
 fn heading_of(flag: &str) -> Option<&'static str> {
     Some(match flag {
-        "drain" | "flood" | "slow" => "Stopping and load tests",
+        "drain" | "flood" | "slow" | "no-shed-load" => "Stopping and load tests",
         "report" | "metrics-file" | "verbose" | "quiet" | "json" | "raw" => "Output",
         "recommended"
         | "transport"

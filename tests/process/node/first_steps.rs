@@ -50,3 +50,11 @@ fn a_recommended_server_sheds_the_requests_that_would_wait_too_long() {
     let request = format!("request --recommended --channel orders --connect {at} --lines --concurrency 20");
     Call::start(&format!("{request} --timeout 6s"), &numbers(20, 2)).fails(1, "CapacityExceeded");
 }
+
+#[test]
+fn with_no_shed_load_it_answers_them() {
+    let (_server, at) = Node::server("--recommended --no-shed-load --echo --quiet --slow 200");
+    let request = format!("request --recommended --channel orders --connect {at} --lines --concurrency 20");
+    let lines = numbers(20, 2);
+    assert_eq!(Call::start(&format!("{request} --timeout 12s"), &lines).succeeds(), lines);
+}

@@ -49,6 +49,9 @@ fn serve(engine: &mut Engine, flags: ServerFlags) -> Result<(Node, CommonFlags),
     let rid = flags.rid.map_or_else(|| Rid::unique("server"), Ok)?;
     let generation = flags.generation.unwrap_or_else(random_generation);
     let mut server = Server::new(flags.channel.clone(), rid.clone(), flags.bind).generation(generation);
+    if flags.common.no_shed_load {
+        server = server.shed_load(false);
+    }
     server = own.protect(server, Server::keys, Server::secret);
     server = flags.door.allowed().fold(server, Server::allowed_keys);
     server = flags.door.advertise.clone().into_iter().fold(server, Server::advertised);
@@ -104,6 +107,9 @@ fn join(
     let listens = flags.bind.is_some();
     if let (Some(application), Some(completion)) = (flags.bind, flags.bind_completion) {
         options = options.listen(Lanes { application, completion });
+    }
+    if flags.common.no_shed_load {
+        options = options.shed_load(false);
     }
     options = own.protect(options, MeshNode::keys, MeshNode::secret);
     options = flags.door.allowed().fold(options, MeshNode::allowed_keys);
