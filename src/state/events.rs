@@ -285,9 +285,9 @@ pub struct Counters {
     pub lost_silence: u64,
     /// Admitted connections and ready publishers that were lost for any other reason.
     pub lost_otherwise: u64,
-    /// Requests that reached no handler, because their caller had given up (`skip_expired_requests`).
+    /// Requests that reached no handler, because their caller had given up (`shed_load`, `skip_expired_requests`).
     pub requests_expired: u64,
-    /// Requests that were declined, because they had waited too long (`request_wait_max`).
+    /// Requests that were declined, because they had waited too long (`shed_load`, `request_wait_max`).
     pub requests_shed: u64,
     /// Records of numbered channels that never arrived here.
     pub published_missed: u64,

@@ -505,9 +505,9 @@ typedef struct wakeful_counters {
     uint64_t lost_transport;
     uint64_t lost_silence;
     uint64_t lost_otherwise;
-    // Requests that `WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS` has skipped.
+    // Requests that had expired, and that load shedding or `WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS` has declined.
     uint64_t requests_expired;
-    // Requests that `request_wait_max` has declined.
+    // Requests that had waited too long, and that load shedding or `request_wait_max` has declined.
     uint64_t requests_shed;
     // Records of numbered channels that never arrived.
     uint64_t published_missed;

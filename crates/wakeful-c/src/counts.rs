@@ -62,9 +62,9 @@ pub struct wakeful_counters {
     pub lost_transport: u64,
     pub lost_silence: u64,
     pub lost_otherwise: u64,
-    /// Requests that `WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS` has skipped.
+    /// Requests that had expired, and that load shedding or `WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS` has declined.
     pub requests_expired: u64,
-    /// Requests that `request_wait_max` has declined.
+    /// Requests that had waited too long, and that load shedding or `request_wait_max` has declined.
     pub requests_shed: u64,
     /// Records of numbered channels that never arrived.
     pub published_missed: u64,
