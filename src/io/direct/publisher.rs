@@ -13,9 +13,12 @@
 //! A *message* is a ZeroMQ message, whose payload this module never parses. It carries one of the host's records, or an
 //! envelope of several on a numbered channel. A *control message*, such as a beacon, carries none.
 //!
-//! A queue is bounded in messages or in bytes. The *weight* of a message is its size in that [`Unit`]. A queue takes
-//! a message of any weight while it is below its bound, or small messages would take all the room that a large one waits for.
-//! The first message counts as at most half of the bound, or a very large one would shut out all others until it is written.
+//! A queue is bounded in messages or in bytes. The *weight* of a message is its size in that [`Unit`].
+//!
+//! In bytes, any rule that judges each message alone would starve one size: small messages take the room that a large one
+//! waits for, or a large one takes the last room before each small one. So such a queue alternates (hysteresis). It takes
+//! messages of any size until it has reached its bound, and then drops all until it is half empty. The first message
+//! counts as at most half of the bound, so that one which exceeds the bound does not make the queue drop.
 //!
 //! Every record that is staged for a subscriber is either written or counted as dropped, also if the link ends.
 //!
@@ -106,6 +109,8 @@ struct Subscriber {
     lossless: usize,
     replay: Replay,
     markers: Markers,
+    /// Whether a queue that counts bytes has overflowed, and is not half empty again.
+    is_dropping: bool,
     room: Room,
     /// Whether the queue keeps some room for `try_publish` (`backpressure.rs`).
     has_reserve: bool,
@@ -317,6 +322,7 @@ impl Publisher {
             lossless: 0,
             replay: Replay::default(),
             markers: Markers::default(),
+            is_dropping: false,
             room: Room::Free,
             has_reserve: false,
             is_stop_owed: false,

@@ -143,22 +143,39 @@ fn a_record_that_is_larger_than_the_queue_gets_through_and_shuts_out_no_other() 
     assert_eq!(receive(&mut source, &mut sink, 1), [payload.len()]);
 }
 
-/// Lets the subscriber read until the queue has become shorter.
-fn read_some(source: &mut Node, sink: &mut Node) {
-    let before = queued(source);
-    until(&mut [source, sink], "room", |nodes| queued(nodes[0]) < before);
+/// The subscriber reads about half of what is published.
+#[test]
+fn a_slow_subscriber_gets_records_of_each_size() {
+    let payload = vec![0; MIB];
+    for round in [&[MIB, 50][..], &[MIB, 20_000], &[60_000, 60_000, 60_000, 60_000, 60_000, MIB]] {
+        let (mut source, mut sink) = feed(node(), publisher().queue_bytes_max(8 << 20, 2 << 20));
+        let (mut late, mut read, mut published) = (vec![0; round.len()], 0, 0);
+        for number in 0..200 {
+            for (topic, bytes) in (0..).zip(round) {
+                source.engine.publish(&channel(), &[topic], &[&payload[..*bytes]]).unwrap();
+                published += bytes;
+            }
+            until(&mut [&mut source], "half of the records", |_| {
+                let mut host = host_fn(|event, _| {
+                    if let Event::Published { topic, parts, .. } = event {
+                        read += parts[0].len();
+                        late[usize::from(topic[0])] += usize::from(number >= 100);
+                    }
+                });
+                let _ = sink.engine.turn_at(sink.now, &mut host);
+                2 * read >= published
+            });
+        }
+        assert!(dropped(&source) > 0 && late.iter().all(|count| *count >= 25), "{round:?}: {late:?}");
+    }
 }
 
 #[test]
 fn a_large_record_needs_no_more_room_than_a_small_one() {
-    let (mut source, mut sink) = feed(node(), publisher());
-    flood(&mut source, 1_300, 60_000);
-    read_some(&mut source, &mut sink);
-    read_some(&mut source, &mut sink);
-    let before = (queued(&source), dropped(&source));
-    assert!(before.0 > 1_000 && before.1 > 0, "{before:?}");
-    source.engine.publish(&channel(), b"large", &[&vec![0; 20 * MIB]]).unwrap();
-    assert_eq!(dropped(&source), before.1);
+    let (mut source, _sink) = feed(node(), publisher());
+    flood(&mut source, 60, MIB);
+    flood(&mut source, 1, 20 * MIB);
+    assert_eq!(dropped(&source), 0);
 }
 
 #[test]

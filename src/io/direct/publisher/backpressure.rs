@@ -87,9 +87,12 @@ impl Publisher {
         has_room
     }
 
-    /// Updates a subscriber's [`Room`] after its queue has changed.
+    /// Updates a subscriber's [`Room`], and whether it drops, after its queue has changed.
     pub(super) fn update_room(&mut self, slot: u32) {
         let subscriber = &mut self.subscribers[slot as usize];
+        if subscriber.is_dropping {
+            subscriber.is_dropping = subscriber.load(&self.store, self.queue_max) > self.queue_max / 2;
+        }
         // Replayed messages do not count, or a long replay would keep a short queue full until its end.
         let queued = subscriber.weight.saturating_sub(subscriber.replay.round.weight(self.store.unit));
         if subscriber.room == Room::Free {

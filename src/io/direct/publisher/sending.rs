@@ -163,6 +163,7 @@ impl Publisher {
         (mut taken, mut sent): (usize, usize),
         reveals_drops: bool,
     ) {
+        let is_open = !self.is_closing();
         let subscriber = &mut self.subscribers[slot as usize];
         let mut staged = mem::take(&mut subscriber.staged);
         let mut dropped = 0;
@@ -173,7 +174,11 @@ impl Publisher {
             let Contents { records, is_lossless, is_stop } = self.staging.messages[index as usize].contents;
             let is_control = records == 0;
             let has_room = subscriber.load(&self.store, self.queue_max) < self.queue_max
-                && (!is_control || subscriber.controls < self.controls_max);
+                && if is_control {
+                    subscriber.controls < self.controls_max
+                } else {
+                    !(subscriber.is_dropping && is_open)
+                };
             let is_begun = taken > 0;
             taken = taken.saturating_sub(bytes.len());
             if sent >= bytes.len() {
@@ -198,6 +203,7 @@ impl Publisher {
             } else {
                 dropped += u64::from(records);
                 has_overflowed |= !is_control;
+                subscriber.is_dropping |= !is_control && self.store.unit == Unit::Bytes;
                 subscriber.markers.has_dropped |= !is_control || reveals_drops;
                 if let Some(&Some(version)) = self.staging.versions.get(index as usize) {
                     subscriber.replay.owed.add(version);
