@@ -198,6 +198,10 @@ pub(super) struct Publisher {
     /// The bound on control messages in each queue. It equals `queue_max`, unless that is in bytes, or `keep_latest` has
     /// raised it to fit all topics. Beacons are never replaced, so those for a stalled subscriber would take all that room.
     controls_max: usize,
+    /// The staging buffer is full at this many messages, or bytes. A host that sees an empty queue is promised room for
+    /// a burst of half its bound, so what is staged by then must fit into the other half.
+    staged_messages_max: usize,
+    staged_bytes_max: usize,
     filters_max: usize,
     subscribers_max: usize,
     keeps_latest: bool,
@@ -244,6 +248,8 @@ impl Publisher {
             replays: VecDeque::new(),
             queue_max: queue_max as usize,
             controls_max: queue_max as usize,
+            staged_messages_max: queue_max as usize / 2,
+            staged_bytes_max: STAGING_BYTES_MAX,
             filters_max: filters_max as usize,
             subscribers_max: subscribers_max.map_or(usize::MAX, |most| most as usize),
             keeps_latest: false,
@@ -269,7 +275,15 @@ impl Publisher {
     pub(super) fn count_bytes(mut self, bytes_max: u64) -> Self {
         self.store.unit = Unit::Bytes;
         // Sums of weights must not overflow, and `UNBOUNDED` has a meaning of its own.
-        Self { queue_max: bytes_max.min(UNBOUNDED as u64 / 4) as usize, ..self }
+        let queue_max = bytes_max.min(UNBOUNDED as u64 / 4) as usize;
+        // The overhead of the staged messages may take a quarter of the bound, and so may their bytes.
+        let staged_messages_max = self.staged_messages_max.min(queue_max / 4 / Unit::Bytes.weigh(1, 0));
+        Self {
+            queue_max,
+            staged_messages_max,
+            staged_bytes_max: STAGING_BYTES_MAX.min(queue_max / 4),
+            ..self
+        }
     }
 
     pub(super) fn retain_latest(self, bytes_max: u64) -> Self {
@@ -465,10 +479,8 @@ impl Publisher {
             }
             zmtp::put_message(&mut self.staging.bytes, topic, parts);
         }
-        // A host that sees an empty queue is promised room for a burst of half its bound. What is staged by then must
-        // fit into the other half. `controls_max` is that bound without the extra room of `keep_latest`.
-        Ok(self.staging.bytes.len() >= STAGING_BYTES_MAX
-            || self.staging.messages.len() >= self.controls_max / 2)
+        Ok(self.staging.bytes.len() >= self.staged_bytes_max
+            || self.staging.messages.len() >= self.staged_messages_max)
     }
 
     /// Adds `index` to the staged messages of each subscriber that wants `topic`. Returns whether there is any.

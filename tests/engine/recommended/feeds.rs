@@ -111,6 +111,23 @@ fn a_large_limit_on_records_does_not_make_small_ones_leave_singly() {
 }
 
 #[test]
+fn a_small_queue_drops_nothing_for_an_idle_subscriber_whose_write_the_budget_defers() {
+    let mut source = node_with(|builder| builder.strict_budget(true));
+    let bound = source.engine.bind_publisher(publisher().queue_bytes_max(128 << 10, 4 << 10)).unwrap();
+    let mut sinks = [(); 8].map(|()| node());
+    for sink in &mut sinks {
+        let subscriber = Subscriber::new(channel()).numbered().filter(b"");
+        sink.engine.subscribe(subscriber.publisher(Endpoint::try_from(&bound).unwrap())).unwrap();
+        until(&mut [sink, &mut source], "the publisher", |nodes| {
+            nodes[1].now += ms(15);
+            !nodes[0].events().is_empty()
+        });
+    }
+    flood(&mut source, 1_500, 16);
+    assert_eq!(dropped(&source), 0);
+}
+
+#[test]
 fn under_keep_latest_each_topic_has_its_place() {
     let (mut source, _sink) = feed(node(), publisher().keep_latest());
     assert!(flood(&mut source, 80, MIB) > 64);
@@ -156,13 +173,16 @@ fn a_slow_subscriber_gets_records_of_each_size() {
                 published += bytes;
             }
             until(&mut [&mut source], "half of the records", |_| {
+                let is_behind = 2 * read < published;
                 let mut host = host_fn(|event, _| {
                     if let Event::Published { topic, parts, .. } = event {
                         read += parts[0].len();
                         late[usize::from(topic[0])] += usize::from(number >= 100);
                     }
                 });
-                let _ = sink.engine.turn_at(sink.now, &mut host);
+                if is_behind {
+                    let _ = sink.engine.turn_at(sink.now, &mut host);
+                }
                 2 * read >= published
             });
         }

@@ -20,6 +20,7 @@ impl Publisher {
     pub(in crate::io::direct) fn allow_last(&mut self, shared: &mut Shared, links: &mut Links) {
         self.queue_max = UNBOUNDED;
         self.controls_max = UNBOUNDED;
+        self.subscribers.iter_mut().for_each(|(_, subscriber)| subscriber.is_dropping = false);
         self.finish_replays(shared, links);
     }
 

@@ -163,7 +163,6 @@ impl Publisher {
         (mut taken, mut sent): (usize, usize),
         reveals_drops: bool,
     ) {
-        let is_open = !self.is_closing();
         let subscriber = &mut self.subscribers[slot as usize];
         let mut staged = mem::take(&mut subscriber.staged);
         let mut dropped = 0;
@@ -174,11 +173,7 @@ impl Publisher {
             let Contents { records, is_lossless, is_stop } = self.staging.messages[index as usize].contents;
             let is_control = records == 0;
             let has_room = subscriber.load(&self.store, self.queue_max) < self.queue_max
-                && if is_control {
-                    subscriber.controls < self.controls_max
-                } else {
-                    !(subscriber.is_dropping && is_open)
-                };
+                && if is_control { subscriber.controls < self.controls_max } else { !subscriber.is_dropping };
             let is_begun = taken > 0;
             taken = taken.saturating_sub(bytes.len());
             if sent >= bytes.len() {
