@@ -250,6 +250,30 @@ fn the_queue_of_a_dead_subscriber_is_counted_at_once_and_freed_in_small_steps() 
 }
 
 #[test]
+fn subscribers_that_come_and_go_leave_no_more_than_a_small_budget_can_free() {
+    let mut nodes = feed(wakeful::EngineBuilder::recommended().strict_budget(true));
+    let at = Endpoint::try_from(&nodes.all[0].0.snapshot().publishers[0].bound).unwrap();
+    let mut round = || {
+        for topic in 0..20_000_u32 {
+            nodes.all[0].0.publish(&nodes.channel, &(topic % 100).to_be_bytes(), &[&[0; 1_000]]).unwrap();
+        }
+        nodes.all[1] = (wakeful::EngineBuilder::recommended().build().unwrap(), Counting::default());
+        nodes.all[1]
+            .0
+            .subscribe(Subscriber::new(channel()).numbered().filter(b"").publisher(at.clone()))
+            .unwrap();
+        wait_until("a record", || {
+            nodes.all[0].0.publish(&nodes.channel, b"small", &PARTS).unwrap();
+            nodes.all.iter_mut().for_each(|(engine, host)| _ = engine.turn_for(Duration::ZERO, host));
+            nodes.all[1].1.published > 0
+        });
+    };
+    (0..2).for_each(|_| round());
+    let grown = heap::measure(|| (0..5).for_each(|_| round())).bytes_current;
+    assert!(grown < 20 << 20, "{grown} bytes");
+}
+
+#[test]
 fn a_probe_and_its_ack_allocate_nothing() {
     let mut nodes = Nodes::new(3);
     let seen = RefCell::new(Snapshot::default());

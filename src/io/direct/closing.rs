@@ -97,7 +97,7 @@ impl Direct {
         }
         self.linger_deadlines.remove(index);
         self.links.disconnect(shared, index);
-        self.unsubscribe(index);
+        self.unsubscribe(shared, index);
         let Some((key, link)) = self.links.all.key_at(index).zip(self.links.all.remove_at(index)) else {
             return;
         };
@@ -109,7 +109,7 @@ impl Direct {
 
     /// Removes a link from its publisher, which counts the queued records as dropped. Returns whether the link led to a
     /// subscriber.
-    pub(super) fn unsubscribe(&mut self, index: u32) -> bool {
+    pub(super) fn unsubscribe(&mut self, shared: &mut Shared, index: u32) -> bool {
         let link = &mut self.links.all[index];
         let Some((listener, number)) = link.listener.zip(link.subscriber.take()) else { return false };
         if let Some(publisher) = self.listeners.get_mut(listener).and_then(|it| it.publisher.as_mut()) {
@@ -119,7 +119,7 @@ impl Direct {
                 Departure::AheadOfOutput => publisher.has_own_filters(number),
                 Departure::AfterAllOutput => false,
             });
-            publisher.remove(number);
+            publisher.remove(number, &mut shared.pool);
             self.schedule(listener);
         }
         true

@@ -350,7 +350,7 @@ impl Publisher {
 
     /// Removes a subscriber whose link has ended. It may have thousands of filters and queued messages, so
     /// [`Publisher::step_upkeep`] removes those in steps, and then frees the slot.
-    pub(super) fn remove(&mut self, slot: u32) {
+    pub(super) fn remove(&mut self, slot: u32, pool: &mut Pool) {
         let subscriber = &mut self.subscribers[slot as usize];
         subscriber.link = None;
         let was_counted = subscriber.filter_wait.take().is_none();
@@ -358,13 +358,13 @@ impl Publisher {
             self.count -= 1;
             self.changes.push(self.count);
         }
-        self.drop_queue(slot);
+        self.drop_queue(slot, pool);
         self.drop_staged(slot);
         self.departed.push(slot);
     }
 
     /// Drops the queue, the replays and the marker of a subscriber whose link can carry nothing more.
-    fn drop_queue(&mut self, slot: u32) {
+    fn drop_queue(&mut self, slot: u32, pool: &mut Pool) {
         let subscriber = &mut self.subscribers[slot as usize];
         subscriber.weight = 0;
         subscriber.written = 0;
@@ -375,8 +375,10 @@ impl Publisher {
         let records = mem::take(&mut subscriber.records);
         subscriber.dropped += records;
         self.dropped += records;
-        if !subscriber.queue.is_empty() {
-            self.abandoned.push(mem::take(&mut subscriber.queue));
+        self.abandoned.push(mem::take(&mut subscriber.queue));
+        // A queue that counts messages is as short as its host has chosen, and a closing publisher gets no more upkeep.
+        if self.store.unit == Unit::Messages || self.is_closing() {
+            self.free_abandoned(usize::MAX, pool);
         }
         self.update_room(slot);
     }

@@ -125,7 +125,7 @@ impl Direct {
         let untrusted: Vec<_> = untrusted.map(|(key, _)| key.index()).collect();
         let mut subscribers = 0;
         for index in untrusted {
-            if self.unsubscribe(index) {
+            if self.unsubscribe(shared, index) {
                 subscribers += 1;
                 // The subscriber gets no further record. A deadline in the past leaves closing its socket to a later
                 // step, so that this call stays short with many subscribers.

@@ -21,6 +21,7 @@ impl Publisher {
         self.queue_max = UNBOUNDED;
         self.controls_max = UNBOUNDED;
         self.subscribers.iter_mut().for_each(|(_, subscriber)| subscriber.is_dropping = false);
+        self.free_abandoned(usize::MAX, &mut shared.pool);
         self.finish_replays(shared, links);
     }
 

@@ -165,7 +165,7 @@ impl Publisher {
     ) {
         let subscriber = &mut self.subscribers[slot as usize];
         let mut staged = mem::take(&mut subscriber.staged);
-        let mut dropped = 0;
+        let (queued_before, mut dropped) = (subscriber.queue.len(), 0);
         let mut has_overflowed = false;
         for index in staged.drain(..).flatten() {
             shared.count_work(QUEUEING_BYTES);
@@ -209,6 +209,9 @@ impl Publisher {
         subscriber.staged = staged;
         subscriber.dropped += dropped;
         self.dropped += dropped;
+        // Subscribers that come and go must not abandon messages faster than a small budget frees them.
+        let appended = subscriber.queue.len() - queued_before;
+        self.free_abandoned(2 * appended, &mut shared.pool);
         if has_overflowed {
             self.note_overflow();
         }
@@ -252,7 +255,7 @@ impl Publisher {
         let slices = subscriber.unwritten(&self.store);
         let written = shared.with_steps_of(step_bytes_min, |shared| links.write(shared, link, slices));
         if written == BROKEN {
-            self.drop_queue(slot);
+            self.drop_queue(slot, &mut shared.pool);
             return true;
         }
         subscriber.written += written;

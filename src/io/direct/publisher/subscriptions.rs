@@ -147,17 +147,19 @@ impl Publisher {
             self.count_new_subscribers(links, now);
         }
         self.clean_up_departed(REMOVALS_PER_STEP);
-        self.free_abandoned(pool);
+        self.free_abandoned(RELEASES_PER_STEP, pool);
         !self.departed.is_empty() || !self.abandoned.is_empty()
     }
 
-    /// Frees some messages of an abandoned queue.
-    fn free_abandoned(&mut self, pool: &mut Pool) {
-        let Some(queue) = self.abandoned.last_mut() else { return };
-        for message in queue.drain(..queue.len().min(RELEASES_PER_STEP)) {
-            self.store.release(message, pool);
-        }
-        if queue.is_empty() {
+    /// Frees up to `most` messages of abandoned queues.
+    pub(super) fn free_abandoned(&mut self, mut most: usize, pool: &mut Pool) {
+        while let Some(queue) = self.abandoned.last_mut() {
+            let count = queue.len().min(most);
+            queue.drain(..count).for_each(|message| self.store.release(message, pool));
+            if !queue.is_empty() {
+                return;
+            }
+            most -= count;
             self.abandoned.pop();
         }
     }

@@ -212,7 +212,7 @@ fn what_a_subscriber_cannot_read_when_its_link_ends_counts_as_dropped_wherever_t
             }
             publisher.flush(shared, &mut links, shared.quota());
         }
-        publisher.remove(number);
+        publisher.remove(number, &mut shared.pool);
         peer.make_room(&mut links, 0);
         let whole = peer.bytes.len() / frames(b"t", &[part]).concat().len();
         assert_eq!(whole as u64 + publisher.dropped, records);
