@@ -99,7 +99,7 @@ def test_at_twice_its_capacity_the_asyncio_server_answers_or_declines_every_requ
             return error.reason
 
     async def overload() -> list[str]:
-        async with w.AsyncEngine() as server, w.AsyncEngine() as client:
+        async with w.AsyncEngine(recommended=True) as server, w.AsyncEngine(recommended=True) as client:
             client.connect("orders", printed["listen"](server))
             serving = asyncio.create_task(printed["serve"](server))
             outcomes = await asyncio.gather(*(ask(client, number / 400) for number in range(1200)))
