@@ -85,6 +85,7 @@ const UNBOUNDED: usize = usize::MAX;
 const NO_UNSENT_LIMIT: u32 = 0;
 
 /// One subscriber, which is known by its slot in [`Publisher::subscribers`].
+#[expect(clippy::struct_excessive_bools, reason = "each belongs to another module")]
 struct Subscriber {
     /// `None` once the subscriber has departed, while its filters are being removed.
     link: Option<u32>,
