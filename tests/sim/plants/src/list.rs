@@ -307,8 +307,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-hidden-queue",
         file: "io/direct/publisher.rs",
-        text: "let records = u64::from(self.store.records(message));",
-        by: "let records = u64::from(!PLANTED) * u64::from(self.store.records(message));",
+        text: "let records = mem::take(&mut subscriber.records);",
+        by: "let records = u64::from(!PLANTED) * mem::take(&mut subscriber.records);",
     },
     // Not bounded: the engine's own steps take no notice of the budget.
     Plant {
