@@ -137,8 +137,8 @@ impl Subscriber {
     /// Returns the weight that counts against the bound for a message that may be dropped.
     fn load(&self, store: &Store, queue_max: usize) -> usize {
         let first_bytes = self.queue.front().map_or(0, |first| store.get(*first).len());
-        let uncounted = store.unit.weigh(0, first_bytes.saturating_sub(queue_max / 2));
-        self.weight - uncounted + self.reserved(queue_max)
+        let first_excess = store.unit.weigh(0, first_bytes.saturating_sub(queue_max / 2));
+        self.weight - first_excess + self.reserved(queue_max)
     }
 
     /// Returns whether the queue may lack room for the staged messages.

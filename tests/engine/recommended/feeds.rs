@@ -191,6 +191,18 @@ fn a_slow_subscriber_gets_records_of_each_size() {
 }
 
 #[test]
+fn a_queue_that_has_overflowed_drops_until_it_is_half_empty() {
+    let (mut source, mut sink) = feed(node(), publisher());
+    flood(&mut source, 80, MIB);
+    for (queued_max, expected_drops) in [(56, 1), (24, 0)] {
+        until(&mut [&mut source, &mut sink], "room", |nodes| queued(nodes[0]) <= queued_max);
+        let before = dropped(&source);
+        flood(&mut source, 1, 64);
+        assert_eq!(dropped(&source) - before, expected_drops, "behind {queued_max} MiB");
+    }
+}
+
+#[test]
 fn a_large_record_needs_no_more_room_than_a_small_one() {
     let (mut source, _sink) = feed(node(), publisher());
     flood(&mut source, 60, MIB);
