@@ -27,6 +27,7 @@
 //! | `staging` | holds the encoded messages until all subscribers are served |
 //! | `sending` | writes, queues or drops the staged messages |
 //! | `subscriptions` | applies the changes of filters, and counts the subscribers |
+//! | `departures` | cleans up after subscribers whose link has ended |
 //! | `backpressure` | lets `try_publish` refuse a message instead of dropping it |
 //! | `quorum` | lets `try_publish` refuse a message that too few subscribers want |
 //! | `retained` | keeps the newest message of each topic |
@@ -38,6 +39,7 @@
 
 mod backpressure;
 mod closing;
+mod departures;
 mod markers;
 mod owed;
 mod quorum;
@@ -49,7 +51,6 @@ mod staging;
 mod subscriptions;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::mem;
 use std::ops::Range;
 
 use slab::Slab;
@@ -347,52 +348,6 @@ impl Publisher {
             joining: Joining::Done,
             counted_in: 0,
         }) as u32
-    }
-
-    /// Removes a subscriber whose link has ended. It may have thousands of filters and queued messages, so
-    /// [`Publisher::step_upkeep`] removes those in steps, and then frees the slot.
-    pub(super) fn remove(&mut self, slot: u32, pool: &mut Pool) {
-        let subscriber = &mut self.subscribers[slot as usize];
-        subscriber.link = None;
-        let was_counted = subscriber.filter_wait.take().is_none();
-        if was_counted {
-            self.count -= 1;
-            self.changes.push(self.count);
-        }
-        self.drop_queue(slot, pool);
-        self.drop_staged(slot);
-        self.departed.push(slot);
-    }
-
-    /// Drops the queue, the replays and the marker of a subscriber whose link can carry nothing more.
-    fn drop_queue(&mut self, slot: u32, pool: &mut Pool) {
-        let subscriber = &mut self.subscribers[slot as usize];
-        subscriber.weight = 0;
-        subscriber.written = 0;
-        subscriber.controls = 0;
-        subscriber.lossless = 0;
-        subscriber.replay = Replay::default();
-        subscriber.markers = Markers::default();
-        let records = mem::take(&mut subscriber.records);
-        subscriber.dropped += records;
-        self.dropped += records;
-        self.abandoned.push(mem::take(&mut subscriber.queue));
-        // A queue that counts messages is as short as its host has chosen, and a closing publisher gets no more upkeep.
-        if self.store.unit == Unit::Messages || self.is_closing() {
-            self.free_abandoned(usize::MAX, pool);
-        }
-        self.update_room(slot);
-    }
-
-    /// Drops the staged messages of a subscriber whose link can carry nothing more.
-    #[cold]
-    fn drop_staged(&mut self, slot: u32) {
-        let subscriber = &mut self.subscribers[slot as usize];
-        let messages =
-            subscriber.staged.drain(..).flatten().map(|index| self.staging.messages[index as usize]);
-        let records: u64 = messages.map(|message| u64::from(message.contents.records)).sum();
-        subscriber.dropped += records;
-        self.dropped += records;
     }
 
     pub(super) fn has_links(&self) -> bool {

@@ -25,12 +25,6 @@ const FILTERS_QUIET: Duration = Duration::from_millis(100);
 /// A generous bound on the wait for initial filters. With less, a subscriber that turns rarely would be counted before
 /// its first filter. With more, one that sets no filter, or never stops changing them, would stay uncounted longer.
 const FILTERS_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many filters of departed subscribers one step removes. More would lengthen the step. With fewer, the filters
-/// would take memory and be matched for more steps.
-const REMOVALS_PER_STEP: usize = 64;
-/// How many queued messages of a departed subscriber one step frees. More would lengthen the step. With fewer, the
-/// messages would take memory for more steps.
-const RELEASES_PER_STEP: usize = 256;
 /// How many filters of departed subscribers each new filter removes. It exceeds 1, so that subscribers that come and go
 /// cannot add filters faster than they are removed.
 const REMOVALS_PER_NEW_FILTER: usize = 2;
@@ -146,22 +140,7 @@ impl Publisher {
         if self.counts_at.is_some_and(|at| at <= now) {
             self.count_new_subscribers(links, now);
         }
-        self.clean_up_departed(REMOVALS_PER_STEP);
-        self.free_abandoned(RELEASES_PER_STEP, pool);
-        !self.departed.is_empty() || !self.abandoned.is_empty()
-    }
-
-    /// Frees up to `most` messages of abandoned queues.
-    pub(super) fn free_abandoned(&mut self, mut most: usize, pool: &mut Pool) {
-        while let Some(queue) = self.abandoned.last_mut() {
-            let count = queue.len().min(most);
-            queue.drain(..count).for_each(|message| self.store.release(message, pool));
-            if !queue.is_empty() {
-                return;
-            }
-            most -= count;
-            self.abandoned.pop();
-        }
+        self.step_departures(pool)
     }
 
     /// Counts each subscriber whose wait for initial filters is over, and sets the timer for the others.
@@ -183,20 +162,6 @@ impl Publisher {
                 self.changes.push(self.count);
             } else {
                 bring_forward(&mut self.counts_at, wait.quiet_at);
-            }
-        }
-    }
-
-    /// Removes up to `most` filters of departed subscribers. A slot is freed only after its last filter, or the next
-    /// subscriber in that slot would inherit the rest.
-    fn clean_up_departed(&mut self, most: usize) {
-        for _ in 0..most {
-            let Some(&slot) = self.departed.last() else { return };
-            if let Some((prefix, _)) = self.subscribers[slot as usize].filters.pop_first() {
-                self.filters.remove(&prefix, slot);
-            } else {
-                self.subscribers.remove(slot as usize);
-                self.departed.pop();
             }
         }
     }

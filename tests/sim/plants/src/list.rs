@@ -306,7 +306,7 @@ pub const PLANTS: &[Plant] = &[
     // The queue of a subscriber is dropped at its end, and not counted.
     Plant {
         name: "direct-hidden-queue",
-        file: "io/direct/publisher.rs",
+        file: "io/direct/publisher/departures.rs",
         text: "let records = mem::take(&mut subscriber.records);",
         by: "let records = u64::from(!PLANTED) * mem::take(&mut subscriber.records);",
     },

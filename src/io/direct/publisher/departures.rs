@@ -1,0 +1,99 @@
+//! Cleans up after a subscriber whose link has ended: counts its records as dropped at once, and frees its queue and its
+//! filters in steps.
+
+use std::mem;
+
+use super::Publisher;
+use super::markers::Markers;
+use super::replay::Replay;
+use crate::collections::pool::Pool;
+use crate::io::direct::store::Unit;
+
+/// How many filters of departed subscribers one step removes. More would lengthen the step. With fewer, the filters
+/// would take memory and be matched for more steps.
+const REMOVALS_PER_STEP: usize = 64;
+/// How many queued messages of a departed subscriber one step frees. More would lengthen the step. With fewer, the
+/// messages would take memory for more steps.
+const RELEASES_PER_STEP: usize = 256;
+
+impl Publisher {
+    /// Removes a subscriber whose link has ended. It may have thousands of filters and queued messages, so
+    /// [`Publisher::step_upkeep`] removes those in steps, and then frees the slot.
+    pub(in crate::io::direct) fn remove(&mut self, slot: u32, pool: &mut Pool) {
+        let subscriber = &mut self.subscribers[slot as usize];
+        subscriber.link = None;
+        let was_counted = subscriber.filter_wait.take().is_none();
+        if was_counted {
+            self.count -= 1;
+            self.changes.push(self.count);
+        }
+        self.drop_queue(slot, pool);
+        self.drop_staged(slot);
+        self.departed.push(slot);
+    }
+
+    /// Drops the queue, the replays and the marker of a subscriber whose link can carry nothing more.
+    pub(super) fn drop_queue(&mut self, slot: u32, pool: &mut Pool) {
+        let subscriber = &mut self.subscribers[slot as usize];
+        subscriber.weight = 0;
+        subscriber.written = 0;
+        subscriber.controls = 0;
+        subscriber.lossless = 0;
+        subscriber.replay = Replay::default();
+        subscriber.markers = Markers::default();
+        let records = mem::take(&mut subscriber.records);
+        subscriber.dropped += records;
+        self.dropped += records;
+        self.abandoned.push(mem::take(&mut subscriber.queue));
+        // A queue that counts messages is as short as its host has chosen, and a closing publisher gets no more upkeep.
+        if self.store.unit == Unit::Messages || self.is_closing() {
+            self.free_abandoned(usize::MAX, pool);
+        }
+        self.update_room(slot);
+    }
+
+    /// Drops the staged messages of a subscriber whose link can carry nothing more.
+    #[cold]
+    pub(super) fn drop_staged(&mut self, slot: u32) {
+        let subscriber = &mut self.subscribers[slot as usize];
+        let messages =
+            subscriber.staged.drain(..).flatten().map(|index| self.staging.messages[index as usize]);
+        let records: u64 = messages.map(|message| u64::from(message.contents.records)).sum();
+        subscriber.dropped += records;
+        self.dropped += records;
+    }
+
+    /// Takes one step of the clean-up. Returns whether more is left.
+    pub(super) fn step_departures(&mut self, pool: &mut Pool) -> bool {
+        self.clean_up_departed(REMOVALS_PER_STEP);
+        self.free_abandoned(RELEASES_PER_STEP, pool);
+        !self.departed.is_empty() || !self.abandoned.is_empty()
+    }
+
+    /// Frees up to `most` messages of abandoned queues.
+    pub(super) fn free_abandoned(&mut self, mut most: usize, pool: &mut Pool) {
+        while let Some(queue) = self.abandoned.last_mut() {
+            let count = queue.len().min(most);
+            queue.drain(..count).for_each(|message| self.store.release(message, pool));
+            if !queue.is_empty() {
+                return;
+            }
+            most -= count;
+            self.abandoned.pop();
+        }
+    }
+
+    /// Removes up to `most` filters of departed subscribers. A slot is freed only after its last filter, or the next
+    /// subscriber in that slot would inherit the rest.
+    pub(super) fn clean_up_departed(&mut self, most: usize) {
+        for _ in 0..most {
+            let Some(&slot) = self.departed.last() else { return };
+            if let Some((prefix, _)) = self.subscribers[slot as usize].filters.pop_first() {
+                self.filters.remove(&prefix, slot);
+            } else {
+                self.subscribers.remove(slot as usize);
+                self.departed.pop();
+            }
+        }
+    }
+}
