@@ -58,3 +58,15 @@ fn with_no_shed_load_it_answers_them() {
     let lines = numbers(20, 2);
     assert_eq!(Call::start(&format!("{request} --timeout 12s"), &lines).succeeds(), lines);
 }
+
+#[test]
+fn a_recommended_mesh_node_sheds_unless_it_has_no_shed_load() {
+    let lanes = "--bind tcp://127.0.0.1:0 --bind-completion tcp://127.0.0.1:0";
+    let node = format!("mesh --recommended --mesh m --rid a --serve c --echo --quiet --slow 200 {lanes}");
+    let request = "request --recommended --mesh m --channel c --lines --concurrency 20";
+    let lines = numbers(20, 2);
+    let (_shedding, at) = Node::listening(&node);
+    Call::start(&format!("{request} --connect {at} --timeout 6s"), &lines).fails(1, "CapacityExceeded");
+    let (_patient, at) = Node::listening(&format!("{node} --no-shed-load"));
+    assert_eq!(Call::start(&format!("{request} --connect {at} --timeout 12s"), &lines).succeeds(), lines);
+}
