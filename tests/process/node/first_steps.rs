@@ -61,8 +61,8 @@ fn with_no_shed_load_it_answers_them() {
 
 #[test]
 fn a_recommended_mesh_node_sheds_unless_it_has_no_shed_load() {
-    let lanes = "--bind tcp://127.0.0.1:0 --bind-completion tcp://127.0.0.1:0";
-    let node = format!("mesh --recommended --mesh m --rid a --serve c --echo --quiet --slow 200 {lanes}");
+    let binds = "--bind tcp://127.0.0.1:0 --bind-completion tcp://127.0.0.1:0";
+    let node = format!("mesh --recommended --mesh m --rid a --serve c --echo --quiet --slow 200 {binds}");
     let request = "request --recommended --mesh m --channel c --lines --concurrency 20";
     let lines = numbers(20, 2);
     let (_shedding, at) = Node::listening(&node);
