@@ -73,6 +73,12 @@ fn at_twice_its_capacity_a_server_answers_nine_tenths_of_that_in_time() {
 }
 
 #[test]
+fn it_does_so_for_requests_of_128_kib_too() {
+    let goodput = goodput(server(), 128 << 10, ms(200));
+    assert!(goodput >= 0.9, "{goodput}");
+}
+
+#[test]
 fn without_load_shedding_nearly_all_its_answers_are_late() {
     assert!(goodput(server().shed_load(false), 64, ms(200)) < 0.1);
 }
