@@ -258,3 +258,17 @@ fn try_publish_loses_no_record_of_any_size_and_stays_within_the_bound() {
         assert_eq!(received, sizes, "seed {seed}");
     }
 }
+
+#[test]
+fn between_turns_a_queue_is_written_to_a_subscriber_that_reads_again() {
+    // The second backlog has overflowed the queue.
+    for backlog_mib in [12, 24] {
+        let (mut source, mut sink) = feed(node(), publisher().queue_bytes_max(16 << 20, 1 << 20));
+        assert!(flood(&mut source, backlog_mib * 16, 64 << 10) > 0);
+        for _ in 0..200 {
+            settle(&mut [&mut sink]);
+            flood(&mut source, 1, 64);
+        }
+        assert_eq!(queued(&source), 0, "after {backlog_mib} MiB");
+    }
+}

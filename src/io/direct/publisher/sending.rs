@@ -8,6 +8,8 @@
 //! * A message that is partly written is neither dropped nor replaced while its link works, or the framing would break.
 //! * Only a full socket makes a queue overflow. If a queue has filled merely because the turn budget deferred its
 //!   writes, the queue is written first, beyond the budget.
+//! * A queue that counts bytes is written with each flush, and not only when a turn finds room in its socket. It is so
+//!   long that a fast subscriber would otherwise stay far behind a host that publishes more in a turn than a socket holds.
 //!
 //! TLS accepts more bytes than its socket, and loses them if the link ends. So a message stays queued until the socket
 //! has all of it, and can still be counted as dropped.
@@ -109,7 +111,12 @@ impl Publisher {
         self.enqueue(shared, slot, (written, written - held_by_tls), reveals_drops);
         if writes_directly {
             links.set_wants_room(shared, link, true);
-        } else if !links.all[link].wants_room() {
+            return;
+        }
+        if may_write && !would_overflow && self.store.unit == Unit::Bytes {
+            self.drain(shared, links, slot);
+        }
+        if !links.all[link].wants_room() {
             // No poll will report this link, so a later step must write its queue.
             links.list_writer(link);
         }
