@@ -272,3 +272,14 @@ fn between_turns_a_queue_is_written_to_a_subscriber_that_reads_again() {
         assert_eq!(queued(&source), 0, "after {backlog_mib} MiB");
     }
 }
+
+#[test]
+fn a_queue_that_drops_takes_no_heartbeats_either() {
+    let (mut source, mut sink) = feed(node(), publisher());
+    flood(&mut source, 80, MIB);
+    until(&mut [&mut source, &mut sink], "room", |nodes| queued(nodes[0]) <= 56);
+    let before = queued(&source);
+    source.engine.send_beacon(&channel()).unwrap();
+    source.engine.flush();
+    assert!(queued(&source) <= before);
+}

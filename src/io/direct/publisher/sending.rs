@@ -179,8 +179,9 @@ impl Publisher {
             let bytes = self.staging.message_bytes(index);
             let Contents { records, is_lossless, is_stop } = self.staging.messages[index as usize].contents;
             let is_control = records == 0;
-            let has_room = subscriber.load(&self.store, self.queue_max) < self.queue_max
-                && if is_control { subscriber.controls < self.controls_max } else { !subscriber.is_dropping };
+            let has_room = !subscriber.is_dropping
+                && subscriber.load(&self.store, self.queue_max) < self.queue_max
+                && (!is_control || subscriber.controls < self.controls_max);
             let is_begun = taken > 0;
             taken = taken.saturating_sub(bytes.len());
             if sent >= bytes.len() {
