@@ -92,7 +92,7 @@ pub(crate) fn publish(
         return Err(SendError::TooLarge { bytes, bytes_max });
     }
     let (mut sender, numbers) = Sender::of(io, table, *socket, state);
-    let contents = Contents { records: 1, is_lossless: when_full == WhenFull::Refuse, is_stop: false };
+    let contents = Contents { records: 1, is_lossless: when_full == WhenFull::Refuse, ..Contents::default() };
     if contents.is_lossless {
         let open = numbers.as_ref().filter(|numbers| numbers.enveloped.is_lossless);
         sender.check_room(topic, open.map(|it| it.envelope.len()))?;
@@ -471,14 +471,18 @@ impl<'a> Sender<'a> {
     }
 
     /// Sends the counts of all topics. Even without a topic it sends one envelope, because a subscriber takes a beacon
-    /// before any envelope for the sign of a classic publisher.
+    /// before any envelope for the sign of a classic publisher. A queue takes all envelopes or none, or a short one
+    /// would drop the same last counts each time, and their topics would never get a gap.
     fn send_counts(&mut self, numbers: &mut Numbers) {
         self.send_envelope(numbers);
         let topics = numbers.counts.len();
         for first in (0..topics.max(1)).step_by(COUNTS_MAX) {
             let counts = &numbers.counts[first..topics.min(first + COUNTS_MAX)];
             numbers.source.emit_counts(first as u32, counts, &mut numbers.envelope);
-            self.send_status(&mut numbers.envelope);
+            self.send_status(
+                &mut numbers.envelope,
+                Contents { is_continuation: first > 0, ..Contents::default() },
+            );
         }
     }
 
@@ -490,11 +494,11 @@ impl<'a> Sender<'a> {
             TOPICS_MAX => numbers.source.emit_counts(0, &[], &mut numbers.envelope),
             next => numbers.source.emit_counts(next as u32, &[0], &mut numbers.envelope),
         }
-        self.send_status(&mut numbers.envelope);
+        self.send_status(&mut numbers.envelope, Contents::default());
     }
 
-    fn send_status(&mut self, envelope: &mut Vec<u8>) {
-        let _ = self.send(&STATUS_TOPIC, &[envelope], Contents::default());
+    fn send_status(&mut self, envelope: &mut Vec<u8>, contents: Contents) {
+        let _ = self.send(&STATUS_TOPIC, &[envelope], contents);
         envelope.clear();
     }
 }

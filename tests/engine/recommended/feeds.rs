@@ -283,3 +283,29 @@ fn a_queue_that_drops_takes_no_heartbeats_either() {
     source.engine.flush();
     assert!(queued(&source) <= before);
 }
+
+#[test]
+fn a_gap_is_reported_although_the_counts_of_all_topics_exceed_the_queue() {
+    const TOPICS: u32 = 50_000;
+    for publisher in [publisher().queue_bytes_max(128 << 10, 4 << 10), publisher().queue_records_max(2)] {
+        let (mut source, mut sink) = feed(node_with(|builder| builder.strict_budget(true)), publisher);
+        for topic in 0..TOPICS {
+            source.engine.publish(&channel(), &topic.to_be_bytes(), &[b"1"]).unwrap();
+            if topic % 1_000 == 0 || topic == TOPICS - 2 {
+                settle(&mut [&mut source, &mut sink]);
+            }
+        }
+        settle(&mut [&mut source, &mut sink]);
+        sink.events();
+        let (last, before) = ((TOPICS - 1).to_be_bytes(), dropped(&source));
+        while dropped(&source) == before {
+            source.engine.publish(&channel(), &last, &[&[0; 4_000]]).unwrap();
+        }
+        for _ in 0..12 {
+            let _ = source.pass(ms(1_000));
+            settle(&mut [&mut source, &mut sink]);
+        }
+        let is_its_gap = |it: &OwnedEvent| matches!(it, OwnedEvent::Gap { topic, .. } if topic[..] == last);
+        assert!(sink.events().iter().any(is_its_gap));
+    }
+}

@@ -173,15 +173,18 @@ impl Publisher {
         let subscriber = &mut self.subscribers[slot as usize];
         let mut staged = mem::take(&mut subscriber.staged);
         let (queued_before, mut dropped) = (subscriber.queue.len(), 0);
-        let mut has_overflowed = false;
+        let (mut has_room, mut has_overflowed) = (false, false);
         for index in staged.drain(..).flatten() {
             shared.count_work(QUEUEING_BYTES);
             let bytes = self.staging.message_bytes(index);
-            let Contents { records, is_lossless, is_stop } = self.staging.messages[index as usize].contents;
+            let Contents { records, is_lossless, is_stop, is_continuation } =
+                self.staging.messages[index as usize].contents;
             let is_control = records == 0;
-            let has_room = !subscriber.is_dropping
-                && subscriber.load(&self.store, self.queue_max) < self.queue_max
-                && (!is_control || subscriber.controls < self.controls_max);
+            if !is_continuation {
+                has_room = !subscriber.is_dropping
+                    && subscriber.load(&self.store, self.queue_max) < self.queue_max
+                    && (!is_control || subscriber.controls < self.controls_max);
+            }
             let is_begun = taken > 0;
             taken = taken.saturating_sub(bytes.len());
             if sent >= bytes.len() {

@@ -13,7 +13,8 @@ use crate::io::stream::Stream;
 use crate::model::{Memory, with_seeds};
 use crate::wire::zmtp::Command;
 
-const ONE_RECORD: Contents = Contents { records: 1, is_lossless: false, is_stop: false };
+const ONE_RECORD: Contents =
+    Contents { records: 1, is_lossless: false, is_stop: false, is_continuation: false };
 
 const SIZES: [usize; 8] = [0, 20, 255, 2 << 10, 2 << 10, 16 << 10, 34 << 10, 64 << 10];
 const ROOMS: [usize; 5] = [1, 9, 2 << 10, 64 << 10, 500_000];
