@@ -7,7 +7,6 @@ use super::Publisher;
 use super::markers::Markers;
 use super::replay::Replay;
 use crate::collections::pool::Pool;
-use crate::io::direct::store::Unit;
 
 /// How many filters of departed subscribers one step removes. More would lengthen the step. With fewer, the filters
 /// would take memory and be matched for more steps.
@@ -45,8 +44,8 @@ impl Publisher {
         subscriber.dropped += records;
         self.dropped += records;
         self.abandoned.push(mem::take(&mut subscriber.queue));
-        // A queue that counts messages is as short as its host has chosen, and a closing publisher gets no more upkeep.
-        if self.store.unit == Unit::Messages || self.is_closing() {
+        // A closing publisher gets no more upkeep.
+        if self.is_closing() {
             self.free_abandoned(usize::MAX, pool);
         }
         self.update_room(slot);
