@@ -18,7 +18,7 @@
 //! In bytes, any rule that judges each message alone would starve one size: small messages take the room that a large one
 //! waits for, or a large one takes the last room before each small one. So such a queue alternates (hysteresis). It takes
 //! messages of any size until it has reached its bound, and then drops all until it is half empty. The first message
-//! counts as at most half of the bound, so that one which exceeds the bound does not make the queue drop.
+//! counts as at most half of the bound, so that an empty queue takes one of any size and still has room for those behind it.
 //!
 //! Every record that is staged for a subscriber is either written or counted as dropped, also if the link ends.
 //!

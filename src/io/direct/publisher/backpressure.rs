@@ -42,7 +42,7 @@ impl Subscriber {
     }
 
     /// Returns how much of the reserve is free. A new reserve is still taken by earlier messages. But if the queue counts
-    /// bytes, a flood of large messages can keep it beyond its bound for ever, so there the reserve is free at once.
+    /// bytes, a flood of large messages keeps it beyond its bound for much of the time, so there the reserve is free at once.
     fn free_reserve(&self, unit: Unit, queue_max: usize) -> usize {
         match unit {
             Unit::Messages => self.reserved(queue_max).min(queue_max.saturating_sub(self.weight)),

@@ -73,9 +73,9 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Returns whether the round takes another message. A round is at most half of `queue_max`, which is at least 2, so
-    /// a replay alone never fills a queue. `UNBOUNDED` turns pacing off, for a closing publisher and a
-    /// draining subscriber.
+    /// Returns whether the round takes another message. A round has at most half of `queue_max` messages, which is at
+    /// least 1, so a replay alone never fills a queue that counts those. `UNBOUNDED` turns pacing off, for a closing
+    /// publisher and a draining subscriber.
     fn has_room(&self, queue_max: usize) -> bool {
         queue_max == UNBOUNDED
             || (self.messages < ROUND_MESSAGES_MAX.min(queue_max / 2) && self.bytes < ROUND_BYTES_MAX)
