@@ -17,8 +17,10 @@
 //!
 //! In bytes, any rule that judges each message alone would starve one size: small messages take the room that a large one
 //! waits for, or a large one takes the last room before each small one. So such a queue alternates (hysteresis). It takes
-//! messages of any size until it has reached its bound, and then drops all until it is half empty. The first message
-//! counts as at most half of the bound, so that an empty queue takes one of any size and still has room for those behind it.
+//! messages of any size until it has reached its bound, and then drops all records until it is half empty. The first
+//! message counts as at most half of the bound, so that an empty queue takes one of any size and still has room for those
+//! behind it. Control messages pass meanwhile, because they reveal the loss. They have a quarter of the bound, so they cannot
+//! keep the queue from getting half empty.
 //!
 //! Every record that is staged for a subscriber is either written or counted as dropped, also if the link ends.
 //!
@@ -105,7 +107,7 @@ struct Subscriber {
     records: u64,
     /// How many bytes at the front of the queue the link has taken. Under TLS they can span several messages.
     written: usize,
-    /// How many control messages the queue has.
+    /// The weight of the queue's control messages.
     controls: usize,
     /// The weight of the queue's messages of `try_publish`.
     lossless: usize,
@@ -167,6 +169,7 @@ impl Subscriber {
     fn add_weight(&mut self, stored: u32, store: &Store) {
         self.weight += store.weight(stored);
         self.records += u64::from(store.records(stored));
+        self.controls += store.control_weight(stored);
         self.lossless += store.lossless_weight(stored);
     }
 
@@ -174,6 +177,7 @@ impl Subscriber {
     fn remove_weight(&mut self, stored: u32, store: &Store) {
         self.weight -= store.weight(stored);
         self.records -= u64::from(store.records(stored));
+        self.controls -= store.control_weight(stored);
         self.lossless -= store.lossless_weight(stored);
     }
 }
@@ -197,8 +201,8 @@ pub(super) struct Publisher {
     replays: VecDeque<u32>,
     /// The bound on the weight of each queue. In messages, it is twice the host's `queue_records_max`.
     queue_max: usize,
-    /// The bound on control messages in each queue. It equals `queue_max`, unless that is in bytes, or `keep_latest` has
-    /// raised it to fit all topics. Beacons are never replaced, so those for a stalled subscriber would take all that room.
+    /// The bound on the weight of the control messages in each queue. In messages it equals `queue_max`, unless `keep_latest`
+    /// has raised that to fit all topics. Beacons are never replaced, so those for a stalled subscriber would take all that room.
     controls_max: usize,
     /// The staging buffer is full at this many messages, or bytes. A host that sees an empty queue is promised room for
     /// a burst of half its bound, so what is staged by then must fit into the other half.
@@ -282,6 +286,7 @@ impl Publisher {
         let staged_messages_max = self.staged_messages_max.min(queue_max / 4 / Unit::Bytes.weigh(1, 0));
         Self {
             queue_max,
+            controls_max: queue_max / 4,
             staged_messages_max,
             staged_bytes_max: STAGING_BYTES_MAX.min(queue_max / 4),
             ..self

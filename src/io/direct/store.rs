@@ -72,6 +72,11 @@ impl Store {
         self.unit.weigh(1, self.get(key).len())
     }
 
+    /// Returns the weight of a message without a record, and 0 for any other.
+    pub(super) fn control_weight(&self, key: u32) -> usize {
+        if self.records(key) == 0 { self.weight(key) } else { 0 }
+    }
+
     /// Returns the weight of a message of `try_publish`, and 0 for any other.
     pub(super) fn lossless_weight(&self, key: u32) -> usize {
         if self.messages[key as usize].is_lossless { self.weight(key) } else { 0 }

@@ -273,15 +273,44 @@ fn between_turns_a_queue_is_written_to_a_subscriber_that_reads_again() {
     }
 }
 
-#[test]
-fn a_queue_that_drops_takes_no_heartbeats_either() {
-    let (mut source, mut sink) = feed(node(), publisher());
-    flood(&mut source, 80, MIB);
-    until(&mut [&mut source, &mut sink], "room", |nodes| queued(nodes[0]) <= 56);
-    let before = queued(&source);
+/// Lets the subscriber read until the queue has at most this many messages.
+fn shorten_to(source: &mut Node, sink: &mut Node, messages: usize) {
+    until(&mut [source, sink], "a shorter queue", |nodes| queued(nodes[0]) <= messages);
+}
+
+fn beat(source: &mut Node) {
     source.engine.send_beacon(&channel()).unwrap();
     source.engine.flush();
-    assert!(queued(&source) <= before);
+}
+
+#[test]
+fn a_queue_that_drops_records_still_takes_the_heartbeat_that_reveals_the_loss() {
+    let (mut source, mut sink) = feed(node(), publisher());
+    source.engine.publish(&channel(), b"quiet", &[b"1"]).unwrap();
+    flood(&mut source, 80, MIB);
+    shorten_to(&mut source, &mut sink, 56);
+    source.engine.publish(&channel(), b"quiet", &[b"2"]).unwrap();
+    beat(&mut source);
+    settle(&mut [&mut source, &mut sink]);
+    let is_its_gap = |it: &OwnedEvent| matches!(it, OwnedEvent::Gap { topic, .. } if topic[..] == *b"quiet");
+    assert!(sink.events().iter().any(is_its_gap));
+}
+
+#[test]
+fn heartbeats_cannot_keep_a_queue_dropping() {
+    let (mut source, mut sink) = feed(node(), publisher().queue_bytes_max(16 << 20, 1 << 20));
+    flood(&mut source, 50_000, 1);
+    settle(&mut [&mut source, &mut sink]);
+    flood(&mut source, 48, MIB / 2);
+    // Each round publishes more bytes of counts than the subscriber's socket holds.
+    let is_taken = (0..100).any(|_| {
+        settle(&mut [&mut sink]);
+        (0..16).for_each(|_| beat(&mut source));
+        let before = dropped(&source);
+        flood(&mut source, 1, 64);
+        dropped(&source) == before
+    });
+    assert!(is_taken);
 }
 
 #[test]

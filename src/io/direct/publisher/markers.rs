@@ -113,8 +113,6 @@ impl Publisher {
         shared.pool.give_back(envelope);
 
         let stored = self.store.adopt(message, 0);
-        let subscriber = &mut self.subscribers[slot as usize];
-        subscriber.append(stored, &self.store);
-        subscriber.controls += 1;
+        self.subscribers[slot as usize].append(stored, &self.store);
     }
 }

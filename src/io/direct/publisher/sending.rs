@@ -181,9 +181,12 @@ impl Publisher {
                 self.staging.messages[index as usize].contents;
             let is_control = records == 0;
             if !is_continuation {
-                has_room = !subscriber.is_dropping
-                    && subscriber.load(&self.store, self.queue_max) < self.queue_max
-                    && (!is_control || subscriber.controls < self.controls_max);
+                has_room = subscriber.load(&self.store, self.queue_max) < self.queue_max
+                    && if is_control {
+                        subscriber.controls < self.controls_max
+                    } else {
+                        !subscriber.is_dropping
+                    };
             }
             let is_begun = taken > 0;
             taken = taken.saturating_sub(bytes.len());
@@ -204,7 +207,6 @@ impl Publisher {
             } else if has_room || is_lossless || is_begun {
                 let stored = self.staging.share(index, &mut self.store, &mut shared.pool);
                 subscriber.append(stored, &self.store);
-                subscriber.controls += usize::from(is_control);
                 subscriber.written += mem::take(&mut sent);
             } else {
                 dropped += u64::from(records);
@@ -312,7 +314,6 @@ impl Subscriber {
                 return;
             }
             self.written -= bytes;
-            self.controls -= usize::from(store.records(first) == 0);
             self.remove_weight(first, store);
             self.replay.round.advance();
             self.markers.ahead = self.markers.ahead.saturating_sub(1);
