@@ -147,7 +147,7 @@ impl Subscriber {
     /// Returns whether the queue may lack room for the staged messages.
     fn would_overflow(&self, staging: &Staging, store: &Store, queue_max: usize) -> bool {
         let staged: usize = self.staged.iter().map(|range| staging.weight_of(range, store.unit)).sum();
-        self.is_dropping || self.load(store, queue_max) + staged > queue_max
+        self.load(store, queue_max) + staged > queue_max
     }
 
     fn stream<'a>(&self, links: &'a Links) -> Option<&'a Stream> {

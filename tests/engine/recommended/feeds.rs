@@ -314,6 +314,22 @@ fn heartbeats_cannot_keep_a_queue_dropping() {
 }
 
 #[test]
+fn a_queue_that_drops_is_written_within_a_strict_budget() {
+    const RECORD_BYTES: usize = 4 << 10;
+    let (mut source, mut sink) = feed(node_with(|builder| builder.strict_budget(true)), publisher());
+    while dropped(&source) == 0 {
+        flood(&mut source, 16, RECORD_BYTES);
+    }
+    // The queue is below its bound again, and its socket is empty.
+    let full = queued(&source);
+    shorten_to(&mut source, &mut sink, full - 100);
+    settle(&mut [&mut sink]);
+    let before = queued(&source);
+    source.engine.publish(&channel(), b"large", &[&vec![0; 64 << 10]]).unwrap();
+    assert!((before - queued(&source)) * RECORD_BYTES <= 128 << 10);
+}
+
+#[test]
 fn a_gap_is_reported_although_the_counts_of_all_topics_exceed_the_queue() {
     const TOPICS: u32 = 50_000;
     for publisher in [publisher().queue_bytes_max(128 << 10, 4 << 10), publisher().queue_records_max(2)] {
