@@ -19,8 +19,8 @@
 //! waits for, or a large one takes the last room before each small one. So such a queue alternates (hysteresis). It takes
 //! messages of any size until it has reached its bound, and then drops all records until it is half empty. The first
 //! message counts as at most half of the bound, so that an empty queue takes one of any size and still has room for those
-//! behind it. Control messages pass meanwhile, because they reveal the loss. They have a quarter of the bound, so they cannot
-//! keep the queue from getting half empty.
+//! behind it. Control messages pass even a full queue, because they reveal the loss. Their own bound is a quarter of the queue's,
+//! so they cannot keep it from getting half empty.
 //!
 //! Every record that is staged for a subscriber is either written or counted as dropped, also if the link ends.
 //!

@@ -178,7 +178,8 @@ macro_rules! queues {
             /// Once it has had to drop a record, it drops all until it is half empty, so that no size of record is starved.
             /// The record that is being written counts as at most half of `bytes`. The engine also needs two buffers of
             /// a record's size to publish it, and records of varying size can take up to twice their size in memory.
-            /// A numbered channel's heartbeat has 8 bytes for each topic, and a queue takes all of it or none.
+            /// Heartbeats pass a full queue until they take a quarter of `bytes`. On a numbered channel, each has 8 bytes for
+            /// every topic.
             ///
             /// **Any other queue counts every record as `record_bytes_max`,** however small it is, and on a numbered channel
             /// as at least 32 KiB. So 16 MiB hold at most 512 numbered records or batches, and only a burst of half as

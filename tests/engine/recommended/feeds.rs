@@ -285,15 +285,20 @@ fn beat(source: &mut Node) {
 
 #[test]
 fn a_queue_that_drops_records_still_takes_the_heartbeat_that_reveals_the_loss() {
-    let (mut source, mut sink) = feed(node(), publisher());
-    source.engine.publish(&channel(), b"quiet", &[b"1"]).unwrap();
-    flood(&mut source, 80, MIB);
-    shorten_to(&mut source, &mut sink, 56);
-    source.engine.publish(&channel(), b"quiet", &[b"2"]).unwrap();
-    beat(&mut source);
-    settle(&mut [&mut source, &mut sink]);
-    let is_its_gap = |it: &OwnedEvent| matches!(it, OwnedEvent::Gap { topic, .. } if topic[..] == *b"quiet");
-    assert!(sink.events().iter().any(is_its_gap));
+    for has_shrunk in [false, true] {
+        let (mut source, mut sink) = feed(node(), publisher());
+        source.engine.publish(&channel(), b"quiet", &[b"1"]).unwrap();
+        flood(&mut source, 80, MIB);
+        if has_shrunk {
+            shorten_to(&mut source, &mut sink, 56);
+        }
+        source.engine.publish(&channel(), b"quiet", &[b"2"]).unwrap();
+        beat(&mut source);
+        settle(&mut [&mut source, &mut sink]);
+        let is_its_gap =
+            |it: &OwnedEvent| matches!(it, OwnedEvent::Gap { topic, .. } if topic[..] == *b"quiet");
+        assert!(sink.events().iter().any(is_its_gap), "has shrunk: {has_shrunk}");
+    }
 }
 
 #[test]

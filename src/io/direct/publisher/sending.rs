@@ -181,12 +181,13 @@ impl Publisher {
                 self.staging.messages[index as usize].contents;
             let is_control = records == 0;
             if !is_continuation {
-                has_room = subscriber.load(&self.store, self.queue_max) < self.queue_max
-                    && if is_control {
-                        subscriber.controls < self.controls_max
-                    } else {
-                        !subscriber.is_dropping
-                    };
+                let is_below_bound = subscriber.load(&self.store, self.queue_max) < self.queue_max;
+                has_room = if is_control {
+                    subscriber.controls < self.controls_max
+                        && (is_below_bound || self.store.unit == Unit::Bytes)
+                } else {
+                    is_below_bound && !subscriber.is_dropping
+                };
             }
             let is_begun = taken > 0;
             taken = taken.saturating_sub(bytes.len());
