@@ -43,16 +43,19 @@ pub fn percentile(values: &[f64], percent: usize) -> f64 {
     sorted[(sorted.len() * percent / 100).min(sorted.len() - 1)]
 }
 
+/// Of an even number of values, returns the mean of the two in the middle.
 pub fn median(values: &[f64]) -> f64 {
-    percentile(values, 50)
+    let mut sorted = values.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    f64::midpoint(sorted[(sorted.len() - 1) / 2], sorted[sorted.len() / 2])
 }
 
 /// Formats the median and the range of the ratios within each round.
 pub fn ratios(ours: &[f64], theirs: &[f64]) -> String {
     assert_eq!(ours.len(), theirs.len(), "the columns are not from the same rounds");
     let ratios: Vec<f64> = ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect();
-    let [low, middle, high] = [0, 50, 100].map(|percent| figure(percentile(&ratios, percent)));
-    format!("{middle} ({low} to {high})")
+    let [low, high] = [0, 100].map(|percent| figure(percentile(&ratios, percent)));
+    format!("{} ({low} to {high})", figure(median(&ratios)))
 }
 
 /// Measures every column once in each round. Each round starts with another one.
