@@ -322,9 +322,8 @@ fn heartbeats_cannot_keep_a_queue_dropping() {
 fn a_queue_that_drops_is_written_within_a_strict_budget() {
     const RECORD_BYTES: usize = 4 << 10;
     let (mut source, mut sink) = feed(node_with(|builder| builder.strict_budget(true)), publisher());
-    while dropped(&source) == 0 {
-        flood(&mut source, 16, RECORD_BYTES);
-    }
+    flood(&mut source, 80 * MIB / RECORD_BYTES, RECORD_BYTES);
+    assert!(dropped(&source) > 0);
     // The queue is below its bound again, and its socket is empty.
     let full = queued(&source);
     shorten_to(&mut source, &mut sink, full - 100);
@@ -348,9 +347,11 @@ fn a_gap_is_reported_although_the_counts_of_all_topics_exceed_the_queue() {
         settle(&mut [&mut source, &mut sink]);
         sink.events();
         let (last, before) = ((TOPICS - 1).to_be_bytes(), dropped(&source));
-        while dropped(&source) == before {
+        let has_dropped = (0..10_000).any(|_| {
             source.engine.publish(&channel(), &last, &[&[0; 4_000]]).unwrap();
-        }
+            dropped(&source) > before
+        });
+        assert!(has_dropped);
         for _ in 0..12 {
             let _ = source.pass(ms(1_000));
             settle(&mut [&mut source, &mut sink]);
