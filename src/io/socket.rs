@@ -244,7 +244,7 @@ pub(crate) struct Contents {
     pub(crate) is_lossless: bool,
     /// Whether it says that the publisher has stopped. A subscriber reads nothing behind that.
     pub(crate) is_stop: bool,
-    /// Whether it continues the message before it, so that a queue takes or drops both.
+    /// Whether it continues the message before it, so that a queue of the direct transport takes or drops both.
     pub(crate) is_continuation: bool,
 }
 

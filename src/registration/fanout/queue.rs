@@ -175,7 +175,7 @@ macro_rules! queues {
             /// **A publisher in the [recommended](crate::EngineBuilder::recommended) set-up counts real bytes,** and `bytes`
             /// replaces its 64 MiB. Each record, or batch of a numbered channel, counts as its size plus about 300 bytes.
             /// The queue takes a record of any size while it holds less than `bytes`, so the last one can exceed the bound.
-            /// Once it has had to drop a record, it drops all until it is half empty, so that no size of record is starved.
+            /// Once it has had to drop a record, it drops all records until it is half empty, so that no size is starved.
             /// The record that is being written counts as at most half of `bytes`. The engine also needs two buffers of
             /// a record's size to publish it, and records of varying size can take up to twice their size in memory.
             /// Heartbeats pass a full queue until they take a quarter of `bytes`. On a numbered channel, each has 8 bytes for

@@ -73,8 +73,8 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Returns whether the round takes another message. A round has at most half of `queue_max` messages, which is at
-    /// least 1, so a replay alone never fills a queue that counts those. `UNBOUNDED` turns pacing off, for a closing
+    /// Returns whether the round takes another message. `queue_max` is at least 2, and a round has at most half as
+    /// many messages, so a replay alone never fills a queue that counts messages. `UNBOUNDED` turns pacing off, for a closing
     /// publisher and a draining subscriber.
     fn has_room(&self, queue_max: usize) -> bool {
         queue_max == UNBOUNDED
