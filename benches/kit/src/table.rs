@@ -37,16 +37,20 @@ pub fn whole(count: impl TryInto<u64>) -> String {
     }
 }
 
-pub fn percentile(values: &[f64], percent: usize) -> f64 {
+fn sorted(values: &[f64]) -> Vec<f64> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
+    sorted
+}
+
+pub fn percentile(values: &[f64], percent: usize) -> f64 {
+    let sorted = sorted(values);
     sorted[(sorted.len() * percent / 100).min(sorted.len() - 1)]
 }
 
 /// Of an even number of values, returns the mean of the two in the middle.
 pub fn median(values: &[f64]) -> f64 {
-    let mut sorted = values.to_vec();
-    sorted.sort_by(f64::total_cmp);
+    let sorted = sorted(values);
     f64::midpoint(sorted[(sorted.len() - 1) / 2], sorted[sorted.len() / 2])
 }
 
@@ -65,4 +69,21 @@ pub fn alternate<const N: usize>(rounds: usize, mut measure: impl FnMut(usize) -
         values[step % N].push(measure(step % N));
     }
     values
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_median_favours_neither_of_the_two_values_in_the_middle() {
+        assert_eq!(figure(median(&[9.0, 1.0, 4.0, 2.0])), "3.00");
+        assert_eq!(figure(median(&[9.0, 1.0, 4.0])), "4.00");
+        assert_eq!(figure(median(&[9.0])), "9.00");
+    }
+
+    #[test]
+    fn ratios_are_taken_within_each_round() {
+        assert_eq!(ratios(&[1.0, 8.0], &[2.0, 4.0]), "1.25 (0.50 to 2.00)");
+    }
 }
