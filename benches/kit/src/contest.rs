@@ -120,11 +120,11 @@ impl Contest<'_> {
         let Some(&first) = columns.first() else { return };
         let Column(_, subject, settings) = self.columns[first];
         let rivals = || columns[1..].iter().filter(|&&column| self.versus.contains(&self.columns[column].0));
-        let names_set_up = settings.iter().any(|it| it.set_up() != settings[0].set_up());
+        let tries_bulk = settings.iter().any(|it| it.is_bulk());
         let mut head = vec![self.unit.to_owned()];
         head.extend(columns.iter().map(|&column| self.columns[column].1.to_owned()));
         head.extend(rivals().map(|&rival| format!("{subject} ÷ {}", self.columns[rival].1)));
-        head.extend(names_set_up.then(|| format!("set-up of {subject}")));
+        head.extend(tries_bulk.then(|| format!("bulk set-up for {subject}")));
         table(self.name, &head.iter().map(String::as_str).collect::<Vec<_>>(), || {
             for Series { rows, entrants, .. } in measured {
                 for &index in rows {
@@ -132,9 +132,9 @@ impl Contest<'_> {
                     let values = |column| Some(best(entrants, column, show)?.values(show));
                     let cells = columns.iter().map(|&column| Some(figure(median(&values(column)?))));
                     let ratios = rivals().map(|&rival| Some(ratios(&values(first)?, &values(rival)?)));
-                    let set_up =
-                        best(entrants, first, show).map(|it| settings[it.setting].set_up().to_owned());
-                    let cells = cells.chain(ratios).chain(names_set_up.then_some(set_up));
+                    let bulk = best(entrants, first, show)
+                        .map(|it| if settings[it.setting].is_bulk() { "yes" } else { "no" }.to_owned());
+                    let cells = cells.chain(ratios).chain(tries_bulk.then_some(bulk));
                     row(label, cells.map(Option::unwrap_or_default));
                 }
             }

@@ -16,9 +16,9 @@ const BURST: usize = 1_024;
 
 /// One way to move records. Each method runs in a process of its own, which the parent kills.
 pub trait Library {
-    /// Names these settings in a table whose first column is the best of several.
-    fn set_up(&self) -> &'static str {
-        "default"
+    /// Returns whether this is wakeful's bulk set-up. A table says in which rows that one is the best.
+    fn is_bulk(&self) -> bool {
+        false
     }
 
     fn supports(&self, _job: Job) -> bool {
