@@ -74,8 +74,8 @@ pub(super) struct Round {
 
 impl Round {
     /// Returns whether the round takes another message. `queue_max` is at least 2, and a round has at most half as
-    /// many messages, so a replay alone never fills a queue that counts messages. `UNBOUNDED` turns pacing off, for a closing
-    /// publisher and a draining subscriber.
+    /// many messages, so a replay alone never fills a queue that counts messages.
+    /// `UNBOUNDED` turns pacing off, for a closing publisher and a draining subscriber.
     fn has_room(&self, queue_max: usize) -> bool {
         queue_max == UNBOUNDED
             || (self.messages < ROUND_MESSAGES_MAX.min(queue_max / 2) && self.bytes < ROUND_BYTES_MAX)
