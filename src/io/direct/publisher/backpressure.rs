@@ -104,8 +104,13 @@ impl Publisher {
             self.has_new_room |= subscriber.room == Room::FullAndAwaited;
             subscriber.room = Room::Free;
             self.full_queues -= 1;
-        } else if 2 * subscriber.free_reserve(self.store.unit, self.queue_max) >= reserve_of(self.queue_max) {
-            self.invite_retry(slot);
+        } else if subscriber.room == Room::FullAndAwaited {
+            // The messages that have made the call fail may still be staged, and will take their part of the reserve.
+            let staged = subscriber.staged_lossless(&self.staging, self.store.unit);
+            let free = subscriber.free_reserve(self.store.unit, self.queue_max).saturating_sub(staged);
+            if 2 * free >= reserve_of(self.queue_max) {
+                self.invite_retry(slot);
+            }
         }
     }
 
