@@ -37,6 +37,8 @@ pub(crate) struct Inbound {
     rest: Option<Rest>,
     /// The sequence number of the last of them, if it is a batch.
     last_number: u64,
+    /// Whether that batch is a publisher's retained copy of a record that is accounted for.
+    is_retained_copy: bool,
     /// Copies of small records in the layout of a batch. If there are any, they are the content.
     copies: Vec<u8>,
     /// The record, if the direct transport has read it. There are no `messages` then.
@@ -251,9 +253,20 @@ impl Inbound {
 
     /// Lets [`walk`](Self::walk) go through the records that lie in the last frame from the byte `at` on. The caller
     /// has checked them.
-    pub(crate) fn open_envelope(&mut self, at: usize, records: u32, last_number: u64) {
+    pub(crate) fn open_envelope(
+        &mut self,
+        at: usize,
+        records: u32,
+        last_number: u64,
+        is_retained_copy: bool,
+    ) {
         self.rest = Some(Rest { at, records, bytes: (self.batch().len() - at) as u64 });
-        self.last_number = last_number;
+        (self.last_number, self.is_retained_copy) = (last_number, is_retained_copy);
+    }
+
+    /// Returns whether this is an opened envelope that no gap may count.
+    pub(crate) fn is_retained_copy(&self) -> bool {
+        self.is_opened() && self.is_retained_copy
     }
 
     /// Returns whether two batches of a topic end with the same record.

@@ -19,6 +19,7 @@ use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::ConnectionId;
+use crate::state::topology::gaps::Novelty;
 use crate::wire::numbered::{Single, Source};
 use crate::wire::zmtp;
 
@@ -112,7 +113,7 @@ impl Feed {
         }
         *input = rest;
         let noted = topics.note_records(single.topic, single.first..single.first + 1);
-        debug_assert_eq!(noted, (true, None));
+        debug_assert_eq!(noted, (Novelty::New, None));
         Some((name, single))
     }
 }

@@ -39,7 +39,7 @@ use crate::state::peer::{Failure, LostReason, PublisherInfo};
 use crate::state::table::Table;
 use crate::state::topology::Topology;
 use crate::state::topology::TopologyEnd;
-use crate::state::topology::gaps::Gap;
+use crate::state::topology::gaps::{Gap, Novelty};
 use crate::wire::RejectReason;
 use crate::wire::numbered::{self, Content, ENVELOPE_BYTES_MAX, EnvelopeError, STATUS_TOPIC};
 use crate::wire::{FanoutRecord, HostState, RESERVED_TOPIC, classify};
@@ -86,8 +86,8 @@ pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
 pub(crate) enum Published {
     /// The one record of a classic frame.
     Record,
-    /// New records of a numbered channel. `last` is the sequence number of the last one.
-    Envelope { records: u32, last: u64 },
+    /// Records of a numbered channel. `last` is the sequence number of the last one. They are new, or a [copy](Novelty::Copy).
+    Envelope { records: u32, last: u64, is_copy: bool },
 }
 
 /// Handles one frame of a publisher. Returns its records for the host, which the caller must deliver or report.
@@ -186,8 +186,8 @@ fn validate<'a>(
 /// frame has records for the host.
 pub(crate) fn open_frame(core: &mut Core, index: ConnectionIx, frame: &mut Inbound) -> bool {
     let published = handle_frame(core, index, &frame.content());
-    if let Some(Published::Envelope { records, last }) = published {
-        frame.open_envelope(numbered::RECORDS_AT, records, last);
+    if let Some(Published::Envelope { records, last, is_copy }) = published {
+        frame.open_envelope(numbered::RECORDS_AT, records, last, is_copy);
     }
     published.is_some()
 }
@@ -233,11 +233,12 @@ fn handle_envelope(
     match content {
         Content::Records { topic, first, count } => {
             let last = first + u64::from(count);
-            let (is_new, gap) = state.note_records(run_index, topic, name, first..last);
+            let (novelty, gap) = state.note_records(run_index, topic, name, first..last);
             if let Some(gap) = gap {
                 report(gap);
             }
-            return is_new.then_some(Published::Envelope { records: count, last });
+            let envelope = Published::Envelope { records: count, last, is_copy: novelty == Novelty::Copy };
+            return (novelty != Novelty::Duplicate).then_some(envelope);
         }
         // After a drain has found the end of the stream, counts include records that the host no longer wants.
         Content::Counts { topic, counts } if !connection.subscription.has_ended() => {
@@ -289,10 +290,9 @@ pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8],
     if records == 0 {
         return;
     }
-    let Some(Connection { source: Some(source), topology, run, .. }) = core.table.get(index) else { return };
+    want_copy(core, index, topic);
+    let Some(Connection { source: Some(source), topology, .. }) = core.table.get(index) else { return };
     let Some((state, _)) = core.topologies.get_mut(*topology).subscriber_accounts() else { return };
-    // After a reconnect, the retained copy of the last record must not be taken for a duplicate.
-    state.note_dropped(*run, topic);
     let missed = u64::from(records);
     if !state.filters.fit(topic) {
         core.stats.counters.unsubscribed += missed;
@@ -300,6 +300,25 @@ pub(crate) fn report_dropped(core: &mut Core, index: ConnectionIx, topic: &[u8],
         core.emit(gap);
     } else {
         core.stats.counters.unadmitted += missed;
+    }
+}
+
+/// Does the same as [`report_dropped`] for the last `records` of an opened or a classic frame.
+#[cold]
+pub(crate) fn report_dropped_rest(core: &mut Core, index: ConnectionIx, frame: &Inbound, records: u32) {
+    let topic = frame.content().head;
+    if frame.is_retained_copy() {
+        want_copy(core, index, topic);
+    } else {
+        report_dropped(core, index, topic, records);
+    }
+}
+
+/// Notes that the host has not got the last record of a topic. After a reconnect, its retained copy is then no duplicate.
+fn want_copy(core: &mut Core, index: ConnectionIx, topic: &[u8]) {
+    let Some(&Connection { topology, run, .. }) = core.table.get(index) else { return };
+    if let Some((state, _)) = core.topologies.get_mut(topology).subscriber_accounts() {
+        state.note_dropped(run, topic);
     }
 }
 
@@ -428,6 +447,10 @@ fn count_late(
     let envelope = numbered::parse(head, parts.get(0).unwrap_or_default(), 0).ok();
     let content = envelope.filter(|(source, _)| Some(source.run) == run).map(|(_, content)| content);
     match content.and_then(|content| handle_envelope(core, index, head, content)) {
+        Some(Published::Envelope { is_copy: true, .. }) => {
+            want_copy(core, index, head);
+            0
+        }
         Some(Published::Envelope { records, .. }) => records,
         _ => 0,
     }
@@ -448,7 +471,7 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
         report_dropped(core, index, &topic, records);
     }
     while let Some(record) = take_latest(core, index) {
-        report_dropped(core, index, record.content().head, 1);
+        report_dropped_rest(core, index, &record, 1);
     }
     let source = core.table.get_mut(index).and_then(|connection| connection.source.take());
     if let Some(source) = source {
@@ -483,7 +506,10 @@ impl Undelivered {
         loop {
             let received = frame.content();
             // An opened envelope has advanced the sequence numbers already, and would now pass for a duplicate.
-            let records = if frame.is_opened() {
+            let records = if frame.is_retained_copy() {
+                want_copy(core, index, received.head);
+                0
+            } else if frame.is_opened() {
                 frame.left().records
             } else {
                 count_late(core, index, run, &received)

@@ -164,8 +164,11 @@ impl Latest {
         let position = self.positions.entry(topic_hash).or_insert(end);
         let older = self.waiting.get_mut((*position - self.delivered) as usize);
         if let Some(older) = older.filter(|it| it.record.content().head == topic) {
-            // A retained copy of the waiting record skips nothing.
-            let skipped = u64::from(records) - u64::from(read.inbound.ends_like(&older.record));
+            // A retained copy of the waiting record changes nothing.
+            if read.inbound.ends_like(&older.record) {
+                return 0;
+            }
+            let skipped = u64::from(records) - u64::from(older.record.is_retained_copy());
             older.skipped += skipped;
             read.exchange(&mut older.record, pool);
             return skipped;

@@ -36,6 +36,16 @@ const COUNTS_IN_DOUBT: u8 = 2;
 /// Records of a topic that never arrived.
 pub(crate) type Gap = (Arc<[u8]>, u64);
 
+/// What the records of an envelope are to the host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Novelty {
+    New,
+    /// The retained copy of the topic's last record, which the host lacks. That record is accounted for already, so no gap
+    /// may count the copy.
+    Copy,
+    Duplicate,
+}
+
 /// Whether the publisher has had a filter for a topic since the last record or count that we have seen of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Interest {
@@ -201,19 +211,22 @@ impl Topics {
             && !self.has_aliases
     }
 
-    /// Notes the records of one envelope of a known topic. Returns whether they are new, and the gap before them.
+    /// Notes the records of one envelope of a known topic. Returns what they are, and the gap before them.
     #[inline(always)]
-    pub(crate) fn note_records(&mut self, index: u32, numbers: Range<u64>) -> (bool, Option<Gap>) {
-        let Some(Some(topic)) = self.known.get_mut(index as usize) else { return (false, None) };
-        let is_wanted_copy = || topic.lacks_last && numbers == (topic.seen - 1..topic.seen);
-        if numbers.start < topic.seen && !is_wanted_copy() {
-            return (false, None);
-        }
+    pub(crate) fn note_records(&mut self, index: u32, numbers: Range<u64>) -> (Novelty, Option<Gap>) {
+        let Some(Some(topic)) = self.known.get_mut(index as usize) else { return (Novelty::Duplicate, None) };
+        let novelty = if numbers.start >= topic.seen {
+            Novelty::New
+        } else if topic.lacks_last && numbers == (topic.seen - 1..topic.seen) {
+            Novelty::Copy
+        } else {
+            return (Novelty::Duplicate, None);
+        };
         let sighting = Sighting::Record { has_jumped: numbers.start > topic.seen };
         let gap = topic.advance(sighting, numbers.start, self.confirmed);
         topic.seen = numbers.end;
         topic.lacks_last = matches!(topic.interest, Interest::Removed { .. });
-        (true, gap)
+        (novelty, gap)
     }
 
     /// Notes how many records were published on each topic from the index `first` on, and reports the gaps that this

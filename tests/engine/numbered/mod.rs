@@ -13,6 +13,7 @@ mod required;
 mod restarts;
 mod resuming;
 mod retained;
+mod retained_copies;
 mod retained_drains;
 mod sequences;
 mod stream_ends;
