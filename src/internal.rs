@@ -3,7 +3,7 @@
 
 pub use crate::clock::TestClock;
 use crate::engine::Engine;
-pub use crate::engine::with_test_clock;
+pub use crate::engine::{recommended_with, with_test_clock};
 use crate::host::Outbox;
 #[cfg(unix)]
 pub use crate::io::Binding;

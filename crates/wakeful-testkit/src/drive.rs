@@ -7,6 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
+use wakeful::internal::{flush_at_drop, has_deferred};
 use wakeful::{Config, DueReason, Engine, Transport};
 
 use crate::{Node, clock, ms, s, tcp, threads};
@@ -131,6 +132,14 @@ pub fn pause<'e>(engines: impl IntoIterator<Item = &'e mut Engine>) {
         if begin.elapsed() > ms(20) {
             return;
         }
+    }
+}
+
+/// Writes what `deferred_flush` has held back, as the calls would have without that setting. A test needs this if it waits for
+/// a record and does not turn its sender. Unlike `Engine::flush`, it changes nothing for an engine without the setting.
+pub fn flush_deferred(engine: &mut Engine) {
+    if has_deferred(engine) {
+        flush_at_drop(&mut engine.outbox());
     }
 }
 

@@ -144,6 +144,7 @@ impl RawSubscriber {
             number += 1;
             let record = [topic.to_vec(), number.to_be_bytes().to_vec()];
             node.engine.outbox().publish(&ticks(), topic, &[&record[1]]).unwrap();
+            node.flush();
             record
         };
         while self.0.poll(zmq::POLLIN, 1) != Ok(1) {

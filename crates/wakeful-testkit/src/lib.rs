@@ -17,7 +17,7 @@
 //! | let time pass for probes and deadlines | `Node::pass`, `pass_all` |
 //! | wait for an event | `until`, `wait_until`, `Raw::wait` |
 //! | show that nothing happens | `settle`: turns the engines until nothing is left to do or on its way |
-//! | let records reach a socket without a turn | `arrive` |
+//! | let records reach a socket without a turn | `Node::flush`, and then `arrive` |
 //! | fill a connection's queues and buffers | `fill_by`, over `any_path` |
 //! | show that calls do not wait | `Sleeps` |
 //! | simulate a slow handler or a busy host | `spend` |
@@ -263,6 +263,11 @@ impl Node {
 
     pub fn send(&mut self, text: &str) {
         self.engine.outbox().send(&channel(), &[text.as_bytes()]).unwrap();
+    }
+
+    /// Writes the deferred records without a turn. See [`flush_deferred`].
+    pub fn flush(&mut self) {
+        flush_deferred(&mut self.engine);
     }
 
     /// Takes the recorded events.

@@ -258,6 +258,11 @@ impl End {
         }
     }
 
+    /// Writes the deferred records without a turn. See [`flush_deferred`](crate::flush_deferred).
+    pub fn flush(&mut self) {
+        crate::flush_deferred(&mut self.engine);
+    }
+
     pub fn turn(&mut self) {
         self.engine.turn_at(self.now, &mut self.host).polled().unwrap();
     }

@@ -83,6 +83,7 @@ fn a_pause_of_a_minute_costs_no_connection_and_no_record() {
 
 #[test]
 fn a_connection_made_during_a_pause_gets_no_credit_but_takes_a_whole_burst() {
+    transport::with_older_limits("the burst fills the bound in records, and exceeds 8 MiB");
     for way in TCP {
         let (mut receiver, at) = way.receiver();
         receiver.engine.set_pressure(Pressure::Paused);

@@ -19,6 +19,9 @@ fn without_credit_yet(way: Way, sender: impl FnOnce(End, &[wakeful::Endpoint]) -
 
 #[test]
 fn requests_that_time_out_before_a_slow_link_never_leave() {
+    transport::with_older_limits(
+        "the queued requests exceed 8 MiB, and an expired one must reach the handler",
+    );
     for way in TCP {
         let (receiver, at) = way.receiver();
         let proxy = Proxy::to(&at);
@@ -148,6 +151,7 @@ fn small_messages_of_a_server_get_in_behind_its_upload() {
 
 #[test]
 fn requests_that_a_stop_has_ended_do_not_cost_the_message_behind_them() {
+    transport::with_older_limits("the queued requests exceed 8 MiB");
     for way in TCP {
         let [server, mut client] = way.pair();
         (0..100).for_each(|_| _ = client.request(1 << 20, s(60)).unwrap());

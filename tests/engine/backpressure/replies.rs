@@ -42,6 +42,7 @@ fn backed_up(way: Way, proxy: &mut Option<Proxy>) -> [End; 3] {
         // It shares the frame of the requests, so it has passed the proxy when they have.
         outbox.send(to, &[&[0; 8]]).unwrap();
     });
+    ends[1].flush();
     run(&mut ends[..1], |ends| {
         let connections = ends[0].engine.snapshot().connections;
         connections.iter().any(|each| each.flow.queued > 64 * 5_000 && each.held > 200)
@@ -99,6 +100,7 @@ fn a_handler_that_first_fills_the_queue_still_has_a_place_for_its_own_reply() {
         ends[1].ask(300);
         run(&mut ends, |[server, _]| server.host.tokens.len() == 300);
         ends[1].ask(1);
+        ends[1].flush();
         let ([mut server, client], mut own) = (ends, None);
         while own.is_none() {
             pause([&mut server.engine]);

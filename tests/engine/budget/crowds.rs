@@ -127,6 +127,7 @@ fn the_last_messages_of_clients_that_have_exited_all_reach_a_host_that_turns_rar
     node.events();
     for client in &mut clients {
         client.send("last");
+        client.flush();
     }
     arrive();
     proxy.tear();

@@ -78,8 +78,11 @@ fn a_stream_of_messages_puts_a_time_out_off_only_for_a_reply_among_it() {
         let (peer, stream) = (ready_client(&mut server, &mut client), |server: &mut Node, peer, count| {
             let mut outbox = server.engine.outbox();
             (0..count).for_each(|_| outbox.send(Target::Peer(peer), &[b"streamed"]).unwrap());
+            drop(outbox);
+            server.flush();
         });
         client.engine.request(&channel(), &[b"first"], ms(100)).unwrap();
+        client.flush();
         let token = next_token(&mut [&mut server]);
         client.engine.request(&channel(), &[b"second"], ms(100)).unwrap();
         stream(&mut server, peer, 100);
@@ -123,11 +126,13 @@ fn a_reply_to_a_request_that_has_ended_puts_no_time_out_off() {
         let mut client = Node::with(Config::default()).dialling("client", &at);
         let peer = ready_client(&mut server, &mut client);
         client.engine.request(&channel(), &[b"first"], ms(1)).unwrap();
+        client.flush();
         let token = next_token(&mut [&mut server]);
         assert_eq!(slow_turn(&mut client), (0, vec![false]));
         client.engine.request(&channel(), &[b"second"], ms(20)).unwrap();
         (0..100).for_each(|_| server.engine.send(Target::Peer(peer), &[b"streamed"]).unwrap());
         server.engine.reply(token, &[&reply]).unwrap();
+        server.flush();
         arrive();
         assert!((0..20).any(|_| slow_turn(&mut client).1 == [false]));
     }
@@ -157,14 +162,17 @@ fn a_time_out_behind_an_earlier_one_waits_for_no_later_reply() {
     ready_client(&mut server, &mut client);
     let answered = |client: &mut Node, server: &mut Node, time| {
         client.engine.request(&channel(), &[b"answered"], time).unwrap();
+        client.flush();
         let token = next_token(&mut [&mut *server]);
         server.engine.reply(token, &[b"reply"]).unwrap();
+        server.flush();
         arrive();
     };
     // The last reply of the backlog waits beyond its time-out, and the request without a reply is due a little later.
     (0..40).for_each(|_| answered(&mut client, &mut server, s(60)));
     answered(&mut client, &mut server, ms(10));
     let silent = client.engine.request(&channel(), &[b"silent"], ms(30)).unwrap();
+    client.flush();
     let _unanswered = next_token(&mut [&mut server]);
     let (mut replies, mut has_timed_out) = (0, false);
     while !has_timed_out && replies < 200 {
@@ -190,6 +198,7 @@ fn the_time_outs_of_a_connection_keep_their_order_under_the_least_budget() {
         Node::with(Config { receiving_time_max: least, ..Config::default() }).dialling("client", &at);
     let peer = ready_client(&mut server, &mut client);
     client.engine.request(&channel(), &[b"answered"], s(60)).unwrap();
+    client.flush();
     let token = next_token(&mut [&mut server]);
     let silent: Vec<_> =
         (0..200).map(|_| client.engine.request(&channel(), &[b"silent"], ms(10)).unwrap()).collect();
@@ -216,6 +225,7 @@ fn reply_behind(server: &mut Node, peer: ConnectionId, messages: usize, token: R
     (0..messages).for_each(|_| outbox.send(Target::Peer(peer), &[b"ahead"]).unwrap());
     outbox.reply(token, &[b"behind"]).unwrap();
     drop(outbox);
+    server.flush();
     arrive();
 }
 
@@ -227,6 +237,7 @@ fn with_a_reply_behind(messages: usize, millis: &[u64]) -> (Node, Node, Connecti
     let peer = ready_client(&mut server, &mut client);
     let [first, second] = [(); 2].map(|()| {
         client.engine.request(&channel(), &[b"answered"], s(60)).unwrap();
+        client.flush();
         next_token(&mut [&mut server])
     });
     for time in millis {

@@ -93,6 +93,7 @@ fn a_drain_that_begins_in_an_event_between_two_records_drops_neither() {
     let mut outbox = sender.engine.outbox();
     (0..5).for_each(|_| outbox.send(&channel(), &[b"earlier"]).unwrap());
     drop(outbox);
+    sender.flush();
     arrive();
     let mut messages = 0;
     for _ in 0..10 {
@@ -172,6 +173,7 @@ fn a_connection_that_has_waited_for_the_host_is_ready_before_its_first_message()
                 false
             }
         });
+        client.flush();
         arrive();
         until(&mut [&mut node], "the message", |nodes| !texts(&nodes[0].inbox.events).is_empty());
         let events = node.events();

@@ -115,6 +115,7 @@ fn a_pause_and_its_end_take_effect_at_once_for_a_peer_that_the_scan_has_not_reac
     meet(&mut node, &mut client);
     for text in ["first", "second"] {
         client.send(text);
+        client.flush();
         arrive();
         node.engine.set_pressure(Pressure::Paused);
         assert_eq!(node.engine.next_due().unwrap().reason, DueReason::WorkLeft);
@@ -353,6 +354,8 @@ fn the_removal_of_a_numbered_subscriber_reports_each_record_that_it_drops() {
     for publisher in &mut publishers {
         let mut outbox = publisher.engine.outbox();
         (0..RECORDS).for_each(|_| outbox.publish(&ticks(), b"t", &[b"x"]).unwrap());
+        drop(outbox);
+        publisher.flush();
     }
     arrive();
     let _ = node.least_turn();

@@ -176,6 +176,7 @@ fn a_slow_handler_at_twice_its_capacity_still_answers_in_time() {
         for _ in 0..150 {
             kind.ask(&mut caller, STEP * 40);
             kind.ask(&mut caller, STEP * 40);
+            caller.flush();
             let before = handled;
             // One request uses up the budget of a turn, and one step of the virtual time.
             until(&mut [&mut caller], "an answer", |nodes| {

@@ -15,7 +15,9 @@ use wakeful_testkit::{
 const REQUESTS: usize = 100;
 
 fn ask(caller: &mut Node, to: Target<'_>) -> Vec<RequestId> {
-    (0..REQUESTS).map(|_| caller.engine.request(to, &[b"?"], s(2)).unwrap()).collect()
+    let asked = (0..REQUESTS).map(|_| caller.engine.request(to, &[b"?"], s(2)).unwrap()).collect();
+    caller.flush();
+    asked
 }
 
 /// Answers all requests but the first. Returns the events that the caller must get.

@@ -34,7 +34,7 @@ impl Kind {
         macro_rules! with_policy {
             ($end:expr) => {
                 match policy {
-                    Policy::HandleAll => $end,
+                    Policy::HandleAll => $end.shed_load(false),
                     Policy::SkipExpired => $end.skip_expired_requests(),
                     Policy::WaitAtMost(time) => $end.skip_expired_requests().request_wait_max(time),
                 }

@@ -69,6 +69,7 @@ fn a_server_without_both_extensions_gets_plain_requests_and_may_send_no_message(
     for extension in [CREDIT, CALLS] {
         let (mut raw, mut node) = raw_server(&[extension]);
         let request = Kind::ClientServer.ask(&mut node, s(1));
+        node.flush();
         node.engine.cancel(request);
         raw.wait_for(&mut node, "a plain request", |seen| {
             seen.frames[0][if seen.command() == PACK { 15 } else { 3 }] == CHANNEL_REQUEST

@@ -201,6 +201,7 @@ fn a_request_that_the_host_does_not_claim_is_declined_at_once_and_takes_no_place
 fn a_claimed_request_can_be_answered_after_its_event() {
     let (mut server, mut client) = pair();
     let request = client.engine.request(&channel(), &[b"?"], s(60)).unwrap();
+    client.flush();
     let mut token = None;
     wait_until("the request arrives", || {
         let _ = server.turn();
@@ -212,6 +213,7 @@ fn a_claimed_request_can_be_answered_after_its_event() {
     });
     assert_eq!(server.engine.snapshot().replies, 1);
     server.engine.reply(token.unwrap(), &[b"!"]).unwrap();
+    server.flush();
     wait_until("the reply arrives", || {
         let _ = client.turn();
         let is_it =

@@ -224,6 +224,7 @@ fn a_request_above_the_limit_uses_up_no_servers_turn() {
         while let Ok(request) = client.engine.request(&channel(), &[b"x"], s(60)) {
             open.push_back(request);
         }
+        client.flush();
         assert!(client.engine.cancel(open.pop_front().unwrap()));
     }
     settle(&mut [&mut client, &mut one, &mut two]);

@@ -17,6 +17,7 @@ fn publisher() -> (Node, Endpoint, RawSubscriber) {
 /// Publishes an end mark and returns every record that was sent before it.
 fn sent(node: &mut Node, subscriber: &RawSubscriber) -> Vec<Record> {
     node.engine.outbox().publish(&ticks(), b"end", &[]).unwrap();
+    node.flush();
     subscriber.up_to(&[b"end".to_vec()])
 }
 

@@ -244,6 +244,7 @@ fn a_reset_counts_also_if_a_write_or_the_close_meets_it_before_the_poller() {
         unread.write(&mut node, &filter(true, b"t"));
         until_filters(&mut node, &[1]);
         node.engine.publish(&ticks(), b"t", &[b"unread"]).unwrap();
+        node.flush();
         arrive();
         drop(unread);
         arrive();

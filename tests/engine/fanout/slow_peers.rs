@@ -99,6 +99,7 @@ fn a_slow_subscriber_costs_the_fast_one_no_beacon() {
         }
         let _ = node.pass(ms(500));
         node.engine.outbox().publish(&ticks(), b"end", &[]).unwrap();
+        node.flush();
         let got = fast.up_to(&[b"end".to_vec()]);
         assert!(got.iter().all(|record| *record == [TOPIC, PAYLOAD]));
         beacons += got.len();
@@ -127,7 +128,10 @@ fn a_frozen_subscriber_does_not_delay_a_healthy_one() {
     let mut calls = Sleeps::default();
     for number in 0..2_000_u32 {
         let record = [b"t".to_vec(), number.to_be_bytes().to_vec(), vec![0; 8_192]];
-        calls.watch(|| node.engine.publish(&ticks(), &record[0], &[&record[1], &record[2]])).unwrap();
+        calls.watch(|| {
+            node.engine.publish(&ticks(), &record[0], &[&record[1], &record[2]]).unwrap();
+            node.flush();
+        });
         if transport::is_strict() {
             // The step of the call may have gone to the other subscriber.
             node.engine.flush();

@@ -280,6 +280,7 @@ fn foreign_clients_at_a_publishers_port_are_counted_and_disturb_no_subscriber() 
         }
         let _ = node.pass(ms(100));
         node.engine.outbox().publish(&ticks(), b"t", &[&knock.to_be_bytes()]).unwrap();
+        node.flush();
         healthy.up_to(&[b"t".to_vec(), knock.to_be_bytes().to_vec()]);
     }
     drop(open);

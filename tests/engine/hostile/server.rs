@@ -81,6 +81,7 @@ impl ExposedServer {
         self.said += 1;
         let (text, before) = (format!("message {}", self.said), self.read());
         self.neighbour.send(&text);
+        self.neighbour.flush();
         before_the_turns();
         self.until("the neighbour's message", |scene| {
             scene.server.inbox.events.iter().any(|event| {

@@ -36,6 +36,7 @@ fn unhandled(end: &End) -> (Option<u64>, u64) {
 
 #[test]
 fn a_paused_host_hears_of_a_dead_peer_at_once_and_then_gets_its_backlog() {
+    transport::with_older_limits("the request of a dead caller must reach the handler");
     for way in TCP {
         let (mut ends, proxy) = linked(way);
         build_backlog(&mut ends);
@@ -235,6 +236,7 @@ fn a_close_sends_the_confirmation_that_a_full_socket_has_refused() {
     let [server, client] = &mut ends;
     let to_client = Target::Peer(server.status().peer.connection());
     server.engine.send(to_client, &[&[0; 8]]).unwrap();
+    server.flush();
     run(std::slice::from_mut(client), |ends| ends[0].host.messages == 1);
     client.send(5_000_000).unwrap();
     client.now += ms(100);

@@ -215,6 +215,7 @@ fn a_removed_peer_has_15_s_to_answer() {
 
 #[test]
 fn records_that_wait_for_credit_outlast_an_unregistration_and_a_relocation() {
+    transport::with_older_limits("the queued records exceed 8 MiB");
     for (way, relocates) in ALL.into_iter().flat_map(|way| [(way, true), (way, false)]) {
         let mut ends = way.pair();
         let sender = &mut ends[1];

@@ -58,6 +58,8 @@ fn send_all(client: &mut Node) {
     for number in 1..=COUNT {
         outbox.send(&channel(), &[&[number]]).unwrap();
     }
+    drop(outbox);
+    client.flush();
 }
 
 #[test]
@@ -101,6 +103,7 @@ fn a_grant_that_leaves_during_a_handler_does_not_confirm_its_message() {
     let (mut server, mut client) = pair();
     // This takes over a quarter of the window, so a grant is due. The handler's large message takes it along.
     client.engine.send(&channel(), &[&vec![1; 20_000]]).unwrap();
+    client.flush();
     let mut pending = None;
     wait_until("the message", || {
         let mut host = host_fn(|event, outbox| {
@@ -149,6 +152,7 @@ fn the_messages_of_a_node_to_itself_survive() {
 fn a_request_whose_handler_panics_is_declined() {
     let (mut server, mut client) = pair();
     let request = client.engine.request(&channel(), &[&[1]], s(30)).unwrap();
+    client.flush();
     handle_up_to(&mut server, 1, |_| true);
     until(&mut [&mut client, &mut server], "the answer", |nodes| !nodes[0].inbox.events.is_empty());
     assert_eq!(client.events(), [OwnedEvent::Declined { request, reason: DeclineReason::InternalFailure }]);
@@ -170,6 +174,7 @@ fn with_published_batch() -> (Node, Node) {
         outbox.publish(&channel(), b"t", &[&[number]]).unwrap();
     }
     drop(outbox);
+    source.flush();
     (source, sink)
 }
 
@@ -202,6 +207,7 @@ fn the_packets_of_a_session_survive_even_a_panic_at_its_opening() {
     for number in 1..=COUNT {
         client.engine.push(session, Packet::new("m", &[number])).unwrap();
     }
+    client.flush();
     arrive();
     handle_up_to(&mut server, COUNT, |number| number % 7 < 2);
 }

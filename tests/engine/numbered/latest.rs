@@ -24,6 +24,7 @@ fn a_subscriber_skips_to_the_newest_record_of_each_topic_and_reports_the_others(
         let (mut source, mut sink) = pair(publisher(is_numbered), subscriber(is_numbered).keep_latest());
         (0..300).for_each(|number| publish(&mut source, ["t0", "t1"][number % 2], &number.to_string()));
         publish_together(&mut source, [("t2", "a"), ("t2", "b"), ("t3", "c")]);
+        source.flush();
         arrive();
         let all = ["t0 missed 149", "t0=298", "t1 missed 149", "t1=299", "t2 missed 1", "t2=b", "t3=c"];
         let lines: Vec<_> = all.into_iter().filter(|line| is_numbered || line.contains('=')).collect();
@@ -38,6 +39,7 @@ fn a_subscriber_skips_to_the_newest_record_of_each_topic_and_reports_the_others(
             metrics.lines().any(|it| it.starts_with("wakeful_published_skipped") && it.ends_with(" 299"))
         );
         publish(&mut source, "t0", "next");
+        source.flush();
         hear(&mut sink, &["t0=next"]);
     }
 }
@@ -47,6 +49,7 @@ fn with_more_topics_than_its_bound_a_subscriber_loses_none() {
     let (mut source, mut sink) = pair(publisher(false), subscriber(false).keep_latest().queue_records_max(8));
     let lines: Vec<_> = (0..100).map(|number| format!("t{number}=x")).collect();
     (0..100).for_each(|number| publish(&mut source, &format!("t{number}"), "x"));
+    source.flush();
     hear(&mut sink, &lines.iter().map(String::as_str).collect::<Vec<_>>());
 }
 
@@ -73,6 +76,7 @@ fn the_newest_records_come_before_the_loss_of_their_publisher_also_in_the_least_
 fn the_removal_of_a_numbered_subscriber_reports_the_records_that_it_still_keeps() {
     let (mut source, mut sink) = pair(publisher(true), subscriber(true).keep_latest());
     (0..400).for_each(|number| publish(&mut source, &format!("t{}", number % 200), "x"));
+    source.flush();
     arrive();
     until(&mut [&mut sink], "a record", |nodes| !nodes[0].inbox.events.is_empty());
     sink.engine.unregister(&Registration::Subscriber(channel())).unwrap();
@@ -151,6 +155,7 @@ fn a_queue_of_the_host_can_report_what_it_skips() {
     for is_numbered in [false, true] {
         let (mut source, mut sink) = pair(publisher(is_numbered), subscriber(is_numbered).keep_latest());
         publish(&mut source, "t", "x");
+        source.flush();
         until(&mut [&mut sink], "the record", |nodes| !nodes[0].inbox.events.is_empty());
         let Some(OwnedEvent::Published { publisher, .. }) = sink.events().pop() else { panic!() };
         assert!(publisher.keeps_latest());
@@ -166,6 +171,7 @@ fn as_many_topics_as_the_bound_are_still_skipped() {
     transport::pin(Transport::Direct);
     let (mut source, mut sink) = pair(publisher(false), subscriber(false).keep_latest().queue_records_max(3));
     (0..6).for_each(|number| publish(&mut source, &format!("t{}", number % 3), &number.to_string()));
+    source.flush();
     arrive();
     hear(&mut sink, &["t0=3", "t1=4", "t2=5"]);
 }

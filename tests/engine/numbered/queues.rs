@@ -4,7 +4,7 @@ use std::io::Write;
 
 use wakeful::{Event, OwnedEvent, RegisterError, SendError, host_fn};
 use wakeful_testkit::stream::STEP;
-use wakeful_testkit::{Node, arrive, channel, ms, require, until, until_met, wait_until, zmtp};
+use wakeful_testkit::{Node, arrive, channel, ms, require, transport, until, until_met, wait_until, zmtp};
 
 use super::{broadcast, expect, hear, pair, publish, publish_together, publisher, subscribe, subscriber};
 
@@ -125,6 +125,7 @@ fn twenty_thousand_filters_take_at_most_120_steps_with_a_longer_queue() {
 
 #[test]
 fn a_batch_leaves_with_its_outbox_keeps_its_parts_and_may_exceed_the_limit_of_a_record() {
+    transport::without_deferred_flush("it is about an outbox that writes when it is dropped");
     let (mut source, mut sink) = pair(publisher(true), subscriber(true).message_bytes_max(4_096));
     let mut outbox = source.engine.outbox();
     for parts in [&[][..], &[&b"a"[..], b"", b"b"]] {

@@ -57,6 +57,7 @@ fn a_plain_sub_counts() {
     plain.connect(wakeful_testkit::tls::through(&at).as_str()).unwrap();
     until(&mut [&mut source], "writable", |nodes| is_writable(nodes[0]));
     assert_eq!(offer(&mut source, "t"), Ok(()));
+    source.flush();
     assert_eq!(plain.recv_multipart(0).unwrap(), [b"t", b"x"]);
 }
 

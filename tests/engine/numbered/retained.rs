@@ -209,6 +209,7 @@ pub(super) fn collect(sink: &mut Node, state: &mut BTreeMap<Vec<u8>, u8>) {
 
 #[test]
 fn topics_that_change_while_a_busy_subscriber_gets_its_replay_all_arrive() {
+    transport::with_older_limits("the changes overflow the default queue of 1,000");
     for is_numbered in [false, true] {
         let (mut source, at) = retaining(publisher(is_numbered), 1 << 30);
         (0..20_000).for_each(|topic| publish(&mut source, &format!("t{topic}"), &"a".repeat(1_000)));
@@ -283,6 +284,7 @@ fn the_owed_topics_of_a_removed_filter_are_not_sent() {
     let (mut source, mut sink) = connect(source, subscriber(true).queue_records_max(2));
     (0..500).for_each(|topic| publish(&mut source, &format!("t{topic}"), &"x".repeat(100_000)));
     sink.engine.remove_filter(&channel(), b"t").unwrap();
+    sink.flush();
     until(&mut [&mut source], "the cancel", |nodes| nodes[0].engine.snapshot().subscribers[0].filters == 0);
     settle(&mut [&mut sink, &mut source]);
     assert!((1..250).contains(&sink.engine.snapshot().counters.unsubscribed));

@@ -3,7 +3,7 @@
 use wakeful::OwnedEvent;
 use wakeful_testkit::mesh::count;
 use wakeful_testkit::proxy::Proxy;
-use wakeful_testkit::{Node, channel, context, ms, s, settle, until};
+use wakeful_testkit::{Node, channel, context, ms, s, settle, transport, until};
 
 use super::stream_ends::{Drained, connect, direct, drain, replaying};
 use super::{publish, publish_together, publisher, subscribe, subscriber};
@@ -41,6 +41,7 @@ fn a_replay_over_a_slow_link_outlasts_the_cancel() {
 #[test]
 fn the_topics_that_a_burst_has_dropped_all_arrive_from_a_publisher_that_turns_at_10_hz() {
     const TOPICS: u64 = 100_000;
+    transport::with_older_limits("the burst overflows the default queue of 1,000");
     for is_numbered in [false, true] {
         let source = direct(publisher(is_numbered).retain_latest(1 << 30));
         let (mut source, mut sink) = connect(source, subscriber(is_numbered));
@@ -71,6 +72,7 @@ fn remove_filter_ends_a_replay_at_once() {
     for is_numbered in [false, true] {
         let (mut source, mut sink) = replaying(is_numbered);
         sink.engine.remove_filter(&channel(), b"t").unwrap();
+        sink.flush();
         settle(&mut [&mut source]);
         let subscriber = &source.engine.snapshot().subscribers[0];
         assert!(subscriber.filters == 0 && subscriber.queued < 100, "{subscriber:?}");

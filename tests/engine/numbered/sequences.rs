@@ -63,9 +63,11 @@ fn a_subscriber_that_has_just_become_ready_learns_of_a_first_record_that_met_a_f
         settle(&mut [&mut source]);
     }
     publish(&mut source, "t-new", "first");
+    source.flush();
     settle(&mut [&mut sink, &mut source]);
     assert!(!story(&mut sink).iter().any(|line| line.starts_with("t-new")));
     publish(&mut source, "t-new", "second");
+    source.flush();
     hear(&mut sink, &["t-new missed 1", "t-new=second"]);
 }
 
@@ -84,6 +86,7 @@ fn a_retained_copy_makes_up_for_the_last_record_of_a_gap_once() {
 fn an_inbox_keeps_the_number_of_each_record() {
     let (mut source, mut sink) = pair(publisher(true), subscriber(true));
     publish_together(&mut source, [("t", "a"), ("t", "b")]);
+    source.flush();
     let mut inbox = wakeful::Inbox::default();
     wait_until("both records", || {
         sink.engine.turn_at(sink.now, &mut inbox).polled().unwrap();

@@ -142,6 +142,7 @@ fn without_a_marker_the_counts_that_come_after_the_cancel_still_show_earlier_dro
         if turn > 75 {
             source.engine.send_beacon(&channel()).unwrap();
         }
+        source.flush();
     });
     assert!(drained.missed > 0 && drained.handled + drained.missed == 104, "{drained:?}");
 }
@@ -314,6 +315,7 @@ fn a_dropped_beacon_that_still_waits_for_other_subscribers_hides_no_drop_from_th
         settle(&mut [&mut source]);
     }
     source.engine.send_beacon(&channel()).unwrap();
+    source.flush();
     let drained = drain(&mut sink, ms(50), ms(0), |turn| {
         if turn == 10 {
             publish(&mut source, "tail", "finds room");

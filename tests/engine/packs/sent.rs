@@ -105,6 +105,7 @@ fn without_a_turn(raw: &mut Raw, count: usize) -> Vec<Vec<String>> {
 
 #[test]
 fn records_of_one_outbox_leave_in_one_frame_when_it_is_dropped() {
+    transport::without_deferred_flush("it is about an outbox that writes when it is dropped");
     let (mut raw, mut node) = client_of(16 << 10);
     let mut outbox = node.engine.outbox();
     for number in numbers(0..10) {
@@ -122,6 +123,7 @@ fn records_of_one_outbox_leave_in_one_frame_when_it_is_dropped() {
 /// A single record needs no turn, no timer and no further record to leave.
 #[test]
 fn a_single_record_leaves_with_its_call() {
+    transport::without_deferred_flush("it is about a call that writes at once");
     let (mut raw, mut node) = client_of(16 << 10);
     node.engine.send(&channel(), &[b"alone"]).unwrap();
     assert_eq!(without_a_turn(&mut raw, 1), [["alone"]]);
@@ -138,6 +140,7 @@ fn a_pack_leaves_when_it_is_full() {
     }
     assert_eq!(without_a_turn(&mut raw, 1), [numbers(0..PACKED_MAX)]);
     drop(outbox);
+    node.flush();
     assert_eq!(without_a_turn(&mut raw, 1), [[PACKED_MAX.to_string()]]);
 }
 
@@ -150,6 +153,7 @@ fn no_pack_is_larger_than_its_peer_accepts() {
             outbox.send(&channel(), &[&[7; 300]]).unwrap();
         }
         drop(outbox);
+        node.flush();
         let watchdog = Watchdog::new();
         let mut came = 0;
         while came < 40 {
@@ -175,11 +179,13 @@ fn a_large_record_leaves_unpacked_and_in_order() {
         outbox.send(&channel(), &[part]).unwrap();
     }
     drop(outbox);
+    node.flush();
     let large = format!("plain {}", "\u{7}".repeat(4_096));
     assert_eq!(without_a_turn(&mut raw, 3), [vec!["one", "two"], vec![&large], vec!["three"]]);
 
     let (mut raw, mut node) = client_of(1_024);
     node.engine.send(&channel(), &[&[7; 1_024]]).unwrap();
+    node.flush();
     assert_eq!(without_a_turn(&mut raw, 1)[0][0], format!("plain {}", "\u{7}".repeat(1_024)));
 }
 
@@ -219,6 +225,7 @@ fn refusals_of_one_share_leave_together() {
 
 #[test]
 fn replies_of_a_node_leave_together_on_its_completion_lane() {
+    transport::without_deferred_flush("two separate calls must make two frames");
     let (mut node, bound) = Node::join(listening("node"));
     let at = application(&bound.unwrap());
     node.inbox.echo = true;
@@ -295,6 +302,7 @@ fn a_control_record_leaves_after_the_open_pack() {
     outbox.resume().unwrap();
     outbox.send(&channel(), &[b"three"]).unwrap();
     drop(outbox);
+    node.flush();
     assert_eq!(without_a_turn(&mut raw, 4), [["one"], ["update"], ["update"], ["three"]]);
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use wakeful::{Config, DeclineReason, Event, OwnedEvent, Pressure, SendError, Server, host_fn};
 use wakeful_testkit::mesh::{count, listening, mesh, weight};
-use wakeful_testkit::{Node, channel, ms, s, settle, spend};
+use wakeful_testkit::{Node, channel, ms, s, settle, spend, transport};
 
 use super::{client, node, pair, server};
 
@@ -148,6 +148,7 @@ fn a_request_may_wait_for_a_quarter_of_its_time_unless_a_setting_says_otherwise(
 
 #[test]
 fn any_other_engine_sheds_load_only_if_it_is_asked_to() {
+    transport::with_older_limits("it is about an engine that does not shed load by default");
     assert_eq!(decline_after(ms(251), (Node::new(), server())), None);
     let declined = decline_after(ms(251), (Node::new(), server().shed_load(true)));
     assert_eq!(declined, Some(DeclineReason::CapacityExceeded));

@@ -12,8 +12,10 @@ fn nothing_of_a_session_is_reused_after_a_reconnect() {
     let mut client = Rig::dialling(server.address);
     let (dialled, accepted) = (client.opened(), server.opened());
     client.outbox().session_request(dialled, HI, s(60)).unwrap();
+    client.node.flush();
     let old = server.token();
     server.outbox().close_session(accepted, CloseReason::Idle, "");
+    server.node.flush();
     assert!(matches!(
         client.next(),
         Told::Completed { outcome: SessionOutcome::Unanswered(Unanswered::RouteLost), .. }
@@ -26,6 +28,7 @@ fn nothing_of_a_session_is_reused_after_a_reconnect() {
     let again = client.opened();
     assert!(again != dialled && server.opened() != accepted);
     let asked = client.outbox().session_request(again, HI, s(60)).unwrap();
+    client.node.flush();
     let new = server.token();
     assert_eq!(server.outbox().reply(old, &[b"old"]).unwrap_err().error, SendError::RequestGone);
     for (rig, id) in [(&mut server, accepted), (&mut client, dialled)] {
@@ -33,6 +36,7 @@ fn nothing_of_a_session_is_reused_after_a_reconnect() {
         assert!(!rig.outbox().close_session(id, CloseReason::Idle, ""));
     }
     server.outbox().reply(new, &[b"new"]).unwrap();
+    server.node.flush();
     let Told::Completed { request, outcome: SessionOutcome::Response(packet), .. } = client.next() else {
         panic!()
     };

@@ -93,6 +93,7 @@ fn a_flooding_mesh_peer_delays_no_pong() {
     let (mut outbox, work) = (peer.outbox(), named("work"));
     let sent = (0..5_000).take_while(|_| outbox.send((&mesh(), &work), &[b"x"]).is_ok()).count();
     drop(outbox);
+    peer.flush();
     let handled = |rig: &Rig| count(&rig.node.inbox.events, |it| matches!(it, OwnedEvent::Message { .. }));
     rig.until("the flood", |rig| handled(rig) > 0);
     rig.answers_ping(&client);

@@ -73,6 +73,7 @@ impl Gateway {
                 self.back.engine.reply(token, &[]).unwrap();
             }
         }
+        self.back.flush();
         arrive();
     }
 }

@@ -320,6 +320,7 @@ fn a_dialler_speaks_websocket_and_learns_the_status_of_a_refusal() {
     );
     let token = server.token();
     server.outbox().session_reply(token, HI).unwrap();
+    server.node.flush();
     assert!(matches!(client.next(), Told::Completed { outcome: SessionOutcome::Response(_), .. }));
 
     let refused = next(&mut dial(&server), &mut server);

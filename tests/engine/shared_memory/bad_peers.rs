@@ -15,7 +15,7 @@ use rustix::net::{
 };
 use wakeful::{Endpoint, LostReason};
 use wakeful_testkit::stream::{End, ready, run};
-use wakeful_testkit::{Dice, any_path};
+use wakeful_testkit::{Dice, any_path, transport};
 
 use super::{MAPPED, RING, end, exchange, mapped, publisher, sharing, subscriber};
 
@@ -201,6 +201,7 @@ fn an_impossible_count_of_a_subscriber_ends_only_its_own_subscription() {
 
 #[test]
 fn a_peer_that_dies_within_a_record_is_lost_behind_its_whole_records() {
+    transport::without_deferred_flush("each record must be a frame of its own");
     let mut scene = Scene::ready(None);
     scene.ends[RELAYED].fill(3, 1_000);
     let mut count = [0; 8];

@@ -151,6 +151,7 @@ fn a_default_ring_takes_as_much_as_the_socket_from_a_publisher_that_stops_turnin
     for _ in 0..400 {
         ends[0].engine.publish(&channel(), b"t", &[&[7; 10_000]]).unwrap();
     }
+    ends[0].flush();
     run(&mut ends[1..], |ends| {
         ends[0].host.others.iter().filter(|it| matches!(it, OwnedEvent::Published { .. })).count() == 400
     });

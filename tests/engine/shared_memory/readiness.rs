@@ -5,6 +5,7 @@ use std::os::fd::AsFd;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use wakeful_testkit::ms;
 use wakeful_testkit::stream::{End, pass, ready};
+use wakeful_testkit::transport;
 
 use super::{IPC, RING, end, exchange, pair, sharing};
 
@@ -40,7 +41,10 @@ fn one_turn_finds_the_input_of_hot_and_of_armed_rings() {
     let clients = (0..40).map(|_| end().dialling(std::slice::from_ref(&at)));
     let mut ends = ready([server].into_iter().chain(clients).collect::<Vec<_>>());
     for round in 1..=5 {
-        ends[1..].iter_mut().for_each(|client| client.send(8).unwrap());
+        for client in &mut ends[1..] {
+            client.send(8).unwrap();
+            client.flush();
+        }
         ends[0].turn();
         assert_eq!(ends[0].host.messages, 40 * round);
     }
@@ -48,6 +52,9 @@ fn one_turn_finds_the_input_of_hot_and_of_armed_rings() {
 
 #[test]
 fn a_backlog_in_a_ring_is_read_ahead_after_2_ms_or_after_one_longer_gap() {
+    transport::without_deferred_flush(
+        "the backlog must be many frames, because the rest of a batch is held at once",
+    );
     for (step, turns) in [(ms(1), 3), (ms(16), 1)] {
         let mut ends = pair(IPC, sharing(), sharing());
         ends[0].host.cost = ms(1) / 10;
@@ -68,6 +75,7 @@ fn an_idle_ring_does_not_put_off_reading_ahead_on_a_socket() {
     let mut ends = ready([server, plain.dialling(std::slice::from_ref(&at)), end().dialling(&[at])]);
     ends[0].host.cost = ms(1) / 10;
     ends[1].fill(200, 8);
+    ends[1].flush();
     ends[0].turn();
     assert!(ends[0].engine.snapshot().connections.iter().any(|it| it.held > 0));
 }

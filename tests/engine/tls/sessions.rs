@@ -200,9 +200,11 @@ fn a_session_outlasts_a_new_certificate_until_the_host_closes_the_untrusted() {
         assert_eq!(names(opened(&mut [&mut late, &mut server]).certificate())[0], "second");
         opened(&mut [&mut server]);
         early.engine.outbox().push(near.id(), Packet::new("m", b"still here")).unwrap();
+        early.flush();
         assert_eq!(payload(&mut [&mut server]), b"still here");
 
         early.engine.outbox().push(near.id(), Packet::new("m", b"too late")).unwrap();
+        early.flush();
         assert_eq!(server.engine.close_untrusted(), 1);
         assert!(matches!(next(&mut [&mut server]), Told::Closed { end: SessionEnd::Untrusted, .. }));
         let told = next(&mut [&mut early, &mut server]);

@@ -92,6 +92,7 @@ fn input_that_waits_decrypted_is_handled_without_further_input() {
         for number in 0..count {
             client.engine.send(&channel(), &[&payload(number, bytes)]).unwrap();
         }
+        client.flush();
         server.events();
         until(&mut [&mut server], "all records", |nodes| {
             nodes[0].inbox.events.iter().filter(|it| matches!(it, OwnedEvent::Message { .. })).count()

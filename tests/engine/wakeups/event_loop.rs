@@ -135,6 +135,7 @@ fn a_call_between_turns_keeps_the_file_descriptor_readable_while_a_record_waits(
     for round in 0..50 {
         quieten(&mut server);
         client.send("waits");
+        client.flush();
         // The next call consumes the edge of the message.
         arrive();
         assert!(is_readable(&server));

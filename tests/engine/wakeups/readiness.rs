@@ -44,6 +44,7 @@ fn burst_arrives(trigger: Trigger) {
                 std::thread::yield_now();
             }
         }
+        flush_deferred(&mut nodes[node].engine);
     }
     // From here on neither client is turned, so both stay silent.
     arrive();
@@ -118,6 +119,7 @@ fn after_repeated_turns_the_descriptor_shows_whether_work_is_left() {
         let mut outbox = nodes[1].engine.outbox();
         (0..300).for_each(|_| outbox.send(&channel(), &[b"!"]).unwrap());
         drop(outbox);
+        flush_deferred(&mut nodes[1].engine);
         arrive();
         let server = &mut nodes[0];
         for budget in [Duration::ZERO, Duration::ZERO, s(10)] {

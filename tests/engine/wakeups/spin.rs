@@ -62,6 +62,8 @@ fn a_spin_that_reads_its_usual_peer_misses_no_record_no_other_peer_and_no_end() 
 
 #[test]
 fn a_gap_after_a_spin_loses_no_record_of_a_sender_without_credit_that_has_closed() {
+    transport::without_deferred_flush("a call of another thread ends the spin");
+    transport::with_older_limits("the requests of a caller that is gone must reach the handler");
     transport::pin(Transport::Direct);
     // The spin finds the first record by its poll or by its own read, as chance has it.
     for _ in 0..4 {

@@ -64,6 +64,7 @@ fn the_descriptor_shows_a_wake_up_that_the_first_of_repeated_turns_has_found() {
     let mut client = Node::client("client", &at);
     until_ready(&mut [&mut server, &mut client], 1);
     (0..200).for_each(|_| client.send("many"));
+    client.flush();
     arrive();
     is_readable(&mut server.engine, ms(0));
     server.engine.waker().wake();

@@ -109,6 +109,7 @@ fn a_mesh_node_whose_peer_is_killed_keeps_no_request_and_serves_the_next_run() {
 }
 
 fn kill_asking(link: Link) {
+    wakeful_testkit::transport::with_older_limits("the requests of a dead caller must reach the handler");
     wakeful_testkit::in_real_time("the host follows the real clock");
     let (mut answering, flags) = match link {
         Link::ClientServer => {

@@ -10,8 +10,8 @@ use wakeful_harness::Process;
 use wakeful_testkit::python::python;
 use wakeful_testkit::tls::{Authority, expired, named};
 
-use super::call::times_out;
-use super::process::{Node, binary};
+use super::call::{command, times_out};
+use super::process::Node;
 
 /// A folder of certificates and keys.
 struct Folder(TempDir);
@@ -60,8 +60,7 @@ impl Folder {
 
     /// Runs the command to its end. Returns its exit code, and all that it has printed.
     fn run(&self, flags: &str) -> (i32, String) {
-        let command = Command::new(binary()).args(flags.split_whitespace()).current_dir(&self.0).output();
-        let Output { status, stdout, stderr } = command.unwrap();
+        let Output { status, stdout, stderr } = command(flags).current_dir(&self.0).output().unwrap();
         (status.code().unwrap(), String::from_utf8([stdout, stderr].concat()).unwrap())
     }
 
