@@ -34,6 +34,7 @@ TEST(a_deferred_message_is_pending_until_its_host_confirms_it) {
     wakeful_receipt first, second;
     OK(p.near.send_with_receipt(p.orders, "1", &first));
     OK(p.near.send_with_receipt(p.orders, "2", &second));
+    p.near.flush();
     std::vector<uint64_t> ids;
     const auto defer = [&](const Event& event) {
         if (event.kind == WAKEFUL_EVENT_MESSAGE) ids.push_back(p.far.defer_confirmation(event));
@@ -60,6 +61,7 @@ TEST(a_peer_is_disconnected_ahead_of_the_backlog_of_a_paused_registration) {
     Pair p;
     p.far.set_registration_paused(WAKEFUL_SERVER, "orders", true);
     for (int sent = 0; sent < 3; sent++) OK(p.near.send(p.orders, "x"));
+    p.near.flush();
     for (uint32_t turns = 0, held = 0; (held += p.far.turn(p.far).held) < 3; p.far.wait(10ms)) assert(++turns < 2000);
     p.near.stop(p.near);
     const Seen gone = p.next(p.far, WAKEFUL_EVENT_DISCONNECTED);
@@ -114,7 +116,8 @@ TEST(a_client_bounds_its_queue_in_bytes) {
         while (p.near.send(p.orders, std::string(100'000, 'x')) == WAKEFUL_OK) assert(++sent < 1000);
         return sent;
     };
-    assert(accepted(1) < 5 && accepted(0) > 100);
+    const uint64_t no_bound = set_up().inherit_recommended ? UINT64_MAX : 0;
+    assert(accepted(1) < 5 && accepted(no_bound) > 100);
 }
 
 TEST(a_publisher_knows_its_reach_and_is_disconnected_ahead_of_its_records) {

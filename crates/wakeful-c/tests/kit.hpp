@@ -6,6 +6,7 @@
 
 #include <cassert>
 #include <cstdio>
+#include <cstdlib>
 #include <cstring>
 #include <functional>
 #include <vector>
@@ -31,6 +32,9 @@ inline bool is(Status status, Status expected, const char* text) {
 }
 
 inline constexpr const char* any_port = "tcp://127.0.0.1:0";
+
+// Returns the set-up of the run: the recommended one if `RECOMMENDED` is set, and otherwise the older defaults.
+inline wakeful_config set_up() { return std::getenv("RECOMMENDED") ? recommended() : sized<wakeful_config>(); }
 
 // A copy of an event. Making it reads every byte that the event lends.
 struct Seen {
@@ -64,7 +68,7 @@ struct Seen {
 };
 
 struct Node : Engine {
-    using Engine::Engine;
+    explicit Node(const wakeful_config& config = set_up()) : Engine(config) {}
 
     std::vector<Seen> seen;
     // The last request, unless there is a handler.
@@ -88,8 +92,7 @@ struct Pair {
     Target orders = Target::channel("orders");
 
     Pair(wakeful_registration listener, wakeful_registration dialler, wakeful_remote to = remote(nullptr),
-         const wakeful_config& of_far = sized<wakeful_config>(),
-         const wakeful_config& of_near = sized<wakeful_config>())
+         const wakeful_config& of_far = set_up(), const wakeful_config& of_near = set_up())
         : far(of_far), near(of_near) {
         if (!listener.bind) listener.bind = any_port;
         bound = far.add(listener);
@@ -147,7 +150,7 @@ struct Sessions : Pair {
 };
 
 inline wakeful_config direct() {
-    auto config = sized<wakeful_config>();
+    auto config = set_up();
     config.transport = WAKEFUL_TRANSPORT_DIRECT;
     return config;
 }

@@ -9,7 +9,7 @@ static void ignore(void*, wakeful_engine*, const Event*) {}
 template <class... Arguments>
 static void call_with_zeros(Status (*call)(wakeful_engine*, Arguments...)) {
     FAILS(call(nullptr, Arguments{}...), NULL, "engine is null");
-    Engine engine;
+    Engine engine(set_up());
     const Status status = call(engine.get(), Arguments{}...);
     assert(status != WAKEFUL_ERROR_PANIC);
     // Zero is a valid time, state and pressure.
@@ -31,7 +31,7 @@ TEST(every_function_refuses_null_pointers) {
 }
 
 TEST(a_bad_registration_names_its_field_and_leaves_the_name_free) {
-    Engine engine;
+    Engine engine(set_up());
     const auto add = [&](void (*change)(wakeful_registration&)) {
         auto end = Pair::server();
         end.bind = any_port;
@@ -64,7 +64,7 @@ TEST(a_bad_registration_names_its_field_and_leaves_the_name_free) {
 }
 
 TEST(each_setting_of_a_session_reaches_the_engine_under_its_name) {
-    Engine engine;
+    Engine engine(set_up());
     const wakeful_remote to = remote("ws://127.0.0.1:1");
     const auto add = [&](wakeful_role role, void (*change)(wakeful_registration&)) {
         auto end = registration(role, "players");

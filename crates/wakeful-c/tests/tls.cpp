@@ -25,7 +25,7 @@ static wakeful_tls settings(const std::string& own, const std::string& trusted) 
 static const std::string far = issue("far"), near = issue("near"), other = issue("other");
 
 TEST(a_peer_shows_its_names_and_stays_until_the_untrusted_are_closed) {
-    auto config = sized<wakeful_config>();
+    auto config = set_up();
     config.transport = WAKEFUL_TRANSPORT_DIRECT, config.tls_time_max = 1'000'000;
     auto server = Pair::server(), client = Pair::client();
     auto of_far = settings(far, near), of_near = settings(near, far);
@@ -81,6 +81,7 @@ TEST(a_session_opens_once_its_dialler_trusts_the_listener) {
 }
 
 TEST(bad_settings_name_their_cause) {
+    // It keeps the older defaults, because libzmq must refuse TLS.
     Engine engine;
     const std::string empty;
     auto server = Pair::server();

@@ -338,7 +338,8 @@ TEST(a_record_needs_no_allocation) {
     node.add(own);
     auto matches = Target::channel("lobby", "matches");
     assert(allocations > 0);
-    const auto pass = [](Node& to, wakeful_event_kind kind) {
+    const auto pass = [&](Node& to, wakeful_event_kind kind) {
+        sessions.near.flush(), sessions.far.flush();
         for (int turns = 0, seen = 0; !seen; turns++) {
             assert(turns < 2000);
             to.wait(10ms);
@@ -369,7 +370,7 @@ TEST(a_record_needs_no_allocation) {
 }
 
 TEST(an_engine_on_the_direct_transport_meets_one_on_libzmq) {
-    auto config = sized<wakeful_config>();
+    auto config = set_up();
     config.transport = WAKEFUL_TRANSPORT_DIRECT + 1;
     wakeful_engine* made = nullptr;
     FAILS(wakeful_engine_new(&config, &made), INVALID, "no transport");
@@ -381,10 +382,10 @@ TEST(an_engine_on_the_direct_transport_meets_one_on_libzmq) {
 }
 
 TEST(under_a_strict_budget_a_turn_without_time_delivers_one_event) {
-    auto config = sized<wakeful_config>();
+    auto config = set_up();
     config.strict_budget = 1;
     config.reserve_connections = 10;
-    Pair p(Pair::server(), Pair::client(), remote(nullptr), sized<wakeful_config>(), config);
+    Pair p(Pair::server(), Pair::client(), remote(nullptr), set_up(), config);
     p.next(p.near, WAKEFUL_EVENT_READY);
     for (int count = 0; count < 3; ++count) OK(p.near.request(p.orders, "order", 1ns));
     int completed = 0;
@@ -397,7 +398,7 @@ TEST(under_a_strict_budget_a_turn_without_time_delivers_one_event) {
 }
 
 TEST(a_deferred_reply_leaves_with_a_flush) {
-    auto config = sized<wakeful_config>();
+    auto config = set_up();
     config.deferred_flush = 1;
     Pair p(Pair::server(), Pair::client(), remote(nullptr), config);
     p.next(p.near, WAKEFUL_EVENT_READY);
@@ -494,7 +495,7 @@ TEST(a_subscriber_that_keeps_the_latest_counts_what_it_skips) {
 
 TEST(a_late_subscriber_gets_the_retained_record_with_its_number) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
-    auto direct = sized<wakeful_config>();
+    auto direct = set_up();
     const wakeful_bytes filter = bytes("");
     direct.transport = WAKEFUL_TRANSPORT_DIRECT, publisher.retain_latest = 4096;
     publisher.flags = subscriber.flags = WAKEFUL_FLAG_NUMBERED;
@@ -511,7 +512,7 @@ TEST(a_late_subscriber_gets_the_retained_record_with_its_number) {
 
 TEST(a_subscriber_catches_up_and_then_holds_up_a_publisher_that_refuses_to_drop) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
-    auto direct = sized<wakeful_config>();
+    auto direct = set_up();
     direct.transport = WAKEFUL_TRANSPORT_DIRECT, publisher.queue_records_max = subscriber.queue_records_max = 2;
     publisher.flags = WAKEFUL_FLAG_NUMBERED;
     subscriber.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_REPORT_CAUGHT_UP;
@@ -531,7 +532,7 @@ TEST(a_subscriber_catches_up_and_then_holds_up_a_publisher_that_refuses_to_drop)
 
 TEST(a_publisher_waits_for_its_required_subscriber_which_can_pause) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
-    auto direct = sized<wakeful_config>();
+    auto direct = set_up();
     direct.transport = WAKEFUL_TRANSPORT_DIRECT, publisher.require_subscribers = 1;
     publisher.flags = WAKEFUL_FLAG_NUMBERED;
     subscriber.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_REPORT_CAUGHT_UP | WAKEFUL_FLAG_BACKPRESSURE;

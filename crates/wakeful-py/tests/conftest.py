@@ -1,4 +1,5 @@
 import asyncio
+import functools
 import inspect
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -10,6 +11,10 @@ import uvloop
 from kit import Make
 
 import wakeful as w
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "older_defaults(why): the test is about the older defaults, and keeps them")
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -27,6 +32,19 @@ def loop_kind(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -
         choice = "import asyncio, uvloop; asyncio.events.new_event_loop = uvloop.new_event_loop\n"
         monkeypatch.setattr(kit, "PRELUDE", kit.PRELUDE + choice)
     return kind
+
+
+@pytest.fixture(autouse=True)
+def set_up(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With `RECOMMENDED`, gives each engine the recommended set-up, also in the programs that a test starts.
+
+    `w.Engine` and `w.AsyncEngine` are no classes then. A test that needs a class imports it by its name.
+    """
+    if kit.IS_RECOMMENDED and not request.node.get_closest_marker("older_defaults"):
+        for name in ("Engine", "AsyncEngine"):
+            monkeypatch.setattr(w, name, functools.partial(getattr(w, name), recommended=True))
+            choice = f"import functools; w.{name} = functools.partial(w.{name}, recommended=True)\n"
+            monkeypatch.setattr(kit, "PRELUDE", kit.PRELUDE + choice)
 
 
 @pytest.fixture

@@ -8,9 +8,10 @@ from contextlib import contextmanager
 from typing import Any, Literal, TypeVar
 
 import pytest
-from kit import ANY, PATIENCE, Make, echo, until
+from kit import ANY, IS_RECOMMENDED, PATIENCE, Make, echo, until
 
 import wakeful as w
+from wakeful import AsyncEngine
 
 T = TypeVar("T")
 Scene = Callable[[w.AsyncEngine, w.AsyncEngine], Awaitable[None]]
@@ -181,7 +182,7 @@ def test_the_loop_learns_the_due_time_from_a_turn_within_a_call() -> None:
 
 @pytest.mark.parametrize("thread", [False, True])
 def test_an_idle_engine_does_not_poll(thread: bool) -> None:
-    class Counting(w.AsyncEngine):
+    class Counting(AsyncEngine):
         turns = 0
 
         def _turn(self) -> None:
@@ -189,7 +190,7 @@ def test_an_idle_engine_does_not_poll(thread: bool) -> None:
             super()._turn()
 
     async def main() -> None:
-        async with Counting(thread=thread) as engine:
+        async with Counting(recommended=IS_RECOMMENDED, thread=thread) as engine:
             engine.serve("orders", ANY)
             # The engine's own thread takes over meanwhile.
             threading.Event().wait(0.05)

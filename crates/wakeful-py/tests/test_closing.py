@@ -9,9 +9,10 @@ import weakref
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from kit import ANY, PATIENCE, Make, ending, eventually, pair, program, until
+from kit import ANY, IS_RECOMMENDED, PATIENCE, Make, ending, eventually, pair, program, until
 
 import wakeful as w
+from wakeful import Engine
 
 
 def test_a_thread_closes_an_async_engine_after_the_main_thread_has_returned() -> None:
@@ -59,6 +60,7 @@ def test_the_loop_runs_while_a_dropped_engine_delivers_its_backlog() -> None:
     asyncio.run(scene())
 
 
+@pytest.mark.older_defaults("the send queue must take 100 MB")
 def test_a_dropped_engine_outlasts_a_stalled_receiver_and_frees_the_executor() -> None:
     async def scene() -> None:
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
@@ -131,10 +133,10 @@ def test_a_request_of_a_session_keeps_its_blocking_engine_until_it_is_answered(m
 
 
 def test_an_engine_that_only_its_own_request_holds_is_collected(make: Make) -> None:
-    class Server(w.Engine):
+    class Server(Engine):
         held: w.Request
 
-    server = Server(thread=True)
+    server = Server(recommended=IS_RECOMMENDED, thread=True)
     client = make(thread=True)
     client.connect("orders", server.serve("orders", ANY))
     client.submit("orders", b"?", timeout=PATIENCE)

@@ -19,6 +19,7 @@ import pytest
 from kit import ANY, PATIENCE, Make, ending, eventually, line, pair, program, until
 
 import wakeful as w
+from wakeful import Engine
 
 
 @pytest.mark.parametrize("timeout", [math.nan, -1, math.inf, 1e300, 1e10])
@@ -341,7 +342,7 @@ def test_help_lists_the_settings_that_the_stubs_have() -> None:
     calls = re.findall(r"def (\w+)\(.*Unpack\[(\w+)\]", stubs)
     assert len(calls) == 9
     for call, options in calls:
-        text = (w.Engine if call == "__new__" else getattr(w.Engine, call)).__doc__
+        text = (Engine if call == "__new__" else getattr(Engine, call)).__doc__
         assert set(re.findall(r"`(\w+)`", str(text).split("Settings:")[1])) == settings[options]
 
 

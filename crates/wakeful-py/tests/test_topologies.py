@@ -231,6 +231,7 @@ def test_tls_verifies_both_ends(make: Make, tmp_path: Path) -> None:
         assert client.request(until(client, w.SessionOpened).session, w.Packet("a", b"b")).payload == b"b"
 
 
+@pytest.mark.older_defaults("it is about that default")
 def test_the_default_transport_is_libzmq(tmp_path: Path) -> None:
     with w.Engine() as engine, pytest.raises(w.RegisterError, match="direct"):
         engine.connect("orders", "ipc:///no/such/socket", tls=w.Tls(authorities=issue(tmp_path, "front")[0]))

@@ -2,9 +2,7 @@
 
 use wakeful::OwnedEvent::Session;
 use wakeful::OwnedSessionEvent::{Message, Opened};
-use wakeful::{
-    Config, EngineBuilder, Packet, Publisher, SessionDialler, SessionListener, Subscriber, Transport,
-};
+use wakeful::{Config, Packet, Publisher, SessionDialler, SessionListener, Subscriber, Transport};
 
 use crate::support::*;
 
@@ -61,7 +59,7 @@ fn messages_keep_their_order_when_each_takes_a_whole_share() {
 
 /// Returns a gateway without a handler of sessions, a player, and the player's open session.
 async fn gateway_and_player() -> (wakeful_tokio::Handle, wakeful_tokio::Handle, wakeful::SessionId) {
-    let builder = || EngineBuilder::new().transport(Transport::Direct).share_bytes_max(SHARE.len() as u64);
+    let builder = || builder(Transport::Direct).share_bytes_max(SHARE.len() as u64);
     let [gateway, player] = [(); 2].map(|()| wakeful_tokio::spawn(builder().build().unwrap()).unwrap());
     let bound =
         gateway.with(|engine| engine.listen_sessions(SessionListener::new(channel("game"), any_port())));
@@ -113,7 +111,7 @@ async fn on_one_thread_a_stream_with_room_for_a_share_loses_no_event() {
 #[tokio::test]
 async fn on_one_thread_a_stream_with_room_for_a_share_loses_no_published_record() {
     let start = || {
-        let engine = EngineBuilder::new().transport(Transport::Direct).share_bytes_max(SHARE.len() as u64);
+        let engine = builder(Transport::Direct).share_bytes_max(SHARE.len() as u64);
         wakeful_tokio::spawn(engine.build().unwrap()).unwrap()
     };
     let (publisher, subscriber, ticks) = (start(), start(), channel("ticks"));

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::runtime::Builder;
 use wakeful::{
-    Config, DeclineReason, Endpoint, EngineBuilder, Inbox, Lanes, LostReason, MeshName, MeshNode, OwnedEvent,
-    Publisher, Registration, SendError, Subscriber, Transport, Unanswered, Weight,
+    Config, DeclineReason, Endpoint, Inbox, Lanes, LostReason, MeshName, MeshNode, OwnedEvent, Publisher,
+    Registration, SendError, Subscriber, Transport, Unanswered, Weight,
 };
 use wakeful_tokio::{Drained, RequestError};
 
@@ -140,7 +140,7 @@ fn spawning_outside_a_runtime_is_an_error() {
 fn the_messages_of_a_dropped_handle_wait_for_a_slow_consumer() {
     everywhere(async |transport| {
         // Without a budget, the server has no room for the last records of a peer that stops.
-        let server = EngineBuilder::new().transport(transport).window_budget_bytes(0).build().unwrap();
+        let server = builder(transport).window_budget_bytes(0).build().unwrap();
         let (server, client, work) =
             (wakeful_tokio::spawn(server).unwrap(), start(transport), channel("work"));
         connect(&client, &work, "client", serve(&server, &work));

@@ -71,7 +71,7 @@ fn is_published(
     std::thread::spawn(move || {
         for transport in [Transport::Direct, Transport::Libzmq] {
             tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-                let build = || wakeful::EngineBuilder::new().transport(transport).build().unwrap();
+                let build = || builder(transport).build().unwrap();
                 let [host, reader, peer] = [(); 3].map(|()| wakeful_tokio::spawn(build()).unwrap());
                 let mut lines = feed(&host, &reader, "log").await;
                 OUTLET.set(Some(host.clone()));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wakeful::{ChannelName, Config, Endpoint, Engine, Publisher, SendError, Subscriber, Transport};
+use wakeful::{ChannelName, Endpoint, Publisher, SendError, Subscriber, Transport};
 use wakeful_tokio::Handle;
 
 use crate::support::*;
@@ -12,7 +12,7 @@ fn orders() -> ChannelName {
 }
 
 fn producer(queue_records_max: u32) -> (Handle, Endpoint) {
-    let builder = Engine::builder(Config::default()).transport(Transport::Direct).deferred_flush(true);
+    let builder = builder(Transport::Direct).deferred_flush(true);
     let mut engine = builder.build().unwrap();
     let publisher = Publisher::new(orders(), any_port()).numbered().queue_records_max(queue_records_max);
     let bound = engine.bind_publisher(publisher.require_subscribers(1)).unwrap();

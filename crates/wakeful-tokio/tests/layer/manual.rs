@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use wakeful::{DeclineReason, EngineBuilder};
+use wakeful::{DeclineReason, Transport};
 use wakeful_tokio::RequestError;
 
 use crate::support::*;
@@ -35,7 +35,7 @@ async fn at_twice_its_capacity_the_server_answers_or_declines_every_request_in_t
     let child = Command::new(program).arg("tcp://127.0.0.1:0").stdout(Stdio::piped()).spawn();
     let mut server = Example(child.expect("`cargo test -p wakeful-tokio` builds the examples"));
     let endpoint = BufReader::new(server.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();
-    let client = wakeful_tokio::spawn(EngineBuilder::new().build().unwrap()).unwrap();
+    let client = wakeful_tokio::spawn(builder(Transport::Direct).build().unwrap()).unwrap();
     connect(&client, &channel("echo"), "client", endpoint.parse().unwrap());
     ready(&client).await;
 

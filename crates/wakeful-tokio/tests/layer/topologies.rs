@@ -198,7 +198,7 @@ fn a_drain_is_incomplete_if_a_subscriber_has_not_taken_its_records() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn requests_that_are_larger_than_a_ring_pass_through_shared_memory() {
-    let builder = wakeful::EngineBuilder::new().transport(Transport::Direct);
+    let builder = builder(Transport::Direct);
     let builder = builder.shared_memory_bytes_max(1 << 20).ring_bytes(64 << 10);
     let [server, client] = [(); 2].map(|()| wakeful_tokio::spawn(builder.clone().build().unwrap()).unwrap());
     let work = channel("work");

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use wakeful::{Config, Endpoint, Engine, NoRoute, Registration, SendError, Server, Transport, Weight};
+use wakeful::{Endpoint, Engine, NoRoute, Registration, SendError, Server, Transport, Weight};
 
 use crate::support::*;
 
@@ -116,7 +116,7 @@ fn a_waiting_send_notices_that_a_server_has_got_a_weight() {
 fn deferred_messages_leave_without_a_further_call() {
     everywhere(async |transport| {
         let (server, work) = (start(transport), channel("work"));
-        let client = Engine::builder(Config::default()).transport(transport).deferred_flush(true);
+        let client = builder(transport).deferred_flush(true);
         let (client, mut messages) =
             (wakeful_tokio::spawn(client.build().unwrap()).unwrap(), server.messages(&work));
         connect(&client, &work, "client", serve(&server, &work));
@@ -136,7 +136,7 @@ async fn requests_and_replies_are_deferred_only_in_and_after_a_burst() {
         |it: &wakeful_tokio::Handle| it.with(|engine| engine.snapshot().connections[0].flow.queued > 0);
     for transport in [wakeful::Transport::Direct, wakeful::Transport::Libzmq] {
         let [server, client] = [(); 2].map(|()| {
-            let builder = Engine::builder(Config::default()).transport(transport).deferred_flush(true);
+            let builder = builder(transport).deferred_flush(true);
             wakeful_tokio::spawn(builder.build().unwrap()).unwrap()
         });
         let work = channel("work");
