@@ -6,11 +6,12 @@ use super::{connection, frame, frames};
 use crate::clock::WatchTime;
 use crate::io::direct::link::{Link, Links, Stage};
 use crate::io::direct::publisher::Publisher;
+use crate::io::direct::store::Unit;
 use crate::io::error::SendRefused;
 use crate::io::shared::Shared;
 use crate::io::socket::Contents;
 use crate::io::stream::Stream;
-use crate::model::{Memory, with_seeds};
+use crate::model::{Dice, Memory, with_seeds};
 use crate::wire::zmtp::Command;
 
 const ONE_RECORD: Contents =
@@ -116,6 +117,17 @@ fn a_link_writes_what_it_has_accepted_wherever_the_socket_cuts_it() {
     });
 }
 
+/// Returns a publisher whose queues are short or long, with the unit of their bound and that bound.
+fn draw_publisher(dice: &mut Dice) -> (Publisher, Unit, usize) {
+    let publisher = |messages_max| Publisher::new("prices".parse().unwrap(), messages_max, 9, None);
+    if dice.below(2) == 0 {
+        let messages_max = dice.pick(&[2, 5, 1000]);
+        return (publisher(messages_max), Unit::Messages, messages_max as usize);
+    }
+    let bytes_max = (16 << 10) + dice.size(&[1 << 10, 100 << 10, 2 << 20]);
+    (publisher(2000).count_bytes(bytes_max as u64), Unit::Bytes, bytes_max)
+}
+
 /// Returns how many of the `wanted` messages are not in `bytes`, which have nothing else but whole pongs.
 fn missing(mut bytes: &[u8], wanted: &VecDeque<Vec<u8>>, pong: &[u8]) -> u64 {
     let mut missing = 0;
@@ -131,11 +143,10 @@ fn missing(mut bytes: &[u8], wanted: &VecDeque<Vec<u8>>, pong: &[u8]) -> u64 {
 
 #[test]
 fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_socket_cuts_it() {
-    with_seeds(24, |dice, seed| {
+    with_seeds(48, |dice, seed| {
         let (shared, mut links, pong) =
             (&mut shared_of(seed), Links::new(&crate::task::PendingSet::default()), frame(4, b"\x04PONG"));
-        let queue_max = dice.pick(&[2, 5, 1000]);
-        let mut publisher = Publisher::new("prices".parse().unwrap(), queue_max, 9, None);
+        let (mut publisher, unit, queue_max) = draw_publisher(dice);
         let mut subscribers = [&b"t"[..], b"t", b"t1"].map(|prefix| {
             let peer = Peer::new(shared, &mut links, seed);
             let number = publisher.add(peer.link, WatchTime::START);
@@ -185,19 +196,17 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
         for ((mut peer, _, _, wanted), counts) in subscribers.into_iter().zip(counts) {
             assert!(!peer.make_room(&mut links, 0) && counts.queued == 0);
             assert_eq!(missing(&peer.bytes, &wanted, &pong), counts.dropped);
-            assert!(counts.dropped == 0 || wanted.len() > queue_max as usize);
+            let weight = unit.weigh(wanted.len(), wanted.iter().map(Vec::len).sum());
+            assert!(counts.dropped == 0 || weight > queue_max);
         }
     });
 }
 
 #[test]
 fn what_a_subscriber_cannot_read_when_its_link_ends_counts_as_dropped_wherever_the_socket_cuts_it() {
-    with_seeds(40, |dice, seed| {
-        let (shared, mut links, mut publisher) = (
-            &mut shared_of(seed),
-            Links::new(&crate::task::PendingSet::default()),
-            Publisher::new("prices".parse().unwrap(), 1000, 9, None),
-        );
+    with_seeds(120, |dice, seed| {
+        let (shared, mut links) = (&mut shared_of(seed), Links::new(&crate::task::PendingSet::default()));
+        let (mut publisher, ..) = draw_publisher(dice);
         let (size, mut records) = (dice.pick(&[8, 200, 3_000, 20_000]), 0);
         let mut peer = Peer::new(shared, &mut links, seed);
         let (number, part) = (publisher.add(peer.link, WatchTime::START), dice.text(size));
