@@ -25,6 +25,7 @@ use crate::run::draws::{MICRO, below, between, one_in};
 use crate::run::{Outcome, last_panic};
 use crate::sessions::scene::Scene;
 use crate::sessions::scene::roles::Role;
+use crate::setup::Bound;
 
 const SOURCE: usize = 0;
 /// Every subscriber always wants the first two topics, on which `try_publish` is used. The others are for `publish`.
@@ -52,7 +53,7 @@ struct Plan {
     lossless: u32,
     /// The most records that `publish` gets in one tick.
     burst_max: u64,
-    queue: u32,
+    bound: Bound,
     record_bytes_max: u64,
     latency: u64,
     handler_time: u64,
@@ -64,12 +65,13 @@ struct Plan {
 
 impl Plan {
     fn draw() -> Self {
+        let draw_bound = |records| Bound::draw_short(records, 4 << 10, true);
         let plan = Self {
             readers: between(1, 3).min(2) as usize,
             requires_all: !one_in(3),
             lossless: between(20, 600) as u32,
             burst_max: [0, 0, 2, 40][below(4) as usize],
-            queue: [2, 8, 60][below(3) as usize],
+            bound: draw_bound([2, 8, 60][below(3) as usize]),
             record_bytes_max: [50, 2_000][below(2) as usize],
             latency: [200 * MICRO, 5 * MILLI, 80 * MILLI, 400 * MILLI][below(4) as usize],
             handler_time: if one_in(3) { 0 } else { below(3 * MILLI) },
@@ -81,8 +83,13 @@ impl Plan {
             return plan;
         }
         // This flood never lets the queue empty, because the queue holds more than the socket.
-        let flood =
-            Self { burst_max: 40, queue: 60, record_bytes_max: 2_000, handler_time: 3 * MILLI, ..plan };
+        let flood = Self {
+            burst_max: 40,
+            bound: draw_bound(60),
+            record_bytes_max: 2_000,
+            handler_time: 3 * MILLI,
+            ..plan
+        };
         Self { latency: 5 * MILLI, has_filter_changes: false, ..flood }
     }
 

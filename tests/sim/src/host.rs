@@ -100,6 +100,8 @@ pub struct Seen {
     /// How many messages and requests of nodes the host has got, and how many it has sent to its own node.
     pub calls_got: u64,
     pub calls_to_itself: u64,
+    /// How many requests its engine must have shed, because later records have passed them.
+    pub presumed_shed: u64,
     /// The nodes behind connections whose first event may still wait.
     pub unreported: BTreeMap<ConnectionId, usize>,
     /// The calls of this turn on connections that are not even among those.
@@ -137,6 +139,8 @@ pub struct Seen {
     pub verdicts: Vec<(usize, &'static str, bool)>,
     /// The requests that reached their long time-out in this turn.
     pub unanswered: Vec<(u64, Source)>,
+    /// The requests with the long time-out that were shed in this turn before they can have waited too long, and their receivers.
+    pub shed_early: Vec<(u64, usize)>,
     /// The requests that did not show as cancelled in this turn, and when their callers cancelled them.
     pub uninformed: Vec<(u64, Source, u64)>,
     /// The ready connections that ended in this turn without a verdict: the number of the node, and the name

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use wakeful::{Confirmed, ConnectionId, Delivery};
 use zmq::world;
 
+use crate::setup;
 pub use tap::TOPICS;
 
 /// The removal of a filter explains this many jumps: over what arrived without it, and over what was not sent.
@@ -40,6 +41,8 @@ pub enum End {
     Answered,
     /// The engine of the receiver declined it, because its host took no work.
     Refused,
+    /// That engine declined it to shed load.
+    Shed,
     Cancelled,
     TimedOut,
     /// Its connection or its engine ended.
@@ -114,6 +117,8 @@ pub struct Ledger {
     unregistered_at: BTreeMap<usize, u64>,
     /// The time of each engine whose last turn has left work, and so perhaps the events of time-outs.
     pub behind_at: BTreeMap<usize, u64>,
+    /// How many requests the present turn has passed over before their callers knew why. Its engine must have shed them.
+    pub presumed_shed: u64,
 }
 
 std::thread_local! {
@@ -287,12 +292,14 @@ impl Ledger {
             Way::Call { .. } => {
                 let has_ended =
                     |it: &Record| it.is_request && self.unregistered_at.get(&from) >= Some(&it.at);
-                passed
+                let (shed, silent): (Vec<_>, Vec<_>) = passed
                     .iter()
                     .filter(|it| {
                         !it.is_excused(self.refused_at.get(&to), self.behind_at.get(&from)) && !has_ended(it)
                     })
-                    .count()
+                    .partition(|it| it.is_request && setup::is_recommended());
+                self.presumed_shed += shed.len() as u64;
+                silent.len()
             }
             Way::Topic { is_numbered: false, .. } => 0,
             Way::Topic { topic, .. } => {
@@ -309,7 +316,7 @@ impl Ledger {
         let record = &mut records[place];
         (reader.next, record.fate) = (place + 1, Some(Fate::Handled));
         match record.end {
-            Some((End::Refused, ..)) => wrong("was handled after it was declined"),
+            Some((End::Refused | End::Shed, ..)) => wrong("was handled after it was declined"),
             _ if record.has_left_in_vain(from, to) => {
                 wrong("had ended before it began to leave, and was handled")
             }
@@ -354,7 +361,7 @@ impl Ledger {
         let Way::Call { to, .. } = source.way else { unreachable!("a request is a call") };
         let wrong = match end {
             End::Answered if record.fate.is_none() => Some("was answered, though no host has got it"),
-            End::Refused if record.fate.is_some() => Some("was declined after a host had got it"),
+            End::Refused | End::Shed if record.fate.is_some() => Some("was declined after a host had got it"),
             End::Refused if !stream.is_orphaned && !record.is_excused(self.refused_at.get(&to), None) => {
                 Some("was declined by a node that serves")
             }
@@ -363,6 +370,12 @@ impl Ledger {
         let (at, tick) = moment();
         record.end.get_or_insert((end, at, tick));
         wrong.map_or(Ok(()), |wrong| Err(format!("request {number} {wrong}")))
+    }
+
+    /// Returns the time since a record was accepted.
+    pub fn age(&self, from: usize, number: u64) -> u64 {
+        let (source, place) = self.places[&(from, number)];
+        moment().0 - self.streams[&source].records[place].at
     }
 
     /// Returns the stream of a request, and when its caller cancelled it.

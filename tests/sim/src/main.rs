@@ -16,6 +16,8 @@ mod logger;
 mod names;
 mod network;
 mod node;
+mod overflow;
+mod overload;
 mod payload;
 mod plain_server;
 mod planted;
@@ -23,6 +25,7 @@ mod promises;
 mod retained;
 mod run;
 mod sessions;
+mod setup;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -117,6 +120,7 @@ fn main() -> ExitCode {
     if flags.seeds == 1 || !failures.is_empty() {
         let seed = failures.keys().next().copied().unwrap_or(flags.seed);
         let trace = play(seed, true).trace;
+        println!("{}", if setup::is_recommended() { "the recommended set-up" } else { "the older defaults" });
         let left_out = if flags.seeds == 1 { 0 } else { trace.len().saturating_sub(TRACE_MAX) };
         if left_out > 0 {
             println!(

@@ -13,6 +13,7 @@ use crate::budget::Budget;
 use crate::host::{Drain, Role, Seen, Style};
 use crate::names::{channel, number_of};
 use crate::promises::{Promises, UNTIMED_MAX};
+use crate::setup::{self, Bound};
 use crate::{ledger, logger, network};
 use clock::HostClock;
 pub use registration::Sizes;
@@ -47,8 +48,9 @@ pub struct Node {
     pub is_numbered: bool,
     /// Whether its publisher retains records, if it is on the direct transport.
     pub may_retain: bool,
-    /// The length of the node's queues for published records.
+    /// The length of a subscriber's queues, and the bound of a publisher's.
     pub fanout_queue: u32,
+    pub bound: Bound,
     /// The nodes that the host has taken off its list.
     pub unlisted: BTreeSet<usize>,
     pub sizes: Sizes,
@@ -57,6 +59,8 @@ pub struct Node {
     /// How far the node's own clock is behind the world's clock, because its machine was suspended.
     pub behind: u64,
     pub clock: HostClock,
+    /// Whether a fault has ever stopped or moved the host's clock.
+    pub has_had_wrong_clock: bool,
     /// How long the engine's time stood still, because the host's clock did or went back.
     pub stood: u64,
     /// The time of the next turn. This time and all below are on the world's clock, except `leaves_by`.
@@ -122,12 +126,14 @@ impl Node {
             is_numbered: false,
             may_retain: false,
             fanout_queue: 1_000,
+            bound: Bound::Default,
             unlisted: BTreeSet::new(),
             sizes: Sizes::default(),
             defers_flush: false,
             budget: Budget::default(),
             behind: 0,
             clock: HostClock::default(),
+            has_had_wrong_clock: false,
             stood: 0,
             wakes_at: 0,
             turned_at: 0,
@@ -203,7 +209,7 @@ impl Node {
         logger::restart(self.number);
         tap::with(|tap| tap.restart(self.number));
         let engine = self.engine.insert(
-            Engine::builder(self.config.clone())
+            setup::builder(self.config.clone())
                 .flow_control(has_credit(self.number, self.number))
                 .window_budget_bytes(self.sizes.window_budget)
                 .transport(network::transport())
@@ -327,6 +333,7 @@ impl Node {
             seen.fail(broken);
         }
         seen.turned(report.work_left);
+        seen.check_shed(engine);
         let behind_at = if report.work_left { shown.max(last) } else { 0 };
         ledger::with(|ledger| ledger.behind_at.insert(self.number, behind_at));
         if seen.has_stopped && !had_stopped {

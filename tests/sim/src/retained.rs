@@ -22,6 +22,7 @@ use crate::run::draws::{MICRO, below, between, one_in};
 use crate::run::{Outcome, last_panic};
 use crate::sessions::scene::roles::Role;
 use crate::sessions::scene::{Scene, bind};
+use crate::setup::Bound;
 
 const SOURCE: usize = 0;
 const GROUPS: u8 = 4;
@@ -46,7 +47,9 @@ struct Plan {
     has_standbys: bool,
     keeps_latest: bool,
     topics_per_group: u8,
+    /// The length of a subscriber's short queue, and the bound of the publisher's.
     queue: u32,
+    bound: Bound,
     record_bytes_max: u64,
     latency: u64,
 }
@@ -55,16 +58,22 @@ impl Plan {
     fn draw() -> Self {
         let is_lossless = one_in(5);
         let is_numbered = !one_in(4);
+        let (keeps_latest, queue) = (!is_lossless && one_in(3), [2, 8, 60][below(3) as usize]);
+        let bound =
+            if keeps_latest { Bound::Records(queue) } else { Bound::draw_short(queue, 4 << 10, is_numbered) };
+        // A bound in bytes holds a whole burst of small records.
+        let sizes = if bound.counts_bytes() { [1_500, 4_000] } else { [100, 1_500] };
         Self {
             is_numbered,
             has_standbys: is_numbered && !is_lossless && one_in(3),
             is_lossless,
             has_feed: !is_lossless && one_in(4),
             has_resets: !is_lossless && one_in(4),
-            keeps_latest: !is_lossless && one_in(3),
+            keeps_latest,
             topics_per_group: between(25, 100) as u8,
-            queue: [2, 8, 60][below(3) as usize],
-            record_bytes_max: [100, 1_500][below(2) as usize],
+            queue,
+            bound,
+            record_bytes_max: sizes[below(2) as usize],
             latency: if one_in(2) { 200 * MICRO } else { between(MILLI, 30 * MILLI) },
         }
     }
@@ -130,9 +139,8 @@ struct Source<'a> {
 
 impl<'a> Source<'a> {
     fn start(scene: &mut Scene, plan: &'a Plan, published: &'a RefCell<Versions>) -> Self {
-        let mut publisher = Publisher::new(channel(), bind(SOURCE, 5000))
-            .retain_latest(1 << 30)
-            .queue_records_max(plan.queue);
+        let mut publisher =
+            plan.bound.apply(Publisher::new(channel(), bind(SOURCE, 5000)).retain_latest(1 << 30));
         if plan.is_numbered {
             publisher = publisher.numbered();
         }
@@ -172,7 +180,7 @@ impl Role for Source<'_> {
             let snapshot = engine.snapshot();
             assert_eq!(snapshot.counters.published_dropped, 0, "an accepted record was dropped");
             // Each of these can have the stated length: the queue, the batch, the room of a round that has partly left, and the next round.
-            let queued_max = 4 * self.plan.queue as usize + 2;
+            let queued_max = 4 * self.plan.bound.length() + 2;
             assert!(snapshot.subscribers.iter().all(|it| it.queued <= queued_max), "{snapshot}");
         }
         let outbox = &mut engine.outbox();

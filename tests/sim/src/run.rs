@@ -20,7 +20,7 @@ use crate::host::Role;
 use crate::names::{Entry, endpoint, guests_endpoint};
 use crate::node::{Node, SECOND};
 use crate::plain_server::{PLAIN_SERVER, PlainServer};
-use crate::{ledger, logger, network};
+use crate::{ledger, logger, network, setup};
 use draws::{Theme, below, between, draw_faults, draw_fuzzers, draw_naps, draw_network, draw_nodes, one_in};
 use faults::{Fault, Step};
 use handshakes::{Act, draw_acts};
@@ -125,6 +125,13 @@ pub fn begin(seed: u64) {
 /// Plays the run of one seed.
 pub fn run(seed: u64, is_traced: bool, Mode { transport, is_fuzzing }: Mode) -> Outcome {
     begin(seed);
+    setup::begin(transport == Transport::Direct && one_in(2));
+    if seed % 10 == 1 && !is_fuzzing && setup::is_recommended() {
+        return crate::overload::run();
+    }
+    if seed % 10 == 3 && !is_fuzzing && setup::is_recommended() {
+        return crate::overflow::run();
+    }
     if seed % 10 == 9 && !is_fuzzing {
         return crate::drains::run(transport);
     }
@@ -239,9 +246,9 @@ impl Run {
         let theme = self.theme;
         self.note(format_args!("{theme:?}"));
         for at in 0..self.nodes.len() {
-            let Node { role, style, config, sizes, budget, .. } = &self.nodes[at];
+            let Node { role, style, config, sizes, bound, budget, .. } = &self.nodes[at];
             let line = format!(
-                "{role:?}, queues of {} frames, {sizes:?}, {budget:?}, {style:?}",
+                "{role:?}, queues of {} frames, {sizes:?}, {bound:?}, {budget:?}, {style:?}",
                 config.queue_frames_max
             );
             self.note(format_args!("node {at}: {line}"));

@@ -310,6 +310,111 @@ pub const PLANTS: &[Plant] = &[
         text: "let records = mem::take(&mut subscriber.records);",
         by: "let records = u64::from(!PLANTED) * mem::take(&mut subscriber.records);",
     },
+    // A queue in bytes weighs its messages without their bytes.
+    Plant {
+        name: "direct-weightless-bytes",
+        file: "io/direct/store.rs",
+        text: "messages * OVERHEAD_BYTES + bytes,",
+        by: "messages * OVERHEAD_BYTES + if PLANTED { 0 } else { bytes },",
+    },
+    // It weighs them without their overhead.
+    Plant {
+        name: "direct-weightless-messages",
+        file: "io/direct/store.rs",
+        text: "self.unit.weigh(1, self.get(key).len())",
+        by: "self.unit.weigh(usize::from(!PLANTED || self.unit == Unit::Messages), self.get(key).len())",
+    },
+    // It drops records when it is half full.
+    Plant {
+        name: "direct-hasty-drop",
+        file: "io/direct/publisher/sending.rs",
+        text: "subscriber.load(&self.store, self.queue_max) < self.queue_max;",
+        by: "subscriber.load(&self.store, self.queue_max) < self.queue_max >> u8::from(PLANTED && self.store.unit == Unit::Bytes);",
+    },
+    // It takes records again as soon as it is below its bound.
+    Plant {
+        name: "direct-no-hysteresis",
+        file: "io/direct/publisher/sending.rs",
+        text: "is_below_bound && !subscriber.is_dropping",
+        by: "is_below_bound && (PLANTED || !subscriber.is_dropping)",
+    },
+    // It goes on dropping until it is empty.
+    Plant {
+        name: "direct-long-drop",
+        file: "io/direct/publisher/backpressure.rs",
+        text: "self.queue_max) > self.queue_max / 2;",
+        by: "self.queue_max) > if PLANTED { 0 } else { self.queue_max / 2 };",
+    },
+    // It drops heartbeats with the records, so nothing reveals the losses of a quiet topic.
+    Plant {
+        name: "direct-dropped-heartbeat",
+        file: "io/direct/publisher/sending.rs",
+        text: "subscriber.controls < self.controls_max",
+        by: "!(PLANTED && subscriber.is_dropping) && subscriber.controls < self.controls_max",
+    },
+    // It counts only the drops that begin a stretch.
+    Plant {
+        name: "direct-uncounted-stretch",
+        file: "io/direct/publisher/sending.rs",
+        text: "dropped += u64::from(records);",
+        by: "dropped += u64::from(records) * u64::from(!(PLANTED && subscriber.is_dropping));",
+    },
+    // It drops the records of `try_publish` with the others.
+    Plant {
+        name: "direct-dropped-lossless",
+        file: "io/direct/publisher/sending.rs",
+        text: "has_room || is_lossless || is_begun",
+        by: "has_room || is_lossless && !(PLANTED && subscriber.is_dropping) || is_begun",
+    },
+    // A server handles each request, however long it has waited.
+    Plant {
+        name: "direct-no-shedding",
+        file: "protocol/deadlines.rs",
+        text: "} else if has_waited_too_long(",
+        by: "} else if !PLANTED && has_waited_too_long(",
+    },
+    // It sheds a request after half of the wait that is allowed.
+    Plant {
+        name: "direct-hasty-shedding",
+        file: "protocol/deadlines.rs",
+        text: "left / WAIT_DIVISOR)",
+        by: "left / (WAIT_DIVISOR << u8::from(PLANTED)))",
+    },
+    // It forgets when a held request has arrived.
+    Plant {
+        name: "direct-forgotten-arrival",
+        file: "protocol/deadlines.rs",
+        text: "arrived.unwrap_or(now);",
+        by: "arrived.filter(|_| !PLANTED).unwrap_or(now);",
+    },
+    // It handles a request that its caller has cancelled.
+    Plant {
+        name: "direct-expired-handled",
+        file: "protocol/deadlines.rs",
+        text: "if policy.skips_expired && status",
+        by: "if !PLANTED && policy.skips_expired && status",
+    },
+    // It does not tell the caller of a request that it sheds.
+    Plant {
+        name: "direct-silent-shedding",
+        file: "protocol/deadlines.rs",
+        text: "calls::decline(core, index, correlation, reason);",
+        by: "if !PLANTED { calls::decline(core, index, correlation, reason); }",
+    },
+    // It does not count such a request.
+    Plant {
+        name: "direct-uncounted-shedding",
+        file: "protocol/deadlines.rs",
+        text: "counters.requests_shed += 1;",
+        by: "counters.requests_shed += u64::from(!PLANTED);",
+    },
+    // A request from a queue of the host passes every check.
+    Plant {
+        name: "direct-unchecked-request",
+        file: "protocol/deadlines.rs",
+        text: "status_on(connection, &asked, now), &mut core.stats.counters)",
+        by: "status_on(connection, &asked, if PLANTED { asked.arrived } else { now }), &mut core.stats.counters)",
+    },
     // Not bounded: the engine's own steps take no notice of the budget.
     Plant {
         name: "direct-endless-steps",

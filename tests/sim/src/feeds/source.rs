@@ -34,10 +34,9 @@ impl<'a> Source<'a> {
     pub(super) fn start(scene: &mut Scene, plan: &'a Plan, ledger: &'a RefCell<Ledger>) -> Self {
         let publisher = Publisher::new(channel(), bind(SOURCE, 5000))
             .numbered()
-            .queue_records_max(plan.queue)
             .require_subscribers(if plan.requires_all { plan.readers as u32 } else { 0 });
         let node = scene.start(draw_budget());
-        node.engine.bind_publisher(publisher).unwrap();
+        node.engine.bind_publisher(plan.bound.apply(publisher)).unwrap();
         node.engine.serve(Server::new(calls(), rid(SOURCE), bind(SOURCE, 5001))).unwrap();
         node.pace = (if one_in(2) { 0 } else { below(100 * MILLI) }, 0..u64::MAX);
         let expected = node.promises.expected.clone();
@@ -108,7 +107,7 @@ impl Role for Source<'_> {
         self.acts_at = now + TICK;
         assert!(self.refused_at.is_none_or(|at| now - at < REFUSAL_TIME_MAX), "`try_publish` starves");
         // One marker may exceed the bound.
-        let queued_max = 2 * self.plan.queue as usize + 1;
+        let queued_max = 2 * self.plan.bound.length() + 1;
         let snapshot = engine.snapshot();
         assert!(
             self.is_leaving || snapshot.subscribers.iter().all(|it| it.queued <= queued_max),

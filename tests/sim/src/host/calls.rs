@@ -12,6 +12,7 @@ use crate::node::SECOND;
 use crate::payload::{self, NUMBER_BYTES};
 use crate::plain_server::PLAIN_SERVER;
 use crate::run::draws::{below, one_in};
+use crate::setup::{self, WAIT_DIVISOR};
 
 /// The time-out of most requests.
 pub const PATIENCE: u64 = 20 * SECOND;
@@ -292,6 +293,11 @@ impl Seen {
             // A gateway rejects what its back has not answered.
             Completion::Reply(_) | Completion::Declined(DeclineReason::Rejected) => End::Answered,
             Completion::Declined(DeclineReason::ShuttingDown | DeclineReason::Unavailable) => End::Refused,
+            Completion::Declined(DeclineReason::CapacityExceeded | DeclineReason::DeadlineExceeded)
+                if setup::is_recommended() =>
+            {
+                End::Shed
+            }
             Completion::Unanswered(Unanswered::Cancelled) => End::Cancelled,
             Completion::Unanswered(Unanswered::TimedOut) => End::TimedOut,
             Completion::Unanswered(_) => End::Lost,
@@ -315,6 +321,14 @@ impl Seen {
         }
         if end == End::TimedOut && is_patient && simulated::now() >= until {
             self.unanswered.push((number, Source::of(self.number, number, way)));
+        }
+        // The receiver's turn can run ahead of this host's, by less than a second.
+        let is_early = || ledger::with(|it| it.age(self.number, number)) + SECOND < PATIENCE / WAIT_DIVISOR;
+        if let (End::Shed, Way::Call { to, .. }) = (end, way)
+            && is_patient
+            && is_early()
+        {
+            self.shed_early.push((number, to));
         }
         self.book(|ledger, own| ledger.end(own, number, end));
     }

@@ -3,10 +3,11 @@
 use std::mem::take;
 
 use tap::Evidence;
-use wakeful::{Counters, LostReason, Outbox, Peer, Silence};
+use wakeful::{Counters, Engine, LostReason, Outbox, Peer, Silence};
 
 use super::{Known, Seen};
 use crate::fuzz::FUZZER;
+use crate::ledger;
 use crate::names::number_of;
 use crate::network;
 use crate::node::{MILLI, PEER_DEADLINE, SECOND, has_credit};
@@ -194,11 +195,24 @@ impl Seen {
         }
     }
 
+    /// Checks that the counters cover each request that the last turn has passed over without another reason.
+    pub fn check_shed(&mut self, engine: &Engine) {
+        let passed = ledger::with(|ledger| std::mem::take(&mut ledger.presumed_shed));
+        self.presumed_shed += passed;
+        if passed > 0 {
+            let (presumed, counters) = (self.presumed_shed, engine.snapshot().counters);
+            if presumed > counters.requests_shed + counters.requests_expired {
+                self.fail(format!("{presumed} requests were passed over, but the engine has {counters:?}"));
+            }
+        }
+    }
+
     /// Checks that the counters of a stopped engine cover each call that it has read, and that its host has not got.
     pub fn check_counters(&mut self, counters: &Counters) {
         let read = tap::with(|tap| tap.departures.calls_read.get(&self.number).copied());
         let missing = (read.unwrap_or_default() + self.calls_to_itself).saturating_sub(self.calls_got);
-        if missing > counters.unhandled + counters.work_refused + counters.unadmitted {
+        let shed = counters.requests_shed + counters.requests_expired;
+        if missing > counters.unhandled + counters.work_refused + counters.unadmitted + shed {
             self.fail(format!("{missing} calls were read and not handled, but the engine has {counters:?}"));
         }
     }

@@ -10,20 +10,31 @@ use crate::host::Role;
 use crate::ledger::{self, TOPICS};
 use crate::names::{Entry, NOBODY, channel, endpoint, guests_endpoint, mesh, rid, stock, work};
 use crate::run::draws::one_in;
+use crate::setup;
 
 /// The settings of a node's windows and queues, in bytes.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Sizes {
     pub window_budget: u64,
     pub window_max: u32,
-    /// Zero: there is no bound.
-    pub queue_max: u64,
+    /// `None` leaves the bound to the set-up.
+    pub queue_max: Option<u64>,
+}
+
+impl Sizes {
+    /// Returns the bound of a send queue, if it has one.
+    pub fn queue_bound(self) -> Option<u64> {
+        self.queue_max.or(setup::is_recommended().then_some(setup::SEND_QUEUE_BYTES))
+    }
 }
 
 /// Applies [`Sizes`] to a server, a client or a mesh node.
 macro_rules! sized {
     ($end:expr, $sizes:expr) => {
-        $end.window_bytes_max($sizes.window_max).queue_bytes_max($sizes.queue_max)
+        $sizes
+            .queue_max
+            .into_iter()
+            .fold($end.window_bytes_max($sizes.window_max), |end, bytes| end.queue_bytes_max(bytes))
     };
 }
 
@@ -75,7 +86,7 @@ impl Node {
                 engine.join(endpoints.fold(node, MeshNode::peer)).map(drop)
             }
             Role::Publisher => {
-                let publisher = Publisher::new(channel(), bind(5000)).queue_records_max(self.fanout_queue);
+                let publisher = self.bound.apply(Publisher::new(channel(), bind(5000)));
                 self.seen.is_retaining = self.may_retain && engine.transport() == wakeful::Transport::Direct;
                 let publisher =
                     if self.seen.is_retaining { publisher.retain_latest(1 << 30) } else { publisher };

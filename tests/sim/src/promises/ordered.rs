@@ -144,8 +144,12 @@ impl Ordered {
 
     pub(super) fn check(&mut self, engine: &Engine) -> Result<(), String> {
         self.turns += 1;
-        // An engine that takes no work refuses records itself.
-        if let Some(source) = self.short.take().filter(|_| engine.snapshot().counters.work_refused == 0) {
+        // An engine refuses records itself if it takes no work, or sheds the requests of a caller that is gone.
+        let has_refused = || {
+            let counters = engine.snapshot().counters;
+            counters.work_refused + counters.requests_expired + counters.requests_shed > 0
+        };
+        if let Some(source) = self.short.take().filter(|_| !has_refused()) {
             self.fail(format!("records of {source:?} have overtaken Disconnected"));
         }
         self.wrong.take().map_or(Ok(()), Err)

@@ -10,6 +10,7 @@ use crate::host::Role;
 use crate::ledger::{self, Source, Way};
 use crate::network;
 use crate::node::{Node, SECOND, has_credit};
+use crate::setup::Bound;
 
 /// A request that a host answers within this time must get its reply.
 const ANSWER_MAX: u64 = 10 * SECOND;
@@ -74,6 +75,14 @@ impl Run {
             if self.must_answer(source) {
                 self.fail(format!(
                     "request {number} of node {at} timed out, though nothing had disturbed it"
+                ));
+            }
+        }
+        for (number, to) in std::mem::take(&mut self.nodes[at].seen.shed_early) {
+            // A clock that leaps ahead makes a wait seem longer, or a time-out shorter.
+            if !self.nodes[at].has_had_wrong_clock && !self.nodes[to].has_had_wrong_clock {
+                self.fail(format!(
+                    "node {to} has shed request {number} of node {at}, which had hardly waited"
                 ));
             }
         }
@@ -159,7 +168,7 @@ impl Run {
             let calm_at =
                 self.disturbed_at(source.from, node.number).max(self.woke_at(source.from, node.number));
             // A short queue can lose every record of a topic, unless that is retained. `check_retained` covers those.
-            self.nodes[source.from].fanout_queue >= 1_000
+            self.nodes[source.from].bound == Bound::Default
                 && self.has_counts(source, node.number)
                 && ready_at.is_some_and(|ready_at| {
                     at > ready_at.max(since).max(calm_at).max(self.lagged_until) + FILTER_MAX
@@ -227,10 +236,10 @@ impl Run {
             let flows = || snapshot.connections.iter().map(|status| status.flow);
             let beyond = flows().map(|flow| flow.unhandled.saturating_sub(lanes(node) * WINDOW_MIN));
             // Small records and large ones each have the bound, and one more record.
-            let queued_max = 2 * (node.sizes.queue_max + node.seen.largest as u64 + HEAD_MAX) * lanes(node);
+            let queued_max = |bound| 2 * (bound + node.seen.largest as u64 + HEAD_MAX) * lanes(node);
             beyond.sum::<u64>() + snapshot.window_budget_free > node.sizes.window_budget
                 || flows().any(|flow| flow.receive_window > lanes(node) * u64::from(node.sizes.window_max))
-                || node.sizes.queue_max > 0 && flows().any(|flow| flow.queued > queued_max)
+                || node.sizes.queue_bound().is_some_and(|it| flows().any(|flow| flow.queued > queued_max(it)))
         };
         if let Some(node) = self.nodes.iter().find(is_over) {
             self.fail(format!("node {} holds or promises more than {:?}", node.number, node.sizes));

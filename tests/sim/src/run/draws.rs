@@ -14,6 +14,7 @@ use crate::ledger::TOPICS;
 use crate::node::{MILLI, Node, SECOND, Sizes};
 use crate::payload::BYTES_MAX;
 use crate::plain_server::PLAIN_SERVER;
+use crate::setup::{self, Bound};
 
 pub const MICRO: u64 = 1_000;
 /// The longest time for which an I/O thread stands still.
@@ -212,7 +213,7 @@ fn draw_sizes() -> Sizes {
     Sizes {
         window_budget: if one_in(3) { below(1 << 20) } else { 256 << 20 },
         window_max: if one_in(4) { between(64 << 10, 256 << 10) as u32 } else { 896 << 10 },
-        queue_max: if one_in(3) { 1 << between(0, 17) } else { 0 },
+        queue_max: one_in(3).then(|| 1 << between(0, 17)),
     }
 }
 
@@ -257,6 +258,17 @@ fn draw_roles(theme: Theme, is_described: bool) -> Vec<Role> {
     roles
 }
 
+/// Gives a publisher queues that overflow. The least bound in bytes holds many small records, so its records grow.
+fn shorten_queues(publisher: &mut Node, theme: Theme, is_numbered: bool) {
+    let usual = between(500, 6_000) as usize;
+    // A size is drawn around the usual one or near a threshold, and each part adds its length.
+    let record_bytes_max = usual.max(publisher.style.odd_bytes) * 5 / 4 + (2 << 10);
+    publisher.bound = Bound::draw_short(publisher.fanout_queue, record_bytes_max as u64, is_numbered);
+    if publisher.bound.counts_bytes() && theme != Theme::Surge {
+        publisher.style.bytes = usual;
+    }
+}
+
 pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
     let is_described = one_in(3);
     let roles = draw_roles(theme, is_described);
@@ -285,10 +297,15 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
         let mut node = Node::new(number, role, style, config);
         node.keeps_generation = one_in(8);
         // Short queues lose records without any fault.
-        node.fanout_queue = if one_in(2) { between(4, 16) as u32 } else { 1_000 };
+        if one_in(2) {
+            node.fanout_queue = between(4, 16) as u32;
+            if node.role == Role::Publisher {
+                shorten_queues(&mut node, theme, is_numbered);
+            }
+        }
         node.may_retain = node.role == Role::Publisher && one_in(3);
         (node.is_described, node.is_numbered) = (is_described, is_numbered);
-        (node.sizes, node.defers_flush) = (draw_sizes(), one_in(4));
+        (node.sizes, node.defers_flush) = (draw_sizes(), one_in(4) || setup::is_recommended());
         node.budget = Budget::draw();
         node.budget.toll.fit(node.style.interval);
         if theme == Theme::Storm {

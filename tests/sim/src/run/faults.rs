@@ -175,9 +175,11 @@ impl Run {
             Fault::Freeze { node, .. } => {
                 let node = &mut self.nodes[node];
                 node.clock.stand(node.own(now));
+                node.has_had_wrong_clock = true;
             }
             Fault::Jump { node, by } => {
                 self.nodes[node].clock.ahead += by;
+                self.nodes[node].has_had_wrong_clock = true;
                 logger::restart(node);
             }
             Fault::Lag { node, lasts } => {

@@ -11,10 +11,10 @@ use wakeful::{BindEndpoint, Config, Engine, Transport, host_fn};
 
 use super::enter;
 use crate::budget::Budget;
-use crate::network;
 use crate::promises::Promises;
 use crate::run::STEPS_MAX;
 use crate::run::draws::{MICRO, between, one_in};
+use crate::{network, setup};
 use roles::Role;
 
 pub struct Node {
@@ -54,7 +54,7 @@ impl Scene {
         enter(self.nodes.len(), 0);
         let config = Config { seed: Some(simulated::draw()), ..Config::default() };
         let time = config.receiving_time_max;
-        let builder = Engine::builder(config).transport(self.transport).strict_budget(budget.is_strict);
+        let builder = setup::builder(config).transport(self.transport).strict_budget(budget.is_strict);
         let engine = builder.flow_control(self.has_flow_control).build().unwrap();
         let promises = Promises::new(&engine, budget, time);
         self.nodes.push(Node { engine, promises, pace: (0, 0..0), hangs: false, wakes_at: 0, busy_until: 0 });

@@ -256,7 +256,9 @@ struct Neighbour {
 impl Neighbour {
     fn start(plan: Plan, engine: &mut Engine) -> Self {
         engine.listen_sessions(SessionListener::new(stock(), bind(NEIGHBOUR, 5001))).unwrap();
-        engine.serve(Server::new(stock(), rid(NEIGHBOUR), bind(NEIGHBOUR, 5000))).unwrap();
+        // A decline would be an answer.
+        let server = Server::new(stock(), rid(NEIGHBOUR), bind(NEIGHBOUR, 5000)).shed_load(false);
+        engine.serve(server).unwrap();
         engine.connect(Client::new(channel(), rid(NEIGHBOUR)).server(endpoint(HUB))).unwrap();
         Self { plan, orders_at: None, pending: 0 }
     }
