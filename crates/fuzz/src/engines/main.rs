@@ -5,22 +5,26 @@
 //! whole and in order, and the publisher must end with the subscriber's filters. The input may also put any bytes into
 //! the stream. From then on, only a panic is a failure.
 //!
+//! Half of the inputs choose the recommended set-up, mostly with short queues. A publisher may then drop records, and must
+//! count each. *Hasty* requests, with a short time-out, make a server shed load between the other records.
+//!
 //! With shared memory, the engines meet without the relay, and the input overwrites their rings instead.
 #![no_main]
 
+mod oracle;
 mod relay;
 mod rings;
+mod settings;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use wakeful::{
-    ChannelName, Client, Completion, Engine, EngineBuilder, Event, Host, Outbox, Pressure, Publisher, Rid,
-    SendError, Server, Subscriber, Transport,
-};
+use wakeful::{ChannelName, Client, Engine, Pressure, Publisher, Rid, SendError, Server, Subscriber};
 
+use self::oracle::Oracle;
 use self::relay::Relay;
+use self::settings::Settings;
 
 /// Sizes at which the code changes its way.
 const THRESHOLDS: [usize; 16] = [
@@ -42,15 +46,13 @@ const THRESHOLDS: [usize; 16] = [
     1040 << 10,
 ];
 const GAPS: [u64; 8] = [0, 0, 1, 17, 199, 250, 250, 1100];
-/// The bounds of a run. They keep it quick, and below a verdict and a publisher's drops.
+/// The bounds of a run. They keep it quick, and below a verdict and the drops of a publisher's default queue.
 const TIME_MAX: Duration = Duration::from_secs(8);
 const BYTES_MAX: usize = 12 << 20;
 const RECORDS_MAX: usize = 800;
 
 static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| noise(0, 2 << 20));
 static CHANNEL: LazyLock<ChannelName> = LazyLock::new(|| ChannelName::new("fuzz").unwrap());
-
-type Record = Vec<&'static [u8]>;
 
 fn noise(mut state: u64, bytes: usize) -> Vec<u8> {
     let next = move || {
@@ -68,41 +70,6 @@ fn size(high: u8, low: u8) -> usize {
     }
 }
 
-/// Both hosts.
-#[derive(Default)]
-struct Oracle {
-    /// The calls or published records that have not arrived. The server answers each request with its own parts.
-    records: VecDeque<Record>,
-    replies: VecDeque<Record>,
-    is_damaged: bool,
-}
-
-impl Host for Oracle {
-    fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
-        let is_right = match event {
-            Event::Message { parts, .. } | Event::Published { parts, .. } => {
-                self.records.pop_front() == Some(parts.iter().collect())
-            }
-            Event::Request { parts, token, .. } => {
-                let record = self.records.pop_front();
-                let is_right = record == Some(parts.iter().collect());
-                // The engine declines a request whose reply has found no room.
-                let is_answered = outbox.reply(token, &parts.slices()).is_ok();
-                self.replies.extend(record.filter(|_| is_answered));
-                is_right
-            }
-            Event::Completed { outcome: Completion::Reply(parts), .. } => {
-                self.replies.pop_front() == Some(parts.iter().collect())
-            }
-            Event::Lost { .. } | Event::PublisherLost { .. } | Event::Failed { .. } | Event::Gap { .. } => {
-                return assert!(self.is_damaged, "{event:?}");
-            }
-            _ => true,
-        };
-        assert!(is_right || self.is_damaged, "a record is damaged, repeated or out of order");
-    }
-}
-
 struct Run {
     /// The listening engine, and the dialling one.
     engines: [Engine; 2],
@@ -110,8 +77,7 @@ struct Run {
     oracle: Oracle,
     /// The filters of the subscriber, if there is one.
     filters: Option<BTreeSet<Vec<u8>>>,
-    /// Whether most records are large and in one frame.
-    is_bulk: bool,
+    settings: Settings,
     now: Instant,
     time: Duration,
     bytes: usize,
@@ -121,36 +87,31 @@ struct Run {
 impl Run {
     /// Connects two engines. Their handshakes are cut into pieces of this size.
     #[expect(clippy::disallowed_methods, reason = "virtual time needs a start")]
-    fn begin(settings: u8, piece: usize) -> Self {
-        let has = |bit: u8| settings >> bit & 1 == 1;
-        let mut engines = [(); 2].map(|()| {
-            let builder = EngineBuilder::new().transport(Transport::Direct).seed(1);
-            let builder = builder.share_time_max(Duration::from_millis(10));
-            let builder = builder.receiving_time_max(Duration::from_millis(100));
-            let builder = builder
-                .share_bytes_max([4 << 10, 256 << 10, 256 << 10, 16 << 20][usize::from(settings >> 6)]);
-            let builder = builder.shared_memory_bytes_max(1 << 20).ring_bytes(rings::RING_BYTES);
-            builder.flow_control(has(1)).deferred_flush(has(2)).build().unwrap()
-        });
+    fn begin(settings: Settings, piece: usize) -> Self {
+        let mut engines = [(); 2].map(|()| settings.builder().build().unwrap());
         let (listener, channel) = (relay::listen(), || CHANNEL.clone());
         let bind = format!("ipc://@{}", relay::name("engine")).parse().unwrap();
-        let dial =
-            format!("ipc://@{}", relay::name(if has(5) { "engine" } else { "relay" })).parse().unwrap();
-        if has(0) {
-            let publisher = Publisher::new(channel(), bind);
+        let name = relay::name(if settings.has_rings { "engine" } else { "relay" });
+        let dial = format!("ipc://@{name}").parse().unwrap();
+        if settings.is_fanout {
             let subscriber = Subscriber::new(channel()).publisher(dial).filter(b"t");
-            engines[0].bind_publisher(if has(3) { publisher.numbered() } else { publisher }).unwrap();
-            engines[1].subscribe(if has(3) { subscriber.numbered() } else { subscriber }).unwrap();
+            engines[0].bind_publisher(settings.publisher(Publisher::new(channel(), bind))).unwrap();
+            engines[1]
+                .subscribe(if settings.is_numbered { subscriber.numbered() } else { subscriber })
+                .unwrap();
         } else {
+            let client = Client::new(channel(), Rid::new("client").unwrap()).server(dial);
             engines[0].serve(Server::new(channel(), Rid::new("server").unwrap(), bind)).unwrap();
-            engines[1].connect(Client::new(channel(), Rid::new("client").unwrap()).server(dial)).unwrap();
+            engines[1]
+                .connect(settings.queue_bytes.into_iter().fold(client, Client::queue_bytes_max))
+                .unwrap();
         }
         let mut run = Self {
             engines,
             relay: None,
-            oracle: Oracle::default(),
-            filters: has(0).then(BTreeSet::new),
-            is_bulk: has(4),
+            oracle: Oracle::new(settings.may_drop()),
+            filters: settings.is_fanout.then(BTreeSet::new),
+            settings,
             now: Instant::now() + Duration::from_secs(3600),
             time: Duration::ZERO,
             bytes: 0,
@@ -160,7 +121,7 @@ impl Run {
             run.relay = run.relay.take().or_else(|| Relay::accept(&listener));
             run.settle(piece);
             if run.engines.iter().all(|engine| engine.snapshot().topologies[0].ready == 1) {
-                assert_eq!(run.engines[1].snapshot().shared_memory_bytes > 0, has(5));
+                assert_eq!(run.engines[1].snapshot().shared_memory_bytes > 0, settings.has_rings);
                 return run;
             }
             let _ = run.engines[0].send_beacon(&CHANNEL);
@@ -171,7 +132,7 @@ impl Run {
     fn step(&mut self, [kind, a, b, c]: [u8; 4]) {
         let end = usize::from(kind & 1);
         match kind >> 1 & 15 {
-            0..=3 if self.is_bulk => self.send(size(160 + a % 96, b), c & 0x83),
+            0..=3 if self.settings.is_bulk => self.send(size(160 + a % 96, b), c & 0x83),
             0..=3 => self.send(size(a, b), c),
             4 => (0..a % 64).for_each(|number| self.send(usize::from(b) << (c % 6), number % 2 * (c & 128))),
             5..=7 => drop(self.carry(end, size(a, b))),
@@ -182,6 +143,7 @@ impl Run {
                 self.carry(end, if b < 128 { 0 } else { usize::MAX });
                 self.turn(end);
             }
+            14 if !self.settings.is_fanout => (0..=c % 16).for_each(|_| self.ask_hastily(a, b)),
             14 => (0..=c % 4 * 60).for_each(|number| self.toggle_filter(a.wrapping_add(number), b)),
             _ => {
                 self.engines[end].set_pressure(if a % 4 == 0 { Pressure::Paused } else { Pressure::Running })
@@ -191,6 +153,7 @@ impl Run {
 
     /// Sends a record of this size. `shape` chooses the number of its parts, and whether it is a request.
     fn send(&mut self, bytes: usize, shape: u8) {
+        let bytes = bytes.min(self.settings.payload_bytes_max());
         if self.bytes + bytes > BYTES_MAX || self.records == RECORDS_MAX {
             return;
         }
@@ -204,7 +167,27 @@ impl Run {
             (None, _) => self.engines[1].request(&*CHANNEL, &record, 100 * TIME_MAX).map(drop),
         };
         match sent {
-            Ok(()) => self.oracle.records.push_back(record),
+            Ok(()) => self.oracle.expect(record),
+            Err(error) => assert!(error == SendError::WouldBlock || self.oracle.is_damaged, "{error}"),
+        }
+    }
+
+    /// Sends a request with a time-out of up to 4 s, and may cancel it at once.
+    fn ask_hastily(&mut self, time: u8, length: u8) {
+        if self.records == RECORDS_MAX {
+            return;
+        }
+        self.records += 1;
+        let parts = [oracle::HASTY, &TEXT[..usize::from(length) << (length % 8)]];
+        let timeout = Duration::from_millis(1 + 16 * u64::from(time));
+        match self.engines[1].request(&*CHANNEL, &parts, timeout) {
+            Ok(request) => {
+                self.oracle.expect_hasty(request);
+                if self.records % 8 == 0 {
+                    self.engines[1].flush();
+                    self.engines[1].cancel(request);
+                }
+            }
             Err(error) => assert!(error == SendError::WouldBlock || self.oracle.is_damaged, "{error}"),
         }
     }
@@ -245,7 +228,7 @@ impl Run {
         self.engines.iter_mut().for_each(|engine| engine.set_pressure(Pressure::Running));
         self.settle(usize::MAX);
         if !self.oracle.is_damaged {
-            assert_eq!((self.oracle.records.len(), self.oracle.replies.len()), (0, 0), "records are missing");
+            self.oracle.check_end(&self.engines[0].snapshot().counters);
             for prefix in self.filters.iter().flatten() {
                 assert_eq!(
                     self.engines[0].reach(&CHANNEL, prefix).unwrap().subscribers,
@@ -266,8 +249,8 @@ impl Run {
 }
 
 fn check(input: &[u8]) {
-    let Some((&[settings, piece], mut rest)) = input.split_first_chunk() else { return };
-    let mut run = Run::begin(settings, 1 + usize::from(piece));
+    let Some((&[settings, set_up, piece], mut rest)) = input.split_first_chunk() else { return };
+    let mut run = Run::begin(Settings::new(settings, set_up), 1 + usize::from(piece));
     while let Some((&step, others)) = rest.split_first_chunk() {
         rest = others;
         if let [255, to @ (0 | 1), length, place] = step {
@@ -292,8 +275,11 @@ fn seed() {
     for number in 0..72 {
         let damage: &[u8] = if number < 64 { &[] } else { &[255, number / 2 % 2, 4, 194, 0, 2, 1, 1] };
         let settings = if number < 68 { number % 64 } else { number - 36 };
-        let input = [&[settings | (number % 3) << 6, 200], damage, &noise(number.into(), 400)].concat();
-        std::fs::write(corpus.join(format!("seed-{number}")), input).unwrap();
+        for set_up in [0, 1 | (number / 2 % 7) << 1] {
+            let head = [settings | (number % 3) << 6, set_up, 200];
+            let input = [&head, damage, &noise(number.into(), 400)].concat();
+            std::fs::write(corpus.join(format!("seed-{number}-{set_up}")), input).unwrap();
+        }
     }
 }
 
