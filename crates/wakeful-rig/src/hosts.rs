@@ -113,6 +113,18 @@ impl Host {
         Self::new(builder, Call::Publish, |it| it.subscribe(subscriber))
     }
 
+    /// Its queue holds a mebibyte.
+    pub fn numbered_publisher(builder: &EngineBuilder) -> Self {
+        let publisher =
+            Publisher::new(channel(), endpoint(PORT)).numbered().queue_bytes_max(1 << 20, 64 << 10);
+        Self::new(builder, Call::Publish, |it| it.bind_publisher(publisher))
+    }
+
+    pub fn numbered_subscriber(builder: &EngineBuilder) -> Self {
+        let subscriber = Subscriber::new(channel()).numbered().publisher(endpoint(PORT)).filter(b"");
+        Self::new(builder, Call::Publish, |it| it.subscribe(subscriber))
+    }
+
     pub fn session_listener(builder: &EngineBuilder, port: u16, silent_seconds: u64) -> Self {
         let listener = SessionListener::new(channel(), endpoint(port)).heartbeat(s(1), s(silent_seconds));
         Self::new(builder, Call::Push, |it| {
@@ -131,7 +143,9 @@ impl Program for Host {
         let mut host = host_fn(|event, outbox| match event {
             Event::Message { parts, .. } | Event::Published { parts, .. } => {
                 diary.bytes += parts.get(0).map_or(0, <[u8]>::len);
+                diary.published += u64::from(matches!(event, Event::Published { .. }));
             }
+            Event::Gap { missed, .. } => diary.missed += missed,
             Event::Request { token, .. } => _ = outbox.reply(token, &[&self.reply]),
             Event::Completed { outcome: Completion::Reply(_), .. } => diary.replies += 1,
             Event::Failed { failure, .. } => diary.failed_dials.push(failure),

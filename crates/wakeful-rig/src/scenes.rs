@@ -56,6 +56,7 @@ pub const ALL: &[Scene] = &[
     ("a subscriber's address changes", &[Direct], |it| subscriber_moves(&it)),
     ("a subscriber that does not read stays", &[Direct], |it| subscriber_stands_still(&it)),
     ("a subscriber that stood still gets the last records", &[Direct], |it| last_records(&it)),
+    ("gaps report what a slow link with an outage costs a feed", &[Direct], |it| overflowing_feed(&it)),
     ("packets have the chosen source and class", &[Direct], source_and_class),
 ];
 
@@ -369,6 +370,29 @@ fn last_records(builder: &EngineBuilder) -> String {
     stage.until("the end", s(20), |stage| !stage.losses().is_empty());
     assert_eq!(stage.players[0].diary.bytes, 1 << 20);
     "20 s after the publisher has gone".into()
+}
+
+/// The feed is 20 times as fast as its link, for longer than a publisher's deadline.
+fn overflowing_feed(builder: &EngineBuilder) -> String {
+    let mut stage =
+        Stage::new(Path { round_trip: ms(50), bytes_per_second: Some(1_000_000), ..Path::default() });
+    let publisher = stage.listen(Load::Quiet, || Host::numbered_publisher(builder));
+    let subscriber = stage.dial(Load::Quiet, || Host::numbered_subscriber(builder));
+    stage.play(s(5));
+    stage.players[publisher].load = Load::Flood;
+    stage.play(s(10));
+    stage.outage(s(3));
+    stage.play(s(10));
+    stage.players[publisher].load = Load::Quiet;
+    let sent = stage.players[publisher].diary.sent;
+    let accounts =
+        |stage: &Stage| (stage.players[subscriber].diary.published, stage.players[subscriber].diary.missed);
+    stage.until("the last gap", s(20), |stage| accounts(stage).0 + accounts(stage).1 == sent);
+    let (published, missed) = accounts(&stage);
+    assert_eq!(stage.losses(), [""; 0]);
+    // The link carries 1,200 records in 20 s.
+    assert!(published >= 1_000 && missed > 0, "{published} records have arrived, and {missed} are missed");
+    format!("{published} records, and gaps of {missed}")
 }
 
 fn source_and_class(builder: EngineBuilder) -> String {

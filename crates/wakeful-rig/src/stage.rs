@@ -23,7 +23,12 @@ pub const fn s(seconds: u64) -> Duration {
 /// What a program has seen.
 #[derive(Default)]
 pub struct Diary {
+    /// How many of its messages were accepted.
+    pub sent: u64,
     pub bytes: usize,
+    /// How many published records it has got, and how many more gaps have reported.
+    pub published: u64,
+    pub missed: u64,
     pub replies: usize,
     pub failed_requests: usize,
     pub failed_dials: Vec<wakeful::Failure>,
@@ -132,10 +137,11 @@ impl Player {
     fn step(&mut self) {
         self.machine.enter();
         self.program.turn(&mut self.diary);
-        match self.load {
-            Load::Frozen | Load::Quiet => {}
-            Load::Steady => _ = self.program.send(&[0; 100]),
-            Load::Flood => _ = (0..64).all(|_| self.program.send(&[0; 16 << 10])),
-        }
+        let (count, payload): (_, &[u8]) = match self.load {
+            Load::Frozen | Load::Quiet => return,
+            Load::Steady => (1, &[0; 100]),
+            Load::Flood => (64, &[0; 16 << 10]),
+        };
+        self.diary.sent += (0..count).take_while(|_| self.program.send(payload)).count() as u64;
     }
 }
