@@ -1,15 +1,17 @@
 //! A client and a server that take turns on one thread. Before each turn, libzmq gets time to deliver everything.
 //! So a step does nearly the same work on any machine, and its cost can be counted.
 
+use std::collections::VecDeque;
 use std::hint::black_box;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use wakeful::internal::recommended_with;
 use wakeful::{
-    ChannelName, Config, Engine, Event, IoError, Packet, SessionDialler, SessionEvent, SessionId, Transport,
-    host_fn,
+    ChannelName, Config, Engine, Event, IoError, Packet, Publisher, ReplyToken, SessionDialler, SessionEvent,
+    SessionId, Subscriber, Transport, host_fn,
 };
-use wakeful_benchkit::engine::{PATIENCE, TRANSPORTS, channel, dial, listen, step, transport};
+use wakeful_benchkit::engine::{PATIENCE, TRANSPORTS, any_port, channel, dial, listen, step, transport};
 use wakeful_benchkit::options::{full_or, option};
 use wakeful_benchkit::session;
 use wakeful_benchkit::table::{row, table, whole};
@@ -17,6 +19,9 @@ use wakeful_benchkit::table::{row, table, whole};
 const RECORD: &[&[u8]] = &[&[7; 64]];
 /// A burst fits into the smallest window.
 const BURST: usize = 256;
+/// How many pipelined requests stay open, and how many are made in one step.
+const OPEN: usize = 1_000;
+const REQUESTS: usize = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Work {
@@ -26,15 +31,22 @@ enum Work {
     Trip,
     Session,
     Pushes,
+    /// Requests whose server answers each only when `OPEN` later ones have come.
+    Pipelined,
+    /// A numbered feed whose records take their turn on this many topics.
+    Feed(usize),
     Idle,
 }
 
 /// Each work with its name on the command line, and its label.
-const WORKS: [(Work, &str, &str); 7] = [
+const WORKS: [(Work, &str, &str); 10] = [
     (Work::Burst, "burst", "messages in bursts"),
     (Work::Deferred, "deferred", "messages with deferred flushing"),
     (Work::Single, "single", "single messages"),
     (Work::Trip, "trip", "round trips"),
+    (Work::Pipelined, "pipelined", "requests among 1,000 open ones"),
+    (Work::Feed(1), "feed", "published records on one topic"),
+    (Work::Feed(1_000), "wide-feed", "published records on 1,000 topics"),
     (Work::Session, "session", "round trips of a session"),
     (Work::Pushes, "pushes", "pushes to a session"),
     (Work::Idle, "idle", "idle turns"),
@@ -46,6 +58,10 @@ struct Pair {
     channel: ChannelName,
     /// The session of the client, and that of the server.
     sessions: [Option<SessionId>; 2],
+    /// The requests that the server has not answered, the oldest first.
+    open: VecDeque<ReplyToken>,
+    /// The topics of a feed, in the order of their next records.
+    topics: VecDeque<[u8; 8]>,
     /// The time that libzmq gets.
     settle: Option<Duration>,
 }
@@ -60,23 +76,34 @@ impl Pair {
             ..Config::default()
         };
         let [mut client, mut server] = [config.clone(), config].map(|config| {
-            Engine::builder(config)
-                .transport(transport)
-                .deferred_flush(work == Work::Deferred)
-                .build()
-                .unwrap()
+            let builder = match work {
+                Work::Pipelined | Work::Feed(_) => recommended_with(config),
+                _ => Engine::builder(config).deferred_flush(work == Work::Deferred),
+            };
+            builder.transport(transport).build().unwrap()
         });
-        if matches!(work, Work::Session | Work::Pushes) {
-            let endpoint = session::listen(&mut server, "tcp").parse().unwrap();
-            client.dial_session(SessionDialler::new(channel(), endpoint)).unwrap();
-        } else {
-            dial(&mut client, "client", &listen(&mut server));
+        let mut topics = VecDeque::new();
+        match work {
+            Work::Session | Work::Pushes => {
+                let endpoint = session::listen(&mut server, "tcp").parse().unwrap();
+                client.dial_session(SessionDialler::new(channel(), endpoint)).unwrap();
+            }
+            Work::Feed(count) => {
+                let bound = server.bind_publisher(Publisher::new(channel(), any_port()).numbered()).unwrap();
+                let subscriber = Subscriber::new(channel()).numbered().filter(b"topic");
+                client.subscribe(subscriber.publisher((&bound).try_into().unwrap())).unwrap();
+                let name = |number| <[u8; 8]>::try_from(format!("topic{number:03}").as_bytes()).unwrap();
+                topics.extend((0..count).map(name));
+            }
+            _ => dial(&mut client, "client", &listen(&mut server)),
         }
         let (begin, mut ready, mut sessions) = (Instant::now(), 0, [None; 2]);
         while ready < 2 {
             for (engine, own) in [&mut client, &mut server].into_iter().zip(&mut sessions) {
                 step(engine, Duration::from_millis(1), |event, _| match event {
                     Event::Ready { .. } => ready += 1,
+                    // The publisher has all filters by then.
+                    Event::PublisherReady { .. } => ready = 2,
                     Event::Session(SessionEvent::Opened { session, .. }) => {
                         (ready, *own) = (ready + 1, Some(session.id()));
                     }
@@ -87,12 +114,13 @@ impl Pair {
         }
         let settle = (transport == Transport::Libzmq)
             .then(|| Duration::from_micros(option("--settle-micros").unwrap_or(200)));
-        Self { client, server, channel: channel(), sessions, settle }
+        let open = VecDeque::with_capacity(OPEN + 1);
+        Self { client, server, channel: channel(), sessions, open, topics, settle }
     }
 
-    /// Does one step of this work. Returns how many messages, round trips or turns that was.
+    /// Does one step of this work. Returns how many records, round trips or turns that was.
     fn step(&mut self, work: Work) -> usize {
-        let Self { client, server, channel, sessions: [dialled, accepted], settle } = self;
+        let Self { client, server, channel, sessions: [dialled, accepted], open, topics, settle } = self;
         let packet = || Packet::new("echo", RECORD[0]);
         let (there, back) = match work {
             Work::Burst => (burst(client, channel), 0),
@@ -111,6 +139,19 @@ impl Pair {
                 server.push_many(*accepted, packet()).unwrap();
                 (0, 2)
             }
+            Work::Pipelined => {
+                (0..REQUESTS).for_each(|_| _ = client.request(&*channel, RECORD, PATIENCE).unwrap());
+                client.flush();
+                let replies = answer_late(server, client, *settle, open);
+                receive(client, server, *settle, replies);
+                return REQUESTS;
+            }
+            Work::Feed(_) => {
+                publish(server, channel, topics);
+                receive(client, server, *settle, BURST);
+                turn(server, &mut 0).unwrap();
+                return BURST;
+            }
             Work::Idle => return turn(server, &mut 0).map(|()| 1).unwrap(),
         };
         receive(server, client, *settle, there);
@@ -124,6 +165,43 @@ fn burst(client: &mut Engine, channel: &ChannelName) -> usize {
     let mut outbox = client.outbox();
     (0..BURST).for_each(|_| outbox.send(channel, &[black_box(RECORD[0])]).unwrap());
     BURST
+}
+
+#[inline(never)]
+fn publish(publisher: &mut Engine, channel: &ChannelName, topics: &mut VecDeque<[u8; 8]>) {
+    let mut outbox = publisher.outbox();
+    for topic in topics.iter().cycle().take(BURST) {
+        outbox.publish(channel, topic, &[black_box(RECORD[0])]).unwrap();
+    }
+    topics.rotate_left(BURST % topics.len());
+    outbox.flush();
+}
+
+/// Takes the requests of one step, and answers the oldest open ones beyond `OPEN`. Returns how many it has answered.
+fn answer_late(
+    server: &mut Engine,
+    client: &mut Engine,
+    settle: Option<Duration>,
+    open: &mut VecDeque<ReplyToken>,
+) -> usize {
+    settle.into_iter().for_each(thread::sleep);
+    let (mut requests, mut replies) = (0, 0);
+    while requests < REQUESTS {
+        let before = requests;
+        step(server, PATIENCE, |event, outbox| {
+            let Event::Request { token, .. } = event else { return };
+            requests += 1;
+            open.push_back(token.claim());
+            if open.len() > OPEN {
+                outbox.reply(open.pop_front().unwrap(), RECORD).unwrap();
+                replies += 1;
+            }
+        });
+        if requests == before {
+            turn(client, &mut 0).unwrap();
+        }
+    }
+    replies
 }
 
 /// Runs the README's loop until `count` records are handled. Without any, it runs one turn.
@@ -155,6 +233,7 @@ fn take_late_grant(sender: &mut Engine) {
 fn turn(engine: &mut Engine, count: &mut usize) -> Result<(), IoError> {
     let mut host = host_fn(|event, outbox| match event {
         Event::Message { .. }
+        | Event::Published { .. }
         | Event::Completed { .. }
         | Event::Session(SessionEvent::Message { .. } | SessionEvent::Completed { .. }) => *count -= 1,
         Event::Request { token, .. } => {
@@ -165,7 +244,7 @@ fn turn(engine: &mut Engine, count: &mut usize) -> Result<(), IoError> {
             outbox.session_reply(token, packet).unwrap();
             *count -= 1;
         }
-        Event::Lost { .. } | Event::Session(SessionEvent::Closed { .. }) => {
+        Event::Lost { .. } | Event::PublisherLost { .. } | Event::Session(SessionEvent::Closed { .. }) => {
             panic!("the connection has ended")
         }
         _ => {}
@@ -173,7 +252,7 @@ fn turn(engine: &mut Engine, count: &mut usize) -> Result<(), IoError> {
     engine.turn(&mut host).polled()
 }
 
-/// Runs the steps that `.ci/budgets` counts, and prints the number of messages, round trips or turns.
+/// Runs the steps that `.ci/budgets` counts, and prints the number of records, round trips or turns.
 pub fn run(name: &str, steps: usize) {
     let work = WORKS.iter().find(|it| it.1 == name).unwrap_or_else(|| panic!("no such work: {name}")).0;
     let mut pair =
