@@ -1,7 +1,7 @@
 //! `try_publish` refuses a record that a queue would drop.
 
-use wakeful::{Event, OwnedEvent, SendError, Transport, host_fn};
-use wakeful_testkit::{Node, channel, settle, transport, until};
+use wakeful::{Event, OwnedEvent, Publisher, SendError, Transport, host_fn};
+use wakeful_testkit::{Node, any_path, channel, settle, transport, until};
 
 use super::stream_ends::{connect, direct, on};
 use super::{expect, publish, publisher, subscribe, subscriber};
@@ -68,6 +68,29 @@ fn writable_follows_when_the_subscriber_reads_removes_its_filter_or_leaves() {
         });
         assert_eq!(source.engine.try_publish(&channel(), b"t", &[]), Ok(()));
     }
+}
+
+/// Records that share an outbox are staged until it is dropped, or with deferred flushing until the next turn.
+#[test]
+fn writable_does_not_come_for_a_reserve_that_staged_records_have_taken() {
+    // Only the buffers of a path stay full.
+    let source = direct(Publisher::new(channel(), any_path()).queue_records_max(40));
+    let (mut source, mut sink) = connect(source, subscriber(false).queue_records_max(2));
+    let flood = "x".repeat(100_000);
+    // The queue holds 80 records, of which 10 are its reserve.
+    until(&mut [&mut source], "a long queue", |nodes| {
+        publish(nodes[0], "t-flood", &flood);
+        settle(nodes);
+        nodes[0].engine.snapshot().subscribers[0].queued == 65
+    });
+    let mut outbox = source.engine.outbox();
+    let accepted = (0..80).take_while(|_| outbox.try_publish(&channel(), b"t-alarm", &[]).is_ok()).count();
+    drop(outbox);
+    settle(&mut [&mut source]);
+    assert_eq!((accepted, is_writable(&mut source)), (10, false));
+
+    until(&mut [&mut source, &mut sink], "room", |nodes| is_writable(nodes[0]));
+    assert_eq!(source.engine.try_publish(&channel(), b"t-alarm", &[]), Ok(()));
 }
 
 #[test]
@@ -140,6 +163,8 @@ fn alarms_pass_in_order_while_a_flood_keeps_the_queue_full() {
             while !is_refused && sent < ALARMS {
                 is_refused = nodes[0].engine.try_publish(&channel(), b"t-alarm", &[&[sent]]).is_err();
                 sent += u8::from(!is_refused);
+                // An alarm that waited for the next turn would join the queue behind that turn's `Writable`.
+                nodes[0].flush();
             }
             assert!(!has_room || sent > sent_before || sent == ALARMS, "the flood has taken the room");
             assert!(nodes[0].engine.snapshot().subscribers[0].queued <= 2 * queue_records_max as usize);
