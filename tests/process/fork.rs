@@ -147,6 +147,7 @@ pub fn play_in_handler() {
     let (mut inert, mut arrived) = (0, 0);
     for round in 1..=FORKS {
         client.engine.send(&channel(), &[b"fork"]).unwrap();
+        client.flush();
         let mut is_child = false;
         while arrived < round {
             server.engine.wait(Some(Duration::from_secs(1))).unwrap();

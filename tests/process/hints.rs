@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use log::{Level, LevelFilter};
-use wakeful::{
-    Client, Config, DeclineReason, EngineBuilder, Pressure, Publisher, Server, Subscriber, Transport,
-};
+use wakeful::{Client, Config, DeclineReason, Pressure, Publisher, Server, Subscriber, Transport};
 use wakeful_testkit::stream::{End, STEP, TCP, Way, pass, ready, run};
 use wakeful_testkit::{
     Node, any_path, channel, clock, ms, pass_all, rid, s, settle, transport, until, until_ready,
@@ -222,7 +220,7 @@ fn one_caller_among_satisfied_ones_brings_the_hint_only_if_many_replies_are_late
 fn an_engine_that_cannot_use_its_shared_memory_says_why_once() {
     read(LevelFilter::Warn);
     let end = |transport, bytes| {
-        let builder = EngineBuilder::new().transport(transport).shared_memory_bytes_max(bytes);
+        let builder = transport::builder_on(transport, Config::default()).shared_memory_bytes_max(bytes);
         Way { is_mesh: false, is_ipc: true }.end(builder.build().unwrap())
     };
     let too_small = "a connection stays on its socket: it needs 8392704 bytes of shared memory, and 256 are left; \

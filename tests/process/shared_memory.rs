@@ -89,6 +89,7 @@ fn a_killed_peer_is_lost_at_once_although_the_poller_reports_no_hang_up() {
                 }
                 if last_words != "none" {
                     client.engine.request(&channel(), &[b"x"], s(60)).unwrap();
+                    client.flush();
                 }
                 if last_words == "an unread reply" {
                     server.next("request");

@@ -46,6 +46,7 @@ fn healthy_clients_stay_ready_while_zeromqs_threads_get_a_hundredth_of_a_process
 /// Runs a server until standard input closes. When all clients are ready, starves ZeroMQ's threads for a
 /// while, and prints the results.
 pub fn serve() {
+    wakeful_testkit::transport::only_libzmq("it starves the threads of libzmq");
     let input = thread::spawn(|| io::read_to_string(io::stdin()));
     let others = threads();
     let (mut server, endpoint) = Node::server("server");

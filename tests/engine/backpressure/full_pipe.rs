@@ -43,6 +43,8 @@ impl Flood {
                 Err(error) => panic!("{error}"),
             }
         }
+        drop(outbox);
+        self.client.flush();
     }
 
     /// Fills the pipe and the kernel's buffers. The server reads nothing meanwhile, and no virtual time

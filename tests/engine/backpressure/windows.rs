@@ -142,6 +142,7 @@ fn stream_of_frames(ends: &mut [End; 2]) -> u64 {
 #[test]
 #[ignore = "computes long"]
 fn a_stream_of_large_records_at_60_hz_passes_over_ipc_and_over_tcp_the_host_is_told_the_cause() {
+    transport::with_older_limits("the sender queues more than 8 MiB");
     for way in ALL {
         let mut ends = way.pair();
         let arrived = stream_of_frames(&mut ends);

@@ -31,10 +31,12 @@ fn reaches_all<P>(
     };
     let (mut node, mut peers) = scene(false);
     call(&mut node, &peers);
+    node.flush();
     assert_eq!(count(&mut peers), CROWD);
     let (mut node, mut peers) = scene(true);
     for flushes in [true, false] {
         call(&mut node, &peers);
+        node.flush();
         let mut sum = count(&mut peers);
         assert!((1..=8).contains(&sum) && node.engine.next_due().unwrap().at <= node.now, "{sum}");
         if flushes {

@@ -3,11 +3,11 @@
 use std::net::{IpAddr, TcpListener};
 
 use wakeful::{EngineBuilder, Failure, OwnedEvent, StartError, Transport};
-use wakeful_testkit::{Node, until};
+use wakeful_testkit::{Node, seeded, transport, until};
 
 fn dial_from(source: IpAddr, listener: &TcpListener) -> Node {
     let engine =
-        EngineBuilder::new().transport(Transport::Direct).source_address(source).dscp(46).build().unwrap();
+        transport::builder_on(Transport::Direct, seeded()).source_address(source).dscp(46).build().unwrap();
     Node::of(engine).dialling("client", &format!("tcp://{}", listener.local_addr().unwrap()).parse().unwrap())
 }
 

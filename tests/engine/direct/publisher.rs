@@ -114,6 +114,7 @@ fn a_subscriber_with_20000_filters_is_reported_within_2_s_at_60_hz_and_only_when
         }
         assert!(steps > 5, "a turn takes only a part of the filters");
         source.engine.publish(&ticks(), name(19_999).as_bytes(), &[]).unwrap();
+        source.flush();
         until(&mut [&mut sink], "the record", |nodes| !published(&nodes[0].events()).is_empty());
         drop(sink);
         until(&mut [&mut source], "the end", |nodes| nodes[0].engine.snapshot().topologies[0].ready == 0);

@@ -87,6 +87,7 @@ pub(super) fn drain(
 #[test]
 #[ignore = "computes long"]
 fn a_slow_subscriber_with_a_short_queue_handles_all_that_its_publisher_has_queued() {
+    transport::with_older_limits("the publisher queues more than 64 MiB");
     for is_numbered in [false, true] {
         let (mut source, mut sink) =
             connect(broadcast(publisher(is_numbered)), subscriber(is_numbered).queue_records_max(10));

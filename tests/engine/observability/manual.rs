@@ -287,7 +287,10 @@ fn engine_with_everything() -> Engine {
     let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let tls = Tls::new().certificate(own.cert.pem(), own.signing_key.serialize_pem()).unwrap();
     let tls = tls.authorities(own.cert.pem()).unwrap();
-    let mut engine = EngineBuilder::new().transport(Transport::Direct).tls(tls.clone()).build().unwrap();
+    let mut engine = wakeful_testkit::transport::builder_on(Transport::Direct, wakeful::Config::default())
+        .tls(tls.clone())
+        .build()
+        .unwrap();
     let rid = || "a".parse().unwrap();
     engine.serve(Server::new(name("a"), rid(), any_port())).unwrap();
     engine.connect(Client::new(name("b"), rid()).servers_later()).unwrap();
