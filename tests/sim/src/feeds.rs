@@ -10,7 +10,6 @@ mod source;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::simulated;
 use std::time::Instant;
 
@@ -21,8 +20,8 @@ use self::sink::Sink;
 use self::source::Source;
 use crate::node::{MILLI, SECOND};
 use crate::promises::Expected;
+use crate::run::Outcome;
 use crate::run::draws::{MICRO, below, between, one_in};
-use crate::run::{Outcome, last_panic};
 use crate::sessions::scene::Scene;
 use crate::sessions::scene::roles::Role;
 use crate::setup::Bound;
@@ -120,9 +119,7 @@ struct Ledger {
 
 /// Plays the run of the present seed.
 pub fn run() -> Outcome {
-    let plan = Plan::draw();
-    let failure = catch_unwind(AssertUnwindSafe(|| play(&plan))).err().map(|_| last_panic());
-    Outcome { failure, trace: vec![format!("{plan:?}")], verdicts: 0 }
+    Outcome::of_scene(&Plan::draw(), play)
 }
 
 fn play(plan: &Plan) {

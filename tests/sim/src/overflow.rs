@@ -5,7 +5,6 @@
 //! its reader got, and had not got yet when it was published. They were in the queue then, or in the buffers behind it.
 
 use std::cell::RefCell;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::simulated;
 use std::time::Instant;
 
@@ -16,8 +15,8 @@ use crate::drains::draw_budget;
 use crate::names::{channel, endpoint};
 use crate::node::{MILLI, SECOND};
 use crate::payload::{self, NUMBER_BYTES};
+use crate::run::Outcome;
 use crate::run::draws::{MICRO, below, between, one_in};
-use crate::run::{Outcome, last_panic};
 use crate::sessions::scene::roles::Role;
 use crate::sessions::scene::{Scene, bind};
 use crate::setup::{BATCH_BYTES, Bound, OVERHEAD_BYTES};
@@ -119,9 +118,7 @@ impl Ledger {
 
 /// Plays the run of the present seed.
 pub fn run() -> Outcome {
-    let plan = Plan::draw();
-    let failure = catch_unwind(AssertUnwindSafe(|| play(&plan))).err().map(|_| last_panic());
-    Outcome { failure, trace: vec![format!("{plan:?}")], verdicts: 0 }
+    Outcome::of_scene(&Plan::draw(), play)
 }
 
 fn play(plan: &Plan) {

@@ -4,7 +4,6 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::simulated;
 use std::time::{Duration, Instant};
 
@@ -18,8 +17,8 @@ use crate::drains::draw_budget;
 use crate::names::{channel, endpoint, rid};
 use crate::node::{MILLI, SECOND};
 use crate::payload::{self, NUMBER_BYTES};
+use crate::run::Outcome;
 use crate::run::draws::{MICRO, below, between, one_in};
-use crate::run::{Outcome, last_panic};
 use crate::sessions::scene::roles::Role;
 use crate::sessions::scene::{Scene, bind};
 use crate::setup::WAIT_DIVISOR;
@@ -89,9 +88,7 @@ type Ledger = RefCell<Vec<Request>>;
 
 /// Plays the run of the present seed.
 pub fn run() -> Outcome {
-    let plan = Plan::draw();
-    let failure = catch_unwind(AssertUnwindSafe(|| play(&plan))).err().map(|_| last_panic());
-    Outcome { failure, trace: vec![format!("{plan:?}")], verdicts: 0 }
+    Outcome::of_scene(&Plan::draw(), play)
 }
 
 fn play(plan: &Plan) {

@@ -5,7 +5,6 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::simulated;
 use std::time::Instant;
 
@@ -18,8 +17,8 @@ use crate::drains::draw_budget;
 use crate::names::channel;
 use crate::network;
 use crate::node::{MILLI, SECOND};
+use crate::run::Outcome;
 use crate::run::draws::{MICRO, below, between, one_in};
-use crate::run::{Outcome, last_panic};
 use crate::sessions::scene::roles::Role;
 use crate::sessions::scene::{Scene, bind};
 use crate::setup::Bound;
@@ -109,9 +108,7 @@ impl Plan {
 
 /// Plays the run of the present seed.
 pub fn run() -> Outcome {
-    let plan = Plan::draw();
-    let failure = catch_unwind(AssertUnwindSafe(|| play(&plan))).err().map(|_| last_panic());
-    Outcome { failure, trace: vec![format!("{plan:?}")], verdicts: 0 }
+    Outcome::of_scene(&Plan::draw(), play)
 }
 
 fn play(plan: &Plan) {

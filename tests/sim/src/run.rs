@@ -54,6 +54,14 @@ pub struct Outcome {
     pub verdicts: u64,
 }
 
+impl Outcome {
+    /// Plays a scene whose checks panic. Its trace is its plan, whose type names the scene.
+    pub fn of_scene<Plan: std::fmt::Debug>(plan: &Plan, play: fn(&Plan)) -> Self {
+        let failure = panic::catch_unwind(AssertUnwindSafe(|| play(plan))).err().map(|_| last_panic());
+        Self { failure, trace: vec![format!("{}: {plan:?}", std::any::type_name::<Plan>())], verdicts: 0 }
+    }
+}
+
 struct Run {
     theme: Theme,
     now: u64,
