@@ -11,6 +11,8 @@
 //! A `Node` has an engine, a host that records its events, and the time of its next turn. `tests/engine/backpressure/turn_budget.rs` is a
 //! short example with a handler of its own.
 //!
+//! The same test runs on each transport, and with the recommended set-up, which defers its writes to the next turn: see [`transport`].
+//!
 //! | to | use |
 //! |---|---|
 //! | get a connected server and client | `pair`; or `Node::server` and `Node::client` |

@@ -1,7 +1,7 @@
 //! The transport and the set-up of the engines that a test makes. Variables choose them for a whole run.
 //!
-//! With `RECOMMENDED`, every engine begins with [`EngineBuilder::recommended`], and otherwise with the older defaults.
-//! `TRANSPORT` applies to both:
+//! If `RECOMMENDED` is set, to any value, every engine begins with [`EngineBuilder::recommended`], and otherwise with the older
+//! defaults. `TRANSPORT` applies to both:
 //!
 //! | value | engines |
 //! |---|---|
@@ -11,6 +11,9 @@
 //! | `rings` | the same with shared memory, which `ipc://` connections then use |
 //! | `tls` | the direct transport under TLS, with a terminator in front of each raw peer |
 //! | `direct-first`, `libzmq-first` | on both in turn, in the order in which a test makes them |
+//!
+//! A test can exempt itself from a part of that choice, as by [`only_libzmq`]. Such a call applies to the engines that its thread
+//! makes afterwards. Only the transport also applies to the commands that the test starts.
 
 use std::cell::Cell;
 
