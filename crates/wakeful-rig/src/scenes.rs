@@ -388,11 +388,11 @@ fn overflowing_feed(builder: &EngineBuilder) -> String {
     let accounts =
         |stage: &Stage| (stage.players[subscriber].diary.published, stage.players[subscriber].diary.missed);
     stage.until("the last gap", s(20), |stage| accounts(stage).0 + accounts(stage).1 == sent);
-    let (published, missed) = accounts(&stage);
+    let (arrived, missed) = accounts(&stage);
     assert_eq!(stage.losses(), [""; 0]);
     // The link carries 1,200 records in 20 s.
-    assert!(published >= 1_000 && missed > 0, "{published} records have arrived, and {missed} are missed");
-    format!("{published} records, and gaps of {missed}")
+    assert!(arrived >= 1_000 && missed > 0, "{arrived} records have arrived, and {missed} are missed");
+    format!("{arrived} records, and gaps of {missed}")
 }
 
 fn source_and_class(builder: EngineBuilder) -> String {
