@@ -183,7 +183,7 @@ impl Run {
         match self.engines[1].request(&*CHANNEL, &parts, timeout) {
             Ok(request) => {
                 self.oracle.expect_hasty(request);
-                if self.records % 8 == 0 {
+                if self.records.is_multiple_of(8) {
                     self.engines[1].flush();
                     self.engines[1].cancel(request);
                 }
