@@ -9,10 +9,14 @@ use crate::io::stream::Stream;
 use crate::model::Memory;
 use crate::tls::Side;
 
-/// Returns both ends of a connection, each with its wire. Every fourth seed has TLS.
+fn has_tls(seed: u64) -> bool {
+    seed % 4 == 3
+}
+
+/// Returns both ends of a connection, each with its wire.
 fn connection(seed: u64) -> [(Stream, Memory); 2] {
     let mut ends = Memory::pair().map(|wire| (Stream::in_memory(wire.clone()), wire));
-    if seed % 4 == 3 {
+    if has_tls(seed) {
         let tls = crate::model::tls();
         for ((stream, _), side) in
             ends.iter_mut().zip([Side::Dialler { host: None, address: None }, Side::Listener])

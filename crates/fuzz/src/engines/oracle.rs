@@ -19,6 +19,8 @@ pub struct Oracle {
     /// How many published records were passed over, and how many of all were in a gap.
     skipped: u64,
     missed: u64,
+    /// The sequence number of the last record that was delivered or reported. `None` before the first that is delivered.
+    accounted: Option<u64>,
     /// The hasty requests that have not ended, and how many the server has declined to shed load.
     hasty: BTreeSet<RequestId>,
     shed: u64,
@@ -61,7 +63,17 @@ impl Oracle {
 impl Host for Oracle {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         let is_right = match event {
-            Event::Message { parts, .. } | Event::Published { parts, .. } => self.take(parts).is_some(),
+            Event::Message { parts, .. } => self.take(parts).is_some(),
+            Event::Published { parts, .. } => {
+                let number = outbox.sequence().map(|sequence| sequence.number);
+                let expected =
+                    std::mem::replace(&mut self.accounted, number).map(|last| last.saturating_add(1));
+                assert!(
+                    expected.is_none() || expected == number || self.is_damaged,
+                    "a gap is wrong or missing"
+                );
+                self.take(parts).is_some()
+            }
             Event::Request { parts, token, .. } if parts.get(0) == Some(HASTY) => {
                 _ = outbox.reply(token, &[HASTY]);
                 true
@@ -86,7 +98,9 @@ impl Host for Oracle {
                 self.replies.pop_front() == Some(parts.iter().collect())
             }
             Event::Gap { missed, .. } if self.may_drop => {
-                self.missed += missed;
+                // A damaged stream can name any number.
+                self.missed = self.missed.saturating_add(missed);
+                self.accounted = self.accounted.map(|last| last.saturating_add(missed));
                 true
             }
             Event::Lost { .. } | Event::PublisherLost { .. } | Event::Failed { .. } | Event::Gap { .. } => {

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::{connection, frame, frames};
+use super::{connection, frame, frames, has_tls};
 use crate::clock::WatchTime;
 use crate::io::direct::link::{Link, Links, Stage};
 use crate::io::direct::publisher::Publisher;
@@ -191,6 +191,9 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
                     }
                 }
             }
+            // TLS takes more than its socket, and those messages stay queued whatever the bound.
+            let is_bounded = |queued: usize| unit.weigh(queued.saturating_sub(1), 0) < queue_max;
+            assert!(has_tls(seed) || publisher.counts(&links).all(|counts| is_bounded(counts.queued)));
         }
         let counts: Vec<_> = publisher.counts(&links).collect();
         for ((mut peer, _, _, wanted), counts) in subscribers.into_iter().zip(counts) {
