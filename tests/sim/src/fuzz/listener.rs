@@ -90,7 +90,7 @@ impl Listener {
             enter(process, now);
             let retry_wait_max = Duration::from_millis(100);
             let config = Config { seed: Some(simulated::draw()), retry_wait_max, ..Config::default() };
-            Engine::builder(config).transport(network::transport()).build().unwrap()
+            crate::setup::builder(config).transport(network::transport()).build().unwrap()
         };
         let (mut honest, mut dialling) = (engine(FRIEND), engine(DIALLING));
         let rid = |name: &str| Rid::new(name).unwrap();
