@@ -40,8 +40,8 @@ pub(crate) type Gap = (Arc<[u8]>, u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Novelty {
     New,
-    /// The retained copy of the topic's last record, which the host lacks. That record is accounted for already, so no gap
-    /// may count the copy.
+    /// The retained copy of the topic's last record, which the host lacks. That record was delivered, counted in a gap or
+    /// excused by a removed filter, so no gap may count the copy.
     Copy,
     Duplicate,
 }
