@@ -66,8 +66,7 @@ pub use self::poller::Waker;
 pub(crate) use self::records::Records;
 pub(crate) use self::shared::{Quota, STEP_BYTES, Shared, VISIT_BYTES};
 pub(crate) use self::socket::{
-    Answered, Arrival, CLOSE_LINGER, Contents, Credential, Dial, HANDSHAKE_TIMEOUT, Handshake,
-    KEEP_ALIVE_TIMEOUT, LAST_RECORDS, Limits, Linger, Listen, Mechanism, Options, SocketEvent, SocketId,
-    SubscriberCounts,
+    Answered, Arrival, CLOSE_LINGER, Credential, Dial, HANDSHAKE_TIMEOUT, Handshake, KEEP_ALIVE_TIMEOUT,
+    LAST_RECORDS, Limits, Linger, Listen, Mechanism, Options, SocketEvent, SocketId, SubscriberCounts,
 };
 pub(crate) use self::transport::Io;

@@ -235,19 +235,6 @@ pub(crate) struct Arrival {
     pub(crate) remote: Option<IpAddr>,
 }
 
-/// What a published message carries.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Contents {
-    /// The number of the host's records. It is 0 for the engine's own messages.
-    pub(crate) records: u32,
-    /// Whether no queue may drop it. The caller has checked for room.
-    pub(crate) is_lossless: bool,
-    /// Whether it says that the publisher has stopped. A subscriber reads nothing behind that.
-    pub(crate) is_stop: bool,
-    /// Whether it continues the message before it, so that a queue of the direct transport takes or drops both.
-    pub(crate) is_continuation: bool,
-}
-
 /// What a publisher knows of one subscriber.
 #[derive(Debug, Clone)]
 pub(crate) struct SubscriberCounts {

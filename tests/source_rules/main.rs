@@ -21,7 +21,7 @@ use source::{File, code_lines, item_end, rust_files, sources, test_modules};
 const ORDER: [(&str, &str); 11] = [
     (
         "src",
-        "rng name keys secret endpoint resolve tls model task clock logs collections wire flow liveness rotation config io error \
+        "rng name keys secret endpoint resolve tls model task clock logs collections wire fanout flow liveness rotation config io error \
          requests state authority protocol registration host turn snapshot metrics engine internal manual",
     ),
     (

@@ -15,7 +15,7 @@
 //! | `accepting.rs` | the slots and time limits of pending connections |
 //! | `transfer.rs`, `writing.rs` | receiving, sending, and deferred writes |
 //! | `hot_rings.rs` | finding input in shared memory |
-//! | `publisher.rs`, `filters.rs`, `latest.rs`, `store.rs` | the subscribers of a publisher, and their queues |
+//! | `publisher.rs`, `filters.rs` | the subscribers of a publisher, and their queues |
 //! | `closing.rs` | lingering close |
 
 mod accepting;
@@ -25,13 +25,11 @@ mod filters;
 pub mod handshake;
 mod hot_rings;
 mod input;
-mod latest;
 mod link;
 mod listener;
 mod opening;
 mod publisher;
 mod securing;
-mod store;
 #[cfg(test)]
 mod tests;
 mod transfer;

@@ -11,16 +11,8 @@
 //! ```
 //!
 //! A *message* is a ZeroMQ message, whose payload this module never parses. It carries one of the host's records, or an
-//! envelope of several on a numbered channel. A *control message*, such as a beacon, carries none.
-//!
-//! A queue is bounded in messages or in bytes. The *weight* of a message is its size in that [`Unit`].
-//!
-//! In bytes, any rule that judges each message alone would starve one size: small messages take the room that a large one
-//! waits for, or a large one takes the last room before each small one. So such a queue alternates (hysteresis). It takes
-//! messages of any size until it has reached its bound, and then drops all records until it is half empty. The first
-//! message counts as at most half of the bound, so that an empty queue takes one of any size and still has room for those
-//! behind it. Control messages pass even a full queue, because they reveal the loss. Their own bound is a quarter of the queue's,
-//! so they cannot keep it from getting half empty.
+//! envelope of several on a numbered channel. A *control message*, such as a beacon, carries none. [`Queue`] decides what
+//! a slow subscriber loses.
 //!
 //! Every record that is staged for a subscriber is either written or counted as dropped, also if the link ends.
 //!
@@ -57,7 +49,6 @@ use std::ops::Range;
 
 use slab::Slab;
 
-use self::backpressure::Room;
 use self::markers::Markers;
 use self::quorum::{Joining, Quorum};
 use self::replay::Replay;
@@ -65,13 +56,12 @@ use self::retained::Retained;
 use self::staging::{StagedMessage, Staging};
 use self::subscriptions::FilterWait;
 use super::filters::{Filters, Prefix};
-use super::latest::Latest;
 use super::link::Links;
-use super::store::{Store, Unit};
 use crate::clock::WatchTime;
 use crate::collections::pool::Pool;
+use crate::fanout::{Bound, Contents, Queue, Store, Unit};
 use crate::io::error::SendRefused;
-use crate::io::socket::{Contents, SubscriberCounts};
+use crate::io::socket::SubscriberCounts;
 use crate::io::stream::Stream;
 use crate::logs::Hint;
 use crate::name::ChannelName;
@@ -82,13 +72,10 @@ use crate::wire::zmtp;
 /// A staging buffer of this size is emptied without waiting for a flush. With less, a burst would take more system
 /// calls. With more, its first messages would wait longer, and one step of a strict budget could not write it.
 const STAGING_BYTES_MAX: usize = 64 << 10;
-/// The bound of a queue that takes every message.
-const UNBOUNDED: usize = usize::MAX;
 /// The argument of [`Stream::limit_unsent`] that removes the limit.
 const NO_UNSENT_LIMIT: u32 = 0;
 
 /// One subscriber, which is known by its slot in [`Publisher::subscribers`].
-#[expect(clippy::struct_excessive_bools, reason = "each belongs to another module")]
 struct Subscriber {
     /// `None` once the subscriber has departed, while its filters are being removed.
     link: Option<u32>,
@@ -99,29 +86,13 @@ struct Subscriber {
     is_adding_filters: bool,
     /// The subscriber's messages in the staging buffer, as ranges of their indexes. Each range is one slice of a write.
     staged: Vec<Range<u32>>,
-    /// The store keys of the messages that the socket has not taken in full. Each holds a reference.
-    queue: VecDeque<u32>,
-    /// The weight of the queue's messages.
-    weight: usize,
-    /// How many of the host's records they carry.
-    records: u64,
-    /// How many bytes at the front of the queue the link has taken. Under TLS they can span several messages.
-    written: usize,
-    /// The weight of the queue's control messages.
-    controls: usize,
-    /// The weight of the queue's messages of `try_publish`.
-    lossless: usize,
+    queue: Queue,
     replay: Replay,
     markers: Markers,
-    /// Whether a queue that counts bytes has overflowed, and is not half empty again.
-    is_dropping: bool,
-    room: Room,
-    /// Whether the queue keeps some room for `try_publish` (`backpressure.rs`).
-    has_reserve: bool,
     /// Whether the notice that the publisher has stopped waits for the owed topics.
     is_stop_owed: bool,
-    /// Under `keep_latest`, the index of the queue by topic.
-    latest: Option<Box<Latest>>,
+    /// Under `keep_latest`, how many bytes the kernel may hold unsent. It is 0 until a limit is set.
+    unsent_max: u32,
     /// How many records were dropped or replaced for this subscriber.
     dropped: u64,
     /// Set while the initial filters are awaited. The subscriber is not counted until then.
@@ -137,48 +108,14 @@ impl Subscriber {
         all.prefixes_of(topic).any(|prefix| self.filters.contains_key(prefix))
     }
 
-    /// Returns the weight that counts against the bound for a message that may be dropped.
-    fn load(&self, store: &Store, queue_max: usize) -> usize {
-        let first_bytes = self.queue.front().map_or(0, |first| store.get(*first).len());
-        let first_excess = store.unit.weigh(0, first_bytes.saturating_sub(queue_max / 2));
-        self.weight - first_excess + self.reserved(queue_max)
-    }
-
     /// Returns whether the queue may lack room for the staged messages.
-    fn would_overflow(&self, staging: &Staging, store: &Store, queue_max: usize) -> bool {
-        let staged: usize = self.staged.iter().map(|range| staging.weight_of(range, store.unit)).sum();
-        self.load(store, queue_max) + staged > queue_max
+    fn would_overflow(&self, staging: &Staging, store: &Store) -> bool {
+        let staged = self.staged.iter().map(|range| staging.weight_of(range, store.unit())).sum();
+        self.queue.would_overflow(staged, store)
     }
 
     fn stream<'a>(&self, links: &'a Links) -> Option<&'a Stream> {
         links.all[self.link?].stream()
-    }
-
-    /// Appends a message to the queue, which takes over one reference. This is the only way to lengthen the queue,
-    /// because `latest` derives positions from the number of appended messages.
-    #[inline]
-    fn append(&mut self, stored: u32, store: &Store) {
-        if let Some(latest) = &mut self.latest {
-            latest.add(store.get(stored), self.queue.len());
-        }
-        self.add_weight(stored, store);
-        self.queue.push_back(stored);
-    }
-
-    #[inline]
-    fn add_weight(&mut self, stored: u32, store: &Store) {
-        self.weight += store.weight(stored);
-        self.records += u64::from(store.records(stored));
-        self.controls += store.control_weight(stored);
-        self.lossless += store.lossless_weight(stored);
-    }
-
-    #[inline]
-    fn remove_weight(&mut self, stored: u32, store: &Store) {
-        self.weight -= store.weight(stored);
-        self.records -= u64::from(store.records(stored));
-        self.controls -= store.control_weight(stored);
-        self.lossless -= store.lossless_weight(stored);
     }
 }
 
@@ -199,11 +136,6 @@ pub(super) struct Publisher {
     /// The slots of the subscribers whose replay can take a step or whose marker is due, the longest wait first. An
     /// entry is stale if its subscriber has departed.
     replays: VecDeque<u32>,
-    /// The bound on the weight of each queue. In messages, it is twice the host's `queue_records_max`.
-    queue_max: usize,
-    /// The bound on the weight of the control messages in each queue. In messages it equals `queue_max`, unless `keep_latest`
-    /// has raised that to fit all topics. Beacons are never replaced, so those for a stalled subscriber would take all that room.
-    controls_max: usize,
     /// The staging buffer is full at this many messages, or bytes. A host that sees an empty queue is promised room for
     /// a burst of half its bound, so what is staged by then must fit into the other half.
     staged_messages_max: usize,
@@ -211,7 +143,9 @@ pub(super) struct Publisher {
     filters_max: usize,
     subscribers_max: usize,
     keeps_latest: bool,
-    /// How many subscribers have no [`Room`]. While there is none, `try_publish` needs no extra look-up.
+    /// Whether the last messages are on their way (`closing.rs`).
+    is_closing: bool,
+    /// How many queues [are full](Queue::is_full). While there is none, `try_publish` needs no extra look-up.
     full_queues: usize,
     quorum: Quorum,
     /// Whether a refused `try_publish` is worth another attempt. The caller clears this and tells the host.
@@ -225,8 +159,6 @@ pub(super) struct Publisher {
     pub(super) counts_at: Option<WatchTime>,
     /// The slots of the subscribers whose link has ended, until all their filters are removed.
     departed: Vec<u32>,
-    /// The queues of links that have ended. Their records are counted as dropped, and wait to be freed in steps.
-    abandoned: Vec<VecDeque<u32>>,
     /// How many records were dropped or replaced, summed over all subscribers.
     pub(super) dropped: u64,
     /// Whether the publisher is on the transport's list of those that need a flush.
@@ -234,6 +166,7 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
+    /// Each queue takes `queue_max` messages, which is twice the host's `queue_records_max`.
     pub(super) fn new(
         channel: ChannelName,
         queue_max: u32,
@@ -247,18 +180,17 @@ impl Publisher {
             subscribers: Slab::new(),
             filters: Filters::default(),
             staging: Staging::default(),
-            store: Store::default(),
+            store: Store::new(Bound::messages(queue_max)),
             retained: None,
             source: None,
             serial: 0,
             replays: VecDeque::new(),
-            queue_max: queue_max as usize,
-            controls_max: queue_max as usize,
             staged_messages_max: queue_max as usize / 2,
             staged_bytes_max: STAGING_BYTES_MAX,
             filters_max: filters_max as usize,
             subscribers_max: subscribers_max.map_or(usize::MAX, |most| most as usize),
             keeps_latest: false,
+            is_closing: false,
             full_queues: 0,
             quorum: Quorum::default(),
             has_new_room: false,
@@ -266,31 +198,24 @@ impl Publisher {
             changes: Vec::new(),
             counts_at: None,
             departed: Vec::new(),
-            abandoned: Vec::new(),
             is_listed: false,
             dropped: 0,
         }
     }
 
     /// Lets a message replace a queued one of its topic, and sets the bound of the queues for that.
-    pub(super) fn keep_latest(self, queue_max: u32) -> Self {
-        Self { keeps_latest: true, queue_max: queue_max as usize, ..self }
+    pub(super) fn keep_latest(mut self, topics_max: u32) -> Self {
+        self.store.bound = self.store.bound.for_topics(topics_max);
+        Self { keeps_latest: true, ..self }
     }
 
     /// Bounds the queues in bytes instead of messages.
     pub(super) fn count_bytes(mut self, bytes_max: u64) -> Self {
-        self.store.unit = Unit::Bytes;
-        // Sums of weights must not overflow, and `UNBOUNDED` has a meaning of its own.
-        let queue_max = bytes_max.min(UNBOUNDED as u64 / 4) as usize;
+        self.store.bound = Bound::bytes(bytes_max);
         // The overhead of the staged messages may take a quarter of the bound, and so may their bytes.
-        let staged_messages_max = self.staged_messages_max.min(queue_max / 4 / Unit::Bytes.weigh(1, 0));
-        Self {
-            queue_max,
-            controls_max: queue_max / 4,
-            staged_messages_max,
-            staged_bytes_max: STAGING_BYTES_MAX.min(queue_max / 4),
-            ..self
-        }
+        let quarter = self.store.bound.weight_max() / 4;
+        let staged_messages_max = self.staged_messages_max.min(quarter / Unit::Bytes.weigh(1, 0));
+        Self { staged_messages_max, staged_bytes_max: STAGING_BYTES_MAX.min(quarter), ..self }
     }
 
     pub(super) fn retain_latest(self, bytes_max: u64) -> Self {
@@ -335,19 +260,11 @@ impl Publisher {
             filters: BTreeMap::new(),
             is_adding_filters: false,
             staged: Vec::new(),
-            queue: VecDeque::new(),
-            weight: 0,
-            records: 0,
-            written: 0,
-            controls: 0,
-            lossless: 0,
+            queue: Queue::new(self.keeps_latest),
             replay: Replay::default(),
             markers: Markers::default(),
-            is_dropping: false,
-            room: Room::Free,
-            has_reserve: false,
             is_stop_owed: false,
-            latest: self.keeps_latest.then(Box::default),
+            unsent_max: 0,
             dropped: 0,
             filter_wait: Some(wait),
             joining: Joining::Done,
@@ -362,7 +279,7 @@ impl Publisher {
     /// Returns the statistics of each connected subscriber. The beacon's filter is the engine's own, and is left out.
     pub(super) fn counts(&self, links: &Links) -> impl Iterator<Item = SubscriberCounts> {
         self.subscribers.iter().filter_map(|(_, subscriber)| {
-            let Subscriber { link, filters, queue, dropped, room, .. } = subscriber;
+            let Subscriber { link, filters, queue, dropped, .. } = subscriber;
             let filters = filters.len() - usize::from(filters.contains_key(&RESERVED_TOPIC[..]));
             Some(SubscriberCounts {
                 certificate: links.all[(*link)?].certificate.clone(),
@@ -370,7 +287,7 @@ impl Publisher {
                 filters,
                 queued: queue.len(),
                 dropped: *dropped,
-                is_full: *room != Room::Free,
+                is_full: queue.is_full(),
                 has_rings: links.all[(*link)?].has_rings(),
             })
         })

@@ -10,9 +10,10 @@ use super::link::{Link, Stage};
 use super::publisher::Publisher;
 use super::{Direct, key_of_listener};
 use crate::collections::slots::Key;
+use crate::fanout::Contents;
 use crate::io::error::SendRefused;
 use crate::io::shared::{Quota, Shared};
-use crate::io::socket::{Contents, SocketId};
+use crate::io::socket::SocketId;
 
 impl Direct {
     /// Stages a message, so that several share one write to each subscriber. Returns whether the staging buffer is

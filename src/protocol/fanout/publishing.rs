@@ -21,7 +21,8 @@ use std::time::Duration;
 
 use crate::clock::ClockTime;
 use crate::error::{NoRoute, SendError};
-use crate::io::{Contents, Io, SendRefused, SocketId};
+use crate::fanout::Contents;
+use crate::io::{Io, SendRefused, SocketId};
 use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
 use crate::protocol::calls::check_addressable;

@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 
 use crate::clock::ClockTime;
 use crate::collections::route_hash::RouteHashes;
-use crate::io::Contents;
+use crate::fanout::Contents;
 use crate::wire::numbered::{Source, TOPIC_BYTES_MAX, TOPICS_MAX};
 
 #[derive(Debug, Default)]

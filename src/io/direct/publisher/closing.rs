@@ -10,7 +10,8 @@
 //!
 //! `protocol/fanout/publishing.rs` publishes the counts and the stop notice right after [`Publisher::allow_last`].
 
-use super::{Publisher, UNBOUNDED};
+use super::Publisher;
+use crate::fanout::Pace;
 use crate::io::direct::link::Links;
 use crate::io::shared::Shared;
 use crate::wire::numbered::Source;
@@ -18,15 +19,11 @@ use crate::wire::numbered::Source;
 impl Publisher {
     /// Begins the close. The host can publish no more, so the queues need no bound, and drop nothing from now on.
     pub(in crate::io::direct) fn allow_last(&mut self, shared: &mut Shared, links: &mut Links) {
-        self.queue_max = UNBOUNDED;
-        self.controls_max = UNBOUNDED;
-        self.subscribers.iter_mut().for_each(|(_, subscriber)| subscriber.is_dropping = false);
-        self.free_abandoned(usize::MAX, &mut shared.pool);
+        self.is_closing = true;
+        self.store.bound = self.store.bound.lifted();
+        self.subscribers.iter_mut().for_each(|(_, subscriber)| subscriber.queue.stop_dropping());
+        self.store.free_abandoned(usize::MAX, &mut shared.pool);
         self.finish_replays(shared, links);
-    }
-
-    pub(super) fn is_closing(&self) -> bool {
-        self.queue_max == UNBOUNDED
     }
 
     /// Queues the rest of all replays of filters.
@@ -50,7 +47,7 @@ impl Publisher {
     pub(super) fn refill_closing_queue(&mut self, shared: &mut Shared, slot: u32) -> bool {
         let subscriber = &mut self.subscribers[slot as usize];
         if !subscriber.replay.owed.is_empty() {
-            self.queue_owed(slot, UNBOUNDED);
+            self.queue_owed(slot, Pace::AtOnce);
             return true;
         }
         let is_stop_owed = std::mem::take(&mut subscriber.is_stop_owed);

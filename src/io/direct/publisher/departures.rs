@@ -1,8 +1,6 @@
 //! Cleans up after a subscriber whose link has ended: counts its records as dropped at once, and frees its queue and its
 //! filters in steps.
 
-use std::mem;
-
 use super::Publisher;
 use super::markers::Markers;
 use super::replay::Replay;
@@ -34,19 +32,14 @@ impl Publisher {
     /// Drops the queue, the replays and the marker of a subscriber whose link can carry nothing more.
     pub(super) fn drop_queue(&mut self, slot: u32, pool: &mut Pool) {
         let subscriber = &mut self.subscribers[slot as usize];
-        subscriber.weight = 0;
-        subscriber.written = 0;
-        subscriber.controls = 0;
-        subscriber.lossless = 0;
         subscriber.replay = Replay::default();
         subscriber.markers = Markers::default();
-        let records = mem::take(&mut subscriber.records);
+        let records = subscriber.queue.abandon(&mut self.store);
         subscriber.dropped += records;
         self.dropped += records;
-        self.abandoned.push(mem::take(&mut subscriber.queue));
         // A closing publisher gets no more upkeep.
-        if self.is_closing() {
-            self.free_abandoned(usize::MAX, pool);
+        if self.is_closing {
+            self.store.free_abandoned(usize::MAX, pool);
         }
         self.update_room(slot);
     }
@@ -65,21 +58,8 @@ impl Publisher {
     /// Takes one step of the clean-up. Returns whether more is left.
     pub(super) fn step_departures(&mut self, pool: &mut Pool) -> bool {
         self.clean_up_departed(REMOVALS_PER_STEP);
-        self.free_abandoned(RELEASES_PER_STEP, pool);
-        !self.departed.is_empty() || !self.abandoned.is_empty()
-    }
-
-    /// Frees up to `most` messages of abandoned queues.
-    pub(super) fn free_abandoned(&mut self, mut most: usize, pool: &mut Pool) {
-        while let Some(queue) = self.abandoned.last_mut() {
-            let count = queue.len().min(most);
-            queue.drain(..count).for_each(|message| self.store.release(message, pool));
-            if !queue.is_empty() {
-                return;
-            }
-            most -= count;
-            self.abandoned.pop();
-        }
+        self.store.free_abandoned(RELEASES_PER_STEP, pool);
+        !self.departed.is_empty() || self.store.has_abandoned()
     }
 
     /// Removes up to `most` filters of departed subscribers. A slot is freed only after its last filter, or the next

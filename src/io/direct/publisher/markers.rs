@@ -38,8 +38,6 @@ pub(super) struct Markers {
     pending: Option<PendingMarker>,
     /// The filters that changes have cancelled, and that stay in force until the next marker.
     pub(super) cancelled: BTreeSet<Prefix>,
-    /// How many messages must leave the queue until it holds no marker.
-    pub(super) ahead: usize,
     /// Whether a change has begun and not ended.
     pub(super) is_changing: bool,
     /// Whether the full queue has dropped a record since the last beacon, whose counts reveal earlier drops on known
@@ -62,8 +60,7 @@ impl Subscriber {
     /// Returns the pending marker, if it can be queued now.
     pub(super) fn due_marker(&self) -> Option<PendingMarker> {
         let pending = self.markers.pending?;
-        let has_queued_marker = self.markers.ahead > 0;
-        if has_queued_marker {
+        if self.queue.holds_marker() {
             return None;
         }
         // After a cancel, `send_marker` completes the replays itself.
@@ -93,8 +90,7 @@ impl Publisher {
         let has_loss = self.asks_to_confirm(slot) || self.subscribers[slot as usize].markers.has_dropped;
         let marker = Marker { change, has_loss };
         self.queue_status(shared, slot, |source, envelope| source.emit_marker(marker, envelope));
-        let Subscriber { markers, queue, .. } = &mut self.subscribers[slot as usize];
-        markers.ahead = queue.len();
+        self.subscribers[slot as usize].queue.note_marker();
         self.write_queue(shared, links, slot, link);
     }
 
@@ -111,8 +107,6 @@ impl Publisher {
         let mut message = shared.pool.take();
         zmtp::put_message(&mut message, &STATUS_TOPIC, &[&envelope]);
         shared.pool.give_back(envelope);
-
-        let stored = self.store.adopt(message, 0);
-        self.subscribers[slot as usize].append(stored, &self.store);
+        self.subscribers[slot as usize].queue.push_control(message, &mut self.store);
     }
 }

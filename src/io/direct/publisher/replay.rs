@@ -15,26 +15,18 @@
 //! So a finished replay has covered every topic of its filter, and no message has followed a newer one of its topic.
 //! Only then may the *marker* follow, which tells the subscriber that it has caught up (`markers.rs`).
 //!
-//! A replay is paced: its messages enter the queue in *rounds* of up to 128 messages or 64 KiB, and the next round
-//! begins when the last has left. So new messages never wait behind much of a replay. A round enters even a full queue,
-//! or a fast feed would starve the replay. Once queued, its messages count against the queue's bound like any others.
+//! A replay enters the queue in *rounds* (`fanout/queue/round.rs`), so that new messages never wait behind much of it.
 
 use std::collections::BTreeMap;
 
 use super::owed::OwedTopics;
-use super::{NO_UNSENT_LIMIT, Publisher, STAGING_BYTES_MAX, Subscriber, UNBOUNDED};
+use super::{NO_UNSENT_LIMIT, Publisher};
+use crate::fanout::{Pace, ROUND_BYTES_MAX};
 use crate::io::direct::filters::Prefix;
 use crate::io::direct::link::Links;
-use crate::io::direct::store::{Store, Unit};
 use crate::io::shared::Shared;
 use crate::wire::zmtp;
 
-/// The most messages of a round. With more, a queue would exceed its bound further. With fewer, a replay of small
-/// messages would take more writes.
-const ROUND_MESSAGES_MAX: usize = 128;
-/// A round ends at this size, and the kernel holds as much again unsent. With more, new messages would wait longer on a
-/// slow link. With less, a replay would take more writes.
-const ROUND_BYTES_MAX: usize = STAGING_BYTES_MAX;
 /// The most topics and filters that one step visits. Skipped topics fill no round, so only this keeps a step short.
 /// With fewer, one step could not fill a round.
 const VISITS_MAX: usize = 128;
@@ -45,7 +37,6 @@ pub(super) struct Replay {
     /// The unfinished replays, by the serial of their filter.
     pub(super) filters: BTreeMap<u64, FilterReplay>,
     pub(super) owed: OwedTopics,
-    pub(super) round: Round,
     /// Whether the last step has served `owed`. Steps alternate, so that neither kind of replay starves the other.
     has_served_owed: bool,
     /// Whether the subscriber is in [`Publisher::replays`].
@@ -60,37 +51,6 @@ impl Replay {
     /// Returns whether a filter up to this serial still has a replay.
     pub(super) fn has_filters_up_to(&self, serial: u64) -> bool {
         self.filters.range(..=serial).next().is_some()
-    }
-}
-
-/// The messages that replays have queued in this round. The round is over when all of them have left the queue.
-#[derive(Default)]
-pub(super) struct Round {
-    messages: usize,
-    bytes: usize,
-    /// How many messages of any kind must leave the queue until the round is over.
-    ahead: usize,
-}
-
-impl Round {
-    /// Returns whether the round takes another message. `queue_max` is at least 2, and a round has at most half as
-    /// many messages, so a replay alone never fills a queue that counts messages.
-    /// `UNBOUNDED` turns pacing off, for a closing publisher and a draining subscriber.
-    fn has_room(&self, queue_max: usize) -> bool {
-        queue_max == UNBOUNDED
-            || (self.messages < ROUND_MESSAGES_MAX.min(queue_max / 2) && self.bytes < ROUND_BYTES_MAX)
-    }
-
-    pub(super) fn weight(&self, unit: Unit) -> usize {
-        unit.weigh(self.messages, self.bytes)
-    }
-
-    /// Notes that the first message of the queue has left.
-    pub(super) fn advance(&mut self) {
-        self.ahead = self.ahead.saturating_sub(1);
-        if self.ahead == 0 {
-            *self = Self::default();
-        }
     }
 }
 
@@ -113,18 +73,11 @@ impl FilterReplay {
     }
 }
 
-impl Subscriber {
-    fn queue_retained(&mut self, stored: u32, store: &mut Store) {
-        store.add_reference(stored);
-        self.append(stored, store);
-        let round = &mut self.replay.round;
-        round.messages += 1;
-        round.bytes += store.get(stored).len();
-        round.ahead = self.queue.len();
-    }
-}
-
 impl Publisher {
+    fn pace(&self) -> Pace {
+        if self.is_closing { Pace::AtOnce } else { Pace::InRounds }
+    }
+
     /// Adds a replay of all of a subscriber's filters, which [`Publisher::list_replay`] must then schedule. A
     /// subscriber asks for that when a standby connection takes over, whose messages it has ignored so far.
     pub(super) fn repeat_replays(&mut self, slot: u32) {
@@ -140,10 +93,11 @@ impl Publisher {
 
     /// Schedules a step for a subscriber whose replay can go on, or whose marker is due.
     pub(in crate::io::direct) fn list_replay(&mut self, slot: u32) {
+        let pace = self.pace();
         let subscriber = &mut self.subscribers[slot as usize];
         let has_marker = subscriber.due_marker().is_some();
         let replay = &mut subscriber.replay;
-        let has_step = !replay.is_over() && replay.round.has_room(self.queue_max);
+        let has_step = !replay.is_over() && subscriber.queue.takes_replayed(pace, &self.store);
         if (has_step || has_marker) && !replay.is_listed {
             replay.is_listed = true;
             self.replays.push_back(slot);
@@ -169,7 +123,7 @@ impl Publisher {
         !self.replays.is_empty()
     }
 
-    /// Limits the kernel's unsent bytes during a replay, and lifts the limit afterwards. Otherwise the kernel would
+    /// Limits the kernel's unsent bytes to one round during a replay, and lifts the limit afterwards. Otherwise the kernel would
     /// take round after round, and new messages would wait behind megabytes.
     pub(super) fn limit_kernel_queue(&self, links: &Links, slot: u32) {
         // `keep_latest` has a permanent limit of its own.
@@ -179,7 +133,7 @@ impl Publisher {
         let subscriber = &self.subscribers[slot as usize];
         let Some(stream) = subscriber.stream(links) else { return };
         // A closing publisher has no new messages, and must hand over all that it can before its deadline.
-        let is_paced = !subscriber.replay.is_over() && !self.is_closing();
+        let is_paced = !subscriber.replay.is_over() && !self.is_closing;
         stream.limit_unsent(if is_paced { ROUND_BYTES_MAX as u32 } else { NO_UNSENT_LIMIT });
     }
 
@@ -187,7 +141,7 @@ impl Publisher {
     /// message is copied. The caller must have written or queued the staged messages.
     pub(super) fn queue_replays_at_once(&mut self, slot: u32) {
         while !self.subscribers[slot as usize].replay.filters.is_empty() {
-            self.queue_for_filters(slot, UNBOUNDED);
+            self.queue_for_filters(slot, Pace::AtOnce);
         }
     }
 
@@ -195,7 +149,7 @@ impl Publisher {
     /// messages.
     pub(super) fn queue_owed_at_once(&mut self, slot: u32) {
         while !self.subscribers[slot as usize].replay.owed.is_empty() {
-            self.queue_owed(slot, UNBOUNDED);
+            self.queue_owed(slot, Pace::AtOnce);
         }
     }
 
@@ -205,19 +159,19 @@ impl Publisher {
         replay.has_served_owed =
             !replay.owed.is_empty() && (replay.filters.is_empty() || !replay.has_served_owed);
         if replay.has_served_owed {
-            self.queue_owed(slot, self.queue_max);
+            self.queue_owed(slot, self.pace());
         } else {
-            self.queue_for_filters(slot, self.queue_max);
+            self.queue_for_filters(slot, self.pace());
         }
     }
 
     /// Takes one step over the topics that a subscriber is owed, and queues those that it still wants. The caller must
     /// have written or queued the staged messages.
-    pub(super) fn queue_owed(&mut self, slot: u32, queue_max: usize) {
+    pub(super) fn queue_owed(&mut self, slot: u32, pace: Pace) {
         let Some(retained) = &self.retained else { return };
         let subscriber = &mut self.subscribers[slot as usize];
         for _ in 0..VISITS_MAX {
-            if !subscriber.replay.round.has_room(queue_max) {
+            if !subscriber.queue.takes_replayed(pace, &self.store) {
                 return;
             }
             let Some(version) = subscriber.replay.owed.take() else { return };
@@ -225,14 +179,14 @@ impl Publisher {
             // dropped: another drop would have updated this entry.
             let Some(stored) = retained.get(version) else { continue };
             if subscriber.wants(zmtp::head_of(self.store.get(stored)), &self.filters) {
-                subscriber.queue_retained(stored, &mut self.store);
+                subscriber.queue.push_replayed(stored, &mut self.store);
             }
         }
     }
 
     /// Takes one step over the replays of a subscriber's filters. The oldest goes first, because later ones skip its
     /// topics.
-    fn queue_for_filters(&mut self, slot: u32, queue_max: usize) {
+    fn queue_for_filters(&mut self, slot: u32, pace: Pace) {
         let mut visits = 0;
         while visits < VISITS_MAX {
             let Some(retained) = &self.retained else { return };
@@ -242,7 +196,7 @@ impl Publisher {
                 if !topic.starts_with(rest.filter()) {
                     break;
                 }
-                if visits == VISITS_MAX || !subscriber.replay.round.has_room(queue_max) {
+                if visits == VISITS_MAX || !subscriber.queue.takes_replayed(pace, &self.store) {
                     rest.next_topic = topic.into();
                     subscriber.replay.filters.insert(serial, rest);
                     return;
@@ -256,7 +210,7 @@ impl Publisher {
                 // `queue_owed`, a repeat sends an owed topic even if its filter has been removed since the drop.
                 let is_owed = subscriber.replay.owed.take_early(version);
                 if is_owed || (predates_filter && is_in_scope) {
-                    subscriber.queue_retained(stored, &mut self.store);
+                    subscriber.queue.push_replayed(stored, &mut self.store);
                 }
             }
             visits += 1;

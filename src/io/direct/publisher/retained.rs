@@ -10,7 +10,7 @@ use std::ops::Bound::{Included, Unbounded};
 use slab::Slab;
 
 use crate::collections::pool::Pool;
-use crate::io::direct::store::Store;
+use crate::fanout::Store;
 use crate::wire::zmtp;
 
 /// The estimated overhead of a topic, besides its name and its message. With less, many tiny topics would take more

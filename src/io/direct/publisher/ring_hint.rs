@@ -22,21 +22,14 @@ impl Publisher {
     /// head of the queue comes again. The queue then has one message of each topic that was published in between.
     #[cold]
     pub(super) fn note_full_ring(&self, slot: u32, ring_size: usize) {
-        let Subscriber { latest: Some(latest), queue, staged, .. } = &self.subscribers[slot as usize] else {
-            return;
-        };
-        let Some(oldest_topic) = queue.front().map(|message| zmtp::head_of(self.store.get(*message))) else {
-            return;
-        };
+        let Subscriber { queue, staged, .. } = &self.subscribers[slot as usize];
+        let Some(oldest_topic) = queue.messages(&self.store).next().map(zmtp::head_of) else { return };
         let mut topics =
             staged.iter().cloned().flatten().map(|index| zmtp::head_of(self.staging.message_bytes(index)));
-        if !topics.any(|topic| topic == oldest_topic)
-            || latest.position_of(oldest_topic, queue.len()) != Some(0)
-        {
+        if !topics.any(|topic| topic == oldest_topic) || !queue.is_oldest_of_its_own(oldest_topic) {
             return;
         }
-        let sampled: usize =
-            queue.iter().take(TOPICS_MAX).map(|message| self.store.get(*message).len()).sum();
+        let sampled: usize = queue.messages(&self.store).take(TOPICS_MAX).map(<[u8]>::len).sum();
         let bytes = (sampled / queue.len().min(TOPICS_MAX)).saturating_mul(queue.len());
         if bytes.saturating_mul(MESSAGES_PER_TOPIC) > ring_size {
             self.give_ring_hint(ring_size, bytes);

@@ -1,27 +1,20 @@
-//! Moves published messages from the staging buffer to the sockets, and decides what a slow subscriber loses.
+//! Moves published messages from the staging buffer to the sockets.
 //!
 //! On the fast path, a subscriber's queue is empty, and its socket takes all its staged messages in one write. Any
-//! other message is appended to the subscriber's queue, or replaces an older one of its topic (`keep_latest`), or is
-//! dropped because the queue is full (tail drop).
+//! other message is offered to the subscriber's queue, which may drop it.
 //!
 //! * Staged messages never overtake queued ones.
-//! * A message that is partly written is neither dropped nor replaced while its link works, or the framing would break.
 //! * Only a full socket makes a queue overflow. If a queue has filled merely because the turn budget deferred its
 //!   writes, the queue is written first, beyond the budget.
 //! * A queue that counts bytes is written with each flush, and not only when a turn finds room in its socket. It is so
 //!   long that a fast subscriber would otherwise stay far behind a host that publishes more in a turn than a socket holds.
-//!
-//! TLS accepts more bytes than its socket, and loses them if the link ends. So a message stays queued until the socket
-//! has all of it, and can still be counted as dropped.
 
 use std::mem;
 
-use super::{NO_UNSENT_LIMIT, Publisher, Subscriber};
-use crate::collections::pool::Pool;
+use super::{NO_UNSENT_LIMIT, Publisher};
+use crate::fanout::{Contents, Fate, Unit};
 use crate::io::direct::link::Links;
-use crate::io::direct::store::{Store, Unit};
 use crate::io::shared::{Quota, Shared};
-use crate::io::socket::Contents;
 use crate::logs::anonymous;
 
 /// What a write to a link returns if its socket is broken.
@@ -75,7 +68,7 @@ impl Publisher {
         let Some(link) = subscriber.link else { return };
         // A full socket may have gained room since the last poll, so it is tried again before a drop. Beyond the budget
         // it is not, or one `publish` would make a system call for every stalled subscriber.
-        let would_overflow = subscriber.would_overflow(&self.staging, &self.store, self.queue_max);
+        let would_overflow = subscriber.would_overflow(&self.staging, &self.store);
         if would_overflow && (may_write || !links.all[link].is_full()) {
             self.make_room(shared, links, slot);
         }
@@ -89,7 +82,7 @@ impl Publisher {
         self.limit_unsent_for_latest(links, slot, link);
 
         // The stop notice may be among the staged messages, and only `enqueue` keeps it behind the owed topics.
-        let must_defer_stop = self.is_closing() && !self.subscribers[slot as usize].replay.owed.is_empty();
+        let must_defer_stop = self.is_closing && !self.subscribers[slot as usize].replay.owed.is_empty();
         let writes_directly =
             may_write && !must_defer_stop && !self.has_queue(slot) && !links.all[link].has_buffered_output();
         let slices = self.subscribers[slot as usize].staged.iter().map(|range| self.staging.bytes_of(range));
@@ -107,13 +100,12 @@ impl Publisher {
             self.note_full_ring(slot, shared.memory_budget.settings.ring_size());
         }
         let held_by_tls = links.all[link].unsent().min(written);
-        self.subscribers[slot as usize].written += held_by_tls;
         self.enqueue(shared, slot, (written, written - held_by_tls), reveals_drops);
         if writes_directly {
             links.set_wants_room(shared, link, true);
             return;
         }
-        if may_write && !would_overflow && self.store.unit == Unit::Bytes {
+        if may_write && !would_overflow && self.store.unit() == Unit::Bytes {
             self.drain(shared, links, slot);
         }
         if !links.all[link].wants_room() {
@@ -126,13 +118,16 @@ impl Publisher {
     /// can no longer be replaced. The limit only grows, in powers of two, so it costs few system calls.
     #[inline]
     fn limit_unsent_for_latest(&mut self, links: &Links, slot: u32, link: u32) {
-        let Some(latest) = &mut self.subscribers[slot as usize].latest else { return };
+        if !self.keeps_latest {
+            return;
+        }
+        let subscriber = &mut self.subscribers[slot as usize];
         let Some(stream) = links.all[link].stream() else { return };
         let bytes = self.staging.bytes.len().clamp(LATEST_UNSENT_BYTES_MIN, LATEST_UNSENT_BYTES_MAX);
         let limit = bytes.next_power_of_two() as u32;
-        if limit > latest.unsent_max {
+        if limit > subscriber.unsent_max {
             stream.limit_unsent(limit);
-            latest.unsent_max = limit;
+            subscriber.unsent_max = limit;
         }
     }
 
@@ -147,13 +142,11 @@ impl Publisher {
             }
         }
         loop {
-            let queued_before = self.subscribers[slot as usize].queue.len();
-            let written_before = self.subscribers[slot as usize].written;
+            let before = self.subscribers[slot as usize].queue.position();
             let is_drained = self.drain(shared, links, slot);
             let subscriber = &self.subscribers[slot as usize];
-            let is_stuck = subscriber.queue.len() == queued_before && subscriber.written == written_before;
-            let would_overflow = subscriber.would_overflow(&self.staging, &self.store, self.queue_max);
-            if is_drained || !would_overflow || is_stuck {
+            let is_stuck = subscriber.queue.position() == before;
+            if is_drained || !subscriber.would_overflow(&self.staging, &self.store) || is_stuck {
                 return;
             }
         }
@@ -172,50 +165,37 @@ impl Publisher {
     ) {
         let subscriber = &mut self.subscribers[slot as usize];
         let mut staged = mem::take(&mut subscriber.staged);
-        let (queued_before, mut dropped) = (subscriber.queue.len(), 0);
-        let (mut has_room, mut has_overflowed) = (false, false);
+        let (mut appended, mut dropped, mut has_overflowed) = (0, 0, false);
         for index in staged.drain(..).flatten() {
             shared.count_work(QUEUEING_BYTES);
-            let bytes = self.staging.message_bytes(index);
-            let Contents { records, is_lossless, is_stop, is_continuation } =
-                self.staging.messages[index as usize].contents;
-            let is_control = records == 0;
-            if !is_continuation {
-                let is_below_bound = subscriber.load(&self.store, self.queue_max) < self.queue_max;
-                has_room = if is_control {
-                    subscriber.controls < self.controls_max
-                        && (is_below_bound || self.store.unit == Unit::Bytes)
-                } else {
-                    is_below_bound && !subscriber.is_dropping
-                };
+            let bytes = self.staging.message_bytes(index).len();
+            let written = taken.min(bytes);
+            taken -= written;
+            let is_sent = sent >= bytes;
+            sent = sent.saturating_sub(bytes);
+            if is_sent {
+                continue;
             }
-            let is_begun = taken > 0;
-            taken = taken.saturating_sub(bytes.len());
-            if sent >= bytes.len() {
-                sent -= bytes.len();
-            } else if is_stop && !subscriber.replay.owed.is_empty() {
+            let offer = self.staging.offer(index, written);
+            let Contents { records, is_stop, .. } = offer.contents;
+            if is_stop && !subscriber.replay.owed.is_empty() {
                 // A subscriber reads nothing after the stop notice, so its owed topics go first (`closing.rs`).
                 subscriber.is_stop_owed = true;
-            } else if let Some(position) = subscriber.find_replaceable(bytes, &self.store) {
-                let stored = self.staging.share(index, &mut self.store, &mut shared.pool);
-                let old = mem::replace(&mut subscriber.queue[position], stored);
-                subscriber.add_weight(stored, &self.store);
-                subscriber.remove_weight(old, &self.store);
-                let replaced = u64::from(self.store.records(old));
-                dropped += replaced;
-                shared.replaced += replaced;
-                self.store.release(old, &mut shared.pool);
-            } else if has_room || is_lossless || is_begun {
-                let stored = self.staging.share(index, &mut self.store, &mut shared.pool);
-                subscriber.append(stored, &self.store);
-                subscriber.written += mem::take(&mut sent);
-            } else {
-                dropped += u64::from(records);
-                has_overflowed |= !is_control;
-                subscriber.is_dropping |= !is_control && self.store.unit == Unit::Bytes;
-                subscriber.markers.has_dropped |= !is_control || reveals_drops;
-                if let Some(&Some(version)) = self.staging.versions.get(index as usize) {
-                    subscriber.replay.owed.add(version);
+                continue;
+            }
+            match subscriber.queue.offer(offer, &mut self.store, &mut shared.pool) {
+                Fate::Appended => appended += 1,
+                Fate::Replaced { records } => {
+                    dropped += u64::from(records);
+                    shared.replaced += u64::from(records);
+                }
+                Fate::Dropped => {
+                    dropped += u64::from(records);
+                    has_overflowed |= records > 0;
+                    subscriber.markers.has_dropped |= records > 0 || reveals_drops;
+                    if let Some(&Some(version)) = self.staging.versions.get(index as usize) {
+                        subscriber.replay.owed.add(version);
+                    }
                 }
             }
         }
@@ -224,8 +204,7 @@ impl Publisher {
         subscriber.dropped += dropped;
         self.dropped += dropped;
         // Subscribers that come and go must not abandon messages faster than a small budget frees them.
-        let appended = subscriber.queue.len() - queued_before;
-        self.free_abandoned(2 * appended, &mut shared.pool);
+        self.store.free_abandoned(2 * appended, &mut shared.pool);
         if has_overflowed {
             self.note_overflow();
         }
@@ -233,7 +212,7 @@ impl Publisher {
     }
 
     fn note_overflow(&self) {
-        let setting = if self.store.unit == Unit::Bytes { "queue_bytes_max" } else { "queue_records_max" };
+        let setting = if self.store.unit() == Unit::Bytes { "queue_bytes_max" } else { "queue_records_max" };
         self.overflow_hint.give(anonymous!(
             "Fanout {}: records are dropped, because the queue to a subscriber is full; raise `{}` for bursts, or wait \
              for room with `try_publish` (`publish_wait` in tokio and Python)",
@@ -260,67 +239,24 @@ impl Publisher {
         }
         // Only a complete message is a sign of life. So while a beacon waits for the budget, the step is extended to
         // the end of the first message. Otherwise a large one could take so many turns that the subscriber gives up.
-        let step_bytes_min = match subscriber.queue.front() {
-            Some(&first) if shared.has_beacon => {
-                self.store.get(first).len().saturating_sub(subscriber.written)
-            }
-            _ => 0,
-        };
-        let slices = subscriber.unwritten(&self.store);
+        let first = shared.has_beacon.then(|| subscriber.queue.unwritten(&self.store).next()).flatten();
+        let step_bytes_min = first.map_or(0, <[u8]>::len);
+        let slices = subscriber.queue.unwritten(&self.store);
         let written = shared.with_steps_of(step_bytes_min, |shared| links.write(shared, link, slices));
         if written == BROKEN {
             self.drop_queue(slot, &mut shared.pool);
             return true;
         }
-        subscriber.written += written;
-        subscriber.dequeue_sent(links.all[link].unsent(), &mut self.store, &mut shared.pool);
+        subscriber.queue.advance(written, links.all[link].unsent(), &mut self.store, &mut shared.pool);
         let is_drained = subscriber.queue.is_empty();
 
         self.update_room(slot);
-        if !self.is_closing() {
+        if !self.is_closing {
             self.list_replay(slot);
         } else if is_drained && self.refill_closing_queue(shared, slot) {
             links.list_writer(link);
             return false;
         }
         is_drained
-    }
-}
-
-impl Subscriber {
-    /// Under `keep_latest`, returns the position of the queued message that `message` replaces.
-    #[inline]
-    fn find_replaceable(&self, message: &[u8], store: &Store) -> Option<usize> {
-        self.latest.as_ref()?.find(message, &self.queue, store, self.written)
-    }
-
-    /// Returns the bytes of the queue that the link has not taken yet.
-    #[inline]
-    fn unwritten<'a>(&'a self, store: &'a Store) -> impl Iterator<Item = &'a [u8]> {
-        let mut to_skip = self.written;
-        self.queue.iter().map(move |message| {
-            let bytes = store.get(*message);
-            let from = to_skip.min(bytes.len());
-            to_skip -= from;
-            &bytes[from..]
-        })
-    }
-
-    /// Removes the messages that the socket has in full. It lacks the last `held_by_tls` of the written bytes.
-    #[inline]
-    fn dequeue_sent(&mut self, held_by_tls: usize, store: &mut Store, pool: &mut Pool) {
-        while let Some(&first) = self.queue.front() {
-            let bytes = store.get(first).len();
-            if self.written < bytes + held_by_tls {
-                return;
-            }
-            self.written -= bytes;
-            self.remove_weight(first, store);
-            self.replay.round.advance();
-            self.markers.ahead = self.markers.ahead.saturating_sub(1);
-            self.queue.pop_front();
-            store.release(first, pool);
-        }
-        self.written = 0;
     }
 }

@@ -7,8 +7,7 @@ use std::ops::Range;
 
 use super::retained::Version;
 use crate::collections::pool::Pool;
-use crate::io::direct::store::{Store, Unit};
-use crate::io::socket::Contents;
+use crate::fanout::{Contents, Offer, Store, Unit};
 
 #[derive(Clone, Copy)]
 pub(super) struct StagedMessage {
@@ -27,8 +26,8 @@ pub(super) struct Staging {
     pub(super) messages: Vec<StagedMessage>,
     /// The retained version of each message, or `None` for a control message. Empty unless the publisher retains.
     pub(super) versions: Vec<Option<Version>>,
-    /// Whether any message was copied to the store. If none was, `clear` need not visit the messages.
-    pub(super) has_stored: bool,
+    /// Whether any message was offered to a queue. If none was, `clear` need not visit the messages.
+    pub(super) has_offered: bool,
     /// The index of the last beacon.
     pub(super) beacon: Option<u32>,
     /// The slots of the subscribers with staged messages, the longest wait first. An entry is stale if its subscriber
@@ -37,14 +36,26 @@ pub(super) struct Staging {
 }
 
 impl Staging {
+    /// Returns the position behind the first `count` messages.
+    #[inline]
+    fn end_of(&self, count: u32) -> usize {
+        self.messages.get(count as usize).map_or(self.bytes.len(), |next| next.offset)
+    }
+
     pub(super) fn bytes_of(&self, range: &Range<u32>) -> &[u8] {
-        let end = self.messages.get(range.end as usize).map_or(self.bytes.len(), |next| next.offset);
-        &self.bytes[self.messages[range.start as usize].offset..end]
+        &self.bytes[self.messages[range.start as usize].offset..self.end_of(range.end)]
     }
 
     #[inline]
     pub(super) fn weight_of(&self, range: &Range<u32>, unit: Unit) -> usize {
         unit.weigh(range.len(), self.bytes_of(range).len())
+    }
+
+    /// Returns the weight of the messages of `try_publish` in these ranges.
+    pub(super) fn lossless_weight(&self, ranges: &[Range<u32>], unit: Unit) -> usize {
+        let indexes = ranges.iter().cloned().flatten();
+        let lossless = indexes.filter(|index| self.messages[*index as usize].contents.is_lossless);
+        lossless.map(|index| self.weight_of(&(index..index + 1), unit)).sum()
     }
 
     #[inline]
@@ -61,22 +72,19 @@ impl Staging {
         pool.give_back(mem::replace(&mut self.bytes, larger));
     }
 
-    /// Returns the store key of a message, with one reference for a queue. Only the first call copies the message. The
-    /// buffer keeps a reference of its own, so that the key stays valid for further subscribers.
+    /// Prepares a message for a queue. The link has taken `written` of its bytes.
     #[inline]
-    pub(super) fn share(&mut self, index: u32, store: &mut Store, pool: &mut Pool) -> u32 {
-        let StagedMessage { contents, stored, .. } = self.messages[index as usize];
-        let stored = stored.unwrap_or_else(|| store.insert(self.message_bytes(index), contents, pool));
-        self.messages[index as usize].stored = Some(stored);
-        self.has_stored = true;
-        store.add_reference(stored);
-        stored
+    pub(super) fn offer(&mut self, index: u32, written: usize) -> Offer<'_> {
+        self.has_offered = true;
+        let end = self.end_of(index + 1);
+        let StagedMessage { offset, contents, stored } = &mut self.messages[index as usize];
+        Offer { message: &self.bytes[*offset..end], contents: *contents, written, stored }
     }
 
     /// Empties the buffer. No subscriber may have staged messages left.
     #[inline]
     pub(super) fn clear(&mut self, store: &mut Store, pool: &mut Pool) {
-        if mem::take(&mut self.has_stored) {
+        if mem::take(&mut self.has_offered) {
             for stored in self.messages.iter().filter_map(|message| message.stored) {
                 store.release(stored, pool);
             }

@@ -4,12 +4,11 @@ use std::collections::VecDeque;
 
 use super::{connection, frame, frames, has_tls};
 use crate::clock::WatchTime;
+use crate::fanout::{Contents, Unit};
 use crate::io::direct::link::{Link, Links, Stage};
 use crate::io::direct::publisher::Publisher;
-use crate::io::direct::store::Unit;
 use crate::io::error::SendRefused;
 use crate::io::shared::Shared;
-use crate::io::socket::Contents;
 use crate::io::stream::Stream;
 use crate::model::{Dice, Memory, with_seeds};
 use crate::wire::zmtp::Command;

@@ -307,64 +307,64 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-hidden-queue",
         file: "io/direct/publisher/departures.rs",
-        text: "let records = mem::take(&mut subscriber.records);",
-        by: "let records = u64::from(!PLANTED) * mem::take(&mut subscriber.records);",
+        text: "let records = subscriber.queue.abandon(",
+        by: "let records = u64::from(!PLANTED) * subscriber.queue.abandon(",
     },
     // A queue in bytes weighs its messages without their bytes.
     Plant {
         name: "direct-weightless-bytes",
-        file: "io/direct/store.rs",
+        file: "fanout/bound.rs",
         text: "messages * OVERHEAD_BYTES + bytes,",
         by: "messages * OVERHEAD_BYTES + if PLANTED { 0 } else { bytes },",
     },
     // It weighs them without their overhead.
     Plant {
         name: "direct-weightless-messages",
-        file: "io/direct/store.rs",
-        text: "self.unit.weigh(1, self.get(key).len())",
-        by: "self.unit.weigh(usize::from(!PLANTED || self.unit == Unit::Messages), self.get(key).len())",
+        file: "fanout/store.rs",
+        text: "self.unit().weigh(1, self.get(key).len())",
+        by: "self.unit().weigh(usize::from(!PLANTED || self.unit() == Unit::Messages), self.get(key).len())",
     },
     // It drops records when it is half full.
     Plant {
         name: "direct-hasty-drop",
-        file: "io/direct/publisher/sending.rs",
-        text: "subscriber.load(&self.store, self.queue_max) < self.queue_max;",
-        by: "subscriber.load(&self.store, self.queue_max) < self.queue_max >> u8::from(PLANTED && self.store.unit == Unit::Bytes);",
+        file: "fanout/queue.rs",
+        text: "self.load(store) < weight_max;",
+        by: "self.load(store) < weight_max >> u8::from(PLANTED && unit == Unit::Bytes);",
     },
     // It takes records again as soon as it is below its bound.
     Plant {
         name: "direct-no-hysteresis",
-        file: "io/direct/publisher/sending.rs",
-        text: "is_below_bound && !subscriber.is_dropping",
-        by: "is_below_bound && (PLANTED || !subscriber.is_dropping)",
+        file: "fanout/queue.rs",
+        text: "!self.is_dropping && is_below_bound()",
+        by: "(PLANTED || !self.is_dropping) && is_below_bound()",
     },
     // It goes on dropping until it is empty.
     Plant {
         name: "direct-long-drop",
-        file: "io/direct/publisher/backpressure.rs",
-        text: "self.queue_max) > self.queue_max / 2;",
-        by: "self.queue_max) > if PLANTED { 0 } else { self.queue_max / 2 };",
+        file: "fanout/queue.rs",
+        text: "self.load(store) > store.bound.weight_max / 2;",
+        by: "self.load(store) > if PLANTED { 0 } else { store.bound.weight_max / 2 };",
     },
     // It drops heartbeats with the records, so nothing reveals the losses of a quiet topic.
     Plant {
         name: "direct-dropped-heartbeat",
-        file: "io/direct/publisher/sending.rs",
-        text: "subscriber.controls < self.controls_max",
-        by: "!(PLANTED && subscriber.is_dropping) && subscriber.controls < self.controls_max",
+        file: "fanout/queue.rs",
+        text: "self.sums.controls < controls_max",
+        by: "!(PLANTED && self.is_dropping) && self.sums.controls < controls_max",
     },
     // It counts only the drops that begin a stretch.
     Plant {
         name: "direct-uncounted-stretch",
         file: "io/direct/publisher/sending.rs",
-        text: "dropped += u64::from(records);",
-        by: "dropped += u64::from(records) * u64::from(!(PLANTED && subscriber.is_dropping));",
+        text: "has_overflowed |= records > 0;",
+        by: "dropped -= u64::from(records) * u64::from(PLANTED && has_overflowed); has_overflowed |= records > 0;",
     },
     // It drops the records of `try_publish` with the others.
     Plant {
         name: "direct-dropped-lossless",
-        file: "io/direct/publisher/sending.rs",
-        text: "has_room || is_lossless || is_begun",
-        by: "has_room || is_lossless && !(PLANTED && subscriber.is_dropping) || is_begun",
+        file: "fanout/queue.rs",
+        text: "has_room || contents.is_lossless ||",
+        by: "has_room || contents.is_lossless && !(PLANTED && self.is_dropping) ||",
     },
     // A server handles each request, however long it has waited.
     Plant {
@@ -537,9 +537,9 @@ pub const PLANTS: &[Plant] = &[
     // A flood of `publish` leaves no room for `try_publish`.
     Plant {
         name: "direct-no-reserve",
-        file: "io/direct/publisher/backpressure.rs",
-        text: "(queue_max / RESERVE_DIVISOR).max(1)",
-        by: "if PLANTED { 0 } else { (queue_max / RESERVE_DIVISOR).max(1) }",
+        file: "fanout/queue/room.rs",
+        text: "(bound.weight_max / RESERVE_DIVISOR).max(1)",
+        by: "if PLANTED { 0 } else { (bound.weight_max / RESERVE_DIVISOR).max(1) }",
     },
     // A subscriber counts as a required one although its drain would not wait for the publisher.
     Plant {

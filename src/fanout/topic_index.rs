@@ -16,17 +16,15 @@ const PRUNE_SLACK: usize = 16;
 
 /// The index of one subscriber's queue by topic.
 #[derive(Default)]
-pub(super) struct Latest {
+pub(super) struct TopicIndex {
     /// The ordinal of each topic's last message, which may have left. The key is the hash of the topic, because owning
     /// the name would allocate. After a collision, a message is appended that could have replaced another.
     ordinals: HashMap<u64, u64>,
     /// How many messages were ever appended to the queue.
     appended: u64,
-    /// How many bytes the kernel may hold unsent. It is 0 until a limit is set.
-    pub(super) unsent_max: u32,
 }
 
-impl Latest {
+impl TopicIndex {
     /// Returns the position of the message that `new` replaces. A message that begins within the first `written` bytes
     /// of the queue must stay, because the link has taken a part of it.
     pub(super) fn find(

@@ -1,0 +1,298 @@
+//! The queue to one subscriber: the messages that its socket has not taken in full. A full queue drops the newest
+//! messages (tail drop).
+//!
+//! A queue that counts messages judges each message alone. In bytes, any such rule would starve one size: small messages
+//! take the room that a large one waits for, or a large one takes the last room before each small one. So a queue in bytes
+//! alternates (hysteresis). It takes messages of any size until it has reached its bound, and then drops all records until
+//! it is half empty.
+//!
+//! | message | a queue in messages takes it | a queue in bytes takes it |
+//! |---|---|---|
+//! | a record of `publish` | below the bound | below the bound, unless it is dropping |
+//! | a control message | below the bound, and below that of control messages | below the bound of control messages, because they reveal the loss |
+//! | the continuation of a message | if it had room for that message | the same |
+//! | a record of `try_publish` | always; [`room`] has decided before | the same |
+//! | a message that the link has begun | always, or the framing would break | the same |
+//! | a marker, or a replayed message | always; the caller paces those by [`Queue::holds_marker`] and by [rounds](round) | the same |
+//!
+//! Under `keep_latest`, a record first tries to replace the queued one of its topic.
+//!
+//! The queue's *load* is what these rules compare with the bound. It is the weight of all messages, plus the free reserve
+//! of `try_publish`. But the first message counts as at most half of the bound, so that an empty queue takes one of any
+//! size and still has room for those behind it.
+
+mod room;
+mod round;
+
+use std::collections::VecDeque;
+use std::mem;
+
+use self::room::Room;
+use self::round::Round;
+pub(crate) use self::round::{Pace, ROUND_BYTES_MAX};
+use super::bound::{Bound, Unit};
+use super::store::{Contents, Store};
+use super::topic_index::TopicIndex;
+use crate::collections::pool::Pool;
+
+/// A published message that the socket has not taken in full.
+pub(crate) struct Offer<'a> {
+    pub(crate) message: &'a [u8],
+    pub(crate) contents: Contents,
+    /// How many of its bytes the link has taken.
+    pub(crate) written: usize,
+    /// The key of its copy in the store, which the first queue that takes it sets. The caller then holds a reference too,
+    /// so that the key stays valid for further queues.
+    pub(crate) stored: &'a mut Option<u32>,
+}
+
+impl Offer<'_> {
+    /// Returns the key of the message's copy, with one reference for a queue.
+    #[inline]
+    fn share(self, store: &mut Store, pool: &mut Pool) -> u32 {
+        let key = *self.stored.get_or_insert_with(|| store.insert(self.message, self.contents, pool));
+        store.add_reference(key);
+        key
+    }
+}
+
+/// What a queue has done with an [`Offer`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Appended,
+    /// It has taken the place of a message with this many records.
+    Replaced {
+        records: u32,
+    },
+    Dropped,
+}
+
+/// The sums over the messages of a queue.
+#[derive(Default)]
+struct Sums {
+    weight: usize,
+    /// The weight of the control messages.
+    controls: usize,
+    /// The weight of the messages of `try_publish`.
+    lossless: usize,
+    /// How many of the host's records the messages carry.
+    records: u64,
+}
+
+impl Sums {
+    #[inline]
+    fn of(key: u32, store: &Store) -> Self {
+        let (weight, records) = (store.weight(key), store.records(key));
+        Self {
+            weight,
+            controls: if records == 0 { weight } else { 0 },
+            lossless: if store.is_lossless(key) { weight } else { 0 },
+            records: records.into(),
+        }
+    }
+
+    #[inline]
+    fn add(&mut self, key: u32, store: &Store) {
+        let Self { weight, controls, lossless, records } = Self::of(key, store);
+        self.weight += weight;
+        self.controls += controls;
+        self.lossless += lossless;
+        self.records += records;
+    }
+
+    #[inline]
+    fn remove(&mut self, key: u32, store: &Store) {
+        let Self { weight, controls, lossless, records } = Self::of(key, store);
+        self.weight -= weight;
+        self.controls -= controls;
+        self.lossless -= lossless;
+        self.records -= records;
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Queue {
+    /// The store keys of the messages. Each holds a reference.
+    entries: VecDeque<u32>,
+    sums: Sums,
+    /// How many bytes at the front the link has taken. Under TLS they can span several messages.
+    written: usize,
+    /// Whether a queue in bytes has overflowed, and is not half empty again.
+    is_dropping: bool,
+    /// Whether the last message has found no room, so that its continuation finds none.
+    lacked_room: bool,
+    room: Room,
+    /// Whether the queue keeps some room for `try_publish`.
+    has_reserve: bool,
+    round: Round,
+    /// How many entries must leave until the queue holds no marker.
+    marker_ahead: usize,
+    /// Set under `keep_latest`.
+    topics: Option<Box<TopicIndex>>,
+}
+
+impl Queue {
+    pub(crate) fn new(keeps_latest: bool) -> Self {
+        Self { topics: keeps_latest.then(Box::default), ..Self::default() }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Returns the messages, the oldest first.
+    pub(crate) fn messages<'a>(&'a self, store: &'a Store) -> impl Iterator<Item = &'a [u8]> {
+        self.entries.iter().map(|key| store.get(*key))
+    }
+
+    /// Under `keep_latest`, returns whether the oldest message is the only one of `topic`.
+    pub(crate) fn is_oldest_of_its_own(&self, topic: &[u8]) -> bool {
+        self.topics.as_ref().is_some_and(|it| it.position_of(topic, self.entries.len()) == Some(0))
+    }
+
+    pub(crate) fn holds_marker(&self) -> bool {
+        self.marker_ahead > 0
+    }
+
+    #[inline]
+    fn load(&self, store: &Store) -> usize {
+        let first_bytes = self.entries.front().map_or(0, |first| store.get(*first).len());
+        let first_excess = store.unit().weigh(0, first_bytes.saturating_sub(store.bound.weight_max / 2));
+        self.sums.weight - first_excess + self.reserved(store.bound)
+    }
+
+    /// Returns whether the queue may lack room for further messages of this weight.
+    #[inline]
+    pub(crate) fn would_overflow(&self, weight: usize, store: &Store) -> bool {
+        self.load(store) + weight > store.bound.weight_max
+    }
+
+    #[inline]
+    fn has_room_for(&self, contents: Contents, store: &Store) -> bool {
+        let Bound { unit, weight_max, controls_max } = store.bound;
+        let is_below_bound = || self.load(store) < weight_max;
+        if contents.is_continuation {
+            !self.lacked_room
+        } else if contents.records == 0 {
+            self.sums.controls < controls_max && (unit == Unit::Bytes || is_below_bound())
+        } else {
+            !self.is_dropping && is_below_bound()
+        }
+    }
+
+    /// Takes a published message, or drops it. [`Queue::review_room`] must follow the last offer.
+    #[inline]
+    pub(crate) fn offer(&mut self, offer: Offer<'_>, store: &mut Store, pool: &mut Pool) -> Fate {
+        let Offer { message, contents, written, .. } = offer;
+        let has_room = self.has_room_for(contents, store);
+        self.lacked_room = !has_room;
+        let replaceable =
+            self.topics.as_ref().and_then(|it| it.find(message, &self.entries, store, self.written));
+        if let Some(position) = replaceable {
+            let key = offer.share(store, pool);
+            Fate::Replaced { records: self.replace(position, key, store, pool) }
+        } else if has_room || contents.is_lossless || written > 0 {
+            let key = offer.share(store, pool);
+            self.append(key, store);
+            self.written += written;
+            Fate::Appended
+        } else {
+            self.is_dropping |= contents.records > 0 && store.unit() == Unit::Bytes;
+            Fate::Dropped
+        }
+    }
+
+    /// Appends a control message that is for this subscriber alone, even to a full queue.
+    pub(crate) fn push_control(&mut self, message: Vec<u8>, store: &mut Store) {
+        let key = store.adopt(message, 0);
+        self.append(key, store);
+    }
+
+    /// Notes that the queue ends with a marker.
+    pub(crate) fn note_marker(&mut self) {
+        self.marker_ahead = self.entries.len();
+    }
+
+    /// Appends a message, and takes over one reference. This is the only way to lengthen the queue, because `topics`
+    /// derives positions from the number of appended messages.
+    #[inline]
+    fn append(&mut self, key: u32, store: &Store) {
+        if let Some(topics) = &mut self.topics {
+            topics.add(store.get(key), self.entries.len());
+        }
+        self.sums.add(key, store);
+        self.entries.push_back(key);
+    }
+
+    /// Puts a message in the place of another. Returns how many records that one had.
+    fn replace(&mut self, position: usize, key: u32, store: &mut Store, pool: &mut Pool) -> u32 {
+        let old = mem::replace(&mut self.entries[position], key);
+        let records = store.records(old);
+        self.sums.add(key, store);
+        self.sums.remove(old, store);
+        store.release(old, pool);
+        records
+    }
+
+    /// Returns a value that changes whenever [`Queue::advance`] makes progress.
+    pub(crate) fn position(&self) -> (usize, usize) {
+        (self.entries.len(), self.written)
+    }
+
+    /// Returns the bytes that the link has not taken yet, with one slice for each message.
+    #[inline]
+    pub(crate) fn unwritten<'a>(&'a self, store: &'a Store) -> impl Iterator<Item = &'a [u8]> {
+        let mut to_skip = self.written;
+        self.messages(store).map(move |bytes| {
+            let from = to_skip.min(bytes.len());
+            to_skip -= from;
+            &bytes[from..]
+        })
+    }
+
+    /// Notes that the link has taken `written` more bytes, and removes the messages that its socket has in full. The
+    /// socket lacks the last `held_by_tls` bytes. Those are lost if the link ends, so their messages stay, and can still be
+    /// counted as dropped. [`Queue::review_room`] must follow.
+    #[inline]
+    pub(crate) fn advance(&mut self, written: usize, held_by_tls: usize, store: &mut Store, pool: &mut Pool) {
+        self.written += written;
+        while let Some(&first) = self.entries.front() {
+            let bytes = store.get(first).len();
+            if self.written < bytes + held_by_tls {
+                return;
+            }
+            self.written -= bytes;
+            self.sums.remove(first, store);
+            self.round.advance();
+            self.marker_ahead = self.marker_ahead.saturating_sub(1);
+            self.entries.pop_front();
+            store.release(first, pool);
+        }
+        self.written = 0;
+        self.lacked_room = false;
+    }
+
+    /// Ends a stretch of drops if the queue is half empty.
+    fn review_dropping(&mut self, store: &Store) {
+        self.is_dropping = self.is_dropping && self.load(store) > store.bound.weight_max / 2;
+    }
+
+    /// Lets a queue take records again, because its bound was lifted.
+    pub(crate) fn stop_dropping(&mut self) {
+        self.is_dropping = false;
+    }
+
+    /// Empties the queue of a link that can carry nothing more, and returns how many records that drops. The store frees
+    /// the messages later. [`Queue::review_room`] must follow.
+    pub(crate) fn abandon(&mut self, store: &mut Store) -> u64 {
+        let old = mem::replace(self, Self { room: self.room, ..Self::new(self.topics.is_some()) });
+        self.has_reserve = old.has_reserve;
+        store.abandon(old.entries);
+        old.sums.records
+    }
+}

@@ -1,0 +1,67 @@
+//! Paces the retained messages that are replayed to a subscriber. They enter the queue in *rounds* of up to 128 messages
+//! or 64 KiB, and the next round begins when the last has left. So new messages never wait behind much of a replay.
+//!
+//! A round enters even a full queue, or a fast feed would starve the replay. Once queued, its messages count against the
+//! queue's bound like any others.
+
+use super::Queue;
+use crate::fanout::bound::Unit;
+use crate::fanout::store::Store;
+
+/// The most messages of a round. With more, a queue would exceed its bound further. With fewer, a replay of small
+/// messages would take more writes.
+const ROUND_MESSAGES_MAX: usize = 128;
+/// A round ends at this size. With more, new messages would wait longer on a slow link. With less, a replay would take
+/// more writes.
+pub(crate) const ROUND_BYTES_MAX: usize = 64 << 10;
+
+/// How fast a replay enters the queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pace {
+    InRounds,
+    /// For a closing publisher, and for a draining subscriber.
+    AtOnce,
+}
+
+/// The replayed messages of the present round. The round is over when all of them have left the queue.
+#[derive(Default)]
+pub(super) struct Round {
+    messages: usize,
+    bytes: usize,
+    /// How many entries of any kind must leave the queue until the round is over.
+    ahead: usize,
+}
+
+impl Round {
+    pub(super) fn weight(&self, unit: Unit) -> usize {
+        unit.weigh(self.messages, self.bytes)
+    }
+
+    /// Notes that the first entry of the queue has left.
+    #[inline]
+    pub(super) fn advance(&mut self) {
+        self.ahead = self.ahead.saturating_sub(1);
+        if self.ahead == 0 {
+            *self = Self::default();
+        }
+    }
+}
+
+impl Queue {
+    /// Returns whether the queue takes another replayed message. A bound is at least 2, and a round has at most half as
+    /// many messages, so a replay alone never fills a queue that counts messages.
+    pub(crate) fn takes_replayed(&self, pace: Pace, store: &Store) -> bool {
+        let Round { messages, bytes, .. } = self.round;
+        pace == Pace::AtOnce
+            || (messages < ROUND_MESSAGES_MAX.min(store.bound.weight_max / 2) && bytes < ROUND_BYTES_MAX)
+    }
+
+    /// Appends a retained message, with a reference of its own.
+    pub(crate) fn push_replayed(&mut self, key: u32, store: &mut Store) {
+        store.add_reference(key);
+        self.append(key, store);
+        self.round.messages += 1;
+        self.round.bytes += store.get(key).len();
+        self.round.ahead = self.entries.len();
+    }
+}

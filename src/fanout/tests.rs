@@ -1,0 +1,283 @@
+//! Compares a queue with a plain list of messages, which works out each rule from the list's content.
+
+use std::collections::VecDeque;
+
+use super::{Bound, Contents, Fate, Offer, Pace, Queue, Store, Unit};
+use crate::collections::pool::Pool;
+use crate::model::{Dice, with_seeds};
+use crate::wire::{RESERVED_TOPIC, zmtp};
+
+const RECORD: Contents = Contents { records: 1, is_lossless: false, is_stop: false, is_continuation: false };
+const CONTROL: Contents = Contents { records: 0, ..RECORD };
+
+/// Offers a message to each queue, as a publisher does.
+fn offer_to<'a>(
+    queues: impl IntoIterator<Item = &'a mut Queue>,
+    (message, contents, written): (&[u8], Contents, usize),
+    store: &mut Store,
+    pool: &mut Pool,
+) -> Vec<Fate> {
+    let mut stored = None;
+    let offer = |queue: &mut Queue| {
+        queue.offer(Offer { message, contents, written, stored: &mut stored }, store, pool)
+    };
+    let fates = queues.into_iter().map(offer).collect();
+    if let Some(key) = stored {
+        store.release(key, pool);
+    }
+    fates
+}
+
+fn message(topic: &[u8], payload: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    zmtp::put_message(&mut bytes, topic, &[payload]);
+    bytes
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Role {
+    Published,
+    Replayed,
+    Marker,
+}
+
+struct Listed {
+    bytes: Vec<u8>,
+    contents: Contents,
+    role: Role,
+}
+
+#[derive(Default)]
+#[expect(clippy::struct_excessive_bools)]
+struct Model {
+    list: VecDeque<Listed>,
+    written: usize,
+    counts_bytes: bool,
+    bound: usize,
+    keeps_latest: bool,
+    is_dropping: bool,
+    is_full: bool,
+    is_awaited: bool,
+    has_reserve: bool,
+    /// The size of each message of the present round, also of those that have left.
+    round: Vec<usize>,
+}
+
+impl Model {
+    fn weigh(&self, bytes: usize) -> usize {
+        if self.counts_bytes { bytes + 256 } else { 1 }
+    }
+
+    fn weight(&self, counts: impl Fn(Contents) -> bool) -> usize {
+        self.list.iter().filter(|it| counts(it.contents)).map(|it| self.weigh(it.bytes.len())).sum()
+    }
+
+    fn reserved(&self) -> usize {
+        usize::from(self.has_reserve)
+            * (self.bound / 8).max(1).saturating_sub(self.weight(|it| it.is_lossless))
+    }
+
+    fn free_reserve(&self) -> usize {
+        let left =
+            if self.counts_bytes { usize::MAX } else { self.bound.saturating_sub(self.weight(|_| true)) };
+        self.reserved().min(left)
+    }
+
+    fn load(&self) -> usize {
+        let first = self.list.front().filter(|_| self.counts_bytes).map_or(0, |it| it.bytes.len());
+        self.weight(|_| true) - first.saturating_sub(self.bound / 2) + self.reserved()
+    }
+
+    fn has_room(&self, contents: Contents) -> bool {
+        match (contents.records, self.counts_bytes) {
+            (0, true) => self.weight(|it| it.records == 0) < self.bound / 4,
+            _ => self.load() < self.bound && !self.is_dropping,
+        }
+    }
+
+    fn offer(&mut self, (bytes, contents, written): (&[u8], Contents, usize), has_room: bool) -> Fate {
+        let new = Listed { bytes: bytes.to_vec(), contents, role: Role::Published };
+        let is_same_topic = |it: &Listed| zmtp::head_of(&it.bytes) == zmtp::head_of(bytes);
+        let is_unwritten =
+            |at: &usize| self.list.range(..*at).map(|it| it.bytes.len()).sum::<usize>() >= self.written;
+        let old = self.list.iter().rposition(is_same_topic).filter(is_unwritten);
+        if let Some(at) = old.filter(|_| self.keeps_latest && contents.records > 0) {
+            let role = self.list[at].role;
+            let old = std::mem::replace(&mut self.list[at], Listed { role, ..new });
+            return Fate::Replaced { records: old.contents.records };
+        }
+        if !has_room && !contents.is_lossless && written == 0 {
+            self.is_dropping |= self.counts_bytes && contents.records > 0;
+            return Fate::Dropped;
+        }
+        self.list.push_back(new);
+        self.written += written;
+        Fate::Appended
+    }
+
+    fn advance(&mut self, written: usize, held: usize) {
+        self.written += written;
+        while self.list.front().is_some_and(|it| it.bytes.len() + held <= self.written) {
+            self.written -= self.list.pop_front().unwrap().bytes.len();
+        }
+        if self.list.iter().all(|it| it.role != Role::Replayed) {
+            self.round.clear();
+        }
+    }
+
+    fn takes_replayed(&self) -> bool {
+        self.round.len() < (self.bound / 2).min(128) && self.round.iter().sum::<usize>() < 64 << 10
+    }
+
+    fn review(&mut self) -> bool {
+        self.is_dropping &= self.load() > self.bound / 2;
+        let weight = self.weight(|_| true).saturating_sub(self.round.iter().map(|it| self.weigh(*it)).sum());
+        self.is_full = if self.is_full { weight > self.bound / 4 } else { weight >= self.bound / 2 };
+        let wakes = self.is_awaited && (!self.is_full || 2 * self.free_reserve() >= (self.bound / 8).max(1));
+        self.is_awaited &= !wakes;
+        wakes
+    }
+
+    fn unwritten(&self) -> Vec<u8> {
+        self.list.iter().map(|it| &it.bytes[..]).collect::<Vec<_>>().concat().split_off(self.written)
+    }
+}
+
+struct Scene {
+    model: Model,
+    queue: Queue,
+    store: Store,
+    pool: Pool,
+    /// How many of the written bytes the socket lacks.
+    held: usize,
+}
+
+impl Scene {
+    fn draw(dice: &mut Dice, unit: Unit) -> Self {
+        let (size, keeps_latest) = match unit {
+            Unit::Messages => (dice.pick(&[2, 5, 16, 60]), dice.below(3) == 0),
+            Unit::Bytes => (dice.pick(&[4 << 10, 20_000, 100_000]), false),
+        };
+        let counts_bytes = unit == Unit::Bytes;
+        let bound = if counts_bytes { Bound::bytes(size as u64) } else { Bound::messages(size as u32) };
+        Self {
+            model: Model { counts_bytes, bound: size, keeps_latest, ..Model::default() },
+            queue: Queue::new(keeps_latest),
+            store: Store::new(bound),
+            pool: Pool::default(),
+            held: 0,
+        }
+    }
+
+    fn draw_record(dice: &mut Dice) -> Vec<u8> {
+        let bytes = dice.size(&[10, 10, 10, 300, 300, 3_000, 12_000]);
+        message(&[dice.below(12) as u8], dice.text(bytes))
+    }
+
+    fn offer(&mut self, offer: (&[u8], Contents, usize), has_room: bool) -> Fate {
+        let fate = offer_to([&mut self.queue], offer, &mut self.store, &mut self.pool)[0];
+        assert_eq!(fate, self.model.offer(offer, has_room));
+        fate
+    }
+
+    fn publish(&mut self, dice: &mut Dice, contents: Contents) -> Fate {
+        let bytes = Self::draw_record(dice);
+        let written = if self.model.list.is_empty() { dice.below(bytes.len()) } else { 0 };
+        self.offer((&bytes, contents, written), self.model.has_room(contents))
+    }
+
+    fn send_controls(&mut self, dice: &mut Dice) {
+        let has_room = self.model.has_room(CONTROL);
+        for part in 0..=dice.below(3) {
+            let contents = Contents { is_continuation: part > 0, ..CONTROL };
+            self.offer((&message(&RESERVED_TOPIC, dice.text(500)), contents, 0), has_room);
+        }
+    }
+
+    fn try_publish(&mut self, dice: &mut Dice) {
+        let (model, accepted) = (&mut self.model, dice.pick(&[0, 0, 1, 2_000]));
+        model.has_reserve |= model.is_full;
+        let has_room = !model.is_full || model.free_reserve() > accepted;
+        model.is_awaited |= !has_room;
+        assert_eq!(self.queue.ask_for_room(&self.store, || accepted), has_room);
+        if has_room {
+            assert_ne!(self.publish(dice, Contents { is_lossless: true, ..RECORD }), Fate::Dropped);
+        }
+    }
+
+    fn replay(&mut self, dice: &mut Dice) {
+        for _ in 0..dice.below(8) {
+            assert_eq!(self.queue.takes_replayed(Pace::InRounds, &self.store), self.model.takes_replayed());
+            if self.model.takes_replayed() {
+                let bytes = Self::draw_record(dice);
+                let key = self.store.adopt(bytes.clone(), 1);
+                self.queue.push_replayed(key, &mut self.store);
+                self.store.release(key, &mut self.pool);
+                self.model.round.push(bytes.len());
+                self.model.list.push_back(Listed { bytes, contents: RECORD, role: Role::Replayed });
+            }
+        }
+    }
+
+    fn mark(&mut self) {
+        let bytes = message(&RESERVED_TOPIC, b"marker");
+        self.queue.push_control(bytes.clone(), &mut self.store);
+        self.queue.note_marker();
+        self.model.list.push_back(Listed { bytes, contents: CONTROL, role: Role::Marker });
+    }
+
+    fn write(&mut self, dice: &mut Dice) {
+        let written = dice.size(&[30, 1_000, 8_000, 60_000]).min(self.model.unwritten().len());
+        self.held = dice.pick(&[0, 0, 0, 700]).min(self.held + written);
+        self.queue.advance(written, self.held, &mut self.store, &mut self.pool);
+        self.model.advance(written, self.held);
+    }
+
+    fn check(&mut self) {
+        let Self { model, queue, store, .. } = self;
+        assert_eq!(queue.review_room(store, || 0), model.review());
+        assert_eq!((queue.len(), queue.is_full()), (model.list.len(), model.is_full));
+        assert_eq!(queue.holds_marker(), model.list.iter().any(|it| it.role == Role::Marker));
+        assert_eq!(queue.would_overflow(1, store), model.load() >= model.bound);
+        assert!(queue.unwritten(store).collect::<Vec<_>>().concat() == model.unwritten());
+    }
+}
+
+fn compare_with_the_model(unit: Unit) {
+    let drops = std::cell::Cell::new(0);
+    with_seeds(60, |dice, _| {
+        let (mut scene, writes) = (Scene::draw(dice, unit), 1 + dice.below(12));
+        for _ in 0..250 {
+            match dice.below(18 + writes) {
+                0..=10 => {
+                    let records = 1 + dice.below(3) as u32;
+                    let fate = scene.publish(dice, Contents { records, ..RECORD });
+                    drops.set(drops.get() + usize::from(fate == Fate::Dropped));
+                }
+                11..=13 => scene.try_publish(dice),
+                14 | 15 => scene.send_controls(dice),
+                16 => scene.replay(dice),
+                17 if !scene.queue.holds_marker() => scene.mark(),
+                _ => scene.write(dice),
+            }
+            scene.check();
+        }
+        let Scene { model, mut queue, mut store, mut pool, .. } = scene;
+        let records: u32 = model.list.iter().map(|it| it.contents.records).sum();
+        assert_eq!(queue.abandon(&mut store), u64::from(records));
+        assert_eq!(queue.review_room(&store, || 0), model.is_awaited);
+        store.free_abandoned(usize::MAX, &mut pool);
+        assert!(queue.is_empty() && !queue.is_full() && store.is_empty());
+    });
+    assert!(drops.get() > 500, "only {} drops", drops.get());
+}
+
+#[test]
+fn a_queue_in_messages_does_what_a_plain_list_does() {
+    compare_with_the_model(Unit::Messages);
+}
+
+#[test]
+fn a_queue_in_bytes_does_what_a_plain_list_does() {
+    compare_with_the_model(Unit::Bytes);
+}
