@@ -14,6 +14,7 @@
 //! | a record of `try_publish` | always; [`room`] has decided before | the same |
 //! | a message that the link has begun | always, or the framing would break | the same |
 //! | a marker, or a replayed message | always; the caller paces those by [`Queue::holds_marker`] and by [rounds](round) | the same |
+//! | the [name](super::names) of a dropped topic | always; names weigh nothing, because the number of topics bounds them | the same |
 //!
 //! Under `keep_latest`, a record first tries to replace the queued one of its topic.
 //!
@@ -21,24 +22,31 @@
 //! of `try_publish`. But the first message counts as at most half of the bound, so that an empty queue takes one of any
 //! size and still has room for those behind it.
 
+mod cut;
 mod room;
 mod round;
 
 use std::collections::VecDeque;
 use std::mem;
 
+use self::cut::Cut;
 use self::room::Room;
 use self::round::Round;
 pub(crate) use self::round::{Pace, ROUND_BYTES_MAX};
 use super::bound::{Bound, Unit};
-use super::store::{Contents, Store};
+use super::names::{LISTED_BYTES, Name};
+use super::store::{Contents, Kind, Store, Version};
 use super::topic_index::TopicIndex;
 use crate::collections::pool::Pool;
+use crate::wire::numbered::DROPPED_MAX;
+use crate::wire::zmtp;
 
 /// A published message that the socket has not taken in full.
 pub(crate) struct Offer<'a> {
     pub(crate) message: &'a [u8],
     pub(crate) contents: Contents,
+    /// Set if the publisher has retained the message.
+    pub(crate) version: Option<Version>,
     /// How many of its bytes the link has taken.
     pub(crate) written: usize,
     /// The key of its copy in the store, which the first queue that takes it sets. The caller then holds a reference too,
@@ -50,7 +58,8 @@ impl Offer<'_> {
     /// Returns the key of the message's copy, with one reference for a queue.
     #[inline]
     fn share(self, store: &mut Store, pool: &mut Pool) -> u32 {
-        let key = *self.stored.get_or_insert_with(|| store.insert(self.message, self.contents, pool));
+        let key =
+            *self.stored.get_or_insert_with(|| store.insert(self.message, self.contents, self.version, pool));
         store.add_reference(key);
         key
     }
@@ -77,36 +86,41 @@ struct Sums {
     lossless: usize,
     /// How many of the host's records the messages carry.
     records: u64,
+    /// How many entries are names.
+    names: usize,
 }
 
 impl Sums {
     #[inline]
     fn of(key: u32, store: &Store) -> Self {
-        let (weight, records) = (store.weight(key), store.records(key));
-        Self {
-            weight,
-            controls: if records == 0 { weight } else { 0 },
-            lossless: if store.is_lossless(key) { weight } else { 0 },
-            records: records.into(),
+        let weight = store.weight(key);
+        let sums = Self { weight, records: store.records(key).into(), ..Self::default() };
+        match store.kind(key) {
+            Kind::Droppable | Kind::Retained => sums,
+            Kind::Lossless => Self { lossless: weight, ..sums },
+            Kind::Control => Self { controls: weight, ..sums },
+            Kind::NameList | Kind::Names => Self { names: 1, ..Self::default() },
         }
     }
 
     #[inline]
     fn add(&mut self, key: u32, store: &Store) {
-        let Self { weight, controls, lossless, records } = Self::of(key, store);
+        let Self { weight, controls, lossless, records, names } = Self::of(key, store);
         self.weight += weight;
         self.controls += controls;
         self.lossless += lossless;
         self.records += records;
+        self.names += names;
     }
 
     #[inline]
     fn remove(&mut self, key: u32, store: &Store) {
-        let Self { weight, controls, lossless, records } = Self::of(key, store);
+        let Self { weight, controls, lossless, records, names } = Self::of(key, store);
         self.weight -= weight;
         self.controls -= controls;
         self.lossless -= lossless;
         self.records -= records;
+        self.names -= names;
     }
 }
 
@@ -125,6 +139,7 @@ pub(crate) struct Queue {
     /// Whether the queue keeps some room for `try_publish`.
     has_reserve: bool,
     round: Round,
+    cut: Cut,
     /// How many entries must leave until the queue holds no marker.
     marker_ahead: usize,
     /// Set under `keep_latest`.
@@ -136,8 +151,14 @@ impl Queue {
         Self { topics: keeps_latest.then(Box::default), ..Self::default() }
     }
 
+    /// Returns how many messages count against the bound.
     pub(crate) fn len(&self) -> usize {
-        self.entries.len()
+        self.entries.len() - self.sums.names
+    }
+
+    #[inline]
+    pub(super) fn weight(&self) -> usize {
+        self.sums.weight
     }
 
     #[inline]
@@ -145,9 +166,9 @@ impl Queue {
         self.entries.is_empty()
     }
 
-    /// Returns the messages, the oldest first.
+    /// Returns the messages up to the first list of names, the oldest first.
     pub(crate) fn messages<'a>(&'a self, store: &'a Store) -> impl Iterator<Item = &'a [u8]> {
-        self.entries.iter().map(|key| store.get(*key))
+        self.entries.iter().map_while(|key| (store.kind(*key) != Kind::NameList).then(|| store.get(*key)))
     }
 
     /// Under `keep_latest`, returns whether the oldest message is the only one of `topic`.
@@ -161,9 +182,9 @@ impl Queue {
 
     #[inline]
     fn load(&self, store: &Store) -> usize {
-        let first_bytes = self.entries.front().map_or(0, |first| store.get(*first).len());
+        let first_bytes = self.entries.front().map_or(0, |first| store.bytes(*first));
         let first_excess = store.unit().weigh(0, first_bytes.saturating_sub(store.bound.weight_max / 2));
-        self.sums.weight - first_excess + self.reserved(store.bound)
+        self.sums.weight.saturating_sub(first_excess) + self.reserved(store.bound)
     }
 
     /// Returns whether the queue may lack room for further messages of this weight.
@@ -209,13 +230,63 @@ impl Queue {
 
     /// Appends a control message that is for this subscriber alone, even to a full queue.
     pub(crate) fn push_control(&mut self, message: Vec<u8>, store: &mut Store) {
-        let key = store.adopt(message, 0);
+        let key = store.adopt(message, Kind::Control);
         self.append(key, store);
     }
 
-    /// Notes that the queue ends with a marker.
+    /// Notes that the queue ends with a marker. Nothing before it may be cut from now on.
     pub(crate) fn note_marker(&mut self) {
+        self.end_cut();
         self.marker_ahead = self.entries.len();
+    }
+
+    /// Puts a name in the place of the message that was just dropped.
+    pub(crate) fn push_name(&mut self, name: Name, store: &mut Store, pool: &mut Pool) {
+        if let Some(list) = self.list_name(name, self.entries.len(), store, pool) {
+            self.append(list, store);
+        }
+    }
+
+    /// Adds a name to the list in front of `position`. If there is none with room, returns a new list for that position.
+    fn list_name(&self, name: Name, position: usize, store: &mut Store, pool: &mut Pool) -> Option<u32> {
+        let previous = position.checked_sub(1).and_then(|at| store.name_list(self.entries[at]));
+        if let Some(list) = previous.filter(|list| list.len() < DROPPED_MAX * LISTED_BYTES) {
+            list.extend_from_slice(&name.to_listed());
+            return None;
+        }
+        let mut list = pool.take_exact(LISTED_BYTES);
+        list.extend_from_slice(&name.to_listed());
+        Some(store.adopt(list, Kind::NameList))
+    }
+
+    /// Returns how many entries the link has taken, in whole or in part.
+    fn begun(&self, store: &Store) -> usize {
+        let mut offset = 0;
+        let is_begun = |key: &&u32| {
+            let begins_at = offset;
+            offset += store.bytes(**key);
+            begins_at < self.written
+        };
+        self.entries.iter().take_while(is_begun).count()
+    }
+
+    /// Turns a list of names into a message by `emit`, if the link has taken all before it. Returns whether there was one.
+    #[inline]
+    pub(crate) fn encode_names(
+        &mut self,
+        store: &mut Store,
+        pool: &mut Pool,
+        emit: impl FnOnce(&[u8], &mut Pool) -> Vec<u8>,
+    ) -> bool {
+        if self.sums.names == 0 || self.unwritten(store).any(|bytes| !bytes.is_empty()) {
+            return false;
+        }
+        let position = self.begun(store);
+        let Some(&list) = self.entries.get(position) else { return false };
+        let message = emit(store.get(list), pool);
+        self.entries[position] = store.adopt(message, Kind::Names);
+        store.release(list, pool);
+        true
     }
 
     /// Appends a message, and takes over one reference. This is the only way to lengthen the queue, because `topics`
@@ -223,7 +294,8 @@ impl Queue {
     #[inline]
     fn append(&mut self, key: u32, store: &Store) {
         if let Some(topics) = &mut self.topics {
-            topics.add(store.get(key), self.entries.len());
+            let topic = (store.records(key) > 0).then(|| zmtp::head_of(store.get(key)));
+            topics.add(topic, self.entries.len());
         }
         self.sums.add(key, store);
         self.entries.push_back(key);
@@ -244,7 +316,8 @@ impl Queue {
         (self.entries.len(), self.written)
     }
 
-    /// Returns the bytes that the link has not taken yet, with one slice for each message.
+    /// Returns the bytes that the link has not taken yet, with one slice for each message. They end in front of a list
+    /// of names, which [`Queue::encode_names`] must turn into a message first.
     #[inline]
     pub(crate) fn unwritten<'a>(&'a self, store: &'a Store) -> impl Iterator<Item = &'a [u8]> {
         let mut to_skip = self.written;
@@ -262,7 +335,7 @@ impl Queue {
     pub(crate) fn advance(&mut self, written: usize, held_by_tls: usize, store: &mut Store, pool: &mut Pool) {
         self.written += written;
         while let Some(&first) = self.entries.front() {
-            let bytes = store.get(first).len();
+            let bytes = store.bytes(first);
             if self.written < bytes + held_by_tls {
                 return;
             }
@@ -270,6 +343,7 @@ impl Queue {
             self.sums.remove(first, store);
             self.round.advance();
             self.marker_ahead = self.marker_ahead.saturating_sub(1);
+            self.cut.kept = self.cut.kept.saturating_sub(1);
             self.entries.pop_front();
             store.release(first, pool);
         }
@@ -277,14 +351,18 @@ impl Queue {
         self.lacked_room = false;
     }
 
-    /// Ends a stretch of drops if the queue is half empty.
+    /// Ends a stretch of drops if the queue is half empty, and no cut is under way.
+    #[inline]
     fn review_dropping(&mut self, store: &Store) {
-        self.is_dropping = self.is_dropping && self.load(store) > store.bound.weight_max / 2;
+        if self.is_dropping && !self.cut.is_under_way && self.load(store) <= store.bound.weight_max / 2 {
+            self.stop_dropping();
+        }
     }
 
-    /// Lets a queue take records again, because its bound was lifted.
+    /// Lets a queue take records again.
     pub(crate) fn stop_dropping(&mut self) {
         self.is_dropping = false;
+        self.end_cut();
     }
 
     /// Empties the queue of a link that can carry nothing more, and returns how many records that drops. The store frees

@@ -6,7 +6,12 @@ use std::collections::VecDeque;
 use slab::Slab;
 
 use super::bound::{Bound, Unit};
-use crate::collections::pool::Pool;
+use super::pages::{Pages, Place};
+use crate::collections::pool::{MAPPED_BYTES, Pool};
+
+/// Messages share pages once the queues hold this many bytes. With less, the half-empty pages of many sizes could take more
+/// memory than a small bound allows. With more, the allocator would keep more memory after a backlog.
+const PAGED_FROM: usize = 4 << 20;
 
 /// What a published message carries.
 #[derive(Debug, Clone, Copy, Default)]
@@ -21,27 +26,62 @@ pub(crate) struct Contents {
     pub(crate) is_continuation: bool,
 }
 
+/// Names one retained message. It is stale once that message has been replaced or forgotten.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Version {
+    /// The slot of its topic.
+    pub(crate) slot: u32,
+    /// It is at least 1.
+    pub(crate) serial: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Records of `publish`. Only these can be cut.
+    Droppable,
+    /// Records of `try_publish`.
+    Lossless,
+    Control,
+    /// The copy of a record that the publisher retains, and queues only for a replay.
+    Retained,
+    /// A list of [names](super::names). It is no message yet.
+    NameList,
+    /// The message that a list of names has become.
+    Names,
+}
+
 struct Stored {
-    bytes: Vec<u8>,
+    bytes: Place,
+    kind: Kind,
     /// How many of the host's records it carries.
     records: u32,
-    /// Whether it comes from `try_publish`. A retained copy does not count.
-    is_lossless: bool,
     /// One for each entry of a queue, plus one while the message is staged or retained.
     references: u32,
+    /// The [`Version`] of which it is a copy, or the serial 0. An `Option` would make each entry a third larger.
+    slot: u32,
+    serial: u64,
 }
 
 pub(crate) struct Store {
     messages: Slab<Stored>,
+    pages: Pages,
     /// The bound of each queue.
     pub(crate) bound: Bound,
+    /// The weight of the records that only queues hold, each counted once.
+    queued_weight: usize,
     /// The entries of queues whose link has ended. They wait to be freed in steps.
     abandoned: Vec<VecDeque<u32>>,
 }
 
 impl Store {
     pub(crate) fn new(bound: Bound) -> Self {
-        Self { messages: Slab::new(), bound, abandoned: Vec::new() }
+        Self {
+            messages: Slab::new(),
+            pages: Pages::default(),
+            bound,
+            queued_weight: 0,
+            abandoned: Vec::new(),
+        }
     }
 
     #[inline]
@@ -49,46 +89,114 @@ impl Store {
         self.bound.unit
     }
 
-    /// Stores a copy of a message, and returns its key. The caller holds the first reference.
-    pub(super) fn insert(&mut self, message: &[u8], contents: Contents, pool: &mut Pool) -> u32 {
-        // A much larger spare buffer would let a queue's memory exceed the host's `queue_bytes_max`.
-        let mut bytes = pool.take_exact(message.len());
-        bytes.extend_from_slice(message);
-        let Contents { records, is_lossless, .. } = contents;
-        self.messages.insert(Stored { bytes, records, is_lossless, references: 1 }) as u32
+    pub(super) fn queued_weight(&self) -> usize {
+        self.queued_weight
     }
 
-    /// Stores a message without copying it, and returns its key. The caller holds the first reference.
-    pub(crate) fn adopt(&mut self, bytes: Vec<u8>, records: u32) -> u32 {
-        self.messages.insert(Stored { bytes, records, is_lossless: false, references: 1 }) as u32
+    /// Stores a copy of a published message, and returns its key. The caller holds the first reference.
+    pub(super) fn insert(
+        &mut self,
+        message: &[u8],
+        contents: Contents,
+        version: Option<Version>,
+        pool: &mut Pool,
+    ) -> u32 {
+        let kind = match contents {
+            Contents { records: 0, .. } => Kind::Control,
+            Contents { is_lossless: true, .. } => Kind::Lossless,
+            _ => Kind::Droppable,
+        };
+        // A control message may outlast a cut, and would pin its page.
+        let is_paged = self.unit() == Unit::Bytes
+            && self.queued_weight >= PAGED_FROM
+            && message.len() < MAPPED_BYTES
+            && kind != Kind::Control;
+        let bytes = if is_paged {
+            self.pages.put(message, pool)
+        } else {
+            // A much larger spare buffer would let a queue's memory exceed the host's `queue_bytes_max`.
+            let mut bytes = pool.take_exact(message.len());
+            bytes.extend_from_slice(message);
+            Place::Own(bytes)
+        };
+        let Version { slot, serial } = version.unwrap_or(Version { slot: 0, serial: 0 });
+        let stored = Stored { bytes, kind, records: contents.records, references: 1, slot, serial };
+        self.queued_weight += self.queued_weight_of(&stored);
+        self.messages.insert(stored) as u32
     }
 
+    #[inline]
+    fn queued_weight_of(&self, stored: &Stored) -> usize {
+        let counts = matches!(stored.kind, Kind::Droppable | Kind::Lossless);
+        if counts { self.unit().weigh(1, stored.bytes.len()) } else { 0 }
+    }
+
+    /// Stores the message of a retained record without copying it, and returns its key. The caller holds the first reference.
+    pub(crate) fn retain(&mut self, message: Vec<u8>) -> u32 {
+        self.adopt(message, Kind::Retained)
+    }
+
+    pub(super) fn adopt(&mut self, bytes: Vec<u8>, kind: Kind) -> u32 {
+        let (bytes, records) = (Place::Own(bytes), u32::from(kind == Kind::Retained));
+        self.messages.insert(Stored { bytes, kind, records, references: 1, slot: 0, serial: 0 }) as u32
+    }
+
+    #[inline]
     pub(crate) fn get(&self, key: u32) -> &[u8] {
-        &self.messages[key as usize].bytes
+        self.pages.get(&self.messages[key as usize].bytes)
     }
 
-    pub(super) fn records(&self, key: u32) -> u32 {
+    /// Returns the bytes of a list of names, or `None` for a message.
+    pub(super) fn name_list(&mut self, key: u32) -> Option<&mut Vec<u8>> {
+        match &mut self.messages[key as usize] {
+            Stored { kind: Kind::NameList, bytes: Place::Own(list), .. } => Some(list),
+            _ => None,
+        }
+    }
+
+    #[inline]
+    pub(super) fn bytes(&self, key: u32) -> usize {
+        self.messages[key as usize].bytes.len()
+    }
+
+    #[inline]
+    pub(super) fn kind(&self, key: u32) -> Kind {
+        self.messages[key as usize].kind
+    }
+
+    #[inline]
+    pub(crate) fn records(&self, key: u32) -> u32 {
         self.messages[key as usize].records
     }
 
+    pub(crate) fn version(&self, key: u32) -> Option<Version> {
+        let Stored { slot, serial, .. } = self.messages[key as usize];
+        (serial > 0).then_some(Version { slot, serial })
+    }
+
+    #[inline]
     pub(super) fn weight(&self, key: u32) -> usize {
-        self.unit().weigh(1, self.get(key).len())
+        self.unit().weigh(1, self.bytes(key))
     }
 
-    pub(super) fn is_lossless(&self, key: u32) -> bool {
-        self.messages[key as usize].is_lossless
+    pub(super) fn references(&self, key: u32) -> usize {
+        self.messages[key as usize].references as usize
     }
 
+    #[inline]
     pub(super) fn add_reference(&mut self, key: u32) {
         self.messages[key as usize].references += 1;
     }
 
     /// Gives up one reference. The last one frees the message, and its key can then be reused.
+    #[inline]
     pub(crate) fn release(&mut self, key: u32, pool: &mut Pool) {
         let references = &mut self.messages[key as usize].references;
         *references -= 1;
         if *references == 0 {
-            pool.give_back(self.messages.remove(key as usize).bytes);
+            let stored = self.messages.remove(key as usize);
+            self.queued_weight -= self.queued_weight_of(&stored);
+            self.pages.free(stored.bytes, pool);
         }
     }
 
@@ -97,23 +205,26 @@ impl Store {
         self.abandoned.push(entries);
     }
 
+    #[inline]
     pub(crate) fn has_abandoned(&self) -> bool {
         !self.abandoned.is_empty()
     }
 
-    /// Releases up to `most` messages of abandoned queues.
-    pub(crate) fn free_abandoned(&mut self, most: usize, pool: &mut Pool) {
-        for _ in 0..most {
-            let Some(entries) = self.abandoned.last_mut() else { return };
-            match entries.pop_front() {
-                Some(key) => self.release(key, pool),
-                None => _ = self.abandoned.pop(),
+    /// Releases messages of abandoned queues, until they [weigh](Unit::Bytes) `bytes`.
+    #[inline]
+    pub(crate) fn free_abandoned(&mut self, mut bytes: usize, pool: &mut Pool) {
+        while let Some(entries) = self.abandoned.last_mut().filter(|_| bytes > 0) {
+            if let Some(key) = entries.pop_front() {
+                bytes = bytes.saturating_sub(Unit::Bytes.weigh(1, self.bytes(key)));
+                self.release(key, pool);
+            } else {
+                self.abandoned.pop();
             }
         }
     }
 
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
-        self.messages.is_empty()
+        self.messages.is_empty() && self.queued_weight == 0
     }
 }

@@ -19,7 +19,7 @@ fn offer_to<'a>(
 ) -> Vec<Fate> {
     let mut stored = None;
     let offer = |queue: &mut Queue| {
-        queue.offer(Offer { message, contents, written, stored: &mut stored }, store, pool)
+        queue.offer(Offer { message, contents, version: None, written, stored: &mut stored }, store, pool)
     };
     let fates = queues.into_iter().map(offer).collect();
     if let Some(key) = stored {
@@ -61,6 +61,8 @@ struct Model {
     has_reserve: bool,
     /// The size of each message of the present round, also of those that have left.
     round: Vec<usize>,
+    /// The weight of the list when that round began.
+    round_began_at: usize,
 }
 
 impl Model {
@@ -126,7 +128,10 @@ impl Model {
     }
 
     fn takes_replayed(&self) -> bool {
-        self.round.len() < (self.bound / 2).min(128) && self.round.iter().sum::<usize>() < 64 << 10
+        let weight: usize = self.round.iter().map(|it| self.weigh(*it)).sum();
+        let is_within_share = self.counts_bytes && !self.round.is_empty() && weight < self.round_began_at / 8;
+        is_within_share
+            || self.round.len() < (self.bound / 2).min(128) && self.round.iter().sum::<usize>() < 64 << 10
     }
 
     fn review(&mut self) -> bool {
@@ -210,9 +215,12 @@ impl Scene {
             assert_eq!(self.queue.takes_replayed(Pace::InRounds, &self.store), self.model.takes_replayed());
             if self.model.takes_replayed() {
                 let bytes = Self::draw_record(dice);
-                let key = self.store.adopt(bytes.clone(), 1);
+                let key = self.store.retain(bytes.clone());
                 self.queue.push_replayed(key, &mut self.store);
                 self.store.release(key, &mut self.pool);
+                if self.model.round.is_empty() {
+                    self.model.round_began_at = self.model.weight(|_| true);
+                }
                 self.model.round.push(bytes.len());
                 self.model.list.push_back(Listed { bytes, contents: RECORD, role: Role::Replayed });
             }

@@ -8,7 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasher;
 
 use super::store::Store;
-use crate::wire::{RESERVED_TOPIC, numbered::STATUS_TOPIC, zmtp};
+use crate::wire::zmtp;
 
 /// How many entries the index may have beyond twice the length of its queue. With none, the index of a short queue
 /// would be pruned at almost every message. More would only cost memory.
@@ -47,15 +47,14 @@ impl TopicIndex {
         queue_len.checked_sub(usize::try_from(from_end).ok()?)
     }
 
-    /// Notes that `new` is about to be appended to a queue of `queue_len` messages.
-    pub(super) fn add(&mut self, new: &[u8], queue_len: usize) {
+    /// Notes that an entry is about to be appended to a queue of `queue_len` entries. Only records have a `topic`. Control
+    /// messages are never replaced: counts, markers and the stop notice share a topic, but not a meaning.
+    pub(super) fn add(&mut self, topic: Option<&[u8]>, queue_len: usize) {
         // Pruning waits until most entries are stale, so that many messages share its cost.
         if self.ordinals.len() > 2 * queue_len + PRUNE_SLACK {
             self.ordinals.retain(|_, ordinal| *ordinal >= self.appended - queue_len as u64);
         }
-        let topic = zmtp::head_of(new);
-        // Control messages are never replaced: counts, markers and the stop notice share a topic, but not a meaning.
-        if topic != RESERVED_TOPIC && topic != STATUS_TOPIC {
+        if let Some(topic) = topic {
             self.ordinals.insert(self.ordinals.hasher().hash_one(topic), self.appended);
         }
         self.appended += 1;
@@ -69,7 +68,7 @@ fn is_unwritten(position: usize, queue: &VecDeque<u32>, store: &Store, written: 
     let mut offset = 0;
     while offset < written {
         let Some(&message) = earlier.next() else { return false };
-        offset += store.get(message).len();
+        offset += store.bytes(message);
     }
     true
 }

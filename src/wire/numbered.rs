@@ -28,6 +28,8 @@ pub(crate) const ENVELOPE_BYTES_MAX: usize = 32 << 10;
 pub(crate) const RECORDS_AT: usize = 27;
 /// How many counts a publisher puts into each envelope but the last.
 pub(crate) const COUNTS_MAX: usize = (ENVELOPE_BYTES_MAX - RECORDS_AT) / 8;
+/// How many dropped topics fit into an envelope, however long their names are.
+pub(crate) const DROPPED_MAX: usize = (ENVELOPE_BYTES_MAX - RECORDS_AT) / (17 + TOPIC_BYTES_MAX);
 
 /// An envelope's records begin below this number, so that no sum overflows.
 const FIRST_END: u64 = 1 << 63;
@@ -36,6 +38,7 @@ const MAGIC: [u8; 2] = [0x5A, 0x4E];
 const RECORDS: u8 = 1;
 const COUNTS: u8 = 2;
 const STOPPED: u8 = 3;
+const DROPPED: u8 = 4;
 
 /// The channel and the run of a publisher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,6 +77,56 @@ pub enum Content<'a> {
     },
     Stopped,
     Marker(Marker),
+    Dropped(DroppedList<'a>),
+}
+
+/// An envelope that the subscriber's queue has dropped, without its records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Dropped<'a> {
+    pub(crate) topic: u32,
+    /// How many records were published on the topic before.
+    pub(crate) first: u64,
+    /// How many records are lost with it. It is 0 if the publisher may send them again.
+    pub(crate) count: u32,
+    pub(crate) name: &'a [u8],
+}
+
+impl Dropped<'_> {
+    /// Adds it to an envelope that [`Source::begin_dropped`] has begun.
+    pub fn emit(self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.topic.to_be_bytes());
+        out.extend_from_slice(&self.first.to_be_bytes());
+        out.extend_from_slice(&self.count.to_be_bytes());
+        out.push(self.name.len() as u8);
+        out.extend_from_slice(self.name);
+    }
+}
+
+/// The content of an envelope that names dropped topics. It ends in front of the first invalid entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DroppedList<'a>(&'a [u8]);
+
+impl DroppedList<'_> {
+    fn is_valid(mut self) -> bool {
+        let count = self.by_ref().count();
+        count > 0 && self.0.is_empty()
+    }
+}
+
+#[expect(clippy::copy_iterator, reason = "`Content` is `Copy`")]
+impl<'a> Iterator for DroppedList<'a> {
+    type Item = Dropped<'a>;
+
+    fn next(&mut self) -> Option<Dropped<'a>> {
+        let (topic, rest) = self.0.split_first_chunk()?;
+        let (first, rest) = rest.split_first_chunk()?;
+        let (&[count @ .., length], rest) = rest.split_first_chunk::<5>()?;
+        let (name, rest) = rest.split_at_checked(length.into())?;
+        let topic = Some(u32::from_be_bytes(*topic)).filter(|index| (*index as usize) < TOPICS_MAX)?;
+        let first = Some(u64::from_be_bytes(*first)).filter(|first| *first < FIRST_END)?;
+        self.0 = rest;
+        Some(Dropped { topic, first, count: u32::from_be_bytes(count), name })
+    }
 }
 
 /// The number that a subscriber gives to a change of its filters.
@@ -169,11 +222,21 @@ pub fn parse<'a>(
                 }
             }
             (STOPPED, true) if rest.is_empty() => Content::Stopped,
+            (DROPPED, true) if envelope.len() <= ENVELOPE_BYTES_MAX && DroppedList(rest).is_valid() => {
+                Content::Dropped(DroppedList(rest))
+            }
             _ => return None,
         };
         Some((Source { channel: u32::from_be_bytes(channel), run: u64::from_be_bytes(*run) }, content))
     };
     read().ok_or(EnvelopeError::Malformed)
+}
+
+/// Returns the topic index of our own envelope of records, and how many records that topic had before.
+#[inline]
+pub(crate) fn position_of(envelope: &[u8]) -> Option<(u32, u64)> {
+    let (rest, first) = envelope.get(..RECORDS_AT)?.split_last_chunk()?;
+    Some((u32::from_be_bytes(*rest.last_chunk()?), u64::from_be_bytes(*first)))
 }
 
 /// The content of an envelope with one record.
@@ -221,6 +284,11 @@ impl Source {
 
     pub fn emit_marker(self, marker: Marker, out: &mut Vec<u8>) {
         self.begin(COUNTS, marker.to_index(), out);
+    }
+
+    /// Begins an envelope. [`Dropped::emit`] adds each entry.
+    pub fn begin_dropped(self, out: &mut Vec<u8>) {
+        self.begin(DROPPED, 0, out);
     }
 
     pub fn emit_stopped(self, out: &mut Vec<u8>) {

@@ -125,18 +125,22 @@ pub struct Metadata<'a> {
     pub identity: &'a [u8],
     /// How many bytes of shared memory a dialler has room for, or a listener needs. `None` if it shares none.
     pub shared_bytes: Option<u64>,
+    /// Whether a subscriber takes the envelopes that name dropped topics.
+    pub takes_names: bool,
 }
 
 /// The property that carries [`Metadata::shared_bytes`].
 const RINGS_PROPERTY: &[u8] = b"X-Wakeful-Rings";
+/// The property that stands for [`Metadata::takes_names`].
+const NAMES_PROPERTY: &[u8] = b"X-Wakeful-Names";
 
 impl<'a> Metadata<'a> {
     pub const fn of(socket_type: SocketType, identity: &'a [u8]) -> Self {
-        Self { socket_type: socket_type.name(), identity, shared_bytes: None }
+        Self { socket_type: socket_type.name(), identity, shared_bytes: None, takes_names: false }
     }
 
     fn parse(mut bytes: &'a [u8]) -> Option<Self> {
-        let mut metadata = Self { socket_type: &[], identity: &[], shared_bytes: None };
+        let mut metadata = Self { socket_type: &[], identity: &[], shared_bytes: None, takes_names: false };
         while !bytes.is_empty() {
             let (name, rest) = split_short(bytes)?;
             let (length, rest) = rest.split_first_chunk()?;
@@ -148,6 +152,8 @@ impl<'a> Metadata<'a> {
             } else if name.eq_ignore_ascii_case(RINGS_PROPERTY) {
                 // A dialler of 0.1.5 sends one byte, and so states no limit.
                 metadata.shared_bytes = Some(value.try_into().map_or(u64::MAX, u64::from_be_bytes));
+            } else if name.eq_ignore_ascii_case(NAMES_PROPERTY) {
+                metadata.takes_names = true;
             }
             bytes = rest;
         }
@@ -166,6 +172,9 @@ impl<'a> Metadata<'a> {
         }
         if let Some(bytes) = self.shared_bytes {
             property(RINGS_PROPERTY, &bytes.to_be_bytes());
+        }
+        if self.takes_names {
+            property(NAMES_PROPERTY, b"1");
         }
     }
 }

@@ -80,7 +80,12 @@ fn envelope(topic: &[u8], bytes: &[u8]) {
             source.emit_counts(topic, &counts, &mut again);
         }
         Content::Marker(marker) => source.emit_marker(marker, &mut again),
-        // A reader ignores the topic's number here.
+        // A reader ignores the topic's number in these two.
+        Content::Dropped(list) => {
+            source.begin_dropped(&mut again);
+            list.for_each(|dropped| dropped.emit(&mut again));
+            return assert_eq!(numbered::parse(topic, &again, 0), Ok((source, content)));
+        }
         Content::Stopped => {
             source.emit_stopped(&mut again);
             return assert_eq!(numbered::parse(topic, &again, 0), Ok((source, content)));

@@ -1,6 +1,9 @@
 //! Paces the retained messages that are replayed to a subscriber. They enter the queue in *rounds* of up to 128 messages
 //! or 64 KiB, and the next round begins when the last has left. So new messages never wait behind much of a replay.
 //!
+//! Each round waits for the whole queue ahead of it, and a queue in bytes can be very long. So there a round may also weigh an
+//! eighth of the queue that it finds. The replay thus gets a fixed share of the link.
+//!
 //! A round enters even a full queue, or a fast feed would starve the replay. Once queued, its messages count against the
 //! queue's bound like any others.
 
@@ -14,6 +17,9 @@ const ROUND_MESSAGES_MAX: usize = 128;
 /// A round ends at this size. With more, new messages would wait longer on a slow link. With less, a replay would take
 /// more writes.
 pub(crate) const ROUND_BYTES_MAX: usize = 64 << 10;
+/// A round may weigh the queue divided by this. With a larger share, new messages would wait much longer on a busy link.
+/// With a smaller one, a replay beside a flood would take longer.
+const SHARE_DIVISOR: usize = 8;
 
 /// How fast a replay enters the queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +35,9 @@ pub(super) struct Round {
     messages: usize,
     bytes: usize,
     /// How many entries of any kind must leave the queue until the round is over.
-    ahead: usize,
+    pub(super) ahead: usize,
+    /// What the round may weigh in bytes, because of the queue that it has found.
+    share: usize,
 }
 
 impl Round {
@@ -51,13 +59,17 @@ impl Queue {
     /// Returns whether the queue takes another replayed message. A bound is at least 2, and a round has at most half as
     /// many messages, so a replay alone never fills a queue that counts messages.
     pub(crate) fn takes_replayed(&self, pace: Pace, store: &Store) -> bool {
-        let Round { messages, bytes, .. } = self.round;
+        let Round { messages, bytes, share, .. } = self.round;
         pace == Pace::AtOnce
+            || self.round.weight(Unit::Bytes) < share
             || (messages < ROUND_MESSAGES_MAX.min(store.bound.weight_max / 2) && bytes < ROUND_BYTES_MAX)
     }
 
     /// Appends a retained message, with a reference of its own.
     pub(crate) fn push_replayed(&mut self, key: u32, store: &mut Store) {
+        if self.round.messages == 0 && store.unit() == Unit::Bytes {
+            self.round.share = self.sums.weight / SHARE_DIVISOR;
+        }
         store.add_reference(key);
         self.append(key, store);
         self.round.messages += 1;

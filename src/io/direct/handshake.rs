@@ -75,6 +75,8 @@ pub struct PeerInfo {
     pub identity: Option<u8>,
     /// Whether the peer is an XPUB socket.
     pub is_xpub: bool,
+    /// Whether the peer [takes the names](Metadata::takes_names) of dropped topics.
+    pub takes_names: bool,
 }
 
 /// One end of a handshake in progress.
@@ -237,11 +239,16 @@ impl Handshake {
         }
         let identity = if let [byte] = peer.identity { Some(*byte) } else { None };
         let is_xpub = peer.socket_type == b"XPUB";
-        PeerInfo { greeting: self.greeting, identity, is_xpub }
+        PeerInfo { greeting: self.greeting, identity, is_xpub, takes_names: peer.takes_names }
     }
 
     fn metadata(&self) -> Metadata<'_> {
         let identity = self.own.identity.as_ref().map_or(&*self.name, std::slice::from_ref);
-        Metadata { shared_bytes: self.shared_bytes, ..Metadata::of(self.own.socket_type, identity) }
+        let takes_names = self.own.socket_type == SocketType::Sub;
+        Metadata {
+            shared_bytes: self.shared_bytes,
+            takes_names,
+            ..Metadata::of(self.own.socket_type, identity)
+        }
     }
 }

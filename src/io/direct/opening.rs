@@ -319,7 +319,7 @@ impl Direct {
             return;
         };
         link.stage = Stage::Subscribed;
-        link.subscriber = Some(publisher.add(index, self.moment.watched));
+        link.subscriber = Some(publisher.add(index, peer_info.takes_names, self.moment.watched));
         self.release_pending_slot(shared, index);
         self.schedule(listener);
     }

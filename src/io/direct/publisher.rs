@@ -22,6 +22,7 @@
 //! | `sending` | writes, queues or drops the staged messages |
 //! | `subscriptions` | applies the changes of filters, and counts the subscribers |
 //! | `departures` | cleans up after subscribers whose link has ended |
+//! | `losses` | follows up what a queue drops, and cuts queues beyond their total |
 //! | `backpressure` | lets `try_publish` refuse a message instead of dropping it |
 //! | `quorum` | lets `try_publish` refuse a message that too few subscribers want |
 //! | `retained` | keeps the newest message of each topic |
@@ -34,6 +35,7 @@
 mod backpressure;
 mod closing;
 mod departures;
+mod losses;
 mod markers;
 mod owed;
 mod quorum;
@@ -59,7 +61,7 @@ use super::filters::{Filters, Prefix};
 use super::link::Links;
 use crate::clock::WatchTime;
 use crate::collections::pool::Pool;
-use crate::fanout::{Bound, Contents, Queue, Store, Unit};
+use crate::fanout::{Bound, Contents, Names, Queue, Store, TopicTexts, Total, Unit};
 use crate::io::error::SendRefused;
 use crate::io::socket::SubscriberCounts;
 use crate::io::stream::Stream;
@@ -89,6 +91,8 @@ struct Subscriber {
     queue: Queue,
     replay: Replay,
     markers: Markers,
+    /// Set if the channel is numbered, and the subscriber takes the names of dropped topics.
+    names: Option<Box<Names>>,
     /// Whether the notice that the publisher has stopped waits for the owed topics.
     is_stop_owed: bool,
     /// Under `keep_latest`, how many bytes the kernel may hold unsent. It is 0 until a limit is set.
@@ -127,6 +131,10 @@ pub(super) struct Publisher {
     filters: Filters,
     staging: Staging,
     store: Store,
+    total: Total,
+    /// The slot of the subscriber whose queue is being cut.
+    cut_slot: Option<u32>,
+    texts: TopicTexts,
     retained: Option<Retained>,
     /// The channel and the run that markers and the stop notice name. Only a numbered publisher has one.
     source: Option<Source>,
@@ -181,6 +189,9 @@ impl Publisher {
             filters: Filters::default(),
             staging: Staging::default(),
             store: Store::new(Bound::messages(queue_max)),
+            total: Total::default(),
+            cut_slot: None,
+            texts: TopicTexts::default(),
             retained: None,
             source: None,
             serial: 0,
@@ -245,14 +256,14 @@ impl Publisher {
         self.retained.as_mut().is_some_and(|it| it.forget(topic, &mut self.store, pool))
     }
 
-    /// Returns whether a write has left work for a later step: a replay, a marker, or telling the host of new room.
+    /// Returns whether a write has left work for a later step: a replay, a marker, a cut, or telling the host of new room.
     #[inline]
     pub(super) fn needs_step(&self) -> bool {
-        !self.replays.is_empty() || self.has_new_room
+        !self.replays.is_empty() || self.has_new_room || self.cut_slot.is_some()
     }
 
     /// Adds the subscriber behind a link, and returns its slot.
-    pub(super) fn add(&mut self, link: u32, now: WatchTime) -> u32 {
+    pub(super) fn add(&mut self, link: u32, takes_names: bool, now: WatchTime) -> u32 {
         let wait = FilterWait::new(now);
         self.counts_at.get_or_insert(wait.quiet_at);
         self.subscribers.insert(Subscriber {
@@ -263,6 +274,8 @@ impl Publisher {
             queue: Queue::new(self.keeps_latest),
             replay: Replay::default(),
             markers: Markers::default(),
+            names: (takes_names && self.source.is_some())
+                .then(|| Box::new(Names::new(self.retained.is_some()))),
             is_stop_owed: false,
             unsent_max: 0,
             dropped: 0,
@@ -350,6 +363,7 @@ impl Publisher {
                 offset: self.staging.bytes.len(),
                 contents,
                 stored: None,
+                is_in_backlog: false,
             });
             if self.retained.is_some() {
                 self.staging.versions.push(version);

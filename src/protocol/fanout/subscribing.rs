@@ -7,7 +7,7 @@
 //! On a numbered channel, each frame but the beacon is an *envelope*. It names the publisher's *run*, a random id of
 //! its registration. Most envelopes have records of one topic with their sequence numbers, or the *counts* of records
 //! that the topics have had. If a topic's last record was number 7, then record 10 shows a gap of two, and so does a
-//! count of 9.
+//! count of 9. On the direct transport, a publisher also names each topic that it drops (`fanout/names.rs`).
 //!
 //! Each new record that matches a filter must be delivered or reported in an `Event::Gap`. The expected number advances
 //! when an envelope is handled, which is before its delivery. So no later number reveals a record that is discarded
@@ -245,6 +245,9 @@ fn handle_envelope(
             let counts = counts.chunks_exact(8).map(|bytes| bytes.try_into().map_or(0, u64::from_be_bytes));
             state.runs[run_index].topics.note_counts(topic as usize, counts, report);
             table.get_mut(index)?.subscription.lacks_counts = false;
+        }
+        Content::Dropped(list) => {
+            list.filter_map(|dropped| state.note_dropped_envelope(run_index, dropped)).for_each(report);
         }
         Content::Counts { .. } | Content::Stopped | Content::Marker(_) => {}
     }

@@ -159,7 +159,7 @@ impl Topic {
 /// The topics of one run, by the indexes that its publisher has given them.
 #[derive(Debug, Default)]
 pub(crate) struct Topics {
-    /// A topic is known from its first record on, because only records carry its name.
+    /// A topic is known from its first record on, or from when its publisher names it in place of a dropped one.
     known: Vec<Option<Topic>>,
     /// The index of each known topic, so that a filter finds its topics.
     indexes: BTreeMap<Arc<[u8]>, u32>,
@@ -227,6 +227,32 @@ impl Topics {
         topic.seen = numbers.end;
         topic.lacks_last = matches!(topic.interest, Interest::Removed { .. });
         (novelty, gap)
+    }
+
+    /// Notes that the publisher has dropped the envelope with these records of a known topic, and returns the gap up to its end.
+    /// The envelope counts as a sighting, so that a jump which is expected ends in front of it.
+    ///
+    /// Counts and records reveal the losses of a topic anyway. So this reports a gap only if the topic `is_new`, and one stretch
+    /// of drops stays one gap.
+    pub(super) fn note_dropped_envelope(
+        &mut self,
+        index: u32,
+        numbers: Range<u64>,
+        is_new: bool,
+    ) -> Option<Gap> {
+        let topic = self.known.get_mut(index as usize)?.as_mut()?;
+        if !is_new && matches!(topic.interest, Interest::Continuous | Interest::Unchecked) {
+            return None;
+        }
+        let has_jumped = numbers.start > topic.seen;
+        topic.lacks_last |= has_jumped;
+        let before = topic.advance(Sighting::Record { has_jumped }, numbers.start, self.confirmed);
+        if !is_new || topic.interest != Interest::Continuous {
+            return before;
+        }
+        let missed = before.map_or(0, |(_, missed)| missed) + (numbers.end - numbers.start);
+        topic.seen = numbers.end;
+        (missed > 0).then(|| (topic.name.clone(), missed))
     }
 
     /// Notes how many records were published on each topic from the index `first` on, and reports the gaps that this

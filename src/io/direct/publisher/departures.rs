@@ -9,9 +9,9 @@ use crate::collections::pool::Pool;
 /// How many filters of departed subscribers one step removes. More would lengthen the step. With fewer, the filters
 /// would take memory and be matched for more steps.
 const REMOVALS_PER_STEP: usize = 64;
-/// How many queued messages of a departed subscriber one step frees. More would lengthen the step. With fewer, the
-/// messages would take memory for more steps.
-const RELEASES_PER_STEP: usize = 256;
+/// How much of a departed subscriber's queue one step frees, as a weight in bytes. More would lengthen the step. With less,
+/// the messages would take memory for more steps.
+const RELEASED_PER_STEP: usize = 256 << 10;
 
 impl Publisher {
     /// Removes a subscriber whose link has ended. It may have thousands of filters and queued messages, so
@@ -58,7 +58,7 @@ impl Publisher {
     /// Takes one step of the clean-up. Returns whether more is left.
     pub(super) fn step_departures(&mut self, pool: &mut Pool) -> bool {
         self.clean_up_departed(REMOVALS_PER_STEP);
-        self.store.free_abandoned(RELEASES_PER_STEP, pool);
+        self.store.free_abandoned(RELEASED_PER_STEP, pool);
         !self.departed.is_empty() || self.store.has_abandoned()
     }
 

@@ -40,8 +40,8 @@ pub(super) struct Markers {
     pub(super) cancelled: BTreeSet<Prefix>,
     /// Whether a change has begun and not ended.
     pub(super) is_changing: bool,
-    /// Whether the full queue has dropped a record since the last beacon, whose counts reveal earlier drops on known
-    /// topics. The marker reports this, because a draining subscriber does not wait for the next counts.
+    /// Whether the full queue has dropped a record since the last beacon, whose counts reveal earlier drops. The
+    /// marker reports this, because a draining subscriber does not wait for the next counts.
     pub(super) has_dropped: bool,
 }
 
@@ -64,8 +64,8 @@ impl Subscriber {
             return None;
         }
         // After a cancel, `send_marker` completes the replays itself.
-        let awaits_replay =
-            self.markers.cancelled.is_empty() && self.replay.has_filters_up_to(pending.serial);
+        let awaits_replay = self.markers.cancelled.is_empty()
+            && (self.replay.has_filters_up_to(pending.serial) || self.replay.owed.holds_up_marker());
         (!awaits_replay).then_some(pending)
     }
 }
@@ -74,7 +74,7 @@ impl Publisher {
     /// Sends a subscriber its marker, if one is due.
     pub(in crate::io::direct) fn send_marker(&mut self, shared: &mut Shared, links: &mut Links, slot: u32) {
         let subscriber = &mut self.subscribers[slot as usize];
-        let Some(PendingMarker { change, .. }) = subscriber.due_marker() else { return };
+        let Some(PendingMarker { change, serial }) = subscriber.due_marker() else { return };
         let Some(link) = subscriber.link else { return };
         subscriber.markers.pending = None;
         let cancelled = std::mem::take(&mut subscriber.markers.cancelled);
@@ -90,7 +90,11 @@ impl Publisher {
         let has_loss = self.asks_to_confirm(slot) || self.subscribers[slot as usize].markers.has_dropped;
         let marker = Marker { change, has_loss };
         self.queue_status(shared, slot, |source, envelope| source.emit_marker(marker, envelope));
-        self.subscribers[slot as usize].queue.note_marker();
+        let Subscriber { queue, names, .. } = &mut self.subscribers[slot as usize];
+        queue.note_marker();
+        if let Some(names) = names {
+            names.note_marker(serial);
+        }
         self.write_queue(shared, links, slot, link);
     }
 

@@ -7,11 +7,8 @@
 
 use std::collections::VecDeque;
 
-use super::retained::Version;
+use crate::fanout::{ByTopic, Version};
 
-/// The topics of one page, which makes it 4 KiB. With more, a single drop would allocate more. With fewer, the list of
-/// pages would be longer.
-const PAGE_SLOTS: usize = 512;
 /// An empty set keeps its memory if that is at most this many pages. With fewer, a subscriber that often falls behind
 /// would allocate each time. With more, one burst would leave more memory with each subscriber.
 const KEPT_PAGES: usize = 16;
@@ -24,9 +21,10 @@ const ALREADY_SENT: u64 = u64::MAX;
 pub(super) struct OwedTopics {
     /// The slots of the topics, the longest wait first. A further drop does not move a topic, so none starves.
     slots: VecDeque<u32>,
-    /// The serial of the dropped message, by the slot of its topic. Pages are allocated one by one, whereas growing a
-    /// hash table would take one long step.
-    pages: Vec<Vec<u64>>,
+    /// The serial of the dropped message, by the slot of its topic.
+    serials: ByTopic<u64>,
+    /// How many of the first `slots` must be sent before the next marker.
+    before_marker: usize,
 }
 
 impl OwedTopics {
@@ -35,7 +33,7 @@ impl OwedTopics {
     }
 
     pub(super) fn add(&mut self, Version { slot, serial }: Version) {
-        if std::mem::replace(self.serial_mut(slot), serial) == ABSENT {
+        if std::mem::replace(self.serials.entry(slot), serial) == ABSENT {
             self.slots.push_back(slot);
         }
     }
@@ -43,8 +41,9 @@ impl OwedTopics {
     /// Removes the topic that has waited longest. Its version may be stale.
     pub(super) fn take(&mut self) -> Option<Version> {
         let slot = self.slots.pop_front()?;
-        let serial = std::mem::replace(self.serial_mut(slot), ABSENT);
-        if self.slots.is_empty() && self.pages.iter().filter(|page| !page.is_empty()).count() > KEPT_PAGES {
+        self.before_marker = self.before_marker.saturating_sub(1);
+        let serial = std::mem::replace(self.serials.entry(slot), ABSENT);
+        if self.slots.is_empty() && self.serials.page_count() > KEPT_PAGES {
             *self = Self::default();
         }
         Some(Version { slot, serial })
@@ -53,20 +52,19 @@ impl OwedTopics {
     /// Returns whether this version is owed, in which case the caller must send it. The entry is only made stale,
     /// because removing it would need a search.
     pub(super) fn take_early(&mut self, Version { slot, serial }: Version) -> bool {
-        let page = self.pages.get(slot as usize / PAGE_SLOTS);
-        let is_owed = page.and_then(|page| page.get(slot as usize % PAGE_SLOTS)) == Some(&serial);
+        let is_owed = self.serials.get(slot) == Some(&serial);
         if is_owed {
-            *self.serial_mut(slot) = ALREADY_SENT;
+            *self.serials.entry(slot) = ALREADY_SENT;
         }
         is_owed
     }
 
-    fn serial_mut(&mut self, slot: u32) -> &mut u64 {
-        let page = slot as usize / PAGE_SLOTS;
-        if page >= self.pages.len() {
-            self.pages.resize_with(page + 1, Vec::new);
-        }
-        self.pages[page].resize(PAGE_SLOTS, ABSENT);
-        &mut self.pages[page][slot as usize % PAGE_SLOTS]
+    /// Makes the next marker wait for the topics that are owed now.
+    pub(super) fn put_before_marker(&mut self) {
+        self.before_marker = self.slots.len();
+    }
+
+    pub(super) fn holds_up_marker(&self) -> bool {
+        self.before_marker > 0
     }
 }

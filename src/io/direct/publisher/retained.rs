@@ -10,7 +10,7 @@ use std::ops::Bound::{Included, Unbounded};
 use slab::Slab;
 
 use crate::collections::pool::Pool;
-use crate::fanout::Store;
+use crate::fanout::{Store, Version};
 use crate::wire::zmtp;
 
 /// The estimated overhead of a topic, besides its name and its message. With less, many tiny topics would take more
@@ -23,14 +23,6 @@ struct Entry {
     stored: u32,
     /// Messages and filters take their serials from one counter, so serials tell which came first.
     serial: u64,
-}
-
-/// Names one retained message. It is stale once that message has been replaced or forgotten.
-#[derive(Clone, Copy)]
-pub(super) struct Version {
-    /// The slot of its topic.
-    pub(super) slot: u32,
-    pub(super) serial: u64,
 }
 
 pub(super) struct Retained {
@@ -69,7 +61,7 @@ impl Retained {
         }
         let mut message = pool.take_exact(bytes);
         zmtp::put_message(&mut message, topic, parts);
-        let entry = Entry { stored: store.adopt(message, 1), serial };
+        let entry = Entry { stored: store.retain(message), serial };
         if let Some(slot) = slot {
             self.entries[slot as usize] = entry;
             return Some(Version { slot, serial });

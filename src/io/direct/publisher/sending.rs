@@ -12,7 +12,7 @@
 use std::mem;
 
 use super::{NO_UNSENT_LIMIT, Publisher};
-use crate::fanout::{Contents, Fate, Unit};
+use crate::fanout::{Contents, Fate, Total, Unit};
 use crate::io::direct::link::Links;
 use crate::io::shared::{Quota, Shared};
 use crate::logs::anonymous;
@@ -36,7 +36,7 @@ impl Publisher {
             self.write_staged(shared, links, slot);
         }
         if self.staging.unserved.is_empty() {
-            self.staging.clear(&mut self.store, &mut shared.pool);
+            self.clear_staging(shared);
         }
     }
 
@@ -46,7 +46,7 @@ impl Publisher {
         while let Some(slot) = self.staging.unserved.pop_front() {
             self.serve(shared, links, slot, shared.allows(quota));
         }
-        self.staging.clear(&mut self.store, &mut shared.pool);
+        self.clear_staging(shared);
     }
 
     /// Writes a subscriber's staged messages, and queues those that cannot be written now.
@@ -184,17 +184,27 @@ impl Publisher {
                 continue;
             }
             match subscriber.queue.offer(offer, &mut self.store, &mut shared.pool) {
-                Fate::Appended => appended += 1,
+                Fate::Appended => {
+                    appended += Unit::Bytes.weigh(1, bytes);
+                    self.staging.messages[index as usize].is_in_backlog |=
+                        Total::has_backlog(&subscriber.queue, &self.store);
+                }
                 Fate::Replaced { records } => {
                     dropped += u64::from(records);
                     shared.replaced += u64::from(records);
                 }
+                Fate::Dropped if records == 0 => subscriber.markers.has_dropped |= reveals_drops,
                 Fate::Dropped => {
                     dropped += u64::from(records);
-                    has_overflowed |= records > 0;
-                    subscriber.markers.has_dropped |= records > 0 || reveals_drops;
-                    if let Some(&Some(version)) = self.staging.versions.get(index as usize) {
-                        subscriber.replay.owed.add(version);
+                    has_overflowed = true;
+                    let (message, version) = (self.staging.message_bytes(index), self.staging.version(index));
+                    if let Some(name) =
+                        subscriber.note_drop((message, records), version, &mut self.texts, &self.filters)
+                    {
+                        subscriber.queue.push_name(name, &mut self.store, &mut shared.pool);
+                    }
+                    if self.store.unit() == Unit::Bytes {
+                        self.staging.note_drop(slot, index);
                     }
                 }
             }
@@ -231,24 +241,28 @@ impl Publisher {
 
     /// Writes a subscriber's queue for one step, or until its socket is full. Returns whether nothing is left.
     pub(in crate::io::direct) fn drain(&mut self, shared: &mut Shared, links: &mut Links, slot: u32) -> bool {
-        let subscriber = &mut self.subscribers[slot as usize];
-        let Some(link) = subscriber.link else { return true };
+        let Some(link) = self.subscribers[slot as usize].link else { return true };
         // The link's own output, such as a PONG, is older than the queue.
         if !links.flush(shared, link) {
             return false;
         }
-        // Only a complete message is a sign of life. So while a beacon waits for the budget, the step is extended to
-        // the end of the first message. Otherwise a large one could take so many turns that the subscriber gives up.
-        let first = shared.has_beacon.then(|| subscriber.queue.unwritten(&self.store).next()).flatten();
-        let step_bytes_min = first.map_or(0, <[u8]>::len);
-        let slices = subscriber.queue.unwritten(&self.store);
-        let written = shared.with_steps_of(step_bytes_min, |shared| links.write(shared, link, slices));
-        if written == BROKEN {
-            self.drop_queue(slot, &mut shared.pool);
-            return true;
+        let quota = shared.quota();
+        self.encode_names(shared, slot);
+        loop {
+            if !self.write_some(shared, links, slot, link) {
+                self.drop_queue(slot, &mut shared.pool);
+                return true;
+            }
+            if !self.encode_names(shared, slot) {
+                break;
+            }
+            if !shared.allows(quota) {
+                // The socket is not full, so no wake-up would continue this write.
+                links.list_writer(link);
+                break;
+            }
         }
-        subscriber.queue.advance(written, links.all[link].unsent(), &mut self.store, &mut shared.pool);
-        let is_drained = subscriber.queue.is_empty();
+        let is_drained = self.subscribers[slot as usize].queue.is_empty();
 
         self.update_room(slot);
         if !self.is_closing {
@@ -258,5 +272,33 @@ impl Publisher {
             return false;
         }
         is_drained
+    }
+
+    /// Writes a queue for one step, up to its next list of names. Returns false if the socket is broken.
+    #[inline]
+    fn write_some(&mut self, shared: &mut Shared, links: &mut Links, slot: u32, link: u32) -> bool {
+        let queue = &mut self.subscribers[slot as usize].queue;
+        // Only a complete message is a sign of life. So while a beacon waits for the budget, the step is extended to
+        // the end of the first message. Otherwise a large one could take so many turns that the subscriber gives up.
+        let first = shared.has_beacon.then(|| queue.unwritten(&self.store).next()).flatten();
+        let slices = queue.unwritten(&self.store);
+        let written =
+            shared.with_steps_of(first.map_or(0, <[u8]>::len), |shared| links.write(shared, link, slices));
+        if written != BROKEN {
+            queue.advance(written, links.all[link].unsent(), &mut self.store, &mut shared.pool);
+        }
+        written != BROKEN
+    }
+
+    /// Makes the names writable that are next in a subscriber's queue. Returns whether there were any.
+    #[inline]
+    fn encode_names(&mut self, shared: &mut Shared, slot: u32) -> bool {
+        let Some(source) = self.source else { return false };
+        self.subscribers[slot as usize].queue.encode_names(&mut self.store, &mut shared.pool, |list, pool| {
+            let (mut envelope, mut message) = (pool.take(), pool.take());
+            self.texts.emit(source, list, &mut envelope, &mut message);
+            pool.give_back(envelope);
+            message
+        })
     }
 }

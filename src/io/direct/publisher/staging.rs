@@ -5,9 +5,8 @@ use std::collections::VecDeque;
 use std::mem;
 use std::ops::Range;
 
-use super::retained::Version;
 use crate::collections::pool::Pool;
-use crate::fanout::{Contents, Offer, Store, Unit};
+use crate::fanout::{Contents, Offer, Store, Unit, Version};
 
 #[derive(Clone, Copy)]
 pub(super) struct StagedMessage {
@@ -16,6 +15,8 @@ pub(super) struct StagedMessage {
     pub(super) contents: Contents,
     /// The key of its copy in the store, once a subscriber has had to queue it.
     pub(super) stored: Option<u32>,
+    /// Whether a queue with a backlog has taken it (`fanout/total.rs`).
+    pub(super) is_in_backlog: bool,
 }
 
 /// The staging buffer: the messages that were published since all subscribers were last served.
@@ -30,6 +31,8 @@ pub(super) struct Staging {
     pub(super) has_offered: bool,
     /// The index of the last beacon.
     pub(super) beacon: Option<u32>,
+    /// The slot of each queue in bytes that has dropped messages, with the range of their indexes.
+    pub(super) drops: Vec<(u32, Range<u32>)>,
     /// The slots of the subscribers with staged messages, the longest wait first. An entry is stale if its subscriber
     /// has departed or was served out of turn.
     pub(super) unserved: VecDeque<u32>,
@@ -76,9 +79,31 @@ impl Staging {
     #[inline]
     pub(super) fn offer(&mut self, index: u32, written: usize) -> Offer<'_> {
         self.has_offered = true;
-        let end = self.end_of(index + 1);
-        let StagedMessage { offset, contents, stored } = &mut self.messages[index as usize];
-        Offer { message: &self.bytes[*offset..end], contents: *contents, written, stored }
+        let (end, version) = (self.end_of(index + 1), self.version(index));
+        let StagedMessage { offset, contents, stored, .. } = &mut self.messages[index as usize];
+        Offer { message: &self.bytes[*offset..end], contents: *contents, version, written, stored }
+    }
+
+    #[inline]
+    pub(super) fn version(&self, index: u32) -> Option<Version> {
+        self.versions.get(index as usize).copied().flatten()
+    }
+
+    /// Notes that the queue in `slot` has dropped a message.
+    #[inline]
+    pub(super) fn note_drop(&mut self, slot: u32, index: u32) {
+        match self.drops.last_mut() {
+            Some((last, range)) if *last == slot && range.end == index => range.end += 1,
+            _ => self.drops.push((slot, index..index + 1)),
+        }
+    }
+
+    /// Returns the slot of each of the `drops`, with the weight of its messages that are in the backlog of another queue.
+    pub(super) fn missed_weights(&self) -> impl Iterator<Item = (u32, usize)> {
+        let is_in_backlog = |index: &u32| self.messages[*index as usize].is_in_backlog;
+        let weight = |index| self.weight_of(&(index..index + 1), Unit::Bytes);
+        let drops = if self.messages.iter().any(|it| it.is_in_backlog) { &self.drops[..] } else { &[] };
+        drops.iter().map(move |(slot, range)| (*slot, range.clone().filter(is_in_backlog).map(weight).sum()))
     }
 
     /// Empties the buffer. No subscriber may have staged messages left.
@@ -91,6 +116,7 @@ impl Staging {
         }
         self.messages.clear();
         self.versions.clear();
+        self.drops.clear();
         self.beacon = None;
         pool.give_back(mem::take(&mut self.bytes));
     }

@@ -129,8 +129,8 @@ impl Publisher {
         }
     }
 
-    /// Takes one step of upkeep: counts new subscribers, and cleans up after departed ones. Returns whether more is
-    /// left to clean up.
+    /// Takes one step of upkeep: counts new subscribers, cleans up after departed ones, and continues a cut. Returns whether
+    /// more is left to do.
     pub(in crate::io::direct) fn step_upkeep(
         &mut self,
         links: &Links,
@@ -140,7 +140,7 @@ impl Publisher {
         if self.counts_at.is_some_and(|at| at <= now) {
             self.count_new_subscribers(links, now);
         }
-        self.step_departures(pool)
+        self.step_departures(pool) | self.step_cut(pool)
     }
 
     /// Counts each subscriber whose wait for initial filters is over, and sets the timer for the others.

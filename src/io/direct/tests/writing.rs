@@ -148,7 +148,7 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
         let (mut publisher, unit, queue_max) = draw_publisher(dice);
         let mut subscribers = [&b"t"[..], b"t", b"t1"].map(|prefix| {
             let peer = Peer::new(shared, &mut links, seed);
-            let number = publisher.add(peer.link, WatchTime::START);
+            let number = publisher.add(peer.link, false, WatchTime::START);
             publisher.filter(number, Command::Subscribe(prefix), WatchTime::START).unwrap();
             (peer, number, prefix, VecDeque::new())
         });
@@ -211,7 +211,7 @@ fn what_a_subscriber_cannot_read_when_its_link_ends_counts_as_dropped_wherever_t
         let (mut publisher, ..) = draw_publisher(dice);
         let (size, mut records) = (dice.pick(&[8, 200, 3_000, 20_000]), 0);
         let mut peer = Peer::new(shared, &mut links, seed);
-        let (number, part) = (publisher.add(peer.link, WatchTime::START), dice.text(size));
+        let (number, part) = (publisher.add(peer.link, false, WatchTime::START), dice.text(size));
         publisher.filter(number, Command::Subscribe(b"t"), WatchTime::START).unwrap();
         for _ in 0..=dice.below(4) {
             peer.make_room(&mut links, dice.below(50_000));

@@ -1,0 +1,108 @@
+//! What follows from a message that a queue drops, and the cuts that keep all queues within their total
+//! (`fanout/total.rs`).
+
+use super::{Publisher, Subscriber};
+use crate::collections::pool::Pool;
+use crate::fanout::{Name, TopicTexts, Version};
+use crate::io::direct::filters::Filters;
+use crate::io::shared::Shared;
+
+/// The least weight that one step of a cut drops. More would lengthen the step. With less, a cut would take more turns.
+const CUT_STEP_WEIGHT: usize = 256 << 10;
+/// A cut is this many times as fast as the holes grow, because a host may publish much without a turn. With less, the
+/// queues would exceed their total further before a cut frees anything. With more, single calls of `publish` would take longer.
+const CUT_PACE: usize = 8;
+
+impl Subscriber {
+    /// Notes that the queue has dropped a message of the host, and returns the name that must take its place.
+    #[inline]
+    pub(super) fn note_drop(
+        &mut self,
+        message: (&[u8], u32),
+        version: Option<Version>,
+        texts: &mut TopicTexts,
+        all: &Filters,
+    ) -> Option<Name> {
+        self.markers.has_dropped = true;
+        if let Some(version) = version {
+            self.replay.owed.add(version);
+        }
+        let oldest_filter =
+            |topic: &[u8]| all.prefixes_of(topic).filter_map(|it| self.filters.get(it)).min().copied();
+        self.names.as_mut().and_then(|names| names.of_dropped(message, texts, oldest_filter))
+    }
+}
+
+impl Publisher {
+    /// Empties the staging buffer, once all subscribers are served. Cuts queues if its messages have made that necessary.
+    #[inline]
+    pub(super) fn clear_staging(&mut self, shared: &mut Shared) {
+        let missed = if self.staging.drops.is_empty() { 0 } else { self.widen_holes() };
+        self.staging.clear(&mut self.store, &mut shared.pool);
+        if missed > 0 {
+            self.keep_total(CUT_STEP_WEIGHT.max(CUT_PACE * missed), &mut shared.pool);
+        }
+    }
+
+    /// Tells each queue how much of what it has dropped is in the backlog of another. Returns the sum of that.
+    fn widen_holes(&mut self) -> usize {
+        let mut sum = 0;
+        for (slot, weight) in self.staging.missed_weights() {
+            if let Some(subscriber) = self.subscribers.get_mut(slot as usize) {
+                subscriber.queue.widen_hole(weight);
+                sum += weight;
+            }
+        }
+        sum
+    }
+
+    /// Cuts one queue after another, until the total holds or the weight in `allowance` is dropped.
+    #[cold]
+    fn keep_total(&mut self, mut allowance: usize, pool: &mut Pool) {
+        while allowance > 0 {
+            if self.cut_slot.is_none() {
+                let queues = self.subscribers.iter_mut().map(|(slot, it)| (slot, &mut it.queue));
+                let Some(slot) = self.total.choose(queues, &self.store) else { return };
+                self.subscribers[slot].queue.begin_cut();
+                self.cut_slot = Some(slot as u32);
+            }
+            self.continue_cut(&mut allowance, pool);
+        }
+    }
+
+    /// Takes one step of the cut that is under way. Returns whether more is left.
+    pub(super) fn step_cut(&mut self, pool: &mut Pool) -> bool {
+        self.continue_cut(&mut { CUT_STEP_WEIGHT }, pool);
+        self.cut_slot.is_some()
+    }
+
+    fn continue_cut(&mut self, allowance: &mut usize, pool: &mut Pool) {
+        // A marker, the close or the subscriber's departure may have ended the cut.
+        let is_being_cut =
+            |slot: &u32| self.subscribers.get(*slot as usize).is_some_and(|it| it.queue.is_being_cut());
+        let Some(slot) = self.cut_slot.take().filter(is_being_cut) else { return };
+        let subscriber = &mut self.subscribers[slot as usize];
+        let (mut queue, mut dropped) = (std::mem::take(&mut subscriber.queue), 0);
+        queue.cut_some(allowance, &mut self.store, pool, |key, store| {
+            dropped += u64::from(store.records(key));
+            // An older version would take the place of the newest, if that is owed already.
+            let is_newest =
+                |version: &Version| self.retained.as_ref().is_some_and(|it| it.get(*version).is_some());
+            let version = store.version(key).filter(is_newest);
+            subscriber.note_drop(
+                (store.get(key), store.records(key)),
+                version,
+                &mut self.texts,
+                &self.filters,
+            )
+        });
+        self.cut_slot = queue.is_being_cut().then_some(slot);
+        subscriber.queue = queue;
+        // A replay has skipped the topics whose newest message was queued. So no marker may promise those before they are sent.
+        subscriber.replay.owed.put_before_marker();
+        subscriber.dropped += dropped;
+        self.dropped += dropped;
+        self.update_room(slot);
+        self.list_replay(slot);
+    }
+}
