@@ -250,6 +250,41 @@ fn the_queue_of_a_dead_subscriber_is_counted_at_once_and_freed_in_small_steps() 
 }
 
 #[test]
+fn ten_subscribers_that_stall_one_after_another_take_160_mib_which_are_freed_in_steps() {
+    for record_bytes in [4_000, 1_000_000] {
+        let mut nodes = feed(wakeful::EngineBuilder::recommended().strict_budget(true));
+        let at = Endpoint::try_from(&nodes.all[0].0.snapshot().publishers[0].bound).unwrap();
+        let (payload, mut stalled) = (vec![0; record_bytes], Vec::new());
+        let mut grown = heap::measure(|| {
+            for _ in 0..10 {
+                for topic in 0..(80 << 20) / record_bytes {
+                    nodes.all[0].0.publish(&nodes.channel, &[topic as u8], &[&payload]).unwrap();
+                }
+                let next = (wakeful::EngineBuilder::recommended().build().unwrap(), Counting::default());
+                stalled.push(std::mem::replace(&mut nodes.all[1], next));
+                let subscriber = Subscriber::new(channel()).numbered().filter(b"");
+                nodes.all[1].0.subscribe(subscriber.publisher(at.clone())).unwrap();
+                wait_until("a record", || {
+                    nodes.all[0].0.publish(&nodes.channel, b"small", &PARTS).unwrap();
+                    nodes.turn();
+                    nodes.all[1].1.published > 0
+                });
+            }
+            drop((std::mem::take(&mut stalled), nodes.all.pop()));
+        });
+        assert!(grown.bytes_max < 160 << 20, "{record_bytes}: {grown:?}");
+        let (engine, host) = &mut nodes.all[0];
+        wait_until("the memory is free", || {
+            wakeful_testkit::spend(ms(1));
+            let step = heap::measure(|| _ = engine.turn_for(Duration::ZERO, host)).bytes_current;
+            assert!(step > -(2 << 20), "one step has freed {} bytes", -step);
+            grown.bytes_current += step;
+            grown.bytes_current < 8 << 20
+        });
+    }
+}
+
+#[test]
 fn subscribers_that_come_and_go_leave_no_more_than_a_small_budget_can_free() {
     let mut nodes = feed(wakeful::EngineBuilder::recommended().strict_budget(true));
     let at = Endpoint::try_from(&nodes.all[0].0.snapshot().publishers[0].bound).unwrap();

@@ -167,3 +167,31 @@ pub fn catch_up(host: &mut Stepper) {
         });
     });
 }
+
+/// Each subscriber stalls at another stretch of the feed, so their queues are cut.
+pub fn stall(host: &mut Stepper) {
+    let (count, steps, channel) = (full_or(10, 2), full_or(700, 2), channel());
+    let publisher = Publisher::new(channel.clone(), any_port()).report_subscribers();
+    let endpoint = host.engine.bind_publisher(publisher).unwrap().to_string();
+    let mut stalled = Vec::new();
+    host.row(format!("{count} subscribers stall one after another"), |host| {
+        for connected in 1..=count {
+            let mut child = host.start("subscribers", 1, &endpoint);
+            host.until_said(&mut child, "started");
+            host.until(|it| it.seen.subscribers == connected);
+            child.signaller()(Signal::STOP);
+            stalled.push(child);
+            for _ in 0..steps {
+                for _ in 0..100 {
+                    host.call(|engine| engine.publish(&channel, b"price", &[&[7; 1_000]])).unwrap();
+                }
+                host.step();
+            }
+        }
+    });
+    drop(stalled);
+    host.row("they are killed, and their queues are freed", |host| {
+        host.until(|it| it.seen.subscribers == 0);
+        host.pass(full_or(Duration::from_secs(3), Duration::ZERO));
+    });
+}

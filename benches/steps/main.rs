@@ -20,7 +20,7 @@ use host::{Kind, Row, Stepper};
 /// A name, whether libzmq has a part in it, and what happens. Each scene has one row or several.
 type Scene = (&'static str, bool, fn(&mut Stepper));
 
-const SCENES: [Scene; 13] = [
+const SCENES: [Scene; 14] = [
     ("clients", true, links::clients),
     ("killed", true, links::killed),
     ("requests", true, links::requests),
@@ -32,6 +32,7 @@ const SCENES: [Scene; 13] = [
     ("refused", true, links::refused),
     ("publish", true, links::publish),
     ("subscribers", true, links::catch_up),
+    ("stalled", false, links::stall),
     ("sessions", false, sessions::crowd),
     ("readers", false, sessions::catch_up),
 ];

@@ -1,6 +1,7 @@
 //! The spare buffers of an engine. All connections and sessions share them, so an idle one keeps none, and an idle
 //! engine few. This module must not know what a buffer is for.
 
+use std::mem::MaybeUninit;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
@@ -33,7 +34,18 @@ pub(crate) struct Block(Vec<u8>);
 /// A read buffer. Its length is fixed, and the records in it may share it.
 pub(crate) type ReadBuffer = Arc<Block>;
 
+/// Returns unused memory to the system.
+type ReleasePages = fn(&mut [MaybeUninit<u8>]);
+
 impl Block {
+    /// Empties it, and returns its memory from the offset `from` on to the system, unless it is small.
+    fn release(&mut self, from: usize, release_pages: Option<ReleasePages>) {
+        self.clear();
+        if let Some(release_pages) = release_pages.filter(|_| self.capacity() >= MAPPED_BYTES) {
+            release_pages(&mut self.spare_capacity_mut()[from..]);
+        }
+    }
+
     /// Empties it, and lowers its capacity to `bytes`. Returns false if the allocator has moved it for that.
     fn shrink_in_place(&mut self, bytes: usize) -> bool {
         let address = self.as_ptr();
@@ -112,6 +124,7 @@ pub struct Pool {
     /// What waits to be freed. Giving 64 MiB back to the system takes milliseconds.
     discarded: Tracked<Vec<Block>>,
     discarded_bytes: usize,
+    release_pages: Option<ReleasePages>,
 }
 
 impl AsMut<Self> for Pool {
@@ -135,8 +148,12 @@ fn read_class_of(bytes: usize) -> Option<(usize, usize)> {
 }
 
 impl Pool {
-    pub(crate) fn new(pending_set: &PendingSet) -> Self {
-        Self { discarded: pending_set.list(&[Task::Buffers]), ..Self::default() }
+    pub(crate) fn new(pending_set: &PendingSet, release_pages: ReleasePages) -> Self {
+        Self {
+            discarded: pending_set.list(&[Task::Buffers]),
+            release_pages: Some(release_pages),
+            ..Self::default()
+        }
     }
 
     /// Returns an empty buffer for content of unknown size: the largest of the small ones.
@@ -285,10 +302,12 @@ impl Pool {
     }
 
     #[cold]
-    fn discard(&mut self, block: Block) {
+    fn discard(&mut self, mut block: Block) {
         if self.discarded_bytes < DISCARDED_BYTES_MAX && block.capacity() > FREED_BYTES_MAX * 2 {
             self.discarded_bytes += block.capacity();
             self.discarded.push(block);
+        } else {
+            block.release(0, self.release_pages);
         }
     }
 
@@ -327,13 +346,16 @@ impl Pool {
         while let Some(block) = self.discarded.last_mut().filter(|_| left > 0) {
             let before = block.capacity();
             if before > 2 * FREED_BYTES_MAX {
+                block.release(before - FREED_BYTES_MAX, self.release_pages);
                 // An allocator that cannot shrink in place would copy the whole rest in each step.
                 if !shrink_in_place(block, before - FREED_BYTES_MAX) {
+                    block.release(0, self.release_pages);
                     *block = Block::default();
                 }
                 self.discarded_bytes -= before - block.capacity();
                 return;
             }
+            block.release(0, self.release_pages);
             self.discarded.pop();
             self.discarded_bytes -= before;
             left = left.saturating_sub(before.max(FREED_BYTES_MAX / 32));

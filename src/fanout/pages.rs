@@ -47,7 +47,7 @@ struct Page {
 struct Class {
     index: usize,
     slot_bytes: usize,
-    /// A page is just large enough for the allocator to map it by itself.
+    /// A page is just large enough for the pool to return its memory to the system.
     slots: usize,
 }
 

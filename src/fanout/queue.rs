@@ -250,24 +250,25 @@ impl Queue {
     /// Adds a name to the list in front of `position`. If there is none with room, returns a new list for that position.
     fn list_name(&self, name: Name, position: usize, store: &mut Store, pool: &mut Pool) -> Option<u32> {
         let previous = position.checked_sub(1).and_then(|at| store.name_list(self.entries[at]));
+        let follows_list = previous.is_some();
         if let Some(list) = previous.filter(|list| list.len() < DROPPED_MAX * LISTED_BYTES) {
             list.extend_from_slice(&name.to_listed());
             return None;
         }
-        let mut list = pool.take_exact(LISTED_BYTES);
+        // A list that follows a full one is likely to fill up too.
+        let mut list = pool.take_exact(if follows_list { DROPPED_MAX * LISTED_BYTES } else { LISTED_BYTES });
         list.extend_from_slice(&name.to_listed());
         Some(store.adopt(list, Kind::NameList))
     }
 
-    /// Returns how many entries the link has taken, in whole or in part.
-    fn begun(&self, store: &Store) -> usize {
+    /// Returns the entries that the link has taken, in whole or in part.
+    pub(super) fn begun<'a>(&'a self, store: &'a Store) -> impl Iterator<Item = u32> + 'a {
         let mut offset = 0;
-        let is_begun = |key: &&u32| {
+        self.entries.iter().copied().take_while(move |key| {
             let begins_at = offset;
-            offset += store.bytes(**key);
+            offset += store.bytes(*key);
             begins_at < self.written
-        };
-        self.entries.iter().take_while(is_begun).count()
+        })
     }
 
     /// Turns a list of names into a message by `emit`, if the link has taken all before it. Returns whether there was one.
@@ -281,7 +282,7 @@ impl Queue {
         if self.sums.names == 0 || self.unwritten(store).any(|bytes| !bytes.is_empty()) {
             return false;
         }
-        let position = self.begun(store);
+        let position = self.begun(store).count();
         let Some(&list) = self.entries.get(position) else { return false };
         let message = emit(store.get(list), pool);
         self.entries[position] = store.adopt(message, Kind::Names);

@@ -9,7 +9,8 @@
 //! * The queues together exceed [`TOTAL_BOUNDS`] bounds.
 //! * The queue is *stale*: in its present stretch of drops, other queues have put three quarters of a bound of those very
 //!   records into their backlogs. A queue whose topics no other has is never stale, and would only fill with new memory.
-//! * Its oldest message is held only by stale queues, so that cutting those frees it.
+//! * Its oldest message is held only by stale queues, so that cutting those frees it. A link that has begun the message does
+//!   not count, because it pins only that one.
 //!
 //! So the total is no hard bound. Queues of different topics add up.
 
@@ -25,8 +26,9 @@ const BACKLOG_DIVISOR: usize = 8;
 
 #[derive(Default)]
 pub(crate) struct Total {
-    /// The first message to cut of each stale queue, and the slot of that queue. It is kept only for its allocation.
-    stale: Vec<(u32, usize)>,
+    /// The first message to cut of each stale queue with the slot of that queue, and each begun message. The list is kept only
+    /// for its allocation.
+    holders: Vec<(u32, Option<usize>)>,
 }
 
 impl Total {
@@ -47,11 +49,17 @@ impl Total {
         if store.queued_weight() / TOTAL_BOUNDS <= bound || store.has_abandoned() {
             return None;
         }
-        let stale = queues.filter(|(_, queue)| queue.hole() >= bound - bound / 4);
-        self.stale.clear();
-        self.stale.extend(stale.filter_map(|(slot, queue)| Some((queue.first_to_cut(store)?, slot))));
-        self.stale.sort_unstable();
-        let mut sharers = self.stale.chunk_by(|one, other| one.0 == other.0);
-        sharers.find(|queues| queues.len() == store.references(queues[0].0)).map(|queues| queues[0].1)
+        self.holders.clear();
+        for (slot, queue) in queues {
+            self.holders.extend(queue.begun(store).map(|key| (key, None)));
+            if queue.hole() >= bound - bound / 4 {
+                self.holders.extend(queue.first_to_cut(store).map(|key| (key, Some(slot))));
+            }
+        }
+        self.holders.sort_unstable();
+        let by_message = self.holders.chunk_by(|one, other| one.0 == other.0);
+        by_message
+            .filter(|holders| holders.len() == store.references(holders[0].0))
+            .find_map(|holders| holders.last()?.1)
     }
 }

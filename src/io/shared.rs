@@ -8,6 +8,7 @@ use super::anchor::Anchors;
 use super::error::IoError;
 use super::memory_budget::MemoryBudget;
 use super::poller::Poller;
+use super::system;
 use crate::collections::pool::Pool;
 use crate::config::Network;
 use crate::task::{PendingSet, Task, Tracked};
@@ -55,7 +56,7 @@ impl Shared {
             acceptors: Acceptors::new(&pending_set),
             network: Network::default(),
             memory_budget: MemoryBudget::default(),
-            pool: Pool::new(&pending_set),
+            pool: Pool::new(&pending_set, system::release_pages),
             anchors: pending_set.list(&[Task::Buffers]),
             pending_set,
             step_bytes: if is_strict { STEP_BYTES } else { usize::MAX },
@@ -83,7 +84,8 @@ impl Shared {
 
     /// Frees all spare memory at once.
     pub(crate) fn free_spares(&mut self) {
-        (self.pool, *self.anchors) = (Pool::new(&self.pending_set), Anchors::default());
+        (self.pool, *self.anchors) =
+            (Pool::new(&self.pending_set, system::release_pages), Anchors::default());
     }
 
     /// Returns whether writing is under the budget.

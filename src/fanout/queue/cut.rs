@@ -33,7 +33,7 @@ impl Queue {
 
     /// Returns the key of the first message that a cut would drop.
     pub(in crate::fanout) fn first_to_cut(&mut self, store: &Store) -> Option<u32> {
-        self.cut.kept = self.cut.kept.max(self.marker_ahead).max(self.begun(store));
+        self.cut.kept = self.cut.kept.max(self.marker_ahead).max(self.begun(store).count());
         loop {
             let key = *self.entries.get(self.cut.kept)?;
             if store.kind(key) == Kind::Droppable {

@@ -123,6 +123,7 @@ impl Subscriber {
     }
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct Publisher {
     channel: ChannelName,
     overflow_hint: Hint,
@@ -274,8 +275,7 @@ impl Publisher {
             queue: Queue::new(self.keeps_latest),
             replay: Replay::default(),
             markers: Markers::default(),
-            names: (takes_names && self.source.is_some())
-                .then(|| Box::new(Names::new(self.retained.is_some()))),
+            names: (takes_names && self.source.is_some()).then(Box::default),
             is_stop_owed: false,
             unsent_max: 0,
             dropped: 0,

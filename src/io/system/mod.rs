@@ -37,6 +37,24 @@ pub(super) enum Written {
     Unanswered,
 }
 
+/// Returns the memory of the whole pages in `unused` to the system. An allocator may keep a freed block for ever, as glibc
+/// does with any that it has not mapped by itself. It needs Linux.
+pub(super) fn release_pages(unused: &mut [std::mem::MaybeUninit<u8>]) {
+    #[cfg(target_os = "linux")]
+    {
+        // SAFETY: The call has no effect.
+        let page = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(0);
+        if !page.is_power_of_two() {
+            return;
+        }
+        let Some(pages) = unused.get_mut(unused.as_ptr().align_offset(page)..) else { return };
+        // SAFETY: The range lies within `unused`, which nobody else refers to, and which may hold any bytes afterwards.
+        unsafe { libc::madvise(pages.as_mut_ptr().cast(), pages.len() / page * page, libc::MADV_DONTNEED) };
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _ = unused;
+}
+
 #[cfg(unix)]
 mod unix {
     use std::os::fd::AsRawFd;

@@ -229,30 +229,13 @@ impl Topics {
         (novelty, gap)
     }
 
-    /// Notes that the publisher has dropped the envelope with these records of a known topic, and returns the gap up to its end.
-    /// The envelope counts as a sighting, so that a jump which is expected ends in front of it.
-    ///
-    /// Counts and records reveal the losses of a topic anyway. So this reports a gap only if the topic `is_new`, and one stretch
-    /// of drops stays one gap.
-    pub(super) fn note_dropped_envelope(
-        &mut self,
-        index: u32,
-        numbers: Range<u64>,
-        is_new: bool,
-    ) -> Option<Gap> {
+    /// Notes that the publisher has dropped the envelope of a known topic that follows `before` records, and returns the gap in
+    /// front of it. The envelope counts as a sighting, so a jump that is expected ends there, and the next sighting shows the drop.
+    pub(super) fn note_dropped_envelope(&mut self, index: u32, before: u64) -> Option<Gap> {
         let topic = self.known.get_mut(index as usize)?.as_mut()?;
-        if !is_new && matches!(topic.interest, Interest::Continuous | Interest::Unchecked) {
-            return None;
-        }
-        let has_jumped = numbers.start > topic.seen;
+        let has_jumped = before > topic.seen;
         topic.lacks_last |= has_jumped;
-        let before = topic.advance(Sighting::Record { has_jumped }, numbers.start, self.confirmed);
-        if !is_new || topic.interest != Interest::Continuous {
-            return before;
-        }
-        let missed = before.map_or(0, |(_, missed)| missed) + (numbers.end - numbers.start);
-        topic.seen = numbers.end;
-        (missed > 0).then(|| (topic.name.clone(), missed))
+        topic.advance(Sighting::Record { has_jumped }, before, self.confirmed)
     }
 
     /// Notes how many records were published on each topic from the index `first` on, and reports the gaps that this

@@ -35,6 +35,11 @@ pub(super) fn marker(change: u32) -> Vec<u8> {
     envelope(2, 2 * change, &[])
 }
 
+/// Returns the entry of an envelope of kind 4.
+fn dropped(topic: u32, first: u64, name: &str) -> Vec<u8> {
+    [&topic.to_be_bytes()[..], &first.to_be_bytes(), &[name.len() as u8], name.as_bytes()].concat()
+}
+
 /// A publisher over plain TCP. It ignores filters, so a test decides what is on its way.
 pub(super) struct RawPublisher(pub(super) TcpStream);
 
@@ -124,6 +129,43 @@ fn a_subscriber_reports_each_gap_once_and_drops_repeated_records() {
 }
 
 #[test]
+fn a_subscriber_counts_the_gaps_of_a_named_topic_from_its_dropped_envelope_on() {
+    let (raw, mut sink) = raw_pair();
+    raw.send(
+        STATUS,
+        &[&envelope(4, 0, &[dropped(1, 5, "t1"), dropped(0, 2, "t0"), dropped(2, 0, "unwanted")].concat())],
+    );
+    raw.send(b"t0", &[&records(0, 3, &["a"])]);
+    raw.send(STATUS, &[&counts(&[4, 8, 9])]);
+    raw.send(STATUS, &[&envelope(3, 0, &[])]);
+    hear(&mut sink, &["t0 missed 1", "t0=a", "t1 missed 3", "orderly"]);
+}
+
+/// An older subscriber ends the connection at an envelope of kind 4, also behind a proxy.
+#[test]
+fn a_subscriber_that_has_not_asked_for_names_gets_none() {
+    let (mut source, at) = super::stream_ends::direct(publisher(true).queue_records_max(2));
+    let mut raw = Raw::subscriber(&at);
+    until(&mut [&mut source], "a first frame", |nodes| {
+        let _ = nodes[0].pass(s(5));
+        raw.poll();
+        !raw.seen.is_empty()
+    });
+    let has_dropped = (0..100_000_u32).any(|topic| {
+        source.engine.publish(&wakeful_testkit::channel(), &topic.to_be_bytes(), &[&[0; 10_000]]).unwrap();
+        source.engine.snapshot().counters.published_dropped > 0
+    });
+    assert!(has_dropped);
+    source.engine.drain(source.now + s(600)).unwrap();
+    until(&mut [&mut source], "the stop", |nodes| {
+        nodes[0].now += wakeful_testkit::ms(10);
+        raw.poll();
+        raw.seen.last().unwrap().frames[1][2] == 3
+    });
+    assert!(raw.seen.iter().all(|seen| seen.frames[1][2] != 4));
+}
+
+#[test]
 fn a_malformed_envelope_loses_its_publisher_and_delivers_nothing() {
     let good = records(0, 0, &["a"]);
     let changed = |at: usize| [&good[..at], &[good[at] ^ 8], &good[at + 1..]].concat();
@@ -140,6 +182,12 @@ fn a_malformed_envelope_loses_its_publisher_and_delivers_nothing() {
         (STATUS, vec![envelope(2, 0, &[0; 7])]),
         (STATUS, vec![counts(&vec![0; 5_000])]),
         (STATUS, vec![envelope(3, 0, &[0])]),
+        (STATUS, vec![envelope(4, 0, &[])]),
+        (STATUS, vec![envelope(4, 0, &dropped(0, 0, "t")[..13])]),
+        (STATUS, vec![envelope(4, 0, &dropped(TOPICS_MAX as u32, 0, "t"))]),
+        (STATUS, vec![envelope(4, 0, &dropped(0, u64::MAX, "t"))]),
+        (STATUS, vec![envelope(4, 0, &dropped(0, 0, "t").repeat(3_000))]),
+        (b"t", vec![envelope(4, 0, &dropped(0, 0, "t"))]),
     ];
     // The magic, the kind, the channel, the run, and the three lengths of a record.
     cases.extend([0, 2, 3, 7, 28, 29, 30].map(|at| (&b"t"[..], vec![changed(at)])));

@@ -1,8 +1,11 @@
 //! What the recommended set-up gives with nothing else set, and how each of its parts is turned off.
 
+mod dropped_topics;
 mod feeds;
 mod overload;
+mod replays;
 mod send_queues;
+mod totals;
 
 use wakeful::{Client, Endpoint, EngineBuilder, Server, Transport};
 use wakeful_testkit::{Node, any_path, channel, rid, transport, until_ready};

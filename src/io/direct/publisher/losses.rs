@@ -18,7 +18,7 @@ impl Subscriber {
     #[inline]
     pub(super) fn note_drop(
         &mut self,
-        message: (&[u8], u32),
+        message: &[u8],
         version: Option<Version>,
         texts: &mut TopicTexts,
         all: &Filters,
@@ -89,12 +89,7 @@ impl Publisher {
             let is_newest =
                 |version: &Version| self.retained.as_ref().is_some_and(|it| it.get(*version).is_some());
             let version = store.version(key).filter(is_newest);
-            subscriber.note_drop(
-                (store.get(key), store.records(key)),
-                version,
-                &mut self.texts,
-                &self.filters,
-            )
+            subscriber.note_drop(store.get(key), version, &mut self.texts, &self.filters)
         });
         self.cut_slot = queue.is_being_cut().then_some(slot);
         subscriber.queue = queue;

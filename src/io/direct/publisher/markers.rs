@@ -90,9 +90,9 @@ impl Publisher {
         let has_loss = self.asks_to_confirm(slot) || self.subscribers[slot as usize].markers.has_dropped;
         let marker = Marker { change, has_loss };
         self.queue_status(shared, slot, |source, envelope| source.emit_marker(marker, envelope));
-        let Subscriber { queue, names, .. } = &mut self.subscribers[slot as usize];
+        let Subscriber { queue, names, filters, .. } = &mut self.subscribers[slot as usize];
         queue.note_marker();
-        if let Some(names) = names {
+        if let Some(names) = names.as_mut().filter(|_| filters.values().any(|filter| *filter <= serial)) {
             names.note_marker(serial);
         }
         self.write_queue(shared, links, slot, link);

@@ -198,8 +198,7 @@ impl Publisher {
                     dropped += u64::from(records);
                     has_overflowed = true;
                     let (message, version) = (self.staging.message_bytes(index), self.staging.version(index));
-                    if let Some(name) =
-                        subscriber.note_drop((message, records), version, &mut self.texts, &self.filters)
+                    if let Some(name) = subscriber.note_drop(message, version, &mut self.texts, &self.filters)
                     {
                         subscriber.queue.push_name(name, &mut self.store, &mut shared.pool);
                     }
