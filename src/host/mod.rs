@@ -303,10 +303,11 @@ pub enum Event<'a> {
     /// The [drain of one registration](Outbox::drain_registration) is done, or its deadline has come.
     #[non_exhaustive]
     Drained {
-        /// The server or mesh node.
+        /// The server, mesh node or subscriber.
         registration: &'a Registration,
         /// Whether the host has got all earlier messages, and has answered every request that it got. It is also false if the
         /// engine cannot tell, because a verdict on a peer without flow control may have left input unread.
+        /// For a subscriber, it says whether the host has got each stream to its end, without a loss that no `Gap` reports.
         is_complete: bool,
     },
     /// The host has got a publisher's present state: a record of each topic that it [retains](crate::Publisher::retain_latest) for the

@@ -323,6 +323,17 @@ impl Liveness {
         }
     }
 
+    /// Postpones the deadline of a remote publisher by a time in which its input lay unread. It never has more time left than
+    /// right after a record.
+    pub(crate) fn excuse(&mut self, key: CheckKey, time: Duration, moment: &Moment) {
+        let Some(check) = self.find_mut(key) else { return };
+        check.deadline = check.deadline.plus(time).min(moment.watched.plus(PEER_DEADLINE));
+        let left = check.deadline.since(moment.watched);
+        if left > SECOND_LOOK {
+            self.arm(key.index, left, moment);
+        }
+    }
+
     /// Returns the earliest grid point.
     pub(crate) fn probes_at(&self) -> Option<ClockTime> {
         self.grid.first().map(|((at, _), _)| at)

@@ -79,26 +79,26 @@ pub(crate) fn set_pressure(
     Ok(())
 }
 
-/// Begins the drain of a server or a mesh node, or gives it another deadline.
+/// Begins the drain of a server, a mesh node or a subscriber, or gives it another deadline.
 pub(crate) fn drain(
     core: &mut Core,
     end: &Registration,
     until: Option<ClockTime>,
 ) -> Result<(), RegisterError> {
-    let index = serving(core, end)?;
+    let index = drainable(core, end)?;
     drain::begin(core, index, until);
     Ok(())
 }
 
 pub(crate) fn resume(core: &mut Core, end: &Registration) -> Result<(), RegisterError> {
-    let index = serving(core, end)?;
+    let index = drainable(core, end)?;
     drain::end(core, index);
     Ok(())
 }
 
-fn serving(core: &Core, end: &Registration) -> Result<TopologyIx, RegisterError> {
+fn drainable(core: &Core, end: &Registration) -> Result<TopologyIx, RegisterError> {
     let index = core.registered(end)?;
-    matches!(end, Registration::Server(_) | Registration::MeshNode(_))
+    matches!(end, Registration::Server(_) | Registration::MeshNode(_) | Registration::Subscriber(_))
         .then_some(index)
         .ok_or(RegisterError::NotApplicable)
 }

@@ -70,6 +70,8 @@ pub(crate) use self::{
 #[cfg(test)]
 pub(crate) use self::{meter::STRIDE_MAX, peer::Cap, serve::Loan, socket::Stop};
 
+use std::time::Duration;
+
 use self::meter::Meter;
 use self::peer::{Hold, PeerAccount};
 use self::ready::Ready;
@@ -279,8 +281,20 @@ impl<R> Rotation<R> {
     #[inline(always)]
     pub(crate) fn note_readable(&mut self, socket: SocketKey) {
         if self.sockets.contains(socket.0) {
-            self.update_socket(socket.index(), |socket| socket.readable = true);
+            let polled_at = self.polled_at;
+            self.update_socket(socket.index(), |socket| {
+                socket.readable = true;
+                socket.input_since.get_or_insert(polled_at);
+            });
         }
+    }
+
+    /// Returns how long a peer's input has waited for the read that begins in the turn at `now`.
+    #[inline]
+    pub(crate) fn take_wait(&mut self, key: AccountKey, now: ClockTime) -> Duration {
+        let Some(socket) = self.peer(key).map(|peer| peer.socket) else { return Duration::ZERO };
+        let since = self.sockets[socket].input_since.as_mut();
+        since.map_or(Duration::ZERO, |since| now.since(std::mem::replace(since, now)))
     }
 
     /// Notes the start of a poll. Call this before [`note_readable`](Self::note_readable). A poll that continues an

@@ -389,6 +389,7 @@ impl<R> Rotation<R> {
                 has_watermarks = socket.watermarks.reach();
                 // At a watermark the socket only seems empty, so it must be read again.
                 socket.readable = has_watermarks;
+                socket.input_since = socket.input_since.filter(|_| has_watermarks);
             });
         }
         has_watermarks

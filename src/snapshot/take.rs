@@ -215,6 +215,10 @@ impl Snapshot {
             status.state = match core.state_in(tally.index) {
                 HostState::Stopped => TopologyState::Stopped,
                 HostState::Relocating | HostState::Draining => TopologyState::Stopping,
+                // A subscriber announces no state.
+                _ if core.topologies.get(tally.index).drain.is_some() && core.host.state.admits() => {
+                    TopologyState::Stopping
+                }
                 HostState::Error => TopologyState::Degraded(Degraded::HostError),
                 HostState::Serving if self.descriptors_exhausted_for.is_some() => {
                     TopologyState::Degraded(Degraded::DescriptorsExhausted)

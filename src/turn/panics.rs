@@ -38,7 +38,10 @@ pub(super) fn catch(outbox: &mut Outbox<'_>, handler: impl FnOnce(&mut Outbox<'_
 #[inline(never)]
 fn keep(core: &mut Core, payload: Box<dyn Any + Send>) {
     core.handler.panic = Some(Mutex::new(payload));
-    core.end_wait(WaitEnd::Panic);
+    match core.receiving.published.and_then(|(index, _)| core.table.get(index)) {
+        Some(connection) => core.end_wait_in(connection.topology, WaitEnd::Panic),
+        None => core.end_wait(WaitEnd::Panic),
+    }
     core.rotation.interrupt();
     // The fast path in `batch.rs` does not ask the rotation between messages. Only a pending task stops it.
     core.schedule.pending_set.announce(Tasks::of(&[Task::Events]));

@@ -38,7 +38,7 @@ const ORDER: [(&str, &str); 11] = [
          accepting time_outs fanout flushing handshake closing receiving timers tasks",
     ),
     ("src/protocol/transfer", "egress credit confirmation pressure reclaim writable"),
-    ("src/protocol/fanout", "publishing catching_up standby draining subscribing"),
+    ("src/protocol/fanout", "unread publishing catching_up standby draining subscribing"),
     (
         "src/protocol/handshake",
         "replacement dialling authentication monitor client_server mesh unidentified routes",

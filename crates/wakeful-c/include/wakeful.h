@@ -1262,15 +1262,15 @@ wakeful_status wakeful_set_registration_paused(struct wakeful_engine *engine,
                                                wakeful_text name,
                                                bool is_paused);
 
-// Drains one server or mesh node, while the host serves on and may make calls. `WAKEFUL_EVENT_DRAINED` comes once: when
-// its work is finished, or after `time`, which may be `WAKEFUL_FOREVER`. Its connections stay, and it drains until it is
-// resumed or unregistered.
+// Drains one server, mesh node or subscriber, while the host serves on and may make calls and publish.
+// `WAKEFUL_EVENT_DRAINED` comes once: when its work is finished or its last record is delivered, or after `time`, which
+// may be `WAKEFUL_FOREVER`. Its connections stay, and it drains until it is resumed or unregistered.
 wakeful_status wakeful_drain_registration(struct wakeful_engine *engine,
                                           uint32_t role,
                                           wakeful_text name,
                                           uint64_t time);
 
-// Ends the drain of one server or mesh node. Its peers see the state of the host again.
+// Ends the drain of one server, mesh node or subscriber. Its peers see the state of the host again.
 wakeful_status wakeful_resume_registration(struct wakeful_engine *engine, uint32_t role, wakeful_text name);
 
 // Sets the weight of a channel that is served here, 0 to 10,000.

@@ -109,9 +109,9 @@ pub extern "C" fn wakeful_set_registration_paused(
     })
 }
 
-/// Drains one server or mesh node, while the host serves on and may make calls. `WAKEFUL_EVENT_DRAINED` comes once: when
-/// its work is finished, or after `time`, which may be `WAKEFUL_FOREVER`. Its connections stay, and it drains until it is
-/// resumed or unregistered.
+/// Drains one server, mesh node or subscriber, while the host serves on and may make calls and publish.
+/// `WAKEFUL_EVENT_DRAINED` comes once: when its work is finished or its last record is delivered, or after `time`, which
+/// may be `WAKEFUL_FOREVER`. Its connections stay, and it drains until it is resumed or unregistered.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_drain_registration(
     engine: Option<&wakeful_engine>,
@@ -122,7 +122,7 @@ pub extern "C" fn wakeful_drain_registration(
     with_outbox(engine, |outbox| Ok(outbox.drain_registration(&named(role, name)?, deadline(time))?))
 }
 
-/// Ends the drain of one server or mesh node. Its peers see the state of the host again.
+/// Ends the drain of one server, mesh node or subscriber. Its peers see the state of the host again.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_resume_registration(
     engine: Option<&wakeful_engine>,

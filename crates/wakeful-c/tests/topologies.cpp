@@ -559,6 +559,27 @@ TEST(a_publisher_waits_for_its_required_subscriber_which_can_pause) {
     for (uint64_t n = 1; n <= accepted; n++) assert(p.next(p.near, WAKEFUL_EVENT_PUBLISHED).value == n);
 }
 
+TEST(a_subscriber_drains_by_itself_and_its_host_goes_on_publishing) {
+    auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
+    auto direct = set_up();
+    direct.transport = WAKEFUL_TRANSPORT_DIRECT;
+    publisher.flags = WAKEFUL_FLAG_NUMBERED;
+    subscriber.flags = WAKEFUL_FLAG_NUMBERED | WAKEFUL_FLAG_REPORT_CAUGHT_UP | WAKEFUL_FLAG_BACKPRESSURE;
+    Pair p(publisher, subscriber, remote(nullptr), direct);
+    p.next(p.near, WAKEFUL_EVENT_CAUGHT_UP);
+    OK(wakeful_add_filter(p.near.get(), "orders", bytes("EUR")));
+    p.next(p.near, WAKEFUL_EVENT_CAUGHT_UP);
+    publisher.bind = any_port;
+    p.near.add(publisher);
+
+    for (int n = 0; n < 100; n++) OK(p.far.try_publish(p.orders, "EUR", "raw"));
+    p.near.drain_registration(WAKEFUL_SUBSCRIBER, "orders", forever);
+    for (uint64_t n = 1; n <= 100; n++) assert(p.next(p.near, WAKEFUL_EVENT_PUBLISHED).value == n);
+    const Seen drained = p.next(p.near, WAKEFUL_EVENT_DRAINED);
+    assert(drained.name == "orders" && drained.other_value == WAKEFUL_SUBSCRIBER && drained.value == 1);
+    OK(p.near.publish(p.orders, "EUR", "cooked"));
+}
+
 TEST(a_publisher_listens_at_further_endpoints) {
     auto publisher = registration(WAKEFUL_PUBLISHER, "orders"), subscriber = registration(WAKEFUL_SUBSCRIBER, "orders");
     publisher.flags = subscriber.flags = WAKEFUL_FLAG_NUMBERED;

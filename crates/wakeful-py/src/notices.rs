@@ -90,6 +90,7 @@ impl Notice {
             Event::Drained { registration, is_complete, .. } => match registration {
                 w::Registration::Server(name) => drained("server", name.as_str(), is_complete),
                 w::Registration::MeshNode(name) => drained("node", name.as_str(), is_complete),
+                w::Registration::Subscriber(name) => drained("subscriber", name.as_str(), is_complete),
                 _ => return None,
             },
             Event::Stalled { unwatched } => Self("Stalled", vec![Field::Seconds(unwatched.as_secs_f64())]),

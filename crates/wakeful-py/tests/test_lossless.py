@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -42,6 +43,39 @@ def test_a_million_records_reach_a_reader_that_restarts_20_times(make: Make) -> 
                 assert consumer.is_drain_complete()
         producing.result()
     assert received == RECORDS
+
+
+@pytest.mark.parametrize("thread", [False, True])
+def test_a_middle_stage_forwards_all_that_it_has_taken_before_it_drains(make: Make, thread: bool) -> None:
+    producer, stage = make(thread=True, transport="direct"), make(thread=thread, transport="direct")
+    consumer = make(thread=True, inbox_bytes_max=1 << 16)
+    raw = producer.bind_publisher("raw", ANY, numbered=True, require_subscribers=1)
+    cooked = stage.bind_publisher("cooked", ANY, numbered=True, require_subscribers=1, queue_records_max=2)
+    stage.subscribe("raw", raw, numbered=True, backpressure=True)
+    consumer.subscribe("cooked", cooked, numbered=True, backpressure=True, queue_records_max=2)
+
+    def forward() -> None:
+        for event in stage:
+            if isinstance(event, w.Published):
+                stage.publish_wait("cooked", b"t", event.data, timeout=PATIENCE)
+                if event.data[0] == 0:
+                    assert has_published.wait(PATIENCE)
+                    stage.drain_registration("subscriber", "raw", PATIENCE)
+            elif isinstance(event, w.Drained):
+                assert event == w.Drained("subscriber", "raw", True)
+                stage.drain(PATIENCE)
+
+    has_published = threading.Event()
+    with ThreadPoolExecutor(1) as pool:
+        forwarding = pool.submit(forward)
+        for number in range(150):
+            producer.publish_wait("raw", b"t", bytes([number]) * 100_000, timeout=PATIENCE)
+        has_published.set()
+        # A drain of the whole engine would stop publishing in this time.
+        time.sleep(0.6)
+        assert [until(consumer, w.Published).data[0] for _ in range(150)] == list(range(150))
+        forwarding.result()
+    assert stage.is_drain_complete()
 
 
 def number_of(sequence: tuple[int, int] | None) -> int:

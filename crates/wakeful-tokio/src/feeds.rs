@@ -50,6 +50,10 @@ fn servers_of<'a, T>(queue: &'a Queue<T>, snapshot: &'a Snapshot) -> impl Iterat
     })
 }
 
+fn is_subscriber_of(end: &Registration, channel: &str) -> bool {
+    matches!(end, Registration::Subscriber(it) if it.as_str() == channel)
+}
+
 impl Dispatcher {
     /// Ends the streams that only drained registrations fill.
     pub(crate) fn end_streams(&mut self, engine: &Engine) {
@@ -69,7 +73,20 @@ impl Dispatcher {
         for queue in &mut self.messages.all {
             queue.end_if(is_over(servers_of(queue, &snapshot).collect()), &mut self.wakeups);
         }
+        for queue in &mut self.published.all {
+            let all = snapshot.topologies.iter().map(|it| &it.registration);
+            queue.end_if(
+                is_over(all.filter(|end| is_subscriber_of(end, &queue.name)).collect()),
+                &mut self.wakeups,
+            );
+        }
         self.wake_lines();
+    }
+
+    /// Returns how many published records of a registration wait in their queue, and how many it has discarded.
+    pub(crate) fn published_of(&self, end: &Registration) -> (usize, u64) {
+        let queue = self.published.all.iter().find(|queue| is_subscriber_of(end, &queue.name));
+        queue.map_or((0, 0), |queue| (queue.len(), queue.discarded))
     }
 
     /// Takes the look that is due.
@@ -95,8 +112,7 @@ impl Dispatcher {
         let ends = || snapshot.topologies.iter().map(|it| &it.registration);
         let has_client =
             |name: &str| ends().any(|end| matches!(end, Registration::Client(it) if it.as_str() == name));
-        let has_subscriber =
-            |name: &str| ends().any(|end| matches!(end, Registration::Subscriber(it) if it.as_str() == name));
+        let has_subscriber = |name: &str| ends().any(|end| is_subscriber_of(end, name));
         let unfed = (self.requests.take_new_streams())
             .filter_map(|it| servers_of(it, snapshot).next().is_none().then_some(&it.label))
             .chain(self.messages.take_new_streams().filter_map(|it| {

@@ -352,12 +352,12 @@ impl Handle {
         }
     }
 
-    /// Drains one server or mesh node for good, as [`Engine::drain_registration`] does, and then ends its streams of requests
-    /// and messages. The engine may still make calls, so a gateway can join the tasks of its front before it drains. Other tasks
-    /// must go on reading the streams. Dropping the future does not end the drain. A client of the same channel shares the
-    /// stream of messages, which ends all the same.
+    /// Drains one server, mesh node or subscriber for good, as [`Engine::drain_registration`] does, and then ends its streams.
+    /// The engine may still make calls and publish, so a gateway or a stage of a pipeline can join the tasks of its front before
+    /// it drains. Other tasks must go on reading the streams. Dropping the future does not end the drain. A client of the
+    /// same channel shares the stream of messages, which ends all the same.
     ///
-    /// Returns whether all messages were taken and all requests answered within `time`.
+    /// Returns whether all messages and published records were taken and all requests answered within `time`.
     ///
     /// # Errors
     ///
@@ -367,20 +367,31 @@ impl Handle {
         end: &Registration,
         time: Duration,
     ) -> Result<bool, RegisterError> {
-        {
+        let deadline = clock::now() + time.min(DRAIN_TIME_MAX);
+        let (_, discarded_before) = {
             let State { engine, host } = &mut *self.lock();
-            engine.drain_registration(end, clock::now() + time.min(DRAIN_TIME_MAX))?;
+            engine.drain_registration(end, deadline)?;
             host.feeds.ending.retain(|(other, _)| other != end);
             host.feeds.ending.push((end.clone(), None));
             host.feeds.watch();
             host.check_requests(engine, true);
-        }
+            host.published_of(end)
+        };
         let result =
             |State { host, .. }: &mut State| match host.feeds.ending.iter().find(|(other, _)| other == end) {
                 Some((_, None)) if host.stopped.is_none() => Err(SendError::WouldBlock),
                 found => Ok(found.is_some_and(|(_, result)| *result == Some(true))),
             };
-        Ok(self.until(Wait::State, result).await == Ok(true))
+        if self.until(Wait::State, result).await != Ok(true) {
+            return Ok(false);
+        }
+        // The engine waits until a message is taken, but knows nothing of the queue of published records.
+        let are_all_taken = |State { host, .. }: &mut State| match host.published_of(end) {
+            (0, discarded) => Ok(discarded == discarded_before),
+            _ => Err(SendError::WouldBlock),
+        };
+        let time_left = deadline.saturating_duration_since(clock::now());
+        Ok(tokio::time::timeout(time_left, self.until(Wait::State, are_all_taken)).await == Ok(Ok(true)))
     }
 
     /// Finishes the accepted work and stops the engine, as [`Engine::drain`] does. Returns when the engine has stopped,

@@ -183,8 +183,13 @@ impl<T> Incoming<T> {
             }
         }
         if queue.len() < before {
+            // The drain of a subscriber waits for its last record.
+            let is_finished = queue.is_ended && queue.len() == 0;
             if queue.has_due_event() {
                 host.release_caught_up(self.queue, &mut engine.outbox());
+            }
+            if is_finished {
+                host.wake_lines();
             }
             note_room(state);
         }

@@ -150,7 +150,7 @@ calls!(
         host_state::enter(self.lend().core, HostState::Error, None)
     }
 
-    /// Drains one server or mesh node. Its peers see the state `Draining`, with the effects of [`drain`](Self::drain).
+    /// Drains one server, mesh node or [subscriber](#a-subscriber). The peers of a server or node see the state `Draining`, with the effects of [`drain`](Self::drain).
     /// But the rest of the host keeps serving, and may make calls, also in that mesh. So a gateway can forward what it
     /// has accepted.
     ///
@@ -163,6 +163,14 @@ calls!(
     /// cannot say which message is its last, so the engine waits 2 s for it, and then until it is quiet. At an
     /// earlier deadline, the drain counts as complete if that peer has been quiet for its last 200 ms. No message
     /// follows an event whose `is_complete` is true.
+    ///
+    /// # A subscriber
+    ///
+    /// A subscriber stops its publishers' streams and reads each to its end, as in a [drain](Self::drain) of the engine. But
+    /// the host can go on publishing, and may keep the subscriber paused until it has room. `Drained` follows the last record,
+    /// so a stage of a pipeline can [restart without loss](crate::manual::fanout#a-middle-stage). A publisher that
+    /// connects later gets no filters. After [`resume_registration`](Self::resume_registration), gaps or a reconnect show what
+    /// was published meanwhile.
     ///
     /// # Errors
     ///

@@ -55,6 +55,7 @@ use crate::collections::deadline_queue::DeadlineQueue;
 use crate::collections::slots::{Key, Slots};
 use crate::liveness::PEER_DEADLINE;
 use crate::task::{PendingSet, Task, Tracked};
+use crate::wire::zmtp;
 
 /// The size of the read buffer for a handshake, a first record or a subscriber's filters. It must hold the largest ZMTP
 /// command, of 4 KiB. With more, each unauthenticated peer could occupy more memory.
@@ -500,6 +501,13 @@ impl Direct {
     pub(super) fn is_within_record(&self, socket: SocketId) -> bool {
         let link = self.links.all.get(socket.0);
         link.is_some_and(|link| matches!(link.stage, Stage::Open(_)) && !link.input.is_empty())
+    }
+
+    /// Returns how many bytes an open link has buffered, unless they begin with a command.
+    pub(super) fn record_bytes(&self, socket: SocketId) -> usize {
+        let link = self.links.all.get(socket.0).filter(|link| matches!(link.stage, Stage::Open(_)));
+        let bytes = link.map_or(&[][..], |link| link.input.bytes());
+        if bytes.first().is_some_and(|flags| zmtp::is_command(*flags)) { 0 } else { bytes.len() }
     }
 
     pub(super) fn sockets(&self) -> usize {

@@ -10,6 +10,9 @@
 //! 3. The host gets one `Event::Drained`, then or at the deadline. The event says "complete" only if no work is left
 //!    and no record is known to be lost.
 //!
+//! A subscriber announces nothing. It stops the streams of its publishers instead, and waits for their ends
+//! (`protocol/fanout/draining.rs`).
+//!
 //! A drain closes no connection. `Topology::drain` stays set after the event, until [`end`]. `Ends::draining` lists
 //! only the drains that are not reported yet.
 
@@ -17,6 +20,7 @@ use super::scan;
 use crate::clock::ClockTime;
 use crate::logs::{About, Level, anonymous};
 use crate::protocol::closing::{last_call, notices};
+use crate::protocol::fanout::draining;
 use crate::protocol::transfer::{confirmation, egress};
 use crate::state::Core;
 use crate::state::events::HostEvent;
@@ -43,6 +47,7 @@ pub(crate) fn begin(core: &mut Core, index: TopologyIx, until: Option<ClockTime>
     if !core.ends.draining.contains(&index) {
         core.ends.draining.push(index);
     }
+    draining::begin_in(core, index);
     announce_state(core, index);
     scan::after_call(core);
 }
@@ -51,6 +56,9 @@ pub(crate) fn begin(core: &mut Core, index: TopologyIx, until: Option<ClockTime>
 pub(crate) fn end(core: &mut Core, index: TopologyIx) {
     core.topologies.get_mut(index).drain = None;
     core.ends.draining.retain(|each| *each != index);
+    if core.host.leaving.is_none() {
+        draining::take_back(core, index);
+    }
     announce_state(core, index);
     scan::after_call(core);
 }
@@ -97,7 +105,7 @@ fn may_bring_more(core: &Core, index: TopologyIx, now: ClockTime) -> bool {
         && core.topologies.get(index).drain.is_some_and(|it| now < it.quiet_since.plus(last_call::QUIET))
 }
 
-/// Returns whether a topology has no known work left: no deferred confirmation, no earlier call in flight, and no
+/// Returns whether a topology has no known work left: no deferred confirmation, no earlier call or published record in flight, and no
 /// unanswered request of a peer.
 fn is_finished(core: &Core, index: TopologyIx) -> bool {
     let is_here =
@@ -106,6 +114,7 @@ fn is_finished(core: &Core, index: TopologyIx) -> bool {
     !core.ends.closing.iter().any(|ended| is_here(ended.number()))
         && !confirmation::is_deferred_in(core, index)
         && !last_call::awaits_any(core, index)
+        && !draining::awaits_any(core, index)
         && !core.replies.owners().any(is_here)
 }
 

@@ -27,6 +27,12 @@
 //!
 //! When the connection ends, [`note_end`] reports how far the stream has come, and `state/outcome.rs` judges that.
 //!
+//! # The drain of one subscriber
+//!
+//! A host can also drain one subscriber by itself (`protocol/closing/drain.rs`), and go on publishing what it gets. That drain has its
+//! own deadline, and does not wait for the host's calls. The engine keeps running afterwards, so a publisher that has sent
+//! nothing yet loses the filters at once, and one that is dialled later gets none.
+//!
 //! # Taking a drain back
 //!
 //! The host wants a stream back if it resumes, or if new calls keep its engine running beyond `Done`. After the cancel,
@@ -52,7 +58,7 @@ use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::outcome::{StreamPosition, WaitEnd};
 use crate::state::peer::LostReason;
 use crate::state::schedule::{DueReason, Need};
-use crate::state::topology::TopologyEnd;
+use crate::state::topology::{Drain, TopologyEnd};
 use crate::wire::RESERVED_TOPIC;
 use crate::wire::numbered::{ChangeId, Marker, STATUS_TOPIC};
 
@@ -71,15 +77,28 @@ pub(crate) fn undrained(core: &Core) -> impl Iterator<Item = TopologyIx> {
 /// Begins the drain of all subscribers. A scan then calls [`follow`] for each connection, in steps.
 pub(crate) fn begin(core: &mut Core) {
     for index in undrained(core).collect::<Vec<_>>() {
-        if let Some(state) = core.topologies.subscribing(index) {
-            state.drain = Some(core.ends.scan.begin(core.table.end()));
-        }
+        begin_in(core, index);
     }
 }
 
-/// Aborts the drain of a topology, if it is a subscriber. A scan then restores the filters of its connections.
+/// Begins the drain of a topology, if it is a subscriber that does not drain yet.
+pub(crate) fn begin_in(core: &mut Core, index: TopologyIx) {
+    if let Some(state) = core.topologies.subscribing(index) {
+        state.drain.get_or_insert_with(|| core.ends.scan.begin(core.table.end()));
+    }
+}
+
+/// Returns whether the host has asked for the drain of this very subscriber.
+pub(super) fn has_own_drain(core: &Core, index: TopologyIx) -> bool {
+    core.topologies.get(index).drain.is_some()
+}
+
+/// Aborts the drain of a topology, if it is a subscriber without a drain of its own. A scan then restores the filters of its
+/// connections.
 pub(crate) fn take_back(core: &mut Core, index: TopologyIx) {
-    if core.topologies.subscribing(index).and_then(|state| state.drain.take()).is_some() {
+    if !has_own_drain(core, index)
+        && core.topologies.subscribing(index).and_then(|state| state.drain.take()).is_some()
+    {
         core.ends.scan.begin(core.table.end());
     }
 }
@@ -91,11 +110,15 @@ pub(crate) fn awaits_any(core: &Core, index: TopologyIx) -> bool {
     let has_begun = state.drain.is_some_and(|scanned| core.ends.scan.has_reached(scanned));
     let mut streams = core.ends.streams.of(index).filter_map(|id| core.table.find(id));
     // A publisher that has sent nothing may not exist at all, and must not hold the drain until its deadline.
-    let has_sent = |connection: &Connection| {
-        let is_ready = connection.source.is_some();
-        is_ready || connection.subscription.has_markers() || !core.rotation.is_empty(connection.account)
-    };
-    !has_begun || streams.any(|it| has_sent(it) && !it.subscription.is_delivered())
+    let awaits_cancel =
+        |connection: &Connection| has_own_drain(core, index) && !connection.subscription.is_cancelled();
+    !has_begun
+        || streams.any(|it| (has_sent(core, it) || awaits_cancel(it)) && !it.subscription.is_delivered())
+}
+
+fn has_sent(core: &Core, connection: &Connection) -> bool {
+    let is_ready = connection.source.is_some();
+    is_ready || connection.subscription.has_markers() || !core.rotation.is_empty(connection.account)
 }
 
 /// Begins or aborts the drain of a connection, to match its subscriber. Returns whether that has changed anything.
@@ -110,9 +133,31 @@ pub(crate) fn follow(core: &mut Core, index: ConnectionIx) -> bool {
     true
 }
 
+/// Cancels the filters at a publisher for which the drain of its subscriber does not wait. Its records could otherwise follow
+/// `Event::Drained`.
+fn cancel_if_unheard(core: &mut Core, index: ConnectionIx) {
+    let is_unheard = |it: &Connection| {
+        has_own_drain(core, it.topology) && !it.subscription.is_cancelled() && !has_sent(core, it)
+    };
+    let Some(socket) = socket_of(core, index).filter(|_| core.table.get(index).is_some_and(is_unheard))
+    else {
+        return;
+    };
+    if let Some(stage) = cancel(core, index, socket) {
+        enter(core, index, stage);
+    }
+}
+
+fn enter(core: &mut Core, index: ConnectionIx, stage: DrainStage) {
+    if let Some(drain) = core.table.get_mut(index).and_then(|it| it.subscription.drain.as_mut()) {
+        drain.stage = stage;
+        drain.watermark = None;
+    }
+}
+
 fn begin_stream(core: &mut Core, index: ConnectionIx) {
     let now = core.watched_now();
-    let until = now.plus(read_ahead_time(core));
+    let until = now.plus(read_ahead_time(core, index));
     let review_at = now.plus(QUIET);
     let holds_back = holds_publisher_back(core, index);
     let Some(connection) = core.table.get_mut(index) else { return };
@@ -127,6 +172,7 @@ fn begin_stream(core: &mut Core, index: ConnectionIx) {
     // Reading ahead goes on after the cancel, so that a slow handler here does not make a closing publisher miss its
     // deadline. Under `keep_latest` it would skip this socket, whose input is all read before any delivery anyway.
     core.rotation.set_read_ahead(connection.account, connection.latest.is_none() && !holds_back);
+    cancel_if_unheard(core, index);
 }
 
 /// Returns whether a stream is read only at the host's pace, and is cancelled without waiting for its backlog.
@@ -137,16 +183,26 @@ fn holds_publisher_back(core: &mut Core, index: ConnectionIx) -> bool {
 }
 
 /// Returns how long a busy stream keeps its filters. Most of a short deadline is left for the backlog and the close.
-fn read_ahead_time(core: &Core) -> Duration {
-    (time_left(core) / 4).clamp(QUIET, READ_AHEAD_TIME_MAX)
+fn read_ahead_time(core: &Core, index: ConnectionIx) -> Duration {
+    let time_left = match own_drain_of(core, index) {
+        Some(drain) => drain.until.map_or(Duration::MAX, |until| until.since(core.watch.moment().now)),
+        None => host_time_left(core),
+    };
+    (time_left / 4).clamp(QUIET, READ_AHEAD_TIME_MAX)
 }
 
-/// Returns whether the host has unfinished calls, and there is time left to keep the feed for them.
-fn calls_need_feed(core: &Core) -> bool {
-    !last_call::has_finished_calls(core) && time_left(core) > READ_AHEAD_TIME_MAX
+/// Returns whether the drain of the host has unfinished calls, and there is time left to keep this feed for them.
+fn calls_need_feed(core: &Core, index: ConnectionIx) -> bool {
+    own_drain_of(core, index).is_none()
+        && !last_call::has_finished_calls(core)
+        && host_time_left(core) > READ_AHEAD_TIME_MAX
 }
 
-fn time_left(core: &Core) -> Duration {
+fn own_drain_of(core: &Core, index: ConnectionIx) -> Option<Drain> {
+    core.topologies.get(core.table.get(index)?.topology).drain
+}
+
+fn host_time_left(core: &Core) -> Duration {
     core.host.leaving.map_or(Duration::ZERO, |it| it.until.since(core.watch.moment().now))
 }
 
@@ -189,15 +245,13 @@ pub(crate) fn step(core: &mut Core) {
     let was_delivered =
         core.table.get(index).is_some_and(|it| it.is_live() && it.subscription.is_delivered());
     // This stream was done a quiet period ago, and the host has begun calls since its cancel. They may need the feed.
-    if was_delivered && calls_need_feed(core) {
+    if was_delivered && calls_need_feed(core, index) {
         resume_stream(core, index);
         follow(core, index);
     }
+    cancel_if_unheard(core, index);
     while let Some(stage) = advance(core, index, now) {
-        if let Some(drain) = core.table.get_mut(index).and_then(|it| it.subscription.drain.as_mut()) {
-            drain.stage = stage;
-            drain.watermark = None;
-        }
+        enter(core, index, stage);
     }
     let drain = core.table.get(index).and_then(|it| it.subscription.drain.as_ref());
     match drain.map(|it| (it.stage, it.must_reconnect)) {
@@ -218,12 +272,12 @@ fn schedule_review(core: &mut Core, index: ConnectionIx, at: WatchTime) {
 /// Ends the present stage of a stream if that is possible, and returns the next one.
 fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<DrainStage> {
     let socket = socket_of(core, index)?;
-    let may_cancel = !calls_need_feed(core);
+    let may_cancel = !calls_need_feed(core, index);
     let holds_back = holds_publisher_back(core, index);
     // Only a ready publisher has shown whether it has markers. One that has disconnected stays in its stage, even in
     // `Delivering`: it is read until its connection ends, and `note_end` then judges the stream.
     let connection = core.table.get_mut(index).filter(|it| it.is_live())?;
-    let account = connection.account;
+    let Connection { account, topology, .. } = *connection;
     let has_backlog = core.rotation.has_held(account) || connection.has_latest();
     let drain = connection.subscription.drain.as_mut()?;
     // Silence proves nothing while records wait for the host, because they can have stopped the reading. Nor does it
@@ -250,7 +304,7 @@ fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<Drain
         return None;
     }
     if drain.stage == DrainStage::AwaitingQuiet {
-        core.end_wait(WaitEnd::Quiet);
+        core.end_wait_in(topology, WaitEnd::Quiet);
         Some(DrainStage::Done)
     } else {
         cancel(core, index, socket)
@@ -259,6 +313,7 @@ fn advance(core: &mut Core, index: ConnectionIx, now: WatchTime) -> Option<Drain
 
 /// Cancels the host's filters at one publisher. Returns the stage that waits for the end of its stream.
 fn cancel(core: &mut Core, index: ConnectionIx, socket: SocketId) -> Option<DrainStage> {
+    let is_own_drain = own_drain_of(core, index).is_some();
     let connection = core.table.get_mut(index)?;
     let state = core.topologies.subscribing(connection.topology)?;
     let subscription = &mut connection.subscription;
@@ -286,6 +341,10 @@ fn cancel(core: &mut Core, index: ConnectionIx, socket: SocketId) -> Option<Drai
     }
     if subscription.has_markers() {
         return Some(DrainStage::AwaitingMarker);
+    }
+    // `Event::Drained` must follow the records that cross the cancel.
+    if let Some(drain) = subscription.drain.as_mut().filter(|_| is_own_drain) {
+        drain.quiet_since = core.watch.moment().watched;
     }
     Some(DrainStage::AwaitingQuiet)
 }
@@ -329,8 +388,9 @@ pub(super) fn handle_marker(core: &mut Core, index: ConnectionIx, marker: Marker
     let is_resuming = subscription.progress.as_ref().is_some_and(|it| it.is_resuming);
     let has_unchecked = topics.is_some_and(|it| is_resuming || it.has_unchecked());
     let has_loss = marker.has_loss || subscription.lacks_counts || has_unchecked;
+    let topology = *topology;
     schedule_review(core, index, core.watch.moment().watched);
-    core.end_wait(WaitEnd::Marker { has_loss });
+    core.end_wait_in(topology, WaitEnd::Marker { has_loss });
 }
 
 /// Reports how far the stream of a ready publisher had come at the end of its connection.
@@ -348,7 +408,7 @@ pub(super) fn note_end(core: &mut Core, index: ConnectionIx, reason: LostReason)
     } else {
         StreamPosition::LiveClassic
     };
-    core.end_wait(WaitEnd::Publisher { reason, stream });
+    core.end_wait_in(connection.topology, WaitEnd::Publisher { reason, stream });
 }
 
 fn socket_of(core: &Core, index: ConnectionIx) -> Option<SocketId> {

@@ -6,3 +6,4 @@ pub(crate) mod draining;
 pub(crate) mod publishing;
 mod standby;
 pub(crate) mod subscribing;
+pub(crate) mod unread;

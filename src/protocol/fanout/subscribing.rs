@@ -72,8 +72,9 @@ pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
         catching_up::join(core, index);
     }
     let Some(socket) = core.table.socket(socket) else { return };
+    let wants_records = !draining::has_own_drain(core, topology);
     let Some(state) = core.topologies.subscribing(topology) else { return };
-    for filter in state.filters.iter() {
+    for filter in state.filters.iter().filter(|_| wants_records) {
         core.io.add_filter(socket.id, filter);
     }
     core.io.add_filter(socket.id, &RESERVED_TOPIC);
@@ -461,11 +462,12 @@ fn count_late(
 
 /// Notifies the host that a publisher is lost, if it was ready. The gaps for its undelivered records come first.
 pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
-    let Some(&Connection { account, socket, run, source: Some(_), .. }) = core.table.get(index) else {
+    let Some(&Connection { account, socket, run, topology, source: Some(_), .. }) = core.table.get(index)
+    else {
         return;
     };
     // A publisher that was ready can only be lost.
-    let End::Lost(reason) = how else { return core.end_wait(WaitEnd::Interrupted) };
+    let End::Lost(reason) = how else { return core.end_wait_in(topology, WaitEnd::Interrupted) };
     draining::note_end(core, index, reason);
     // A classic channel reports no gaps, so its socket is not worth reading.
     let socket = if run.is_some() { core.table.socket(socket).map(|entry| entry.id) } else { None };

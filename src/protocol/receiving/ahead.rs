@@ -17,6 +17,7 @@ use crate::clock::{ClockTime, RealTime};
 use crate::io::{Inbound, Reading, Received, Records, SocketId};
 use crate::protocol::closing::scan;
 use crate::protocol::fanout::subscribing;
+use crate::protocol::fanout::unread::LateRead;
 use crate::protocol::{flushing, session};
 use crate::rotation::{AccountKey, Offer, PassScope};
 use crate::state::Core;
@@ -116,12 +117,16 @@ fn read_published(core: &mut Core, socket: SocketId, index: ConnectionIx, record
         core.rotation.leave_to_shares();
         return;
     }
+    let late = LateRead::begin(core, index, socket);
     while core.rotation.may_read() {
         match core.io.receive(socket, &mut records.inbound) {
             Reading::Record => hold_published(core, index, account, records),
             other => intake::note_no_record(core, socket, other),
         }
         intake::step_done(core);
+    }
+    if let Some(late) = late {
+        late.end(core, index, socket);
     }
 }
 

@@ -89,7 +89,8 @@ macro_rules! queues {
             /// * Records from before the publisher had all filters, or published while their filter was removed.
             /// * The first records of a topic, until a later one arrives. They are never reported if their filter
             ///   was added after connecting. Nor are they if they were lost before the first beacon, and the topic
-            ///   is older than the connection or the publisher is older than 0.1.4.
+            ///   is older than the connection or the publisher is older than 0.1.4. But [all that a full queue
+            ///   drops](crate::manual::fanout#gaps) is reported, if both ends have the direct transport and 0.1.7 or later.
             /// * Records still in flight when the subscriber disconnects for good, and those published after its drain has
             ///   found the end of the stream.
             /// * The last records of a publisher that crashes or closes too soon. On libzmq, this includes one
@@ -97,7 +98,7 @@ macro_rules! queues {
             ///
             /// A publisher can use up to [`TOPICS_MAX`](crate::TOPICS_MAX) topics in one *run* (its lifetime), and each
             /// topic adds 8 bytes to every beacon. A subscriber keeps up to 80 bytes for each of the publisher's
-            /// topics. For a topic that it has received, it also keeps the name and some 50 bytes more. It remembers
+            /// topics. For a topic that it has received or missed, it also keeps the name and some 50 bytes more. It remembers
             /// this for up to 64 disconnected runs, after which a new run displaces the oldest.
             #[doc(alias = "sequenced")]
             pub fn numbered(mut self) -> Self {
@@ -180,6 +181,7 @@ macro_rules! queues {
             /// a record's size to publish it, and records of varying size can take up to twice their size in memory.
             /// Heartbeats pass a full queue until they take a quarter of `bytes`. On a numbered channel, each has 8 bytes for
             /// every topic.
+            /// Beyond twice `bytes` in all queues, a subscriber that is far behind can [lose its backlog](crate::manual::fanout#queues).
             ///
             /// **Any other queue counts every record as `record_bytes_max`,** however small it is, and on a numbered channel
             /// as at least 32 KiB. So 16 MiB hold at most 512 numbered records or batches, and only a burst of half as

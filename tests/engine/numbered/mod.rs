@@ -2,11 +2,13 @@
 
 mod backpressure;
 mod catching_up;
+mod collectors;
 mod draining;
 mod endpoints;
 mod gaps;
 mod identity;
 mod latest;
+mod middle_stages;
 mod pausing;
 mod queues;
 mod required;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wakeful::{ChannelName, Endpoint, Publisher, SendError, Subscriber, Transport};
+use wakeful::{ChannelName, Endpoint, Publisher, Registration, SendError, Subscriber, Transport};
 use wakeful_tokio::Handle;
 
 use crate::support::*;
@@ -107,4 +107,50 @@ fn a_drain_without_a_stream_ends_and_accounts_for_each_record() {
         assert_eq!(drained.queued as u64 + drained.discarded, accepted, "{drained:?}");
         assert_eq!(drained.is_incomplete, drained.discarded > 0);
     });
+}
+
+#[test]
+fn a_middle_stage_forwards_all_that_it_has_taken_before_it_drains() {
+    everywhere(async |transport| {
+        let ((source, from), (stage, at)) = (producer(100), producer(2));
+        let subscriber = Subscriber::new(orders()).numbered().backpressure().filter(b"").publisher(from);
+        stage.with(|engine| engine.subscribe(subscriber)).unwrap();
+        let (sink, mut input, own) = (consumer(transport, &at), stage.published(&orders()), stage.clone());
+        let forwarding = tokio::spawn(async move {
+            while let Some(record) = input.recv().await {
+                own.publish_wait(&orders(), b"t", &record.parts.slices(), LONG).await.unwrap();
+            }
+        });
+        let mut output = sink.published(&orders()).bounded(1, 1);
+        for number in 0..150_u8 {
+            source.publish_wait(&orders(), b"t", &[&vec![number; 100_000]], LONG).await.unwrap();
+        }
+        let leave = async {
+            assert_eq!(stage.drain_registration(&Registration::Subscriber(orders()), LONG).await, Ok(true));
+            forwarding.await.unwrap();
+            assert!(!stage.drain(LONG).await.is_incomplete);
+        };
+        let read_late = async {
+            // A drain of the whole engine would stop publishing in this time.
+            tokio::time::sleep(Duration::from_millis(600)).await;
+            for number in 0..150 {
+                assert_eq!(output.recv().await.unwrap().parts[0][0], number);
+            }
+        };
+        tokio::join!(leave, read_late);
+        assert_eq!(
+            source.publish_wait(&orders(), b"t", &[], Duration::ZERO).await,
+            Err(SendError::WouldBlock)
+        );
+    });
+}
+
+#[tokio::test]
+async fn the_drain_of_a_subscriber_is_incomplete_while_a_record_waits_in_its_stream() {
+    let (source, at) = producer(100);
+    let (sink, end) = (consumer(Transport::Direct, &at), Registration::Subscriber(orders()));
+    let mut records = sink.published(&orders());
+    source.publish_wait(&orders(), b"t", &[b"last"], LONG).await.unwrap();
+    assert_eq!(sink.drain_registration(&end, Duration::from_secs(1)).await, Ok(false));
+    assert!(records.recv().await.is_some() && records.recv().await.is_none());
 }

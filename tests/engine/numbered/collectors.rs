@@ -1,0 +1,123 @@
+//! A publisher is not declared dead for the time in which its subscriber leaves its input unread.
+
+use std::io::Write;
+use std::time::Duration;
+
+use wakeful::{Endpoint, Event, Pressure, Publisher, Registration, Subscriber, Transport, host_fn};
+use wakeful_testkit::{Node, any_path, arrive, channel, ms, s, seeded, transport, until, zmtp};
+
+use super::wire::{RawPublisher, raw_pair_of, records};
+use super::{story, subscriber};
+
+fn direct_node() -> Node {
+    Node::of(transport::builder_on(Transport::Direct, seeded()).build().unwrap())
+}
+
+fn set(sink: &mut Node, pressure: Pressure) {
+    sink.engine.set_registration_pressure(&Registration::Subscriber(channel()), pressure).unwrap();
+}
+
+#[test]
+fn a_collector_that_takes_one_large_record_a_second_loses_none_of_30_producers() {
+    const PRODUCERS: usize = 30;
+    let payload = vec![0; 5_000_000];
+    let mut collector = Subscriber::new(channel()).numbered().backpressure().filter(b"");
+    let mut sources = Vec::new();
+    for _ in 0..PRODUCERS {
+        let mut source = direct_node();
+        let publisher = Publisher::new(channel(), any_path()).numbered().require_subscribers(1);
+        collector = collector
+            .publisher(Endpoint::try_from(&source.engine.bind_publisher(publisher).unwrap()).unwrap());
+        sources.push(source);
+    }
+    let mut sink = direct_node();
+    sink.engine.subscribe(collector).unwrap();
+    for source in &mut sources {
+        until(&mut [source, &mut sink], "the collector", |nodes| {
+            nodes[0].now += ms(15);
+            nodes[0].engine.try_publish(&channel(), b"t", &[b"hello"]).is_ok()
+        });
+    }
+    for source in &mut sources {
+        (0..2).for_each(|_| source.engine.try_publish(&channel(), b"t", &[&payload]).unwrap());
+    }
+    let mut taken = 0;
+    for _ in 0..10_000 {
+        let before = taken;
+        for source in &mut sources {
+            let _ = source.turn();
+        }
+        let mut host = host_fn(|event, outbox| match event {
+            Event::Published { parts, .. } if parts[0].len() == payload.len() => {
+                taken += 1;
+                outbox
+                    .set_registration_pressure(&Registration::Subscriber(channel()), Pressure::Paused)
+                    .unwrap();
+            }
+            Event::PublisherLost { reason, .. } => panic!("lost after {taken} records: {reason}"),
+            _ => {}
+        });
+        let _ = sink.engine.turn_at(sink.now, &mut host);
+        if taken > before {
+            for _ in 0..10 {
+                for source in &mut sources {
+                    let _ = source.pass(ms(100));
+                }
+                let _ = sink.pass(ms(99));
+            }
+            set(&mut sink, Pressure::Running);
+        }
+        if taken == 2 * PRODUCERS {
+            break;
+        }
+    }
+    assert_eq!(taken, 2 * PRODUCERS);
+    assert!(story(&mut sink).iter().all(|line| line == "ready" || line == "t=hello"));
+}
+
+/// Returns a raw publisher and its subscriber, on the transport that reads a record in parts.
+fn raw_pair() -> (RawPublisher, Node) {
+    transport::pin(Transport::Direct);
+    raw_pair_of(subscriber(true).backpressure())
+}
+
+/// Writes one piece each half second, which the subscriber leaves unread for `unread` of that time. Returns the subscriber's first
+/// event with its time.
+fn trickle<'a>(pieces: impl Iterator<Item = &'a [u8]>, unread: Duration) -> Option<(String, Duration)> {
+    let (mut raw, mut sink) = raw_pair();
+    let began = sink.now;
+    for piece in pieces.take(150) {
+        set(&mut sink, Pressure::Paused);
+        raw.0.write_all(piece).unwrap();
+        arrive();
+        let _ = sink.turn();
+        let _ = sink.pass(unread);
+        set(&mut sink, Pressure::Running);
+        let _ = sink.turn();
+        let _ = sink.pass(ms(500).saturating_sub(unread));
+        if let Some(line) = story(&mut sink).pop() {
+            return Some((line, sink.now - began));
+        }
+    }
+    None
+}
+
+#[test]
+fn only_the_time_in_which_the_subscriber_reads_counts_against_a_slow_record() {
+    let text = "x".repeat(50);
+    let record = zmtp::record(&[b"t", &records(0, 0, &[&text])]);
+    let (line, time) = trickle(record.chunks(1), ms(400)).unwrap();
+    assert!(line == format!("t={text}") && time > s(40), "{line} at {time:?}");
+    for (unread, lost_at) in [(ms(0), s(15)), (ms(250), s(30))] {
+        let (line, time) = trickle(record.chunks(1), unread).unwrap();
+        assert!(line == "noRecord" && time.abs_diff(lost_at) <= s(1), "{line} at {time:?}");
+    }
+}
+
+#[test]
+fn neither_an_empty_socket_nor_unread_commands_earn_time() {
+    for piece in [&b""[..], b"\x04\x07\x04PING\0\0"] {
+        let (line, time) = trickle(std::iter::repeat(piece), ms(400)).unwrap();
+        assert!(line == "noRecord" && time <= s(16), "{line} at {time:?}");
+    }
+}
