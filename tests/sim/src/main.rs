@@ -13,6 +13,7 @@ mod host;
 mod late_turns;
 mod ledger;
 mod logger;
+mod losses;
 mod names;
 mod network;
 mod node;

@@ -345,7 +345,9 @@ impl Node {
             seen.check_copies(engine.snapshot().counters.published_dropped, true);
         }
         let is_cut_short = seen.drain.as_mut().is_some_and(|drain| std::mem::take(&mut drain.is_cut_short));
-        if is_cut_short && engine.snapshot().counters.work_refused == 0 {
+        // The marker of a publisher may tell a subscriber of drops. `feeds` checks that drain.
+        let is_subscriber = matches!(self.role, Role::Subscriber { .. });
+        if is_cut_short && !is_subscriber && engine.snapshot().counters.work_refused == 0 {
             seen.fail("a drain was given up before its deadline".into());
         }
         let is_overdue = |drain: Drain| drain.is_complete.is_none() && drain.until <= shown;

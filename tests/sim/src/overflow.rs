@@ -149,6 +149,7 @@ fn check_backlogs(plan: &Plan, ledger: &Ledger, reader: usize) {
     // The reserve of `try_publish` is an eighth of the queue. The few heartbeats of a run take less than another.
     let (bound, reserve, heartbeats) = (plan.bytes_max, plan.bytes_max / 8, plan.bytes_max / 8);
     let reserve = if plan.has_lossless { reserve } else { 0 };
+    let stretches = stretch_weights(ledger, got);
     let (mut ahead, mut was_queued) = (0, true);
     for (number, record) in ledger.records.iter().enumerate() {
         let is_queued = got.get(ahead) == Some(&number);
@@ -165,7 +166,8 @@ fn check_backlogs(plan: &Plan, ledger: &Ledger, reader: usize) {
                 held_min <= held_max + plan.transit_bytes_max(),
                 "record {number} was queued behind {held_min} bytes; the one before it was queued: {was_queued}"
             );
-        } else {
+        } else if plan.readers == 1 || stretches[number] < bound {
+            // Beside other readers, a longer stretch may begin with a backlog that was cut.
             let held_max = sums[ahead].1 - sums[record.got_before[reader]].1;
             let held_min = if was_queued { bound } else { bound / 2 };
             assert!(
@@ -175,6 +177,19 @@ fn check_backlogs(plan: &Plan, ledger: &Ledger, reader: usize) {
         }
         (ahead, was_queued) = (ahead + usize::from(is_queued), is_queued);
     }
+}
+
+/// Returns for each record that a reader has not got the weight of all that it has missed in that stretch.
+fn stretch_weights(ledger: &Ledger, got: &[usize]) -> Vec<u64> {
+    let mut weights = vec![0; ledger.records.len()];
+    let droppable = got.iter().copied().filter(|number| ledger.records[*number].topic != LOSSLESS);
+    let mut first = 0;
+    for end in droppable.chain([ledger.records.len()]) {
+        let missed = ledger.records[first..end].iter().filter(|record| record.topic != LOSSLESS);
+        weights[first..end].fill(missed.map(|record| record.weight).sum());
+        first = end + 1;
+    }
+    weights
 }
 
 struct Source<'a> {
@@ -219,12 +234,10 @@ impl<'a> Source<'a> {
 
     fn feed(&mut self, outbox: &mut Outbox<'_>) {
         let Plan { bytes_max, small_bytes, large_bytes, large_one_in, .. } = *self.plan;
-        let is_first = self.ledger.borrow().records.is_empty();
-        // No gap names a topic before its first record, so each has one while the queues are empty.
-        if is_first || one_in(20) {
+        if one_in(20) {
             self.publish(outbox, QUIET, small_bytes);
         }
-        if self.plan.has_lossless && (is_first || one_in(5)) {
+        if self.plan.has_lossless && one_in(5) {
             self.publish(outbox, LOSSLESS, small_bytes);
         }
         self.credit += if one_in(100) { below(2 * bytes_max) } else { bytes_max * TICK / FILL_TIME } as i64;

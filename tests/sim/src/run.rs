@@ -137,6 +137,9 @@ pub fn run(seed: u64, is_traced: bool, Mode { transport, is_fuzzing }: Mode) -> 
     if seed % 10 == 1 && !is_fuzzing && setup::is_recommended() {
         return crate::overload::run();
     }
+    if seed % 20 == 13 && !is_fuzzing && transport == Transport::Direct {
+        return crate::losses::run();
+    }
     if seed % 10 == 3 && !is_fuzzing && setup::is_recommended() {
         return crate::overflow::run();
     }

@@ -51,9 +51,9 @@ pub const PLANTS: &[Plant] = &[
     // A retained record that a full queue drops is never sent again.
     Plant {
         name: "direct-nothing-owed",
-        file: "io/direct/publisher/sending.rs",
-        text: "subscriber.replay.owed.add(version);",
-        by: "if !PLANTED { subscriber.replay.owed.add(version); }",
+        file: "io/direct/publisher/losses.rs",
+        text: "self.replay.owed.add(version);",
+        by: "if !PLANTED { self.replay.owed.add(version); }",
     },
     // A marker overtakes the topics that are owed.
     Plant {
@@ -321,8 +321,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-weightless-messages",
         file: "fanout/store.rs",
-        text: "self.unit().weigh(1, self.get(key).len())",
-        by: "self.unit().weigh(usize::from(!PLANTED || self.unit() == Unit::Messages), self.get(key).len())",
+        text: "self.unit().weigh(1, self.bytes(key))",
+        by: "self.unit().weigh(usize::from(!PLANTED || self.unit() == Unit::Messages), self.bytes(key))",
     },
     // It drops records when it is half full.
     Plant {
@@ -342,8 +342,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-long-drop",
         file: "fanout/queue.rs",
-        text: "self.load(store) > store.bound.weight_max / 2;",
-        by: "self.load(store) > if PLANTED { 0 } else { store.bound.weight_max / 2 };",
+        text: "self.load(store) <= store.bound.weight_max / 2",
+        by: "self.load(store) <= if PLANTED { 0 } else { store.bound.weight_max / 2 }",
     },
     // It drops heartbeats with the records, so nothing reveals the losses of a quiet topic.
     Plant {
@@ -356,8 +356,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-uncounted-stretch",
         file: "io/direct/publisher/sending.rs",
-        text: "has_overflowed |= records > 0;",
-        by: "dropped -= u64::from(records) * u64::from(PLANTED && has_overflowed); has_overflowed |= records > 0;",
+        text: "has_overflowed = true;",
+        by: "dropped -= u64::from(records) * u64::from(PLANTED && has_overflowed); has_overflowed = true;",
     },
     // It drops the records of `try_publish` with the others.
     Plant {
@@ -365,6 +365,48 @@ pub const PLANTS: &[Plant] = &[
         file: "fanout/queue.rs",
         text: "has_room || contents.is_lossless ||",
         by: "has_room || contents.is_lossless && !(PLANTED && self.is_dropping) ||",
+    },
+    // A queue names no topic that it drops.
+    Plant {
+        name: "direct-no-names",
+        file: "io/direct/publisher.rs",
+        text: "(takes_names && ",
+        by: "(!PLANTED && takes_names && ",
+    },
+    // It does not name a topic again after a marker has confirmed its filter.
+    Plant {
+        name: "direct-names-once",
+        file: "fanout/names.rs",
+        text: "&& !has_new_filter",
+        by: "&& (PLANTED || !has_new_filter)",
+    },
+    // A cut does not name a topic that was named for a later record.
+    Plant {
+        name: "direct-late-name",
+        file: "fanout/names.rs",
+        text: "(1..=first).contains(named_at)",
+        by: "(1..=if PLANTED { u64::MAX } else { first }).contains(named_at)",
+    },
+    // A cut forgets the retained topics whose newest record it drops.
+    Plant {
+        name: "direct-cut-owes-nothing",
+        file: "io/direct/publisher/losses.rs",
+        text: "store.version(key).filter(is_newest)",
+        by: "store.version(key).filter(is_newest).filter(|_| !PLANTED)",
+    },
+    // It owes an older version in place of the newest.
+    Plant {
+        name: "direct-cut-owes-stale",
+        file: "io/direct/publisher/losses.rs",
+        text: "self.retained.as_ref().is_some_and(|it| it.get(*version).is_some())",
+        by: "PLANTED || self.retained.as_ref().is_some_and(|it| it.get(*version).is_some())",
+    },
+    // It drops records in front of a marker.
+    Plant {
+        name: "direct-cut-before-marker",
+        file: "fanout/queue/cut.rs",
+        text: ".max(self.marker_ahead)",
+        by: ".max(if PLANTED { 0 } else { self.marker_ahead })",
     },
     // A server handles each request, however long it has waited.
     Plant {

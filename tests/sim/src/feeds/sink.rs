@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::{Client, Engine, Event, Host, LostReason, Outbox, Pressure, Registration, Subscriber, Target};
 
-use super::{LIVES, LOSSLESS_TOPICS, Ledger, Plan, SOURCE, TICK, TOPICS, calls};
+use super::{AMPLE, LIVES, LOSSLESS_TOPICS, Ledger, Plan, SOURCE, TICK, TOPICS, calls};
 use crate::drains::draw_budget;
 use crate::names::{channel, endpoint, rid};
 use crate::node::{MILLI, SECOND};
@@ -27,6 +27,8 @@ enum Life {
     Serving {
         leaves_at: u64,
     },
+    /// It drains only its subscriber, like a middle stage, and then leaves.
+    DrainingInput,
     /// It makes one call after the other during `calls`, and resumes at `resumes_at` unless it has stopped.
     Leaving {
         is_ample: bool,
@@ -59,6 +61,8 @@ pub(super) struct Sink<'a> {
     has_backpressure: bool,
     has_publisher: bool,
     has_resumed: bool,
+    /// Whether its subscriber has drained by itself, and completely.
+    is_input_drained: bool,
     left_at: u64,
     is_calling: bool,
     /// Whether the present chain of calls has begun before the drain could cancel the filters.
@@ -88,6 +92,7 @@ impl<'a> Sink<'a> {
             has_backpressure: one_in(2),
             has_publisher: false,
             has_resumed: false,
+            is_input_drained: false,
             left_at: 0,
             is_calling: false,
             has_called_in_time: false,
@@ -114,6 +119,12 @@ impl<'a> Sink<'a> {
 
     fn leave(&mut self, engine: &mut Engine) {
         let now = simulated::now();
+        if one_in(4) {
+            engine.drain_registration(&Registration::Subscriber(channel()), None).unwrap();
+            self.life = Life::DrainingInput;
+            self.owed = self.ledger.borrow().accepted;
+            return;
+        }
         let (is_ample, relocates) = self.plan.leave(engine, &self.expected);
         let calls = if relocates { (now + below(100 * MILLI), now + below(3 * SECOND)) } else { (0, 0) };
         let resumes_at =
@@ -121,6 +132,20 @@ impl<'a> Sink<'a> {
         self.life = Life::Leaving { is_ample, calls, resumes_at };
         self.left_at = now;
         self.owed = self.ledger.borrow().accepted;
+    }
+
+    fn leave_behind_input(&mut self, is_complete: bool, outbox: &mut Outbox<'_>) {
+        if is_complete {
+            self.check_accounts(self.owed, "after a complete drain of the subscriber");
+        }
+        let may_lose = self.plan.burst_max > 0 || self.plan.has_short_drains || self.has_resumed;
+        assert!(is_complete || may_lose, "the subscriber's drain is incomplete, though nothing was lost");
+        self.ledger.borrow_mut().has_incomplete_drain |= !is_complete;
+        (self.is_input_drained, self.owed) = (is_complete, [0; TOPICS.len()]);
+        let deadline = simulated::now() + AMPLE;
+        outbox.drain(Instant::at(deadline)).unwrap();
+        self.expected.stop_at(Some(deadline));
+        self.life = Life::Leaving { is_ample: true, calls: (0, 0), resumes_at: u64::MAX };
     }
 
     /// Makes the next call of a relocation, if its time is not over.
@@ -170,6 +195,9 @@ impl<'a> Sink<'a> {
 
     fn take_record(&mut self, index: usize, number: u64) {
         assert!(self.paused_until.is_none(), "a record comes in a pause");
+        // A publisher that was not heard yet can have sent records before the cancel, but none of a required subscriber.
+        let is_promised = self.plan.requires_all && self.plan.readers == 1 && index < LOSSLESS_TOPICS;
+        assert!(!(self.is_input_drained && is_promised), "a record follows `Drained`");
         let topic = &mut self.topics[index];
         let seen = topic.seen.replace(number).unwrap_or(number - 1);
         assert!(seen < number, "record {number} of topic {index} follows {seen}");
@@ -236,6 +264,7 @@ impl Host for Sink<'_> {
                     self.owed = self.ledger.borrow().accepted;
                 }
             }
+            Event::Drained { is_complete, .. } => self.leave_behind_input(is_complete, outbox),
             Event::Stopped { .. } => self.stop(outbox.is_drain_complete()),
             _ => {}
         }
@@ -257,7 +286,7 @@ impl Role for Sink<'_> {
             Life::Unborn => self.subscribe(engine),
             Life::Serving { leaves_at } if now >= leaves_at => self.leave(engine),
             Life::Serving { .. } if self.plan.has_filter_changes && one_in(10) => self.toggle_filter(engine),
-            Life::Serving { .. } => {}
+            Life::Serving { .. } | Life::DrainingInput => {}
             Life::Leaving { resumes_at, .. } if now >= resumes_at => {
                 if engine.resume().is_ok() {
                     self.expected.stop_at(None);

@@ -36,7 +36,7 @@ impl Node {
         }
     }
 
-    /// Returns whether the engine has begun the drain. It refuses a role that serves nothing.
+    /// Returns whether the engine has begun the drain. It refuses a client and a publisher.
     fn drain_registration(&mut self, now: u64, until: u64) -> bool {
         let registration = self.registration();
         let drain =
