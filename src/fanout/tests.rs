@@ -127,6 +127,26 @@ impl Model {
         }
     }
 
+    /// Returns the messages that a cut drops.
+    fn cut(&mut self) -> Vec<Vec<u8>> {
+        let marker = self.list.iter().rposition(|it| it.role == Role::Marker);
+        let (mut dropped, mut offset) = (Vec::new(), 0);
+        for (position, it) in std::mem::take(&mut self.list).into_iter().enumerate() {
+            let is_promised = offset < self.written || Some(position) <= marker;
+            offset += it.bytes.len();
+            if is_promised
+                || it.role != Role::Published
+                || it.contents.records == 0
+                || it.contents.is_lossless
+            {
+                self.list.push_back(it);
+            } else {
+                dropped.push(it.bytes);
+            }
+        }
+        dropped
+    }
+
     fn takes_replayed(&self) -> bool {
         let weight: usize = self.round.iter().map(|it| self.weigh(*it)).sum();
         let is_within_share = self.counts_bytes && !self.round.is_empty() && weight < self.round_began_at / 8;
@@ -234,6 +254,23 @@ impl Scene {
         self.model.list.push_back(Listed { bytes, contents: CONTROL, role: Role::Marker });
     }
 
+    fn cut(&mut self, dice: &mut Dice) {
+        let mut dropped = Vec::new();
+        self.queue.begin_cut();
+        while self.queue.is_being_cut() {
+            self.queue.cut_some(
+                &mut (1 + dice.size(&[300, 20_000])),
+                &mut self.store,
+                &mut self.pool,
+                |key, store| {
+                    dropped.push(store.get(key).to_vec());
+                    None
+                },
+            );
+        }
+        assert!(dropped == self.model.cut());
+    }
+
     fn write(&mut self, dice: &mut Dice) {
         let written = dice.size(&[30, 1_000, 8_000, 60_000]).min(self.model.unwritten().len());
         self.held = dice.pick(&[0, 0, 0, 700]).min(self.held + written);
@@ -266,6 +303,7 @@ fn compare_with_the_model(unit: Unit) {
                 14 | 15 => scene.send_controls(dice),
                 16 => scene.replay(dice),
                 17 if !scene.queue.holds_marker() => scene.mark(),
+                18 if scene.model.is_dropping && dice.below(3) == 0 => scene.cut(dice),
                 _ => scene.write(dice),
             }
             scene.check();

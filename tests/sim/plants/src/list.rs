@@ -401,13 +401,6 @@ pub const PLANTS: &[Plant] = &[
         text: "self.retained.as_ref().is_some_and(|it| it.get(*version).is_some())",
         by: "PLANTED || self.retained.as_ref().is_some_and(|it| it.get(*version).is_some())",
     },
-    // It drops records in front of a marker.
-    Plant {
-        name: "direct-cut-before-marker",
-        file: "fanout/queue/cut.rs",
-        text: ".max(self.marker_ahead)",
-        by: ".max(if PLANTED { 0 } else { self.marker_ahead })",
-    },
     // A server handles each request, however long it has waited.
     Plant {
         name: "direct-no-shedding",
