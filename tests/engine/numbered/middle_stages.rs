@@ -74,6 +74,7 @@ fn a_middle_stage_restarts_without_loss_behind_a_slow_consumer() {
     let (mut stage, at) = Stage::start(&from);
     let mut sink = subscribe(subscriber(true).backpressure(), &at);
     let (mut sent, mut got, mut restarts, mut is_draining) = (0, Vec::new(), 0, false);
+    let mut has_stream_ended = false;
     until(&mut [&mut source], "all records", |nodes| {
         nodes[0].now += ms(10);
         let record = |number: u32| number.to_be_bytes().repeat(5_000);
@@ -85,7 +86,8 @@ fn a_middle_stage_restarts_without_loss_behind_a_slow_consumer() {
             is_draining = true;
         }
         stage.turn();
-        if stage.has_stopped {
+        // The consumer reads the old stream to its end before it moves to the successor.
+        if stage.has_stopped && std::mem::take(&mut has_stream_ended) {
             assert!(stage.node.engine.is_drain_complete());
             let at;
             (stage, at) = Stage::start(&from);
@@ -96,6 +98,7 @@ fn a_middle_stage_restarts_without_loss_behind_a_slow_consumer() {
         sink.now += ms(10);
         sink.engine.set_registration_pressure(&input(), Pressure::Running).unwrap();
         let mut host = host_fn(|event, outbox| {
+            has_stream_ended |= matches!(event, wakeful::Event::PublisherLost { .. });
             if let wakeful::Event::Published { parts, .. } = event {
                 got.push(u32::from_be_bytes(parts[0][..4].try_into().unwrap()));
                 outbox.set_registration_pressure(&input(), Pressure::Paused).unwrap();

@@ -77,6 +77,8 @@ impl Scene {
             for topic in topics {
                 self.publish(topic, 1);
             }
+            // A strict budget leaves writes to the turns.
+            while self.source.turn().work_left {}
             rounds += 1;
         }
         rounds
