@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use wakeful::{Engine, HostState};
+use wakeful::{Engine, HostState, Registration};
 
 use super::{MILLI, Node};
 use crate::host::Drain;
@@ -92,7 +92,9 @@ impl Node {
         };
         let has_resumed = self.call(now, resume).is_some() || self.engine.is_none();
         if has_resumed {
-            if std::mem::take(&mut self.is_preparing) {
+            // A classic subscriber shows by a reconnect that it has missed records.
+            let reconnects = matches!(registration, Some(Registration::Subscriber(_))) && !self.is_numbered;
+            if std::mem::take(&mut self.is_preparing) || reconnects {
                 self.disturbed_at = now;
             }
             (self.is_drained, self.leaves_by) = (false, None);
