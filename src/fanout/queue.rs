@@ -41,6 +41,10 @@ use crate::collections::pool::Pool;
 use crate::wire::numbered::DROPPED_MAX;
 use crate::wire::zmtp;
 
+/// A queue has a *backlog* from its bound divided by this. With a shorter one, the passing queue of a healthy subscriber would
+/// cause cuts and large rounds. With a longer one, a queue that fills up would not be enough to make another stale.
+const BACKLOG_DIVISOR: usize = 8;
+
 /// A published message that the socket has not taken in full.
 pub(crate) struct Offer<'a> {
     pub(crate) message: &'a [u8],
@@ -156,9 +160,10 @@ impl Queue {
         self.entries.len() - self.sums.names
     }
 
+    /// Returns whether the subscriber has fallen well behind.
     #[inline]
-    pub(super) fn weight(&self) -> usize {
-        self.sums.weight
+    pub(crate) fn has_backlog(&self, store: &Store) -> bool {
+        self.sums.weight >= store.bound.weight_max / BACKLOG_DIVISOR
     }
 
     #[inline]

@@ -149,7 +149,8 @@ impl Model {
 
     fn takes_replayed(&self) -> bool {
         let weight: usize = self.round.iter().map(|it| self.weigh(*it)).sum();
-        let is_within_share = self.counts_bytes && !self.round.is_empty() && weight < self.round_began_at / 8;
+        let found = if self.round_began_at >= self.bound / 8 { self.bound } else { self.round_began_at };
+        let is_within_share = self.counts_bytes && !self.round.is_empty() && weight < found / 8;
         is_within_share
             || self.round.len() < (self.bound / 2).min(128) && self.round.iter().sum::<usize>() < 64 << 10
     }

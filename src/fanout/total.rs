@@ -8,7 +8,7 @@
 //!
 //! * The queues together exceed [`TOTAL_BOUNDS`] bounds.
 //! * The queue is *stale*: in its present stretch of drops, other queues have put three quarters of a bound of those very
-//!   records into their backlogs. A queue whose topics no other has is never stale, and would only fill with new memory.
+//!   records into their [backlogs](Queue::has_backlog). A queue whose topics no other has is never stale, and would only fill with new memory.
 //! * Its oldest message is held only by stale queues, so that cutting those frees it. A link that has begun the message does
 //!   not count, because it pins only that one.
 //!
@@ -20,9 +20,6 @@ use super::store::Store;
 /// With a lower total, a second subscriber that stalls would already cost the first its backlog. With a higher one, stalled
 /// subscribers would take more memory.
 const TOTAL_BOUNDS: usize = 2;
-/// A queue has a *backlog* from its bound divided by this. With a shorter one, the passing queue of a healthy subscriber would
-/// make a slow one stale. With a longer one, a queue that fills up would not be enough to make another stale.
-const BACKLOG_DIVISOR: usize = 8;
 
 #[derive(Default)]
 pub(crate) struct Total {
@@ -32,12 +29,6 @@ pub(crate) struct Total {
 }
 
 impl Total {
-    /// Returns whether a queue is so long that the records which it takes widen the hole of those that drop them.
-    #[inline]
-    pub(crate) fn has_backlog(queue: &Queue, store: &Store) -> bool {
-        queue.weight() >= store.bound.weight_max / BACKLOG_DIVISOR
-    }
-
     /// Returns the slot of a queue that must be cut. The store must hold no message for the staging buffer.
     pub(crate) fn choose<'a>(
         &mut self,

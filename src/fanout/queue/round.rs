@@ -2,7 +2,8 @@
 //! or 64 KiB, and the next round begins when the last has left. So new messages never wait behind much of a replay.
 //!
 //! Each round waits for the whole queue ahead of it, and a queue in bytes can be very long. So there a round may also weigh an
-//! eighth of the queue that it finds. The replay thus gets a fixed share of the link.
+//! eighth of the queue that it finds, which gives the replay a fixed share of the link. If the queue has a backlog, new messages
+//! are late anyway, and the round gets as much as in a full queue.
 //!
 //! A round enters even a full queue, or a fast feed would starve the replay. Once queued, its messages count against the
 //! queue's bound like any others.
@@ -68,7 +69,8 @@ impl Queue {
     /// Appends a retained message, with a reference of its own.
     pub(crate) fn push_replayed(&mut self, key: u32, store: &mut Store) {
         if self.round.messages == 0 && store.unit() == Unit::Bytes {
-            self.round.share = self.sums.weight / SHARE_DIVISOR;
+            let found = if self.has_backlog(store) { store.bound.weight_max } else { self.sums.weight };
+            self.round.share = found / SHARE_DIVISOR;
         }
         store.add_reference(key);
         self.append(key, store);

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use wakeful::{Endpoint, Event, Publisher, Subscriber, host_fn};
-use wakeful_testkit::{Node, any_path, channel, ms, s};
+use wakeful_testkit::{Node, any, channel, ms, s};
 
 use super::node;
 
@@ -31,7 +31,7 @@ struct Flood {
 impl Flood {
     fn new(bytes: usize, topics: usize, [published_per_second, taken_per_second]: [usize; 2]) -> Self {
         let mut source = node();
-        let publisher = Publisher::new(channel(), any_path()).numbered().retain_latest(64 << 20);
+        let publisher = Publisher::new(channel(), any()).numbered().retain_latest(64 << 20);
         let at = Endpoint::try_from(&source.engine.bind_publisher(publisher).unwrap()).unwrap();
         Self {
             source,

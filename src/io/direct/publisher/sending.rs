@@ -12,7 +12,7 @@
 use std::mem;
 
 use super::{NO_UNSENT_LIMIT, Publisher};
-use crate::fanout::{Contents, Fate, Total, Unit};
+use crate::fanout::{Contents, Fate, Unit};
 use crate::io::direct::link::Links;
 use crate::io::shared::{Quota, Shared};
 use crate::logs::anonymous;
@@ -187,7 +187,7 @@ impl Publisher {
                 Fate::Appended => {
                     appended += Unit::Bytes.weigh(1, bytes);
                     self.staging.messages[index as usize].is_in_backlog |=
-                        Total::has_backlog(&subscriber.queue, &self.store);
+                        subscriber.queue.has_backlog(&self.store);
                 }
                 Fate::Replaced { records } => {
                     dropped += u64::from(records);
