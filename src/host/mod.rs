@@ -253,8 +253,7 @@ pub enum Event<'a> {
     /// An event of a session.
     Session(SessionEvent<'a>),
     /// Records of a numbered channel never arrived. The event comes before the next record of the topic, or with the
-    /// publisher's next beacon. If the very first records of a topic are lost, the event comes only when a later one
-    /// arrives.
+    /// publisher's next beacon. [The manual](crate::manual::fanout#gaps) says which losses it reports.
     #[non_exhaustive]
     Gap {
         /// The publisher.

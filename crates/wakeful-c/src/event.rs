@@ -86,7 +86,8 @@ pub enum wakeful_event_kind {
     /// The publisher `peer` is gone, but records of it still wait. `WAKEFUL_EVENT_PUBLISHER_LOST` follows them.
     WAKEFUL_EVENT_PUBLISHER_DISCONNECTED = 32,
     /// The drain of the registration `name` with the `wakeful_role` in `other_value` is over. `value` is 1 if the host
-    /// has got all earlier messages and has answered every request, and 0 if the time has run out first.
+    /// has got all earlier messages or published records, and has answered every request. It is 0 if the time has run out
+    /// first, or if something may be lost, as when a peer has crashed.
     WAKEFUL_EVENT_DRAINED = 33,
     /// The host has got all that the publisher `peer` retains for a filter, and that filter is in force. If `value` is 1, this is about
     /// the added filter `name`. If it is 0, it is about all filters from before the publisher was ready. `other_value` is the

@@ -198,7 +198,7 @@ class DialFailed:
 
 @dataclass(frozen=True, slots=True)
 class Drained:
-    """The drain of one registration is done, or its time is over."""
+    """The drain of one registration is done, or its time is over. Unless it `is_complete`, something may be lost."""
 
     role: str
     name: str
