@@ -8,8 +8,9 @@
 //! A topic is named again in two cases:
 //!
 //! * A cut drops an envelope from before the one that was named.
-//! * A marker has confirmed the topic's filter since. The subscriber takes the first jump behind that marker for the effect
-//!   of a removed filter, so the name must show where that jump ends.
+//! * A marker was queued since. It may confirm a filter that has come back. The subscriber then takes the first jump behind
+//!   it for the effect of the removal, so the name must show where that jump ends. A queue holds only one marker at a time, so
+//!   its names stay bounded.
 //!
 //! A queue holds names as numbers, in lists. A list becomes a message only when the link has taken all before it. The text
 //! of each name is kept once for all subscribers.
@@ -67,40 +68,21 @@ impl TopicTexts {
     }
 }
 
-/// Which topics were named to one subscriber.
+/// Which topics were named to one subscriber since its last marker.
 #[derive(Default)]
 pub(crate) struct Names {
     /// The sequence number of the record that each topic was named for, or 0.
     named_at: ByTopic<u64>,
-    /// The value of `confirmed` at the last drop of each topic. It takes no memory while that is 0.
-    confirmed_at: ByTopic<u64>,
-    /// The serial up to which markers have confirmed the subscriber's filters.
-    confirmed: u64,
 }
 
 impl Names {
-    /// Notes that a marker was queued, which confirms the filters up to this serial. One before all filters needs no note.
-    pub(crate) fn note_marker(&mut self, serial: u64) {
-        self.confirmed = serial;
-    }
-
-    /// Returns the name that must take the place of a dropped message, if any. `oldest_filter` returns the
-    /// serial of the subscriber's oldest filter that matches a topic.
+    /// Returns the name that must take the place of a dropped message, if any.
     #[inline]
-    pub(crate) fn of_dropped(
-        &mut self,
-        message: &[u8],
-        texts: &mut TopicTexts,
-        oldest_filter: impl FnOnce(&[u8]) -> Option<u64>,
-    ) -> Option<Name> {
+    pub(crate) fn of_dropped(&mut self, message: &[u8], texts: &mut TopicTexts) -> Option<Name> {
         let ([text, envelope], _) = zmtp::split_pair(message)?;
         let (topic, first) = numbered::position_of(envelope)?;
-        let has_new_filter = self.confirmed > 0 && {
-            let before = std::mem::replace(self.confirmed_at.entry(topic), self.confirmed);
-            before < self.confirmed && oldest_filter(text) > Some(before)
-        };
         let named_at = self.named_at.entry(topic);
-        if (1..=first).contains(named_at) && !has_new_filter {
+        if (1..=first).contains(named_at) {
             return None;
         }
         *named_at = first + 1;

@@ -1,8 +1,8 @@
 //! The memory of queued messages. Those of a long backlog share *pages*, which return to the system whole. If each had a
 //! block of its own, the allocator would keep their memory when the backlog ends, and join the blocks in one long step.
 //!
-//! A page has slots of one size, and a free slot is used again. So a message that stays for long pins no more than its
-//! slot while others come and go.
+//! A page has slots of one size, and a free slot is used again. But a few messages that stay for long can pin pages whose size no
+//! new message has. So no page is added while more of the slots' memory is free than used.
 
 use slab::Slab;
 
@@ -65,14 +65,19 @@ pub(super) struct Pages {
     all: Slab<Page>,
     /// The pages that have a free slot, by class.
     open: Vec<Vec<u32>>,
+    /// The size of the slots that hold a message, and of those that have held one.
+    used_bytes: usize,
+    freed_bytes: usize,
 }
 
 impl Pages {
-    /// Copies a message of less than [`MAPPED_BYTES`] into a slot.
-    pub(super) fn put(&mut self, message: &[u8], pool: &mut Pool) -> Place {
+    /// Copies a message of less than [`MAPPED_BYTES`] into a slot, unless that needs a further page and too many are sparse.
+    pub(super) fn put(&mut self, message: &[u8], pool: &mut Pool) -> Option<Place> {
         let class = Class::of(message.len());
         let open = self.open.get(class.index).and_then(|pages| pages.last().copied());
-        let index = open.unwrap_or_else(|| self.add_page(class, pool));
+        let index = open.or_else(|| {
+            (self.freed_bytes <= self.used_bytes + MAPPED_BYTES).then(|| self.add_page(class, pool))
+        })?;
         let page = &mut self.all[index as usize];
         let at = if page.free == NO_SLOT {
             let end = page.bytes.len();
@@ -83,13 +88,15 @@ impl Pages {
             let (at, slot) = (page.free, &mut page.bytes[page.free as usize..]);
             page.free = slot.first_chunk().map_or(NO_SLOT, |next| u32::from_le_bytes(*next));
             slot[..message.len()].copy_from_slice(message);
+            self.freed_bytes -= class.slot_bytes;
             at
         };
         page.used += 1;
+        self.used_bytes += class.slot_bytes;
         if page.used == class.slots {
             self.close(index);
         }
-        Place::Slot { page: index, at, len: message.len() as u32 }
+        Some(Place::Slot { page: index, at, len: message.len() as u32 })
     }
 
     #[inline]
@@ -113,10 +120,13 @@ impl Pages {
         let next = std::mem::replace(&mut page.free, at).to_le_bytes();
         page.bytes[at as usize..][..next.len()].copy_from_slice(&next);
         page.used -= 1;
+        self.used_bytes -= page.class.slot_bytes;
+        self.freed_bytes += page.class.slot_bytes;
         // A page has at least two slots, so it cannot go from full to empty.
         if page.used == page.class.slots - 1 {
             self.reopen(index);
         } else if page.used == 0 {
+            self.freed_bytes -= page.bytes.len();
             self.close(index);
             pool.give_back(std::mem::take(&mut *self.all.remove(index as usize).bytes));
         }
@@ -171,7 +181,7 @@ mod tests {
                 if step < 1_500 && dice.below(3) > 0 {
                     let bytes = dice.size(&[0, 40, 8_000, 30_000, 100_000]);
                     let message = dice.text(bytes);
-                    kept.push((pages.put(message, &mut pool), message));
+                    kept.extend(pages.put(message, &mut pool).map(|place| (place, message)));
                 } else if !kept.is_empty() {
                     let (place, message) = kept.swap_remove(dice.below(kept.len()));
                     assert!(pages.get(&place) == message);
@@ -179,6 +189,19 @@ mod tests {
                 }
             }
             assert!(pages.all.is_empty() && pages.open.iter().all(Vec::is_empty));
+            assert_eq!((pages.used_bytes, pages.freed_bytes), (0, 0));
         });
+    }
+
+    #[test]
+    fn a_few_lasting_messages_pin_no_further_pages_as_the_sizes_drift() {
+        let (mut pages, mut pool) = (Pages::default(), Pool::default());
+        for bytes in (2_000..5_000).step_by(300) {
+            let backlog: Vec<_> = (0..2_500).filter_map(|_| pages.put(&vec![0; bytes], &mut pool)).collect();
+            for (_, place) in backlog.into_iter().enumerate().filter(|(at, _)| at % 25 != 0) {
+                pages.free(place, &mut pool);
+            }
+        }
+        assert!(pages.all.len() * MAPPED_BYTES < 6 << 20, "{} pages", pages.all.len());
     }
 }

@@ -160,12 +160,6 @@ impl Queue {
         self.entries.len() - self.sums.names
     }
 
-    /// Returns whether the subscriber has fallen well behind.
-    #[inline]
-    pub(crate) fn has_backlog(&self, store: &Store) -> bool {
-        self.sums.weight >= store.bound.weight_max / BACKLOG_DIVISOR
-    }
-
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -226,6 +220,7 @@ impl Queue {
             let key = offer.share(store, pool);
             self.append(key, store);
             self.written += written;
+            self.cut.unread = self.cut.unread.saturating_add(store.weight(key));
             Fate::Appended
         } else {
             self.is_dropping |= contents.records > 0 && store.unit() == Unit::Bytes;
@@ -340,6 +335,9 @@ impl Queue {
     #[inline]
     pub(crate) fn advance(&mut self, written: usize, held_by_tls: usize, store: &mut Store, pool: &mut Pool) {
         self.written += written;
+        if written > 0 {
+            (self.cut.unread, self.cut.hole) = (0, 0);
+        }
         while let Some(&first) = self.entries.front() {
             let bytes = store.bytes(first);
             if self.written < bytes + held_by_tls {

@@ -111,14 +111,12 @@ impl Store {
             && self.queued_weight >= PAGED_FROM
             && message.len() < MAPPED_BYTES
             && kind != Kind::Control;
-        let bytes = if is_paged {
-            self.pages.put(message, pool)
-        } else {
+        let bytes = is_paged.then(|| self.pages.put(message, pool)).flatten().unwrap_or_else(|| {
             // A much larger spare buffer would let a queue's memory exceed the host's `queue_bytes_max`.
             let mut bytes = pool.take_exact(message.len());
             bytes.extend_from_slice(message);
             Place::Own(bytes)
-        };
+        });
         let Version { slot, serial } = version.unwrap_or(Version { slot: 0, serial: 0 });
         let stored = Stored { bytes, kind, records: contents.records, references: 1, slot, serial };
         self.queued_weight += self.queued_weight_of(&stored);

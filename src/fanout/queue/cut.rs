@@ -4,7 +4,7 @@
 //! replayed messages stay. So does all that precedes a marker, which has promised it. The queue drops new records until the
 //! cut has reached its end, so the subscriber misses one stretch of the feed.
 
-use super::Queue;
+use super::{BACKLOG_DIVISOR, Queue};
 use crate::collections::pool::Pool;
 use crate::fanout::names::Name;
 use crate::fanout::store::{Kind, Store};
@@ -12,7 +12,9 @@ use crate::fanout::store::{Kind, Store};
 /// What a queue keeps for cuts.
 #[derive(Default)]
 pub(super) struct Cut {
-    /// The weight of the records that the queue has dropped in this stretch, and that the backlog of another queue holds.
+    /// The weight of the records that the queue has taken since its link last took a byte.
+    pub(super) unread: usize,
+    /// The weight of the records that it has dropped in that time, and that another stalled queue holds.
     pub(super) hole: usize,
     /// How many entries at the front are known to stay.
     pub(super) kept: usize,
@@ -20,7 +22,13 @@ pub(super) struct Cut {
 }
 
 impl Queue {
-    /// Notes that another queue has taken a record of this weight into its backlog, which this one has dropped.
+    /// Returns whether the queue has taken a whole backlog while its link has taken nothing.
+    #[inline]
+    pub(crate) fn has_stalled(&self, store: &Store) -> bool {
+        self.cut.unread >= store.bound.weight_max / BACKLOG_DIVISOR
+    }
+
+    /// Notes that another queue, which has stalled, has taken records of this weight that this one has dropped.
     pub(crate) fn widen_hole(&mut self, weight: usize) {
         if self.is_dropping {
             self.cut.hole = self.cut.hole.saturating_add(weight);
@@ -91,6 +99,6 @@ impl Queue {
     }
 
     pub(super) fn end_cut(&mut self) {
-        self.cut = Cut { kept: self.cut.kept, ..Cut::default() };
+        (self.cut.hole, self.cut.is_under_way) = (0, false);
     }
 }

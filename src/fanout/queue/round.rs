@@ -8,7 +8,7 @@
 //! A round enters even a full queue, or a fast feed would starve the replay. Once queued, its messages count against the
 //! queue's bound like any others.
 
-use super::Queue;
+use super::{BACKLOG_DIVISOR, Queue};
 use crate::fanout::bound::Unit;
 use crate::fanout::store::Store;
 
@@ -69,7 +69,8 @@ impl Queue {
     /// Appends a retained message, with a reference of its own.
     pub(crate) fn push_replayed(&mut self, key: u32, store: &mut Store) {
         if self.round.messages == 0 && store.unit() == Unit::Bytes {
-            let found = if self.has_backlog(store) { store.bound.weight_max } else { self.sums.weight };
+            let has_backlog = self.sums.weight >= store.bound.weight_max / BACKLOG_DIVISOR;
+            let found = if has_backlog { store.bound.weight_max } else { self.sums.weight };
             self.round.share = found / SHARE_DIVISOR;
         }
         store.add_reference(key);

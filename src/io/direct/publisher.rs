@@ -92,7 +92,7 @@ struct Subscriber {
     replay: Replay,
     markers: Markers,
     /// Set if the channel is numbered, and the subscriber takes the names of dropped topics.
-    names: Option<Box<Names>>,
+    names: Option<Names>,
     /// Whether the notice that the publisher has stopped waits for the owed topics.
     is_stop_owed: bool,
     /// Under `keep_latest`, how many bytes the kernel may hold unsent. It is 0 until a limit is set.
@@ -275,7 +275,7 @@ impl Publisher {
             queue: Queue::new(self.keeps_latest),
             replay: Replay::default(),
             markers: Markers::default(),
-            names: (takes_names && self.source.is_some()).then(Box::default),
+            names: (takes_names && self.source.is_some()).then(Names::default),
             is_stop_owed: false,
             unsent_max: 0,
             dropped: 0,
@@ -363,7 +363,7 @@ impl Publisher {
                 offset: self.staging.bytes.len(),
                 contents,
                 stored: None,
-                is_in_backlog: false,
+                is_pinned: false,
             });
             if self.retained.is_some() {
                 self.staging.versions.push(version);

@@ -173,3 +173,35 @@ fn only_the_records_since_a_late_filter_are_a_gap() {
         }
     }
 }
+
+#[test]
+fn a_filter_that_comes_back_is_covered_although_a_later_marker_supersedes_its_own() {
+    let [publisher, _] = bounds();
+    let (mut source, mut sink) = (node(), node());
+    let at = Endpoint::try_from(&source.engine.bind_publisher(publisher).unwrap()).unwrap();
+    sink.engine
+        .subscribe(Subscriber::new(channel()).numbered().filter(b"flood").filter(b"alarm").publisher(at))
+        .unwrap();
+    let mut feed = Feed { source, sink, accounted: BTreeMap::new() };
+    feed.pass(4);
+    feed.publish("alarm");
+    feed.pass(1);
+    feed.fill();
+    feed.sink.engine.remove_filter(&channel(), b"alarm").unwrap();
+    for filter in [&b"alarm"[..], b"other"] {
+        feed.sink.engine.add_filter(&channel(), filter).unwrap();
+        feed.sink.engine.flush();
+        settle(&mut [&mut feed.source]);
+        if filter == b"alarm" {
+            feed.publish("alarm");
+        }
+    }
+    while feed.source.engine.snapshot().subscribers[0].queued > 0 {
+        feed.read();
+        settle(&mut [&mut feed.source]);
+    }
+    feed.fill();
+    (0..5).for_each(|_| feed.publish("alarm"));
+    feed.pass(6);
+    assert!(feed.of("alarm") >= 6, "{:?}", feed.accounted);
+}

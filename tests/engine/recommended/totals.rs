@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use wakeful::{Endpoint, Event, Publisher, Subscriber, host_fn};
-use wakeful_testkit::{Node, any_path, channel, ms, s, until};
+use wakeful::{Endpoint, Event, Publisher, Subscriber, Transport, host_fn};
+use wakeful_testkit::{Node, any_path, channel, ms, s, settle, until};
 
-use super::node;
+use super::{node, node_with};
 
 const MIB: usize = 1 << 20;
 
@@ -55,7 +55,11 @@ impl Scene {
     }
 
     fn join(&mut self, filter: &[u8]) -> Reader {
-        let mut reader = Reader { node: node(), numbers: BTreeSet::new(), missed: 0, has_caught_up: false };
+        self.join_with(node(), filter)
+    }
+
+    fn join_with(&mut self, node: Node, filter: &[u8]) -> Reader {
+        let mut reader = Reader { node, numbers: BTreeSet::new(), missed: 0, has_caught_up: false };
         let subscriber = Subscriber::new(channel()).numbered().report_caught_up().filter(filter);
         reader.node.engine.subscribe(subscriber.publisher(self.at.clone())).unwrap();
         until(&mut [&mut self.source], "the filter is in force", |nodes| {
@@ -159,6 +163,49 @@ fn a_retained_topic_that_a_cut_has_dropped_comes_again_before_caught_up() {
     });
     assert!((0..40).all(|topic| first.count_of(&[b'q', topic]) == 1));
     assert!(!first.numbers.contains(&(b"flood".to_vec(), queued_number)), "the first backlog was not cut");
+}
+
+#[test]
+fn a_numbered_subscriber_that_takes_no_names_keeps_its_backlog() {
+    let mut scene = Scene::new(4 * MIB, 50_000, false);
+    let mut first =
+        scene.join_with(node_with(|it| it.transport(Transport::Libzmq).published_records_max(2)), b"");
+    // libzmq's thread takes a few more records out of the socket.
+    for _ in 0..2 {
+        scene.fill_sockets(&[b"flood"]);
+        settle(&mut [&mut scene.source]);
+    }
+    scene.publish(b"flood", 20);
+    scene.publish(b"quiet", 1);
+    let _others = scene.stall_others();
+    scene.publish(b"flood", scene.fitting);
+    until(&mut [&mut scene.source], "the quiet topic", |_| {
+        first.read();
+        first.count_of(b"quiet") == 1
+    });
+}
+
+#[test]
+fn a_reader_that_is_far_behind_the_same_bursts_causes_no_cut() {
+    let mut scene = Scene::new(8 * MIB, 50_000, false);
+    let mut readers = [b"a", b"b", b"c"].map(|topic| (topic, scene.join(topic)));
+    let (earlier, mut monitor) = (scene.fill_sockets(&[b"a", b"b", b"c"]), scene.join(b""));
+    for round in 1..=700 {
+        for (topic, _) in &readers {
+            scene.publish(&topic[..], 1);
+        }
+        until(&mut [&mut scene.source], "three fifths of the feed", |_| {
+            let has_enough = monitor.numbers.len() >= round * 9 / 5;
+            if !has_enough {
+                monitor.read();
+            }
+            has_enough
+        });
+    }
+    for (topic, reader) in &mut readers {
+        scene.finish(reader);
+        assert!(reader.numbers.contains(&(topic.to_vec(), (earlier + scene.fitting / 2) as u64)));
+    }
 }
 
 /// Publishes three simultaneous bursts, and checks that each subscriber gets the beginning of its own.

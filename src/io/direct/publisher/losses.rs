@@ -4,8 +4,8 @@
 use super::{Publisher, Subscriber};
 use crate::collections::pool::Pool;
 use crate::fanout::{Name, TopicTexts, Version};
-use crate::io::direct::filters::Filters;
 use crate::io::shared::Shared;
+use crate::wire::RESERVED_TOPIC;
 
 /// The least weight that one step of a cut drops. More would lengthen the step. With less, a cut would take more turns.
 const CUT_STEP_WEIGHT: usize = 256 << 10;
@@ -21,15 +21,18 @@ impl Subscriber {
         message: &[u8],
         version: Option<Version>,
         texts: &mut TopicTexts,
-        all: &Filters,
     ) -> Option<Name> {
         self.markers.has_dropped = true;
         if let Some(version) = version {
             self.replay.owed.add(version);
         }
-        let oldest_filter =
-            |topic: &[u8]| all.prefixes_of(topic).filter_map(|it| self.filters.get(it)).min().copied();
-        self.names.as_mut().and_then(|names| names.of_dropped(message, texts, oldest_filter))
+        self.names.as_mut()?.of_dropped(message, texts)
+    }
+
+    /// Returns whether a cut could hide a loss from a numbered subscriber, because it takes no names. The cut might drop the only
+    /// record of a topic that has found room. A plain SUB socket asks for no beacons, and reports no gaps anyway.
+    fn would_miss_cut(&self, is_numbered: bool) -> bool {
+        is_numbered && self.names.is_none() && self.filters.contains_key(&RESERVED_TOPIC[..])
     }
 }
 
@@ -44,11 +47,14 @@ impl Publisher {
         }
     }
 
-    /// Tells each queue how much of what it has dropped is in the backlog of another. Returns the sum of that.
+    /// Tells each queue how much of what it has dropped is held by another that has stalled. Returns the sum of that.
     fn widen_holes(&mut self) -> usize {
         let mut sum = 0;
         for (slot, weight) in self.staging.missed_weights() {
-            if let Some(subscriber) = self.subscribers.get_mut(slot as usize) {
+            let subscriber = self.subscribers.get_mut(slot as usize);
+            if let Some(subscriber) =
+                subscriber.filter(|it| weight > 0 && !it.would_miss_cut(self.source.is_some()))
+            {
                 subscriber.queue.widen_hole(weight);
                 sum += weight;
             }
@@ -89,7 +95,7 @@ impl Publisher {
             let is_newest =
                 |version: &Version| self.retained.as_ref().is_some_and(|it| it.get(*version).is_some());
             let version = store.version(key).filter(is_newest);
-            subscriber.note_drop(store.get(key), version, &mut self.texts, &self.filters)
+            subscriber.note_drop(store.get(key), version, &mut self.texts)
         });
         self.cut_slot = queue.is_being_cut().then_some(slot);
         subscriber.queue = queue;

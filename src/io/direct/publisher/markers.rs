@@ -18,6 +18,7 @@
 use std::collections::BTreeSet;
 
 use super::{Publisher, Subscriber};
+use crate::fanout::Names;
 use crate::io::direct::filters::Prefix;
 use crate::io::direct::link::Links;
 use crate::io::shared::Shared;
@@ -74,7 +75,7 @@ impl Publisher {
     /// Sends a subscriber its marker, if one is due.
     pub(in crate::io::direct) fn send_marker(&mut self, shared: &mut Shared, links: &mut Links, slot: u32) {
         let subscriber = &mut self.subscribers[slot as usize];
-        let Some(PendingMarker { change, serial }) = subscriber.due_marker() else { return };
+        let Some(PendingMarker { change, .. }) = subscriber.due_marker() else { return };
         let Some(link) = subscriber.link else { return };
         subscriber.markers.pending = None;
         let cancelled = std::mem::take(&mut subscriber.markers.cancelled);
@@ -90,10 +91,10 @@ impl Publisher {
         let has_loss = self.asks_to_confirm(slot) || self.subscribers[slot as usize].markers.has_dropped;
         let marker = Marker { change, has_loss };
         self.queue_status(shared, slot, |source, envelope| source.emit_marker(marker, envelope));
-        let Subscriber { queue, names, filters, .. } = &mut self.subscribers[slot as usize];
+        let Subscriber { queue, names, .. } = &mut self.subscribers[slot as usize];
         queue.note_marker();
-        if let Some(names) = names.as_mut().filter(|_| filters.values().any(|filter| *filter <= serial)) {
-            names.note_marker(serial);
+        if let Some(names) = names {
+            *names = Names::default();
         }
         self.write_queue(shared, links, slot, link);
     }

@@ -186,8 +186,8 @@ impl Publisher {
             match subscriber.queue.offer(offer, &mut self.store, &mut shared.pool) {
                 Fate::Appended => {
                     appended += Unit::Bytes.weigh(1, bytes);
-                    self.staging.messages[index as usize].is_in_backlog |=
-                        subscriber.queue.has_backlog(&self.store);
+                    self.staging.messages[index as usize].is_pinned |=
+                        subscriber.queue.has_stalled(&self.store);
                 }
                 Fate::Replaced { records } => {
                     dropped += u64::from(records);
@@ -198,8 +198,7 @@ impl Publisher {
                     dropped += u64::from(records);
                     has_overflowed = true;
                     let (message, version) = (self.staging.message_bytes(index), self.staging.version(index));
-                    if let Some(name) = subscriber.note_drop(message, version, &mut self.texts, &self.filters)
-                    {
+                    if let Some(name) = subscriber.note_drop(message, version, &mut self.texts) {
                         subscriber.queue.push_name(name, &mut self.store, &mut shared.pool);
                     }
                     if self.store.unit() == Unit::Bytes {

@@ -373,12 +373,12 @@ pub const PLANTS: &[Plant] = &[
         text: "(takes_names && ",
         by: "(!PLANTED && takes_names && ",
     },
-    // It does not name a topic again after a marker has confirmed its filter.
+    // It does not name a topic again behind a marker.
     Plant {
         name: "direct-names-once",
-        file: "fanout/names.rs",
-        text: "&& !has_new_filter",
-        by: "&& (PLANTED || !has_new_filter)",
+        file: "io/direct/publisher/markers.rs",
+        text: "*names = Names::default();",
+        by: "if !PLANTED { *names = Names::default(); }",
     },
     // A cut does not name a topic that was named for a later record.
     Plant {
