@@ -70,6 +70,13 @@ impl ClockTime {
         self.plus_nanos(nanos(span))
     }
 
+    /// Returns this time minus `nanos`, but none before [`ClockTime::START`].
+    #[must_use]
+    #[inline]
+    pub(crate) const fn minus_nanos(self, nanos: u64) -> Self {
+        Self::START.plus_nanos(self.nanos_since(Self::START).saturating_sub(nanos))
+    }
+
     /// Returns the time from `earlier` to this, or zero if `earlier` is not earlier.
     #[inline]
     pub(crate) const fn since(self, earlier: Self) -> Duration {

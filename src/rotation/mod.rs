@@ -145,6 +145,10 @@ pub(crate) struct Rotation<R> {
     pass_number: u64,
     /// When the latest poll began. A socket that joins the read-ahead queue counts as waiting since then.
     polled_at: ClockTime,
+    /// When the first rotation since the last poll began.
+    began_at: Option<RealTime>,
+    /// How long receiving had lasted before the last poll. Input may have arrived unseen in that time.
+    busy_nanos: u64,
     /// Whether the poll has more sockets to report. Until it has done so, no socket is known to be empty.
     is_poll_incomplete: bool,
 }
@@ -168,6 +172,8 @@ impl<R> Rotation<R> {
             unread: Ring::EMPTY,
             pass_number: 0,
             polled_at: ClockTime::START,
+            began_at: None,
+            busy_nanos: 0,
             is_poll_incomplete: false,
         }
     }
@@ -281,10 +287,10 @@ impl<R> Rotation<R> {
     #[inline(always)]
     pub(crate) fn note_readable(&mut self, socket: SocketKey) {
         if self.sockets.contains(socket.0) {
-            let polled_at = self.polled_at;
+            let unseen_since = self.polled_at.minus_nanos(self.busy_nanos);
             self.update_socket(socket.index(), |socket| {
                 socket.readable = true;
-                socket.input_since.get_or_insert(polled_at);
+                socket.input_since.get_or_insert(unseen_since);
             });
         }
     }
@@ -303,6 +309,7 @@ impl<R> Rotation<R> {
     pub(crate) fn begin_poll(&mut self, now: ClockTime) {
         if !self.is_poll_incomplete {
             self.polled_at = now;
+            self.busy_nanos = self.began_at.take().map_or(0, |at| self.meter.now().nanos_since(at));
         }
     }
 

@@ -221,6 +221,7 @@ impl<R> Rotation<R> {
     pub(crate) fn begin_until(&mut self, now: RealTime, end: RealTime) -> Running {
         self.number += 1;
         self.meter.begin(now);
+        self.began_at.get_or_insert(now);
         self.end_at(end);
         self.serving = None;
         self.needs_clock = None;

@@ -5,8 +5,10 @@
 //! neighbours' traffic (contract §4).
 //!
 //! So the time from a turn that leaves a socket's input unread until the next read postpones the deadline, if that read
-//! brings more of a record. An empty socket earns nothing, and neither do commands such as PING. So a dead publisher is still
-//! lost in time, and so is one whose record takes 15 s to arrive while the engine reads.
+//! brings more of a record. A socket can fill again while that turn's handlers run, so their time counts too.
+//!
+//! An empty socket earns nothing, and neither do commands such as PING. So a dead publisher is still lost in time, and so is
+//! one whose record takes 15 s to arrive while the engine reads.
 
 use std::time::Duration;
 
@@ -35,10 +37,14 @@ impl LateRead {
 
     #[inline]
     pub(crate) fn end(self, core: &mut Core, index: ConnectionIx, socket: SocketId) {
-        if core.io.record_bytes(socket) > self.record_bytes {
-            if let Some(key) = core.table.get(index).and_then(|it| it.check) {
-                core.liveness.excuse(key, self.waited, &core.watch.moment());
-            }
+        if core.io.record_bytes(socket) <= self.record_bytes {
+            return;
+        }
+        let moment = core.watch.moment();
+        match core.table.get(index).and_then(|it| it.check) {
+            Some(key) => core.liveness.excuse(key, self.waited, &moment),
+            // The publisher's first record is on its way.
+            None => core.timers.excuse_handshake(&moment, index, self.waited),
         }
     }
 }

@@ -4,9 +4,9 @@ use std::io::Write;
 use std::time::Duration;
 
 use wakeful::{Endpoint, Event, Pressure, Publisher, Registration, Subscriber, Transport, host_fn};
-use wakeful_testkit::{Node, any_path, arrive, channel, ms, s, seeded, transport, until, zmtp};
+use wakeful_testkit::{Node, any_path, arrive, channel, ms, s, seeded, spend, transport, until, zmtp};
 
-use super::wire::{RawPublisher, raw_pair_of, records};
+use super::wire::{RawPublisher, raw_pair_of, records, silent_raw_pair};
 use super::{story, subscriber};
 
 fn direct_node() -> Node {
@@ -81,10 +81,17 @@ fn raw_pair() -> (RawPublisher, Node) {
     raw_pair_of(subscriber(true).backpressure())
 }
 
-/// Writes one piece each half second, which the subscriber leaves unread for `unread` of that time. Returns the subscriber's first
-/// event with its time.
+/// Writes one piece each half second, which the subscriber leaves unread for `unread` of that time. Returns the subscriber's last
+/// event of the first round that has any, with its time.
 fn trickle<'a>(pieces: impl Iterator<Item = &'a [u8]>, unread: Duration) -> Option<(String, Duration)> {
-    let (mut raw, mut sink) = raw_pair();
+    trickle_to(raw_pair(), pieces, unread)
+}
+
+fn trickle_to<'a>(
+    (mut raw, mut sink): (RawPublisher, Node),
+    pieces: impl Iterator<Item = &'a [u8]>,
+    unread: Duration,
+) -> Option<(String, Duration)> {
     let began = sink.now;
     for piece in pieces.take(150) {
         set(&mut sink, Pressure::Paused);
@@ -120,4 +127,43 @@ fn neither_an_empty_socket_nor_unread_commands_earn_time() {
         let (line, time) = trickle(std::iter::repeat(piece), ms(400)).unwrap();
         assert!(line == "noRecord" && time <= s(16), "{line} at {time:?}");
     }
+}
+
+#[test]
+fn the_first_record_of_a_publisher_is_excused_too() {
+    transport::pin(Transport::Direct);
+    let record = zmtp::record(&[b"t", &records(0, 0, &["first"])]);
+    let first_event =
+        |unread| trickle_to(silent_raw_pair(subscriber(true).backpressure()), record.chunks(1), unread);
+    assert_eq!(first_event(ms(400)).unwrap().0, "t=first");
+    assert_eq!(first_event(ms(0)).unwrap().0, "TimedOut");
+}
+
+/// The large record arrives in the time of the handlers, as it does through a small socket.
+#[test]
+fn a_slow_handler_for_one_publisher_does_not_cost_another_its_large_record() {
+    let (mut raw, mut sink) = raw_pair();
+    let (mut source, at) = super::stream_ends::direct(super::publisher(true));
+    let slow = sink.engine.snapshot().sources[0].source.endpoint().clone();
+    sink.engine.set_publisher_endpoints(&channel(), &[slow, at]).unwrap();
+    super::expect(&mut source, &mut sink, &["ready"]);
+    let mut is_delivered = false;
+    for piece in zmtp::record(&[b"t", &records(0, 0, &["large"])]).chunks(1).chain([&b""[..]]) {
+        super::publish(&mut source, "t", "small");
+        let _ = source.pass(s(1));
+        arrive();
+        let mut host = host_fn(|event, _| match event {
+            Event::Published { parts, .. } if parts[0] == *b"large" => is_delivered = true,
+            Event::Published { .. } => {
+                raw.0.write_all(piece).unwrap();
+                spend(s(1));
+            }
+            other => assert!(!matches!(other, Event::PublisherLost { .. }), "{other:?}"),
+        });
+        let _ = sink.engine.turn_at(sink.now, &mut host);
+        sink.now += s(1);
+        arrive();
+        let _ = sink.engine.turn_at(sink.now, &mut host);
+    }
+    assert!(is_delivered);
 }
