@@ -27,6 +27,10 @@ pub(crate) enum Field {
 pub(crate) struct Notice(pub(crate) &'static str, pub(crate) Vec<Field>);
 
 impl Notice {
+    pub(crate) fn drained(role: &str, name: &str, is_complete: bool) -> Self {
+        Self("Drained", vec![text(role), text(name), Field::Flag(is_complete)])
+    }
+
     pub(crate) fn into_python(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
         static EVENTS: pyo3::sync::PyOnceLock<Py<PyModule>> = pyo3::sync::PyOnceLock::new();
         let events = EVENTS.get_or_try_init(py, || py.import("wakeful.events").map(Bound::unbind))?;
@@ -88,9 +92,8 @@ impl Notice {
                 Self("Subscribers", vec![text(channel), Field::Count(count as u64)])
             }
             Event::Drained { registration, is_complete, .. } => match registration {
-                w::Registration::Server(name) => drained("server", name.as_str(), is_complete),
-                w::Registration::MeshNode(name) => drained("node", name.as_str(), is_complete),
-                w::Registration::Subscriber(name) => drained("subscriber", name.as_str(), is_complete),
+                w::Registration::Server(name) => Self::drained("server", name.as_str(), is_complete),
+                w::Registration::MeshNode(name) => Self::drained("node", name.as_str(), is_complete),
                 _ => return None,
             },
             Event::Stalled { unwatched } => Self("Stalled", vec![Field::Seconds(unwatched.as_secs_f64())]),
@@ -119,7 +122,7 @@ impl Notice {
                 Self("DialFailed", vec![text(channel), text(failure.name()), text(&failure)])
             }
             SessionEvent::Drained { channel, is_complete, .. } => {
-                drained("listener", channel.as_str(), is_complete)
+                Self::drained("listener", channel.as_str(), is_complete)
             }
             _ => return None,
         })
@@ -137,8 +140,4 @@ fn text(value: &(impl ToString + ?Sized)) -> Field {
 
 fn who(peer: &w::Peer) -> Field {
     Field::Peer(Some(Peer(Arc::new(peer.clone()))))
-}
-
-fn drained(role: &str, name: &str, is_complete: bool) -> Notice {
-    Notice("Drained", vec![text(role), text(name), Field::Flag(is_complete)])
 }

@@ -78,6 +78,21 @@ def test_a_middle_stage_forwards_all_that_it_has_taken_before_it_drains(make: Ma
     assert stage.is_drain_complete()
 
 
+def test_the_drain_of_a_subscriber_is_incomplete_if_the_inbox_drops_its_records(make: Make) -> None:
+    producer, reader = make(thread=True, transport="direct"), make(inbox_records_max=1)
+    reader.subscribe("raw", producer.bind_publisher("raw", ANY, numbered=True), numbered=True)
+    until(reader, w.PublisherReady)
+    for _ in range(500):
+        producer.publish("raw", b"t", b"1")
+    reader.drain_registration("subscriber", "raw", PATIENCE)
+    reader.connect("nobody", "tcp://127.0.0.1:1")
+    # A blocking call turns the engine while nobody takes its events.
+    with pytest.raises(w.SendError):
+        reader.request("nobody", b"?", timeout=0.5)
+    assert until(reader, w.Dropped).published > 0
+    assert until(reader, w.Drained) == w.Drained("subscriber", "raw", False)
+
+
 def number_of(sequence: tuple[int, int] | None) -> int:
     assert sequence
     return sequence[1]

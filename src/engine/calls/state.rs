@@ -169,8 +169,8 @@ calls!(
     /// A subscriber stops its publishers' streams and reads each to its end, as in a [drain](Self::drain) of the engine. But
     /// the host can go on publishing, and may keep the subscriber paused until it has room. `Drained` follows the last record,
     /// so a stage of a pipeline can [restart without loss](crate::manual::fanout#a-middle-stage). A publisher that
-    /// connects later gets no filters. After [`resume_registration`](Self::resume_registration), gaps or a reconnect show what
-    /// was published meanwhile.
+    /// connects later gets no filters. After [`resume_registration`](Self::resume_registration), a classic subscriber
+    /// reconnects, and a numbered one gets gaps for the topics that it knows.
     ///
     /// # Errors
     ///

@@ -30,8 +30,8 @@
 //! # The drain of one subscriber
 //!
 //! A host can also drain one subscriber by itself (`protocol/closing/drain.rs`), and go on publishing what it gets. That drain has its
-//! own deadline, and does not wait for the host's calls. The engine keeps running afterwards, so a publisher that has sent
-//! nothing yet loses the filters at once, and one that is dialled later gets none.
+//! own deadline, and does not wait for the host's calls. The engine keeps running afterwards, and no record may follow its end. So
+//! a connection whose publisher has sent nothing by the first review is closed. A later dial sets no filters, and begins as `Done`.
 //!
 //! # Taking a drain back
 //!
@@ -52,7 +52,6 @@ use crate::protocol::closing::last_call::{self, QUIET, REVIEW_INTERVAL};
 use crate::protocol::lifecycle;
 use crate::state::Core;
 use crate::state::connection::Connection;
-use crate::state::connection::ending::End;
 use crate::state::connection::subscription::{DrainStage, StreamDrain};
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::outcome::{StreamPosition, WaitEnd};
@@ -110,10 +109,9 @@ pub(crate) fn awaits_any(core: &Core, index: TopologyIx) -> bool {
     let has_begun = state.drain.is_some_and(|scanned| core.ends.scan.has_reached(scanned));
     let mut streams = core.ends.streams.of(index).filter_map(|id| core.table.find(id));
     // A publisher that has sent nothing may not exist at all, and must not hold the drain until its deadline.
-    let awaits_cancel =
-        |connection: &Connection| has_own_drain(core, index) && !connection.subscription.is_cancelled();
-    !has_begun
-        || streams.any(|it| (has_sent(core, it) || awaits_cancel(it)) && !it.subscription.is_delivered())
+    // The subscriber's own drain waits until such a connection is closed.
+    let is_awaited = |connection: &Connection| has_sent(core, connection) || has_own_drain(core, index);
+    !has_begun || streams.any(|it| is_awaited(it) && !it.subscription.is_delivered())
 }
 
 fn has_sent(core: &Core, connection: &Connection) -> bool {
@@ -133,25 +131,11 @@ pub(crate) fn follow(core: &mut Core, index: ConnectionIx) -> bool {
     true
 }
 
-/// Cancels the filters at a publisher for which the drain of its subscriber does not wait. Its records could otherwise follow
-/// `Event::Drained`.
-fn cancel_if_unheard(core: &mut Core, index: ConnectionIx) {
-    let is_unheard = |it: &Connection| {
-        has_own_drain(core, it.topology) && !it.subscription.is_cancelled() && !has_sent(core, it)
-    };
-    let Some(socket) = socket_of(core, index).filter(|_| core.table.get(index).is_some_and(is_unheard))
-    else {
-        return;
-    };
-    if let Some(stage) = cancel(core, index, socket) {
-        enter(core, index, stage);
-    }
-}
-
-fn enter(core: &mut Core, index: ConnectionIx, stage: DrainStage) {
-    if let Some(drain) = core.table.get_mut(index).and_then(|it| it.subscription.drain.as_mut()) {
-        drain.stage = stage;
-        drain.watermark = None;
+/// Marks a connection that opens without the host's filters, because its subscriber has a drain of its own.
+pub(super) fn open_drained(core: &mut Core, index: ConnectionIx) {
+    let now = core.watch.moment().watched;
+    if let Some(connection) = core.table.get_mut(index) {
+        connection.subscription.drain = Some(Box::new(StreamDrain::new(DrainStage::Done, now, now)));
     }
 }
 
@@ -161,18 +145,12 @@ fn begin_stream(core: &mut Core, index: ConnectionIx) {
     let review_at = now.plus(QUIET);
     let holds_back = holds_publisher_back(core, index);
     let Some(connection) = core.table.get_mut(index) else { return };
-    connection.subscription.drain = Some(Box::new(StreamDrain {
-        stage: DrainStage::ReadingAhead { until },
-        review_at,
-        watermark: None,
-        quiet_since: now,
-        must_reconnect: false,
-    }));
+    connection.subscription.drain =
+        Some(Box::new(StreamDrain::new(DrainStage::ReadingAhead { until }, now, review_at)));
     core.ends.streams.insert(connection, review_at);
     // Reading ahead goes on after the cancel, so that a slow handler here does not make a closing publisher miss its
     // deadline. Under `keep_latest` it would skip this socket, whose input is all read before any delivery anyway.
     core.rotation.set_read_ahead(connection.account, connection.latest.is_none() && !holds_back);
-    cancel_if_unheard(core, index);
 }
 
 /// Returns whether a stream is read only at the host's pace, and is cancelled without waiting for its backlog.
@@ -242,6 +220,10 @@ pub(crate) fn step(core: &mut Core) {
     let now = core.watch.moment().watched;
     let Some(id) = core.ends.streams.due(now) else { return };
     let index = id.index();
+    let is_own_drain = own_drain_of(core, index).is_some();
+    if is_own_drain && core.table.get(index).is_some_and(|it| !has_sent(core, it)) {
+        return lifecycle::end_locally(core, index, LostReason::Closed);
+    }
     let was_delivered =
         core.table.get(index).is_some_and(|it| it.is_live() && it.subscription.is_delivered());
     // This stream was done a quiet period ago, and the host has begun calls since its cancel. They may need the feed.
@@ -249,15 +231,26 @@ pub(crate) fn step(core: &mut Core) {
         resume_stream(core, index);
         follow(core, index);
     }
-    cancel_if_unheard(core, index);
     while let Some(stage) = advance(core, index, now) {
-        enter(core, index, stage);
+        if let Some(drain) = core.table.get_mut(index).and_then(|it| it.subscription.drain.as_mut()) {
+            drain.stage = stage;
+            drain.watermark = None;
+        }
     }
     let drain = core.table.get(index).and_then(|it| it.subscription.drain.as_ref());
     match drain.map(|it| (it.stage, it.must_reconnect)) {
-        Some((DrainStage::Done, true)) => lifecycle::end(core, index, End::Lost(LostReason::Closed)),
+        Some((DrainStage::Done, true)) => lifecycle::end_locally(core, index, LostReason::Closed),
+        // No call can bring this stream back, and the engine may run for long.
+        Some((DrainStage::Done, false)) if is_own_drain => end_reviews(core, index),
         Some((DrainStage::Done, false)) => schedule_review(core, index, now.plus(QUIET)),
         _ => schedule_review(core, index, now.plus(REVIEW_INTERVAL)),
+    }
+}
+
+fn end_reviews(core: &mut Core, index: ConnectionIx) {
+    let Some(connection) = core.table.get(index) else { return };
+    if let Some(drain) = &connection.subscription.drain {
+        core.ends.streams.remove(connection, drain.review_at);
     }
 }
 

@@ -78,6 +78,9 @@ pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
         core.io.add_filter(socket.id, filter);
     }
     core.io.add_filter(socket.id, &RESERVED_TOPIC);
+    if !wants_records {
+        draining::open_drained(core, index);
+    }
     // The subscriber may be paused or draining already.
     pressure::follow(core, index);
     draining::follow(core, index);

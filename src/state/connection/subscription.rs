@@ -72,6 +72,12 @@ pub(crate) struct StreamDrain {
     pub(crate) must_reconnect: bool,
 }
 
+impl StreamDrain {
+    pub(crate) fn new(stage: DrainStage, now: WatchTime, review_at: WatchTime) -> Self {
+        Self { stage, review_at, watermark: None, quiet_since: now, must_reconnect: false }
+    }
+}
+
 /// The stages of a [`StreamDrain`], in their order. It passes only one of the two that await the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DrainStage {

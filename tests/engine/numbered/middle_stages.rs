@@ -1,11 +1,13 @@
 //! A subscriber drains by itself, while its host goes on publishing.
 
 use std::collections::VecDeque;
+use std::io::Write;
 
 use wakeful::{Endpoint, OwnedEvent, Pressure, Registration, SendError, Subscriber, TopologyState, host_fn};
-use wakeful_testkit::{Node, channel, ms, pass_all, s, settle, until};
+use wakeful_testkit::{Node, channel, ms, pass_all, s, settle, until, zmtp};
 
 use super::stream_ends::{connect, direct, on, publish_many};
+use super::wire::{records, silent_raw_pair};
 use super::{broadcast, expect, publish, publisher, story, subscribe, subscriber};
 
 fn input() -> Registration {
@@ -193,4 +195,42 @@ fn the_other_subscribers_of_the_host_keep_their_feeds() {
     publish(&mut source, "t", "still");
     settle(&mut [&mut source, &mut sink]);
     assert_eq!(story(&mut sink), ["t=still"]);
+}
+
+#[test]
+fn a_publisher_that_has_the_filters_and_has_not_answered_yet_is_closed_before_drained() {
+    let (raw, mut sink) = silent_raw_pair(subscriber(true));
+    sink.engine.drain_registration(&input(), None).unwrap();
+    assert_eq!(drained(&mut Node::new(), &mut sink), (vec![], true));
+    let _ = (&raw.0).write_all(&zmtp::record(&[b"t", &records(0, 0, &["late"])]));
+    pass_all(&mut [&mut sink], s(1), ms(100));
+    // The raw publisher listens no more.
+    assert!(story(&mut sink).iter().all(|line| line == "Unreachable"));
+}
+
+#[test]
+fn a_publisher_that_is_dialled_during_the_drain_gets_the_filters_at_the_resume() {
+    for (is_numbered, is_ready) in [(true, false), (true, true), (false, false), (false, true)] {
+        let ((mut source, at), mut sink) = (direct(publisher(is_numbered)), Node::new());
+        sink.engine.subscribe(subscriber(is_numbered)).unwrap();
+        sink.engine.drain_registration(&input(), None).unwrap();
+        sink.engine.set_publisher_endpoints(&channel(), &[at]).unwrap();
+        if is_ready {
+            pass_all(&mut [&mut source, &mut sink], s(6), ms(100));
+        }
+        sink.engine.resume_registration(&input()).unwrap();
+        pass_all(&mut [&mut source, &mut sink], s(12), ms(100));
+        sink.events();
+        publish(&mut source, "t", "again");
+        expect(&mut source, &mut sink, &["t=again"]);
+    }
+}
+
+#[test]
+fn a_subscriber_that_has_drained_needs_no_further_turns() {
+    let (mut source, mut sink) = connect(direct(publisher(true)), subscriber(true));
+    sink.engine.drain_registration(&input(), None).unwrap();
+    assert!(drained(&mut source, &mut sink).1);
+    pass_all(&mut [&mut source, &mut sink], s(5), ms(500));
+    assert!(sink.engine.next_due().is_none_or(|due| due.at >= sink.now + ms(500)));
 }

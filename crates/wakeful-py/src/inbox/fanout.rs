@@ -38,6 +38,9 @@ impl Inbox {
                 self.shrunk_by.get_or_insert(0);
             }
             self.count_dropped(1, 0);
+            if let Some(has_dropped) = self.draining.get_mut(publisher.channel()) {
+                *has_dropped = true;
+            }
             if outbox.sequence().is_some() {
                 self.merge_gap(publisher, topic, 1);
             }

@@ -117,6 +117,8 @@ pub(crate) struct Inbox {
     dropped: Option<(u64, u64)>,
     /// From the start of a drain on: whether an event has been dropped since.
     pub(crate) has_dropped_in_drain: Option<bool>,
+    /// The subscribers that drain by themselves, and whether a record of each has been dropped since.
+    pub(crate) draining: HashMap<w::ChannelName, bool>,
     /// Whether the servers and nodes, and whether the clients, are paused.
     paused: [bool; 2],
     pub(crate) pausable: Vec<Registration>,
@@ -469,6 +471,14 @@ impl Inbox {
                 let item = number.checked_sub(self.popped).and_then(|at| self.items.get(at as usize));
                 matches!(item, Some((Item::Published(from, ..), ..)) if **from != **publisher)
             }),
+            Event::Drained { registration: Registration::Subscriber(channel), is_complete, .. } => {
+                let has_dropped = self.draining.remove(channel).unwrap_or(false);
+                return self.push_notice(Notice::drained(
+                    "subscriber",
+                    channel.as_str(),
+                    *is_complete && !has_dropped,
+                ));
+            }
             Event::Stopped { .. } => self.is_stopped = true,
             _ => {}
         }
