@@ -335,9 +335,7 @@ impl Queue {
     #[inline]
     pub(crate) fn advance(&mut self, written: usize, held_by_tls: usize, store: &mut Store, pool: &mut Pool) {
         self.written += written;
-        if written > 0 {
-            (self.cut.unread, self.cut.hole) = (0, 0);
-        }
+        self.note_written(written, store);
         while let Some(&first) = self.entries.front() {
             let bytes = store.bytes(first);
             if self.written < bytes + held_by_tls {

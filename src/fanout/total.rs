@@ -7,7 +7,7 @@
 //! A queue is cut only if all of these hold:
 //!
 //! * The queues together exceed [`TOTAL_BOUNDS`] bounds.
-//! * The queue is *stale*: since its link last took a byte, it has dropped three quarters of a bound that other
+//! * The queue is *stale*: since its subscriber last read, it has dropped three quarters of a bound that other
 //!   [stalled](Queue::has_stalled) queues hold. So a subscriber that reads is never cut, and causes no cut. Nor is a queue whose
 //!   topics no other has, because it would only fill with new memory.
 //! * Its oldest message is held only by stale queues, so that cutting those frees it. A link that has begun the message does

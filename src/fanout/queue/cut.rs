@@ -9,20 +9,35 @@ use crate::collections::pool::Pool;
 use crate::fanout::names::Name;
 use crate::fanout::store::{Kind, Store};
 
+/// A subscriber has *read* whenever its link takes bytes. But one that has stalled must take the bound divided by this. With
+/// less, the few segments that its kernel still takes would pass for reading. With more, faster subscribers would stay stalled.
+const READ_DIVISOR: usize = 64;
+
 /// What a queue keeps for cuts.
 #[derive(Default)]
 pub(super) struct Cut {
-    /// The weight of the records that the queue has taken since its link last took a byte.
+    /// How many bytes the link has taken since the subscriber last read.
+    taken: usize,
+    /// The weight of the records that the queue has taken in that time.
     pub(super) unread: usize,
     /// The weight of the records that it has dropped in that time, and that another stalled queue holds.
-    pub(super) hole: usize,
+    hole: usize,
     /// How many entries at the front are known to stay.
     pub(super) kept: usize,
     pub(super) is_under_way: bool,
 }
 
 impl Queue {
-    /// Returns whether the queue has taken a whole backlog while its link has taken nothing.
+    #[inline]
+    pub(super) fn note_written(&mut self, bytes: usize, store: &Store) {
+        let needed = if self.has_stalled(store) { store.bound.weight_max / READ_DIVISOR } else { 1 };
+        self.cut.taken = self.cut.taken.saturating_add(bytes);
+        if self.cut.taken >= needed {
+            (self.cut.taken, self.cut.unread, self.cut.hole) = (0, 0, 0);
+        }
+    }
+
+    /// Returns whether the queue has taken a whole backlog since its subscriber last read.
     #[inline]
     pub(crate) fn has_stalled(&self, store: &Store) -> bool {
         self.cut.unread >= store.bound.weight_max / BACKLOG_DIVISOR
