@@ -351,6 +351,7 @@ impl Queue {
         }
         self.written = 0;
         self.lacked_room = false;
+        self.cut = Cut::default();
     }
 
     /// Ends a stretch of drops if the queue is half empty, and no cut is under way.

@@ -9,14 +9,17 @@ use crate::collections::pool::Pool;
 use crate::fanout::names::Name;
 use crate::fanout::store::{Kind, Store};
 
-/// A subscriber has *read* whenever its link takes bytes. But one that has stalled must take the bound divided by this. With
-/// less, the few segments that its kernel still takes would pass for reading. With more, faster subscribers would stay stalled.
+/// A subscriber has *read* when its queue empties, or its socket takes bytes after it was full. But one that has stalled must
+/// take the bound divided by this. With less, the few segments that its kernel still takes would pass for reading. With more,
+/// faster subscribers would stay stalled.
 const READ_DIVISOR: usize = 64;
 
 /// What a queue keeps for cuts.
 #[derive(Default)]
 pub(super) struct Cut {
-    /// How many bytes the link has taken since the subscriber last read.
+    /// Whether the socket was full since the queue was last empty. Until then, a write shows only that the kernel had room.
+    was_socket_full: bool,
+    /// How many bytes it has taken since then, or since the subscriber last read.
     taken: usize,
     /// The weight of the records that the queue has taken in that time.
     pub(super) unread: usize,
@@ -29,7 +32,15 @@ pub(super) struct Cut {
 
 impl Queue {
     #[inline]
+    pub(crate) fn note_full_socket(&mut self) {
+        self.cut.was_socket_full = true;
+    }
+
+    #[inline]
     pub(super) fn note_written(&mut self, bytes: usize, store: &Store) {
+        if !self.cut.was_socket_full {
+            return;
+        }
         let needed = if self.has_stalled(store) { store.bound.weight_max / READ_DIVISOR } else { 1 };
         self.cut.taken = self.cut.taken.saturating_add(bytes);
         if self.cut.taken >= needed {

@@ -282,10 +282,14 @@ impl Publisher {
         let slices = queue.unwritten(&self.store);
         let written =
             shared.with_steps_of(first.map_or(0, <[u8]>::len), |shared| links.write(shared, link, slices));
-        if written != BROKEN {
-            queue.advance(written, links.all[link].unsent(), &mut self.store, &mut shared.pool);
+        if written == BROKEN {
+            return false;
         }
-        written != BROKEN
+        queue.advance(written, links.all[link].unsent(), &mut self.store, &mut shared.pool);
+        if !queue.is_empty() && links.all[link].is_full() {
+            queue.note_full_socket();
+        }
+        true
     }
 
     /// Makes the names writable that are next in a subscriber's queue. Returns whether there were any.
