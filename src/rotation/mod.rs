@@ -147,8 +147,8 @@ pub(crate) struct Rotation<R> {
     polled_at: ClockTime,
     /// When the first rotation since the last poll began.
     began_at: Option<RealTime>,
-    /// How long receiving had lasted before the last poll. Input may have arrived unseen in that time.
-    busy_nanos: u64,
+    /// By how much slow handlers had made receiving overrun its time before the last poll. Input may have arrived unseen in that time.
+    overrun_nanos: u64,
     /// Whether the poll has more sockets to report. Until it has done so, no socket is known to be empty.
     is_poll_incomplete: bool,
 }
@@ -173,7 +173,7 @@ impl<R> Rotation<R> {
             pass_number: 0,
             polled_at: ClockTime::START,
             began_at: None,
-            busy_nanos: 0,
+            overrun_nanos: 0,
             is_poll_incomplete: false,
         }
     }
@@ -287,7 +287,7 @@ impl<R> Rotation<R> {
     #[inline(always)]
     pub(crate) fn note_readable(&mut self, socket: SocketKey) {
         if self.sockets.contains(socket.0) {
-            let unseen_since = self.polled_at.minus_nanos(self.busy_nanos);
+            let unseen_since = self.polled_at.minus_nanos(self.overrun_nanos);
             self.update_socket(socket.index(), |socket| {
                 socket.readable = true;
                 socket.input_since.get_or_insert(unseen_since);
@@ -309,7 +309,8 @@ impl<R> Rotation<R> {
     pub(crate) fn begin_poll(&mut self, now: ClockTime) {
         if !self.is_poll_incomplete {
             self.polled_at = now;
-            self.busy_nanos = self.began_at.take().map_or(0, |at| self.meter.now().nanos_since(at));
+            let lasted = self.began_at.take().map_or(0, |at| self.meter.now().nanos_since(at));
+            self.overrun_nanos = lasted.saturating_sub(self.turn_nanos);
         }
     }
 

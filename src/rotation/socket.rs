@@ -67,7 +67,7 @@ pub(super) struct SocketAccount {
     pub(super) kind: Kind,
     /// The socket may have unread input.
     pub(super) readable: bool,
-    /// The start of the rotation before the poll that has found its unread input, or the last [read](super::Rotation::take_wait) that has left some.
+    /// The poll that has found its unread input, less the overrun before it, or the last [read](super::Rotation::take_wait) that has left some.
     pub(super) input_since: Option<ClockTime>,
     /// Its links in the ready set, in the ring of its `class`.
     pub(super) neighbours: Neighbours,

@@ -5,7 +5,7 @@
 //! neighbours' traffic (contract §4).
 //!
 //! So the time from a turn that leaves a socket's input unread until the next read postpones the deadline, if that read
-//! brings more of a record. A socket can fill again while that turn's handlers run, so their time counts too.
+//! brings more of a record. A socket can fill again while a slow handler overruns that turn, so the overrun counts too.
 //!
 //! An empty socket earns nothing, and neither do commands such as PING. So a dead publisher is still lost in time, and so is
 //! one whose record takes 15 s to arrive while the engine reads.
