@@ -35,6 +35,8 @@ struct Plan {
     readers: usize,
     bound: Bound,
     retains: bool,
+    /// Whether the publisher forgets retained topics now and then.
+    forgets: bool,
     flood_bytes: u64,
     /// How many quiet topics each letter can get.
     quiet_topics: u64,
@@ -42,10 +44,12 @@ struct Plan {
 
 impl Plan {
     fn draw() -> Self {
+        let retains = one_in(3);
         Self {
             readers: between(1, 5) as usize,
             bound: Bound::draw_short([2, 20][below(2) as usize], 4 << 10, true),
-            retains: one_in(3),
+            retains,
+            forgets: retains && one_in(3),
             flood_bytes: [500, 3_000][below(2) as usize],
             quiet_topics: [4, 40, 1_000][below(3) as usize],
         }
@@ -123,6 +127,9 @@ impl<'a> Source<'a> {
             let payload = vec![0; if number == 0 { self.plan.flood_bytes as usize } else { 10 }];
             outbox.publish(&channel(), &topic, &[&payload]).unwrap();
             *self.ledger.borrow_mut().published.entry(topic).or_default() += 1;
+            if self.plan.forgets && one_in(10) {
+                outbox.forget_retained(&channel(), &[topic[0], 0, between(1, 40) as u8]).unwrap();
+            }
         }
     }
 }
@@ -236,7 +243,7 @@ impl<'a> Reader<'a> {
     fn confirm(&mut self, letter: u8) {
         let filter = self.filters.get_mut(&letter).unwrap();
         filter.at_confirmation = Some(self.ledger.borrow().of_letter(letter));
-        for (topic, count) in filter.at_addition.iter().filter(|_| self.plan.retains) {
+        for (topic, count) in filter.at_addition.iter().filter(|_| self.plan.retains && !self.plan.forgets) {
             assert!(
                 self.newest.get(topic) >= Some(count),
                 "`CaughtUp` comes without record {count} of {topic:?}"
@@ -261,9 +268,9 @@ impl<'a> Reader<'a> {
                 accounted >= owed,
                 "{topic:?} has {accounted} of {owed} records, and no gap for the others"
             );
-            if self.plan.retains {
+            if self.plan.retains && !self.plan.forgets {
                 assert!(self.newest.get(topic) >= Some(&count), "{topic:?} lacks its newest record");
-            } else if filter.is_initial {
+            } else if filter.is_initial && !self.plan.retains {
                 assert!(accounted <= self.ledger.borrow().published[topic], "{topic:?} has a false gap");
             }
         }

@@ -4,6 +4,7 @@
 use super::{Publisher, Subscriber};
 use crate::collections::pool::Pool;
 use crate::fanout::{Name, TopicTexts, Version};
+use crate::io::direct::link::Links;
 use crate::io::shared::Shared;
 use crate::wire::RESERVED_TOPIC;
 
@@ -26,7 +27,7 @@ impl Subscriber {
         if let Some(version) = version {
             self.replay.owed.add(version);
         }
-        self.names.as_mut()?.of_dropped(message, texts)
+        self.names.as_mut()?.of_dropped(message, version.is_some(), texts)
     }
 
     /// Returns whether a cut could hide a loss from a numbered subscriber, because it takes no names. The cut might drop the only
@@ -37,6 +38,39 @@ impl Subscriber {
 }
 
 impl Publisher {
+    /// Drops the retained message of a topic. Returns whether there was one.
+    pub(in crate::io::direct) fn forget(
+        &mut self,
+        shared: &mut Shared,
+        links: &mut Links,
+        topic: &[u8],
+    ) -> bool {
+        let Some((version, stored)) = self.retained.as_ref().and_then(|it| it.find(topic)) else {
+            return false;
+        };
+        let is_behind =
+            |it: &Subscriber| it.names.is_some() && !(it.queue.is_empty() && it.replay.owed.is_empty());
+        for slot in 0..self.subscribers.capacity() {
+            if !self.subscribers.get(slot).is_some_and(is_behind) {
+                continue;
+            }
+            // The message may be staged, and about to be dropped.
+            self.queue_staged(shared, links, slot as u32);
+            let Subscriber { link: Some(link), queue, replay, .. } = &mut self.subscribers[slot] else {
+                continue;
+            };
+            if replay.owed.take_early(version) {
+                if let Some(name) = self.texts.name_of(self.store.get(stored), false) {
+                    queue.push_name(name, &mut self.store, &mut shared.pool);
+                }
+                if !links.all[*link].wants_room() {
+                    links.list_writer(*link);
+                }
+            }
+        }
+        self.retained.as_mut().is_some_and(|it| it.forget(topic, &mut self.store, &mut shared.pool))
+    }
+
     /// Empties the staging buffer, once all subscribers are served. Cuts queues if its messages have made that necessary.
     #[inline]
     pub(super) fn clear_staging(&mut self, shared: &mut Shared) {

@@ -71,6 +71,13 @@ impl Retained {
         Some(Version { slot, serial })
     }
 
+    /// Returns the version and the store key of a topic's message.
+    pub(super) fn find(&self, topic: &[u8]) -> Option<(Version, u32)> {
+        let slot = *self.slots.get(topic)?;
+        let Entry { stored, serial } = self.entries[slot as usize];
+        Some((Version { slot, serial }, stored))
+    }
+
     /// Drops the message of a topic. Returns whether there was one.
     pub(super) fn forget(&mut self, topic: &[u8], store: &mut Store, pool: &mut Pool) -> bool {
         let Some(slot) = self.slots.remove(topic) else { return false };
