@@ -143,6 +143,8 @@ pub(crate) struct Queue {
     /// Whether the queue keeps some room for `try_publish`.
     has_reserve: bool,
     round: Round,
+    /// The queue's weight behind the last replayed message. It is 0 if the queue has since lacked room, or been empty.
+    weight_after_round: usize,
     cut: Cut,
     /// How many entries must leave until the queue holds no marker.
     marker_ahead: usize,
@@ -224,6 +226,7 @@ impl Queue {
             Fate::Appended
         } else {
             self.is_dropping |= contents.records > 0 && store.unit() == Unit::Bytes;
+            self.weight_after_round = 0;
             Fate::Dropped
         }
     }
@@ -351,6 +354,7 @@ impl Queue {
         }
         self.written = 0;
         self.lacked_room = false;
+        self.weight_after_round = 0;
         self.cut = Cut::default();
     }
 

@@ -61,8 +61,8 @@ struct Model {
     has_reserve: bool,
     /// The size of each message of the present round, also of those that have left.
     round: Vec<usize>,
-    /// The weight of the list when that round began.
-    round_began_at: usize,
+    is_round_large: bool,
+    weight_after_round: usize,
 }
 
 impl Model {
@@ -110,6 +110,7 @@ impl Model {
         }
         if !has_room && !contents.is_lossless && written == 0 {
             self.is_dropping |= self.counts_bytes && contents.records > 0;
+            self.weight_after_round = 0;
             return Fate::Dropped;
         }
         self.list.push_back(new);
@@ -122,6 +123,7 @@ impl Model {
         while self.list.front().is_some_and(|it| it.bytes.len() + held <= self.written) {
             self.written -= self.list.pop_front().unwrap().bytes.len();
         }
+        self.weight_after_round *= usize::from(!self.list.is_empty());
         if self.list.iter().all(|it| it.role != Role::Replayed) {
             self.round.clear();
         }
@@ -149,8 +151,7 @@ impl Model {
 
     fn takes_replayed(&self) -> bool {
         let weight: usize = self.round.iter().map(|it| self.weigh(*it)).sum();
-        let found = if self.round_began_at >= self.bound / 8 { self.bound } else { self.round_began_at };
-        let is_within_share = self.counts_bytes && !self.round.is_empty() && weight < found / 8;
+        let is_within_share = self.is_round_large && !self.round.is_empty() && weight < self.bound / 8;
         is_within_share
             || self.round.len() < (self.bound / 2).min(128) && self.round.iter().sum::<usize>() < 64 << 10
     }
@@ -225,6 +226,7 @@ impl Scene {
         model.has_reserve |= model.is_full;
         let has_room = !model.is_full || model.free_reserve() > accepted;
         model.is_awaited |= !has_room;
+        model.weight_after_round *= usize::from(has_room);
         assert_eq!(self.queue.ask_for_room(&self.store, || accepted), has_room);
         if has_room {
             assert_ne!(self.publish(dice, Contents { is_lossless: true, ..RECORD }), Fate::Dropped);
@@ -240,10 +242,13 @@ impl Scene {
                 self.queue.push_replayed(key, &mut self.store);
                 self.store.release(key, &mut self.pool);
                 if self.model.round.is_empty() {
-                    self.model.round_began_at = self.model.weight(|_| true);
+                    let Model { counts_bytes, bound, weight_after_round, .. } = self.model;
+                    self.model.is_round_large =
+                        counts_bytes && self.model.weight(|_| true) > weight_after_round.max(bound / 8);
                 }
                 self.model.round.push(bytes.len());
                 self.model.list.push_back(Listed { bytes, contents: RECORD, role: Role::Replayed });
+                self.model.weight_after_round = self.model.weight(|_| true);
             }
         }
     }

@@ -68,6 +68,7 @@ impl Queue {
         let has_room = self.free_reserve(store.bound, accepted) > 0;
         if !has_room {
             self.room = Room::FullAndAwaited;
+            self.weight_after_round = 0;
         }
         has_room
     }

@@ -1,9 +1,10 @@
 //! Paces the retained messages that are replayed to a subscriber. They enter the queue in *rounds* of up to 128 messages
 //! or 64 KiB, and the next round begins when the last has left. So new messages never wait behind much of a replay.
 //!
-//! Each round waits for the whole queue ahead of it, and a queue in bytes can be very long. So there a round may also weigh an
-//! eighth of the queue that it finds, which gives the replay a fixed share of the link. If the queue has a backlog, new messages
-//! are late anyway, and the round gets as much as in a full queue.
+//! Each round waits for the whole queue ahead of it, and in overload a queue in bytes is very long. So there a round may weigh an
+//! eighth of the bound. *Overload* means that the queue has a backlog, and that the feed alone has outrun the link since the last
+//! round: the queue has grown, dropped a record, or refused one of `try_publish`. A subscriber that keeps up with the feed gets
+//! small rounds, because large ones could make its queue overflow.
 //!
 //! A round enters even a full queue, or a fast feed would starve the replay. Once queued, its messages count against the
 //! queue's bound like any others.
@@ -18,8 +19,8 @@ const ROUND_MESSAGES_MAX: usize = 128;
 /// A round ends at this size. With more, new messages would wait longer on a slow link. With less, a replay would take
 /// more writes.
 pub(crate) const ROUND_BYTES_MAX: usize = 64 << 10;
-/// A round may weigh the queue divided by this. With a larger share, new messages would wait much longer on a busy link.
-/// With a smaller one, a replay beside a flood would take longer.
+/// In overload, a round may weigh the bound divided by this. With a larger share, the queue would exceed its bound further. With
+/// a smaller one, a replay beside a flood would take longer.
 const SHARE_DIVISOR: usize = 8;
 
 /// How fast a replay enters the queue.
@@ -37,7 +38,7 @@ pub(super) struct Round {
     bytes: usize,
     /// How many entries of any kind must leave the queue until the round is over.
     pub(super) ahead: usize,
-    /// What the round may weigh in bytes, because of the queue that it has found.
+    /// What the round may weigh in bytes, if it has begun in overload.
     share: usize,
 }
 
@@ -68,15 +69,16 @@ impl Queue {
 
     /// Appends a retained message, with a reference of its own.
     pub(crate) fn push_replayed(&mut self, key: u32, store: &mut Store) {
+        let weight_max = store.bound.weight_max;
         if self.round.messages == 0 && store.unit() == Unit::Bytes {
-            let has_backlog = self.sums.weight >= store.bound.weight_max / BACKLOG_DIVISOR;
-            let found = if has_backlog { store.bound.weight_max } else { self.sums.weight };
-            self.round.share = found / SHARE_DIVISOR;
+            let is_overloaded = self.sums.weight > self.weight_after_round.max(weight_max / BACKLOG_DIVISOR);
+            self.round.share = if is_overloaded { weight_max / SHARE_DIVISOR } else { 0 };
         }
         store.add_reference(key);
         self.append(key, store);
         self.round.messages += 1;
         self.round.bytes += store.get(key).len();
         self.round.ahead = self.entries.len();
+        self.weight_after_round = self.sums.weight;
     }
 }

@@ -29,9 +29,21 @@ struct Flood {
 }
 
 impl Flood {
-    fn new(bytes: usize, topics: usize, [published_per_second, taken_per_second]: [usize; 2]) -> Self {
+    fn new(bytes: usize, topics: usize, rates: [usize; 2]) -> Self {
+        Self::bounded(64 << 20, bytes, topics, rates)
+    }
+
+    fn bounded(
+        bound: u64,
+        bytes: usize,
+        topics: usize,
+        [published_per_second, taken_per_second]: [usize; 2],
+    ) -> Self {
         let mut source = node();
-        let publisher = Publisher::new(channel(), any()).numbered().retain_latest(64 << 20);
+        let publisher = Publisher::new(channel(), any())
+            .numbered()
+            .retain_latest(64 << 20)
+            .queue_bytes_max(bound, 4 << 10);
         let at = Endpoint::try_from(&source.engine.bind_publisher(publisher).unwrap()).unwrap();
         Self {
             source,
@@ -121,4 +133,18 @@ fn a_late_subscriber_of_20_000_topics_catches_up_beside_a_flood_within_20_s() {
     flood.subscribe();
     let time = flood.time_until(|it| it.has_caught_up);
     assert!(time <= s(20) && flood.known.len() == 20_000, "{time:?}");
+}
+
+#[test]
+fn a_long_replay_costs_a_subscriber_that_keeps_up_with_the_feed_no_record() {
+    let mut flood = Flood::bounded(4 << 20, 1_000, 1, [4_600, 5_000]);
+    flood.set_quiet_topics(10_000, 1);
+    flood.subscribe();
+    (0..5).for_each(|_| flood.tick());
+    for _ in 0..1_000 {
+        flood.source.engine.publish(&channel(), b"burst", &[&flood.payload]).unwrap();
+    }
+    flood.time_until(|it| it.has_caught_up);
+    assert!(flood.has_caught_up);
+    assert_eq!(flood.source.engine.snapshot().counters.published_dropped, 0);
 }
