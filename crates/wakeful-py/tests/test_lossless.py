@@ -91,6 +91,8 @@ def test_the_drain_of_a_subscriber_is_incomplete_if_the_inbox_drops_its_records(
         reader.request("nobody", b"?", timeout=0.5)
     assert until(reader, w.Dropped).published > 0
     assert until(reader, w.Drained) == w.Drained("subscriber", "raw", False)
+    reader.drain_registration("subscriber", "raw", PATIENCE)
+    assert not until(reader, w.Drained).is_complete
 
 
 def number_of(sequence: tuple[int, int] | None) -> int:

@@ -52,6 +52,7 @@ use crate::protocol::closing::last_call::{self, QUIET, REVIEW_INTERVAL};
 use crate::protocol::lifecycle;
 use crate::state::Core;
 use crate::state::connection::Connection;
+use crate::state::connection::phase::Phase;
 use crate::state::connection::subscription::{DrainStage, StreamDrain};
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::outcome::{StreamPosition, WaitEnd};
@@ -116,7 +117,12 @@ pub(crate) fn awaits_any(core: &Core, index: TopologyIx) -> bool {
 
 fn has_sent(core: &Core, connection: &Connection) -> bool {
     let is_ready = connection.source.is_some();
-    is_ready || connection.subscription.has_markers() || !core.rotation.is_empty(connection.account)
+    let is_within_record =
+        || core.table.socket(connection.socket).is_some_and(|it| core.io.is_within_record(it.id));
+    is_ready
+        || connection.subscription.has_markers()
+        || !core.rotation.is_empty(connection.account)
+        || is_within_record()
 }
 
 /// Begins or aborts the drain of a connection, to match its subscriber. Returns whether that has changed anything.
@@ -222,7 +228,7 @@ pub(crate) fn step(core: &mut Core) {
     let index = id.index();
     let is_own_drain = own_drain_of(core, index).is_some();
     if is_own_drain && core.table.get(index).is_some_and(|it| !has_sent(core, it)) {
-        return lifecycle::end_locally(core, index, LostReason::Closed);
+        return close_unheard(core, index);
     }
     let was_delivered =
         core.table.get(index).is_some_and(|it| it.is_live() && it.subscription.is_delivered());
@@ -245,6 +251,17 @@ pub(crate) fn step(core: &mut Core) {
         Some((DrainStage::Done, false)) => schedule_review(core, index, now.plus(QUIET)),
         _ => schedule_review(core, index, now.plus(REVIEW_INTERVAL)),
     }
+}
+
+fn close_unheard(core: &mut Core, index: ConnectionIx) {
+    let Some(connection) = core.table.get(index) else { return };
+    // A classic publisher counts a subscriber as soon as it has the filters, so accepted records may be on their way.
+    let may_have_filters = connection.phase() != Phase::Dialling && !connection.subscription.is_cancelled();
+    let topology = connection.topology;
+    if may_have_filters && core.topologies.subscribing(topology).is_some_and(|it| it.channel.is_none()) {
+        core.end_wait_in(topology, WaitEnd::Interrupted);
+    }
+    lifecycle::end_locally(core, index, LostReason::Closed);
 }
 
 fn end_reviews(core: &mut Core, index: ConnectionIx) {

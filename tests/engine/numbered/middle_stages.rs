@@ -234,3 +234,19 @@ fn a_subscriber_that_has_drained_needs_no_further_turns() {
     pass_all(&mut [&mut source, &mut sink], s(5), ms(500));
     assert!(sink.engine.next_due().is_none_or(|due| due.at >= sink.now + ms(500)));
 }
+
+#[test]
+fn a_classic_publisher_that_may_have_sent_a_record_is_awaited_or_makes_the_drain_incomplete() {
+    wakeful_testkit::transport::pin(wakeful::Transport::Direct);
+    let (_raw, mut sink) = silent_raw_pair(subscriber(false));
+    settle(&mut [&mut sink]);
+    sink.engine.drain_registration(&input(), None).unwrap();
+    assert_eq!(drained(&mut Node::new(), &mut sink), (vec![], false));
+
+    let ((raw, mut sink), record) = (silent_raw_pair(subscriber(false)), zmtp::record(&[b"t", b"slow"]));
+    (&raw.0).write_all(&record[..5]).unwrap();
+    sink.engine.drain_registration(&input(), None).unwrap();
+    pass_all(&mut [&mut sink], s(2), ms(100));
+    (&raw.0).write_all(&record[5..]).unwrap();
+    assert_eq!(drained(&mut Node::new(), &mut sink), (vec!["ready".into(), "t=slow".into()], true));
+}

@@ -472,7 +472,7 @@ impl Inbox {
                 matches!(item, Some((Item::Published(from, ..), ..)) if **from != **publisher)
             }),
             Event::Drained { registration: Registration::Subscriber(channel), is_complete, .. } => {
-                let has_dropped = self.draining.remove(channel).unwrap_or(false);
+                let has_dropped = self.draining.get(channel) == Some(&true);
                 return self.push_notice(Notice::drained(
                     "subscriber",
                     channel.as_str(),
