@@ -5,15 +5,16 @@
 //! envelope without its records: it learns the topic, and from which number on it misses records. Later numbers and counts
 //! then reveal the drops, as for any topic. A name keeps its place, so it also precedes a marker and the stop notice.
 //!
-//! A topic is named again in two cases:
+//! A retained record is sent again, so it need not be a gap. Its name says that a record is *owed*, and the subscriber then waits for
+//! that instead of the counts. If the host forgets the topic first, a further name takes the promise back.
 //!
-//! * A cut drops an envelope from before the one that was named, or one that is not owed after one that was.
+//! A topic is also named again in these cases:
+//!
+//! * A cut drops an older envelope than the one that was named. The loss then begins earlier than the first name says.
+//! * The first name was owed, and a cut drops an envelope that will not be sent again.
 //! * A marker was queued since. It may confirm a filter that has come back. The subscriber then takes the first jump behind
 //!   it for the effect of the removal, so the name must show where that jump ends. A queue holds only one marker at a time, so
 //!   its names stay bounded.
-//!
-//! A retained record is sent again, so it need not be a gap. Its name says that a record is *owed*, and the subscriber then waits for
-//! that instead of the counts. If the host forgets the topic first, a further name takes the promise back.
 //!
 //! A queue holds names as numbers, in lists. A list becomes a message only when the link has taken all before it. The text
 //! of each name is kept once for all subscribers.
@@ -61,8 +62,12 @@ impl TopicTexts {
     pub(crate) fn name_of(&mut self, message: &[u8], is_owed: bool) -> Option<Name> {
         let ([text, envelope], _) = zmtp::split_pair(message)?;
         let (topic, first) = numbered::position_of(envelope)?;
-        self.texts.entry(topic).get_or_insert_with(|| text.into());
+        self.keep(topic, text);
         Some(Name { topic, first, is_owed })
+    }
+
+    fn keep(&mut self, topic: u32, text: &[u8]) {
+        self.texts.entry(topic).get_or_insert_with(|| text.into());
     }
 
     /// Writes the message for a list of names.
@@ -100,7 +105,7 @@ impl Names {
         is_owed: bool,
         texts: &mut TopicTexts,
     ) -> Option<Name> {
-        let ([_, envelope], _) = zmtp::split_pair(message)?;
+        let ([text, envelope], _) = zmtp::split_pair(message)?;
         let (topic, first) = numbered::position_of(envelope)?;
         let named_at = self.named_at.entry(topic);
         let breaks_promise = *named_at & OWED != 0 && !is_owed;
@@ -108,6 +113,7 @@ impl Names {
             return None;
         }
         *named_at = (first + 1) | if is_owed { OWED } else { 0 };
-        texts.name_of(message, is_owed)
+        texts.keep(topic, text);
+        Some(Name { topic, first, is_owed })
     }
 }

@@ -25,6 +25,7 @@
 mod cut;
 mod room;
 mod round;
+mod stall;
 
 use std::collections::VecDeque;
 use std::mem;
@@ -33,6 +34,7 @@ use self::cut::Cut;
 use self::room::Room;
 use self::round::Round;
 pub(crate) use self::round::{Pace, ROUND_BYTES_MAX};
+use self::stall::Stall;
 use super::bound::{Bound, Unit};
 use super::names::{LISTED_BYTES, Name};
 use super::store::{Contents, Kind, Store, Version};
@@ -145,6 +147,7 @@ pub(crate) struct Queue {
     round: Round,
     /// The queue's weight behind the last replayed message. It is 0 if the queue has since lacked room, or been empty.
     weight_after_round: usize,
+    stall: Stall,
     cut: Cut,
     /// How many entries must leave until the queue holds no marker.
     marker_ahead: usize,
@@ -222,7 +225,10 @@ impl Queue {
             let key = offer.share(store, pool);
             self.append(key, store);
             self.written += written;
-            self.cut.unread = self.cut.unread.saturating_add(store.weight(key));
+            self.stall.note_queued(store.weight(key), store);
+            if self.has_stalled(store) {
+                store.pin(key);
+            }
             Fate::Appended
         } else {
             self.is_dropping |= contents.records > 0 && store.unit() == Unit::Bytes;
@@ -338,7 +344,7 @@ impl Queue {
     #[inline]
     pub(crate) fn advance(&mut self, written: usize, held_by_tls: usize, store: &mut Store, pool: &mut Pool) {
         self.written += written;
-        self.note_written(written, store);
+        self.stall.note_written(written);
         while let Some(&first) = self.entries.front() {
             let bytes = store.bytes(first);
             if self.written < bytes + held_by_tls {
@@ -355,6 +361,7 @@ impl Queue {
         self.written = 0;
         self.lacked_room = false;
         self.weight_after_round = 0;
+        self.stall = Stall::default();
         self.cut = Cut::default();
     }
 

@@ -53,6 +53,8 @@ pub(super) enum Kind {
 struct Stored {
     bytes: Place,
     kind: Kind,
+    /// Whether a queue has taken it while its subscriber was stalled (`total.rs`).
+    is_pinned: bool,
     /// How many of the host's records it carries.
     records: u32,
     /// One for each entry of a queue, plus one while the message is staged or retained.
@@ -118,7 +120,8 @@ impl Store {
             Place::Own(bytes)
         });
         let Version { slot, serial } = version.unwrap_or(Version { slot: 0, serial: 0 });
-        let stored = Stored { bytes, kind, records: contents.records, references: 1, slot, serial };
+        let stored =
+            Stored { bytes, kind, is_pinned: false, records: contents.records, references: 1, slot, serial };
         self.queued_weight += self.queued_weight_of(&stored);
         self.messages.insert(stored) as u32
     }
@@ -136,7 +139,8 @@ impl Store {
 
     pub(super) fn adopt(&mut self, bytes: Vec<u8>, kind: Kind) -> u32 {
         let (bytes, records) = (Place::Own(bytes), u32::from(kind == Kind::Retained));
-        self.messages.insert(Stored { bytes, kind, records, references: 1, slot: 0, serial: 0 }) as u32
+        let stored = Stored { bytes, kind, is_pinned: false, records, references: 1, slot: 0, serial: 0 };
+        self.messages.insert(stored) as u32
     }
 
     #[inline]
@@ -175,6 +179,17 @@ impl Store {
     #[inline]
     pub(super) fn weight(&self, key: u32) -> usize {
         self.unit().weigh(1, self.bytes(key))
+    }
+
+    #[inline]
+    pub(super) fn pin(&mut self, key: u32) {
+        self.messages[key as usize].is_pinned = true;
+    }
+
+    /// Returns the weight of a message if a stalled queue has taken it, and otherwise 0.
+    #[inline]
+    pub(crate) fn pinned_weight(&self, key: u32) -> usize {
+        if self.messages[key as usize].is_pinned { self.weight(key) } else { 0 }
     }
 
     pub(super) fn references(&self, key: u32) -> usize {

@@ -333,3 +333,36 @@ fn a_queue_in_messages_does_what_a_plain_list_does() {
 fn a_queue_in_bytes_does_what_a_plain_list_does() {
     compare_with_the_model(Unit::Bytes);
 }
+
+/// Offers four bounds of records to a queue whose socket is full and takes one part in `divisor` of them. Each drop counts as
+/// a hole. Returns whether the queue has ever pinned a record, and whether it has been stale.
+fn stall_at(divisor: usize, dice: &mut Dice) -> (bool, bool) {
+    const BOUND: usize = 1 << 20;
+    let (mut store, mut pool) = (Store::new(Bound::bytes(BOUND as u64)), Pool::default());
+    let (mut queue, mut offered, mut read) = (Queue::new(false), 0, 0);
+    let (mut has_pinned, mut was_stale) = (false, false);
+    while offered < 4 * BOUND {
+        let (message, mut stored) = (message(b"t", &vec![0; dice.below(20_000)]), None);
+        let weight = Unit::Bytes.weigh(1, message.len());
+        let offer =
+            Offer { message: &message, contents: RECORD, version: None, written: 0, stored: &mut stored };
+        if queue.offer(offer, &mut store, &mut pool) == Fate::Dropped {
+            queue.widen_hole(weight, &store);
+        }
+        queue.note_full_socket();
+        has_pinned |= stored.is_some_and(|key| store.pinned_weight(key) > 0);
+        was_stale |= queue.is_stale(&store);
+        offered += weight;
+        queue.advance(offered / divisor - read, 0, &mut store, &mut pool);
+        read = offered / divisor;
+    }
+    (has_pinned, was_stale)
+}
+
+#[test]
+fn a_subscriber_stalls_only_if_it_reads_less_than_a_64th_of_its_feed() {
+    with_seeds(20, |dice, _| {
+        assert_eq!(stall_at(2 + dice.below(63), dice), (false, false));
+        assert_eq!(stall_at(128 + dice.below(10_000), dice), (true, true));
+    });
+}

@@ -7,9 +7,9 @@
 //! A queue is cut only if all of these hold:
 //!
 //! * The queues together exceed [`TOTAL_BOUNDS`] bounds.
-//! * The queue is *stale*: since its subscriber last read, it has dropped three quarters of a bound that other
-//!   [stalled](Queue::has_stalled) queues hold. So a subscriber that reads is never cut, and causes no cut. Nor is a queue whose
-//!   topics no other has, because it would only fill with new memory.
+//! * The queue is [stale](Queue::is_stale): while its subscriber has hardly read, it has dropped three quarters of a bound that
+//!   other stalled queues hold. So a subscriber that reads is never cut, and causes no cut. Nor is a queue whose topics no other
+//!   has, because it would only fill with new memory.
 //! * Its oldest message is held only by stale queues, so that cutting those frees it. A link that has begun the message does
 //!   not count, because it pins only that one.
 //!
@@ -36,15 +36,14 @@ impl Total {
         queues: impl Iterator<Item = (usize, &'a mut Queue)>,
         store: &Store,
     ) -> Option<usize> {
-        let bound = store.bound.weight_max;
         // Abandoned messages are about to be freed, which may be enough.
-        if store.queued_weight() / TOTAL_BOUNDS <= bound || store.has_abandoned() {
+        if store.queued_weight() / TOTAL_BOUNDS <= store.bound.weight_max || store.has_abandoned() {
             return None;
         }
         self.holders.clear();
         for (slot, queue) in queues {
             self.holders.extend(queue.begun(store).map(|key| (key, None)));
-            if queue.hole() >= bound - bound / 4 {
+            if queue.is_stale(store) {
                 self.holders.extend(queue.first_to_cut(store).map(|key| (key, Some(slot))));
             }
         }

@@ -4,67 +4,20 @@
 //! replayed messages stay. So does all that precedes a marker, which has promised it. The queue drops new records until the
 //! cut has reached its end, so the subscriber misses one stretch of the feed.
 
-use super::{BACKLOG_DIVISOR, Queue};
+use super::Queue;
 use crate::collections::pool::Pool;
 use crate::fanout::names::Name;
 use crate::fanout::store::{Kind, Store};
 
-/// A subscriber has *read* when its queue empties, or its socket takes bytes after it was full. But one that has stalled must
-/// take the bound divided by this. With less, the few segments that its kernel still takes would pass for reading. With more,
-/// faster subscribers would stay stalled.
-const READ_DIVISOR: usize = 64;
-
-/// What a queue keeps for cuts.
+/// The progress of a cut.
 #[derive(Default)]
 pub(super) struct Cut {
-    /// Whether the socket was full since the queue was last empty. Until then, a write shows only that the kernel had room.
-    was_socket_full: bool,
-    /// How many bytes it has taken since then, or since the subscriber last read.
-    taken: usize,
-    /// The weight of the records that the queue has taken in that time.
-    pub(super) unread: usize,
-    /// The weight of the records that it has dropped in that time, and that another stalled queue holds.
-    hole: usize,
     /// How many entries at the front are known to stay.
     pub(super) kept: usize,
     pub(super) is_under_way: bool,
 }
 
 impl Queue {
-    #[inline]
-    pub(crate) fn note_full_socket(&mut self) {
-        self.cut.was_socket_full = true;
-    }
-
-    #[inline]
-    pub(super) fn note_written(&mut self, bytes: usize, store: &Store) {
-        if !self.cut.was_socket_full {
-            return;
-        }
-        let needed = if self.has_stalled(store) { store.bound.weight_max / READ_DIVISOR } else { 1 };
-        self.cut.taken = self.cut.taken.saturating_add(bytes);
-        if self.cut.taken >= needed {
-            (self.cut.taken, self.cut.unread, self.cut.hole) = (0, 0, 0);
-        }
-    }
-
-    /// Returns whether the queue has taken a whole backlog since its subscriber last read.
-    #[inline]
-    pub(crate) fn has_stalled(&self, store: &Store) -> bool {
-        self.cut.unread >= store.bound.weight_max / BACKLOG_DIVISOR
-    }
-
-    /// Notes that another queue, which has stalled, has taken records of this weight that this one has dropped.
-    pub(crate) fn widen_hole(&mut self, weight: usize) {
-        if self.is_dropping {
-            self.cut.hole = self.cut.hole.saturating_add(weight);
-        }
-    }
-
-    pub(in crate::fanout) fn hole(&self) -> usize {
-        self.cut.hole
-    }
-
     /// Returns the key of the first message that a cut would drop.
     pub(in crate::fanout) fn first_to_cut(&mut self, store: &Store) -> Option<u32> {
         self.cut.kept = self.cut.kept.max(self.marker_ahead).max(self.begun(store).count());
@@ -125,6 +78,7 @@ impl Queue {
     }
 
     pub(super) fn end_cut(&mut self) {
-        (self.cut.hole, self.cut.is_under_way) = (0, false);
+        self.cut.is_under_way = false;
+        self.stall.close_hole();
     }
 }

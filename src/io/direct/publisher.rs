@@ -358,7 +358,6 @@ impl Publisher {
                 offset: self.staging.bytes.len(),
                 contents,
                 stored: None,
-                is_pinned: false,
             });
             if self.retained.is_some() {
                 self.staging.versions.push(version);

@@ -109,8 +109,8 @@ pub(crate) fn awaits_any(core: &Core, index: TopologyIx) -> bool {
     // Until the scan has visited every connection, the list of streams is incomplete.
     let has_begun = state.drain.is_some_and(|scanned| core.ends.scan.has_reached(scanned));
     let mut streams = core.ends.streams.of(index).filter_map(|id| core.table.find(id));
-    // A publisher that has sent nothing may not exist at all, and must not hold the drain until its deadline.
-    // The subscriber's own drain waits until such a connection is closed.
+    // A publisher that has sent nothing may not exist at all, so the engine's drain does not wait for it. The subscriber's
+    // own drain waits only until the first review, which closes such a connection.
     let is_awaited = |connection: &Connection| has_sent(core, connection) || has_own_drain(core, index);
     !has_begun || streams.any(|it| is_awaited(it) && !it.subscription.is_delivered())
 }

@@ -1,6 +1,8 @@
 //! What follows from a message that a queue drops, and the cuts that keep all queues within their total
 //! (`fanout/total.rs`).
 
+use smallvec::SmallVec;
+
 use super::{Publisher, Subscriber};
 use crate::collections::pool::Pool;
 use crate::fanout::{Name, TopicTexts, Version};
@@ -38,25 +40,27 @@ impl Subscriber {
 }
 
 impl Publisher {
-    /// Drops the retained message of a topic. Returns whether there was one.
+    /// Drops the retained message of a topic, and tells the subscribers that are owed it. Returns whether there was one.
     pub(in crate::io::direct) fn forget(
         &mut self,
         shared: &mut Shared,
         links: &mut Links,
         topic: &[u8],
     ) -> bool {
-        let Some((version, stored)) = self.retained.as_ref().and_then(|it| it.find(topic)) else {
-            return false;
-        };
-        let is_behind =
-            |it: &Subscriber| it.names.is_some() && !(it.queue.is_empty() && it.replay.owed.is_empty());
-        for slot in 0..self.subscribers.capacity() {
-            if !self.subscribers.get(slot).is_some_and(is_behind) {
-                continue;
+        let removed = self.retained.as_mut().and_then(|it| it.remove(topic, &self.store));
+        let Some((version, stored)) = removed else { return false };
+        let mut behind = SmallVec::<[u32; 16]>::new();
+        self.filters.find(topic, |slot| {
+            let Subscriber { names, queue, replay, .. } = &self.subscribers[slot as usize];
+            if names.is_some() && !(queue.is_empty() && replay.owed.is_empty()) {
+                behind.push(slot);
             }
+        });
+        for slot in behind {
             // The message may be staged, and about to be dropped.
-            self.queue_staged(shared, links, slot as u32);
-            let Subscriber { link: Some(link), queue, replay, .. } = &mut self.subscribers[slot] else {
+            self.queue_staged(shared, links, slot);
+            let Subscriber { link: Some(link), queue, replay, .. } = &mut self.subscribers[slot as usize]
+            else {
                 continue;
             };
             if replay.owed.take_early(version) {
@@ -68,7 +72,8 @@ impl Publisher {
                 }
             }
         }
-        self.retained.as_mut().is_some_and(|it| it.forget(topic, &mut self.store, &mut shared.pool))
+        self.store.release(stored, &mut shared.pool);
+        true
     }
 
     /// Empties the staging buffer, once all subscribers are served. Cuts queues if its messages have made that necessary.
@@ -84,12 +89,12 @@ impl Publisher {
     /// Tells each queue how much of what it has dropped is held by another that has stalled. Returns the sum of that.
     fn widen_holes(&mut self) -> usize {
         let mut sum = 0;
-        for (slot, weight) in self.staging.missed_weights() {
+        for (slot, weight) in self.staging.missed_weights(&self.store) {
             let subscriber = self.subscribers.get_mut(slot as usize);
             if let Some(subscriber) =
                 subscriber.filter(|it| weight > 0 && !it.would_miss_cut(self.source.is_some()))
             {
-                subscriber.queue.widen_hole(weight);
+                subscriber.queue.widen_hole(weight, &self.store);
                 sum += weight;
             }
         }

@@ -71,20 +71,12 @@ impl Retained {
         Some(Version { slot, serial })
     }
 
-    /// Returns the version and the store key of a topic's message.
-    pub(super) fn find(&self, topic: &[u8]) -> Option<(Version, u32)> {
-        let slot = *self.slots.get(topic)?;
-        let Entry { stored, serial } = self.entries[slot as usize];
-        Some((Version { slot, serial }, stored))
-    }
-
-    /// Drops the message of a topic. Returns whether there was one.
-    pub(super) fn forget(&mut self, topic: &[u8], store: &mut Store, pool: &mut Pool) -> bool {
-        let Some(slot) = self.slots.remove(topic) else { return false };
-        let Entry { stored, .. } = self.entries.remove(slot as usize);
+    /// Removes a topic, and returns the version and the store key of its message. The caller must release that key.
+    pub(super) fn remove(&mut self, topic: &[u8], store: &Store) -> Option<(Version, u32)> {
+        let slot = self.slots.remove(topic)?;
+        let Entry { stored, serial } = self.entries.remove(slot as usize);
         self.bytes_free += cost(topic, store.get(stored).len());
-        store.release(stored, pool);
-        true
+        Some((Version { slot, serial }, stored))
     }
 
     /// Returns the store key of a message, unless its version is stale. Serials are unique, so a slot that another

@@ -184,11 +184,7 @@ impl Publisher {
                 continue;
             }
             match subscriber.queue.offer(offer, &mut self.store, &mut shared.pool) {
-                Fate::Appended => {
-                    appended += Unit::Bytes.weigh(1, bytes);
-                    self.staging.messages[index as usize].is_pinned |=
-                        subscriber.queue.has_stalled(&self.store);
-                }
+                Fate::Appended => appended += Unit::Bytes.weigh(1, bytes),
                 Fate::Replaced { records } => {
                     dropped += u64::from(records);
                     shared.replaced += u64::from(records);

@@ -15,8 +15,6 @@ pub(super) struct StagedMessage {
     pub(super) contents: Contents,
     /// The key of its copy in the store, once a subscriber has had to queue it.
     pub(super) stored: Option<u32>,
-    /// Whether a queue that has stalled has taken it (`fanout/total.rs`).
-    pub(super) is_pinned: bool,
 }
 
 /// The staging buffer: the messages that were published since all subscribers were last served.
@@ -99,11 +97,12 @@ impl Staging {
     }
 
     /// Returns the slot of each of the `drops`, with the weight of its messages that a stalled queue has taken.
-    pub(super) fn missed_weights(&self) -> impl Iterator<Item = (u32, usize)> {
-        let is_pinned = |index: &u32| self.messages[*index as usize].is_pinned;
-        let weight = |index| self.weight_of(&(index..index + 1), Unit::Bytes);
-        let drops = if self.messages.iter().any(|it| it.is_pinned) { &self.drops[..] } else { &[] };
-        drops.iter().map(move |(slot, range)| (*slot, range.clone().filter(is_pinned).map(weight).sum()))
+    pub(super) fn missed_weights(&self, store: &Store) -> impl Iterator<Item = (u32, usize)> {
+        let weight = |message: &StagedMessage| message.stored.map_or(0, |key| store.pinned_weight(key));
+        let drops = if self.messages.iter().any(|it| weight(it) > 0) { &self.drops[..] } else { &[] };
+        drops.iter().map(move |(slot, range)| {
+            (*slot, self.messages[range.start as usize..range.end as usize].iter().map(weight).sum())
+        })
     }
 
     /// Empties the buffer. No subscriber may have staged messages left.
