@@ -5,13 +5,9 @@
 //! envelope without its records: it learns the topic, and from which number on it misses records. Later numbers and counts
 //! then reveal the drops, as for any topic. A name keeps its place, so it also precedes a marker and the stop notice.
 //!
-//! A retained record is sent again, so it need not be a gap. Its name says that a record is *owed*, and the subscriber then waits for
-//! that instead of the counts. If the host forgets the topic first, a further name takes the promise back.
-//!
-//! A topic is also named again in these cases:
+//! A topic is named again in two cases:
 //!
 //! * A cut drops an older envelope than the one that was named. The loss then begins earlier than the first name says.
-//! * The first name was owed, and a cut drops an envelope that will not be sent again.
 //! * A marker was queued since. It may confirm a filter that has come back. The subscriber then takes the first jump behind
 //!   it for the effect of the removal, so the name must show where that jump ends. A queue holds only one marker at a time, so
 //!   its names stay bounded.
@@ -26,28 +22,23 @@ use crate::wire::zmtp;
 /// The size of a [`Name`] in a list.
 pub(super) const LISTED_BYTES: usize = 12;
 
-/// No sequence number has this bit.
-const OWED: u64 = 1 << 63;
-
 /// Stands for a dropped envelope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Name {
     topic: u32,
     first: u64,
-    is_owed: bool,
 }
 
 impl Name {
     pub(super) fn to_listed(self) -> [u8; LISTED_BYTES] {
         let mut bytes = [0; LISTED_BYTES];
         bytes[..8].copy_from_slice(&self.first.to_le_bytes());
-        bytes[8..].copy_from_slice(&(self.topic << 1 | u32::from(self.is_owed)).to_le_bytes());
+        bytes[8..].copy_from_slice(&self.topic.to_le_bytes());
         bytes
     }
 
     fn of_listed([first @ .., a, b, c, d]: [u8; LISTED_BYTES]) -> Self {
-        let rest = u32::from_le_bytes([a, b, c, d]);
-        Self { topic: rest >> 1, first: u64::from_le_bytes(first), is_owed: rest & 1 == 1 }
+        Self { topic: u32::from_le_bytes([a, b, c, d]), first: u64::from_le_bytes(first) }
     }
 }
 
@@ -58,18 +49,6 @@ pub(crate) struct TopicTexts {
 }
 
 impl TopicTexts {
-    /// Returns the name for an envelope of records, and keeps the text of its topic.
-    pub(crate) fn name_of(&mut self, message: &[u8], is_owed: bool) -> Option<Name> {
-        let ([text, envelope], _) = zmtp::split_pair(message)?;
-        let (topic, first) = numbered::position_of(envelope)?;
-        self.keep(topic, text);
-        Some(Name { topic, first, is_owed })
-    }
-
-    fn keep(&mut self, topic: u32, text: &[u8]) {
-        self.texts.entry(topic).get_or_insert_with(|| text.into());
-    }
-
     /// Writes the message for a list of names.
     pub(crate) fn emit(
         &self,
@@ -80,9 +59,9 @@ impl TopicTexts {
     ) {
         source.begin_dropped(envelope);
         while let Some((listed, rest)) = list.split_first_chunk() {
-            let Name { topic, first, is_owed } = Name::of_listed(*listed);
+            let Name { topic, first } = Name::of_listed(*listed);
             let name = self.texts.get(topic).and_then(Option::as_deref).unwrap_or_default();
-            Dropped { topic, first, is_owed, name }.emit(envelope);
+            Dropped { topic, first, name }.emit(envelope);
             list = rest;
         }
         zmtp::put_message(message, &STATUS_TOPIC, &[envelope]);
@@ -92,28 +71,22 @@ impl TopicTexts {
 /// Which topics were named to one subscriber since its last marker.
 #[derive(Default)]
 pub(crate) struct Names {
-    /// The sequence number of the record that each topic was named for, or 0. It has [`OWED`] set if that name was owed.
+    /// The sequence number of the record that each topic was named for, or 0.
     named_at: ByTopic<u64>,
 }
 
 impl Names {
     /// Returns the name that must take the place of a dropped message, if any.
     #[inline]
-    pub(crate) fn of_dropped(
-        &mut self,
-        message: &[u8],
-        is_owed: bool,
-        texts: &mut TopicTexts,
-    ) -> Option<Name> {
+    pub(crate) fn of_dropped(&mut self, message: &[u8], texts: &mut TopicTexts) -> Option<Name> {
         let ([text, envelope], _) = zmtp::split_pair(message)?;
         let (topic, first) = numbered::position_of(envelope)?;
         let named_at = self.named_at.entry(topic);
-        let breaks_promise = *named_at & OWED != 0 && !is_owed;
-        if (1..=first).contains(&(*named_at & !OWED)) && !breaks_promise {
+        if (1..=first).contains(named_at) {
             return None;
         }
-        *named_at = (first + 1) | if is_owed { OWED } else { 0 };
-        texts.keep(topic, text);
-        Some(Name { topic, first, is_owed })
+        *named_at = first + 1;
+        texts.texts.entry(topic).get_or_insert_with(|| text.into());
+        Some(Name { topic, first })
     }
 }

@@ -29,7 +29,7 @@ pub(crate) const RECORDS_AT: usize = 27;
 /// How many counts a publisher puts into each envelope but the last.
 pub(crate) const COUNTS_MAX: usize = (ENVELOPE_BYTES_MAX - RECORDS_AT) / 8;
 /// How many dropped topics fit into an envelope, however long their names are.
-pub(crate) const DROPPED_MAX: usize = (ENVELOPE_BYTES_MAX - RECORDS_AT) / (14 + TOPIC_BYTES_MAX);
+pub(crate) const DROPPED_MAX: usize = (ENVELOPE_BYTES_MAX - RECORDS_AT) / (13 + TOPIC_BYTES_MAX);
 
 /// An envelope's records begin below this number, so that no sum overflows.
 const FIRST_END: u64 = 1 << 63;
@@ -86,8 +86,6 @@ pub struct Dropped<'a> {
     pub(crate) topic: u32,
     /// How many records were published on the topic before.
     pub(crate) first: u64,
-    /// Whether this record or a later one of its topic will arrive, because the publisher retains it.
-    pub(crate) is_owed: bool,
     pub(crate) name: &'a [u8],
 }
 
@@ -96,7 +94,7 @@ impl Dropped<'_> {
     pub fn emit(self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.topic.to_be_bytes());
         out.extend_from_slice(&self.first.to_be_bytes());
-        out.extend_from_slice(&[self.is_owed.into(), self.name.len() as u8]);
+        out.push(self.name.len() as u8);
         out.extend_from_slice(self.name);
     }
 }
@@ -119,12 +117,12 @@ impl<'a> Iterator for DroppedList<'a> {
     fn next(&mut self) -> Option<Dropped<'a>> {
         let (topic, rest) = self.0.split_first_chunk()?;
         let (first, rest) = rest.split_first_chunk()?;
-        let (&[owed @ (0 | 1), length], rest) = rest.split_first_chunk()? else { return None };
+        let (&length, rest) = rest.split_first()?;
         let (name, rest) = rest.split_at_checked(length.into())?;
         let topic = Some(u32::from_be_bytes(*topic)).filter(|index| (*index as usize) < TOPICS_MAX)?;
         let first = Some(u64::from_be_bytes(*first)).filter(|first| *first < FIRST_END)?;
         self.0 = rest;
-        Some(Dropped { topic, first, is_owed: owed == 1, name })
+        Some(Dropped { topic, first, name })
     }
 }
 

@@ -252,6 +252,11 @@ impl Publisher {
         self.subscribers.len() - self.departed.len() >= self.subscribers_max
     }
 
+    /// Drops the retained message of a topic. Returns whether there was one.
+    pub(super) fn forget(&mut self, topic: &[u8], pool: &mut Pool) -> bool {
+        self.retained.as_mut().is_some_and(|it| it.forget(topic, &mut self.store, pool))
+    }
+
     /// Returns whether a write has left work for a later step: a replay, a marker, a cut, or telling the host of new room.
     #[inline]
     pub(super) fn needs_step(&self) -> bool {

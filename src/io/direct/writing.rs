@@ -57,15 +57,7 @@ impl Direct {
         socket: SocketId,
         topic: &[u8],
     ) -> bool {
-        let key = key_of_listener(socket);
-        let Some(publisher) = self.listeners.get_mut(key).and_then(|it| it.publisher.as_mut()) else {
-            return false;
-        };
-        let was_retained = publisher.forget(shared, &mut self.links, topic);
-        if publisher.needs_step() {
-            self.schedule(key);
-        }
-        was_retained
+        self.publisher_mut(socket).is_some_and(|publisher| publisher.forget(topic, &mut shared.pool))
     }
 
     /// Writes a publisher's staged messages for one step, and moves the remainder to the subscribers' queues.

@@ -26,7 +26,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::collections::bytes::are_equal;
-use crate::wire::numbered::{COUNTS_MAX, Dropped};
+use crate::wire::numbered::COUNTS_MAX;
 
 /// A publisher that confirms no filter has a new one by its second count afterwards, at least 5 s later. The first count
 /// may have crossed the filter, so with fewer, the expected jump could be reported as a gap. With more, a real gap could
@@ -140,8 +140,6 @@ struct Topic {
     interest: Interest,
     /// Whether the host has missed the last of them, or has removed its filter since. It then wants a retained copy.
     lacks_last: bool,
-    /// Whether it has had no record yet, and its publisher has promised the retained one. Counts are ignored until then.
-    is_owed: bool,
 }
 
 impl Topic {
@@ -199,7 +197,7 @@ impl Topics {
         if self.known.len() <= at {
             self.known.resize_with(at + 1, || None);
         }
-        self.known[at] = Some(Topic { name, seen, interest, lacks_last: true, is_owed: false });
+        self.known[at] = Some(Topic { name, seen, interest, lacks_last: true });
     }
 
     /// Returns whether the record that follows `before` others is the expected one of a topic that a filter matches.
@@ -227,16 +225,14 @@ impl Topics {
         let sighting = Sighting::Record { has_jumped: numbers.start > topic.seen };
         let gap = topic.advance(sighting, numbers.start, self.confirmed);
         topic.seen = numbers.end;
-        topic.is_owed = false;
         topic.lacks_last = matches!(topic.interest, Interest::Removed { .. });
         (novelty, gap)
     }
 
-    /// Notes that the publisher has dropped an envelope of a known topic, which `is_new` if only that has named it, and returns the gap in
+    /// Notes that the publisher has dropped the envelope of a known topic that follows `before` records, and returns the gap in
     /// front of it. The envelope counts as a sighting, so a jump that is expected ends there, and the next sighting shows the drop.
-    pub(super) fn note_dropped_envelope(&mut self, dropped: Dropped<'_>, is_new: bool) -> Option<Gap> {
-        let (topic, before) = (self.known.get_mut(dropped.topic as usize)?.as_mut()?, dropped.first);
-        topic.is_owed = dropped.is_owed && (is_new || topic.is_owed);
+    pub(super) fn note_dropped_envelope(&mut self, index: u32, before: u64) -> Option<Gap> {
+        let topic = self.known.get_mut(index as usize)?.as_mut()?;
         let has_jumped = before > topic.seen;
         topic.lacks_last |= has_jumped;
         topic.advance(Sighting::Record { has_jumped }, before, self.confirmed)
@@ -259,9 +255,7 @@ impl Topics {
             if let Some(first_count) = self.first_counts.get_mut(index) {
                 *first_count = count.min(*first_count);
             }
-            let Some(Some(topic @ Topic { is_owed: false, .. })) = self.known.get_mut(index) else {
-                continue;
-            };
+            let Some(Some(topic)) = self.known.get_mut(index) else { continue };
             topic.lacks_last |= count > topic.seen;
             if let Some(gap) = topic.advance(Sighting::Count, count, self.confirmed) {
                 report(gap);

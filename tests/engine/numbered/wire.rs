@@ -37,7 +37,7 @@ pub(super) fn marker(change: u32) -> Vec<u8> {
 
 /// Returns the entry of an envelope of kind 4.
 fn dropped(topic: u32, first: u64, name: &str) -> Vec<u8> {
-    [&topic.to_be_bytes()[..], &first.to_be_bytes(), &[0, name.len() as u8], name.as_bytes()].concat()
+    [&topic.to_be_bytes()[..], &first.to_be_bytes(), &[name.len() as u8], name.as_bytes()].concat()
 }
 
 /// A publisher over plain TCP. It ignores filters, so a test decides what is on its way.
@@ -183,7 +183,7 @@ fn a_malformed_envelope_loses_its_publisher_and_delivers_nothing() {
         (STATUS, vec![counts(&vec![0; 5_000])]),
         (STATUS, vec![envelope(3, 0, &[0])]),
         (STATUS, vec![envelope(4, 0, &[])]),
-        (STATUS, vec![envelope(4, 0, &dropped(0, 0, "t")[..14])]),
+        (STATUS, vec![envelope(4, 0, &dropped(0, 0, "t")[..13])]),
         (STATUS, vec![envelope(4, 0, &dropped(TOPICS_MAX as u32, 0, "t"))]),
         (STATUS, vec![envelope(4, 0, &dropped(0, u64::MAX, "t"))]),
         (STATUS, vec![envelope(4, 0, &dropped(0, 0, "t").repeat(3_000))]),

@@ -207,13 +207,12 @@ fn a_filter_that_comes_back_is_covered_although_a_later_marker_supersedes_its_ow
 }
 
 #[test]
-fn a_retained_record_that_arrives_after_all_is_no_gap_and_a_forgotten_one_is() {
+fn a_retained_record_that_is_dropped_and_forgotten_is_in_a_gap() {
     let [in_bytes, _] = bounds();
     let mut feed = Feed::new(in_bytes.retain_latest(8 << 20), &[""]);
     feed.fill();
-    for topic in ["once", "twice", "twice", "forgotten", "forgotten"] {
-        feed.publish(topic);
-    }
+    feed.publish("forgotten");
+    feed.publish("forgotten");
     feed.source.engine.publish(&channel(), b"staged", &[b"1"]).unwrap();
     for topic in [&b"forgotten"[..], b"staged"] {
         assert!(feed.source.engine.forget_retained(&channel(), topic).unwrap());
@@ -221,5 +220,5 @@ fn a_retained_record_that_arrives_after_all_is_no_gap_and_a_forgotten_one_is() {
     feed.source.engine.send_beacon(&channel()).unwrap();
     feed.source.engine.flush();
     feed.pass(6);
-    assert_eq!(["once", "twice", "forgotten", "staged"].map(|topic| feed.of(topic)), [1, 2, 2, 1]);
+    assert_eq!(["forgotten", "staged"].map(|topic| feed.of(topic)), [2, 1]);
 }

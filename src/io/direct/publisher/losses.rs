@@ -1,12 +1,9 @@
 //! What follows from a message that a queue drops, and the cuts that keep all queues within their total
 //! (`fanout/total.rs`).
 
-use smallvec::SmallVec;
-
 use super::{Publisher, Subscriber};
 use crate::collections::pool::Pool;
 use crate::fanout::{Name, TopicTexts, Version};
-use crate::io::direct::link::Links;
 use crate::io::shared::Shared;
 use crate::wire::RESERVED_TOPIC;
 
@@ -29,7 +26,7 @@ impl Subscriber {
         if let Some(version) = version {
             self.replay.owed.add(version);
         }
-        self.names.as_mut()?.of_dropped(message, version.is_some(), texts)
+        self.names.as_mut()?.of_dropped(message, texts)
     }
 
     /// Returns whether a cut could hide a loss from a numbered subscriber, because it takes no names. The cut might drop the only
@@ -40,42 +37,6 @@ impl Subscriber {
 }
 
 impl Publisher {
-    /// Drops the retained message of a topic, and tells the subscribers that are owed it. Returns whether there was one.
-    pub(in crate::io::direct) fn forget(
-        &mut self,
-        shared: &mut Shared,
-        links: &mut Links,
-        topic: &[u8],
-    ) -> bool {
-        let removed = self.retained.as_mut().and_then(|it| it.remove(topic, &self.store));
-        let Some((version, stored)) = removed else { return false };
-        let mut behind = SmallVec::<[u32; 16]>::new();
-        self.filters.find(topic, |slot| {
-            let Subscriber { names, queue, replay, .. } = &self.subscribers[slot as usize];
-            if names.is_some() && !(queue.is_empty() && replay.owed.is_empty()) {
-                behind.push(slot);
-            }
-        });
-        for slot in behind {
-            // The message may be staged, and about to be dropped.
-            self.queue_staged(shared, links, slot);
-            let Subscriber { link: Some(link), queue, replay, .. } = &mut self.subscribers[slot as usize]
-            else {
-                continue;
-            };
-            if replay.owed.take_early(version) {
-                if let Some(name) = self.texts.name_of(self.store.get(stored), false) {
-                    queue.push_name(name, &mut self.store, &mut shared.pool);
-                }
-                if !links.all[*link].wants_room() {
-                    links.list_writer(*link);
-                }
-            }
-        }
-        self.store.release(stored, &mut shared.pool);
-        true
-    }
-
     /// Empties the staging buffer, once all subscribers are served. Cuts queues if its messages have made that necessary.
     #[inline]
     pub(super) fn clear_staging(&mut self, shared: &mut Shared) {

@@ -71,12 +71,13 @@ impl Retained {
         Some(Version { slot, serial })
     }
 
-    /// Removes a topic, and returns the version and the store key of its message. The caller must release that key.
-    pub(super) fn remove(&mut self, topic: &[u8], store: &Store) -> Option<(Version, u32)> {
-        let slot = self.slots.remove(topic)?;
-        let Entry { stored, serial } = self.entries.remove(slot as usize);
+    /// Drops the message of a topic. Returns whether there was one.
+    pub(super) fn forget(&mut self, topic: &[u8], store: &mut Store, pool: &mut Pool) -> bool {
+        let Some(slot) = self.slots.remove(topic) else { return false };
+        let Entry { stored, .. } = self.entries.remove(slot as usize);
         self.bytes_free += cost(topic, store.get(stored).len());
-        Some((Version { slot, serial }, stored))
+        store.release(stored, pool);
+        true
     }
 
     /// Returns the store key of a message, unless its version is stale. Serials are unique, so a slot that another

@@ -384,8 +384,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-late-name",
         file: "fanout/names.rs",
-        text: "(1..=first).contains(",
-        by: "(1..=if PLANTED { u64::MAX } else { first }).contains(",
+        text: "(1..=first).contains(named_at)",
+        by: "(1..=if PLANTED { u64::MAX } else { first }).contains(named_at)",
     },
     // A cut forgets the retained topics whose newest record it drops.
     Plant {
