@@ -252,13 +252,20 @@ fn the_queue_of_a_dead_subscriber_is_counted_at_once_and_freed_in_small_steps() 
 #[test]
 fn ten_subscribers_that_stall_one_after_another_take_160_mib_which_are_freed_in_steps() {
     for record_bytes in [4_000, 1_000_000] {
-        let mut nodes = feed(wakeful::EngineBuilder::recommended().strict_budget(true));
+        let mut nodes = feed(transport::recommended().strict_budget(true));
         let at = Endpoint::try_from(&nodes.all[0].0.snapshot().publishers[0].bound).unwrap();
         let (payload, mut stalled) = (vec![0; record_bytes], Vec::new());
         let mut grown = heap::measure(|| {
             for _ in 0..10 {
                 for topic in 0..(80 << 20) / record_bytes {
-                    nodes.all[0].0.publish(&nodes.channel, &[topic as u8], &[&payload]).unwrap();
+                    let (engine, host) = &mut nodes.all[0];
+                    engine.publish(&nodes.channel, &[topic as u8], &[&payload]).unwrap();
+                    // The feed has 8 MB a second.
+                    if topic % (8_000_000 / record_bytes) == 0 {
+                        wakeful_testkit::spend(ms(1_000));
+                        nodes.now = clock::now();
+                        let _ = engine.turn_at(nodes.now, host);
+                    }
                 }
                 let next = (wakeful::EngineBuilder::recommended().build().unwrap(), Counting::default());
                 stalled.push(std::mem::replace(&mut nodes.all[1], next));

@@ -200,7 +200,7 @@ impl Queue {
     #[inline]
     fn has_room_for(&self, contents: Contents, store: &Store) -> bool {
         let Bound { unit, weight_max, controls_max } = store.bound;
-        let is_below_bound = || self.load(store) < weight_max;
+        let is_below_bound = || self.load(store) < weight_max.saturating_add(self.round.excess());
         if contents.is_continuation {
             !self.lacked_room
         } else if contents.records == 0 {

@@ -1,8 +1,10 @@
 //! Compares a queue with a plain list of messages, which works out each rule from the list's content.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use super::{Bound, Contents, Fate, Offer, Pace, Queue, Store, Unit};
+use crate::clock::WatchTime;
 use crate::collections::pool::Pool;
 use crate::model::{Dice, with_seeds};
 use crate::wire::{RESERVED_TOPIC, zmtp};
@@ -63,6 +65,8 @@ struct Model {
     round: Vec<usize>,
     is_round_large: bool,
     weight_after_round: usize,
+    was_socket_full: bool,
+    unread: usize,
 }
 
 impl Model {
@@ -93,7 +97,10 @@ impl Model {
     fn has_room(&self, contents: Contents) -> bool {
         match (contents.records, self.counts_bytes) {
             (0, true) => self.weight(|it| it.records == 0) < self.bound / 4,
-            _ => self.load() < self.bound && !self.is_dropping,
+            _ => {
+                let large_round = self.round.iter().filter(|_| self.is_round_large).map(|it| self.weigh(*it));
+                self.load() < self.bound + large_round.sum::<usize>() && !self.is_dropping
+            }
         }
     }
 
@@ -113,6 +120,7 @@ impl Model {
             self.weight_after_round = 0;
             return Fate::Dropped;
         }
+        self.unread = (self.unread + self.weigh(bytes.len())).min(self.bound);
         self.list.push_back(new);
         self.written += written;
         Fate::Appended
@@ -123,7 +131,10 @@ impl Model {
         while self.list.front().is_some_and(|it| it.bytes.len() + held <= self.written) {
             self.written -= self.list.pop_front().unwrap().bytes.len();
         }
-        self.weight_after_round *= usize::from(!self.list.is_empty());
+        self.unread = self.unread.saturating_sub(64 * written * usize::from(self.was_socket_full));
+        if self.list.is_empty() {
+            (self.weight_after_round, self.unread, self.was_socket_full) = (0, 0, false);
+        }
         if self.list.iter().all(|it| it.role != Role::Replayed) {
             self.round.clear();
         }
@@ -242,9 +253,10 @@ impl Scene {
                 self.queue.push_replayed(key, &mut self.store);
                 self.store.release(key, &mut self.pool);
                 if self.model.round.is_empty() {
-                    let Model { counts_bytes, bound, weight_after_round, .. } = self.model;
-                    self.model.is_round_large =
-                        counts_bytes && self.model.weight(|_| true) > weight_after_round.max(bound / 8);
+                    let Model { counts_bytes, bound, weight_after_round, unread, .. } = self.model;
+                    self.model.is_round_large = counts_bytes
+                        && unread < bound / 8
+                        && self.model.weight(|_| true) > weight_after_round.max(bound / 8);
                 }
                 self.model.round.push(bytes.len());
                 self.model.list.push_back(Listed { bytes, contents: RECORD, role: Role::Replayed });
@@ -282,6 +294,10 @@ impl Scene {
         self.held = dice.pick(&[0, 0, 0, 700]).min(self.held + written);
         self.queue.advance(written, self.held, &mut self.store, &mut self.pool);
         self.model.advance(written, self.held);
+        if !self.model.list.is_empty() && dice.below(2) == 0 {
+            self.queue.note_full_socket(WatchTime::START);
+            self.model.was_socket_full = true;
+        }
     }
 
     fn check(&mut self) {
@@ -335,7 +351,8 @@ fn a_queue_in_bytes_does_what_a_plain_list_does() {
 }
 
 /// Offers four bounds of records to a queue whose socket is full and takes one part in `divisor` of them. Each drop counts as
-/// a hole. Returns whether the queue has ever pinned a record, and whether it has been stale.
+/// a hole. Returns whether the queue has ever pinned a record, and whether a second without reading would
+/// ever have made it stale.
 fn stall_at(divisor: usize, dice: &mut Dice) -> (bool, bool) {
     const BOUND: usize = 1 << 20;
     let (mut store, mut pool) = (Store::new(Bound::bytes(BOUND as u64)), Pool::default());
@@ -349,9 +366,9 @@ fn stall_at(divisor: usize, dice: &mut Dice) -> (bool, bool) {
         if queue.offer(offer, &mut store, &mut pool) == Fate::Dropped {
             queue.widen_hole(weight, &store);
         }
-        queue.note_full_socket();
+        queue.note_full_socket(WatchTime::START);
         has_pinned |= stored.is_some_and(|key| store.pinned_weight(key) > 0);
-        was_stale |= queue.is_stale(&store);
+        was_stale |= queue.is_stale(&store, WatchTime::START.plus(Duration::from_secs(1)));
         offered += weight;
         queue.advance(offered / divisor - read, 0, &mut store, &mut pool);
         read = offered / divisor;

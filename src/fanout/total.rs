@@ -7,9 +7,9 @@
 //! A queue is cut only if all of these hold:
 //!
 //! * The queues together exceed [`TOTAL_BOUNDS`] bounds.
-//! * The queue is [stale](Queue::is_stale): while its subscriber has hardly read, it has dropped three quarters of a bound that
-//!   other stalled queues hold. So a subscriber that reads is never cut, and causes no cut. Nor is a queue whose topics no other
-//!   has, because it would only fill with new memory.
+//! * The queue is [stale](Queue::is_stale): its subscriber has stopped reading, and it has dropped three quarters of a bound that
+//!   other stalled queues hold. So a subscriber that reads is never cut. Nor is a queue whose topics no other has, because it would
+//!   only fill with new memory.
 //! * Its oldest message is held only by stale queues, so that cutting those frees it. A link that has begun the message does
 //!   not count, because it pins only that one.
 //!
@@ -17,6 +17,7 @@
 
 use super::queue::Queue;
 use super::store::Store;
+use crate::clock::WatchTime;
 
 /// With a lower total, a second subscriber that stalls would already cost the first its backlog. With a higher one, stalled
 /// subscribers would take more memory.
@@ -35,6 +36,7 @@ impl Total {
         &mut self,
         queues: impl Iterator<Item = (usize, &'a mut Queue)>,
         store: &Store,
+        now: WatchTime,
     ) -> Option<usize> {
         // Abandoned messages are about to be freed, which may be enough.
         if store.queued_weight() / TOTAL_BOUNDS <= store.bound.weight_max || store.has_abandoned() {
@@ -43,7 +45,7 @@ impl Total {
         self.holders.clear();
         for (slot, queue) in queues {
             self.holders.extend(queue.begun(store).map(|key| (key, None)));
-            if queue.is_stale(store) {
+            if queue.is_stale(store, now) {
                 self.holders.extend(queue.first_to_cut(store).map(|key| (key, Some(slot))));
             }
         }

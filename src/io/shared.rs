@@ -9,6 +9,7 @@ use super::error::IoError;
 use super::memory_budget::MemoryBudget;
 use super::poller::Poller;
 use super::system;
+use crate::clock::WatchTime;
 use crate::collections::pool::Pool;
 use crate::config::Network;
 use crate::task::{PendingSet, Task, Tracked};
@@ -44,6 +45,8 @@ pub(crate) struct Shared {
     /// Whether a beacon waits for its writes. A subscriber's step then completes a message, because only that shows that its
     /// publisher lives.
     pub(crate) has_beacon: bool,
+    /// The watched time of the last turn.
+    pub(crate) watched: WatchTime,
     /// The cost of all writes so far, in bytes.
     written: u64,
 }
@@ -62,6 +65,7 @@ impl Shared {
             step_bytes: if is_strict { STEP_BYTES } else { usize::MAX },
             replaced: 0,
             has_beacon: false,
+            watched: WatchTime::START,
             written: 0,
         })
     }

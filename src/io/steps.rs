@@ -24,6 +24,7 @@ macro_rules! on_direct {
 impl Io {
     #[inline]
     pub(crate) fn begin_turn(&mut self, moment: &Moment, begun: RealTime) {
+        self.shared.watched = moment.watched;
         on_direct!(self, sockets => sockets.begin_turn(moment, begun));
     }
 

@@ -4,10 +4,10 @@
 //! Each round waits for the whole queue ahead of it, and in overload a queue in bytes is very long. So there a round may weigh an
 //! eighth of the bound. *Overload* means that the queue has a backlog, and that the feed alone has outrun the link since the last
 //! round: the queue has grown, dropped a record, or refused one of `try_publish`. A subscriber that keeps up with the feed gets
-//! small rounds, because large ones could make its queue overflow.
+//! small rounds, because large ones would keep its backlog alive. So does one that has stalled, because no cut can free a round.
 //!
 //! A round enters even a full queue, or a fast feed would starve the replay. Once queued, its messages count against the
-//! queue's bound like any others.
+//! queue's bound like any others. But a large round raises that bound by its weight, or it would make a burst overflow that fits.
 
 use super::{BACKLOG_DIVISOR, Queue};
 use crate::fanout::bound::Unit;
@@ -47,6 +47,12 @@ impl Round {
         unit.weigh(self.messages, self.bytes)
     }
 
+    /// Returns by how much the round raises the queue's bound.
+    #[inline]
+    pub(super) fn excess(&self) -> usize {
+        if self.share == 0 { 0 } else { self.weight(Unit::Bytes) }
+    }
+
     /// Notes that the first entry of the queue has left.
     #[inline]
     pub(super) fn advance(&mut self) {
@@ -72,7 +78,8 @@ impl Queue {
         let weight_max = store.bound.weight_max;
         if self.round.messages == 0 && store.unit() == Unit::Bytes {
             let is_overloaded = self.sums.weight > self.weight_after_round.max(weight_max / BACKLOG_DIVISOR);
-            self.round.share = if is_overloaded { weight_max / SHARE_DIVISOR } else { 0 };
+            self.round.share =
+                if is_overloaded && !self.has_stalled(store) { weight_max / SHARE_DIVISOR } else { 0 };
         }
         store.add_reference(key);
         self.append(key, store);

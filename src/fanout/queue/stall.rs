@@ -3,18 +3,28 @@
 //!
 //! There are two leaky buckets. Published records fill them, up to the queue's bound, and each byte that the subscriber reads
 //! drains [`READ_FACTOR`] bytes. So they stay empty for a subscriber that reads a 64th of its feed. An empty queue resets them.
+//!
+//! A quick burst fills the buckets of any reader. So a queue is stale only if its subscriber has also read nothing for a second.
+
+use std::time::Duration;
 
 use super::{BACKLOG_DIVISOR, Queue};
+use crate::clock::WatchTime;
 use crate::fanout::store::Store;
 
 /// With more, the few segments that the kernel of a frozen subscriber still takes would put off its cut. With less, faster
 /// subscribers would count as stalled.
 const READ_FACTOR: usize = 64;
+/// With less, a slow reader could be cut while TCP keeps its window closed. With more, subscribers that freeze soon after each other
+/// would take more memory.
+const SILENCE_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Stall {
     /// Whether the socket has been full. Until then, a write shows only that the kernel had room.
     was_socket_full: bool,
+    /// Since when it has been full, and has taken nothing.
+    silent_since: Option<WatchTime>,
     /// Filled by the records that the queue takes.
     unread: usize,
     /// Filled by the records that the queue drops while another stalled queue takes them.
@@ -32,6 +42,7 @@ impl Stall {
         let drained = if self.was_socket_full { bytes.saturating_mul(READ_FACTOR) } else { 0 };
         self.unread = self.unread.saturating_sub(drained);
         self.hole = self.hole.saturating_sub(drained);
+        self.silent_since = self.silent_since.filter(|_| bytes == 0);
     }
 
     pub(super) fn close_hole(&mut self) {
@@ -41,8 +52,9 @@ impl Stall {
 
 impl Queue {
     #[inline]
-    pub(crate) fn note_full_socket(&mut self) {
+    pub(crate) fn note_full_socket(&mut self, now: WatchTime) {
         self.stall.was_socket_full = true;
+        self.stall.silent_since.get_or_insert(now);
     }
 
     /// Returns whether the queue has taken a whole backlog while its subscriber has hardly read.
@@ -58,10 +70,11 @@ impl Queue {
         }
     }
 
-    /// Returns whether the queue has dropped three quarters of a bound that stalled queues hold, while its own subscriber has
-    /// hardly read.
-    pub(in crate::fanout) fn is_stale(&self, store: &Store) -> bool {
+    /// Returns whether the queue has dropped three quarters of a bound that stalled queues hold, and its own subscriber has stopped
+    /// reading.
+    pub(in crate::fanout) fn is_stale(&self, store: &Store, now: WatchTime) -> bool {
         let bound = store.bound.weight_max;
         self.stall.hole >= bound - bound / 4
+            && self.stall.silent_since.is_some_and(|at| now.since(at) >= SILENCE_MIN)
     }
 }

@@ -148,3 +148,21 @@ fn a_long_replay_costs_a_subscriber_that_keeps_up_with_the_feed_no_record() {
     assert!(flood.has_caught_up);
     assert_eq!(flood.source.engine.snapshot().counters.published_dropped, 0);
 }
+
+#[test]
+fn a_burst_that_fits_its_queue_does_so_during_a_replay() {
+    let mut flood = Flood::bounded(4 << 20, 1_000, 1, [500, 5_000]);
+    flood.set_quiet_topics(10_000, 1);
+    flood.subscribe();
+    (0..5).for_each(|_| flood.tick());
+    // It comes in two parts, so that a large round begins in between.
+    for (records, ticks) in [(1_000, 5), (2_500, 0)] {
+        for _ in 0..records {
+            flood.source.engine.publish(&channel(), b"burst", &[&flood.payload]).unwrap();
+        }
+        (0..ticks).for_each(|_| flood.tick());
+    }
+    flood.time_until(|it| it.has_caught_up);
+    assert!(flood.has_caught_up);
+    assert_eq!(flood.source.engine.snapshot().counters.published_dropped, 0);
+}

@@ -91,6 +91,7 @@ impl Scene {
     /// Makes three subscribers stall one after another, so that the queue of the first is cut.
     fn stall_others(&mut self) -> [Reader; 3] {
         [(); 3].map(|()| {
+            let _ = self.source.pass(s(1));
             self.publish(b"flood", self.fitting * 3);
             self.join(b"flood")
         })
@@ -118,6 +119,7 @@ fn a_subscriber_whose_backlog_is_cut_gets_a_gap_for_it_and_a_healthy_one_loses_n
     scene.publish(b"quiet", 1);
     let (mut healthy, mut others, mut published) = (scene.join(b""), Vec::new(), 0);
     for _ in 0..4 {
+        let _ = scene.source.pass(s(1));
         for _ in 0..scene.fitting * 3 {
             published += 1;
             scene.publish(b"flood", 1);
@@ -186,11 +188,25 @@ fn a_numbered_subscriber_that_takes_no_names_keeps_its_backlog() {
 }
 
 #[test]
+fn a_quick_burst_cuts_no_subscriber_that_has_read_within_a_second() {
+    let mut scene = Scene::new(4 * MIB, 50_000, false);
+    let mut first = scene.join(b"a");
+    let _others = [&b"ab"[..], b"c"].map(|filter| scene.join(filter));
+    for (topic, percent) in [(&b"c"[..], 90), (b"aa", 90), (b"ab", 200)] {
+        scene.publish(topic, scene.fitting * percent / 100);
+        let _ = scene.source.pass(ms(300));
+    }
+    scene.finish(&mut first);
+    assert_eq!(first.count_of(b"aa"), scene.fitting * 90 / 100);
+}
+
+#[test]
 fn a_reader_that_is_far_behind_the_same_bursts_causes_no_cut() {
     let mut scene = Scene::new(8 * MIB, 50_000, false);
     let mut readers = [b"a", b"b", b"c"].map(|topic| (topic, scene.join(topic)));
     let (earlier, mut monitor) = (scene.fill_sockets(&[b"a", b"b", b"c"]), scene.join(b""));
     for round in 1..=700 {
+        scene.source.now += ms(10);
         for (topic, _) in &readers {
             scene.publish(&topic[..], 1);
         }
@@ -214,6 +230,7 @@ fn check_bursts(mut scene: Scene, records: usize, beside: impl FnOnce(&mut Scene
     let earlier = scene.fill_sockets(&[b"a", b"b", b"c"]);
     let mut others = beside(&mut scene);
     for number in 0..records {
+        let _ = scene.source.pass(ms(10));
         for (topic, _) in &readers {
             scene.publish(&topic[..], 1);
         }

@@ -43,7 +43,7 @@ impl Publisher {
         let missed = if self.staging.drops.is_empty() { 0 } else { self.widen_holes() };
         self.staging.clear(&mut self.store, &mut shared.pool);
         if missed > 0 {
-            self.keep_total(CUT_STEP_WEIGHT.max(CUT_PACE * missed), &mut shared.pool);
+            self.keep_total(CUT_STEP_WEIGHT.max(CUT_PACE * missed), shared);
         }
     }
 
@@ -64,15 +64,15 @@ impl Publisher {
 
     /// Cuts one queue after another, until the total holds or the weight in `allowance` is dropped.
     #[cold]
-    fn keep_total(&mut self, mut allowance: usize, pool: &mut Pool) {
+    fn keep_total(&mut self, mut allowance: usize, shared: &mut Shared) {
         while allowance > 0 {
             if self.cut_slot.is_none() {
                 let queues = self.subscribers.iter_mut().map(|(slot, it)| (slot, &mut it.queue));
-                let Some(slot) = self.total.choose(queues, &self.store) else { return };
+                let Some(slot) = self.total.choose(queues, &self.store, shared.watched) else { return };
                 self.subscribers[slot].queue.begin_cut();
                 self.cut_slot = Some(slot as u32);
             }
-            self.continue_cut(&mut allowance, pool);
+            self.continue_cut(&mut allowance, &mut shared.pool);
         }
     }
 

@@ -283,7 +283,7 @@ impl Publisher {
         }
         queue.advance(written, links.all[link].unsent(), &mut self.store, &mut shared.pool);
         if !queue.is_empty() && links.all[link].is_full() {
-            queue.note_full_socket();
+            queue.note_full_socket(shared.watched);
         }
         true
     }
