@@ -73,6 +73,15 @@ impl Flood {
         }
     }
 
+    fn burst(&mut self, records: usize) {
+        (0..records)
+            .for_each(|_| self.source.engine.publish(&channel(), b"burst", &[&self.payload]).unwrap());
+    }
+
+    fn queued(&self) -> usize {
+        self.source.engine.snapshot().subscribers[0].queued
+    }
+
     fn tick(&mut self) {
         for _ in 0..self.published_per_second / TICKS_PER_SECOND {
             self.published += 1;
@@ -151,16 +160,21 @@ fn a_long_replay_costs_a_subscriber_that_keeps_up_with_the_feed_no_record() {
 
 #[test]
 fn a_burst_that_fits_its_queue_does_so_during_a_replay() {
-    let mut flood = Flood::bounded(4 << 20, 1_000, 1, [500, 5_000]);
-    flood.set_quiet_topics(10_000, 1);
+    let mut flood = Flood::bounded(32 << 20, 1_000, 1, [0, 50_000]);
+    flood.set_quiet_topics(40_000, 1);
     flood.subscribe();
-    (0..5).for_each(|_| flood.tick());
-    // It comes in two parts, so that a large round begins in between.
-    for (records, ticks) in [(1_000, 5), (2_500, 0)] {
-        for _ in 0..records {
-            flood.source.engine.publish(&channel(), b"burst", &[&flood.payload]).unwrap();
-        }
-        (0..ticks).for_each(|_| flood.tick());
+    flood.time_until(|it| !it.known.is_empty());
+    // The burst comes in two parts, so that a large round begins in between.
+    flood.burst(12_000);
+    let mut queued_min = flood.queued();
+    while flood.queued() < queued_min + 1_000 {
+        queued_min = queued_min.min(flood.queued());
+        assert!(queued_min > 4_000, "no large round has begun");
+        let _ = (flood.sink.turn(), flood.source.turn());
+    }
+    // The bound holds 26,000 records, and the round has 3,200.
+    for _ in 0..400 {
+        flood.burst(28_000_usize.saturating_sub(flood.queued()).min(100));
     }
     flood.time_until(|it| it.has_caught_up);
     assert!(flood.has_caught_up);

@@ -189,15 +189,19 @@ fn a_numbered_subscriber_that_takes_no_names_keeps_its_backlog() {
 
 #[test]
 fn a_quick_burst_cuts_no_subscriber_that_has_read_within_a_second() {
-    let mut scene = Scene::new(4 * MIB, 50_000, false);
-    let mut first = scene.join(b"a");
-    let _others = [&b"ab"[..], b"c"].map(|filter| scene.join(filter));
-    for (topic, percent) in [(&b"c"[..], 90), (b"aa", 90), (b"ab", 200)] {
-        scene.publish(topic, scene.fitting * percent / 100);
-        let _ = scene.source.pass(ms(300));
+    for (pause, is_cut) in [(ms(300), false), (s(1), true)] {
+        let mut scene = Scene::new(16 * MIB, 50_000, false);
+        let mut first = scene.join(b"a");
+        let _others = [&b"ab"[..], b"c"].map(|filter| scene.join(filter));
+        let backlog = scene.fitting * 98 / 100;
+        for (topic, records) in [(&b"c"[..], backlog), (b"aa", backlog), (b"ab", 2 * backlog)] {
+            scene.publish(topic, records);
+            while scene.source.turn().work_left {}
+            let _ = scene.source.pass(pause);
+        }
+        scene.finish(&mut first);
+        assert_eq!(first.count_of(b"aa") < backlog, is_cut, "{pause:?}");
     }
-    scene.finish(&mut first);
-    assert_eq!(first.count_of(b"aa"), scene.fitting * 90 / 100);
 }
 
 #[test]
