@@ -287,6 +287,9 @@ pub(crate) fn send_reply(
     if counts_for_hint && outcome == Outcome::Reply {
         super::hints::note_reply(core, token);
     }
+    if token.has_waited && outcome == Outcome::Reply {
+        super::shedding::note_reply(core, token);
+    }
     forget(core, token);
     Ok(())
 }

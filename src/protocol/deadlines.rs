@@ -1,4 +1,4 @@
-//! Deadline propagation, cancellation and load shedding for requests. Without them, an overloaded server can spend all
+//! Deadline propagation and cancellation for requests. Without them, an overloaded server can spend all
 //! its time on answers that nobody waits for.
 //!
 //! **The caller** [gives up](give_up) a request when it is cancelled or times out. If the request is still in the send
@@ -9,10 +9,10 @@
 //!
 //! **The receiver** gets the time that the request had left when it left the caller's queue. That is a duration, so the
 //! clocks need not agree. [`open`] counts it from the request's arrival. If the host's `Policy` asks for that, a request
-//! that has expired or waited too long is declined before it reaches the handler.
+//! that has expired or waited too long is declined before it reaches the handler (`shedding.rs`).
 
 use super::transfer::egress;
-use super::{calls, hints};
+use super::{calls, shedding};
 use crate::clock::ClockTime;
 use crate::flow::Control;
 use crate::requests::deadlines::{Asked, RequestStatus, StatusNanos};
@@ -20,9 +20,8 @@ use crate::requests::outgoing::Position;
 use crate::requests::{ReplyToken, RequestId};
 use crate::state::Core;
 use crate::state::connection::{Connection, Side};
-use crate::state::events::{Counters, Unanswered};
+use crate::state::events::Unanswered;
 use crate::state::ids::ConnectionIx;
-use crate::state::topology::{Policy, Topology};
 use crate::wire::calls::{GivenUp, time_left};
 use crate::wire::{Correlation, DeclineReason};
 
@@ -30,9 +29,6 @@ use crate::wire::{Correlation, DeclineReason};
 /// the list is cleared. Renumbering visits each pending request, so this keeps its amortised cost constant. The value
 /// is not critical: a smaller one renumbers more often, and a larger one keeps a longer list.
 const RECENT_WITHDRAWALS: usize = 64;
-/// Under load shedding, a request may wait for this part of the time that it had left on arrival. The rest is for its
-/// handler and its reply. A larger divisor would decline shorter bursts, and a smaller one would let more answers be late.
-const WAIT_DIVISOR: u32 = 4;
 
 /// Ends a request of this host that was cancelled or has timed out. Returns whether it was pending.
 pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> bool {
@@ -148,7 +144,7 @@ pub(super) fn open(
     correlation: Correlation,
     millis: u32,
 ) -> Option<(ReplyToken, StatusNanos)> {
-    let now = core.watch.moment().now;
+    let now = core.receiving_time();
     let connection = core.table.get_mut(index)?;
     let arrived = if let Side::Loopback = connection.side {
         // A node's request to itself arrived when it was made, which is its deadline minus its time-out.
@@ -159,25 +155,32 @@ pub(super) fn open(
     } else {
         connection.calls.deadlines.arrival(connection.window.position())
     };
-    // Arrival times are stored only for held records. Without one, the request counts as read in this turn.
+    // Arrival times are stored only for held records. Without one, the request has just been read.
     let arrived = arrived.unwrap_or(now);
     let asked = Asked {
         record: connection.ledger.taken,
         arrived,
         deadline: time_left(millis).map(|left| arrived.plus_nanos(left)),
     };
-    let topology = core.topologies.get(connection.topology);
-    let policy = &topology.policy;
-    let status = status_on(connection, &asked, now);
-    // Testing for rules here keeps the call of `shed_reason` off the fast path.
-    let has_rules = policy.skips_expired || policy.request_wait_max.is_some();
-    let shed = if has_rules { shed_reason(topology, status, &mut core.stats.counters) } else { None };
-    let reason = match shed {
-        Some(reason) => reason,
-        None => match core.replies.open_as(index.number(), correlation.get(), Some(asked)) {
+    let topology = core.topologies.get_mut(connection.topology);
+    let (has_rules, skips_expired) = (topology.policy.has_rules(), topology.policy.skips_expired);
+    // Testing for rules here keeps the call of `judge` off the fast path.
+    let judged = if has_rules {
+        shedding::judge(topology, connection, &asked, now, &mut core.stats.counters)
+    } else {
+        Ok(false)
+    };
+    let reason = match judged {
+        Err(reason) => reason,
+        Ok(has_waited) => match core.replies.open_as(index.number(), correlation.get(), Some(asked)) {
             Ok(mut token) => {
-                token.skips_expired = policy.skips_expired;
-                return Some((token, status));
+                (token.skips_expired, token.has_rules, token.has_waited) =
+                    (skips_expired, has_rules, has_waited);
+                if has_rules {
+                    // The next request is judged by the time after this handler, however quick the earlier ones were.
+                    core.rotation.read_clock_next();
+                }
+                return Some((token, status_on(connection, &asked, now)));
             }
             Err(_) => DeclineReason::CapacityExceeded,
         },
@@ -187,31 +190,9 @@ pub(super) fn open(
     None
 }
 
-/// Returns the reason to decline a request if the host's policy sheds it, and counts that request.
-#[inline(never)]
-fn shed_reason(topology: &Topology, status: StatusNanos, counters: &mut Counters) -> Option<DeclineReason> {
-    let policy = &topology.policy;
-    if policy.skips_expired && status.status().is_expired() {
-        counters.requests_expired += 1;
-        Some(DeclineReason::DeadlineExceeded)
-    } else if has_waited_too_long(policy, status.status()) {
-        counters.requests_shed += 1;
-        hints::note_shed(topology);
-        Some(DeclineReason::CapacityExceeded)
-    } else {
-        None
-    }
-}
-
-fn has_waited_too_long(policy: &Policy, RequestStatus { time_left, waited, .. }: RequestStatus) -> bool {
-    let on_arrival = time_left.filter(|_| policy.sheds_load == Some(true)).map(|left| left + waited);
-    let wait_max = policy.request_wait_max.or(on_arrival.map(|left| left / WAIT_DIVISOR));
-    wait_max.is_some_and(|wait_max| waited > wait_max)
-}
-
 /// Checks a request again that has waited in a queue of the host, and declines it if it would be declined on arrival
 /// now. Returns whether it may be handled, or `None` if the token is for no open request of a peer.
-pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
+pub(crate) fn check(core: &mut Core, token: &mut ReplyToken) -> Option<bool> {
     let (owner, asked) = core.replies.asked(token)?;
     let (_, correlation) = core.replies.peek(token)?;
     let index = ConnectionIx::of_number(owner);
@@ -221,13 +202,14 @@ pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
         core.stats.counters.work_refused += 1;
         DeclineReason::ShuttingDown
     } else {
-        let topology = core.topologies.get(connection.topology);
-        let Some(reason) =
-            shed_reason(topology, status_on(connection, &asked, now), &mut core.stats.counters)
-        else {
-            return Some(true);
-        };
-        reason
+        let topology = core.topologies.get_mut(connection.topology);
+        match shedding::judge(topology, connection, &asked, now, &mut core.stats.counters) {
+            Ok(has_waited) => {
+                token.has_waited = has_waited;
+                return Some(true);
+            }
+            Err(reason) => reason,
+        }
     };
     calls::forget(core, token);
     calls::decline(core, index, Correlation::new(correlation)?, reason);

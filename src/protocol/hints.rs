@@ -48,8 +48,8 @@ pub(crate) fn note_numbered_publisher(core: &Core, topology: TopologyIx) {
 pub(crate) fn note_shed(topology: &Topology) {
     if topology.policy.request_wait_max.is_none() {
         topology.hints.shedding.give(anonymous!(
-            "{}: requests are declined, because they have waited for a quarter of their time-out; if this is a burst \
-             and no overload, give them a longer time-out, or turn off `shed_load`",
+            "{}: requests are declined, because they have waited for most of their time-out; if this is a burst and no \
+             overload, give them a longer time-out, or turn off `shed_load`",
             topology.name
         ));
     }

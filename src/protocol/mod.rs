@@ -20,6 +20,7 @@ mod plain;
 pub(crate) mod receiving;
 pub(crate) mod retransmission;
 pub(crate) mod session;
+mod shedding;
 pub(crate) mod tasks;
 mod time_outs;
 pub(crate) mod timers;

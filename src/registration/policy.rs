@@ -82,14 +82,15 @@ macro_rules! takes_calls {
             /// | the engine declines a request | as | and counts it in [`Counters`](crate::Counters) as |
             /// |---|---|---|
             /// | whose caller has cancelled it, has timed out or is gone | `DeadlineExceeded` | `requests_expired` |
-            /// | that has waited for more than a quarter of the time that it had left when it arrived | `CapacityExceeded` | `requests_shed` |
+            /// | that has waited for more than three quarters of the time that it had left when it arrived | `CapacityExceeded` | `requests_shed` |
+            /// | that has waited for more than a quarter of that, [in overload](crate::manual::calls#a-server-in-overload) | `CapacityExceeded` | `requests_shed` |
             ///
-            /// So a burst is answered in full if you handle it within a quarter of its time-out. The wait includes a
+            /// So a burst is answered in full if you handle it within three quarters of its time-out. The wait includes a
             /// [pause](crate::Outbox::set_pressure), and a queue of your own if you call
             /// [`check_request`](crate::Engine::check_request). Requests of sessions, and of peers without flow control,
             /// have no time-out, and never wait too long.
             ///
-            /// [`request_wait_max`](Self::request_wait_max) replaces the quarter by a fixed time. That setting and
+            /// [`request_wait_max`](Self::request_wait_max) replaces both limits by a fixed time. That setting and
             /// [`skip_expired_requests`](Self::skip_expired_requests) apply even if this one is off.
             #[doc(alias("overload", "load shedding"))]
             pub fn shed_load(mut self, is_on: bool) -> Self {

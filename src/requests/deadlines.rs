@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::overload::Wait;
 use crate::clock::ClockTime;
 use crate::wire::calls::GivenUp;
 
@@ -42,6 +43,18 @@ pub(crate) struct StatusNanos {
 }
 
 impl StatusNanos {
+    /// Returns the wait of a request, unless it has no time-out or is cancelled.
+    #[inline]
+    pub(crate) fn wait(self, asked: &Asked) -> Option<Wait> {
+        let timeout = asked.deadline.filter(|_| !self.is_cancelled)?.nanos_since(asked.arrived);
+        Some(Wait { waited: self.waited, timeout, has_timed_out: self.left == Some(0) })
+    }
+
+    #[inline]
+    pub(crate) fn is_expired(self) -> bool {
+        self.is_cancelled || self.left == Some(0)
+    }
+
     pub(crate) fn status(self) -> RequestStatus {
         let Self { left, is_cancelled, waited } = self;
         RequestStatus {

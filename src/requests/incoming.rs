@@ -26,6 +26,10 @@ pub struct ReplyToken {
     engine: EngineNumber,
     /// Whether the request reaches no handler once its caller is gone. The engine knows nothing else of it then.
     pub(crate) skips_expired: bool,
+    /// Whether its server has any rule that could decline it for its wait.
+    pub(crate) has_rules: bool,
+    /// Whether it had waited long when it was last let through, so that a late reply shows overload (`overload.rs`).
+    pub(crate) has_waited: bool,
 }
 
 /// Why an answer was not sent, with the unchanged right to answer. The engine has changed nothing.
@@ -84,7 +88,7 @@ impl Replies {
         asked: Option<Asked>,
     ) -> Result<ReplyToken, Full> {
         let key = self.pending.add(owner, (correlation, asked))?;
-        Ok(ReplyToken { key, engine: self.engine, skips_expired: false })
+        Ok(ReplyToken { key, engine: self.engine, skips_expired: false, has_rules: false, has_waited: false })
     }
 
     /// Returns the connection and the correlation to answer. The token stays usable.

@@ -5,6 +5,7 @@ pub(crate) mod deadlines;
 pub(crate) mod incoming;
 pub(crate) mod outgoing;
 pub(crate) mod overdue;
+pub(crate) mod overload;
 mod pending;
 
 pub use incoming::{ReplyError, ReplyToken};

@@ -31,6 +31,12 @@ impl<R> Rotation<R> {
         self.needs_clock = None;
     }
 
+    /// Makes the current step end with a clock reading, whatever the stride.
+    #[inline]
+    pub(crate) fn read_clock_next(&mut self) {
+        self.needs_clock = Some(true);
+    }
+
     /// Notes that the current record was shed, and so says nothing about the speed of the handler. Otherwise a few shed
     /// requests would lengthen the stride, and an overloaded host would then handle 16 slow ones without a clock reading.
     pub(crate) fn note_shed(&mut self) {

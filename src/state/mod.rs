@@ -293,6 +293,13 @@ impl Core {
         moment.watched.plus(self.clock_now().since(moment.now).min(WATCH_STEP))
     }
 
+    /// Returns the time during receiving. The rotation's last clock reading is fresher than the turn's time, unless the host
+    /// supplies a time that is ahead.
+    #[inline]
+    pub(crate) fn receiving_time(&self) -> ClockTime {
+        self.call_time(Some(self.rotation.now()))
+    }
+
     /// Returns the time of a call that may have read the clock already.
     #[inline]
     pub(crate) fn call_time(&self, read: Option<RealTime>) -> ClockTime {

@@ -20,16 +20,16 @@ def test_the_transport_is_the_direct_one_unless_another_is_given(make: Make) -> 
 
 
 @pytest.mark.parametrize(("options", "is_shed"), [({}, True), ({"shed_load": False}, False)])
-def test_a_request_is_shed_after_a_quarter_of_its_time_out_in_the_inbox(
+def test_a_request_is_shed_after_three_quarters_of_its_time_out_in_the_inbox(
     make: Make, options: dict[str, Any], is_shed: bool
 ) -> None:
     server, client = recommended(make, thread=True), recommended(make, thread=True)
     client.connect("orders", server.serve("orders", ANY, **options))
     until(client, w.Ready)
-    client.submit("orders", b"hasty", timeout=4)
+    client.submit("orders", b"hasty", timeout=2)
     client.submit("orders", b"patient", timeout=10 * PATIENCE)
     eventually(lambda: count(server, "wakeful_replies_owed") == 2)
-    time.sleep(1.1)
+    time.sleep(1.6)
     assert until(server, w.Request).data == (b"patient" if is_shed else b"hasty")
 
 

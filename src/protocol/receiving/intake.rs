@@ -23,6 +23,7 @@
 use std::time::Duration;
 
 use super::{acks, records};
+use crate::clock::ClockTime;
 use crate::flow::Overrun;
 use crate::io::{Inbound, Reading, Received, Records, Rest, SocketId, Walk};
 use crate::protocol::flushing;
@@ -275,12 +276,13 @@ fn offer(
             return drop_overrun(core, index, left, overrun);
         }
     }
+    let read_at = core.receiving_time();
     if let Some(offered) = handle_share(core, index, walk, handler) {
         if walk.is_batch() {
             let rest = walk.rest();
             records.inbound.keep(rest);
         }
-        hold(core, index, offered, records);
+        hold(core, index, offered, records, read_at);
     }
 }
 
@@ -411,9 +413,10 @@ fn handle_share(
     }
 }
 
-/// Holds the unhandled records of the frame that was just offered. A fenced peer's frames never get here.
+/// Holds the unhandled records of the frame that was just offered. `read_at` is from before its first handler. A fenced peer's
+/// frames never get here.
 #[inline(never)]
-fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Records) {
+fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Records, read_at: ClockTime) {
     let awaits_replies = core.requests.has_any(core.table.application_lane_of(index).number());
     let Some(connection) = core.table.get_mut(index) else { return };
     let account = connection.account;
@@ -426,11 +429,9 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
     }
     if has_credit {
         // The time limit of a peer's request runs from its arrival, and not from when the handler gets it. Only a peer
-        // with credit sends such limits. The rotation's clock reading is fresher than the turn's time, unless the host
-        // supplies a time that is ahead.
-        let now = core.rotation.now().as_clock().max(core.watch.moment().now);
+        // with credit sends such limits.
         let Connection { calls, window, .. } = connection;
-        calls.deadlines.note_held(window.position() + window.held(), window.position(), now);
+        calls.deadlines.note_held(window.position() + window.held(), window.position(), read_at);
     }
     let load = load_of(records.inbound.left());
     if has_credit && records.inbound.is_worth_copying(!core.rotation.has_held(account), core.io.pool()) {

@@ -2,6 +2,7 @@
 
 mod dropped_topics;
 mod feeds;
+mod goodput;
 mod overload;
 mod replays;
 mod send_queues;

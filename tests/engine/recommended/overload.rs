@@ -1,10 +1,10 @@
-//! A server sheds load by the time that each request has left.
+//! A server sheds load only in overload, and by the time that each request has left.
 
 use std::time::Duration;
 
-use wakeful::{Config, DeclineReason, Event, OwnedEvent, Pressure, SendError, Server, host_fn};
+use wakeful::{Config, DeclineReason, Endpoint, Event, OwnedEvent, Pressure, Server, host_fn};
 use wakeful_testkit::mesh::{count, listening, mesh, weight};
-use wakeful_testkit::{Node, channel, ms, s, settle, spend, transport};
+use wakeful_testkit::{Node, channel, ms, s, settle, spend, transport, until_ready};
 
 use super::{client, node, pair, server};
 
@@ -44,47 +44,8 @@ fn slow_pair(server: Server) -> (Node, Node) {
     (near, far)
 }
 
-/// Offers twice the capacity for five time-outs. Returns the timely answers of the last two, as a part of the capacity.
-fn goodput(server: Server, bytes: usize, timeout: Duration) -> f64 {
-    const STEPS_PER_TIMEOUT: u32 = 400;
-    let (mut near, mut far) = slow_pair(server);
-    let payload = vec![0; bytes];
-    let [_, timely] = [3, 2].map(|timeouts| {
-        for _ in 0..timeouts * STEPS_PER_TIMEOUT {
-            for _ in 0..2 {
-                let sent = near.engine.request(&channel(), &[&payload], timeout);
-                assert!(matches!(sent, Ok(_) | Err(SendError::WouldBlock)), "{sent:?}");
-            }
-            serve_one(&mut near, &mut far, timeout / STEPS_PER_TIMEOUT);
-        }
-        replies(&mut near)
-    });
-    f64::from(u32::try_from(timely).unwrap()) / f64::from(2 * STEPS_PER_TIMEOUT)
-}
-
 #[test]
-fn at_twice_its_capacity_a_server_answers_nine_tenths_of_that_in_time() {
-    for timeout in [ms(200), s(10)] {
-        for bytes in [64, 1_024, 4_096] {
-            let goodput = goodput(server(), bytes, timeout);
-            assert!(goodput >= 0.9, "{goodput} with {bytes} bytes and {timeout:?}");
-        }
-    }
-}
-
-#[test]
-fn it_does_so_for_requests_of_128_kib_too() {
-    let goodput = goodput(server(), 128 << 10, ms(200));
-    assert!(goodput >= 0.9, "{goodput}");
-}
-
-#[test]
-fn without_load_shedding_nearly_all_its_answers_are_late() {
-    assert!(goodput(server().shed_load(false), 64, ms(200)) < 0.1);
-}
-
-#[test]
-fn a_burst_that_takes_under_a_quarter_of_its_time_out_is_answered_in_full() {
+fn a_burst_that_takes_under_three_quarters_of_its_time_out_is_answered_in_full() {
     // The larger requests exceed the first window, so most of them wait at the caller.
     for (bytes, requests) in [(64, 490), (4_000, 240)] {
         let (mut near, mut far) = slow_pair(server());
@@ -92,7 +53,7 @@ fn a_burst_that_takes_under_a_quarter_of_its_time_out_is_answered_in_full() {
             near.engine.request(&channel(), &[&vec![0; bytes]], s(2)).unwrap();
         }
         for _ in 0..requests {
-            serve_one(&mut near, &mut far, ms(490) / requests);
+            serve_one(&mut near, &mut far, ms(1_490) / requests);
         }
         settle(&mut [&mut near]);
         assert_eq!(replies(&mut near), requests as usize, "{bytes} bytes");
@@ -105,21 +66,25 @@ fn shed_requests_do_not_make_a_slow_handler_look_fast() {
     for timeout in [[ms(100); 40], [s(60); 40]].concat() {
         near.engine.request(&channel(), &[b"?"], timeout).unwrap();
     }
-    serve_one(&mut near, &mut far, ms(50));
+    serve_one(&mut near, &mut far, ms(80));
     serve_one(&mut near, &mut far, ms(1));
     assert_eq!(far.engine.snapshot().counters.requests_shed, 39);
 }
 
-/// Makes a request with a time-out of 1 s wait at a paused server. Returns why it is declined, if it is.
 fn decline_after(wait: Duration, far: (Node, Server)) -> Option<DeclineReason> {
     let (mut near, mut far) = pair(client(), far);
+    decline_of(&mut near, &mut far, wait, s(1))
+}
+
+/// Makes a request wait at a paused server. Returns why it is declined, if it is.
+fn decline_of(near: &mut Node, far: &mut Node, wait: Duration, timeout: Duration) -> Option<DeclineReason> {
     far.inbox.echo = true;
     far.engine.set_pressure(Pressure::Paused);
-    near.engine.request(&channel(), &[b"?"], s(1)).unwrap();
-    settle(&mut [&mut near, &mut far]);
+    near.engine.request(&channel(), &[b"?"], timeout).unwrap();
+    settle(&mut [near, far]);
     let _ = far.pass(wait);
     far.engine.set_pressure(Pressure::Running);
-    settle(&mut [&mut far, &mut near]);
+    settle(&mut [far, near]);
     match &near.events()[..] {
         [OwnedEvent::Replied { .. }] => None,
         [OwnedEvent::Declined { reason, .. }] => Some(*reason),
@@ -128,14 +93,14 @@ fn decline_after(wait: Duration, far: (Node, Server)) -> Option<DeclineReason> {
 }
 
 #[test]
-fn a_request_may_wait_for_a_quarter_of_its_time_unless_a_setting_says_otherwise() {
+fn a_request_may_wait_for_three_quarters_of_its_time_unless_a_setting_says_otherwise() {
     let (shed, expired) = (Some(DeclineReason::CapacityExceeded), Some(DeclineReason::DeadlineExceeded));
     let cases = [
-        (server(), ms(250), None),
-        (server(), ms(251), shed),
+        (server(), ms(750), None),
+        (server(), ms(751), shed),
         (server(), ms(1_000), expired),
         (server().request_wait_max(ms(100)), ms(101), shed),
-        (server().request_wait_max(ms(600)), ms(600), None),
+        (server().request_wait_max(ms(900)), ms(900), None),
         (server().request_wait_max(Duration::MAX), ms(1_000), expired),
         (server().shed_load(false), ms(1_000), None),
         (server().shed_load(false).skip_expired_requests(), ms(999), None),
@@ -149,8 +114,8 @@ fn a_request_may_wait_for_a_quarter_of_its_time_unless_a_setting_says_otherwise(
 #[test]
 fn any_other_engine_sheds_load_only_if_it_is_asked_to() {
     transport::with_older_limits("it is about an engine that does not shed load by default");
-    assert_eq!(decline_after(ms(251), (Node::new(), server())), None);
-    let declined = decline_after(ms(251), (Node::new(), server().shed_load(true)));
+    assert_eq!(decline_after(ms(751), (Node::new(), server())), None);
+    let declined = decline_after(ms(751), (Node::new(), server().shed_load(true)));
     assert_eq!(declined, Some(DeclineReason::CapacityExceeded));
 }
 
@@ -163,11 +128,81 @@ fn a_mesh_node_sheds_requests_that_have_waited_in_a_queue_of_its_host() {
     }
     settle(&mut [&mut node]);
     let events = node.events();
-    let _ = node.pass(ms(300));
+    let _ = node.pass(ms(800));
     let is_kept = events.into_iter().map(|event| match event {
         OwnedEvent::Request { token, .. } => node.engine.check_request(token).is_some(),
         other => panic!("{other:?}"),
     });
     assert_eq!(is_kept.collect::<Vec<_>>(), [false, true]);
     assert_eq!(node.engine.snapshot().counters.requests_shed, 1);
+}
+
+#[test]
+fn after_a_sign_of_overload_a_request_may_wait_for_a_quarter_until_two_time_outs_have_been_quiet() {
+    let (mut near, mut far) = pair(client(), (node(), server()));
+    let steps = [
+        // A hasty caller's overload leaves a patient one alone.
+        (ms(400), ms(500), true),
+        (ms(700), s(1), false),
+        (ms(751), s(1), true),
+        (ms(250), s(1), false),
+        (ms(251), s(1), true),
+        (ms(1_990), s(10), false),
+        (ms(700), s(1), false),
+    ];
+    for (at, (wait, timeout, is_shed)) in steps.into_iter().enumerate() {
+        assert_eq!(decline_of(&mut near, &mut far, wait, timeout).is_some(), is_shed, "step {at}");
+    }
+}
+
+#[test]
+fn a_late_reply_is_a_sign_of_overload_only_if_its_request_had_waited() {
+    for (wait, is_sign) in [(ms(250), false), (ms(251), true)] {
+        let (mut near, mut far) = pair(client(), (node(), server()));
+        near.engine.request(&channel(), &[b"?"], s(1)).unwrap();
+        settle(&mut [&mut near, &mut far]);
+        let Some(OwnedEvent::Request { token, .. }) = far.events().pop() else { panic!("no request") };
+        let _ = far.pass(wait);
+        let token = far.engine.check_request(token).unwrap();
+        let _ = far.pass(ms(800));
+        far.engine.reply(token, &[]).unwrap();
+        settle(&mut [&mut far, &mut near]);
+        near.events();
+        assert_eq!(decline_of(&mut near, &mut far, ms(300), s(1)).is_some(), is_sign);
+    }
+}
+
+#[test]
+fn an_idle_mesh_node_at_20_hz_answers_its_own_calls() {
+    let mut node = node();
+    node.inbox.echo = true;
+    node.engine.join(listening("alone").serve(channel(), weight(100))).unwrap();
+    for _ in 0..40 {
+        node.engine.request((&mesh(), &channel()), &[b"?"], ms(150)).unwrap();
+        let _ = node.pass(ms(50));
+    }
+    settle(&mut [&mut node]);
+    assert_eq!(replies(&mut node), 40);
+}
+
+#[test]
+fn slow_requests_behind_quick_messages_are_answered_in_time_or_declined() {
+    let mut far = Node::at_present(transport::recommended().build().unwrap());
+    let at = Endpoint::try_from(&far.engine.serve(server()).unwrap()).unwrap();
+    let mut near = node();
+    near.engine.connect(client().server(at)).unwrap();
+    until_ready(&mut [&mut near, &mut far], 1);
+    (0..100).for_each(|_| near.engine.send(&channel(), &[b"quick"]).unwrap());
+    (0..12).for_each(|_| _ = near.engine.request(&channel(), &[b"slow"], s(1)).unwrap());
+    near.flush();
+    let mut host = host_fn(|event, outbox| {
+        if let Event::Request { token, .. } = event {
+            spend(ms(200));
+            outbox.reply(token, &[]).unwrap();
+        }
+    });
+    while far.engine.turn(&mut host).work_left {}
+    far.flush();
+    settle(&mut [&mut near]);
+    assert_eq!((replies(&mut near), far.engine.snapshot().counters.requests_shed), (4, 8));
 }

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Instant;
 
 use rustix::process::Signal;
-use wakeful::{DeclineReason, OwnedEvent};
+use wakeful::{DeclineReason, OwnedEvent, Server};
 use wakeful_harness::Relay;
 use wakeful_testkit::python::python;
 use wakeful_testkit::{self as kit, ms, s, wait_until, zmtp};
@@ -77,6 +77,33 @@ fn a_request_behind_a_waiting_one_has_its_own_time_out() {
         ["wakeful-error: Unavailable"; 2]
     );
     assert!(began.elapsed() >= s(1));
+}
+
+#[test]
+fn a_server_that_returns_answers_the_30_callers_that_have_waited_for_it() {
+    let at = vacant();
+    let (mut bridge, first) = from(zmq::REQ, &at, "--timeout 1m");
+    let (place, mut callers) = (first.get_last_endpoint().unwrap().unwrap(), vec![first]);
+    callers.extend((1..30).map(|_| plain(zmq::REQ)).inspect(|caller| caller.connect(&place).unwrap()));
+    for caller in &callers {
+        caller.send("buy", 0).unwrap();
+    }
+    wait_until("the requests", || counts(&mut bridge)["waiting"] != 0);
+    let mut server = kit::Node::new();
+    server
+        .engine
+        .serve(Server::new(kit::channel(), kit::rid("server"), at.parse().unwrap()).shed_load(true))
+        .unwrap();
+    kit::until(&mut [&mut server], "all requests", |nodes| nodes[0].engine.snapshot().replies == 30);
+    for event in server.events() {
+        let OwnedEvent::Request { token, .. } = event else { continue };
+        let token = server.engine.check_request(token).expect("the request is not declined");
+        // Together they take three eighths of the time-out.
+        let _ = server.pass(ms(750));
+        server.engine.reply(token, &[b"done"]).unwrap();
+        kit::settle(&mut [&mut server]);
+    }
+    assert!(callers.iter().all(|caller| caller.recv_bytes(0).unwrap() == b"done"));
 }
 
 #[test]

@@ -81,6 +81,8 @@ struct Request {
     at: u64,
     handled_at: Option<u64>,
     end: Option<End>,
+    /// How long it can have waited at most, if it was declined.
+    declined_after: u64,
 }
 
 /// All requests, by their numbers.
@@ -120,6 +122,9 @@ fn check_answers(plan: &Plan, requests: &[Request]) {
     let useful = requests.iter().filter(is_useful).count() as u64;
     let capacity = (OVERLOAD.end - OVERLOAD.start) * plan.timeout / plan.handler_time;
     assert!(100 * useful >= USEFUL_MIN * capacity, "{useful} timely answers, of a capacity of {capacity}");
+
+    let longest = requests.iter().map(|it| it.declined_after).max().unwrap_or(0);
+    assert!(longest >= plan.timeout * 3 / 4, "requests are declined, but none has waited for over {longest} ns");
 
     let timed_out = requests.iter().filter(|it| it.end == Some(End::TimedOut)).count();
     assert_eq!(timed_out, 0, "requests time out, and are not declined");
@@ -221,7 +226,7 @@ impl<'a> Caller<'a> {
         let parts = payload::parts(number as u64, &payload);
         let request = engine.request(&channel(), &parts, Duration::from_nanos(self.plan.timeout)).unwrap();
         self.pending.insert(request, number);
-        requests.push(Request { at: simulated::now(), handled_at: None, end: None });
+        requests.push(Request { at: simulated::now(), handled_at: None, end: None, declined_after: 0 });
     }
 }
 
@@ -247,6 +252,7 @@ impl Host for Caller<'_> {
                 waited >= self.plan.timeout / WAIT_DIVISOR,
                 "request {number} is declined after {waited} ns"
             );
+            request.declined_after = waited;
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::run::draws::{between, one_in};
 
 /// The bound of a send queue in the recommended set-up.
 pub const SEND_QUEUE_BYTES: u64 = 8 << 20;
-/// Under load shedding, a request may wait for its time-out divided by this.
+/// Even in overload, a request may wait for its time-out divided by this.
 pub const WAIT_DIVISOR: u64 = 4;
 /// The least that a message counts in a queue of bytes, besides its own bytes.
 pub const OVERHEAD_BYTES: u64 = 256;

@@ -52,8 +52,8 @@ pub enum wakeful_flag {
     WAKEFUL_FLAG_REPORT_CAUGHT_UP = 4096,
     /// Subscriber: `wakeful_set_registration_paused` can stop its reading. Not with `WAKEFUL_FLAG_KEEP_LATEST`.
     WAKEFUL_FLAG_BACKPRESSURE = 8192,
-    /// Server, mesh node: a request is declined if its caller has given up, or if it has waited for a quarter of the time that
-    /// it had left. `request_wait_max` replaces that quarter. This is the default after `wakeful_recommend`.
+    /// Server, mesh node: a request is declined if its caller has given up, or if it has waited for three quarters of the time that
+    /// it had left, or in overload for a quarter. `request_wait_max` replaces both limits. This is the default after `wakeful_recommend`.
     WAKEFUL_FLAG_SHED_LOAD = 16384,
     /// Server, mesh node: turns off the load shedding that it would inherit. Not with `WAKEFUL_FLAG_SHED_LOAD`.
     WAKEFUL_FLAG_NO_SHED_LOAD = 32768,

@@ -320,7 +320,7 @@ pub struct CommonFlags {
     /// Sleep this number of milliseconds for each received record.
     #[arg(long, value_name = "MS", default_value = "0", value_parser = time::any_millis)]
     pub slow: Duration,
-    /// Handle every request, however long it has waited. With --recommended, a server or mesh node otherwise declines one that has waited for a quarter of its time-out.
+    /// Handle every request, however long it has waited. With --recommended, a server or mesh node otherwise declines one that has waited for three quarters of its time-out, or in overload for a quarter.
     #[arg(long)]
     pub no_shed_load: bool,
     #[command(flatten)]

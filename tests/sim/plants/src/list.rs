@@ -404,16 +404,16 @@ pub const PLANTS: &[Plant] = &[
     // A server handles each request, however long it has waited.
     Plant {
         name: "direct-no-shedding",
-        file: "protocol/deadlines.rs",
-        text: "} else if has_waited_too_long(",
-        by: "} else if !PLANTED && has_waited_too_long(",
+        file: "protocol/shedding.rs",
+        text: "} else if is_shed ||",
+        by: "} else if !PLANTED && is_shed ||",
     },
-    // It sheds a request after half of the wait that is allowed.
+    // It takes half of the wait that is allowed for a sign of overload.
     Plant {
         name: "direct-hasty-shedding",
-        file: "protocol/deadlines.rs",
-        text: "left / WAIT_DIVISOR)",
-        by: "left / (WAIT_DIVISOR << u8::from(PLANTED)))",
+        file: "requests/overload.rs",
+        text: "wait.waited > three_quarters(wait.timeout)",
+        by: "wait.waited > three_quarters(wait.timeout) >> u8::from(PLANTED)",
     },
     // It forgets when a held request has arrived.
     Plant {
@@ -425,9 +425,9 @@ pub const PLANTS: &[Plant] = &[
     // It handles a request that its caller has cancelled.
     Plant {
         name: "direct-expired-handled",
-        file: "protocol/deadlines.rs",
-        text: "if policy.skips_expired && status",
-        by: "if !PLANTED && policy.skips_expired && status",
+        file: "protocol/shedding.rs",
+        text: "if skips_expired && (",
+        by: "if !PLANTED && skips_expired && (",
     },
     // It does not tell the caller of a request that it sheds.
     Plant {
@@ -439,7 +439,7 @@ pub const PLANTS: &[Plant] = &[
     // It does not count such a request.
     Plant {
         name: "direct-uncounted-shedding",
-        file: "protocol/deadlines.rs",
+        file: "protocol/shedding.rs",
         text: "counters.requests_shed += 1;",
         by: "counters.requests_shed += u64::from(!PLANTED);",
     },
@@ -447,8 +447,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-unchecked-request",
         file: "protocol/deadlines.rs",
-        text: "status_on(connection, &asked, now), &mut core.stats.counters)",
-        by: "status_on(connection, &asked, if PLANTED { asked.arrived } else { now }), &mut core.stats.counters)",
+        text: "match shedding::judge(topology, connection, &asked, now,",
+        by: "match shedding::judge(topology, connection, &asked, if PLANTED { asked.arrived } else { now },",
     },
     // Not bounded: the engine's own steps take no notice of the budget.
     Plant {

@@ -1,0 +1,217 @@
+//! Decides which requests a server declines under `shed_load`. A server that keeps up declines none, and an overloaded one spends
+//! its time on answers that still come in time.
+//!
+//! A request's *time-out* here is the time that it had left when it arrived.
+//!
+//! | a request that has waited for | is |
+//! |---|---|
+//! | up to a quarter of its time-out | handled |
+//! | up to three quarters | declined while the server *sheds*, and otherwise handled |
+//! | longer | declined, and is *evidence* of overload |
+//!
+//! A request of the second row is evidence too if its caller times out before the answer. Evidence makes the server shed, until it
+//! has declined nothing for two time-outs. One limit alone would not do: a quarter declines the bursts of a healthy server, and
+//! with three quarters a slow handler gives only late answers.
+//!
+//! Shedding concerns the longest time-out among the evidence, and shorter ones. So a hasty caller cannot get the requests of a
+//! patient one declined.
+
+use crate::clock::ClockTime;
+
+/// Shedding ends after this many time-outs without a decline. With fewer, an overload that comes in bursts would begin with long
+/// waits each time. With more, a server that has recovered would decline bursts for longer.
+const QUIET_TIMEOUTS: u64 = 2;
+/// Shedding also ends after this many time-outs in all. Otherwise one stall would make a server shed for ever, if a caller replaces
+/// each declined request at once. With fewer, a lasting overload would more often pass through a time of long waits.
+const SHEDDING_TIMEOUTS_MAX: u64 = 16;
+
+/// How long a request has waited, and its time-out, in nanoseconds.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Wait {
+    pub(crate) waited: u64,
+    pub(crate) timeout: u64,
+    /// Whether its caller has timed out. That can be early, because the time on the way is in neither number.
+    pub(crate) has_timed_out: bool,
+}
+
+impl Wait {
+    #[inline]
+    pub(crate) fn is_long(self) -> bool {
+        self.waited > self.timeout / 4
+    }
+}
+
+/// The latest period of shedding of one server or mesh node.
+#[derive(Debug, Default)]
+pub(crate) struct Overload {
+    since: ClockTime,
+    /// When it was last prolonged.
+    last: ClockTime,
+    /// The longest time-out among its evidence, in nanoseconds.
+    timeout: u64,
+}
+
+impl Overload {
+    /// Returns whether to decline a request, and learns from it.
+    #[inline]
+    pub(crate) fn sheds(&mut self, wait: Wait, now: ClockTime) -> bool {
+        if !wait.is_long() {
+            return false;
+        }
+        if wait.waited > three_quarters(wait.timeout) || wait.has_timed_out {
+            self.note_evidence(wait.timeout, now);
+            return true;
+        }
+        let is_shed = self.is_shedding(now) && is_about_at_most(wait.timeout, self.timeout);
+        if is_shed {
+            self.prolong(wait.timeout, now);
+        }
+        is_shed
+    }
+
+    /// Notes that a request with this time-out has waited too long to be answered in time.
+    pub(crate) fn note_evidence(&mut self, timeout: u64, now: ClockTime) {
+        if !self.is_shedding(now) {
+            *self = Self { since: now, last: now, timeout };
+        }
+        self.timeout = self.timeout.max(timeout);
+        self.prolong(timeout, now);
+    }
+
+    /// A much shorter time-out prolongs nothing. It would keep the server shedding the requests of a patient caller.
+    fn prolong(&mut self, timeout: u64, now: ClockTime) {
+        if is_about_at_most(self.timeout, timeout) {
+            self.last = now;
+        }
+    }
+
+    fn is_shedding(&self, now: ClockTime) -> bool {
+        now.nanos_since(self.last) < self.timeout.saturating_mul(QUIET_TIMEOUTS)
+            && now.nanos_since(self.since) < self.timeout.saturating_mul(SHEDDING_TIMEOUTS_MAX)
+    }
+}
+
+/// Compares two time-outs with some tolerance, because the requests of one caller arrive with different times left.
+fn is_about_at_most(timeout: u64, other: u64) -> bool {
+    three_quarters(timeout) <= other
+}
+
+fn three_quarters(nanos: u64) -> u64 {
+    nanos - nanos / 4
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use super::*;
+    use crate::model::{Dice, with_seeds};
+
+    const SECOND: u64 = 1_000_000_000;
+
+    fn at(nanos: u64) -> ClockTime {
+        ClockTime::START.plus_nanos(nanos)
+    }
+
+    fn sheds(overload: &mut Overload, now: u64, waited: u64, timeout: u64) -> bool {
+        overload.sheds(Wait { waited, timeout, has_timed_out: false }, at(now))
+    }
+
+    /// The declines of the latest period, from which each rule is worked out.
+    #[derive(Default)]
+    struct Model(Vec<Decline>);
+
+    struct Decline {
+        at: u64,
+        timeout: u64,
+        is_evidence: bool,
+    }
+
+    impl Model {
+        fn longest(declines: &[Decline]) -> u64 {
+            declines.iter().filter(|it| it.is_evidence).map(|it| it.timeout).max().unwrap_or(0)
+        }
+
+        fn is_shedding(&self, now: u64) -> bool {
+            let longest = Self::longest(&self.0);
+            let prolongs = |at: usize| 4 * self.0[at].timeout >= 3 * Self::longest(&self.0[..=at]);
+            (0..self.0.len()).any(|at| prolongs(at) && now < self.0[at].at + 2 * longest)
+                && now < self.0[0].at + 16 * longest
+        }
+
+        fn sheds(&mut self, Wait { waited, timeout, has_timed_out }: Wait, now: u64) -> bool {
+            if !self.is_shedding(now) {
+                self.0.clear();
+            }
+            let is_evidence = 4 * waited > 3 * timeout || has_timed_out;
+            let is_shed = 4 * waited > timeout && (is_evidence || 3 * timeout <= 4 * Self::longest(&self.0));
+            self.0.extend(is_shed.then_some(Decline { at: now, timeout, is_evidence }));
+            is_shed
+        }
+    }
+
+    #[test]
+    fn the_rule_agrees_with_a_list_of_all_declines() {
+        with_seeds(100, |dice, _| {
+            let (mut overload, mut model, mut now) = (Overload::default(), Model::default(), 0);
+            let (step_max, rarity) = (dice.pick(&[10, 100, 1_000]), dice.pick(&[2, 20, 200]));
+            for _ in 0..300 {
+                now += dice.below(step_max) as u64;
+                let timeout = dice.pick(&[0, 40, 96, 100, 128, 400]);
+                let waited_max = if dice.below(rarity) == 0 { 2 * timeout } else { 3 * timeout / 4 };
+                let (waited, timeout) = (dice.below(waited_max + 1) as u64, timeout as u64);
+                let wait = Wait { waited, timeout, has_timed_out: dice.below(5 * rarity) == 0 };
+                assert_eq!(overload.sheds(wait, at(now)), model.sheds(wait, now), "{wait:?} at {now}");
+            }
+        });
+    }
+
+    /// Plays a server with some workers for 200 time-outs of a second. `load` is in percent of its capacity. Returns the timely
+    /// answers in percent of that capacity.
+    fn goodput(dice: &mut Dice, workers: usize, handler: u64, load: u64) -> u64 {
+        const END: u64 = 200 * SECOND;
+        let (mut overload, mut arrivals, mut now) = (Overload::default(), VecDeque::new(), 0);
+        let mean_gap = handler * 100 / load / workers as u64;
+        while now < END {
+            now += mean_gap / 2 + dice.below(mean_gap as usize) as u64;
+            arrivals.push_back(now);
+        }
+        // When each worker is free, and whether its answer is then late.
+        let (mut workers, mut timely) = (VecDeque::from(vec![(0, false); workers]), 0);
+        while let Some(arrived) = arrivals.pop_front() {
+            let now = workers[0].0.max(arrived);
+            if std::mem::take(&mut workers[0].1) {
+                overload.note_evidence(SECOND, at(now));
+            }
+            if !sheds(&mut overload, now, now - arrived, SECOND) {
+                let is_late = now + handler > arrived + SECOND;
+                timely += u64::from(!is_late);
+                workers.pop_front();
+                workers.push_back((now + handler, is_late));
+            }
+        }
+        100 * timely * handler / (END * workers.len() as u64)
+    }
+
+    #[test]
+    fn an_overloaded_server_answers_nine_tenths_of_its_capacity_in_time() {
+        with_seeds(40, |dice, _| {
+            let (workers, handler) = (dice.pick(&[1, 4, 16]), SECOND / 100 * (2 + dice.below(49) as u64));
+            let load = dice.pick(&[200, 400]);
+            let goodput = goodput(dice, workers, handler, load);
+            assert!(goodput >= 90, "{goodput} % at {load} % load, with {workers} workers of {handler} ns");
+        });
+    }
+
+    #[test]
+    fn a_hasty_caller_gets_no_request_of_a_patient_one_declined() {
+        let mut overload = Overload::default();
+        let patient = 2 * SECOND;
+        assert!(sheds(&mut overload, 0, patient, patient));
+        for now in (0..20).map(|step| step * SECOND / 2) {
+            assert!(sheds(&mut overload, now, SECOND, SECOND));
+        }
+        assert!(!sheds(&mut overload, 10 * SECOND, patient * 3 / 4, patient));
+        assert!(sheds(&mut overload, 10 * SECOND, SECOND / 2, SECOND));
+    }
+}
