@@ -1,7 +1,10 @@
 //! What the other crates of this project share with the library. It is no part of the API, so they need its exact
 //! version.
 
+use std::time::Duration;
+
 pub use crate::clock::TestClock;
+pub use crate::collections::fair_queue::{FairQueue, Flow};
 use crate::engine::Engine;
 pub use crate::engine::{recommended_with, with_test_clock};
 use crate::host::Outbox;
@@ -9,6 +12,7 @@ use crate::host::Outbox;
 pub use crate::io::Binding;
 pub use crate::io::direct::handshake;
 pub use crate::logs::deferral::{Deferrable, Deferral};
+use crate::requests::ReplyToken;
 #[cfg(feature = "tls")]
 pub use crate::tls::{server_verifier, x509};
 pub use crate::wire::zmtp;
@@ -23,6 +27,16 @@ pub fn flush_at_drop(outbox: &mut Outbox<'_>) {
 /// Returns whether records wait for the next turn because of `deferred_flush`.
 pub fn has_deferred(engine: &Engine) -> bool {
     engine.has_deferred()
+}
+
+/// How often tokio and Python check the requests that wait for a worker. A request is declined in the last quarter of its time-out
+/// at the latest, so with more, time-outs of 200 ms could run out first. With less, a busy server would wake more often.
+pub const CHECK_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Returns whether `check_request` could come to decline a request only because time passes.
+#[inline]
+pub fn needs_checks(token: &ReplyToken) -> bool {
+    token.has_rules
 }
 
 /// The private parsers, for `crates/fuzz`.

@@ -305,7 +305,7 @@ impl Handle {
             if !had_deferred && has_deferred(&state.engine) {
                 state.host.bursts.note_call();
             }
-            state.host.check_requests(&mut state.engine, false);
+            state.host.check_next_requests(&mut state.engine);
             state.host.causes.followers.retain(|end, _| state.engine.is_registered(end));
             result
         })
@@ -374,7 +374,7 @@ impl Handle {
             host.feeds.ending.retain(|(other, _)| other != end);
             host.feeds.ending.push((end.clone(), None));
             host.feeds.watch();
-            host.check_requests(engine, true);
+            host.check_requests(engine);
             host.published_of(end)
         };
         let result =

@@ -71,7 +71,8 @@ impl Record for OwnedEvent {
 /// stopped or [its registration has drained](Handle::drain_registration).
 /// Like a [`Handle`], it keeps the engine running.
 ///
-/// Clones, and all streams of the same kind and address, share one queue: each record goes to one of them.
+/// Clones, and all streams of the same kind and address, share one queue: each record goes to one of them. Requests leave
+/// it by turns of their callers, and other records in order.
 ///
 /// A record costs at most one allocation, for the copy of its payload.
 ///

@@ -6,9 +6,10 @@ use std::time::Instant;
 
 use slab::Slab;
 use smallvec::SmallVec;
-use wakeful::internal::Deferrable;
+use wakeful::internal::{Deferrable, FairQueue};
 use wakeful::{
-    ChannelName, Confirmation, ConnectionId, MeshName, Outbox, OwnedEvent, Peer, TOPICS_MAX, TopologyName,
+    ChannelName, Confirmation, ConnectionId, MeshName, Outbox, OwnedEvent, Peer, Rid, TOPICS_MAX,
+    TopologyName,
 };
 
 use crate::clock;
@@ -87,7 +88,9 @@ pub(crate) struct Queue<T> {
     pub(crate) is_node: bool,
     /// What the queue holds, for the log. `None` if a program need not take it.
     pub(crate) label: Option<String>,
+    /// A queue uses only one of these two: requests leave by turns of their callers, and other records in order.
     records: VecDeque<Entry<T>>,
+    by_caller: FairQueue<Entry<T>>,
     /// How many records have left, which is the number of the first.
     pub(crate) popped: u64,
     pub(crate) topics: TopicIndex,
@@ -122,7 +125,7 @@ pub(crate) struct Queue<T> {
 
 impl<T> Queue<T> {
     pub(crate) fn len(&self) -> usize {
-        self.records.len()
+        self.records.len() + self.by_caller.len()
     }
 
     /// Returns the number that the next record gets.
@@ -182,7 +185,7 @@ impl<T> Queue<T> {
 
     /// Says once that nobody takes the records. Returns whether a later look could find that.
     pub(crate) fn look(&mut self, is_explained: bool) -> bool {
-        let (is_waiting, (popped, looks)) = (!self.records.is_empty(), self.looked);
+        let (is_waiting, (popped, looks)) = (self.len() > 0, self.looked);
         self.looked =
             (self.popped, if is_waiting && popped == self.popped { looks.saturating_add(1) } else { 0 });
         if let Some(label) =
@@ -228,9 +231,19 @@ impl<T> Queue<T> {
         self.records.push_back(entry);
     }
 
+    /// Adds a request. Its RID stands for its caller, so that the order holds across a reconnect.
+    #[inline]
+    pub(crate) fn push_request(&mut self, caller: &Rid, entry: Entry<T>, wakeups: &mut Wakeups) {
+        if self.by_caller.is_empty() {
+            self.wake(wakeups);
+        }
+        self.bytes += entry.bytes;
+        self.by_caller.push(self.by_caller.flow(caller.as_bytes()), entry);
+    }
+
     #[inline]
     pub(crate) fn pop(&mut self) -> Option<Entry<T>> {
-        let entry = self.records.pop_front()?;
+        let entry = self.records.pop_front().or_else(|| self.by_caller.pop())?;
         self.popped += 1;
         self.bytes -= entry.bytes;
         self.gaps -= usize::from(entry.is_gap);
@@ -256,15 +269,18 @@ impl<T> Queue<T> {
         self.bytes = self.bytes - before + bytes;
     }
 
-    /// Keeps the records that `is_kept` accepts. Unless it `is_thorough`, it ends at the first of those.
-    pub(crate) fn retain(&mut self, is_thorough: bool, mut is_kept: impl FnMut(&mut T) -> bool) {
-        if is_thorough {
-            self.records.retain_mut(|entry| is_kept(&mut entry.record));
-            self.bytes = self.records.iter().map(|entry| entry.bytes).sum();
-        }
-        while !is_thorough && self.records.front_mut().is_some_and(|entry| !is_kept(&mut entry.record)) {
-            self.pop();
-        }
+    /// Returns the request whose turn it is.
+    pub(crate) fn next_request(&mut self) -> Option<&mut T> {
+        self.by_caller.peek_mut().map(|entry| &mut entry.record)
+    }
+
+    /// Keeps the requests that `is_kept` accepts.
+    pub(crate) fn retain_requests(&mut self, mut is_kept: impl FnMut(&mut T) -> bool) {
+        self.by_caller.retain(|entry| {
+            let is_kept = is_kept(&mut entry.record);
+            self.bytes -= if is_kept { 0 } else { entry.bytes };
+            is_kept
+        });
     }
 
     /// Returns since when senders wait for confirmations that no stream will bring about.
@@ -312,10 +328,10 @@ impl<T> Queue<T> {
 
 impl<T> Drop for Queue<T> {
     fn drop(&mut self) {
-        if let Some(label) = self.label.as_ref().filter(|_| !self.records.is_empty()) {
+        if let Some(label) = self.label.as_ref().filter(|_| self.len() > 0) {
             log::warn!(
                 logger: Deferrable,
-                "{label} were never taken from their queue: {}", self.records.len()
+                "{label} were never taken from their queue: {}", self.len()
             );
         }
     }
@@ -350,6 +366,7 @@ impl<T> Queues<T> {
             is_node,
             label: self.kind.map(|kind| format!("{kind} of {name:?}")),
             records: VecDeque::new(),
+            by_caller: FairQueue::default(),
             popped: 0,
             topics: TopicIndex::default(),
             held_events: VecDeque::new(),

@@ -5,7 +5,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashMap;
-use wakeful::internal::{Deferrable, flush_at_drop};
+use wakeful::internal::{CHECK_INTERVAL, Deferrable, flush_at_drop, needs_checks};
 use wakeful::{
     Completion, ConnectionId, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent,
     OwnedSessionEvent, Registration, ReplyToken, Report, RequestId, SendError, SessionEvent, Snapshot,
@@ -88,6 +88,8 @@ pub(crate) struct Dispatcher {
     pub(crate) unconfirmed: u64,
     /// Whether a queue without a stream may hold unconfirmed messages. It spares most turns a look at every queue.
     may_have_unread: bool,
+    /// When the queued requests are checked next.
+    check_at: Option<Instant>,
     news: News,
 }
 
@@ -114,6 +116,7 @@ impl State {
             discarded_before_drain: 0,
             unconfirmed: 0,
             may_have_unread: false,
+            check_at: None,
             news: News::default(),
         };
         Self { engine, host }
@@ -167,7 +170,7 @@ impl State {
         }
         self.host.is_draining |= self.host.stopped.is_none();
         self.host.wake_lines();
-        self.host.check_requests(&mut self.engine, true);
+        self.host.check_requests(&mut self.engine);
         self.host.resume_after_change(&mut self.engine);
     }
 
@@ -202,18 +205,34 @@ impl State {
 }
 
 impl Dispatcher {
-    /// Lets the engine decline the queued requests that it would no longer take. Unless this `is_thorough`, it ends at the
-    /// first of each queue that may stay.
-    pub(crate) fn check_requests(&mut self, engine: &mut Engine, is_thorough: bool) {
+    /// Lets the engine decline the queued requests that it would no longer take.
+    pub(crate) fn check_requests(&mut self, engine: &mut Engine) {
+        let mut goes_on = false;
         for queue in &mut self.requests.all {
-            queue.retain(is_thorough, |request| request.responder.check(engine));
+            queue.retain_requests(|Request { responder, .. }| {
+                let is_kept = responder.check(engine);
+                goes_on |= responder.token.as_ref().is_some_and(needs_checks);
+                is_kept
+            });
+        }
+        self.check_at = goes_on.then(|| clock::now() + CHECK_INTERVAL);
+        self.resume_after_take(engine);
+    }
+
+    /// Checks the requests of each queue until one may stay. That is cheap, and empties the queues that a drain concerns.
+    pub(crate) fn check_next_requests(&mut self, engine: &mut Engine) {
+        for queue in &mut self.requests.all {
+            while queue.next_request().is_some_and(|request| !request.responder.check(engine)) {
+                queue.pop();
+            }
         }
         self.resume_after_take(engine);
     }
 
     /// Does the layer's timed work. Returns when there is more.
     pub(crate) fn run_timers(&mut self, engine: &mut Engine) -> Option<Instant> {
-        let due_at = |host: &Self| host.lines.due_at.into_iter().chain(host.feeds.due_at).min();
+        let due_at =
+            |host: &Self| [host.lines.due_at, host.feeds.due_at, host.check_at].into_iter().flatten().min();
         let (at, now) = (due_at(self)?, clock::now());
         if at > now {
             return Some(at);
@@ -223,7 +242,9 @@ impl Dispatcher {
         }
         if self.feeds.due_at.is_some_and(|at| at <= now) {
             self.look_at_queues(engine);
-            self.check_requests(engine, false);
+        }
+        if self.check_at.is_some_and(|at| at <= now) {
+            self.check_requests(engine);
         }
         due_at(self)
     }
@@ -236,7 +257,7 @@ impl Dispatcher {
         self.causes.follow_names(engine);
         // A handler of sessions may have begun the drain.
         if has_drained || report.unfinished.is_some() {
-            self.check_requests(engine, true);
+            self.check_requests(engine);
         }
         if has_drained {
             self.end_streams(engine);
@@ -375,13 +396,15 @@ impl Host for Dispatcher {
                 if queue.streams.is_empty() && (queue.is_abandoned || queue.is_full()) {
                     return;
                 }
-                let responder = Responder { caller, token: Some(token.claim()), handle: None };
+                let token = token.claim();
+                if self.check_at.is_none() && needs_checks(&token) {
+                    self.check_at = Some(clock::now() + CHECK_INTERVAL);
+                }
+                let responder = Responder { caller, token: Some(token), handle: None };
                 let parts = OwnedParts::of(parts);
                 let bytes = parts.size();
-                queue.push(
-                    Entry::new(Request { peer: peer.clone(), parts, responder }, bytes),
-                    &mut self.wakeups,
-                );
+                let entry = Entry::new(Request { peer: peer.clone(), parts, responder }, bytes);
+                queue.push_request(peer.rid(), entry, &mut self.wakeups);
                 self.feeds.watch();
                 if queue.is_full() {
                     self.pause(Place::Requests(index), peer, outbox);

@@ -9,6 +9,7 @@ mod lending;
 mod logger;
 mod lossless;
 mod manual;
+mod overload;
 mod queues;
 mod requests;
 mod support;
