@@ -269,7 +269,7 @@ impl Drop for Place<'_> {
 #[pyclass(frozen, module = "wakeful._native")]
 pub(crate) struct Events {
     engine: Py<Engine>,
-    /// The number of the first event that is not part of it. It waits for events if there is none.
+    /// It ends when this many events have left the inbox. With `u64::MAX`, it waits for events.
     end: u64,
 }
 

@@ -112,7 +112,8 @@ impl State {
 
     /// Waits for work, and does it.
     pub(crate) fn step(&mut self, timeout: Option<Duration>) -> Result<(), w::IoError> {
-        self.engine.wait(timeout)?;
+        let until_check = self.inbox.check_at().map(|at| at.saturating_duration_since(now()));
+        self.engine.wait(timeout.into_iter().chain(until_check).min())?;
         self.turn(None)
     }
 
@@ -127,10 +128,16 @@ impl State {
         // These follow the poll, which may have used up the wake-up that announced them.
         self.follow_names();
         self.settle();
+        let turned_at = now();
+        if self.inbox.check_at().is_some_and(|at| at <= turned_at) {
+            self.inbox.check_requests(&mut self.engine);
+            self.regulate();
+            self.unsent.flush(&mut self.engine.outbox());
+        }
         self.inbox.changes += u64::from(self.inbox.has_changed);
         self.inbox.has_changed |= had_changed;
         self.followers.wake(&self.inbox);
-        (self.turned_at, self.burst, self.may_have_logged) = (now(), 0, true);
+        (self.turned_at, self.burst, self.may_have_logged) = (turned_at, 0, true);
         self.has_hint |= logs::collect(&mut self.lines);
         report.polled()
     }

@@ -172,9 +172,9 @@ impl Inbox {
         if self.latest.len() > 4 * self.loads[Kind::Latest as usize].records + 16 {
             self.latest.retain(|_, number| *number >= self.popped);
         }
-        self.latest.insert(self.key(publisher, topic), self.end());
+        self.latest.insert(self.key(publisher, topic), self.next_number());
         if let Some(sequence) = sequence {
-            self.latest.insert(self.key_in_run(sequence, topic), self.end());
+            self.latest.insert(self.key_in_run(sequence, topic), self.next_number());
         }
     }
 }

@@ -5,6 +5,7 @@
 
 mod backpressure;
 mod fanout;
+mod requests;
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -16,6 +17,7 @@ use smallvec::SmallVec;
 use wakeful::{self as w, Completion, Event, Outbox, Registration, SessionEvent, SessionOutcome};
 
 use self::backpressure::Feeds;
+use self::requests::Requests;
 use crate::answers::{Duty, Request, SessionRequest, Unsent};
 use crate::engine::BaseEngine;
 use crate::errors;
@@ -68,6 +70,8 @@ pub(crate) enum Item {
         published: u64,
         other: u64,
     },
+    /// What is left of a request that was declined within the line. It never leaves.
+    Removed,
 }
 
 /// Where a waiting request has come in.
@@ -103,9 +107,15 @@ pub(crate) struct Inbox {
     /// By how much the ceiling of published records has shrunk, if one was dropped since the inbox last held none.
     shrunk_by: Option<usize>,
     process: Process,
+    requests: Requests,
+    /// The line of all other events.
     items: VecDeque<(Item, Kind, usize)>,
     /// How many items have left, which is the number of the first.
     popped: u64,
+    /// How many of the items are `Item::Removed`.
+    removed: usize,
+    /// How many events of any kind have been taken or declined.
+    departed: u64,
     /// The number of the last record of each topic, for subscribers that keep the latest. It may have left.
     /// A numbered record is listed twice: for its connection, and for its run.
     latest: HashMap<u64, u64>,
@@ -157,11 +167,16 @@ impl Inbox {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.items.len()
+        self.items.len() - self.removed + self.requests.len()
     }
 
-    /// Returns the number that the next event gets.
+    /// Returns how many events have come so far.
     pub(crate) fn end(&self) -> u64 {
+        self.departed + self.len() as u64
+    }
+
+    /// Returns the number that the next event of the line gets.
+    fn next_number(&self) -> u64 {
         self.popped + self.items.len() as u64
     }
 
@@ -241,82 +256,64 @@ impl Inbox {
     }
 
     #[inline]
-    fn push(&mut self, item: Item, kind: Kind, bytes: usize) {
+    fn load(&mut self, kind: Kind, bytes: usize) {
         let load = &mut self.loads[kind as usize];
         (load.records, load.bytes) = (load.records + 1, load.bytes + bytes);
+    }
+
+    #[inline]
+    fn push(&mut self, item: Item, kind: Kind, bytes: usize) {
+        self.load(kind, bytes);
         self.items.push_back((item, kind, bytes));
     }
 
-    /// Takes the oldest event for the program. Only now is a message confirmed to its sender, and the engine checks a request again.
+    /// Takes the next event for the program, unless `end` events have departed. Only now is a message confirmed to its sender,
+    /// and the engine checks a request again.
     #[inline]
     pub(crate) fn take(&mut self, engine: &mut w::Engine, unsent: &Unsent, end: u64) -> Option<Item> {
-        while self.popped < end {
-            match &mut self.items.front_mut()?.0 {
-                Item::Message(.., confirmation) => {
-                    confirmation.take().into_iter().for_each(|message| engine.confirm(message));
-                }
-                Item::Published(publisher, topic, _, missed @ 1..) => {
-                    let gap = Notice::gap(publisher, topic, std::mem::take(missed));
-                    // The record must follow its gap. If it could still be replaced, another gap would come first.
-                    let (publisher, topic) = (Arc::clone(publisher), topic.clone());
-                    let key = self.key(&publisher, &topic);
-                    if self.latest.get(&key) == Some(&self.popped) {
-                        self.latest.remove(&key);
-                    }
-                    return Some(Item::Notice(gap));
-                }
+        while self.departed < end {
+            let item = if self.is_request_next() { self.pop_request() } else { self.take_first(engine) }?;
+            match item {
+                Item::Removed => {}
                 Item::Request(..) | Item::SessionRequest(..) => {
-                    let item = self.pop()?.with_token(|token, _| engine.check_request(token));
-                    if item.is_some() {
-                        return item;
+                    match item.with_token(|token, _| engine.check_request(token)) {
+                        None => unsent.flush(&mut engine.outbox()),
+                        checked => return checked,
                     }
-                    unsent.flush(&mut engine.outbox());
-                    continue;
                 }
-                _ => {}
+                _ => return Some(item),
             }
-            return self.pop();
         }
         None
     }
 
-    /// Passes the token of each waiting request through `check`, with its channel or mesh. Forgets those that do not come back.
-    pub(crate) fn retain_requests(
-        &mut self,
-        mut check: impl FnMut(w::ReplyToken, Addressee<'_>) -> Option<w::ReplyToken>,
-    ) {
-        for (item, kind, bytes) in std::mem::take(&mut self.items) {
-            let session =
-                if let Item::SessionRequest(session, ..) = &item { Some(session.id()) } else { None };
-            match item.with_token(&mut check) {
-                Some(item) => self.items.push_back((item, kind, bytes)),
-                None => self.unload(kind, bytes, session),
+    /// Takes the first event of the line.
+    #[inline]
+    fn take_first(&mut self, engine: &mut w::Engine) -> Option<Item> {
+        match &mut self.items.front_mut()?.0 {
+            Item::Message(.., confirmation) => {
+                confirmation.take().into_iter().for_each(|message| engine.confirm(message));
             }
+            Item::Published(publisher, topic, _, missed @ 1..) => {
+                let gap = Notice::gap(publisher, topic, std::mem::take(missed));
+                // The record must follow its gap. If it could still be replaced, another gap would come first.
+                let (publisher, topic) = (Arc::clone(publisher), topic.clone());
+                let key = self.key(&publisher, &topic);
+                if self.latest.get(&key) == Some(&self.popped) {
+                    self.latest.remove(&key);
+                }
+                return Some(Item::Notice(gap));
+            }
+            _ => {}
         }
-
-        self.latest.clear();
-    }
-
-    /// Declines the waiting requests for which `is_chosen`, because the engine or a registration ends.
-    pub(crate) fn decline_requests(
-        &mut self,
-        engine: &mut w::Engine,
-        unsent: &mut Unsent,
-        is_chosen: impl Fn(Addressee<'_>) -> bool,
-    ) {
-        self.retain_requests(|token, addressee| {
-            if !is_chosen(addressee) {
-                return Some(token);
-            }
-            unsent.decline(engine, token, w::DeclineReason::ShuttingDown);
-            None
-        });
+        self.pop()
     }
 
     #[inline]
     fn unload(&mut self, kind: Kind, bytes: usize, session: Option<w::SessionId>) {
         let load = &mut self.loads[kind as usize];
         (load.records, load.bytes) = (load.records - 1, load.bytes - bytes);
+        self.departed += 1;
         if let Some(Entry::Occupied(mut known)) = session.map(|session| self.sessions.entry(session)) {
             known.get_mut().1 -= 1;
             if known.get().1 == 0 {
@@ -328,7 +325,12 @@ impl Inbox {
     #[inline]
     fn pop(&mut self) -> Option<Item> {
         let (mut item, kind, bytes) = self.items.pop_front()?;
+        self.popped += 1;
         let session = match &mut item {
+            Item::Removed => {
+                self.removed -= 1;
+                return Some(item);
+            }
             Item::Dropped { published, other } => {
                 (*published, *other) = self.dropped.take().unwrap_or_default();
                 None
@@ -344,7 +346,6 @@ impl Inbox {
             Item::SessionPacket(_, session, _) | Item::SessionRequest(session, ..) => Some(session.id()),
             _ => None,
         };
-        self.popped += 1;
         self.unload(kind, bytes, session);
         Some(item)
     }
@@ -353,7 +354,7 @@ impl Inbox {
     /// Returns the number of messages and packets.
     pub(crate) fn give_up(&mut self, engine: &mut w::Engine, unsent: &mut Unsent) -> u64 {
         let mut messages = 0;
-        while let Some(item) = self.pop() {
+        while let Some(item) = self.pop_request().or_else(|| self.pop()) {
             messages += u64::from(matches!(item, Item::Message(..) | Item::SessionPacket(..)));
             match item {
                 Item::Message(.., Some(message)) => engine.confirm_discarded(message),
@@ -529,8 +530,7 @@ impl w::Host for Inbox {
             }
             Event::Request { peer, channel, parts, token } => {
                 let ((origin, _), copied) = (self.origin(peer, channel), Copied::of(parts));
-                let bytes = copied.bytes();
-                self.push(Item::Request(origin, copied, token.claim()), Kind::Served, bytes);
+                self.push_request(origin, copied, token.claim());
             }
             Event::Completed { request, outcome } => self.ended(
                 request,
@@ -566,6 +566,15 @@ impl Outcome {
 }
 
 impl Item {
+    /// Returns the peer that has sent a message, or that a notice is about.
+    fn sender(&self) -> Option<&w::Peer> {
+        match self {
+            Self::Message(origin, ..) => Some(&origin.peer),
+            Self::Notice(notice) => notice.peer(),
+            _ => None,
+        }
+    }
+
     /// Passes the token of a request through `check`.
     #[inline]
     fn with_token(
@@ -621,6 +630,7 @@ impl Item {
             }
             Self::Gap(publisher, topic, missed) => Notice::gap(&publisher, &topic, missed),
             Self::Notice(notice) => notice,
+            Self::Removed => return Ok(py.None().into_bound(py)),
         };
         notice.into_python(py)
     }
