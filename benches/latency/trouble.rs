@@ -10,7 +10,7 @@ use wakeful::{
 };
 use wakeful_benchkit::engine::{PATIENCE, any_port, await_ready, channel, engine, offer, rid, step};
 use wakeful_benchkit::job::announce;
-use wakeful_benchkit::options::full_or;
+use wakeful_benchkit::options::{full_or, rounds};
 use wakeful_benchkit::process::{Child, end_with_parent};
 use wakeful_benchkit::system::spin;
 use wakeful_benchkit::table::{figure, row, table, whole};
@@ -116,24 +116,43 @@ pub fn print() {
             ("4 KiB, 10 s", "", Requests { timeout: patient, ..large }),
             ("64 B, 200 ms, without `shed_load`", UNPROTECTED, USUAL),
         ] {
-            let (mut engine, _server) = connect(1, setting, Balancing::RoundRobin);
-            overload(label, &mut engine, &[], requests);
+            print_median(label, || {
+                overload(&mut connect(1, setting, Balancing::RoundRobin).0, &[], requests)
+            });
         }
-        let mut server = Child::start(&["trouble", ""]);
-        let mut gateway = Child::start(&["gateway", &server.line("listening")]);
-        let (mut engine, sessions) = dial(&gateway.line("listening"));
-        overload("64 B, 200 ms, through a gateway", &mut engine, &sessions, USUAL);
+        print_median("64 B, 200 ms, through a gateway", || {
+            let mut server = Child::start(&["trouble", ""]);
+            let mut gateway = Child::start(&["gateway", &server.line("listening")]);
+            let (mut engine, sessions) = dial(&gateway.line("listening"));
+            overload(&mut engine, &sessions, USUAL)
+        });
+        print_median("no overload: one burst that takes 70 % of its time-out of 2 s", || {
+            let requests = Requests { timeout: Duration::from_secs(2), ..USUAL };
+            ask(
+                &mut connect(1, "", Balancing::RoundRobin).0,
+                &[],
+                full_or(2 * CAPACITY * 7 / 10, 20),
+                u32::MAX,
+                requests,
+            )
+        });
     });
 }
 
-/// Offers twice the capacity for 5 s, or for three time-outs if that is longer.
-fn overload(label: &str, engine: &mut Engine, sessions: &[SessionId], requests: Requests) {
-    let seconds = u32::try_from((3 * requests.timeout).as_secs()).unwrap().max(5);
-    let begin = Instant::now();
-    let tally = ask(engine, sessions, full_or(2 * CAPACITY * seconds, 20), 2 * CAPACITY, requests);
-    let share = f64::from(tally.answered) / begin.elapsed().div_duration_f64(COST);
+/// Prints the round whose answers are the median part of the capacity.
+fn print_median(label: &str, round: impl Fn() -> Tally) {
+    let share = |tally: &Tally| f64::from(tally.answered) / tally.time.div_duration_f64(COST);
+    let mut tallies: Vec<_> = (0..rounds(5)).map(|_| round()).collect();
+    tallies.sort_by(|one, other| share(one).total_cmp(&share(other)));
+    let tally = &tallies[tallies.len() / 2];
     let counts = [tally.answered, tally.declined, tally.unanswered, tally.refused].map(whole);
-    row(label, counts.into_iter().chain([figure(share)]));
+    row(label, counts.into_iter().chain([figure(share(tally))]));
+}
+
+/// Offers twice the capacity for 5 s, or for three time-outs if that is longer.
+fn overload(engine: &mut Engine, sessions: &[SessionId], requests: Requests) -> Tally {
+    let seconds = u32::try_from((3 * requests.timeout).as_secs()).unwrap().max(5);
+    ask(engine, sessions, full_or(2 * CAPACITY * seconds, 20), 2 * CAPACITY, requests)
 }
 
 fn dial(gateway: &str) -> (Engine, Vec<SessionId>) {
@@ -182,6 +201,8 @@ struct Tally {
     answered: u32,
     declined: u32,
     unanswered: u32,
+    /// From the first request to the end of the last.
+    time: Duration,
 }
 
 /// Makes `rate` requests a second, whatever becomes of them, and waits until all have ended. They go through the `sessions` in turn, if there are any.
@@ -210,5 +231,5 @@ fn ask(engine: &mut Engine, sessions: &[SessionId], count: u32, rate: u32, reque
         });
         assert!(begin.elapsed() < PATIENCE, "some requests did not end");
     }
-    tally
+    Tally { time: begin.elapsed(), ..tally }
 }
