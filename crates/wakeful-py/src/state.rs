@@ -22,7 +22,7 @@ const BURST_GAP: Duration = Duration::from_micros(20);
 const BURST_CALLS: u32 = 4;
 /// A call turns the engine if nothing else has for so long.
 const TURN_GAP: Duration = Duration::from_millis(5);
-/// The same, while events wait.
+/// The same, while events wait, unless requests among them could be shed.
 pub(crate) const REST: Duration = Duration::from_millis(100);
 /// The time for receiving what has piled up.
 pub(crate) const BUDGET: Duration = Duration::from_millis(1);
@@ -215,10 +215,15 @@ impl State {
     /// Turns if the program has been busy for long, so that liveness goes on as long as it makes any calls.
     #[inline]
     pub(crate) fn keep_alive(&mut self, now: Instant) {
-        let gap = if self.inbox.len() == 0 { TURN_GAP } else { REST };
-        if now.saturating_duration_since(self.turned_at) >= gap {
+        let since_turn = now.saturating_duration_since(self.turned_at);
+        if since_turn < TURN_GAP {
+            return;
+        }
+        // Load shedding cannot see the time that a request spends in its socket, so that must be short.
+        let sheds_load = self.inbox.check_at().is_some() && !self.inbox.is_crowded();
+        if self.inbox.len() == 0 || sheds_load || since_turn >= REST {
             // The next wait reports a failed poller.
-            let _ = self.turn(self.inbox.has_latest().then_some(CATCH_UP));
+            let _ = self.turn(self.inbox.has_latest().then_some(CATCH_UP).or(sheds_load.then_some(BUDGET)));
             self.ring();
         }
     }
