@@ -3,7 +3,6 @@
 import asyncio
 import itertools
 import random
-import time
 
 import pytest
 from kit import ANY, PATIENCE, Make, count, eventually, until
