@@ -95,13 +95,11 @@ impl Model {
     }
 
     fn has_room(&self, contents: Contents) -> bool {
-        match (contents.records, self.counts_bytes) {
-            (0, true) => self.weight(|it| it.records == 0) < self.bound / 4,
-            _ => {
-                let large_round = self.round.iter().filter(|_| self.is_round_large).map(|it| self.weigh(*it));
-                self.load() < self.bound + large_round.sum::<usize>() && !self.is_dropping
-            }
+        if contents.records == 0 && self.counts_bytes {
+            return self.weight(|it| it.records == 0) < self.bound / 4;
         }
+        let large_round = self.round.iter().filter(|_| self.is_round_large).map(|it| self.weigh(*it));
+        self.load() < self.bound + large_round.sum::<usize>() && !self.is_dropping
     }
 
     fn offer(&mut self, (bytes, contents, written): (&[u8], Contents, usize), has_room: bool) -> Fate {
