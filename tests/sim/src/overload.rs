@@ -124,7 +124,10 @@ fn check_answers(plan: &Plan, requests: &[Request]) {
     assert!(100 * useful >= USEFUL_MIN * capacity, "{useful} timely answers, of a capacity of {capacity}");
 
     let longest = requests.iter().map(|it| it.declined_after).max().unwrap_or(0);
-    assert!(longest >= plan.timeout * 3 / 4, "requests are declined, but none has waited for over {longest} ns");
+    assert!(
+        longest >= plan.timeout * 3 / 4,
+        "requests are declined, but none has waited for over {longest} ns"
+    );
 
     let timed_out = requests.iter().filter(|it| it.end == Some(End::TimedOut)).count();
     assert_eq!(timed_out, 0, "requests time out, and are not declined");
