@@ -328,8 +328,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-hasty-drop",
         file: "fanout/queue.rs",
-        text: "self.load(store) < weight_max;",
-        by: "self.load(store) < weight_max >> u8::from(PLANTED && unit == Unit::Bytes);",
+        text: "self.load(store) < weight_max.saturating_add(",
+        by: "self.load(store) < (weight_max >> u8::from(PLANTED && unit == Unit::Bytes)).saturating_add(",
     },
     // It takes records again as soon as it is below its bound.
     Plant {
