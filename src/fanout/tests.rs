@@ -364,9 +364,11 @@ fn stall_at(divisor: usize, dice: &mut Dice) -> (bool, bool) {
         if queue.offer(offer, &mut store, &mut pool) == Fate::Dropped {
             queue.widen_hole(weight, &store);
         }
+        let later = WatchTime::START.plus(Duration::from_millis(1));
         queue.note_full_socket(WatchTime::START);
+        queue.note_full_socket(later);
         has_pinned |= stored.is_some_and(|key| store.pinned_weight(key) > 0);
-        was_stale |= queue.is_stale(&store, WatchTime::START.plus(Duration::from_secs(1)));
+        was_stale |= queue.is_stale(&store, later.plus(Duration::from_secs(1)));
         offered += weight;
         queue.advance(offered / divisor - read, 0, &mut store, &mut pool);
         read = offered / divisor;

@@ -7,9 +7,8 @@
 //! A queue is cut only if all of these hold:
 //!
 //! * The queues together exceed [`TOTAL_BOUNDS`] bounds.
-//! * The queue is [stale](Queue::is_stale): its subscriber has stopped reading, and it has dropped three quarters of a bound that
-//!   other stalled queues hold. So a subscriber that reads is never cut. Nor is a queue whose topics no other has, because it would
-//!   only fill with new memory.
+//! * The queue is [stale](Queue::is_stale): its socket has taken nothing for a second, and it has dropped three quarters of a bound
+//!   that other stalled queues hold. So a queue whose topics no other has is never cut, because it would only fill with new memory.
 //! * Its oldest message is held only by stale queues, so that cutting those frees it. A link that has begun the message does
 //!   not count, because it pins only that one.
 //!

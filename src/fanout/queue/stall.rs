@@ -4,7 +4,7 @@
 //! There are two leaky buckets. Published records fill them, up to the queue's bound, and each byte that the subscriber reads
 //! drains [`READ_FACTOR`] bytes. So they stay empty for a subscriber that reads a 64th of its feed. An empty queue resets them.
 //!
-//! A quick burst fills the buckets of any reader. So a queue is stale only if its subscriber has also read nothing for a second.
+//! A quick burst fills the buckets of any reader. So a queue is stale only if its socket has also taken nothing for a second.
 
 use std::time::Duration;
 
@@ -19,12 +19,21 @@ const READ_FACTOR: usize = 64;
 /// would take more memory.
 const SILENCE_MIN: Duration = Duration::from_secs(1);
 
+/// For how long a full socket has taken nothing.
+#[derive(Default, Clone, Copy)]
+enum Silence {
+    #[default]
+    None,
+    /// It has begun after the turn at this time. That turn can be long ago, so counting begins with a later one.
+    After(WatchTime),
+    Since(WatchTime),
+}
+
 #[derive(Default)]
 pub(super) struct Stall {
     /// Whether the socket has been full. Until then, a write shows only that the kernel had room.
     was_socket_full: bool,
-    /// Since when it has been full, and has taken nothing.
-    silent_since: Option<WatchTime>,
+    silence: Silence,
     /// Filled by the records that the queue takes.
     unread: usize,
     /// Filled by the records that the queue drops while another stalled queue takes them.
@@ -42,7 +51,9 @@ impl Stall {
         let drained = if self.was_socket_full { bytes.saturating_mul(READ_FACTOR) } else { 0 };
         self.unread = self.unread.saturating_sub(drained);
         self.hole = self.hole.saturating_sub(drained);
-        self.silent_since = self.silent_since.filter(|_| bytes == 0);
+        if bytes > 0 {
+            self.silence = Silence::None;
+        }
     }
 
     pub(super) fn close_hole(&mut self) {
@@ -51,10 +62,15 @@ impl Stall {
 }
 
 impl Queue {
+    /// `turn` is the time of the latest turn.
     #[inline]
-    pub(crate) fn note_full_socket(&mut self, now: WatchTime) {
+    pub(crate) fn note_full_socket(&mut self, turn: WatchTime) {
         self.stall.was_socket_full = true;
-        self.stall.silent_since.get_or_insert(now);
+        self.stall.silence = match self.stall.silence {
+            Silence::None => Silence::After(turn),
+            Silence::After(earlier) if earlier < turn => Silence::Since(turn),
+            unchanged => unchanged,
+        };
     }
 
     /// Returns whether the queue has taken a whole backlog while its subscriber has hardly read.
@@ -75,6 +91,6 @@ impl Queue {
     pub(in crate::fanout) fn is_stale(&self, store: &Store, now: WatchTime) -> bool {
         let bound = store.bound.weight_max;
         self.stall.hole >= bound - bound / 4
-            && self.stall.silent_since.is_some_and(|at| now.since(at) >= SILENCE_MIN)
+            && matches!(self.stall.silence, Silence::Since(at) if now.since(at) >= SILENCE_MIN)
     }
 }

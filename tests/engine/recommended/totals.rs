@@ -189,7 +189,8 @@ fn a_numbered_subscriber_that_takes_no_names_keeps_its_backlog() {
 
 #[test]
 fn a_quick_burst_cuts_no_subscriber_that_has_read_within_a_second() {
-    for (pause, is_cut) in [(ms(300), false), (s(1), true)] {
+    // The time before a turn says nothing about a socket that has filled only just before that turn.
+    for (pauses, is_cut) in [(&[ms(300); 2][..], false), (&[s(1)], false), (&[s(1); 3], true)] {
         let mut scene = Scene::new(16 * MIB, 50_000, false);
         let mut first = scene.join(b"a");
         let _others = [&b"ab"[..], b"c"].map(|filter| scene.join(filter));
@@ -197,10 +198,13 @@ fn a_quick_burst_cuts_no_subscriber_that_has_read_within_a_second() {
         for (topic, records) in [(&b"c"[..], backlog), (b"aa", backlog), (b"ab", 2 * backlog)] {
             scene.publish(topic, records);
             while scene.source.turn().work_left {}
-            let _ = scene.source.pass(pause);
+            for pause in pauses {
+                let _ = scene.source.pass(*pause);
+                scene.publish(topic, 1);
+            }
         }
         scene.finish(&mut first);
-        assert_eq!(first.count_of(b"aa") < backlog, is_cut, "{pause:?}");
+        assert_eq!(first.count_of(b"aa") < backlog, is_cut, "{pauses:?}");
     }
 }
 
