@@ -85,7 +85,7 @@ macro_rules! takes_calls {
             /// | that has waited for more than three quarters of the time that it had left when it arrived | `CapacityExceeded` | `requests_shed` |
             /// | that has waited for more than a quarter of that, [in overload](crate::manual::calls#a-server-in-overload) | `CapacityExceeded` | `requests_shed` |
             ///
-            /// So a burst is answered in full if you handle it within three quarters of its time-out. The wait includes a
+            /// So outside of overload, a burst is answered in full if you handle it within three quarters of its time-out. The wait includes a
             /// [pause](crate::Outbox::set_pressure), and a queue of your own if you call
             /// [`check_request`](crate::Engine::check_request). Requests of sessions, and of peers without flow control,
             /// have no time-out, and never wait too long.
