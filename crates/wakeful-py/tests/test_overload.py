@@ -66,22 +66,34 @@ def test_so_does_the_thread_of_an_engine_and_it_still_keeps_only_the_latest_reco
     assert until(server, w.Published).data == b"new"
 
 
-@pytest.mark.parametrize("has_messages", [False, True])
-def test_a_quiet_caller_waits_for_one_request_of_a_flood(make: Make, has_messages: bool) -> None:
+def test_a_quiet_caller_waits_for_one_request_of_a_flood(make: Make) -> None:
     server = make(thread=True)
     at = server.serve("orders", ANY)
     flood, quiet = caller(make, at, "flood"), caller(make, at, "quiet")
     for _ in range(2):
         until(server, w.Ready)
     for _ in range(100):
-        if has_messages:
-            flood.send("orders", b"message")
         flood.submit("orders", b"flood", timeout=PATIENCE)
     wait_for(server, 100)
     for _ in range(2):
         quiet.submit("orders", b"quiet", timeout=PATIENCE)
     wait_for(server, 102)
-    assert [it for it in payloads(server) if it != b"message"][:5] == [b"flood", b"quiet"] * 2 + [b"flood"]
+    assert payloads(server)[:5] == [b"flood", b"quiet"] * 2 + [b"flood"]
+
+
+def test_a_message_behind_the_requests_of_its_sender_waits_for_no_later_request(make: Make) -> None:
+    server = make(thread=True)
+    at = server.serve("orders", ANY)
+    job, other = caller(make, at, "job"), caller(make, at, "other")
+    for _ in range(10):
+        job.submit("orders", b"job", timeout=PATIENCE)
+    job.send("orders", b"done")
+    job.submit("orders", b"next", timeout=PATIENCE)
+    wait_for(server, 11)
+    for _ in range(10):
+        other.submit("orders", b"other", timeout=PATIENCE)
+    wait_for(server, 21)
+    assert payloads(server)[:11] == [b"job"] * 10 + [b"done"]
 
 
 def test_a_new_caller_is_ready_before_its_request_and_need_not_wait_for_a_flood(make: Make) -> None:

@@ -4,10 +4,9 @@
 //! always leave in order, and so do all events while only one caller has requests here:
 //!
 //! * Of the request whose turn it is and the first event of the line, the older one leaves.
-//! * But that event stays while its peer has earlier requests. Meanwhile a request may pass it, unless an earlier event of its own
-//!   caller is in the line too.
+//! * But that event stays while its peer has earlier requests. Meanwhile only requests that are older than it leave, so it never
+//!   waits for more than it would in one line.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -26,17 +25,12 @@ struct Waiting {
     token: Option<w::ReplyToken>,
     /// The number of the first event that has come after it.
     place: u64,
-    /// The same for the last earlier event of its caller, or 0.
-    own_place: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Requests {
     /// A RID stands for a caller, so that the order holds across a reconnect.
     by_caller: FairQueue<Waiting>,
-    /// The number behind the last event of each peer, among those below `indexed`. That event may have left.
-    own_places: HashMap<Flow, u64>,
-    indexed: u64,
     /// When they are checked next.
     check_at: Option<Instant>,
 }
@@ -59,27 +53,8 @@ impl Inbox {
             self.requests.check_at = Some(now() + CHECK_INTERVAL);
         }
         let (flow, place) = (self.requests.flow_of(&origin.peer), self.next_number());
-        if self.requests.indexed < place {
-            self.index_senders();
-        }
-        let own_place = self.requests.own_places.get(&flow).copied().unwrap_or(0);
         self.load(Kind::Served, copied.bytes());
-        self.requests.by_caller.push(flow, Waiting { origin, copied, token: Some(token), place, own_place });
-    }
-
-    /// Brings `own_places` up to date. Only a request needs that, so a stream of messages pays nothing.
-    fn index_senders(&mut self) {
-        let requests = &mut self.requests;
-        if requests.own_places.len() > 2 * self.items.len() {
-            requests.own_places.retain(|_, place| *place > self.popped);
-        }
-        let first = requests.indexed.max(self.popped);
-        for (number, (item, ..)) in (first..).zip(self.items.range((first - self.popped) as usize..)) {
-            if let Some(peer) = item.sender() {
-                requests.own_places.insert(requests.flow_of(peer), number + 1);
-            }
-        }
-        requests.indexed = self.popped + self.items.len() as u64;
+        self.requests.by_caller.push(flow, Waiting { origin, copied, token: Some(token), place });
     }
 
     /// Returns whether a request must leave before the first event of the line. If so, it is that request's turn.
@@ -96,7 +71,7 @@ impl Inbox {
             return false;
         }
         // This ends at that earliest request, if not before.
-        while requests.by_caller.peek().is_some_and(|request| request.own_place > popped) {
+        while requests.by_caller.peek().is_some_and(|request| request.place > popped) {
             requests.by_caller.skip_turn();
         }
         true
