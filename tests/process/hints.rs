@@ -188,7 +188,7 @@ fn a_server_that_sheds_load_is_told_once_unless_it_has_chosen_the_limit() {
             far.engine.set_pressure(Pressure::Paused);
             near.engine.request(&channel(), &[b"?"], s(1)).unwrap();
             settle(&mut [&mut near, &mut far]);
-            let _ = far.pass(ms(300));
+            let _ = far.pass(ms(800));
             far.engine.set_pressure(Pressure::Running);
             settle(&mut [&mut far, &mut near]);
             assert_eq!(far.engine.snapshot().counters.requests_shed, shed);

@@ -48,7 +48,7 @@ fn the_recommended_set_up_selects_the_direct_transport_unless_a_flag_names_one()
 fn a_recommended_server_sheds_the_requests_that_would_wait_too_long() {
     let (_server, at) = Node::server("--recommended --echo --quiet --slow 200");
     let request = format!("request --recommended --channel orders --connect {at} --lines --concurrency 20");
-    Call::start(&format!("{request} --timeout 6s"), &numbers(20, 2)).fails(1, "CapacityExceeded");
+    Call::start(&format!("{request} --timeout 4s"), &numbers(20, 2)).fails(1, "CapacityExceeded");
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn a_recommended_mesh_node_sheds_unless_it_has_no_shed_load() {
     let request = "request --recommended --mesh m --channel c --lines --concurrency 20";
     let lines = numbers(20, 2);
     let (_shedding, at) = Node::listening(&node);
-    Call::start(&format!("{request} --connect {at} --timeout 6s"), &lines).fails(1, "CapacityExceeded");
+    Call::start(&format!("{request} --connect {at} --timeout 4s"), &lines).fails(1, "CapacityExceeded");
     let (_patient, at) = Node::listening(&format!("{node} --no-shed-load"));
     assert_eq!(Call::start(&format!("{request} --connect {at} --timeout 12s"), &lines).succeeds(), lines);
 }
