@@ -118,14 +118,19 @@ pub(crate) fn send_cancels(core: &mut Core) {
 /// Handles the body of a cancel record: stores which requests the peer has given up. A cancel record can overtake its
 /// request, so an entry can be for a request that is still to come.
 pub(super) fn given_up(core: &mut Core, index: ConnectionIx, body: &[u8]) {
+    let now = core.clock_now();
     let Some(connection) = core.table.get_mut(index) else { return };
+    let topology = core.topologies.get_mut(connection.topology);
     let owner = index.number();
     let taken = connection.ledger.taken;
     let deadlines = &mut connection.calls.deadlines;
     // Requests before the oldest open one are answered already, and need no entry.
     let oldest = core.replies.oldest(owner).map_or(taken + 1, |asked| asked.record);
-    for request in GivenUp::each(body).filter(|request| request.record() >= oldest) {
-        deadlines.give_up(request, oldest);
+    for request in GivenUp::each(body) {
+        shedding::note_given_up(topology, deadlines, request, now);
+        if request.record() >= oldest {
+            deadlines.give_up(request, oldest, now);
+        }
     }
     let waiting = match connection.side {
         Side::Loopback => core.loopback.calls(index),

@@ -4,7 +4,7 @@
 use super::hints;
 use crate::clock::ClockTime;
 use crate::requests::ReplyToken;
-use crate::requests::deadlines::Asked;
+use crate::requests::deadlines::{Asked, Deadlines};
 use crate::requests::overload::Wait;
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -12,6 +12,7 @@ use crate::state::events::Counters;
 use crate::state::ids::ConnectionIx;
 use crate::state::topology::{Policy, Topology};
 use crate::wire::DeclineReason;
+use crate::wire::calls::GivenUp;
 
 /// Returns why a request must be declined now, and counts it. Otherwise returns whether it [has waited](ReplyToken::has_waited).
 #[inline(never)]
@@ -22,9 +23,9 @@ pub(super) fn judge(
     now: ClockTime,
     counters: &mut Counters,
 ) -> Result<bool, DeclineReason> {
-    let Policy { sheds_load, skips_expired, request_wait_max, .. } = topology.policy;
+    let Policy { skips_expired, request_wait_max, .. } = topology.policy;
     let status = connection.calls.deadlines.status(asked, now);
-    let wait = status.wait(asked).filter(|_| sheds_load == Some(true) && request_wait_max.is_none());
+    let wait = wait_of(topology, connection, asked, now);
     // This comes first, because an expired request can be evidence of overload.
     let is_shed = wait.is_some_and(|wait| topology.overload.sheds(wait, now));
     if skips_expired && (status.is_expired() || connection.has_ended()) {
@@ -39,15 +40,50 @@ pub(super) fn judge(
     }
 }
 
+/// Returns the wait of a request, if the rule of `shed_load` applies to it.
+#[inline]
+fn wait_of(topology: &Topology, connection: &Connection, asked: &Asked, now: ClockTime) -> Option<Wait> {
+    let applies = topology.policy.sheds_load == Some(true) && topology.policy.request_wait_max.is_none();
+    let wait = connection.calls.deadlines.wait(asked, now).filter(|_| applies)?;
+    Some(Wait { is_given_up: wait.is_given_up || connection.has_ended(), ..wait })
+}
+
 /// Notes the reply to a request that had waited long. If that is late, the server is overloaded.
 #[cold]
 pub(super) fn note_reply(core: &mut Core, token: &ReplyToken) {
     let Some((owner, asked)) = core.replies.asked(token) else { return };
-    let Some(connection) = core.table.get(ConnectionIx::of_number(owner)) else { return };
     let now = core.clock_now();
-    if let Some(wait) =
-        connection.calls.deadlines.status(&asked, now).wait(&asked).filter(|it| it.has_timed_out)
-    {
-        core.topologies.get_mut(connection.topology).overload.note_evidence(wait.timeout, now);
+    let Some(connection) = core.table.get_mut(ConnectionIx::of_number(owner)) else { return };
+    let topology = core.topologies.get_mut(connection.topology);
+    let Some(wait) = wait_of(topology, connection, &asked, now) else { return };
+    if wait.is_given_up {
+        topology.overload.note_evidence(wait.timeout, now);
+    } else {
+        connection.calls.deadlines.last_slow_answer = Some((asked.record, wait.timeout));
+    }
+}
+
+/// Notes that a caller has given up a request, which shows that the answer was late if it is on its way.
+pub(super) fn note_given_up(
+    topology: &mut Topology,
+    deadlines: &Deadlines,
+    request: GivenUp,
+    now: ClockTime,
+) {
+    if let Some((_, timeout)) = deadlines.last_slow_answer.filter(|(record, _)| *record == request.record()) {
+        topology.overload.note_evidence(timeout, now);
+    }
+}
+
+/// Notes that a caller leaves with open requests, which nobody will judge again.
+pub(super) fn note_departure(core: &mut Core, index: ConnectionIx) {
+    let (Some(oldest), Some(connection)) = (core.replies.oldest(index.number()), core.table.get(index))
+    else {
+        return;
+    };
+    let now = core.clock_now();
+    let topology = core.topologies.get_mut(connection.topology);
+    if let Some(wait) = wait_of(topology, connection, &oldest, now).filter(|wait| wait.is_long()) {
+        topology.overload.note_evidence(wait.timeout, now);
     }
 }

@@ -43,13 +43,6 @@ pub(crate) struct StatusNanos {
 }
 
 impl StatusNanos {
-    /// Returns the wait of a request, unless it has no time-out or is cancelled.
-    #[inline]
-    pub(crate) fn wait(self, asked: &Asked) -> Option<Wait> {
-        let timeout = asked.deadline.filter(|_| !self.is_cancelled)?.nanos_since(asked.arrived);
-        Some(Wait { waited: self.waited, timeout, has_timed_out: self.left == Some(0) })
-    }
-
     #[inline]
     pub(crate) fn is_expired(self) -> bool {
         self.is_cancelled || self.left == Some(0)
@@ -78,8 +71,11 @@ pub(crate) struct Asked {
 pub(crate) struct Deadlines {
     /// The position of the end of a held frame in the stream of records, and when that frame was read.
     arrivals: VecDeque<(u64, ClockTime)>,
-    /// Requests of the peer, by ascending record. Some may not have arrived yet.
-    given_up: VecDeque<GivenUp>,
+    /// Requests of the peer, by ascending record, and when it has said so. Some may not have arrived yet.
+    given_up: VecDeque<(GivenUp, ClockTime)>,
+    /// The record and the time-out of the last request that was answered after a long wait. The caller may yet say that this was too
+    /// late, because the wait in the socket is unknown here.
+    pub(crate) last_slow_answer: Option<(u64, u64)>,
 }
 
 impl Deadlines {
@@ -104,12 +100,12 @@ impl Deadlines {
     }
 
     /// Notes that the peer has given up a request. No request before the record `oldest` is open or to come.
-    pub(crate) fn give_up(&mut self, request: GivenUp, oldest: u64) {
-        while self.given_up.front().is_some_and(|first| first.record() < oldest) {
+    pub(crate) fn give_up(&mut self, request: GivenUp, oldest: u64, now: ClockTime) {
+        while self.given_up.front().is_some_and(|(first, _)| first.record() < oldest) {
             self.given_up.pop_front();
         }
         if let Err(at) = self.find(request.record()) {
-            self.given_up.insert(at, request);
+            self.given_up.insert(at, (request, now));
         }
     }
 
@@ -127,7 +123,7 @@ impl Deadlines {
             return;
         }
         let mut open = open.peekable();
-        self.given_up.retain(|request| {
+        self.given_up.retain(|(request, _)| {
             while open.next_if(|record| *record < request.record()).is_some() {}
             request.record() > taken || open.peek() == Some(&request.record())
         });
@@ -136,8 +132,7 @@ impl Deadlines {
 
     #[inline]
     pub(crate) fn status(&self, asked: &Asked, now: ClockTime) -> StatusNanos {
-        let known = Some(&self.given_up).filter(|all| !all.is_empty());
-        let has_timed_out = known.and_then(|all| Some(all[self.find(asked.record).ok()?].has_timed_out()));
+        let has_timed_out = self.entry_of(asked).map(|(request, _)| request.has_timed_out());
         StatusNanos {
             left: if has_timed_out == Some(true) {
                 Some(0)
@@ -149,7 +144,25 @@ impl Deadlines {
         }
     }
 
+    /// Returns the wait of a request that has a time-out. That of a cancelled one has ended with its cancellation.
+    #[inline]
+    pub(crate) fn wait(&self, asked: &Asked, now: ClockTime) -> Option<Wait> {
+        let (deadline, entry) = (asked.deadline?, self.entry_of(asked));
+        let end = entry.filter(|(request, _)| !request.has_timed_out()).map_or(now, |(_, at)| at);
+        Some(Wait {
+            waited: end.nanos_since(asked.arrived),
+            timeout: deadline.nanos_since(asked.arrived),
+            is_given_up: entry.is_some() || deadline <= now,
+        })
+    }
+
+    #[inline]
+    fn entry_of(&self, asked: &Asked) -> Option<(GivenUp, ClockTime)> {
+        let known = Some(&self.given_up).filter(|all| !all.is_empty())?;
+        Some(known[self.find(asked.record).ok()?])
+    }
+
     fn find(&self, record: u64) -> Result<usize, usize> {
-        self.given_up.binary_search_by_key(&record, |each| each.record())
+        self.given_up.binary_search_by_key(&record, |(each, _)| each.record())
     }
 }

@@ -9,8 +9,9 @@
 //! | up to three quarters | declined while the server *sheds*, and otherwise handled |
 //! | longer | declined, and is *evidence* of overload |
 //!
-//! A request of the second row is evidence too if its caller times out before the answer. Evidence makes the server shed, until it
-//! has declined nothing for two time-outs. One limit alone would not do: a quarter declines the bursts of a healthy server, and
+//! A request of the second row is evidence too if its caller gives it up before the answer arrives: a caller can be less patient
+//! than its time-out says, and the time on the way is unknown. Evidence makes the server shed, until it has declined nothing for two
+//! time-outs. One limit alone would not do: a quarter declines the bursts of a healthy server, and
 //! with three quarters a slow handler gives only late answers.
 //!
 //! Shedding concerns the longest time-out among the evidence, and shorter ones. So a hasty caller cannot get the requests of a
@@ -30,8 +31,8 @@ const SHEDDING_TIMEOUTS_MAX: u64 = 16;
 pub(crate) struct Wait {
     pub(crate) waited: u64,
     pub(crate) timeout: u64,
-    /// Whether its caller has timed out. That can be early, because the time on the way is in neither number.
-    pub(crate) has_timed_out: bool,
+    /// Whether its caller has timed out, has cancelled it, or is gone.
+    pub(crate) is_given_up: bool,
 }
 
 impl Wait {
@@ -58,7 +59,7 @@ impl Overload {
         if !wait.is_long() {
             return false;
         }
-        if wait.waited > three_quarters(wait.timeout) || wait.has_timed_out {
+        if wait.waited > three_quarters(wait.timeout) || wait.is_given_up {
             self.note_evidence(wait.timeout, now);
             return true;
         }
@@ -114,7 +115,7 @@ mod tests {
     }
 
     fn sheds(overload: &mut Overload, now: u64, waited: u64, timeout: u64) -> bool {
-        overload.sheds(Wait { waited, timeout, has_timed_out: false }, at(now))
+        overload.sheds(Wait { waited, timeout, is_given_up: false }, at(now))
     }
 
     /// The declines of the latest period, from which each rule is worked out.
@@ -139,11 +140,11 @@ mod tests {
                 && now < self.0[0].at + 16 * longest
         }
 
-        fn sheds(&mut self, Wait { waited, timeout, has_timed_out }: Wait, now: u64) -> bool {
+        fn sheds(&mut self, Wait { waited, timeout, is_given_up }: Wait, now: u64) -> bool {
             if !self.is_shedding(now) {
                 self.0.clear();
             }
-            let is_evidence = 4 * waited > 3 * timeout || has_timed_out;
+            let is_evidence = 4 * waited > 3 * timeout || is_given_up;
             let is_shed = 4 * waited > timeout && (is_evidence || 3 * timeout <= 4 * Self::longest(&self.0));
             self.0.extend(is_shed.then_some(Decline { at: now, timeout, is_evidence }));
             is_shed
@@ -160,7 +161,7 @@ mod tests {
                 let timeout = dice.pick(&[0, 40, 96, 100, 128, 400]);
                 let waited_max = if dice.below(rarity) == 0 { 2 * timeout } else { 3 * timeout / 4 };
                 let (waited, timeout) = (dice.below(waited_max + 1) as u64, timeout as u64);
-                let wait = Wait { waited, timeout, has_timed_out: dice.below(5 * rarity) == 0 };
+                let wait = Wait { waited, timeout, is_given_up: dice.below(5 * rarity) == 0 };
                 assert_eq!(overload.sheds(wait, at(now)), model.sheds(wait, now), "{wait:?} at {now}");
             }
         });

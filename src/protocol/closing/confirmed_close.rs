@@ -25,6 +25,7 @@ use crate::io::CLOSE_LINGER;
 use crate::protocol::closing::last_call;
 use crate::protocol::deadlines;
 use crate::protocol::lifecycle;
+use crate::protocol::shedding;
 use crate::protocol::transfer::egress;
 use crate::state::Core;
 use crate::state::connection::ending::ConfirmedClose;
@@ -178,6 +179,7 @@ fn review_again(core: &mut Core, index: ConnectionIx) {
 pub(super) fn end_requests(core: &mut Core, index: ConnectionIx, requests_max: usize) -> bool {
     let why =
         if core.host.state == HostState::Stopped { Unanswered::Shutdown } else { Unanswered::RouteLost };
+    shedding::note_departure(core, index);
     deadlines::end_some(core, index, why, requests_max)
         && core.replies.forget_some(index.number(), requests_max.saturating_mul(ITEMS_PER_STEP))
 }

@@ -1,8 +1,9 @@
 //! An overloaded server spends its time on answers that come in time.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use wakeful::{Client, Endpoint, Event, OwnedEvent, SendError, Server, host_fn};
+use wakeful::{Client, Endpoint, Event, OwnedEvent, RequestId, SendError, Server, host_fn};
 use wakeful_testkit::{Node, channel, clock, ms, rid, s, spend, transport, until};
 
 use super::server;
@@ -19,10 +20,21 @@ struct Load {
     bytes: usize,
     /// Whether each request has a connection of its own.
     connects_each_time: bool,
+    /// What the callers offer, in percent of the capacity.
+    percent: u32,
+    /// After so long they cancel a request.
+    patience: Option<Duration>,
 }
 
-const USUAL: Load =
-    Load { callers: 1, timeout: s(1), handler_percent: 2, bytes: 64, connects_each_time: false };
+const USUAL: Load = Load {
+    callers: 1,
+    timeout: s(1),
+    handler_percent: 2,
+    bytes: 64,
+    connects_each_time: false,
+    percent: 200,
+    patience: None,
+};
 
 /// Its turns follow the engine's clock, so that a handler can take time.
 fn node() -> Node {
@@ -34,14 +46,17 @@ fn turn(node: &mut Node) -> Vec<OwnedEvent> {
     node.events()
 }
 
-/// Callers that together make two requests in the time of one handler.
+/// Callers that together make requests at even intervals.
 struct Callers {
     load: Load,
     at: Endpoint,
     nodes: Vec<Node>,
     /// When each request was made, by its number.
     made_at: Vec<Instant>,
+    /// The requests that they may yet cancel, with their callers.
+    open: VecDeque<(Instant, usize, RequestId)>,
     steps: usize,
+    next_step_at: Instant,
 }
 
 impl Callers {
@@ -57,10 +72,34 @@ impl Callers {
         self.made_at.push(clock::now());
         let sent = self.nodes[caller].engine.request(&channel(), &[&payload], self.load.timeout);
         assert!(matches!(sent, Ok(_) | Err(SendError::WouldBlock)), "{sent:?}");
+        self.open
+            .extend(self.load.patience.zip(sent.ok()).map(|(time, id)| (clock::now() + time, caller, id)));
         self.nodes[caller].flush();
     }
 
-    /// Lets half of a handler's time pass.
+    /// Lets time pass, in which the callers go on.
+    fn pass(&mut self, time: Duration) {
+        let end = clock::now() + time;
+        while self.next_step_at < end {
+            spend(self.next_step_at.saturating_duration_since(clock::now()));
+            self.step();
+            self.next_step_at += self.load.timeout * self.load.handler_percent / self.load.percent;
+        }
+        spend(end.saturating_duration_since(clock::now()));
+        self.give_up();
+    }
+
+    /// Tells the server what has been cancelled, or has timed out.
+    fn give_up(&mut self) {
+        let due = self.open.partition_point(|(at, ..)| *at <= clock::now());
+        for (_, caller, request) in self.open.drain(..due) {
+            self.nodes[caller].engine.cancel(request);
+        }
+        if self.load.callers == 1 {
+            turn(&mut self.nodes[0]);
+        }
+    }
+
     fn step(&mut self) {
         self.steps += 1;
         if self.load.connects_each_time {
@@ -77,36 +116,45 @@ impl Callers {
             turn(&mut self.nodes[caller]);
             self.request(caller);
         }
-        spend(self.load.timeout * self.load.handler_percent / 200);
     }
 }
 
-/// Offers twice the capacity. Returns the timely answers in percent of the capacity.
+/// Returns the timely answers in percent of the capacity.
 fn goodput(server: Server, load: Load) -> u32 {
     clock::set_tick(Duration::from_nanos(100));
     let mut far = node();
     let at = Endpoint::try_from(&far.engine.serve(server).unwrap()).unwrap();
-    let mut callers = Callers { load, at, nodes: Vec::new(), made_at: Vec::new(), steps: 0 };
+    let mut callers = Callers {
+        load,
+        at,
+        nodes: Vec::new(),
+        made_at: Vec::new(),
+        open: VecDeque::new(),
+        steps: 0,
+        next_step_at: clock::now(),
+    };
     for _ in 0..load.callers {
         callers.connect();
         until(&mut [&mut far, callers.nodes.last_mut().unwrap()], "the caller is ready", |nodes| {
             !nodes[1].inbox.events.is_empty()
         });
     }
+    callers.next_step_at = clock::now();
+    let (handler, patience) =
+        (load.timeout * load.handler_percent / 100, load.patience.unwrap_or(load.timeout));
     let (end, mut timely) = (clock::now() + load.timeout * TIMEOUTS, 0);
     while clock::now() < end {
         let mut has_handled = false;
         let mut host = host_fn(|event, outbox| {
             let Event::Request { token, parts, .. } = event else { return };
             let number = u64::from_be_bytes(*parts[0].first_chunk().unwrap());
-            callers.step();
-            callers.step();
+            callers.pass(handler);
             has_handled = true;
             let is_sent = outbox.reply(token, &[]).is_ok();
-            timely += u32::from(is_sent && clock::now() <= callers.made_at[number as usize] + load.timeout);
+            timely += u32::from(is_sent && clock::now() <= callers.made_at[number as usize] + patience);
         });
         if !far.engine.turn(&mut host).work_left && !has_handled {
-            callers.step();
+            callers.pass(handler / 10);
         }
     }
     timely * load.handler_percent / TIMEOUTS
@@ -140,6 +188,18 @@ fn it_does_so_for_callers_that_connect_for_one_request() {
 fn it_does_so_with_handlers_of_up_to_half_of_the_time_out() {
     for callers in [1, 8] {
         check([10, 20, 30, 40, 49].map(|handler_percent| Load { callers, handler_percent, ..USUAL }), 90);
+    }
+}
+
+#[test]
+fn it_does_so_for_callers_that_cancel_at_half_of_their_time_out() {
+    check([Load { patience: Some(ms(500)), ..USUAL }], 90);
+}
+
+#[test]
+fn it_does_so_in_a_mild_overload_in_which_only_the_caller_knows_that_an_answer_was_late() {
+    for percent in [105, 120] {
+        check([31, 41, 46].map(|handler_percent| Load { percent, handler_percent, ..USUAL }), 90);
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use wakeful::{Config, DeclineReason, Endpoint, Event, OwnedEvent, Pressure, Server, host_fn};
+use wakeful::{Client, Config, DeclineReason, Endpoint, Event, OwnedEvent, Pressure, Server, host_fn};
 use wakeful_testkit::mesh::{count, listening, mesh, weight};
-use wakeful_testkit::{Node, channel, ms, s, settle, spend, transport, until_ready};
+use wakeful_testkit::{Node, channel, ms, rid, s, settle, spend, transport, until, until_ready};
 
 use super::{client, node, pair, server};
 
@@ -169,6 +169,33 @@ fn a_late_reply_is_a_sign_of_overload_only_if_its_request_had_waited() {
         settle(&mut [&mut far, &mut near]);
         near.events();
         assert_eq!(decline_of(&mut near, &mut far, ms(300), s(1)).is_some(), is_sign);
+    }
+}
+
+#[test]
+fn a_caller_that_gives_up_shows_overload_only_if_it_has_waited_for_a_quarter() {
+    for (patience, expected) in [(ms(200), None), (ms(300), Some(DeclineReason::CapacityExceeded))] {
+        for leaves in [false, true] {
+            let (mut near, mut far) = pair(client(), (node(), server()));
+            let at = Endpoint::try_from(&far.engine.snapshot().servers[0].bound).unwrap();
+            let mut other = node();
+            other.engine.connect(Client::new(channel(), rid("other")).server(at)).unwrap();
+            until(&mut [&mut other, &mut far], "it is ready", |nodes| !nodes[0].inbox.events.is_empty());
+            let request = other.engine.request(&channel(), &[b"?"], s(1)).unwrap();
+            settle(&mut [&mut other, &mut far]);
+            let Some(OwnedEvent::Request { token, .. }) = far.events().pop() else { panic!("no request") };
+            let _ = far.pass(patience);
+            if leaves {
+                drop(other);
+            } else {
+                other.engine.cancel(request);
+                settle(&mut [&mut other, &mut far]);
+            }
+            settle(&mut [&mut far]);
+            let _ = far.pass(ms(200));
+            assert!(far.engine.check_request(token).is_none());
+            assert_eq!(decline_of(&mut near, &mut far, ms(500), s(1)), expected, "{patience:?}, {leaves}");
+        }
     }
 }
 
