@@ -239,7 +239,7 @@ impl Seen {
         Source::of(self.number, self.sent, way)
     }
 
-    /// Enters a gap in the ledger. One that comes before a topic's first record must be followed by that record, or by the end of the connection.
+    /// Enters a gap in the ledger. On libzmq, one that comes before a topic's first record must be followed by that record, or by the end of the connection.
     fn missed(&mut self, from: usize, topic: u8, missed: u64) {
         match ledger::with(|ledger| ledger.miss(from, topic, missed, self.number)) {
             Ok(true) => {}

@@ -324,13 +324,24 @@ impl Ledger {
         }
     }
 
-    /// Notes that a subscriber was told of missed records. Returns whether its host follows their stream: it has got
-    /// a record of this topic in this run.
+    /// Notes that a subscriber was told of missed records. Returns false if the gap has come too early: before a record of
+    /// this topic in this run.
     pub fn miss(&mut self, from: usize, topic: u8, missed: u64, to: usize) -> Result<bool, String> {
         if missed == 0 {
             return Err("a gap is empty".into());
         }
+        let too_many =
+            || format!("more records of node {from} were reported as missed than it has published");
         let Some(&source) = self.followed.get(&(to, from, topic)) else {
+            // Only the direct transport names a topic of which no record has come.
+            if crate::network::transport() == wakeful::Transport::Direct {
+                let is_of_topic = |it: &Source| {
+                    it.from == from && matches!(it.way, Way::Topic { topic: it, .. } if it == topic)
+                };
+                let streams = self.streams.iter().filter(|(source, _)| is_of_topic(source));
+                let published: usize = streams.map(|(_, stream)| stream.records.len()).sum();
+                return if missed as usize <= published { Ok(true) } else { Err(too_many()) };
+            }
             // The engine may have read the first record after the host had removed its filter.
             return Ok(self.removals.contains_key(&(to, topic)));
         };
@@ -350,7 +361,7 @@ impl Ledger {
         if self.streams.keys().any(is_later) {
             return Ok(false);
         }
-        Err(format!("more records of node {from} were reported as missed than it has published"))
+        Err(too_many())
     }
 
     /// Notes how a request has ended. Only the first call counts.
