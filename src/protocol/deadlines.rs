@@ -169,8 +169,8 @@ pub(super) fn open(
     };
     let topology = core.topologies.get_mut(connection.topology);
     let (has_rules, skips_expired) = (topology.policy.has_rules(), topology.policy.skips_expired);
-    // Testing for rules here keeps the call of `judge` off the fast path.
-    let judged = if has_rules {
+    let status = status_on(connection, &asked, now);
+    let judged = if has_rules && !shedding::is_fresh(&topology.policy, status) {
         shedding::judge(topology, connection, &asked, now, &mut core.stats.counters)
     } else {
         Ok(false)
@@ -185,7 +185,7 @@ pub(super) fn open(
                     // The next request is judged by the time after this handler, however quick the earlier ones were.
                     core.rotation.read_clock_next();
                 }
-                return Some((token, status_on(connection, &asked, now)));
+                return Some((token, status));
             }
             Err(_) => DeclineReason::CapacityExceeded,
         },

@@ -4,7 +4,7 @@
 use super::hints;
 use crate::clock::ClockTime;
 use crate::requests::ReplyToken;
-use crate::requests::deadlines::{Asked, Deadlines};
+use crate::requests::deadlines::{Asked, Deadlines, StatusNanos};
 use crate::requests::overload::Wait;
 use crate::state::Core;
 use crate::state::connection::Connection;
@@ -13,6 +13,12 @@ use crate::state::ids::ConnectionIx;
 use crate::state::topology::{Policy, Topology};
 use crate::wire::DeclineReason;
 use crate::wire::calls::GivenUp;
+
+/// Returns whether no rule can concern a request, which holds for nearly all. It keeps [`judge`] off the fast path.
+#[inline]
+pub(super) fn is_fresh(policy: &Policy, status: StatusNanos) -> bool {
+    status.is_early() && policy.request_wait_max.is_none()
+}
 
 /// Returns why a request must be declined now, and counts it. Otherwise returns whether it [has waited](ReplyToken::has_waited).
 #[inline(never)]

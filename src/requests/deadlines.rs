@@ -43,6 +43,12 @@ pub(crate) struct StatusNanos {
 }
 
 impl StatusNanos {
+    /// Returns whether the caller waits, and less than a fifth of its time-out has passed.
+    #[inline]
+    pub(crate) fn is_early(self) -> bool {
+        !self.is_cancelled && self.left.is_none_or(|left| self.waited < left / 4)
+    }
+
     #[inline]
     pub(crate) fn is_expired(self) -> bool {
         self.is_cancelled || self.left == Some(0)
