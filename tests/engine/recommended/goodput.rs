@@ -199,7 +199,7 @@ fn it_does_so_for_callers_that_cancel_at_half_of_their_time_out() {
 #[test]
 fn it_does_so_in_a_mild_overload_in_which_only_the_caller_knows_that_an_answer_was_late() {
     for percent in [105, 120] {
-        check([31, 41, 46].map(|handler_percent| Load { percent, handler_percent, ..USUAL }), 90);
+        check([31, 41, 46].map(|handler_percent| Load { handler_percent, percent, ..USUAL }), 90);
     }
 }
 
