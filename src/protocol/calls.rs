@@ -287,9 +287,6 @@ pub(crate) fn send_reply(
     if counts_for_hint && outcome == Outcome::Reply {
         super::hints::note_reply(core, token);
     }
-    if token.has_waited && outcome == Outcome::Reply {
-        super::shedding::note_reply(core, token);
-    }
     forget(core, token);
     Ok(())
 }
@@ -297,19 +294,29 @@ pub(crate) fn send_reply(
 /// Closes an incoming request, and sends nothing. Returns whether it was open.
 #[inline]
 pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
-    let Some((owner, _)) = core.replies.take(token) else { return false };
-    if let Some(connection) = core.table.get_mut(ConnectionIx::of_number(owner)) {
+    let Some((index, _)) = take(core, token) else { return false };
+    if let Some(connection) = core.table.get_mut(index) {
         // A close or a drain may have waited for this request.
         core.ends.touch(connection);
     }
     true
 }
 
+/// Frees the place of an incoming request. Returns its connection and its correlation, if it was open.
+#[inline]
+fn take(core: &mut Core, token: &ReplyToken) -> Option<(ConnectionIx, Option<Correlation>)> {
+    let (owner, correlation, asked) = core.replies.take_asked(token)?;
+    let index = ConnectionIx::of_number(owner);
+    if let Some(asked) = asked.filter(|asked| asked.has_waited) {
+        super::shedding::note_end(core, index, &asked, false);
+    }
+    Some((index, Correlation::new(correlation)))
+}
+
 /// Declines a request that the host neither answered nor claimed. The request is over even if the answer
 /// cannot be sent.
 pub(crate) fn decline_unclaimed(core: &mut Core, token: &ReplyToken, reason: DeclineReason) {
-    let open =
-        core.replies.take(token).map(|(owner, id)| (ConnectionIx::of_number(owner), Correlation::new(id)));
+    let open = take(core, token);
     // No answer could reach a caller that is gone, so this is no mistake of the host, and is not counted.
     if open.is_some_and(|(index, _)| core.table.get(index).is_some_and(Connection::has_ended)) {
         return;

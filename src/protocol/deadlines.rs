@@ -166,6 +166,7 @@ pub(super) fn open(
         record: connection.ledger.taken,
         arrived,
         deadline: time_left(millis).map(|left| arrived.plus_nanos(left)),
+        has_waited: false,
     };
     let topology = core.topologies.get_mut(connection.topology);
     let (has_rules, skips_expired) = (topology.policy.has_rules(), topology.policy.skips_expired);
@@ -177,18 +178,20 @@ pub(super) fn open(
     };
     let reason = match judged {
         Err(reason) => reason,
-        Ok(has_waited) => match core.replies.open_as(index.number(), correlation.get(), Some(asked)) {
-            Ok(mut token) => {
-                (token.skips_expired, token.has_rules, token.has_waited) =
-                    (skips_expired, has_rules, has_waited);
-                if has_rules {
-                    // The next request is judged by the time after this handler, however quick the earlier ones were.
-                    core.rotation.read_clock_next();
+        Ok(has_waited) => {
+            match core.replies.open_as(index.number(), correlation.get(), Some(Asked { has_waited, ..asked }))
+            {
+                Ok(mut token) => {
+                    (token.skips_expired, token.has_rules) = (skips_expired, has_rules);
+                    if has_rules {
+                        // The next request is judged by the time after this handler, however quick the earlier ones were.
+                        core.rotation.read_clock_next();
+                    }
+                    return Some((token, status));
                 }
-                return Some((token, status));
+                Err(_) => DeclineReason::CapacityExceeded,
             }
-            Err(_) => DeclineReason::CapacityExceeded,
-        },
+        }
     };
     core.rotation.note_shed();
     calls::decline(core, index, correlation, reason);
@@ -197,7 +200,7 @@ pub(super) fn open(
 
 /// Checks a request again that has waited in a queue of the host, and declines it if it would be declined on arrival
 /// now. Returns whether it may be handled, or `None` if the token is for no open request of a peer.
-pub(crate) fn check(core: &mut Core, token: &mut ReplyToken) -> Option<bool> {
+pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
     let (owner, asked) = core.replies.asked(token)?;
     let (_, correlation) = core.replies.peek(token)?;
     let index = ConnectionIx::of_number(owner);
@@ -210,7 +213,9 @@ pub(crate) fn check(core: &mut Core, token: &mut ReplyToken) -> Option<bool> {
         let topology = core.topologies.get_mut(connection.topology);
         match shedding::judge(topology, connection, &asked, now, &mut core.stats.counters) {
             Ok(has_waited) => {
-                token.has_waited = has_waited;
+                if has_waited {
+                    core.replies.note_wait(token);
+                }
                 return Some(true);
             }
             Err(reason) => reason,

@@ -3,7 +3,6 @@
 
 use super::hints;
 use crate::clock::ClockTime;
-use crate::requests::ReplyToken;
 use crate::requests::deadlines::{Asked, Deadlines, StatusNanos};
 use crate::requests::overload::Wait;
 use crate::state::Core;
@@ -20,7 +19,7 @@ pub(super) fn is_fresh(policy: &Policy, status: StatusNanos) -> bool {
     status.is_early() && policy.request_wait_max.is_none()
 }
 
-/// Returns why a request must be declined now, and counts it. Otherwise returns whether it [has waited](ReplyToken::has_waited).
+/// Returns why a request must be declined now, and counts it. Otherwise returns whether it [has waited](Asked::has_waited).
 #[inline(never)]
 pub(super) fn judge(
     topology: &mut Topology,
@@ -54,42 +53,29 @@ fn wait_of(topology: &Topology, connection: &Connection, asked: &Asked, now: Clo
     Some(Wait { is_given_up: wait.is_given_up || connection.has_ended(), ..wait })
 }
 
-/// Notes the reply to a request that had waited long. If that is late, the server is overloaded.
+/// Notes the end of a request that [has waited](Asked::has_waited), whatever has ended it. If its caller has given it up, or
+/// `is_leaving`, the server is overloaded.
 #[cold]
-pub(super) fn note_reply(core: &mut Core, token: &ReplyToken) {
-    let Some((owner, asked)) = core.replies.asked(token) else { return };
+pub(super) fn note_end(core: &mut Core, index: ConnectionIx, asked: &Asked, is_leaving: bool) {
     let now = core.clock_now();
-    let Some(connection) = core.table.get_mut(ConnectionIx::of_number(owner)) else { return };
+    let Some(connection) = core.table.get_mut(index) else { return };
     let topology = core.topologies.get_mut(connection.topology);
-    let Some(wait) = wait_of(topology, connection, &asked, now) else { return };
-    if wait.is_given_up {
+    let Some(wait) = wait_of(topology, connection, asked, now) else { return };
+    if wait.is_given_up || is_leaving {
         topology.overload.note_evidence(wait.timeout, now);
     } else {
-        connection.calls.deadlines.last_slow_answer = Some((asked.record, wait.timeout));
+        connection.calls.deadlines.last_waited = Some((asked.record, wait.timeout));
     }
 }
 
-/// Notes that a caller has given up a request, which shows that the answer was late if it is on its way.
+/// Notes that a caller has given up a request, which may have ended here just before.
 pub(super) fn note_given_up(
     topology: &mut Topology,
     deadlines: &Deadlines,
     request: GivenUp,
     now: ClockTime,
 ) {
-    if let Some((_, timeout)) = deadlines.last_slow_answer.filter(|(record, _)| *record == request.record()) {
+    if let Some((_, timeout)) = deadlines.last_waited.filter(|(record, _)| *record == request.record()) {
         topology.overload.note_evidence(timeout, now);
-    }
-}
-
-/// Notes that a caller leaves with open requests, which nobody will judge again.
-pub(super) fn note_departure(core: &mut Core, index: ConnectionIx) {
-    let (Some(oldest), Some(connection)) = (core.replies.oldest(index.number()), core.table.get(index))
-    else {
-        return;
-    };
-    let now = core.clock_now();
-    let topology = core.topologies.get_mut(connection.topology);
-    if let Some(wait) = wait_of(topology, connection, &oldest, now).filter(|wait| wait.is_long()) {
-        topology.overload.note_evidence(wait.timeout, now);
     }
 }

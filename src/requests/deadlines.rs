@@ -71,6 +71,8 @@ pub(crate) struct Asked {
     pub(crate) record: u64,
     pub(crate) arrived: ClockTime,
     pub(crate) deadline: Option<ClockTime>,
+    /// Whether it was let through after a long wait. If its caller then gives it up, that shows overload (`overload.rs`).
+    pub(crate) has_waited: bool,
 }
 
 #[derive(Debug, Default)]
@@ -79,9 +81,9 @@ pub(crate) struct Deadlines {
     arrivals: VecDeque<(u64, ClockTime)>,
     /// Requests of the peer, by ascending record, and when it has said so. Some may not have arrived yet.
     given_up: VecDeque<(GivenUp, ClockTime)>,
-    /// The record and the time-out of the last request that was answered after a long wait. The caller may yet say that this was too
-    /// late, because the wait in the socket is unknown here.
-    pub(crate) last_slow_answer: Option<(u64, u64)>,
+    /// The record and the time-out of the last request that [has waited](Asked::has_waited) and has ended. Its caller may yet say that
+    /// this was too late, because the wait in the socket is unknown here.
+    pub(crate) last_waited: Option<(u64, u64)>,
 }
 
 impl Deadlines {

@@ -28,8 +28,6 @@ pub struct ReplyToken {
     pub(crate) skips_expired: bool,
     /// Whether its server has any rule that could decline it for its wait.
     pub(crate) has_rules: bool,
-    /// Whether it had waited long when it was last let through, so that a late reply shows overload (`overload.rs`).
-    pub(crate) has_waited: bool,
 }
 
 /// Why an answer was not sent, with the unchanged right to answer. The engine has changed nothing.
@@ -88,7 +86,7 @@ impl Replies {
         asked: Option<Asked>,
     ) -> Result<ReplyToken, Full> {
         let key = self.pending.add(owner, (correlation, asked))?;
-        Ok(ReplyToken { key, engine: self.engine, skips_expired: false, has_rules: false, has_waited: false })
+        Ok(ReplyToken { key, engine: self.engine, skips_expired: false, has_rules: false })
     }
 
     /// Returns the connection and the correlation to answer. The token stays usable.
@@ -101,6 +99,13 @@ impl Replies {
     /// Returns the connection of an open request, and how the request arrived.
     pub(crate) fn asked(&self, token: &ReplyToken) -> Option<(u32, Asked)> {
         self.pending.get(self.own(token)?).and_then(|(owner, (_, asked))| Some((owner, (*asked)?)))
+    }
+
+    /// Notes that an open request [has waited](Asked::has_waited).
+    pub(crate) fn note_wait(&mut self, token: &ReplyToken) {
+        if let Some((_, Some(asked))) = self.own(token).and_then(|key| self.pending.get_mut(key)) {
+            asked.has_waited = true;
+        }
     }
 
     pub(crate) fn oldest(&self, owner: u32) -> Option<Asked> {
@@ -141,7 +146,13 @@ impl Replies {
     /// reply, call this after the transport has accepted it.
     #[inline]
     pub(crate) fn take(&mut self, token: &ReplyToken) -> Option<(u32, u64)> {
-        self.pending.remove(self.own(token)?).map(|(owner, (correlation, _))| (owner, correlation))
+        self.take_asked(token).map(|(owner, correlation, _)| (owner, correlation))
+    }
+
+    /// Does the same, and also returns how the request arrived.
+    #[inline]
+    pub(crate) fn take_asked(&mut self, token: &ReplyToken) -> Option<(u32, u64, Option<Asked>)> {
+        self.pending.remove(self.own(token)?).map(|(owner, (correlation, asked))| (owner, correlation, asked))
     }
 
     /// Returns the key of a token, if this engine made the token.
@@ -156,9 +167,10 @@ impl Replies {
         while self.pending.pop(owner).is_some() {}
     }
 
-    /// Ends at most so many of them. Returns whether none is left.
-    pub(crate) fn forget_some(&mut self, owner: u32, most: usize) -> bool {
-        !(0..most).all(|_| self.pending.pop(owner).is_some()) || !self.has_any(owner)
+    /// Ends at most so many of them. Returns the last of those that [has waited](Asked::has_waited).
+    pub(crate) fn forget_some(&mut self, owner: u32, most: usize) -> Option<Asked> {
+        let forgotten = std::iter::from_fn(|| self.pending.pop(owner)).take(most);
+        forgotten.filter_map(|(_, (_, asked))| asked).filter(|asked| asked.has_waited).last()
     }
 
     pub(crate) fn len(&self) -> usize {

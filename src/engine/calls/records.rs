@@ -171,10 +171,10 @@ calls!(
     ///
     /// Call it when a worker takes the request. Call it for all queued requests when a drain begins, and regularly while
     /// all workers are busy, so that their callers need not wait.
-    pub fn check_request(&mut self, mut token: ReplyToken) -> Option<ReplyToken> {
+    pub fn check_request(&mut self, token: ReplyToken) -> Option<ReplyToken> {
         let outbox = &mut self.lend();
         let core = &mut *outbox.core;
-        let is_wanted = deadlines::check(core, &mut token)
+        let is_wanted = deadlines::check(core, &token)
             .or_else(|| session::calls::check(core, &token))
             .unwrap_or_else(|| {
                 // Its caller is gone, so there is nobody to tell.

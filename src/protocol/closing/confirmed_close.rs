@@ -179,9 +179,14 @@ fn review_again(core: &mut Core, index: ConnectionIx) {
 pub(super) fn end_requests(core: &mut Core, index: ConnectionIx, requests_max: usize) -> bool {
     let why =
         if core.host.state == HostState::Stopped { Unanswered::Shutdown } else { Unanswered::RouteLost };
-    shedding::note_departure(core, index);
-    deadlines::end_some(core, index, why, requests_max)
-        && core.replies.forget_some(index.number(), requests_max.saturating_mul(ITEMS_PER_STEP))
+    if !deadlines::end_some(core, index, why, requests_max) {
+        return false;
+    }
+    let most = requests_max.saturating_mul(ITEMS_PER_STEP);
+    if let Some(asked) = core.replies.forget_some(index.number(), most) {
+        shedding::note_end(core, index, &asked, true);
+    }
+    !core.replies.has_any(index.number())
 }
 
 /// Returns when [`review_next`] has work.

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use wakeful::{Client, Config, DeclineReason, Endpoint, Event, OwnedEvent, Pressure, Server, host_fn};
+use wakeful::{
+    Client, Config, DeclineReason, Endpoint, Engine, Event, OwnedEvent, Pressure, ReplyToken, Server, host_fn,
+};
 use wakeful_testkit::mesh::{count, listening, mesh, weight};
 use wakeful_testkit::{Node, channel, ms, rid, s, settle, spend, transport, until, until_ready};
 
@@ -156,8 +158,15 @@ fn after_a_sign_of_overload_a_request_may_wait_for_a_quarter_until_two_time_outs
 }
 
 #[test]
-fn a_late_reply_is_a_sign_of_overload_only_if_its_request_had_waited() {
-    for (wait, is_sign) in [(ms(250), false), (ms(251), true)] {
+fn a_late_end_is_a_sign_of_overload_only_if_its_request_had_waited() {
+    let ends: [fn(&mut Engine, ReplyToken); 3] = [
+        |engine, token| engine.reply(token, &[]).unwrap(),
+        |engine, token| engine.decline(token, DeclineReason::DeadlineExceeded).unwrap(),
+        |engine, token| assert!(engine.forget(token)),
+    ];
+    for ((wait, is_sign), end) in
+        ends.into_iter().flat_map(|end| [((ms(250), false), end), ((ms(251), true), end)])
+    {
         let (mut near, mut far) = pair(client(), (node(), server()));
         near.engine.request(&channel(), &[b"?"], s(1)).unwrap();
         settle(&mut [&mut near, &mut far]);
@@ -165,7 +174,7 @@ fn a_late_reply_is_a_sign_of_overload_only_if_its_request_had_waited() {
         let _ = far.pass(wait);
         let token = far.engine.check_request(token).unwrap();
         let _ = far.pass(ms(800));
-        far.engine.reply(token, &[]).unwrap();
+        end(&mut far.engine, token);
         settle(&mut [&mut far, &mut near]);
         near.events();
         assert_eq!(decline_of(&mut near, &mut far, ms(300), s(1)).is_some(), is_sign);
@@ -174,7 +183,7 @@ fn a_late_reply_is_a_sign_of_overload_only_if_its_request_had_waited() {
 
 #[test]
 fn a_caller_that_gives_up_shows_overload_only_if_it_has_waited_for_a_quarter() {
-    for (patience, expected) in [(ms(200), None), (ms(300), Some(DeclineReason::CapacityExceeded))] {
+    for (wait, expected) in [(ms(200), None), (ms(300), Some(DeclineReason::CapacityExceeded))] {
         for leaves in [false, true] {
             let (mut near, mut far) = pair(client(), (node(), server()));
             let at = Endpoint::try_from(&far.engine.snapshot().servers[0].bound).unwrap();
@@ -184,7 +193,10 @@ fn a_caller_that_gives_up_shows_overload_only_if_it_has_waited_for_a_quarter() {
             let request = other.engine.request(&channel(), &[b"?"], s(1)).unwrap();
             settle(&mut [&mut other, &mut far]);
             let Some(OwnedEvent::Request { token, .. }) = far.events().pop() else { panic!("no request") };
-            let _ = far.pass(patience);
+            let _ = far.pass(wait);
+            let token = far.engine.check_request(token).unwrap();
+            // The time in the handler is no wait.
+            let _ = far.pass(if leaves { ms(300) } else { ms(10) });
             if leaves {
                 drop(other);
             } else {
@@ -194,7 +206,7 @@ fn a_caller_that_gives_up_shows_overload_only_if_it_has_waited_for_a_quarter() {
             settle(&mut [&mut far]);
             let _ = far.pass(ms(200));
             assert!(far.engine.check_request(token).is_none());
-            assert_eq!(decline_of(&mut near, &mut far, ms(500), s(1)), expected, "{patience:?}, {leaves}");
+            assert_eq!(decline_of(&mut near, &mut far, ms(500), s(1)), expected, "{wait:?}, {leaves}");
         }
     }
 }
