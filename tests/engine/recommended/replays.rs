@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use wakeful::{Endpoint, Event, Publisher, Subscriber, host_fn};
-use wakeful_testkit::{Node, any, channel, ms, s};
+use wakeful::{BindEndpoint, Endpoint, Event, Publisher, Subscriber, host_fn};
+use wakeful_testkit::{Node, any, any_path, channel, ms, s};
 
 use super::node;
 
@@ -30,20 +30,19 @@ struct Flood {
 
 impl Flood {
     fn new(bytes: usize, topics: usize, rates: [usize; 2]) -> Self {
-        Self::bounded(64 << 20, bytes, topics, rates)
+        Self::bounded(any(), 64 << 20, bytes, topics, rates)
     }
 
     fn bounded(
+        at: BindEndpoint,
         bound: u64,
         bytes: usize,
         topics: usize,
         [published_per_second, taken_per_second]: [usize; 2],
     ) -> Self {
         let mut source = node();
-        let publisher = Publisher::new(channel(), any())
-            .numbered()
-            .retain_latest(64 << 20)
-            .queue_bytes_max(bound, 4 << 10);
+        let publisher =
+            Publisher::new(channel(), at).numbered().retain_latest(64 << 20).queue_bytes_max(bound, 4 << 10);
         let at = Endpoint::try_from(&source.engine.bind_publisher(publisher).unwrap()).unwrap();
         Self {
             source,
@@ -146,7 +145,7 @@ fn a_late_subscriber_of_20_000_topics_catches_up_beside_a_flood_within_20_s() {
 
 #[test]
 fn a_long_replay_costs_a_subscriber_that_keeps_up_with_the_feed_no_record() {
-    let mut flood = Flood::bounded(4 << 20, 1_000, 1, [4_600, 5_000]);
+    let mut flood = Flood::bounded(any(), 4 << 20, 1_000, 1, [4_600, 5_000]);
     flood.set_quiet_topics(10_000, 1);
     flood.subscribe();
     (0..5).for_each(|_| flood.tick());
@@ -160,18 +159,19 @@ fn a_long_replay_costs_a_subscriber_that_keeps_up_with_the_feed_no_record() {
 
 #[test]
 fn a_burst_that_fits_its_queue_does_so_during_a_replay() {
-    let mut flood = Flood::bounded(32 << 20, 1_000, 1, [0, 50_000]);
+    // The buffers of TCP could grow, and take the burst.
+    let mut flood = Flood::bounded(any_path(), 32 << 20, 1_000, 1, [0, 50_000]);
     flood.set_quiet_topics(40_000, 1);
     flood.subscribe();
     flood.time_until(|it| !it.known.is_empty());
-    // The burst comes in two parts, so that a large round begins in between.
-    flood.burst(12_000);
-    let mut queued_min = flood.queued();
-    while flood.queued() < queued_min + 1_000 {
-        queued_min = queued_min.min(flood.queued());
-        assert!(queued_min > 4_000, "no large round has begun");
+    // The queue grows until a large round begins.
+    let has_round = (8_000..12_000).any(|level: usize| {
+        flood.burst(level.saturating_sub(flood.queued()));
         let _ = (flood.sink.turn(), flood.source.turn());
-    }
+        flood.sink.events();
+        flood.queued() > level + 1_000
+    });
+    assert!(has_round);
     // The bound holds 26,000 records, and the round has 3,200.
     for _ in 0..400 {
         flood.burst(28_000_usize.saturating_sub(flood.queued()).min(100));
