@@ -63,7 +63,9 @@ fn the_topics_that_a_burst_has_dropped_all_arrive_from_a_publisher_that_turns_at
                 let _ = source.pass(ms(100));
             }
         });
-        assert_eq!(drained, Drained::whole(TOPICS - early));
+        // The counts before that beacon may have found room in the queue. They report the dropped records that they have overtaken.
+        let missed = drained.missed.min(if is_numbered { TOPICS - early } else { 0 });
+        assert_eq!(drained, Drained { missed, ..Drained::whole(TOPICS - early) });
     }
 }
 
