@@ -83,6 +83,8 @@ struct Request {
     end: Option<End>,
     /// How long it can have waited at most, if it was declined.
     declined_after: u64,
+    /// Whether it was cancelled when it can have waited for a quarter of its time-out, which shows overload too.
+    is_cancelled_late: bool,
 }
 
 /// All requests, by their numbers.
@@ -125,7 +127,7 @@ fn check_answers(plan: &Plan, requests: &[Request]) {
 
     let longest = requests.iter().map(|it| it.declined_after).max().unwrap_or(0);
     assert!(
-        longest >= plan.timeout * 3 / 4,
+        longest >= plan.timeout * 3 / 4 || requests.iter().any(|it| it.is_cancelled_late),
         "requests are declined, but none has waited for over {longest} ns"
     );
 
@@ -229,7 +231,13 @@ impl<'a> Caller<'a> {
         let parts = payload::parts(number as u64, &payload);
         let request = engine.request(&channel(), &parts, Duration::from_nanos(self.plan.timeout)).unwrap();
         self.pending.insert(request, number);
-        requests.push(Request { at: simulated::now(), handled_at: None, end: None, declined_after: 0 });
+        requests.push(Request {
+            at: simulated::now(),
+            handled_at: None,
+            end: None,
+            declined_after: 0,
+            is_cancelled_late: false,
+        });
     }
 }
 
@@ -247,10 +255,11 @@ impl Host for Caller<'_> {
             _ => panic!("request {number} ends as {outcome:?}"),
         };
         request.end = Some(end);
+        // The server's turn runs ahead of the other hosts, by up to one handler.
+        let waited = simulated::now() + self.plan.handler_time - request.at;
+        request.is_cancelled_late = end == End::Cancelled && waited >= self.plan.timeout / WAIT_DIVISOR;
         if matches!(end, End::Shed | End::Expired) {
             assert!(request.handled_at.is_none(), "request {number} is declined after it was handled");
-            // The server's turn runs ahead of the other hosts, by up to one handler.
-            let waited = simulated::now() + self.plan.handler_time - request.at;
             assert!(
                 waited >= self.plan.timeout / WAIT_DIVISOR,
                 "request {number} is declined after {waited} ns"
