@@ -115,6 +115,10 @@ const DROP_STEP: Duration = Duration::from_millis(100);
 const FORK_TIME_MIN: Duration = Duration::from_micros(20);
 
 impl Engine {
+    pub(crate) fn core_ref(&self) -> &Core {
+        &self.core
+    }
+
     pub(crate) fn has_deferred(&self) -> bool {
         self.core.sending.is_deferred
     }

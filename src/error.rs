@@ -360,6 +360,7 @@ pub enum SendError {
     RouteNotConnected(NoRoute),
     /// The queue to the peer is full. For a call by channel, the queues to all its servers or nodes are full. A call by
     /// key also gets this error if the key has moved, and [waits for its old owner](crate::Client::keep_key_order).
+    /// A member at its [limit of requests](crate::Client::requests_per_member_max) counts as full.
     /// For `try_publish`, it can also mean that a [required subscriber](crate::Publisher::require_subscribers) is missing.
     /// Nothing was sent. Try again at [`Event::Writable`](crate::Event::Writable).
     #[error("the queue to the peer is full, or a required subscriber is missing; try again later")]

@@ -15,6 +15,7 @@ pub use crate::logs::deferral::{Deferrable, Deferral};
 use crate::requests::ReplyToken;
 #[cfg(feature = "tls")]
 pub use crate::tls::{server_verifier, x509};
+pub use crate::waiting::{Ticket, WaitQueue, count_unsent, note_wait, place_wait_max};
 pub use crate::wire::zmtp;
 
 /// Lets an outbox write when it is dropped, as if `deferred_flush` were off. Unlike `Outbox::flush`, this keeps a strict

@@ -66,6 +66,8 @@ pub(crate) enum Task {
     TimeOuts,
     /// Tells peers which requests this host has given up.
     Cancels,
+    /// Frees the places of requests that this host gave up long ago, and that were never answered.
+    Places,
     /// Reports a publisher's new number of subscribers, and lets new numbered subscribers become ready.
     Subscribers,
     /// Times out connections that have not become ready.

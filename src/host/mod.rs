@@ -238,8 +238,8 @@ pub enum Event<'a> {
         /// The parts after the topic. There may be none.
         parts: Parts<'a>,
     },
-    /// A call met [`SendError::WouldBlock`], and is worth trying again: the queue is at most half full, or the
-    /// call would now fail for another reason, or [required subscribers](crate::Publisher::require_subscribers) may be
+    /// A call met [`SendError::WouldBlock`], and is worth trying again: the queue is at most half full, a member is below its
+    /// [limit of requests](crate::Client::requests_per_member_max) again, or the call would now fail for another reason, or [required subscribers](crate::Publisher::require_subscribers) may be
     /// back. The event comes once, however many calls were refused.
     #[non_exhaustive]
     Writable {

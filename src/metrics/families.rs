@@ -273,6 +273,14 @@ pub(super) static FAMILIES: &[Family] = &[
         |row, emit| kinds(emit, "outcome", row.totals.completed.iter()),
     ),
     topology(
+        spans(
+            "wakeful_request_duration_seconds",
+            "Time from a request of this host to its end, whatever the outcome",
+        ),
+        requests,
+        |row, emit| histogram(emit, &row.totals.request_times),
+    ),
+    topology(
         in_unit(gauge("wakeful_send_window_bytes", "What the peers have promised to hold"), "bytes"),
         asks,
         |row, emit| count(emit, row.flow.send_window),

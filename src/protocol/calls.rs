@@ -196,6 +196,9 @@ fn request(
     let bytes = size(&plain(Correlation::new(1).ok_or(SendError::TooManyRequests)?), parts);
     let connection = pick(core, to, parts, bytes, CallKind::Request)?;
     let picked = core.table.get(connection).ok_or(LOST)?;
+    if !picked.has_place(&core.requests) {
+        return Err(refuse_for_place(core, to, connection, bytes));
+    }
     // The time-out is sent along if the peer understands it, unless that would exceed the peer's size limit.
     let is_timed = picked.calls.is_extended && check_size(picked, bytes + TIME_BYTES).is_ok();
     // The reply will come on this connection, and must not wait behind the shares of all the host's own clients.
@@ -205,8 +208,8 @@ fn request(
     // The serial finds the request in the queue, and the number names it in a `cancel` record (`flow/ledger.rs`).
     let serial = picked.ledger.accepted + 1;
     let number = serial - picked.ledger.withdrawn.applied;
-    let position = Position { serial, number, is_keyed: to.keyed().is_some(), is_late: false };
     let now = core.call_time(called_at);
+    let position = Position { serial, number, is_keyed: to.keyed().is_some(), is_late: false, begun: now };
     let request = core
         .requests
         .begin_at(connection.number(), now.plus(timeout), position)
@@ -225,6 +228,25 @@ fn request(
         picked.queue.note_timed_request(now);
     }
     sent.map(|()| request)
+}
+
+/// Returns the error for a request whose member is at the host's limit, and arranges for `Event::Writable`.
+#[cold]
+fn refuse_for_place(core: &mut Core, to: Target<'_>, index: ConnectionIx, bytes: usize) -> SendError {
+    // The fast path of `pick` has chosen the only server of this channel.
+    if let Target::Channel(_) = to {
+        return refuse_channel_call(core, to, index, bytes, CallKind::Request);
+    }
+    let Some(member) = core.table.get_mut(index) else { return LOST };
+    if let Err(error) = check_size(member, bytes) {
+        return error;
+    }
+    member.sent.queue_full += 1;
+    if let Some(places) = &mut member.calls.places {
+        places.is_wanted = true;
+    }
+    note_keyed_refusal(core, to, index, SendError::WouldBlock);
+    SendError::WouldBlock
 }
 
 /// Returns the channel that a call to one peer of ClientServer implies, or `None` for any other call.
@@ -418,7 +440,9 @@ fn select(
 ) -> Result<ConnectionIx, SendError> {
     let Core { topologies, table, loopback, config, requests, .. } = core;
     let is_request = kind == CallKind::Request;
-    let takes_call = |member: &Connection| has_room(member, batched_for(member), loopback, config);
+    let takes_call = |member: &Connection| {
+        (!is_request || member.has_place(requests)) && has_room(member, batched_for(member), loopback, config)
+    };
     match selection::select(topologies, table, requests, (to, is_request), takes_call)? {
         Destination::Connection(connection) => {
             if let Some((channel, key)) = to.keyed() {
@@ -426,7 +450,7 @@ fn select(
             }
             Ok(connection)
         }
-        Destination::Full(member) => Err(refuse_channel_call(core, to, member, bytes)),
+        Destination::Full(member) => Err(refuse_channel_call(core, to, member, bytes, kind)),
         Destination::Unavailable => Err(SendError::RouteNotConnected(NoRoute::Unavailable)),
         Destination::NotFound => Err(SendError::RouteNotConnected(NoRoute::NotFound)),
     }
@@ -434,7 +458,13 @@ fn select(
 
 /// Returns the error for a call to a channel whose members are all full. `member` is one of them.
 #[cold]
-fn refuse_channel_call(core: &mut Core, to: Target<'_>, member: ConnectionIx, bytes: usize) -> SendError {
+fn refuse_channel_call(
+    core: &mut Core,
+    to: Target<'_>,
+    member: ConnectionIx,
+    bytes: usize,
+    kind: CallKind,
+) -> SendError {
     let Some(connection) = core.table.get_mut(member) else { return LOST };
     let Some(channel) = to.channel() else { return LOST };
     // Waiting for room would not help a record that is too large.
@@ -443,7 +473,10 @@ fn refuse_channel_call(core: &mut Core, to: Target<'_>, member: ConnectionIx, by
     }
     connection.sent.queue_full += 1;
     let topology = connection.topology;
-    writable::note_refused(core, topology, channel, |_| Obstacle::AllFull);
+    let needs_place = kind == CallKind::Request && connection.calls.places.is_some();
+    writable::note_refused(core, topology, channel, |_| {
+        if needs_place { Obstacle::AllBusy } else { Obstacle::AllFull }
+    });
     SendError::WouldBlock
 }
 

@@ -11,7 +11,7 @@
 //! clocks need not agree. [`open`] counts it from the request's arrival. If the host's `Policy` asks for that, a request
 //! that has expired or waited too long is declined before it reaches the handler (`shedding.rs`).
 
-use super::transfer::egress;
+use super::transfer::{egress, places};
 use super::{calls, shedding};
 use crate::clock::ClockTime;
 use crate::flow::Control;
@@ -36,7 +36,7 @@ pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> b
     if core.requests.cancel(request).is_none() {
         return false;
     }
-    core.end_unanswered(request, owner, why);
+    core.end_unanswered(request, owner, position.begun, why);
     let index = ConnectionIx::of_number(owner);
     let Some(connection) = core.table.get_mut(index) else { return true };
     // A graceful close may have waited for this request.
@@ -45,11 +45,19 @@ pub(crate) fn give_up(core: &mut Core, request: RequestId, why: Unanswered) -> b
     let entry = GivenUp::new(number, why == Unanswered::TimedOut);
     if let Side::Loopback = connection.side {
         given_up(core, index, &entry.to_bytes());
+        places::abandon(core, index, request);
         return true;
     }
-    connection.calls.timed_out += u32::from(entry.has_timed_out());
-    if !withdraw(core, index, request, position) {
+    let is_withdrawn = withdraw(core, index, request, position);
+    // A time-out in the queue shows a member that does not read. A cancellation there says nothing about the member.
+    if let Some(connection) = core.table.get_mut(index) {
+        connection.calls.given_up += u32::from(entry.has_timed_out() || !is_withdrawn);
+    }
+    if is_withdrawn {
+        places::free(core, index);
+    } else {
         queue_cancel(core, index, entry);
+        places::abandon(core, index, request);
     }
     true
 }
@@ -71,7 +79,7 @@ fn queue_cancel(core: &mut Core, index: ConnectionIx, entry: GivenUp) {
 pub(super) fn end_some(core: &mut Core, index: ConnectionIx, why: Unanswered, requests_max: usize) -> bool {
     for _ in 0..requests_max {
         let Some((request, position)) = core.requests.next_of(index.number()) else { break };
-        core.end_unanswered(request, index.number(), why);
+        core.end_unanswered(request, index.number(), position.begun, why);
         withdraw(core, index, request, position);
     }
     !core.requests.has_any(index.number())
@@ -224,6 +232,19 @@ pub(crate) fn check(core: &mut Core, token: &ReplyToken) -> Option<bool> {
     calls::forget(core, token);
     calls::decline(core, index, Correlation::new(correlation)?, reason);
     Some(false)
+}
+
+/// Closes a request that the host will not answer. Returns whether it was open.
+///
+/// If its caller has given it up, it is declined. The caller may have a limit of requests, and so learns that this host is free again.
+pub(crate) fn forget(core: &mut Core, token: &ReplyToken) -> bool {
+    let Some((owner, correlation)) = core.replies.peek(token) else { return false };
+    let is_expired = status(core, token, core.clock_now()).is_some_and(RequestStatus::is_expired);
+    calls::forget(core, token);
+    if let Some(correlation) = Correlation::new(correlation).filter(|_| is_expired) {
+        calls::decline(core, ConnectionIx::of_number(owner), correlation, DeclineReason::DeadlineExceeded);
+    }
+    true
 }
 
 /// Returns the status of an open request at the time `now`.

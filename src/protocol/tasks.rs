@@ -17,7 +17,7 @@ use super::handshake::authentication;
 use super::receiving::{ahead, intake};
 use super::session::draining;
 use super::time_outs::Callees;
-use super::transfer::{confirmation, reclaim, writable};
+use super::transfer::{confirmation, places, reclaim, writable};
 use super::{accepting, certificates, deadlines, flushing, retransmission, session, timers};
 use crate::clock::ClockTime;
 use crate::io::retries::WRITE_RETRY_INTERVAL;
@@ -111,6 +111,7 @@ pub(crate) static TABLE: [Row; Task::COUNT] = [
     ),
     row(Task::TimeOuts, |core| Callees::Peers.need(core), |core| Callees::Peers.expire(core)),
     row(Task::Cancels, |core| Need::work(!core.sending.cancelling.is_empty()), deadlines::send_cancels),
+    row(Task::Places, places::need, places::expire),
     row(Task::Subscribers, subscribers, publishing::settle),
     row(Task::Handshakes, timers::need_of_handshakes, timers::end_handshake),
     row(Task::Reminders, |core| Need::without_wakeup(core.timers.reminder_at()), timers::remind),

@@ -2,10 +2,10 @@
 
 use super::keys::ClientKind;
 use super::node::{Node, says_of_itself};
-use super::policy::{FrameBound, inherit, makes_calls, sizes_its_queues, takes_calls};
+use super::policy::{FrameBound, check_policy, inherit, makes_calls, sizes_its_queues, takes_calls};
 use super::tls::takes_tls;
 use super::{intents, keys, registry};
-use crate::config::{MESSAGE_BYTES_MIN, check_window};
+use crate::config::MESSAGE_BYTES_MIN;
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::error::RegisterError;
 use crate::io::Listen;
@@ -317,7 +317,7 @@ fn is_wanted_by(client: TopologyIx, intent: &Intent) -> bool {
 /// Checks that the host has not stopped, and that the limits are valid.
 fn check(host: &HostStatus, node: &Node, policy: &Policy) -> Result<(), RegisterError> {
     host.check_running()?;
-    check_window(policy.window_bytes_max)?;
+    check_policy(policy)?;
     check_limit(node.bytes_max)
 }
 

@@ -3,10 +3,10 @@
 use super::credentials::{Checked, discard_listener};
 use super::keys::ClientKind;
 use super::node::{Node, says_of_itself};
-use super::policy::{FrameBound, inherit, makes_calls, sizes_its_queues, takes_calls};
+use super::policy::{FrameBound, check_policy, inherit, makes_calls, sizes_its_queues, takes_calls};
 use super::tls::takes_tls;
 use super::{client_server, intents, keys, registry, verify};
-use crate::config::{SERVES_MAX, check_window};
+use crate::config::SERVES_MAX;
 use crate::endpoint::{BindEndpoint, Endpoint, Lanes};
 use crate::error::RegisterError;
 use crate::io::Listen;
@@ -14,6 +14,7 @@ use crate::keys::KeyPair;
 use crate::name::{ChannelName, Generation, MeshName, Registration, Rid, SecurityId, TopologyName, Weight};
 use crate::protocol;
 use crate::protocol::handshake::dialling;
+use crate::requests::places::Places;
 use crate::rotation::AccountKey;
 use crate::secret::Secret;
 use crate::state::Core;
@@ -193,7 +194,7 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
     let [endpoint, completion] = reached;
     let body = node.body(core, Service::RouteMesh { mesh, role, completion }, endpoint, serves.clone());
     let bound = listening.as_ref().map(|listening| listening.bound.clone());
-    let loopback = loopback_connection(core, index, &name, &node);
+    let loopback = loopback_connection(core, index, &name, &node, &policy);
     let mut members = Members::new(core.first_pick);
     members.arrived(&node.rid, loopback, None, serves);
     let end = TopologyEnd::Mesh(Box::new(Mesh { listening, members, loopback, configuration: 0 }));
@@ -214,7 +215,7 @@ fn check(host: &HostStatus, topologies: &Topologies, node: &MeshNode) -> Result<
         return Err(RegisterError::SecondMesh { mesh: node.mesh.clone() });
     }
     client_server::check_limit(node.node.bytes_max)?;
-    check_window(node.policy.window_bytes_max)?;
+    check_policy(&node.policy)?;
     if node.serves.len() > SERVES_MAX {
         return Err(RegisterError::TooManyChannels { channels: node.serves.len() });
     }
@@ -271,7 +272,13 @@ fn listen(
 }
 
 /// Creates the connection by which a node reaches itself.
-fn loopback_connection(core: &mut Core, index: TopologyIx, name: &TopologyName, node: &Node) -> ConnectionIx {
+fn loopback_connection(
+    core: &mut Core,
+    index: TopologyIx,
+    name: &TopologyName,
+    node: &Node,
+    policy: &Policy,
+) -> ConnectionIx {
     let id = core.table.next_id();
     let (topology, rid, generation) = (name.clone(), node.rid.clone(), node.generation);
     let peer = PeerFacts {
@@ -290,6 +297,7 @@ fn loopback_connection(core: &mut Core, index: TopologyIx, name: &TopologyName, 
         Connection::new(id, index, SocketIx::NONE, Side::Loopback, Phase::Ready, AccountKey::NONE);
     (connection.peer, connection.peer_state) = (Some(peer), core.host.state);
     connection.calls.is_extended = true;
+    connection.calls.places = policy.requests_per_member_max.map(Places::new).map(Box::new);
     connection.set_peer_limit(node.bytes_max);
     core.table.insert(connection)
 }

@@ -1,6 +1,6 @@
 //! The settings of windows, send queues and calls, which servers, clients and mesh nodes share.
 
-use crate::config::{RECOMMENDED_SEND_QUEUE_BYTES, Tuning};
+use crate::config::{ConfigError, RECOMMENDED_SEND_QUEUE_BYTES, Tuning, bound, check_window};
 use crate::endpoint::BindEndpoint;
 use crate::state::topology::Policy;
 use crate::wire::HEAD_BYTES_MAX;
@@ -49,6 +49,22 @@ macro_rules! makes_calls {
             /// their key may overtake those that the host repeats.
             pub fn keep_key_order(mut self) -> Self {
                 self.policy.keeps_key_order = true;
+                self
+            }
+
+            /// Limits the requests that each server or node has from this caller, like the prefetch count of AMQP. 1 to 65,535; any
+            /// other value is refused as [`RegisterError::Setting`](crate::RegisterError::Setting). By default there is no limit.
+            ///
+            /// A member at its limit counts as full. A request by channel goes to another member. If there is none, or the request
+            /// is for that one member, it fails with `WouldBlock`, and [`Event::Writable`](crate::Event::Writable) follows. So with
+            /// a limit of 1, no job of [a pool](crate::manual::calls#a-pool-of-workers) waits behind a long one while a worker is idle.
+            /// One-way messages are neither counted nor refused.
+            ///
+            /// A request counts until the member has replied to it or declined it, or its connection has ended. That holds after a
+            /// time-out or a cancellation too, because the member may still be working, but then for at most 15 s.
+            #[doc(alias("prefetch", "load-balancing broker", "worker pool"))]
+            pub fn requests_per_member_max(mut self, requests: u32) -> Self {
+                self.policy.requests_per_member_max = Some(requests);
                 self
             }
 
@@ -118,6 +134,13 @@ macro_rules! takes_calls {
 }
 
 pub(super) use {makes_calls, sizes_its_queues, takes_calls};
+
+/// Refuses a setting that is out of its bounds.
+pub(super) fn check_policy(policy: &Policy) -> Result<(), ConfigError> {
+    check_window(policy.window_bytes_max)?;
+    let limit = policy.requests_per_member_max;
+    limit.map_or(Ok(()), |limit| bound("requests_per_member_max", limit.into(), 1..=u16::MAX.into()))
+}
 
 /// Completes a policy by what a registration inherits from its engine.
 pub(super) fn inherit(own: Policy, tuning: &Tuning) -> Policy {

@@ -7,6 +7,7 @@ pub(crate) mod outgoing;
 pub(crate) mod overdue;
 pub(crate) mod overload;
 mod pending;
+pub(crate) mod places;
 
 pub use incoming::{ReplyError, ReplyToken};
 pub use outgoing::RequestId;

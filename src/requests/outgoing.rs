@@ -4,10 +4,12 @@
 //! This module says which requests have ended. It sees only the number and the connection of a reply. It
 //! sends nothing. No request is ever sent again.
 
+use std::time::Duration;
+
 use super::Full;
 use super::overdue::{Overdue, Replies};
 use super::pending::{Pending, Quota};
-use crate::clock::{ClockTime, WatchTime};
+use crate::clock::{ClockTime, WatchTime, nanos};
 use crate::collections::deadline_queue::DeadlineQueue;
 use crate::collections::slots::{EngineNumber, Key};
 use crate::collections::timer_heap::TimerHeap;
@@ -34,7 +36,7 @@ impl RequestId {
     }
 }
 
-/// The position of a request among the records of its connection.
+/// The position of a request among the records of its connection, and its age.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Position {
     /// Among all accepted records.
@@ -44,6 +46,8 @@ pub(crate) struct Position {
     pub(crate) is_keyed: bool,
     /// Whether the watermark of its time-out is read, so that a reply which is read now comes too late.
     pub(crate) is_late: bool,
+    /// When its caller began to wait.
+    pub(crate) begun: ClockTime,
 }
 
 /// The pending requests of this host.
@@ -99,9 +103,22 @@ impl Requests {
     /// completes nothing, and the caller counts and drops it.
     #[inline]
     pub(crate) fn complete(&mut self, correlation: u64, owner: u32) -> Option<RequestId> {
+        self.complete_timed(correlation, owner).map(|(request, _)| request)
+    }
+
+    /// Completes a request as [`Self::complete`] does, and also returns when its caller began to wait.
+    #[inline]
+    pub(crate) fn complete_timed(&mut self, correlation: u64, owner: u32) -> Option<(RequestId, ClockTime)> {
         let key = Key::from_u64(correlation)?;
-        let (asked, _) = self.pending.get(key)?;
-        (asked == owner && self.end(key).is_some()).then(|| self.id(key))
+        let (asked, &(Position { begun, .. }, _)) = self.pending.get(key)?;
+        (asked == owner && self.end(key).is_some()).then(|| (self.id(key), begun))
+    }
+
+    /// Notes that the caller of a pending request had `waited` before it could make it.
+    pub(crate) fn note_wait(&mut self, id: RequestId, waited: Duration) {
+        if let Some((position, _)) = self.pending.get_mut(id.key).filter(|_| id.engine == self.engine) {
+            position.begun = position.begun.minus_nanos(nanos(waited));
+        }
     }
 
     /// Cancels a request, and returns its connection; `None` if the request had already ended.

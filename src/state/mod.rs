@@ -35,6 +35,7 @@ use crate::logs::{self, About, Level, Line, Logs, anonymous};
 use crate::name::Registration;
 use crate::requests::incoming::Replies;
 use crate::requests::outgoing::{RequestId, Requests};
+use crate::requests::places::Places;
 use crate::rng::{Draws, random};
 use crate::rotation::{AccountCounters, AccountKey, Rotation};
 use crate::state::schedule::Schedule;
@@ -327,7 +328,9 @@ impl Core {
         if !self.io.queues_frames() {
             connection.queue.widen(self.config.queue_frames_max);
         }
-        connection.notice = self.topologies.get(connection.topology).notices.count;
+        let topology = self.topologies.get(connection.topology);
+        connection.notice = topology.notices.count;
+        connection.calls.places = topology.policy.requests_per_member_max.map(Places::new).map(Box::new);
         self.table.insert(connection)
     }
 
@@ -448,9 +451,16 @@ impl Core {
 
     /// Counts and reports a request of this host that ended without an answer. `owner` is the number of the
     /// connection that the request was made on.
-    pub(crate) fn end_unanswered(&mut self, request: RequestId, owner: u32, why: Unanswered) {
+    pub(crate) fn end_unanswered(
+        &mut self,
+        request: RequestId,
+        owner: u32,
+        begun: ClockTime,
+        why: Unanswered,
+    ) {
         if let Some(connection) = self.table.get(ConnectionIx::of_number(owner)) {
-            self.topologies.get_mut(connection.topology).totals.completed.count(why.name());
+            let nanos = self.clock_now().nanos_since(begun);
+            self.topologies.get_mut(connection.topology).totals.count_unanswered(why, nanos);
         }
         self.emit(HostEvent::Ended { request, why });
     }

@@ -22,7 +22,7 @@ const ORDER: [(&str, &str); 11] = [
     (
         "src",
         "rng name keys secret endpoint resolve tls model task clock logs collections wire fanout flow liveness rotation config io error \
-         requests state authority protocol registration host turn snapshot metrics engine internal manual",
+         requests state authority protocol registration host turn snapshot metrics engine waiting internal manual",
     ),
     (
         "src/io",
@@ -37,7 +37,7 @@ const ORDER: [(&str, &str); 11] = [
         "certificates retransmission hints shedding plain transfer lifecycle closing/last_call closing/notices calls deadlines session \
          accepting time_outs fanout flushing handshake closing receiving timers tasks",
     ),
-    ("src/protocol/transfer", "egress credit confirmation pressure reclaim writable"),
+    ("src/protocol/transfer", "egress credit confirmation places pressure reclaim writable"),
     ("src/protocol/fanout", "unread publishing catching_up standby draining subscribing"),
     (
         "src/protocol/handshake",
@@ -291,7 +291,9 @@ fn named_tests(line: &str) -> Vec<(&str, bool)> {
         if quoted.contains('/') {
             source = std::fs::read_to_string(root().join(quoted)).ok();
         } else if let Some(source) = source.as_ref().filter(|_| quoted.contains('_')) {
-            let mut tests = source.split("#[test]").skip(1).filter_map(|test| test.split("fn ").nth(1));
+            let mut tests = (source.split("#[test]").skip(1))
+                .chain(source.split("#[tokio::test").skip(1))
+                .filter_map(|test| test.split("fn ").nth(1));
             named.push((quoted, tests.any(|test| test.starts_with(&format!("{quoted}(")))));
         }
     }

@@ -887,6 +887,9 @@ typedef struct wakeful_registration {
     // only the endpoint of `bind`, so give these a fixed port or path.
     const wakeful_text *also_bind;
     size_t also_bind_count;
+    // Client, mesh node: the most requests that each member has from this host. A member at its limit counts as full, so a request
+    // goes to another one, or meets `WAKEFUL_ERROR_WOULD_BLOCK`. Default none; 1 to 65,535.
+    uint64_t requests_per_member_max;
 } wakeful_registration;
 
 // A pair of CURVE keys. Each is 40 characters of Z85 and a NUL.

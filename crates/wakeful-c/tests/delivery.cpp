@@ -106,6 +106,19 @@ TEST(a_moved_key_waits_for_its_old_owner) {
     OK(p.near.send(p.orders, "next"));
 }
 
+TEST(a_server_at_the_limit_of_its_client_counts_as_full) {
+    auto client = Pair::client();
+    client.requests_per_member_max = 1;
+    Pair p(Pair::server(), client);
+    p.next(p.near, WAKEFUL_EVENT_READY);
+    p.ask();
+    FAILS(p.near.request(p.orders, "next", 60s), WOULD_BLOCK, "");
+    OK(p.near.send(p.orders, "a message"));
+    OK(p.far.token.reply("done"));
+    p.next(p.near, WAKEFUL_EVENT_WRITABLE);
+    p.ask();
+}
+
 TEST(a_client_bounds_its_queue_in_bytes) {
     const auto accepted = [](uint64_t queue_bytes_max) {
         auto client = Pair::client();

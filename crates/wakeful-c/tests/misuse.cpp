@@ -58,6 +58,7 @@ TEST(a_bad_registration_names_its_field_and_leaves_the_name_free) {
     FAILS(add([](auto& end) { end.idle_time_max = 1; }), INVALID, "idle_time_max: this role");
     FAILS(add([](auto& end) { end.flags = WAKEFUL_FLAG_PROXY_PROTOCOL; }), INVALID, "PROXY_PROTOCOL: this role");
     FAILS(add([](auto& end) { end.flags = WAKEFUL_FLAG_KEEP_KEY_ORDER; }), INVALID, "KEY_ORDER: this role");
+    FAILS(add([](auto& end) { end.requests_per_member_max = 1; }), INVALID, "per_member_max: this role");
     FAILS(add([](auto& end) { end.filters_max = 1; }), INVALID, "filters_max: this role");
     OK(add([](auto&) {}));
     FAILS(add([](auto&) {}), INVALID, "already has a server");

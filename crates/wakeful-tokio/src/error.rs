@@ -18,7 +18,8 @@ pub enum RequestError {
     /// [`Handle::explain`](crate::Handle::explain) adds why no peer was ready.
     #[error("the request could not be sent in time: {0}")]
     NotSentInTime(SendError),
-    /// The peer declined the request.
+    /// The peer declined the request. `CapacityExceeded` also means that it has waited too long for a place in a
+    /// [pool](wakeful::Client::requests_per_member_max), and was never sent.
     #[error("the request was declined: {0}")]
     Declined(DeclineReason),
     /// The engine accepted the request, and no answer arrived. The peer may have handled it.

@@ -10,24 +10,25 @@ use std::{fmt, io};
 
 use tokio::task::coop;
 use tokio::time::{Instant, Sleep};
-use wakeful::internal::has_deferred;
+use wakeful::internal::{count_unsent, has_deferred, place_wait_max};
 use wakeful::{
-    ChannelName, Engine, OwnedEvent, Receipt, RegisterError, Registration, RequestId, SendError, Target,
-    Unfinished,
+    ChannelName, DeclineReason, Engine, OwnedEvent, Receipt, RegisterError, Registration, RequestId,
+    SendError, Target, Unfinished,
 };
 
 use wakeful_dns::{Follower, Names};
 
+use crate::attempt::{Attempt, Position};
 use crate::causes::Cause;
 use crate::clock;
 use crate::error::{ExplainedError, RequestError};
 use crate::incoming::Incoming;
-use crate::lines::{Ticket, Wait};
+use crate::lines::Wait;
 use crate::lock::{Lock, Locked};
 use crate::parts::OwnedParts;
 use crate::queue::{Address, Queues};
 use crate::records::{Message, Published, Request};
-use crate::state::{Call, Dispatcher, State};
+use crate::state::{Call, State};
 
 /// A longer drain has this deadline, which the clock can still express.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -46,9 +47,9 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 ///
 /// # Deferred writes
 ///
-/// With `deferred_flush`, as in the recommended set-up, a request or an answer still leaves at once while calls come one at a
-/// time. When a second call comes before the driver's next turn, all calls are deferred, until eight in a row have been alone.
-/// `send` and `publish` count as calls, so a task that publishes just before each request has all its requests deferred.
+/// With `deferred_flush`, as in the recommended set-up, a record still leaves at once while calls come one at a time. When a second call
+/// follows closely, before the driver's next turn, all calls are deferred, until eight in a row have been alone. A deferred record waits
+/// for the driver, which may have to wait until your task yields. So after a burst, flush in [`with`](Self::with) before you compute.
 #[derive(Clone)]
 pub struct Handle(Arc<Shared>);
 
@@ -110,8 +111,8 @@ impl Handle {
     /// Sends a request of 1 to 255 parts to one peer, and returns its reply. The time-out includes the wait for a ready
     /// peer and for room. The request is never sent twice.
     ///
-    /// While calls come one at a time, the request leaves at once, even with
-    /// [`deferred_flush`](wakeful::EngineBuilder::deferred_flush).
+    /// Under [`requests_per_member_max`](wakeful::Client::requests_per_member_max), requests wait for a place in the order of their
+    /// calls. One that has waited for half of its time-out fails unsent, as `Declined(CapacityExceeded)`.
     ///
     /// Dropping the future cancels the request, as [`Engine::cancel`] does.
     ///
@@ -125,33 +126,47 @@ impl Handle {
         timeout: Duration,
     ) -> Result<OwnedParts, RequestError> {
         let to = to.into();
-        let mut attempt = Attempt::new(self, Wait::Call { to, parts, is_request: true });
-        // Only a request that has to wait needs a timer. The engine times the rest.
-        let mut timer = pin!(None::<Sleep>);
+        let mut attempt = Attempt::new(self.state(), Wait::Call { to, parts, is_request: true });
+        // Only a request that has to wait needs the clock and a timer. The engine times the rest.
+        let (mut since, mut timer, mut timer_limit) = (None::<Instant>, pin!(None::<Sleep>), None);
         let accepted = poll_fn(|context| {
-            let left = timer.as_ref().as_pin_ref().map(|timer| timer.deadline() - Instant::now());
-            if left != Some(Duration::ZERO) {
-                let sent = attempt.poll(context, |state| state.request(to, parts, left.unwrap_or(timeout)));
-                if sent.is_ready() {
-                    return sent.map_err(RequestError::Refused);
+            loop {
+                let waited = since.map(|since| since.elapsed());
+                if waited.is_none_or(|waited| waited < timeout) {
+                    let sent = attempt.poll(context, |state| state.request(to, parts, timeout, waited));
+                    if sent.is_ready() {
+                        return sent.map_err(RequestError::Refused);
+                    }
                 }
+                let Some((position, error)) = attempt.waiting else { return Poll::Pending };
+                let waited = waited.unwrap_or_default();
+                let cut = matches!(position, Position::Pool(_)).then(|| place_wait_max(timeout));
+                if error == SendError::WouldBlock && cut.is_some_and(|cut| waited >= cut) {
+                    count_unsent(&mut self.lock().engine.outbox(), to, waited);
+                    return Poll::Ready(Err(RequestError::Declined(DeclineReason::CapacityExceeded)));
+                }
+                if waited >= timeout {
+                    return Poll::Ready(Err(self.not_sent_in_time(to, error)));
+                }
+                since.get_or_insert_with(Instant::now);
+                let limit = cut.filter(|cut| waited < *cut).unwrap_or(timeout);
+                if timer_limit.replace(limit) != Some(limit) {
+                    timer.set(Some(tokio::time::sleep(limit.saturating_sub(waited))));
+                }
+                ready!(timer.as_mut().as_pin_mut().map_or(Poll::Pending, |timer| timer.poll(context)));
             }
-            let Some((_, error)) = attempt.place else { return Poll::Pending };
-            if left.is_none() {
-                timer.set(Some(tokio::time::sleep(timeout)));
-            }
-            let is_over = timer.as_mut().as_pin_mut().is_some_and(|timer| timer.poll(context).is_ready());
-            if !is_over {
-                return Poll::Pending;
-            }
-            if let SendError::RouteNotConnected(_) = error {
-                let State { engine, host } = &mut *self.lock();
-                host.causes.log(to, engine);
-            }
-            Poll::Ready(Err(RequestError::NotSentInTime(error)))
         });
         let request = accepted.await?;
         Reply { handle: self, request, has_ended: false }.await
+    }
+
+    #[cold]
+    fn not_sent_in_time(&self, to: Target<'_>, error: SendError) -> RequestError {
+        if let SendError::RouteNotConnected(_) = error {
+            let State { engine, host } = &mut *self.lock();
+            host.causes.log(to, engine);
+        }
+        RequestError::NotSentInTime(error)
     }
 
     /// Sends a message of 1 to 255 parts to one peer. Waits for a ready peer and for room, without a time limit.
@@ -165,7 +180,7 @@ impl Handle {
     /// [`Target::Peer`] whose connection has ended.
     pub async fn send<'t>(&self, to: impl Into<Target<'t>>, parts: &[&[u8]]) -> Result<(), SendError> {
         let to = to.into();
-        self.until(Wait::Call { to, parts, is_request: false }, |state| state.engine.send(to, parts)).await
+        self.until(Wait::Call { to, parts, is_request: false }, |state| state.send(to, parts)).await
     }
 
     /// Sends a message, as [`send`](Self::send) does, and returns where it went.
@@ -180,7 +195,7 @@ impl Handle {
     ) -> Result<Receipt, SendError> {
         let to = to.into();
         let wait = Wait::Call { to, parts, is_request: false };
-        self.until(wait, |state| state.engine.send_with_receipt(to, parts)).await
+        self.until(wait, |state| state.outbox().send_with_receipt(to, parts)).await
     }
 
     /// Publishes a record. This never waits for a subscriber, and only lets other tasks run now and then.
@@ -197,9 +212,10 @@ impl Handle {
     ) -> Result<(), SendError> {
         poll_fn(|context| {
             let (budget, mut state) = (ready!(coop::poll_proceed(context)), self.lock());
-            state.host.bursts.note_call();
-            state.host.pace.charge(&budget, context);
-            Poll::Ready(state.engine.publish(channel, topic, parts))
+            let result = state.publish(channel, topic, parts);
+            let now = state.host.pace.charge(&budget, context);
+            state.host.bursts.note_call(now);
+            Poll::Ready(result)
         })
         .await
     }
@@ -218,12 +234,12 @@ impl Handle {
         parts: &[&[u8]],
         timeout: Duration,
     ) -> Result<(), SendError> {
-        let mut attempt = Attempt::new(self, Wait::Publish { channel, topic });
+        let mut attempt = Attempt::new(self.state(), Wait::Publish { channel, topic });
         // Only a record that has to wait needs a timer.
         let mut timer = pin!(None::<Sleep>);
         poll_fn(|context| {
-            let result = attempt.poll(context, |state| state.engine.try_publish(channel, topic, parts));
-            let Some((_, error)) = attempt.place else { return result };
+            let result = attempt.poll(context, |state| state.outbox().try_publish(channel, topic, parts));
+            let Some((_, error)) = attempt.waiting else { return result };
             if timer.is_none() {
                 timer.set(Some(tokio::time::sleep(timeout)));
             }
@@ -303,7 +319,7 @@ impl Handle {
             let had_deferred = has_deferred(&state.engine);
             let result = call(&mut state.engine);
             if !had_deferred && has_deferred(&state.engine) {
-                state.host.bursts.note_call();
+                state.host.note_call();
             }
             state.host.check_next_requests(&mut state.engine);
             state.host.causes.followers.retain(|end, _| state.engine.is_registered(end));
@@ -432,7 +448,7 @@ impl Handle {
         wait: Wait<'_>,
         mut call: impl FnMut(&mut State) -> Result<T, SendError>,
     ) -> Result<T, SendError> {
-        let mut attempt = Attempt::new(self, wait);
+        let mut attempt = Attempt::new(self.state(), wait);
         poll_fn(|context| attempt.poll(context, &mut call)).await
     }
 }
@@ -447,61 +463,6 @@ fn queue_of<T>(address: Address<'_>) -> impl FnOnce(&mut Queues<T>) -> usize {
     move |queues| match address {
         Address::Channel(channel) => queues.index(channel.as_str(), false),
         Address::Node(mesh) => queues.index(mesh.as_str(), true),
-    }
-}
-
-/// A call that is repeated until the engine takes it or refuses it for good.
-struct Attempt<'a> {
-    handle: &'a Handle,
-    wait: Wait<'a>,
-    /// Its place in a line while it waits, and why it does.
-    place: Option<(Ticket, SendError)>,
-}
-
-impl<'a> Attempt<'a> {
-    fn new(handle: &'a Handle, wait: Wait<'a>) -> Self {
-        Self { handle, wait, place: None }
-    }
-
-    fn poll<T>(
-        &mut self,
-        context: &mut Context<'_>,
-        call: impl FnOnce(&mut State) -> Result<T, SendError>,
-    ) -> Poll<Result<T, SendError>> {
-        let budget = ready!(coop::poll_proceed(context));
-        let mut state = self.handle.lock();
-        let lines = &mut state.host.lines;
-        let ticket =
-            self.place.map(|it| it.0).or_else(|| (!lines.is_empty()).then(|| lines.ticket(self.wait)));
-        let result = ticket.and_then(|ticket| lines.ahead_of(ticket)).map_or_else(|| call(&mut state), Err);
-        let Dispatcher { bursts, lines, pace, wakeups, .. } = &mut state.host;
-        match result {
-            Err(error) if self.wait.outlasts(error) => {
-                let ticket = ticket.unwrap_or_else(|| lines.ticket(self.wait));
-                lines.wait(ticket, context.waker(), error);
-                self.place = Some((ticket, error));
-                Poll::Pending
-            }
-            result => {
-                if let Some((ticket, _)) = self.place.take() {
-                    lines.leave(ticket, wakeups);
-                }
-                bursts.note_call();
-                pace.charge(&budget, context);
-                Poll::Ready(result)
-            }
-        }
-    }
-}
-
-impl Drop for Attempt<'_> {
-    #[inline]
-    fn drop(&mut self) {
-        if let Some((ticket, _)) = self.place {
-            self.handle
-                .state()
-                .run_soon(move |State { host, .. }| host.lines.leave(ticket, &mut host.wakeups));
-        }
     }
 }
 

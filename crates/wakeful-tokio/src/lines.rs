@@ -18,7 +18,7 @@ use crate::queue::Wakeups;
 
 /// A woken future must be polled within so many looks, which lie at least this far apart. Time alone would not do: after a
 /// thread was blocked, each task must get to run first.
-const TIMEOUT: (u8, Duration) = (3, Duration::from_millis(10));
+pub(crate) const TIMEOUT: (u8, Duration) = (3, Duration::from_millis(10));
 
 /// The engine's queues have separate room for records up to this size, so those do not wait behind larger ones.
 const SMALL_BYTES_MAX: usize = 4096;

@@ -22,14 +22,15 @@ impl Pace {
         Self { slice_end: clock::coarse_nanos() + SLICE_NANOS }
     }
 
-    /// Charges the task for one step. After the end of a slice, the task yields at its next step.
+    /// Charges the task for one step. After the end of a slice, the task yields at its next step. Returns the coarse time.
     #[inline]
-    pub(crate) fn charge(&mut self, step: &RestoreOnPending, context: &mut Context<'_>) {
+    pub(crate) fn charge(&mut self, step: &RestoreOnPending, context: &mut Context<'_>) -> i64 {
         step.made_progress();
         let now = clock::coarse_nanos();
         if now >= self.slice_end {
             self.end_slice(now, context);
         }
+        now
     }
 
     #[cold]

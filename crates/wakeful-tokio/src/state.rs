@@ -5,9 +5,9 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashMap;
-use wakeful::internal::{CHECK_INTERVAL, Deferrable, flush_at_drop, needs_checks};
+use wakeful::internal::{CHECK_INTERVAL, Deferrable, flush_at_drop, needs_checks, note_wait};
 use wakeful::{
-    Completion, ConnectionId, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent,
+    ChannelName, Completion, ConnectionId, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent,
     OwnedSessionEvent, Registration, ReplyToken, Report, RequestId, SendError, SessionEvent, Snapshot,
     StateError, Target, Unfinished,
 };
@@ -22,6 +22,7 @@ use crate::lines::Lines;
 use crate::pace::Pace;
 use crate::parts::OwnedParts;
 use crate::pauses::{Pauses, Place};
+use crate::pools::Pools;
 use crate::queue::{Bounds, Entry, Queue, Queues, Wakeups};
 use crate::records::{Message, Published, Request, Responder};
 
@@ -73,6 +74,7 @@ pub(crate) struct Dispatcher {
     pub(crate) lines: Lines,
     pub(crate) pace: Pace,
     pub(crate) pauses: Pauses,
+    pub(crate) pools: Pools,
     pub(crate) wakeups: Wakeups,
     /// What was left undone, once the engine has stopped.
     pub(crate) stopped: Option<Unfinished>,
@@ -108,6 +110,7 @@ impl State {
             lines: Lines::new(engine.waker()),
             pace: Pace::new(),
             pauses: Pauses::default(),
+            pools: Pools::new(engine.waker()),
             wakeups: Wakeups::new(),
             stopped: None,
             is_driven: true,
@@ -122,22 +125,55 @@ impl State {
         Self { engine, host }
     }
 
-    /// Makes a request for a future that will await it.
+    /// Returns an outbox for one call of a task, which writes at once unless the call belongs to a burst.
+    #[inline]
+    pub(crate) fn outbox(&mut self) -> Outbox<'_> {
+        self.host.outbox(&mut self.engine)
+    }
+
+    /// Sends a message. In a burst, the engine's own call is cheaper than an outbox.
+    #[inline]
+    pub(crate) fn send(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
+        if self.host.expects_lone_call() {
+            self.outbox().send(to, parts)
+        } else {
+            self.engine.send(to, parts)
+        }
+    }
+
+    #[inline]
+    pub(crate) fn publish(
+        &mut self,
+        channel: &ChannelName,
+        topic: &[u8],
+        parts: &[&[u8]],
+    ) -> Result<(), SendError> {
+        if self.host.expects_lone_call() {
+            self.outbox().publish(channel, topic, parts)
+        } else {
+            self.engine.publish(channel, topic, parts)
+        }
+    }
+
+    /// Makes a request for a future that will await it, and has `waited` for a part of its time-out.
     #[inline]
     pub(crate) fn request(
         &mut self,
         to: Target<'_>,
         parts: &[&[u8]],
         timeout: Duration,
+        waited: Option<Duration>,
     ) -> Result<RequestId, SendError> {
-        let Self { engine, host } = self;
-        let request = if host.bursts.expects_lone_call() {
-            let mut outbox = engine.outbox();
-            flush_at_drop(&mut outbox);
-            outbox.request(to, parts, timeout)?
+        let left = waited.map_or(timeout, |waited| timeout.saturating_sub(waited));
+        let request = if self.host.expects_lone_call() {
+            self.outbox().request(to, parts, left)?
         } else {
-            engine.request(to, parts, timeout)?
+            self.engine.request(to, parts, left)?
         };
+        let Self { engine, host } = self;
+        if let Some(waited) = waited {
+            note_wait(&mut engine.outbox(), request, waited);
+        }
         host.calls.insert(request, Call::Pending(Waker::noop().clone()));
         host.resume_for(request, engine);
         Ok(request)
@@ -151,11 +187,8 @@ impl State {
         token: ReplyToken,
         answer: Result<&[&[u8]], DeclineReason>,
     ) -> Result<(), SendError> {
-        let mut outbox = self.engine.outbox();
-        if self.host.bursts.expects_lone_call() {
-            flush_at_drop(&mut outbox);
-        }
-        self.host.bursts.note_call();
+        let mut outbox = self.host.outbox(&mut self.engine);
+        self.host.note_call();
         self.host.answers.send(&mut outbox, caller, token, answer)
     }
 
@@ -205,6 +238,25 @@ impl State {
 }
 
 impl Dispatcher {
+    #[inline]
+    fn expects_lone_call(&self) -> bool {
+        self.bursts.expects_lone_call(clock::coarse_nanos)
+    }
+
+    #[inline]
+    pub(crate) fn note_call(&mut self) {
+        self.bursts.note_call(clock::coarse_nanos());
+    }
+
+    #[inline]
+    fn outbox<'a>(&self, engine: &'a mut Engine) -> Outbox<'a> {
+        let mut outbox = engine.outbox();
+        if self.expects_lone_call() {
+            flush_at_drop(&mut outbox);
+        }
+        outbox
+    }
+
     /// Lets the engine decline the queued requests that it would no longer take.
     pub(crate) fn check_requests(&mut self, engine: &mut Engine) {
         let mut goes_on = false;
@@ -231,14 +283,21 @@ impl Dispatcher {
 
     /// Does the layer's timed work. Returns when there is more.
     pub(crate) fn run_timers(&mut self, engine: &mut Engine) -> Option<Instant> {
-        let due_at =
-            |host: &Self| [host.lines.due_at, host.feeds.due_at, host.check_at].into_iter().flatten().min();
+        let due_at = |host: &Self| {
+            [host.lines.due_at, host.pools.due_at, host.feeds.due_at, host.check_at]
+                .into_iter()
+                .flatten()
+                .min()
+        };
         let (at, now) = (due_at(self)?, clock::now());
         if at > now {
             return Some(at);
         }
         if self.lines.due_at.is_some_and(|at| at <= now) {
             self.lines.drop_forgotten(&mut self.wakeups);
+        }
+        if self.pools.due_at.is_some_and(|at| at <= now) {
+            self.pools.drop_forgotten(&mut self.wakeups);
         }
         if self.feeds.due_at.is_some_and(|at| at <= now) {
             self.look_at_queues(engine);
@@ -270,14 +329,20 @@ impl Dispatcher {
         }
         // A peer's weight can change without an event, but not without a record that the engine keeps to itself.
         let has_control = report.records > records;
+        let may_be_over = |error| match error {
+            SendError::RouteNotConnected(_) => has_control,
+            SendError::TooManyRequests => has_ended_request,
+            _ => false,
+        };
         if has_change || self.stopped.is_some() {
             self.wake_lines();
         } else if has_control || has_ended_request {
-            self.lines.wake(&mut self.wakeups, |error| match error {
-                SendError::RouteNotConnected(_) => has_control,
-                SendError::TooManyRequests => has_ended_request,
-                _ => false,
-            });
+            self.lines.wake(&mut self.wakeups, may_be_over);
+        }
+        if !self.pools.queue.is_empty() {
+            self.pools.queue.follow(engine);
+            self.pools.queue.unblock(may_be_over);
+            self.pools.wake_next(&mut self.wakeups);
         }
     }
 
@@ -308,6 +373,8 @@ impl Dispatcher {
 
     pub(crate) fn wake_lines(&mut self) {
         self.lines.wake(&mut self.wakeups, |_| true);
+        self.pools.queue.unblock(|_| true);
+        self.pools.wake_next(&mut self.wakeups);
     }
 
     /// Returns how many messages and published records wait in queues: in all, or only in those with a stream.

@@ -111,8 +111,8 @@ calls!(
     /// The errors of [`send`](Self::send), and `TooManyRequests`. After an error no request exists, and no event
     /// follows.
     ///
-    /// After `WouldBlock`, try again at [`Event::Writable`](crate::Event::Writable). After `TooManyRequests`,
-    /// try again when a request has ended.
+    /// `WouldBlock` also comes while a member is at its [limit of requests](crate::Client::requests_per_member_max). After that
+    /// error, try again at [`Event::Writable`](crate::Event::Writable). After `TooManyRequests`, try again when a request has ended.
     #[doc(alias = "rpc")]
     pub fn request<'t>(
         &mut self,
@@ -189,10 +189,14 @@ calls!(
     /// Gives up answering a request. This frees the request's slot among those that wait for an answer. The caller
     /// waits for its own time-out. Call this method if the queue to the caller stays full and the host will not wait.
     /// Returns whether the token was still valid.
+    ///
+    /// If the caller has already given up, the engine declines the request, which returns its place under
+    /// [`requests_per_member_max`](crate::Client::requests_per_member_max). Otherwise that place stays taken for 15 s beyond the
+    /// time-out, so in a pool prefer [`decline`](Self::decline).
     pub fn forget(&mut self, token: impl Into<ReplyToken>) -> bool {
         let outbox = &mut self.lend();
         let token = token.into();
-        calls::forget(outbox.core, &token) || session::calls::forget(outbox.core, &token)
+        deadlines::forget(outbox.core, &token) || session::calls::forget(outbox.core, &token)
     }
 
     /// Cancels a request. The request ends now, and a late reply is dropped. Returns whether the request was

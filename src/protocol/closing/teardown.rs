@@ -95,11 +95,11 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
 
 /// Releases the credit, the RID and the mesh membership of an ended connection, and ends its remaining requests.
 fn release_resources(core: &mut Core, index: ConnectionIx) {
-    credit::release(core, index);
-    // A host that waits for room must learn that its next call fails.
+    // A host that waits for room or a place must learn that its next call fails. The release forgets the places.
     for lane in core.table.pair(index) {
         egress::emit_writable(core, lane);
     }
+    credit::release(core, index);
     core.table.unbind_rid(index);
     mesh::departed(core, index);
     confirmed_close::end_requests(core, index, usize::MAX);

@@ -22,7 +22,7 @@ use crate::logs::About;
 use crate::protocol::closing::last_call;
 use crate::protocol::handshake::{client_server, mesh};
 use crate::protocol::plain::{self, Symptom};
-use crate::protocol::transfer::{confirmation, credit, egress};
+use crate::protocol::transfer::{confirmation, credit, egress, places};
 use crate::protocol::{calls, deadlines, lifecycle};
 use crate::requests::deadlines::StatusNanos;
 use crate::requests::incoming::ReplyToken;
@@ -34,13 +34,12 @@ use crate::state::connection::{Connection, Notice, Side};
 use crate::state::ids::ConnectionIx;
 use crate::state::outcome::WaitEnd;
 use crate::state::peer::{Failure, LostReason};
-use crate::state::stats::totals::{DECLINED, REPLIED};
 use crate::state::topology::Topologies;
 use crate::wire::batch;
 use crate::wire::credit::{cost, is_charged};
 use crate::wire::{
-    Admission, AdmissionChange, Allowed, Command, DeclineReason, HostState, Lane, MAGIC, Name, Outcome,
-    Record, RejectReason, Sender, TopologyKind,
+    Admission, AdmissionChange, Allowed, Command, Correlation, DeclineReason, HostState, Lane, MAGIC, Name,
+    Outcome, Record, RejectReason, Sender, TopologyKind,
 };
 
 /// What the turn must pass to the host for a record.
@@ -367,29 +366,41 @@ fn handle_application<'a>(core: &mut Core, index: ConnectionIx, record: &Record<
         calls::decline(core, owner, correlation, DeclineReason::NotFound);
         return ForHost::Nothing;
     }
-    // Even a late reply shows that the peer's host is working.
-    if let (Record::Reply { .. }, Some(connection)) = (record, core.table.get_mut(owner)) {
-        connection.calls.timed_out = 0;
-    }
     match *record {
         Record::NodeSend => return ForHost::Message(None),
         Record::ChannelSend { channel } if topology.serves(channel) => {
             return ForHost::Message(Some(channel));
         }
         Record::ChannelSend { .. } => core.stats.counters.misdirected += 1,
-        Record::Reply { correlation, outcome } => match core
-            .requests
-            .complete(correlation.get(), owner.number())
-        {
-            Some(request) => {
-                topology.totals.completed.count(if outcome == Outcome::Reply { REPLIED } else { DECLINED });
-                return ForHost::Answer(request, outcome);
-            }
-            None => core.stats.counters.late_replies += 1,
-        },
+        Record::Reply { correlation, outcome } => return handle_answer(core, owner, correlation, outcome),
         _ => {}
     }
     ForHost::Nothing
+}
+
+/// Handles a reply or a decline. `owner` is the application lane of its sender.
+#[inline]
+fn handle_answer<'a>(
+    core: &mut Core,
+    owner: ConnectionIx,
+    correlation: Correlation,
+    outcome: Outcome,
+) -> ForHost<'a> {
+    let now = core.receiving_time();
+    let Some(connection) = core.table.get_mut(owner) else { return ForHost::Nothing };
+    // Even a late reply shows that the peer's host is working.
+    connection.calls.given_up = 0;
+    let Some((request, begun)) = core.requests.complete_timed(correlation.get(), owner.number()) else {
+        core.stats.counters.late_replies += 1;
+        places::answer_late(core, owner, correlation.get());
+        return ForHost::Nothing;
+    };
+    let totals = &mut core.topologies.get_mut(connection.topology).totals;
+    totals.count_answered(outcome != Outcome::Reply, now.nanos_since(begun));
+    if connection.calls.places.is_some() {
+        places::free(core, owner);
+    }
+    ForHost::Answer(request, outcome)
 }
 
 /// Adds a fragment to the large record that is being assembled, or begins one.

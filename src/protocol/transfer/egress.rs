@@ -367,7 +367,11 @@ pub(crate) fn resume_requests(core: &mut Core, index: ConnectionIx) {
 
 /// Notifies the host if it waits for room on this connection.
 pub(crate) fn emit_writable(core: &mut Core, index: ConnectionIx) {
-    if core.table.get_mut(index).is_some_and(|connection| std::mem::take(&mut connection.wants_room)) {
+    if let Some(connection) = core.table.get_mut(index).filter(|it| it.awaits_writable()) {
+        connection.wants_room = false;
+        if let Some(places) = &mut connection.calls.places {
+            places.is_wanted = false;
+        }
         let owner = core.table.get(core.table.application_lane_of(index));
         if let Some(peer) = owner.and_then(|owner| owner.peer.clone()) {
             core.emit(HostEvent::PeerWritable(peer));

@@ -4,6 +4,7 @@
 pub(crate) mod confirmation;
 pub(crate) mod credit;
 pub(crate) mod egress;
+pub(crate) mod places;
 pub(crate) mod pressure;
 pub(crate) mod reclaim;
 pub(crate) mod writable;

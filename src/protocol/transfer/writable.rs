@@ -5,7 +5,7 @@
 //! that result is an error.
 //!
 //! * A refused call to one peer sets `wants_room` on its connection. `egress.rs` emits the event once the queue is half
-//!   empty.
+//!   empty. If the call was a request that has found no place, `places.rs` emits it once a place returns.
 //! * A call to a channel depends on all members of the channel, and many changes can unblock it. So the reason of the
 //!   refusal is stored as an [`Obstacle`], and polled whenever the next turn is planned.
 //!
@@ -117,7 +117,7 @@ fn report_cleared(core: &mut Core, topology: TopologyIx, channel: &ChannelName, 
         }
         // The owner is gone, and its end has emitted the event.
         Obstacle::OwnerFull { .. } => {}
-        Obstacle::AllFull | Obstacle::Moved { .. } => {
+        Obstacle::AllFull | Obstacle::AllBusy | Obstacle::Moved { .. } => {
             core.emit(HostEvent::ChannelWritable(
                 core.topologies.get(topology).name.clone(),
                 channel.clone(),
@@ -144,8 +144,11 @@ fn still_blocks(
         Obstacle::AllFull => selection::are_all(end, table, channel, |member| {
             !is_writable(&core.config, &core.loopback, member)
         }),
+        Obstacle::AllBusy => selection::are_all(end, table, channel, |member| {
+            !(member.has_place(&core.requests) && is_writable(&core.config, &core.loopback, member))
+        }),
         Obstacle::OwnerFull { owner, members } => {
-            table.find(owner).is_some_and(|it| it.wants_room) && digest() == members
+            table.find(owner).is_some_and(Connection::awaits_writable) && digest() == members
         }
         Obstacle::Moved { from, members } => {
             !handover::is_finished(table, &core.requests, from) && digest() == members

@@ -31,6 +31,8 @@ use crate::io::Received;
 use crate::keys::PublicKey;
 use crate::liveness::CheckKey;
 use crate::requests::deadlines::Deadlines;
+use crate::requests::outgoing::Requests;
+use crate::requests::places::Places;
 use crate::rotation::{AccountKey, Watermark};
 use crate::wire::calls::CANCELS_MAX;
 use crate::wire::credit::FRAGMENT_HEAD;
@@ -85,8 +87,10 @@ pub(crate) struct CallState {
     pub(crate) is_extended: bool,
     /// Whether the host was warned of a probe that is still unanswered.
     pub(crate) has_missed: bool,
-    /// Requests that have timed out since the peer's last reply or ACK.
-    pub(crate) timed_out: u32,
+    /// Requests that have timed out, or were cancelled after they had left, since the peer's last reply or ACK.
+    pub(crate) given_up: u32,
+    /// `None` unless the host limits its requests for each member.
+    pub(crate) places: Option<Box<Places>>,
     pub(crate) deadlines: Deadlines,
     /// The wait for the peer's earlier calls. It is no part of an end: a host that relocates, or resumes, keeps its connections.
     pub(crate) last_call: Option<Box<LastCallWait>>,
@@ -359,6 +363,17 @@ impl Connection {
         if head.len() <= SHORT_BYTES_MAX {
             self.last_head.extend_from_slice(head);
         }
+    }
+
+    /// Returns whether the host's limit for each member allows another request to this peer.
+    #[inline]
+    pub(crate) fn has_place(&self, requests: &Requests) -> bool {
+        self.calls.places.as_ref().is_none_or(|it| it.has_free(requests.count(self.id.index().number())))
+    }
+
+    /// Returns whether the host waits for `Event::Writable` about this peer, for room or for a place.
+    pub(crate) fn awaits_writable(&self) -> bool {
+        self.wants_room || self.calls.places.as_ref().is_some_and(|places| places.is_wanted)
     }
 
     /// Returns whether the peer dialled.

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use smallvec::SmallVec;
 
 use crate::clock::{ClockTime, RealTime};
+use crate::collections::timer_heap::TimerHeap;
 use crate::collections::worklist::Worklist;
 use crate::flow::HostFrames;
 use crate::name::ChannelName;
@@ -18,6 +19,8 @@ use crate::task::{PendingSet, Task, Tracked};
 pub(crate) enum Obstacle {
     /// No member had room.
     AllFull,
+    /// No member had both room and a place for a request.
+    AllBusy,
     /// The owner of the key had no room.
     OwnerFull { owner: ConnectionId, members: u64 },
     /// The key has moved, and its old owner has not finished.
@@ -71,6 +74,10 @@ pub(crate) struct Sending {
     pub(crate) confirmations: Tracked<VecDeque<(ClockTime, ConnectionId)>>,
     /// Channels on which a call was refused, until the host has heard that it is worth trying again.
     pub(crate) refused: Tracked<Vec<Refused>>,
+    /// When the next abandoned request of each connection loses its place, by the number of the connection.
+    pub(crate) abandoned: Tracked<TimerHeap<ClockTime>>,
+    /// How often a place has returned, at any member.
+    pub(crate) places_freed: u64,
     /// Connections that tell their peers of given-up requests in the next turn.
     pub(crate) cancelling: Tracked<VecDeque<ConnectionId>>,
     /// Publishers whose open envelope will be sent soon.
@@ -93,6 +100,7 @@ impl Sending {
             grown: pending_set.list(&[Task::Credit]),
             confirmations: pending_set.list(&[Task::Confirmations]),
             refused: pending_set.list(&[Task::Refusals]),
+            abandoned: pending_set.list(&[Task::Places]),
             cancelling: pending_set.list(&[Task::Cancels]),
             envelopes: pending_set.list(&[Task::Writes]),
             changed: pending_set.list(&[Task::Subscribers]),

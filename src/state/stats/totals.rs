@@ -28,6 +28,8 @@ pub(crate) struct Totals {
     pub(crate) refused: Tally<15>,
     /// Completed requests of this host.
     pub(crate) completed: Tally<6>,
+    /// How long their callers have waited.
+    pub(crate) request_times: Histogram,
     /// Records received from connections that have been removed.
     pub(crate) received: AccountCounters,
     /// Records sent to connections that have been removed, and published records.
@@ -64,10 +66,6 @@ impl TlsTally {
     }
 }
 
-/// The names for a request that the peer answered. [`Unanswered`] has the names of all other ends.
-pub(crate) const REPLIED: &str = "replied";
-pub(crate) const DECLINED: &str = "declined";
-
 impl Totals {
     pub(crate) fn new() -> Self {
         let unanswered = Unanswered::NAMES;
@@ -84,8 +82,8 @@ impl Totals {
             tls_expiry: None,
             refused: Tally::of(RejectReason::NAMES),
             completed: Tally::of([
-                REPLIED,
-                DECLINED,
+                "replied",
+                "declined",
                 unanswered[0],
                 unanswered[1],
                 unanswered[2],
@@ -94,7 +92,21 @@ impl Totals {
             received: AccountCounters::default(),
             sent: Sent::default(),
             round_trips: Histogram::default(),
+            request_times: Histogram::default(),
         }
+    }
+
+    /// Counts a request of this host that has got its reply, or was declined, after `nanos`.
+    #[inline]
+    pub(crate) fn count_answered(&mut self, is_declined: bool, nanos: u64) {
+        self.completed.0[usize::from(is_declined)].1 += 1;
+        self.request_times.add(nanos);
+    }
+
+    /// Counts a request of this host that has ended without an answer after `nanos`.
+    pub(crate) fn count_unanswered(&mut self, why: Unanswered, nanos: u64) {
+        self.completed.count(why.name());
+        self.request_times.add(nanos);
     }
 }
 

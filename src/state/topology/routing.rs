@@ -60,7 +60,8 @@ pub enum Balancing {
     RoundRobin,
     /// To a member with the fewest pending requests and [pending](crate::Delivery::pending) messages of this host, and among
     /// equals in turn. Messages count only if the member confirms them, and only to place a message. A request that has timed
-    /// out counts until the member's next reply or ACK. A slow or hung member so gets few calls.
+    /// out or was cancelled counts until the member's next reply or ACK, or under a
+    /// [limit](crate::Client::requests_per_member_max) while it keeps its place. A slow or hung member so gets few calls.
     FewestPending,
 }
 

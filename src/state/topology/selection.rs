@@ -47,9 +47,7 @@ pub(crate) fn select(
     };
     let (end, mut picked) = (&mut topology.end, None);
     if let Target::Keyed(_, key) | Target::MeshKeyed(_, _, key) = to {
-        let key = fnv1a(key);
-        let owner = serving(end, table, channel).max_by_key(|each| score(key, rid_hash(each)));
-        if let Some(owner) = owner {
+        if let Some(owner) = owner(end, table, channel, key) {
             return Ok(Destination::Connection(owner.id.index()));
         }
     } else if topology.policy.balancing == Balancing::RoundRobin {
@@ -85,7 +83,19 @@ pub(crate) fn select(
 /// they make a healthy member seem busy. For a request, which has a deadline, they therefore do not count.
 fn pending(member: &Connection, requests: &Requests, is_request: bool) -> u64 {
     let messages = if member.confirms() && !is_request { member.ledger.delivery().pending } else { 0 };
-    u64::from(requests.count(member.id.index().number()) + member.calls.timed_out) + messages
+    let given_up = member.calls.places.as_ref().map_or(member.calls.given_up, |places| places.abandoned());
+    u64::from(requests.count(member.id.index().number()) + given_up) + messages
+}
+
+/// Returns the member of a channel that owns a key.
+pub(crate) fn owner<'t>(
+    end: &TopologyEnd,
+    table: &'t Table,
+    channel: &ChannelName,
+    key: &[u8],
+) -> Option<&'t Connection> {
+    let key = fnv1a(key);
+    serving(end, table, channel).max_by_key(|each| score(key, rid_hash(each)))
 }
 
 /// Returns how much a member wants a key, from the hashes of both. The highest score owns the key.

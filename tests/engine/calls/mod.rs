@@ -4,6 +4,7 @@ mod deadlines;
 mod keys;
 mod late_turns;
 mod one_peer;
+mod pools;
 mod queued;
 mod selection;
 mod wire;

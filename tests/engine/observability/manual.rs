@@ -218,12 +218,12 @@ fn the_manual_has_the_defaults_and_bounds_of_servers_clients_and_nodes() {
 
     let client = Client::new(name("a"), "a".parse().unwrap()).servers_later();
     let setters: &[Setter<Client>] =
-        setters!(window_bytes_max queue_bytes_max message_bytes_max; keep_key_order);
+        setters!(window_bytes_max queue_bytes_max message_bytes_max requests_per_member_max; keep_key_order);
     check("client", &client, |client| engine().connect(client).is_ok(), setters);
 
     let node = MeshNode::new("a".parse().unwrap(), "a".parse().unwrap());
     let setters: &[Setter<MeshNode>] = setters!(
-        window_bytes_max queue_bytes_max message_bytes_max request_wait_max shed_load;
+        window_bytes_max queue_bytes_max message_bytes_max request_wait_max shed_load requests_per_member_max;
         skip_expired_requests require_flow_control keep_key_order
     );
     check("node", &node, |node| engine().join(node).is_ok(), setters);

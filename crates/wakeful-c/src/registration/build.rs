@@ -135,6 +135,7 @@ impl wakeful_registration {
             ("message_bytes_max", self.message_bytes_max != 0, has_limit),
             ("queue_records_max", self.queue_records_max != 0, fanout),
             ("window_bytes_max", self.window_bytes_max != 0, answers || client),
+            ("requests_per_member_max", self.requests_per_member_max != 0, client || node),
             ("filters_max", self.filters_max != 0, publisher),
             ("retain_latest", self.retain_latest != 0, publisher),
             ("require_subscribers", self.require_subscribers != 0, publisher),
@@ -184,6 +185,11 @@ impl wakeful_registration {
 
     fn balancing(&self) -> Option<Balancing> {
         self.has(WAKEFUL_FLAG_FEWEST_PENDING).then_some(Balancing::FewestPending)
+    }
+
+    fn member_limit(&self) -> Result<Option<u32>> {
+        let limit = u32::try_from(self.requests_per_member_max);
+        limit.map(given).map_err(|_| invalid("requests_per_member_max", "it is too large"))
     }
 
     fn sheds_load(&self) -> Result<Option<bool>> {
@@ -248,6 +254,7 @@ impl wakeful_registration {
             .with(given(self.queue_bytes_max), Client::queue_bytes_max)
             .when(self.has(WAKEFUL_FLAG_KEEP_KEY_ORDER), Client::keep_key_order)
             .with(self.balancing(), Client::balancing)
+            .with(self.member_limit()?, Client::requests_per_member_max)
             .when(self.has(WAKEFUL_FLAG_SERVERS_LATER), Client::servers_later);
         if self.has(WAKEFUL_FLAG_DESCRIBED) {
             return Ok(client.described(each(remotes, wakeful_remote::server)?));
@@ -274,6 +281,7 @@ impl wakeful_registration {
             .with(given(self.queue_bytes_max), MeshNode::queue_bytes_max)
             .when(self.has(WAKEFUL_FLAG_KEEP_KEY_ORDER), MeshNode::keep_key_order)
             .with(self.balancing(), MeshNode::balancing)
+            .with(self.member_limit()?, MeshNode::requests_per_member_max)
             .with(self.sheds_load()?, MeshNode::shed_load)
             .with(time(self.request_wait_max), MeshNode::request_wait_max)
             .when(self.has(WAKEFUL_FLAG_REQUIRE_FLOW_CONTROL), MeshNode::require_flow_control)

@@ -179,6 +179,9 @@ pub struct wakeful_registration {
     /// only the endpoint of `bind`, so give these a fixed port or path.
     pub also_bind: *const wakeful_text,
     pub also_bind_count: usize,
+    /// Client, mesh node: the most requests that each member has from this host. A member at its limit counts as full, so a request
+    /// goes to another one, or meets `WAKEFUL_ERROR_WOULD_BLOCK`. Default none; 1 to 65,535.
+    pub requests_per_member_max: u64,
 }
 
 // SAFETY: Numbers and raw pointers after the size, without padding.

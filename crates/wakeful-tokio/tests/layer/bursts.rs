@@ -127,3 +127,42 @@ async fn on_one_thread_a_stream_with_room_for_a_share_loses_no_published_record(
         assert_eq!(records.recv().await.unwrap().parts[0], [number]);
     }
 }
+
+/// The task of the sender's driver cannot run, so a record arrives only if its call has written it.
+#[test]
+fn a_lone_send_or_publish_leaves_although_its_task_then_blocks() {
+    let runtime = |threads| {
+        tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build().unwrap()
+    };
+    let spawn = || wakeful_tokio::spawn(wakeful::EngineBuilder::recommended().build().unwrap()).unwrap();
+    let (far, work, ticks) = (runtime(1), channel("work"), channel("ticks"));
+    let receiver = far.block_on(async { spawn() });
+    let (arrived, arrivals) = std::sync::mpsc::channel();
+    let (mut messages, mut records, also) =
+        (receiver.messages(&work), receiver.published(&ticks), arrived.clone());
+    far.spawn(async move { while messages.recv().await.is_some_and(|_| also.send("message").is_ok()) {} });
+    far.spawn(async move { while records.recv().await.is_some_and(|_| arrived.send("record").is_ok()) {} });
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let sender = spawn();
+        connect(&sender, &work, "client", serve(&receiver, &work));
+        let bound = sender.with(|engine| engine.bind_publisher(Publisher::new(ticks.clone(), any_port())));
+        let wanted =
+            Subscriber::new(ticks.clone()).publisher((&bound.unwrap()).try_into().unwrap()).filter(b"");
+        receiver.with(|engine| engine.subscribe(wanted)).unwrap();
+        ready(&sender).await;
+        until(|| sender.with(|engine| engine.reach(&ticks, b"t")).is_some_and(|it| it.subscribers > 0)).await;
+        for kind in ["message", "record", "record", "message"] {
+            tokio::task::coop::unconstrained(async {
+                if kind == "message" {
+                    sender.send(&work, &[b"!"]).await
+                } else {
+                    sender.publish(&ticks, b"t", &[b"!"]).await
+                }
+            })
+            .await
+            .unwrap();
+            assert_eq!(arrivals.recv_timeout(LONG / 2), Ok(kind));
+            std::thread::sleep(std::time::Duration::from_millis(25));
+        }
+    });
+}

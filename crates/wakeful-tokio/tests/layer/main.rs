@@ -10,6 +10,7 @@ mod logger;
 mod lossless;
 mod manual;
 mod overload;
+mod pools;
 mod queues;
 mod requests;
 mod support;

@@ -1,0 +1,61 @@
+//! Returns a member's places under `requests_per_member_max`, and tells a host that waits for one. `requests/places.rs` explains
+//! the limit.
+//!
+//! A place returns in four ways: the member answers its request, the request is withdrawn unsent, an abandoned request's time is
+//! over, or the connection ends. An ACK returns none, because a thread of a busy worker can answer probes.
+
+use super::egress;
+use crate::requests::RequestId;
+use crate::requests::places::Places;
+use crate::state::Core;
+use crate::state::ids::ConnectionIx;
+use crate::state::schedule::{DueReason, Need};
+
+/// Notes that a request has ended, and takes no place any more.
+pub(crate) fn free(core: &mut Core, index: ConnectionIx) {
+    change(core, index, |_| true);
+}
+
+/// Notes that the host has given up a request that the member may be working on.
+pub(crate) fn abandon(core: &mut Core, index: ConnectionIx, request: RequestId) {
+    let now = core.clock_now();
+    change(core, index, |places| {
+        places.abandon(request.correlation(), now);
+        false
+    });
+}
+
+/// Notes an answer to no pending request, which may be an abandoned one.
+pub(crate) fn answer_late(core: &mut Core, index: ConnectionIx, correlation: u64) {
+    change(core, index, |places| places.answer(correlation));
+}
+
+/// Returns when [`expire`] has work.
+pub(crate) fn need(core: &Core) -> Need {
+    Need::timer(DueReason::TimeOut, core.sending.abandoned.first().map(|(at, _)| at))
+}
+
+/// Frees those places of one member whose abandoned requests have had their time.
+pub(crate) fn expire(core: &mut Core) {
+    let now = core.watch.moment().now;
+    if let Some(number) = core.sending.abandoned.pop_due(now) {
+        change(core, ConnectionIx::of_number(number), |places| places.expire(now));
+    }
+}
+
+/// Changes the places of a member, if it has a limit. `frees` returns whether it has freed any.
+#[inline(never)]
+fn change(core: &mut Core, index: ConnectionIx, frees: impl FnOnce(&mut Places) -> bool) {
+    let Some(places) = core.table.get_mut(index).and_then(|it| it.calls.places.as_deref_mut()) else {
+        return;
+    };
+    let has_freed = frees(places);
+    match places.expires_at() {
+        Some(at) => core.sending.abandoned.set(index.number(), at),
+        None => core.sending.abandoned.remove(index.number()),
+    }
+    core.sending.places_freed += u64::from(has_freed);
+    if has_freed && places.is_wanted {
+        egress::emit_writable(core, index);
+    }
+}
