@@ -22,6 +22,7 @@ mod overload;
 mod payload;
 mod plain_server;
 mod planted;
+mod pools;
 mod promises;
 mod retained;
 mod run;

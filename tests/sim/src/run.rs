@@ -152,6 +152,9 @@ pub fn run(seed: u64, is_traced: bool, Mode { transport, is_fuzzing }: Mode) -> 
     if seed % 10 == 5 && !is_fuzzing && transport == Transport::Direct {
         return crate::feeds::run();
     }
+    if seed % 20 == 6 && !is_fuzzing {
+        return crate::pools::run(transport);
+    }
     if seed % 50 == 48 && !is_fuzzing {
         return crate::late_turns::run(transport);
     }

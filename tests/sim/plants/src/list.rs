@@ -611,4 +611,32 @@ pub const PLANTS: &[Plant] = &[
         text: "} else if has_progressed && !has_credit {",
         by: "} else if !PLANTED && has_progressed && !has_credit {",
     },
+    // A late answer returns no place.
+    Plant {
+        name: "place-kept-after-late-answer",
+        file: "protocol/transfer/places.rs",
+        text: "|places| places.answer(correlation)",
+        by: "|places| !PLANTED && places.answer(correlation)",
+    },
+    // A request that is never answered keeps its place.
+    Plant {
+        name: "place-kept-for-ever",
+        file: "protocol/transfer/places.rs",
+        text: "    let now = core.watch.moment().now;",
+        by: "    let now = core.watch.moment().now; if PLANTED { core.sending.abandoned.pop_due(now); return; }",
+    },
+    // A cancelled request gives up its place while its worker is busy with it.
+    Plant {
+        name: "place-freed-early",
+        file: "protocol/transfer/places.rs",
+        text: "places.abandon(request.correlation(), now);",
+        by: "if !PLANTED { places.abandon(request.correlation(), now); }",
+    },
+    // A request to one member hears nothing of a free place.
+    Plant {
+        name: "place-without-writable",
+        file: "protocol/transfer/places.rs",
+        text: "if has_freed && places.is_wanted {",
+        by: "if !PLANTED && has_freed && places.is_wanted {",
+    },
 ];

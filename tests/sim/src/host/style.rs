@@ -86,6 +86,8 @@ pub struct Style {
     pub keys: u8,
     /// Whether the calls of a key must stay in order when it moves.
     pub keeps_key_order: bool,
+    /// The most requests that each member has from this host.
+    pub requests_per_member_max: Option<u32>,
     /// Whether the host gives up the waiting records of a peer that is gone.
     pub closes_early: bool,
     /// After this many sent records, the host is calm: its bursts are at least 5 s apart.

@@ -67,6 +67,8 @@ impl Node {
         let client = sized!(Client::new(called, rid(self.number)), self.sizes).generation(generation);
         let client = if self.is_described { client.described([]) } else { client };
         let client = if self.style.keeps_key_order { client.keep_key_order() } else { client };
+        let client =
+            self.style.requests_per_member_max.into_iter().fold(client, Client::requests_per_member_max);
         self.seen.registrations += 1;
         let done = match &self.role {
             Role::Server => engine.serve(server(channel())).map(drop),
@@ -81,6 +83,11 @@ impl Node {
             Role::Mesh { .. } => {
                 let node = sized!(MeshNode::new(mesh(), rid(self.number)), self.sizes).generation(generation);
                 let node = if self.style.keeps_key_order { node.keep_key_order() } else { node };
+                let node = self
+                    .style
+                    .requests_per_member_max
+                    .into_iter()
+                    .fold(node, MeshNode::requests_per_member_max);
                 let node = node.serve(work(), Weight::new(100).unwrap());
                 let node = node.listen(Lanes { application: bind(5000), completion: bind(5001) });
                 engine.join(endpoints.fold(node, MeshNode::peer)).map(drop)

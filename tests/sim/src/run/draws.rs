@@ -114,6 +114,7 @@ fn draw_style(role: &Role) -> Style {
         echoes: if one_in(2) { below(60) } else { 0 },
         keys: if one_in(3) { between(1, 4) as u8 } else { 0 },
         keeps_key_order: one_in(2),
+        requests_per_member_max: (one_in(5) && !role.is_gateway()).then(|| between(1, 4) as u32),
         closes_early: one_in(3),
         sent_max: between(10, 600),
         calm_burst_max: u32::MAX,
