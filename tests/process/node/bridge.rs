@@ -87,6 +87,57 @@ fn a_plain_caller_gets_one_part_that_says_why_its_request_has_failed() {
 }
 
 #[test]
+fn with_a_limit_requests_wait_for_a_worker_in_order_and_for_half_of_their_time_out() {
+    let (_back, worker, at) = to(zmq::REP, "");
+    let (mut bridge, caller) = from(zmq::DEALER, &at, "--timeout 1m --requests-per-member 1");
+    bridge.next("ready");
+    let other = plain(zmq::DEALER);
+    other.connect(&caller.get_last_endpoint().unwrap().unwrap()).unwrap();
+    for (number, (socket, job)) in
+        [(&caller, "a"), (&caller, "b"), (&caller, "c"), (&other, "d"), (&caller, "e")]
+            .into_iter()
+            .enumerate()
+    {
+        socket.send(job, 0).unwrap();
+        wait_until("it is read", || counts(&mut bridge)["waiting"] == number + 1);
+    }
+    for (number, job) in ["a", "b", "c", "d", "e"].into_iter().enumerate() {
+        assert_eq!(worker.recv_bytes(0).unwrap(), job.as_bytes());
+        assert_eq!(counts(&mut bridge)["forwarded"], number + 1);
+        worker.send(job, 0).unwrap();
+    }
+    assert_eq!(other.recv_bytes(0).unwrap(), b"d");
+
+    let (mut bridge, caller) = from(zmq::DEALER, &at, "--timeout 3s --requests-per-member 1");
+    bridge.next("ready");
+    caller.send("long", 0).unwrap();
+    assert_eq!(ask(&caller, "waits"), "wakeful-error: CapacityExceeded");
+    assert_eq!(counts(&mut bridge)["forwarded"], 1);
+}
+
+#[test]
+fn a_drain_refuses_the_requests_that_wait_for_a_worker_and_a_caller_takes_its_own_along() {
+    let (_back, worker, at) = to(zmq::REP, "");
+    let (mut bridge, caller) = from(zmq::DEALER, &at, "--timeout 1m --requests-per-member 1 --drain 1m");
+    bridge.next("ready");
+    caller.send("running", 0).and_then(|()| caller.send("waiting", 0)).unwrap();
+    assert_eq!(worker.recv_bytes(0).unwrap(), b"running");
+    let leaving = plain(zmq::DEALER);
+    leaving
+        .connect(&caller.get_last_endpoint().unwrap().unwrap())
+        .and_then(|()| leaving.send("given up", 0))
+        .unwrap();
+    wait_until("all are read", || counts(&mut bridge)["waiting"] == 3);
+    drop(leaving);
+    wait_until("its request is gone", || counts(&mut bridge)["failed"] == 1);
+    bridge.signal(Signal::TERM);
+    assert_eq!(caller.recv_bytes(0).unwrap(), b"wakeful-error: ShuttingDown");
+    worker.send("done", 0).unwrap();
+    assert_eq!(caller.recv_bytes(0).unwrap(), b"done");
+    assert!(bridge.end().success(), "{}", bridge.complaint());
+}
+
+#[test]
 fn without_error_replies_a_failed_request_is_only_counted() {
     let (_server, at) = Node::server("--echo");
     let (mut bridge, socket) = from(zmq::DEALER, &at, "--timeout 1m --no-error-reply");

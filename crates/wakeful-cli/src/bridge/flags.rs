@@ -82,6 +82,10 @@ pub struct Flags {
     /// The most requests that one plain peer has open at once [default: 32; at a REP socket 4].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1_000))]
     pub concurrency: Option<u16>,
+    /// With --from req or dealer: the most requests that each server or node has at once. With 1, no job waits behind a long one
+    /// while a worker is idle. A request that has waited for half of --timeout fails as CapacityExceeded [default: no limit].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    pub requests_per_member: Option<u16>,
     /// For fanout: carry only the topics that begin with this prefix. Repeat the flag for more [default: all].
     #[arg(long, value_name = "PREFIX", value_parser = topic)]
     subscribe: Vec<String>,
@@ -183,6 +187,10 @@ impl Flags {
                 "only requests have a --concurrency",
             ),
             (
+                self.requests_per_member.is_some() && !self.takes_requests(),
+                "--requests-per-member needs --from req or --from dealer, and no --one-way",
+            ),
+            (
                 self.timeout.is_some() && !makes_requests && !self.takes_requests() && !may_hang_up,
                 "only requests have a --timeout, and messages with --from and --plain-connect",
             ),
@@ -209,6 +217,7 @@ impl Flags {
             advertise_completion,
             generation,
             numbered,
+            requests_per_member,
             door,
             registry,
             common,
@@ -223,6 +232,7 @@ impl Flags {
                 Role::Mesh(MeshFlags {
                     mesh,
                     rid: own,
+                    requests_per_member,
                     generation,
                     bind,
                     bind_completion,
@@ -270,6 +280,7 @@ impl Flags {
                 channel,
                 connect,
                 rid,
+                requests_per_member,
                 request: None,
                 every,
                 timeout: every,

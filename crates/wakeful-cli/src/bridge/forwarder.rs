@@ -6,6 +6,7 @@ use std::io::Write;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use wakeful::internal::{count_unsent, note_wait, place_wait_max};
 use wakeful::{ChannelName, Completion, DeclineReason, MeshName, Outbox, RequestId, SendError, Target};
 
 use super::flags::Sender;
@@ -22,7 +23,7 @@ const SPARES_MAX: usize = 256;
 
 #[derive(Default)]
 pub struct Caller {
-    /// Its requests that a server has, or that are `declined`.
+    /// Its requests that a server has, that are `declined`, or that wait for a place in a pool.
     pub open_requests: u16,
     /// Those that wait for another server.
     pub declined: VecDeque<Request>,
@@ -55,6 +56,12 @@ pub struct Forwarder {
     error_reply: Option<String>,
     concurrency: u16,
     pub pending: HashMap<RequestId, Request>,
+    /// Whether the servers have a limit of requests.
+    is_pool: bool,
+    /// The requests that wait for a place there, in the order in which they were read.
+    pub waiting: VecDeque<Request>,
+    /// Whether the last refusal of the first of them was for lack of a place, and not of a server.
+    lacks_place: bool,
     spares: Vec<Vec<u8>>,
     scratch: Vec<u8>,
     pub is_draining: bool,
@@ -76,6 +83,9 @@ impl Forwarder {
             error_reply: (!flags.no_error_reply).then(|| error_reply.to_owned()),
             concurrency: flags.concurrency.unwrap_or(CONCURRENCY),
             pending: HashMap::new(),
+            is_pool: flags.requests_per_member.is_some(),
+            waiting: VecDeque::new(),
+            lacks_place: false,
             scratch: Vec::new(),
             is_draining: false,
             has_hinted: false,
@@ -187,8 +197,14 @@ impl Forwarder {
             }
             return true;
         };
-        let sent = refusal.map(Err).or_else(|| self.ask(&parts[split..], deadline - now, outbox));
-        let Some(sent) = sent else { return false };
+        let sent = match refusal {
+            Some(reason) => Some(Err(reason)),
+            None if self.waiting.is_empty() => self.ask(&parts[split..], deadline - now, outbox),
+            None => None,
+        };
+        if sent.is_none() && !self.is_pool {
+            return false;
+        }
         let mut bytes = self.spares.pop().unwrap_or_default();
         zmtp::put_message(&mut bytes, parts[0], &parts[1..]);
         let payload_at =
@@ -202,29 +218,75 @@ impl Forwarder {
             attempts: 1,
         };
         match sent {
-            Ok(id) => {
+            None => {
+                link.state.open_requests += 1;
+                self.waiting.push_back(request);
+            }
+            Some(Ok(id)) => {
                 self.counts.forwarded += 1;
                 link.state.open_requests += 1;
                 link.state.refused_since = None;
                 self.pending.insert(id, request);
             }
-            Err(reason) => self.fail(link, request, reason),
+            Some(Err(reason)) => self.fail(link, request, reason),
         }
         true
     }
 
     /// Returns `None` if the request has to wait.
     fn ask(
-        &self,
+        &mut self,
         parts: &[&[u8]],
         time: Duration,
         outbox: &mut Outbox<'_>,
     ) -> Option<Result<RequestId, &'static str>> {
-        match outbox.request(self.target(), parts, time) {
+        let sent = outbox.request(self.target(), parts, time);
+        self.lacks_place = sent == Err(SendError::WouldBlock);
+        match sent {
             Err(error) if is_temporary(error) => None,
             Err(SendError::TooLarge { .. } | SendError::TooManyParts { .. }) => Some(Err("TooLarge")),
             sent => Some(sent.or(Err("Unavailable"))),
         }
+    }
+
+    /// Sends the requests that wait for a place in a pool, oldest first, and fails those that have waited too long.
+    pub fn send_waiting(&mut self, socket: &mut Plain<Caller>, outbox: &mut Outbox<'_>, now: Instant) {
+        let Some(timeout) = self.timeout.filter(|_| !self.waiting.is_empty()) else { return };
+        // A declined request is older than any that waits.
+        socket.links.iter_mut().for_each(|link| self.repeat_declined(link, outbox, now));
+        while let Some(request) = self.waiting.pop_front() {
+            let Some(link) = socket.link(request.link) else { continue };
+            let left = request.deadline.saturating_duration_since(now);
+            let waited = timeout.saturating_sub(left);
+            let sent = match () {
+                () if self.is_draining => Some(Err("ShuttingDown")),
+                () if self.lacks_place && waited >= place_wait_max(timeout) => {
+                    count_unsent(outbox, self.target(), waited);
+                    Some(Err("CapacityExceeded"))
+                }
+                () if left.is_zero() || !link.is_open() || self.is_leaving(link) => Some(Err("Unavailable")),
+                () => self.ask(&parts_of(&request.bytes[request.payload_at..]), left, outbox),
+            };
+            match sent {
+                None => return self.waiting.push_front(request),
+                Some(Ok(id)) => {
+                    note_wait(outbox, id, waited);
+                    self.counts.forwarded += 1;
+                    self.pending.insert(id, request);
+                }
+                Some(Err(reason)) => {
+                    link.state.open_requests -= 1;
+                    self.fail(link, request, reason);
+                }
+            }
+        }
+    }
+
+    /// Fails the waiting requests whose links have ended.
+    pub fn drop_orphans(&mut self, socket: &mut Plain<Caller>) {
+        let before = self.waiting.len();
+        self.waiting.retain(|request| socket.link(request.link).is_some());
+        self.counts.failed += (before - self.waiting.len()) as u64;
     }
 
     fn repeat_declined(&mut self, link: &mut Link<Caller>, outbox: &mut Outbox<'_>, now: Instant) {

@@ -84,6 +84,7 @@ impl FromPlain {
     /// Begins a round, and serves all links once. In a drain each ends as soon as it loses nothing by that, or `at_once`.
     fn serve_links(&mut self, outbox: &mut Outbox<'_>, at_once: bool, now: Instant) {
         self.socket.begin(now);
+        self.forwarder.send_waiting(&mut self.socket, outbox, now);
         let (count, first) = (self.socket.links.len(), self.cursor);
         for at in (first..first + count).map(|at| at % count) {
             let (link, before) = (&mut self.socket.links[at], self.forwarder.counts.forwarded);
@@ -108,8 +109,11 @@ impl FromPlain {
 
     /// Writes to all links, and counts what those that have ended leave behind.
     fn finish_round(&mut self, now: Instant) {
-        let dropped = self.socket.dropped;
+        let (dropped, links) = (self.socket.dropped, self.socket.links.len());
         self.socket.finish(now, |caller| self.forwarder.counts.failed += caller.declined.len() as u64);
+        if self.socket.links.len() < links {
+            self.forwarder.drop_orphans(&mut self.socket);
+        }
         if self.forwarder.is_draining && self.forwarder.sender != Sender::Pub {
             self.forwarder.counts.cut_off += self.socket.dropped - dropped;
         }
@@ -195,7 +199,10 @@ impl Direction for FromPlain {
         Counts {
             dropped: counts.dropped + self.socket.dropped,
             unconfirmed: counts.unconfirmed + self.discarded,
-            waiting: refused + self.forwarder.pending.len() + self.socket.unsent(),
+            waiting: refused
+                + self.forwarder.pending.len()
+                + self.forwarder.waiting.len()
+                + self.socket.unsent(),
             ..counts
         }
     }

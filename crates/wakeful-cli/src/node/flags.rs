@@ -72,6 +72,9 @@ pub struct ClientFlags {
     /// The node's routing id [default: client- and a random number].
     #[arg(long)]
     pub rid: Option<Rid>,
+    /// Only a bridge sets this.
+    #[arg(skip)]
+    pub requests_per_member: Option<u16>,
     /// The text of a request to send repeatedly.
     #[arg(long, value_name = "TEXT")]
     pub request: Option<String>,
@@ -100,6 +103,9 @@ pub struct MeshFlags {
     /// The lifecycle generation, any number except 0. Use a new one for each run [default: random].
     #[arg(long, value_name = "N", value_parser = generation)]
     pub generation: Option<Generation>,
+    /// Only a bridge sets this.
+    #[arg(skip)]
+    pub requests_per_member: Option<u16>,
     /// The address to accept application lanes at: tcp:// with a literal IP address and a port (0 or * for
     /// any), or ipc:// with a path. Without this flag the node only dials.
     #[arg(long, value_name = "EP", requires = "bind_completion")]

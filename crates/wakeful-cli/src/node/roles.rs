@@ -74,6 +74,8 @@ fn connect(
     let rid = flags.rid.map_or_else(|| Rid::unique("client"), Ok)?;
     let mut client = Client::new(flags.channel.clone(), rid);
     client = own.protect(client, Client::keys, Client::secret);
+    client =
+        flags.requests_per_member.map(u32::from).into_iter().fold(client, Client::requests_per_member_max);
     let targets = known(flags.connect, is_bridge, flags.common.seconds)?;
     if flags.registry.is_given() {
         client = client.described([]);
@@ -112,6 +114,8 @@ fn join(
         options = options.shed_load(false);
     }
     options = own.protect(options, MeshNode::keys, MeshNode::secret);
+    options =
+        flags.requests_per_member.map(u32::from).into_iter().fold(options, MeshNode::requests_per_member_max);
     options = flags.door.allowed().fold(options, MeshNode::allowed_keys);
     if let (Some(application), Some(completion)) = (flags.door.advertise.clone(), flags.advertise_completion)
     {
