@@ -178,9 +178,10 @@ def test_the_gateway_outlives_its_server_takes_bursts_and_drains(loop, server, e
             answer(take(server, len(orders)))
             assert [response(caller) for caller in callers] == [(200, order) for order in orders]
 
-        for reason, status in [("Rejected", 502), ("ShuttingDown", 503)]:
+        for reason, times, status in [("Rejected", 1, 502), ("CapacityExceeded", 1, 503), ("ShuttingDown", 8, 503)]:
             caller = post(path, b"declined")
-            next(take(server, 1)).decline(reason)
+            for _ in range(times):
+                next(take(server, 1)).decline(reason)
             assert response(caller)[0] == status
 
         caller = post(path, b"last")
@@ -192,3 +193,25 @@ def test_the_gateway_outlives_its_server_takes_bursts_and_drains(loop, server, e
         gateway.expect("drain complete: True")
         # uvicorn raises the signal again once it has shut down.
         assert gateway.wait(PATIENCE) == -signal.SIGTERM
+
+
+@pytest.mark.parametrize("loop", GATEWAYS)
+def test_the_gateway_answers_all_orders_of_a_rolling_restart(loop, endpoint, tmp_path):
+    path = f"{tmp_path}/http"
+    arguments = ["-m", "uvicorn", "gateway:app", "--uds", path, "--loop", loop, "--no-access-log"]
+    orders = [b"buy %d" % number for number in range(50)]
+    with Program(sys.executable, *arguments, ORDERS=endpoint) as gateway:
+        gateway.expect("Uvicorn running")
+        with wakeful.Engine(recommended=True, thread=True) as old:
+            old.serve("orders", endpoint)
+            callers = [post(path, order) for order in orders]
+            deadline = time.monotonic() + PATIENCE
+            while not re.search(rf"^wakeful_replies_owed.* {len(orders)}$", old.metrics(), re.MULTILINE):
+                assert time.monotonic() < deadline
+                time.sleep(0.01)
+            old.drain()
+            assert not any(isinstance(event, wakeful.Request) for event in old)
+        with wakeful.Engine(recommended=True, thread=True) as successor:
+            successor.serve("orders", endpoint)
+            answer(take(successor, len(orders)))
+            assert [response(caller) for caller in callers] == [(200, order) for order in orders]

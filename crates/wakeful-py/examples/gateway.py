@@ -10,6 +10,7 @@ It reads each body whole, so limit their size in the proxy in front of it.
 import asyncio
 import logging
 import os
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -21,6 +22,10 @@ import wakeful
 logging.basicConfig(format="%(levelname)s %(name)s: %(message)s")
 log = logging.getLogger("gateway")
 log.setLevel(logging.INFO)
+
+TIMEOUT = 10.0
+# A server may decline an order as `ShuttingDown` and go on serving, so it could get that order again and again.
+ATTEMPTS = 8
 
 
 async def report(engine: wakeful.AsyncEngine) -> None:
@@ -51,11 +56,23 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
 app = FastAPI(lifespan=lifespan)
 
 
+async def place(engine: wakeful.AsyncEngine, order: bytes) -> wakeful.Reply:
+    """Repeats an order that a draining server has declined. It then goes to another server, or waits for the successor."""
+    deadline = time.monotonic() + TIMEOUT
+    for _ in range(ATTEMPTS - 1):
+        try:
+            return await engine.request("orders", order, timeout=max(deadline - time.monotonic(), 0))
+        except wakeful.DeclinedError as error:
+            if error.reason != "ShuttingDown":
+                raise
+    return await engine.request("orders", order, timeout=max(deadline - time.monotonic(), 0))
+
+
 @app.post("/orders")
 async def order(request: Request) -> Response:
     engine: wakeful.AsyncEngine = request.app.state.engine
     try:
-        reply = await engine.request("orders", await request.body(), timeout=10)
+        reply = await place(engine, await request.body())
     except ClientDisconnect as error:
         raise HTTPException(400, "the order is incomplete") from error
     except wakeful.TooLargeError as error:
@@ -63,7 +80,7 @@ async def order(request: Request) -> Response:
     except wakeful.SendError as error:
         raise HTTPException(503, "the order was not sent, so it is safe to repeat") from error
     except wakeful.DeclinedError as error:
-        if error.reason == "ShuttingDown":
+        if error.reason in ("ShuttingDown", "CapacityExceeded"):
             raise HTTPException(503, "the server has not handled the order, so it is safe to repeat") from error
         raise HTTPException(502, f"the order was declined: {error.reason}") from error
     except wakeful.UnansweredError as error:

@@ -79,6 +79,7 @@ impl Engine {
     /// Does the work that is due, without waiting. Returns the events that wait now.
     fn turn(this: Bound<'_, Self>) -> PyResult<Events> {
         let turned = this.get().0.with(|state| {
+            state.accepts_until = None;
             let is_fresh = state.inbox.len() > 0 && now().saturating_duration_since(state.turned_at) < FRESH;
             if is_fresh { Ok(()) } else { state.turn(Some(BUDGET)) }.map(|()| state.inbox.end())
         });
@@ -122,6 +123,9 @@ impl Engine {
     ///
     /// The `timeout` includes the wait for a ready peer and for room. The reply of a session arrives without the
     /// name of its `Packet`.
+    ///
+    /// With `requests_per_member_max`, requests wait for a place in the order of their calls. One that has waited for half of its
+    /// `timeout` is not sent, and raises `DeclinedError` with the reason `CapacityExceeded`.
     #[pyo3(signature = (to, /, *parts, timeout = 10.0))]
     #[pyo3(text_signature = "($self, to, /, *parts, timeout=10.0)")]
     fn request<'py>(
@@ -147,7 +151,7 @@ impl Engine {
         }
     }
 
-    /// Sends a request. Its end comes as an event.
+    /// Sends a request. Its end comes as an event. Before it is sent, it waits and raises as `request` does.
     #[pyo3(signature = (to, /, *parts, timeout = 10.0))]
     #[pyo3(text_signature = "($self, to, /, *parts, timeout=10.0)")]
     fn submit(
@@ -202,9 +206,7 @@ impl Engine {
         receiver: Receiver,
     ) -> PyResult<w::RequestId> {
         let (call, timeout) = (Call::read(to, parts)?, request_time(time_out(timeout)?)?);
-        self.insist((to, true), &call, Some(timeout), |state, wait| {
-            call.request(state, wait.left().unwrap_or(timeout), receiver)
-        })
+        self.insist((to, true), &call, Some(timeout), |state, wait| call.request(state, wait, receiver))
     }
 
     /// Repeats an attempt until it succeeds, or may wait no longer.
@@ -214,10 +216,11 @@ impl Engine {
         (to, is_request): (&Bound<'_, PyAny>, bool),
         call: &Call<'_, '_>,
         timeout: Option<Duration>,
-        attempt: impl Fn(&mut State, &Wait) -> PyResult<Result<T, w::SendError>>,
+        attempt: impl Fn(&mut State, &mut Wait) -> PyResult<Result<T, w::SendError>>,
     ) -> PyResult<T> {
         self.0.log_earlier(to.py())?;
-        let (mut wait, mut place, mut held_since) = (Wait::new(timeout), None, None);
+        let (mut place, mut held_since) = (None, None);
+        let Waiting(_, wait) = &mut Waiting(&self.0, Wait::new(timeout));
         let destination = || to.hash().map(|hash| (hash, is_request));
         loop {
             // Only the engine refuses a call, because only then does `Writable` follow.
@@ -230,18 +233,21 @@ impl Engine {
                 if is_held {
                     return Ok(Err((true, wait.begin(), state.inbox.changes)));
                 }
-                let error = match attempt(state, &wait)? {
+                let error = match attempt(state, wait)? {
                     Ok(sent) => return Ok(Ok(sent)),
                     Err(error) => error,
                 };
                 let wants_room = matches!(error, w::SendError::WouldBlock | w::SendError::TooManyRequests);
-                call.time_limit(state, error, &mut wait)
-                    .map(|left| Err((wants_room, left, state.inbox.changes)))
+                call.time_limit(state, error, wait).map(|left| Err((wants_room, left, state.inbox.changes)))
             });
             let (wants_room, left, seen) = match tried?? {
                 Ok(sent) => return Ok(sent),
                 Err(refused) => refused,
             };
+            if let Some(ticket) = wait.ticket {
+                self.0.step(to.py(), left, Want::Place(ticket))?;
+                continue;
+            }
             let destination = destination()?;
             if !wants_room {
                 place = None;
@@ -249,6 +255,19 @@ impl Engine {
                 place.get_or_insert_with(|| Place(&self.0, destination));
             }
             self.0.step(to.py(), left, Want::Change(seen))?;
+        }
+    }
+}
+
+/// The wait of a blocking call. When it is dropped, the next request for a pool may try.
+struct Waiting<'a>(&'a Shared, Wait);
+
+impl Drop for Waiting<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(ticket) = self.1.ticket {
+            // In a closed engine, all calls end anyway.
+            let _ = self.0.with(|state| state.leave_pool(ticket));
         }
     }
 }

@@ -1,11 +1,13 @@
 //! One attempt to send a message, a request or a published record, and how long a refused call may wait. All forms use both.
 
+use std::thread;
 use std::time::{Duration, Instant};
 
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyString, PyTuple};
 use smallvec::SmallVec;
+use wakeful::internal::{Ticket, count_unsent, note_wait, place_wait_max};
 use wakeful::{self as w, SendError};
 
 use crate::arguments::{self, Parts, parse};
@@ -110,19 +112,27 @@ impl<'a, 'py> Call<'a, 'py> {
         Ok(sent)
     }
 
+    /// Tries a request, unless it must wait for older ones in a pool. The caller must end that wait with `State::leave_pool`.
     pub(crate) fn request(
         &self,
         state: &mut State,
-        timeout: Duration,
+        wait: &mut Wait,
         receiver: Receiver,
     ) -> PyResult<Result<w::RequestId, SendError>> {
+        let timeout = arguments::request_time(wait.left())?;
         let is_large = matches!(&self.0, Form::Record(_, parts) if parts.is_large());
         let may_wait = state.begin_call(is_large || receiver == Receiver::Inbox);
         let mut last = state.channel.take();
         let sent = match &self.0 {
             Form::Record(to, parts) => {
-                let to = to.target(&mut last)?;
-                state.call(may_wait, |outbox, _| outbox.request(to, &parts.slices(), timeout))
+                let (to, waited) = (to.target(&mut last)?, wait.waited());
+                wait.in_order(state, to, |state| {
+                    state.call(may_wait, |outbox, _| {
+                        let request = outbox.request(to, &parts.slices(), timeout)?;
+                        waited.inspect(|waited| note_wait(outbox, request, *waited));
+                        Ok(request)
+                    })
+                })
             }
             Form::Packet(to, packet) => state.call(may_wait, |outbox, _| {
                 packet.get().lend(|packet| outbox.session_request(*to, packet, timeout))
@@ -156,11 +166,23 @@ impl<'a, 'py> Call<'a, 'py> {
             }
             _ => Some(Duration::ZERO),
         };
+        let until_cut = wait.until_cut();
+        if let (SendError::WouldBlock, Some(Duration::ZERO), Form::Record(to, _)) =
+            (error, until_cut, &self.0)
+        {
+            let mut channel = None;
+            count_unsent(
+                &mut state.engine.outbox(),
+                to.target(&mut channel)?,
+                wait.waited().unwrap_or_default(),
+            );
+            return Err(errors::DeclinedError::new_err(w::DeclineReason::CapacityExceeded.to_string()));
+        }
         if left == Some(Duration::ZERO) {
             state.inbox.wants_writable |= error == SendError::WouldBlock;
             return Err(self.refusal(state, error));
         }
-        Ok(left)
+        Ok(until_cut.filter(|cut| !cut.is_zero()).or(left))
     }
 
     /// Returns the exception of a refusal. If there is no route, it names the topology and its latest failure.
@@ -206,12 +228,22 @@ pub(crate) struct Wait {
     /// The seconds after which the call must be tried again at the latest.
     #[pyo3(get)]
     pub(crate) seconds: Option<f64>,
+    /// Its position among the requests that wait for a pool.
+    pub(crate) ticket: Option<Ticket>,
+}
+
+#[pymethods]
+impl Wait {
+    #[getter(ticket)]
+    fn ticket_number(&self) -> Option<u64> {
+        self.ticket.map(|ticket| ticket.0)
+    }
 }
 
 impl Wait {
     #[inline]
     pub(crate) fn new(timeout: Option<Duration>) -> Self {
-        Self { timeout, begun: None, unrouted: None, seconds: None }
+        Self { timeout, begun: None, unrouted: None, seconds: None, ticket: None }
     }
 
     /// Starts the time, unless it runs. Returns what is left.
@@ -222,7 +254,51 @@ impl Wait {
     }
 
     pub(crate) fn left(&self) -> Option<Duration> {
-        Some(self.timeout?.saturating_sub(self.begun.map_or(Duration::ZERO, |begun| now() - begun)))
+        Some(self.timeout?.saturating_sub(self.waited().unwrap_or_default()))
+    }
+
+    fn waited(&self) -> Option<Duration> {
+        self.begun.map(|begun| now() - begun)
+    }
+
+    /// Returns how much longer a request to a pool may wait for a place.
+    fn until_cut(&self) -> Option<Duration> {
+        Some(place_wait_max(self.ticket.and(self.timeout)?).saturating_sub(self.waited().unwrap_or_default()))
+    }
+
+    /// Calls `send`, unless the request is for a pool and it is not its turn. After a refusal, such a request has a ticket.
+    #[inline]
+    fn in_order(
+        &mut self,
+        state: &mut State,
+        to: w::Target<'_>,
+        send: impl FnOnce(&mut State) -> Result<w::RequestId, SendError>,
+    ) -> Result<w::RequestId, SendError> {
+        if self.ticket.is_some() || !state.inbox.pools.is_empty() {
+            if let Some(error) = self.join(state, to).and_then(|ticket| state.inbox.pools.holds_back(ticket))
+            {
+                return Err(error);
+            }
+        }
+        send(state).inspect_err(|error| {
+            if let Some(ticket) = self.ticket.or_else(|| self.join(state, to)) {
+                state.inbox.pools.block(ticket, *error);
+                state.followers.wake(&state.inbox);
+            }
+        })
+    }
+
+    /// Joins the requests that wait for a pool, if the target is one.
+    #[cold]
+    fn join(&mut self, state: &mut State, to: w::Target<'_>) -> Option<Ticket> {
+        let thread = state.bell.is_none().then(|| thread::current().id());
+        if self.ticket.is_none() && thread.is_some() {
+            // A signal handler must not wait for the call that it has interrupted. That one joins again, with its ticket.
+            state.inbox.pools.retain(|other| *other != thread);
+        }
+        self.ticket = state.inbox.pools.join(&state.engine, to, self.ticket, thread);
+        state.followers.wake(&state.inbox);
+        self.ticket
     }
 }
 

@@ -73,7 +73,7 @@ pub(crate) fn server(channel: w::ChannelName, bind: &str, options: Options<'_>) 
 pub(crate) fn client(channel: w::ChannelName, options: Options<'_>) -> PyResult<w::Client> {
     let mut end = w::Client::new(channel, rid(&options)?).servers_later();
     apply_to_calls!(options, end);
-    apply!(options, end: balancing; keep_key_order);
+    apply!(options, end: balancing, requests_per_member_max; keep_key_order);
     options.finish().map(|()| end)
 }
 
@@ -84,7 +84,7 @@ pub(crate) fn node(mesh: w::MeshName, options: Options<'_>) -> PyResult<w::MeshN
         end = end.serve(channel, weight);
     }
     apply_to_calls!(options, end, serving);
-    apply!(options, end: listen, balancing; keep_key_order);
+    apply!(options, end: listen, balancing, requests_per_member_max; keep_key_order);
     options.finish().map(|()| end)
 }
 

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use pyo3::exceptions::PySystemExit;
 use pyo3::prelude::*;
 use wakeful as w;
+use wakeful::internal::has_deferred;
 
 use crate::closing::{self, Linger, Step};
 use crate::state::{self, REST, State};
@@ -207,12 +208,8 @@ impl Shared {
         let state = guard.as_deref_mut().ok_or_else(closed)?;
         let result = work(state);
         self.review_log(state);
-        // An event loop sends the backlog itself. If no thread can start, the program's next call does.
-        if std::mem::take(&mut state.may_have_backlog)
-            && !self.has_thread
-            && state.bell.is_none()
-            && !self.may_have_backlog.load(SeqCst)
-        {
+        // If no thread can start, the program's next call does the work.
+        if state.take_need_of_helper() && !self.has_thread && !self.may_have_backlog.load(SeqCst) {
             self.may_have_backlog.store(self.start_thread().is_ok(), SeqCst);
             self.unpark();
         }
@@ -228,7 +225,9 @@ impl Shared {
         logs::follow_level(py)?;
         let result = self.with(|state| {
             state.may_have_logged = true;
-            work(state)
+            let result = work(state);
+            state.unblock_pools();
+            result
         })?;
         self.log(py)?;
         result
@@ -256,16 +255,14 @@ impl Shared {
     #[inline]
     fn lead(&self, py: Python<'_>, timeout: Duration, want: Want) -> PyResult<()> {
         let _use = self.begin(WAITING)?;
-        let stepped = py.detach(|| match self.take_over().as_deref_mut() {
+        let stepped = py.detach(|| {
+            let mut guard = self.take_over();
+            let Some(state) = guard.as_deref_mut() else { return Ok(()) };
+            state.accepts_until = None;
             // The call of another thread goes first: it holds the GIL while it waits for the lock.
-            Some(state)
-                if !want.is_met(&state.inbox)
-                    && !self.is_woken_for(want)
-                    && self.usage.load(SeqCst) == WAITING =>
-            {
-                state.step(Some(timeout))
-            }
-            _ => Ok(()),
+            let may_step =
+                !want.is_met(&state.inbox) && !self.is_woken_for(want) && self.usage.load(SeqCst) == WAITING;
+            if may_step { state.step(Some(timeout)) } else { Ok(()) }
         });
         stepped.map_err(errors::io)
     }
@@ -444,7 +441,8 @@ impl Shared {
         let Ok(mut guard) = self.state.try_lock() else { return };
         let Some(state) = guard.as_deref_mut() else { return };
         while self.usage.load(SeqCst) == 0 && !self.is_closed() {
-            if !self.has_thread && watch.is_over(state) {
+            let wait_max = if self.has_thread { None } else { watch.next_wait(state) };
+            if !self.has_thread && wait_max.is_none() {
                 self.may_have_backlog.store(false, SeqCst);
                 break;
             }
@@ -453,7 +451,7 @@ impl Shared {
                 state.engine.flush();
                 break;
             }
-            if state.step((!self.has_thread).then_some(BACKLOGS_APART)).is_err() {
+            if state.step(wait_max).is_err() {
                 return;
             }
             self.review_log(state);
@@ -475,6 +473,22 @@ struct Watch {
 }
 
 impl Watch {
+    /// Returns how long the helper may wait before its next turn, or `None` if its work is done.
+    fn next_wait(&mut self, state: &mut State) -> Option<Duration> {
+        state.accepts_until = state.accepts_until.filter(|until| *until > state::now());
+        if let Some(until) = state.accepts_until {
+            return Some(until.saturating_duration_since(state::now()));
+        }
+        // Turns would answer probes, and so hide an event loop that hangs.
+        if state.bell.is_some() {
+            if has_deferred(&state.engine) {
+                state.engine.flush();
+            }
+            return None;
+        }
+        (!self.is_over(state)).then_some(BACKLOGS_APART)
+    }
+
     /// Returns whether nothing waits to be sent, and no confirmation is likely to come.
     fn is_over(&mut self, state: &mut State) -> bool {
         let now = state::now();

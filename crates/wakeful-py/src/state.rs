@@ -7,6 +7,7 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use wakeful as w;
+use wakeful::internal::{Ticket, has_deferred};
 use wakeful_dns::Follower;
 
 use crate::answers::Unsent;
@@ -28,6 +29,9 @@ pub(crate) const REST: Duration = Duration::from_millis(100);
 pub(crate) const BUDGET: Duration = Duration::from_millis(1);
 /// The same, if the program would otherwise take a record that a newer one should replace.
 const CATCH_UP: Duration = Duration::from_millis(20);
+/// How long the helper thread accepts the subscribers of a new publisher, while the program sleeps before its first record. With less,
+/// a longer sleep would lose the records of late subscribers. With more, a program that hangs would seem alive for longer.
+const ACCEPT_TIME: Duration = Duration::from_secs(5);
 
 #[expect(clippy::disallowed_methods, reason = "the one place where this crate reads the clock")]
 #[inline]
@@ -69,6 +73,8 @@ pub(crate) struct State {
     pub(crate) channel: Option<w::ChannelName>,
     /// Whether the last call may have left something that only a turn sends.
     pub(crate) may_have_backlog: bool,
+    /// Until when the helper thread turns for a new publisher, unless the program runs the engine before.
+    pub(crate) accepts_until: Option<Instant>,
     pub(crate) turned_at: Instant,
     called_at: Instant,
     burst: u32,
@@ -102,6 +108,7 @@ impl State {
             has_rung: false,
             channel: None,
             may_have_backlog: false,
+            accepts_until: None,
             turned_at: now,
             called_at: now,
             burst: 0,
@@ -134,12 +141,31 @@ impl State {
             self.regulate();
             self.unsent.flush(&mut self.engine.outbox());
         }
-        self.inbox.changes += u64::from(self.inbox.has_changed);
+        let is_new = self.inbox.has_changed;
+        self.inbox.changes += u64::from(is_new);
+        if !self.inbox.pools.is_empty() {
+            self.inbox.pools.follow(&self.engine);
+            self.inbox.pools.unblock(|_| is_new);
+        }
         self.inbox.has_changed |= had_changed;
         self.followers.wake(&self.inbox);
         (self.turned_at, self.burst, self.may_have_logged) = (turned_at, 0, true);
         self.has_hint |= logs::collect(&mut self.lines);
         report.polled()
+    }
+
+    /// Has the helper thread turn for a while. A program that sleeps to let subscribers connect would otherwise accept none.
+    pub(crate) fn note_publisher(&mut self) {
+        self.accepts_until = Some(now() + ACCEPT_TIME);
+        self.may_have_backlog = true;
+    }
+
+    /// Returns whether the last call has left work for the helper thread. An event loop sends a backlog itself, but it may be
+    /// blocked before it has flushed a burst.
+    #[inline]
+    pub(crate) fn take_need_of_helper(&mut self) -> bool {
+        std::mem::take(&mut self.may_have_backlog)
+            && (self.bell.is_none() || has_deferred(&self.engine) || self.accepts_until.is_some())
     }
 
     /// Sends the answers that are owed.
@@ -165,12 +191,28 @@ impl State {
         self.inbox.decline_requests(&mut self.engine, &mut self.unsent, |_| true);
         self.settle();
         self.engine.stop(&mut self.inbox);
+        self.unblock_pools();
         self.note_change();
     }
 
     /// Lets the threads whose calls were refused try again.
     pub(crate) fn note_change(&mut self) {
         self.inbox.changes += 1;
+        self.followers.wake(&self.inbox);
+    }
+
+    /// Lets the requests that wait for a pool try again, after a change of which no event tells.
+    pub(crate) fn unblock_pools(&mut self) {
+        if !self.inbox.pools.is_empty() {
+            self.inbox.pools.unblock(|_| true);
+            self.followers.wake(&self.inbox);
+            self.ring();
+        }
+    }
+
+    /// Ends the wait of a request for a pool, so that the next one may try.
+    pub(crate) fn leave_pool(&mut self, ticket: Ticket) {
+        self.inbox.pools.leave(ticket);
         self.followers.wake(&self.inbox);
     }
 
@@ -209,7 +251,9 @@ impl State {
     }
 
     pub(crate) fn has_news(&self) -> bool {
-        self.inbox.len() + self.inbox.answers.len() + self.lines.len() > 0 || self.inbox.has_changed
+        self.inbox.len() + self.inbox.answers.len() + self.lines.len() > 0
+            || self.inbox.has_changed
+            || self.inbox.pools.next().is_some()
     }
 
     /// Turns if the program has been busy for long, so that liveness goes on as long as it makes any calls.

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::thread::{self, Thread, ThreadId};
 
 use wakeful as w;
+use wakeful::internal::Ticket;
 
 use crate::inbox::Inbox;
 
@@ -19,6 +20,8 @@ pub(crate) enum Want {
     Answer(w::RequestId),
     /// A reason to repeat a refused call, after so many such reasons.
     Change(u64),
+    /// Its turn among the requests that wait for a place in a pool.
+    Place(Ticket),
 }
 
 impl Want {
@@ -28,6 +31,7 @@ impl Want {
             Self::EventOrWake => inbox.len() > 0,
             Self::Answer(request) => inbox.answers.iter().any(|(answered, _)| *answered == request),
             Self::Change(seen) => inbox.changes != seen,
+            Self::Place(ticket) => inbox.pools.holds_back(ticket).is_none(),
         }
     }
 }

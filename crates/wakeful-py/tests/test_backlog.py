@@ -224,3 +224,32 @@ def test_a_close_waits_for_the_queue_of_a_session(make: Make, caplog: pytest.Log
     assert "the engine has closed" not in caplog.text
     names = [type(event).__name__ for event in player.turn()]
     assert names[: sent + 1] == ["SessionMessage"] * sent + ["SessionClosed"]
+
+
+def test_a_burst_leaves_while_the_event_loop_is_blocked(make: Make) -> None:
+    server = make(thread=True)
+    at = server.serve("orders", ANY)
+
+    async def main() -> None:
+        async with w.AsyncEngine() as engine:
+            engine.connect("orders", at)
+            await engine.send("orders", b"first")
+            until(server, w.Message)
+            for _ in range(3):
+                await asyncio.sleep(0.01)
+                for number in range(100):
+                    await engine.send("orders", bytes([number]))
+                assert [until(server, w.Message).data[0] for _ in range(100)] == [*range(100)]
+
+    asyncio.run(main())
+
+
+def test_a_publisher_that_sleeps_before_its_first_record_has_accepted_its_subscribers(make: Make) -> None:
+    publisher, subscriber = make(), make(thread=True)
+    subscriber.subscribe("ticks", publisher.bind_publisher("ticks", ANY, numbered=True), numbered=True)
+    # For the publisher, this wait is a sleep.
+    until(subscriber, w.PublisherReady)
+    for number in range(20):
+        publisher.publish("ticks", "t", bytes([number]))
+    publisher.close()
+    assert [until(subscriber, w.Published).data[0] for _ in range(20)] == [*range(20)]

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from ._native import _EngineOptions, _Payload, _To
     from .events import Event
 
+    _Attempted = RequestId | Wait | None
+
 # A task that never has to wait lets the other tasks run after these seconds.
 _SLICE = 0.002
 # A dropped engine waits these seconds longer than `close` for a receiver that has stalled.
@@ -77,6 +79,8 @@ class AsyncEngine(BaseEngine):
         self._requests: dict[RequestId, asyncio.Future[Any]] = {}
         self._readers = _Line()
         self._senders: dict[tuple[object, bool], _Line] = {}
+        # The requests that wait for a place in a pool, by their tickets. The native module decides their order.
+        self._pooled = _Line()
         # For a short delay, uvloop returns a plain handle, which does not know its time.
         self._timer: asyncio.Handle | None = None
         self._timer_at = 0.0
@@ -123,8 +127,11 @@ class AsyncEngine(BaseEngine):
         """Sends a request, and returns its reply. Cancelling the task cancels the request."""
         self._check_loop()
         result = self._attempt(to, parts, timeout, True, None)
-        if isinstance(result, Wait):
-            result = await self._insist(to, parts, True, result)
+        while isinstance(result, Wait):
+            if result.ticket is None:
+                result = await self._insist(to, parts, True, result)
+            else:
+                result = await self._await_place(to, parts, result)
         assert result is not None
         self._watch(True)
         answer = self._requests[result] = self._loop.create_future()
@@ -219,6 +226,8 @@ class AsyncEngine(BaseEngine):
                 answer.set_exception(ClosedError("the engine is closed"))
         for line in (self._readers, *self._senders.values()):
             line.advance()
+        for waiting in self._pooled.values():
+            _release(waiting)
 
     def _check_loop(self) -> None:
         if asyncio.get_running_loop() is not self._loop:
@@ -230,20 +239,42 @@ class AsyncEngine(BaseEngine):
         await asyncio.sleep(0)
         self._yield_at = monotonic() + _SLICE
 
-    async def _insist(self, to: Any, parts: tuple[Any, ...], is_request: bool, wait: Wait) -> RequestId | None:
-        """Repeats a refused call until it succeeds, or raises."""
+    async def _insist(self, to: Any, parts: tuple[Any, ...], is_request: bool, wait: Wait) -> _Attempted:
+        """Repeats a refused call until it succeeds, raises, or has to wait for a pool."""
         line, place = self._senders.setdefault((to, is_request), _Line()), object()
         try:
             while True:
                 await self._wait(line, place, wait.seconds)
                 result = self._attempt(to, parts, None, is_request, wait)
-                if not isinstance(result, Wait):
+                if not isinstance(result, Wait) or result.ticket is not None:
                     return result
                 wait = result
         finally:
             line.leave(place)
             if not line:
                 self._senders.pop((to, is_request), None)
+
+    async def _await_place(self, to: Any, parts: tuple[Any, ...], wait: Wait) -> _Attempted:
+        """Repeats a request whenever it is its turn, until it succeeds, raises, or its target is no pool any more."""
+        ticket = wait.ticket
+        try:
+            while True:
+                if self._advance_pooled() != ticket:
+                    await self._wait(self._pooled, ticket, wait.seconds)
+                result = self._attempt(to, parts, None, True, wait)
+                if not isinstance(result, Wait) or result.ticket is None:
+                    return result
+                wait = result
+        finally:
+            self._pooled.pop(ticket, None)
+            self._advance_pooled(ticket)
+
+    def _advance_pooled(self, leaving: int | None = None) -> int | None:
+        """Wakes the request that may try now, and returns its ticket."""
+        ticket = self._next_ticket(leaving)
+        if ticket in self._pooled:
+            _release(self._pooled[ticket])
+        return ticket
 
     async def _wait(self, line: _Line, place: object, seconds: float | None) -> None:
         self._check_loop()
@@ -268,7 +299,7 @@ class AsyncEngine(BaseEngine):
                 self._loop.remove_reader(self._descriptor)
 
     def _turn(self) -> None:
-        answers, pumped = self._pump(not self._senders)
+        answers, pumped = self._pump(not self._senders and not self._pooled)
         for request, result in answers:
             answer = self._requests.pop(request, None)
             if answer is None or answer.done():
@@ -282,6 +313,8 @@ class AsyncEngine(BaseEngine):
         if pumped.has_changed:
             for line in self._senders.values():
                 line.advance()
+        if self._pooled:
+            self._advance_pooled()
         self._watch(not pumped.is_resting)
         # A timer that comes too early does no harm, so most turns leave it alone.
         if (seconds := pumped.seconds) is not None:

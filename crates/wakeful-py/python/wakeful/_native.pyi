@@ -104,6 +104,7 @@ class _ServerOptions(_Serving, total=False):
 class _ClientOptions(_Calling, total=False):
     balancing: _Balancing
     keep_key_order: bool
+    requests_per_member_max: int
 
 @type_check_only
 class _NodeOptions(_Serving, _ClientOptions, total=False):
@@ -346,6 +347,8 @@ class Topic:
 class Wait:
     @property
     def seconds(self) -> float | None: ...
+    @property
+    def ticket(self) -> int | None: ...
 
 @type_check_only
 class _Pumped:
@@ -414,6 +417,7 @@ class BaseEngine:
     def _attempt(
         self, to: Any, parts: tuple[Any, ...], timeout: float | None, is_request: bool, earlier: Wait | None
     ) -> RequestId | Wait | None: ...
+    def _next_ticket(self, leaving: int | None = None) -> int | None: ...
     def _give_up(self, request: RequestId) -> None: ...
 
 @disjoint_base

@@ -77,7 +77,10 @@ class RequestError(Error):
 
 
 class DeclinedError(RequestError):
-    """The peer has declined the request. `reason` is, for example, `Rejected` or `ShuttingDown`."""
+    """The peer has declined the request. `reason` is, for example, `Rejected` or `ShuttingDown`.
+
+    `CapacityExceeded` also means that the request has waited too long for a place in a pool, and was never sent.
+    """
 
 
 class UnansweredError(RequestError):

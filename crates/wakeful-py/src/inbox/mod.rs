@@ -10,10 +10,12 @@ mod requests;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::thread::ThreadId;
 
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use smallvec::SmallVec;
+use wakeful::internal::WaitQueue;
 use wakeful::{self as w, Completion, Event, Outbox, Registration, SessionEvent, SessionOutcome};
 
 use self::backpressure::Feeds;
@@ -149,6 +151,8 @@ pub(crate) struct Inbox {
     /// How many turns have found that.
     pub(crate) changes: u64,
     pub(crate) wants_place: bool,
+    /// The requests that wait for a place in a pool, each with its thread if it blocks one.
+    pub(crate) pools: WaitQueue<Option<ThreadId>>,
     /// Whether the program has seen a refusal. Calls that wait by themselves need no event.
     pub(crate) wants_writable: bool,
     pub(crate) is_stopped: bool,
