@@ -67,6 +67,30 @@ def test_only_a_server_that_computes_without_a_thread_is_judged(make: Make) -> N
         assert jobs.result() == 120
 
 
+HUNG_LOOP = """
+    import asyncio, time
+
+    async def main():
+        async with w.AsyncEngine() as engine:
+            engine.connect("jobs", sys.argv[1])
+            await engine.send("jobs", b"first")
+            await asyncio.sleep(0.1)
+            for _ in range(100):
+                await engine.send("jobs", b"job")
+            time.sleep(60)
+
+    asyncio.run(main())
+"""
+
+
+def test_an_event_loop_that_hangs_after_a_burst_is_judged(make: Make) -> None:
+    worker = make()
+    with program(HUNG_LOOP, worker.serve("jobs", ANY)):
+        for _ in range(101):
+            until(worker, w.Message)
+        assert until(worker, w.Lost).reason == "noAnswer"
+
+
 SLEEPER = """
     import logging, threading, time
     case = sys.argv[1]

@@ -18,6 +18,31 @@ fn a_message_and_a_request_arrive_and_the_reply_returns() {
     assert_eq!(texts(&mut server), vec!["hello"]);
 }
 
+#[test]
+fn a_long_handler_that_flushes_first_lets_the_reply_to_the_request_before_it_leave() {
+    let (mut server, mut client) = pair();
+    let mut outbox = client.engine.outbox();
+    let [quick, _] = [&b"quick"[..], b"long"].map(|job| outbox.request(&channel(), &[job], s(5)).unwrap());
+    drop(outbox);
+    client.flush();
+    let mut handled = 0;
+    wait_until("both handlers", || {
+        let mut host = host_fn(|event, outbox| {
+            let Event::Request { token, .. } = event else { return };
+            handled += 1;
+            if handled == 2 {
+                outbox.flush();
+                until(&mut [&mut client], "the first reply", |nodes| {
+                    nodes[0].events().contains(&OwnedEvent::Replied { request: quick, parts: Vec::new() })
+                });
+            }
+            outbox.reply(token, &[]).unwrap();
+        });
+        let _ = server.engine.turn_at(server.now, &mut host);
+        handled == 2
+    });
+}
+
 /// Returns the texts of all messages among the events.
 fn texts(node: &mut Node) -> Vec<String> {
     let message = |event| match event {
