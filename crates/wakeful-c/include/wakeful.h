@@ -915,7 +915,8 @@ wakeful_status wakeful_reply(struct wakeful_engine *engine,
 // Declines a request with a `wakeful_decline_reason`. Only success spends the token.
 wakeful_status wakeful_decline(struct wakeful_engine *engine, uint64_t token, uint32_t reason);
 
-// Spends a token without an answer. The caller waits for its time-out.
+// Spends a token without an answer. The caller waits for its time-out. In a pool, prefer `wakeful_decline`, which returns the
+// worker's place at once.
 wakeful_status wakeful_forget(struct wakeful_engine *engine, uint64_t token);
 
 // Checks a claimed request that has waited in a queue of the host, as the engine checks one that arrives. After `WAKEFUL_OK`,

@@ -103,7 +103,8 @@ pub extern "C" fn wakeful_decline(
     enter(engine, |handle| Answer::Decline(lookup(&DECLINE_REASONS, reason, "reason")?).give(handle, token))
 }
 
-/// Spends a token without an answer. The caller waits for its time-out.
+/// Spends a token without an answer. The caller waits for its time-out. In a pool, prefer `wakeful_decline`, which returns the
+/// worker's place at once.
 #[unsafe(no_mangle)]
 pub extern "C" fn wakeful_forget(engine: Option<&wakeful_engine>, token: u64) -> wakeful_status {
     enter(engine, |handle| {

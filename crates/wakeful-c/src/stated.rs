@@ -9,9 +9,10 @@ use wakeful::{FILTER_BYTES_MAX, NAME_BYTES_MAX, SECRET_BYTES_MAX, SERVES_MAX, TO
 
 use crate::abi::{Growing, wakeful_bytes, wakeful_text};
 use crate::engine::{WAKEFUL_TRANSPORT_DIRECT, wakeful_config};
+use crate::registration::wakeful_flag::WAKEFUL_FLAG_SERVERS_LATER;
 use crate::registration::wakeful_registration;
 use crate::role::wakeful_role::{
-    self, WAKEFUL_PUBLISHER, WAKEFUL_SERVER, WAKEFUL_SESSION_LISTENER, WAKEFUL_SUBSCRIBER,
+    self, WAKEFUL_CLIENT, WAKEFUL_PUBLISHER, WAKEFUL_SERVER, WAKEFUL_SESSION_LISTENER, WAKEFUL_SUBSCRIBER,
 };
 use crate::status::WAKEFUL_ERROR_INVALID;
 
@@ -89,6 +90,7 @@ impl Settings for wakeful_registration {
     fn debug(&self) -> String {
         match self.role {
             role if role == WAKEFUL_SERVER as u32 => format!("{:?}", self.server().unwrap()),
+            role if role == WAKEFUL_CLIENT as u32 => format!("{:?}", self.client(&[]).unwrap()),
             role if role == WAKEFUL_PUBLISHER as u32 => format!("{:?}", self.publisher().unwrap()),
             role if role == WAKEFUL_SUBSCRIBER as u32 => format!("{:?}", self.subscriber(&[]).unwrap()),
             _ => format!("{:?}", self.listener().unwrap()),
@@ -104,10 +106,12 @@ fn end(role: wakeful_role) -> wakeful_registration {
     const ANY_PORT: &CStr = c"tcp://127.0.0.1:0";
     let mut end =
         wakeful_registration { role: role as u32, name: wakeful_text::lend(c"a"), ..Growing::zeroed() };
-    if role != WAKEFUL_SUBSCRIBER {
+    if role == WAKEFUL_CLIENT {
+        end.flags = WAKEFUL_FLAG_SERVERS_LATER as u64;
+    } else if role != WAKEFUL_SUBSCRIBER {
         end.bind = wakeful_text::lend(ANY_PORT);
     }
-    if role == WAKEFUL_SERVER {
+    if role == WAKEFUL_SERVER || role == WAKEFUL_CLIENT {
         (end.rid, end.generation) = (wakeful_bytes::lend("a"), 1);
     }
     end
@@ -201,6 +205,7 @@ fn the_header_states_the_true_default_and_bounds_of_each_setting_of_a_registrati
     let makers = settings! {
         end(WAKEFUL_SESSION_LISTENER) => message_bytes_max;
         end(WAKEFUL_SERVER) => message_bytes_max queue_bytes_max request_wait_max weight window_bytes_max;
+        end(WAKEFUL_CLIENT) => requests_per_member_max;
         wakeful_registration { message_bytes_max: 4096, ..end(WAKEFUL_SUBSCRIBER) } => queue_bytes_max;
         end(WAKEFUL_PUBLISHER) => queue_records_max filters_queued_max filters_max subscribers_max retain_latest
             require_subscribers;

@@ -242,7 +242,7 @@ impl wakeful_registration {
             .when(self.has(WAKEFUL_FLAG_SKIP_EXPIRED_REQUESTS), Server::skip_expired_requests))
     }
 
-    fn client(&self, remotes: &[wakeful_remote]) -> Result<Client> {
+    pub(crate) fn client(&self, remotes: &[wakeful_remote]) -> Result<Client> {
         let client = Client::new(self.name.parse("name")?, self.rid.rid()?)
             .with(Generation::new(self.generation), Client::generation)
             .with(self.security.optional("security")?, Client::security)
