@@ -74,7 +74,12 @@ impl<'a> Attempt<'a> {
                     position.leave(&mut state.host);
                 }
                 let now = state.host.pace.charge(&budget, context);
-                state.host.bursts.note_call(now);
+                match self.wait {
+                    Wait::Call { is_request: false, .. } | Wait::Publish { .. } => {
+                        state.note_one_way_call(now)
+                    }
+                    _ => state.host.bursts.note_call(now),
+                }
                 Poll::Ready(result)
             }
         }

@@ -5,15 +5,16 @@
 //! two writes, and a third more time. So the first call after a turn leaves at once only while calls have come singly.
 //!
 //! A wrong prediction costs one write, or the wait for one turn. That turn may come only after the calling task's next job, because
-//! tokio lets no idle worker thread poll for input while the one that did so last is busy.
+//! tokio lets no idle worker thread poll for input while the one that did so last is busy. A task often computes after a message or
+//! a published record, because it awaits no reply. So after a pause these leave at once, whatever was predicted.
 
 /// How many calls must stay alone after a burst. With fewer, a program that mixes both would more often pay for a second
 /// write. With more, lone calls would be deferred for longer.
 const LONE_CALLS_MIN: u8 = 8;
 
-/// A call is alone if the one before it is this long ago, even if no turn came in between: nothing answers a published record. On Linux
-/// this means that the coarse clock has ticked.
-const BURST_GAP_NANOS: i64 = 500_000;
+/// A pause ends a burst, even if no turn came in between: nothing answers a published record. On Linux this time means that the coarse
+/// clock has ticked, so a long burst pays for one more write in each tick.
+const PAUSE_NANOS: i64 = 500_000;
 
 #[derive(Default)]
 pub(crate) struct Bursts {
@@ -38,7 +39,12 @@ impl Bursts {
 
     #[inline]
     fn is_burst(&self, now: i64) -> bool {
-        self.has_call_since_turn && now - self.called_at < BURST_GAP_NANOS
+        self.has_call_since_turn && !self.has_paused(now)
+    }
+
+    #[inline]
+    pub(crate) fn has_paused(&self, now: i64) -> bool {
+        now - self.called_at >= PAUSE_NANOS
     }
 
     pub(crate) fn note_turn(&mut self) {

@@ -214,7 +214,7 @@ impl Handle {
             let (budget, mut state) = (ready!(coop::poll_proceed(context)), self.lock());
             let result = state.publish(channel, topic, parts);
             let now = state.host.pace.charge(&budget, context);
-            state.host.bursts.note_call(now);
+            state.note_one_way_call(now);
             Poll::Ready(result)
         })
         .await

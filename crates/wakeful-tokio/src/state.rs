@@ -5,7 +5,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashMap;
-use wakeful::internal::{CHECK_INTERVAL, Deferrable, flush_at_drop, needs_checks, note_wait};
+use wakeful::internal::{CHECK_INTERVAL, Deferrable, flush_at_drop, has_deferred, needs_checks, note_wait};
 use wakeful::{
     ChannelName, Completion, ConnectionId, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent,
     OwnedSessionEvent, Registration, ReplyToken, Report, RequestId, SendError, SessionEvent, Snapshot,
@@ -153,6 +153,15 @@ impl State {
         } else {
             self.engine.publish(channel, topic, parts)
         }
+    }
+
+    /// Notes a call that awaits no reply. After a pause, its record leaves now even if a burst was predicted.
+    #[inline]
+    pub(crate) fn note_one_way_call(&mut self, now: i64) {
+        if self.host.bursts.has_paused(now) && has_deferred(&self.engine) {
+            flush_at_drop(&mut self.engine.outbox());
+        }
+        self.host.bursts.note_call(now);
     }
 
     /// Makes a request for a future that will await it, and has `waited` for a part of its time-out.
