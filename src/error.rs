@@ -363,7 +363,9 @@ pub enum SendError {
     /// A member at its [limit of requests](crate::Client::requests_per_member_max) counts as full.
     /// For `try_publish`, it can also mean that a [required subscriber](crate::Publisher::require_subscribers) is missing.
     /// Nothing was sent. Try again at [`Event::Writable`](crate::Event::Writable).
-    #[error("the queue to the peer is full, or a required subscriber is missing; try again later")]
+    #[error(
+        "the queue to the peer is full, a pool's workers are busy, or a required subscriber is missing; try again later"
+    )]
     #[doc(alias("EAGAIN", "backpressure"))]
     WouldBlock,
     /// This engine has no client or publisher for that channel. A server names a client by `Target::Peer`.

@@ -16,6 +16,7 @@ use crate::clock::nanos;
 use crate::engine::Engine;
 use crate::error::SendError;
 use crate::host::Outbox;
+use crate::protocol::hints;
 use crate::requests::RequestId;
 use crate::state::Core;
 use crate::state::ids::TopologyIx;
@@ -33,6 +34,7 @@ pub fn place_wait_max(timeout: Duration) -> Duration {
 pub fn count_unsent(outbox: &mut Outbox<'_>, to: Target<'_>, waited: Duration) {
     if let Some(pool) = pool_of(outbox.core, to) {
         outbox.core.topologies.get_mut(pool).totals.count_answered(true, nanos(waited));
+        hints::note_busy_pool(outbox.core.topologies.get(pool));
     }
 }
 

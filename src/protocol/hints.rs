@@ -55,6 +55,16 @@ pub(crate) fn note_shed(topology: &Topology) {
     }
 }
 
+/// Notes that a request has waited too long for a place in a pool. Its error looks like a server's decline.
+#[cold]
+pub(crate) fn note_busy_pool(topology: &Topology) {
+    topology.hints.busy_pool.give(anonymous!(
+        "{}: requests fail unsent, because no worker became free within half of their time-out; if this is a burst and \
+         no overload, give them a longer time-out",
+        topology.name
+    ));
+}
+
 /// Returns false if a reply on this connection can neither raise nor lower the overload score.
 #[inline]
 pub(crate) fn counts_replies(core: &Core, connection: &Connection) -> bool {

@@ -9,6 +9,7 @@ use crate::logs::Hint;
 pub(crate) struct RegistrationHints {
     pub(crate) numbered_publisher: Hint,
     pub(crate) shedding: Hint,
+    pub(crate) busy_pool: Hint,
     pub(crate) overload: Hint,
     /// Rises with each late reply, and falls with each timely one.
     pub(crate) overload_score: u64,

@@ -149,6 +149,17 @@ def test_threads_get_a_worker_in_the_order_of_their_calls(make: Make, has_thread
     assert order[:6] == sorted(order[6:]) == [*range(6)]
 
 
+def test_the_first_request_that_fails_unsent_brings_a_hint(make: Make, caplog: pytest.LogCaptureFixture) -> None:
+    _workers, at = pool(make, 1)
+    engine = caller(make, at)
+    engine.submit("jobs", b"first", timeout=PATIENCE)
+    for _ in range(3):
+        with pytest.raises(w.DeclinedError):
+            engine.request("jobs", b"hasty", timeout=0.02)
+    engine.close(0)
+    assert caplog.text.count("jobs: requests fail unsent") == 1
+
+
 def test_submit_waits_for_a_place_and_raises_after_half_of_its_time_out(make: Make) -> None:
     (worker,), at = pool(make, 1)
     engine = caller(make, at)
