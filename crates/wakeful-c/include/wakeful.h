@@ -917,7 +917,8 @@ wakeful_status wakeful_decline(struct wakeful_engine *engine, uint64_t token, ui
 
 // Spends a token without an answer. The caller waits for its time-out. In a pool, prefer `wakeful_decline`, which returns the
 // worker's place at once.
-wakeful_status wakeful_forget(struct wakeful_engine *engine, uint64_t token);
+wakeful_status wakeful_forget(struct wakeful_engine *engine,
+                              uint64_t token);
 
 // Checks a claimed request that has waited in a queue of the host, as the engine checks one that arrives. After `WAKEFUL_OK`,
 // handle it. `WAKEFUL_ERROR_GONE` means that the token is spent: the engine has declined the request, because of a drain,

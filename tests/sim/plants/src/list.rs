@@ -73,8 +73,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "double-completion",
         file: "requests/outgoing.rs",
-        text: "(asked == owner && self.end(key).is_some()).then(|| self.id(key))",
-        by: "(asked == owner && (PLANTED || self.end(key).is_some())).then(|| self.id(key))",
+        text: "(asked == owner && self.end(key).is_some()).then(|| (self.id(key), begun))",
+        by: "(asked == owner && (PLANTED || self.end(key).is_some())).then(|| (self.id(key), begun))",
     },
     // A peer is judged at the second look, even if unwatched time lies between the two looks.
     Plant {
