@@ -17,12 +17,14 @@ use crate::engine::Engine;
 use crate::error::SendError;
 use crate::host::Outbox;
 use crate::protocol::hints;
+use crate::registration::Registration;
 use crate::requests::RequestId;
+use crate::rng::fnv1a;
 use crate::state::Core;
 use crate::state::ids::TopologyIx;
 use crate::state::peer::ConnectionId;
 use crate::state::topology::routing::Target;
-use crate::state::topology::selection;
+use crate::state::topology::{Topology, handover, selection};
 
 /// Returns how long a request may wait for a place: half of its time-out. Without this cut, every request of an overloaded pool would
 /// reach its worker nearly expired.
@@ -64,11 +66,24 @@ pub struct Ticket(pub u64);
 /// What the requests of one line wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Destination {
+    pool: TopologyIx,
     /// A hash of the target without its key.
     target: u64,
     /// For a call by key: the key's owner, and the digest of the members among which it was chosen.
     owner: Option<ConnectionId>,
     members: u64,
+    /// Under `keep_key_order`: the key's earlier owner, while it has unfinished calls.
+    old_owner: Option<ConnectionId>,
+}
+
+impl Destination {
+    /// Returns whether another line may have been formed before a key has moved here. An older request with that key may then still be in
+    /// it, and must try first.
+    fn may_share_keys_with(self, other: Self) -> bool {
+        other != self
+            && other.target == self.target
+            && (other.members != self.members || other.old_owner.is_some())
+    }
 }
 
 #[derive(Debug)]
@@ -109,6 +124,16 @@ impl<W> WaitQueue<W> {
         self.lines.iter().map(|line| line.waiters.len()).sum()
     }
 
+    /// Returns whether a request waits for a place at this registration. A pause there could hold the late answer that returns one.
+    pub fn waits_at(&self, outbox: &Outbox<'_>, end: &Registration) -> bool {
+        let pool = match end {
+            Registration::Client(channel) => outbox.core.topologies.client(channel),
+            Registration::MeshNode(mesh) => outbox.core.topologies.mesh(mesh),
+            _ => None,
+        };
+        self.lines.iter().any(|line| Some(line.destination.pool) == pool)
+    }
+
     /// Puts a request into the line of its destination, with its earlier `ticket` or behind all others. Call this before each attempt,
     /// because a key can have moved. Returns `None` if the target is no pool, so that the request does not belong here.
     pub fn join(
@@ -120,15 +145,15 @@ impl<W> WaitQueue<W> {
     ) -> Option<Ticket> {
         self.follow(engine);
         let destination = self.destination(engine.core_ref(), to);
-        if let Some(ticket) =
-            ticket.filter(|it| self.line_of(*it).map(|line| line.destination) != destination)
-        {
+        let is_new = ticket.and_then(|it| self.line_of(it)).map(|line| line.destination) != destination;
+        if let Some(ticket) = ticket.filter(|_| is_new) {
             self.leave(ticket);
         }
         let destination = destination?;
-        // With other members, an older request in another line may have the same key, and must not be overtaken.
-        for line in self.lines.iter_mut().filter(|line| line.destination.target == destination.target) {
-            line.is_blocked &= line.destination.members == destination.members;
+        if is_new {
+            for line in &mut self.lines {
+                line.is_blocked &= !destination.may_share_keys_with(line.destination);
+            }
         }
         let ticket = ticket.unwrap_or_else(|| {
             self.issued += 1;
@@ -222,10 +247,21 @@ impl<W> WaitQueue<W> {
         };
         let target = self.hasher.hash_one((pool, to.channel(), to.keyed().is_some(), rid, peer));
         let Some((channel, key)) = to.keyed() else {
-            return Some(Destination { target, owner: None, members: 0 });
+            return Some(Destination { pool, target, owner: None, members: 0, old_owner: None });
         };
-        let end = &core.topologies.get(pool).end;
+        let Topology { end, handovers, .. } = core.topologies.get(pool);
         let owner = selection::owner(end, &core.table, channel, key).map(|it| it.id);
-        Some(Destination { target, owner, members: selection::digest(end, &core.table, channel) })
+        let is_finished = |calls| handover::is_finished(&core.table, &core.requests, calls);
+        let awaited = owner
+            .zip(handovers.get(channel))
+            .and_then(|(owner, it)| it.awaited(fnv1a(key), owner, is_finished));
+        let old_owner = awaited.map(|calls| calls.connection);
+        Some(Destination {
+            pool,
+            target,
+            owner,
+            members: selection::digest(end, &core.table, channel),
+            old_owner,
+        })
     }
 }

@@ -63,6 +63,7 @@ impl<'a> Attempt<'a> {
                             pools.queue.block(ticket, error);
                         }
                         pools.wake_next(wakeups);
+                        state.host.resume_after_change(&mut state.engine);
                     }
                 }
                 self.waiting = Some((position, error));

@@ -90,7 +90,7 @@ impl Dispatcher {
         });
     }
 
-    /// Ends the pauses that have become needless or harmful, because a stream or a peer has come or gone.
+    /// Ends the pauses that have become needless or harmful, because a stream, a peer or a waiting request has come or gone.
     pub(crate) fn resume_after_change(&mut self, engine: &mut Engine) {
         self.resume_if(engine, |host, end, place, engine| {
             host.level(place).is_half_empty || !host.must_pause(end, place, &engine.outbox())
@@ -151,14 +151,16 @@ impl Dispatcher {
         }
     }
 
-    /// Returns whether a pause could hold up a pending request of this host, or the return of a peer that it calls.
+    /// Returns whether a pause could hold up a request of this host that is pending or waits for a place, or the return of a peer that it calls.
     fn holds_own_calls(&mut self, end: &Registration, outbox: &Outbox<'_>) -> bool {
         if matches!(end, Registration::Server(_)) {
             return false;
         }
         let mut pending = self.pauses.awaited.into_iter().chain(self.calls.keys().copied());
         self.pauses.awaited = pending.find(|request| holds(end, outbox.peer_of_request(*request)));
-        self.pauses.awaited.is_some() || self.pauses.has_departed(end)
+        self.pauses.awaited.is_some()
+            || self.pools.queue.waits_at(outbox, end)
+            || self.pauses.has_departed(end)
     }
 }
 

@@ -36,6 +36,20 @@ impl Handover {
         }
     }
 
+    /// Returns the calls that an earlier owner of a key, given as its hash, must finish before `owner` may get one.
+    ///
+    /// `present` names `owner` too, unless the members have changed since the last call.
+    pub(crate) fn awaited(
+        &self,
+        key: u64,
+        owner: ConnectionId,
+        is_finished: impl Fn(CallsSoFar) -> bool,
+    ) -> Option<CallsSoFar> {
+        let sets = self.earlier.iter().chain([&self.present]);
+        let owners = sets.filter_map(|all| all.iter().max_by_key(|it| score(key, it.rid_hash)));
+        owners.filter(|old| old.id != owner).filter_map(|old| old.last).find(|last| !is_finished(*last))
+    }
+
     /// Notes that the next record to `owner` is a call with this hash of its key.
     ///
     /// # Errors
@@ -53,10 +67,8 @@ impl Handover {
             }
             members.iter().any(|member| member.last.is_some())
         });
-        let old_owners =
-            self.earlier.iter().filter_map(|all| all.iter().max_by_key(|it| score(key, it.rid_hash)));
-        if let Some(unfinished) = old_owners.filter(|old| old.id != owner.id).find_map(|old| old.last) {
-            return Err(unfinished);
+        if !self.earlier.is_empty() {
+            self.awaited(key, owner.id, is_finished).map_or(Ok(()), Err)?;
         }
         if let Some(member) = self.present.iter_mut().find(|member| member.id == owner.id) {
             let (serial, messages) = (owner.ledger.accepted + 1, owner.ledger.messages + 1);

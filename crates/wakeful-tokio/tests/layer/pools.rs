@@ -190,3 +190,22 @@ async fn at_twice_its_capacity_a_pool_spends_its_time_on_timely_answers() {
     let failures: Vec<_> = std::iter::from_fn(|| calls.try_join_next()).filter_map(Result::unwrap).collect();
     assert!(failures.len() >= 80 && failures.iter().all(|error| *error == SHED), "{failures:?}");
 }
+
+#[test]
+fn unread_messages_do_not_hold_up_the_late_answer_that_returns_a_place() {
+    everywhere(async |transport| {
+        let (caller, jobs, [(worker, mut requests)]) = pool(transport).await;
+        let progress = caller.messages(&jobs).bounded(8, usize::MAX);
+        let late = tokio::select! {
+            request = requests.recv() => request.unwrap(),
+            outcome = caller.request(&jobs, &[b"slow"], LONG) => panic!("{outcome:?}"),
+        };
+        for _ in 0..12 {
+            worker.send(&late.peer, &[b"progress"]).await.unwrap();
+        }
+        until(|| progress.queued() >= 8).await;
+        late.responder.reply(&[]).unwrap();
+        tokio::spawn(echo(requests));
+        caller.request(&jobs, &[b"next"], Duration::from_secs(10)).await.unwrap();
+    });
+}
