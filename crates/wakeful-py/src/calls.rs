@@ -143,8 +143,8 @@ impl<'a, 'py> Call<'a, 'py> {
         state.inbox.wants_place |= sent == Err(SendError::TooManyRequests);
         if let Ok(request) = sent {
             state.inbox.pending.insert(request, receiver);
-            state.regulate();
         }
+        state.regulate();
         Ok(sent)
     }
 
@@ -266,7 +266,7 @@ impl Wait {
         Some(place_wait_max(self.ticket.and(self.timeout)?).saturating_sub(self.waited().unwrap_or_default()))
     }
 
-    /// Calls `send`, unless the request is for a pool and it is not its turn. After a refusal, such a request has a ticket.
+    /// Calls `send`, unless the request is for a pool and it is not its turn. If such a request has to wait, it has a ticket.
     #[inline]
     fn in_order(
         &mut self,
@@ -281,6 +281,13 @@ impl Wait {
             }
         }
         send(state).inspect_err(|error| {
+            // Later requests take on the line's error, so it must be no fault of this one.
+            if !matches!(
+                error,
+                SendError::WouldBlock | SendError::TooManyRequests | SendError::RouteNotConnected(_)
+            ) {
+                return;
+            }
             if let Some(ticket) = self.ticket.or_else(|| self.join(state, to)) {
                 state.inbox.pools.block(ticket, *error);
                 state.followers.wake(&state.inbox);

@@ -75,6 +75,7 @@ pub(crate) struct State {
     pub(crate) may_have_backlog: bool,
     /// Until when the helper thread turns for a new publisher, unless the program runs the engine before.
     pub(crate) accepts_until: Option<Instant>,
+    only_publishes: bool,
     pub(crate) turned_at: Instant,
     called_at: Instant,
     burst: u32,
@@ -109,6 +110,7 @@ impl State {
             channel: None,
             may_have_backlog: false,
             accepts_until: None,
+            only_publishes: true,
             turned_at: now,
             called_at: now,
             burst: 0,
@@ -129,8 +131,10 @@ impl State {
         let had_changed = std::mem::take(&mut self.inbox.has_changed);
         let end = budget.map(|budget| now() + budget);
         let mut report = self.engine.turn(&mut self.inbox);
+        let mut has_read = report.records > 0;
         while report.work_left && !self.inbox.is_crowded() && end.is_some_and(|end| now() < end) {
             report = self.engine.turn(&mut self.inbox);
+            has_read |= report.records > 0;
         }
         // These follow the poll, which may have used up the wake-up that announced them.
         self.follow_names();
@@ -145,7 +149,10 @@ impl State {
         self.inbox.changes += u64::from(is_new);
         if !self.inbox.pools.is_empty() {
             self.inbox.pools.follow(&self.engine);
-            self.inbox.pools.unblock(|_| is_new);
+            // A worker's weight can change without an event, but not without a record.
+            self.inbox
+                .pools
+                .unblock(|error| is_new || has_read && matches!(error, w::SendError::RouteNotConnected(_)));
         }
         self.inbox.has_changed |= had_changed;
         self.followers.wake(&self.inbox);
@@ -155,17 +162,24 @@ impl State {
     }
 
     /// Has the helper thread turn for a while. A program that sleeps to let subscribers connect would otherwise accept none.
+    /// An event loop turns by itself.
     pub(crate) fn note_publisher(&mut self) {
-        self.accepts_until = Some(now() + ACCEPT_TIME);
-        self.may_have_backlog = true;
+        if self.only_publishes && self.bell.is_none() {
+            self.accepts_until = Some(now() + ACCEPT_TIME);
+            self.may_have_backlog = true;
+        }
+    }
+
+    /// Notes a registration that is no publisher. Its peers must not find it ready while the program is still starting.
+    pub(crate) fn note_other_end(&mut self) {
+        (self.only_publishes, self.accepts_until) = (false, None);
     }
 
     /// Returns whether the last call has left work for the helper thread. An event loop sends a backlog itself, but it may be
     /// blocked before it has flushed a burst.
     #[inline]
     pub(crate) fn take_need_of_helper(&mut self) -> bool {
-        std::mem::take(&mut self.may_have_backlog)
-            && (self.bell.is_none() || has_deferred(&self.engine) || self.accepts_until.is_some())
+        std::mem::take(&mut self.may_have_backlog) && (self.bell.is_none() || has_deferred(&self.engine))
     }
 
     /// Sends the answers that are owed.

@@ -7,7 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from kit import ANY, PATIENCE, Make, count, ending, eventually, line, pair, program, until
+from kit import ANY, PATIENCE, Make, count, ending, eventually, line, pair, program, running, until
 
 import wakeful as w
 
@@ -253,3 +253,17 @@ def test_a_publisher_that_sleeps_before_its_first_record_has_accepted_its_subscr
         publisher.publish("ticks", "t", bytes([number]))
     publisher.close()
     assert [until(subscriber, w.Published).data[0] for _ in range(20)] == [*range(20)]
+
+
+@pytest.mark.parametrize("serves_first", [True, False])
+def test_a_service_with_a_publisher_is_not_ready_while_it_starts(make: Make, serves_first: bool) -> None:
+    service, client = make(transport="direct"), make(transport="direct")
+    if not serves_first:
+        service.bind_publisher("status", ANY)
+    client.connect("orders", service.serve("orders", ANY))
+    if serves_first:
+        service.bind_publisher("status", ANY)
+    with pytest.raises(w.NoRouteError):
+        client.request("orders", b"early", timeout=0.5)
+    with running(service):
+        assert client.request("orders", b"late", timeout=PATIENCE).data == b"late"

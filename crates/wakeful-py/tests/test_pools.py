@@ -1,6 +1,7 @@
 """With `requests_per_member_max`, requests wait for a worker in the order of their calls, for half of their time-out."""
 
 import asyncio
+import contextlib
 import signal
 import threading
 import time
@@ -191,3 +192,80 @@ def test_a_signal_handler_does_not_wait_for_the_call_that_it_has_interrupted(mak
     finally:
         signal.signal(signal.SIGALRM, earlier)
     assert replies == [b"inner", b"outer"]
+
+
+def test_a_job_that_is_too_large_fails_no_other(make: Make) -> None:
+    worker, engine = make(thread=True), make(thread=True)
+    engine.connect("jobs", worker.serve("jobs", ANY, message_bytes_max=4096), requests_per_member_max=1)
+    engine.submit("jobs", b"first", timeout=PATIENCE)
+    held = until(worker, w.Request)
+
+    def ask(job: bytes) -> int:
+        replies = 0
+        for _ in range(30):
+            with contextlib.suppress(w.TooLargeError):
+                replies += engine.request("jobs", job, timeout=PATIENCE).data == job
+        return replies
+
+    with ThreadPoolExecutor(6) as threads, running(worker):
+        counts = threads.map(ask, [b"small", bytes(9000)] * 3)
+        held.reply()
+        assert list(counts) == [30, 0] * 3
+
+
+def test_waiting_requests_go_to_a_worker_whose_weight_rises_from_zero(make: Make) -> None:
+    worker, engine = make(thread=True), make()
+    engine.connect("jobs", worker.serve("jobs", ANY, weight=0), requests_per_member_max=1)
+    until(engine, w.Ready)
+    timer = threading.Timer(0.1, worker.set_weight, ["jobs", 100])
+    timer.start()
+    with running(worker), ThreadPoolExecutor(2) as threads:
+        replies = threads.map(lambda _: engine.request("jobs", b"job", timeout=100 * PATIENCE), "ab", timeout=PATIENCE)
+        assert [reply.data for reply in replies] == [b"job"] * 2
+
+
+def test_a_moved_key_waits_for_its_old_owner_and_holds_up_no_other_key(make: Make) -> None:
+    (old, new), at = pool(make, 2)
+
+    async def main() -> None:
+        async with w.AsyncEngine() as engine:
+            engine.connect("jobs", at, requests_per_member_max=1, keep_key_order=True)
+            for _ in at:
+                await anext(event async for event in engine if isinstance(event, w.Ready))
+
+            def ask(to: w.Target, data: bytes) -> "asyncio.Task[w.Reply]":
+                return asyncio.create_task(engine.request(to, data, timeout=2 * PATIENCE))
+
+            with running(old, lambda event: isinstance(event, w.Request) and event.reply(b"old")), running(new):
+                targets = [w.Target("jobs", key=str(key)) for key in range(20)]
+                owned = {(await ask(to, b"new")).data: to for to in targets}
+            asked = [ask(owned[b"old"], b"long")]
+            held = await job(old)
+            old.drain(PATIENCE)
+            await anext(event async for event in engine if isinstance(event, w.StateChanged))
+            asked += [ask(owned[b"old"], b"moved"), ask(owned[b"new"], b"stayed")]
+            (first := await job(new)).reply()
+            await asked[-1]
+            held.reply()
+            asked.append(ask(owned[b"old"], b"later"))
+            (second := await job(new)).reply()
+            (third := await job(new)).reply()
+            await asyncio.gather(*asked)
+            assert [first.data, second.data, third.data] == [b"stayed", b"moved", b"later"]
+
+    asyncio.run(main())
+
+
+def test_unread_messages_do_not_hold_up_the_late_answer_that_returns_a_place(make: Make) -> None:
+    (worker,), at = pool(make, 1)
+    engine = make(thread=True, inbox_records_max=8)
+    engine.connect("jobs", at, requests_per_member_max=1)
+    slow = engine.submit("jobs", b"slow", timeout=PATIENCE)
+    late = until(worker, w.Request)
+    engine.cancel(slow)
+    until(engine, w.RequestFailed)
+    for _ in range(12):
+        worker.send(late.peer, b"progress")
+    late.reply()
+    with running(worker):
+        assert engine.request("jobs", b"next", timeout=10).data == b"next"

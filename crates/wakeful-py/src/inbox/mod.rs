@@ -202,7 +202,13 @@ impl Inbox {
 
     /// Returns whether turns should be rare. That is the only way to slow sessions, and it delays replies.
     pub(crate) fn wants_rest(&self) -> bool {
-        self.reaches(Kind::Session, 1) && self.pending.is_empty()
+        self.reaches(Kind::Session, 1) && !self.awaits_answer()
+    }
+
+    /// Returns whether a request is pending, or waits for a place that a late answer may return.
+    #[inline]
+    fn awaits_answer(&self) -> bool {
+        !(self.pending.is_empty() && self.pools.is_empty())
     }
 
     /// Returns whether a record waits that a newer one could replace.
@@ -239,7 +245,7 @@ impl Inbox {
                 is_near(load.records, self.bound.records) || is_near(load.bytes, self.bound.bytes);
             self.reaches(kind, times) || times == 1 && self.paused[kind as usize] && is_nearly_full
         };
-        [holds(Kind::Served, 1), holds(Kind::Pushed, if self.pending.is_empty() { 1 } else { CEILING })]
+        [holds(Kind::Served, 1), holds(Kind::Pushed, if self.awaits_answer() { CEILING } else { 1 })]
     }
 
     #[inline]
