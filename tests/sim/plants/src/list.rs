@@ -225,8 +225,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "hasty-key",
         file: "state/topology/handover.rs",
-        text: "|old| old.id != owner.id",
-        by: "|old| !PLANTED && old.id != owner.id",
+        text: "|old| old.id != owner",
+        by: "|old| !PLANTED && old.id != owner",
     },
     // The host hears of an end only after the backlog.
     Plant {
