@@ -77,7 +77,7 @@ impl<'a> Attempt<'a> {
                 let now = state.host.pace.charge(&budget, context);
                 match self.wait {
                     Wait::Call { is_request: false, .. } | Wait::Publish { .. } => {
-                        state.note_one_way_call(now)
+                        state.note_one_way_call(now);
                     }
                     _ => state.host.bursts.note_call(now),
                 }
