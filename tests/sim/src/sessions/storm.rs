@@ -269,7 +269,11 @@ impl Host for Neighbour {
         check_end(self.plan, &event);
         match event {
             Event::Request { token, .. } | Event::Session(SessionEvent::Request { token, .. }) => {
-                outbox.forget(token.claim());
+                // To forget an expired request would decline it.
+                let token = token.claim();
+                if outbox.request_status(&token).is_some_and(|status| !status.is_expired()) {
+                    outbox.forget(token);
+                }
             }
             Event::Message { peer, .. } => _ = outbox.close(peer.connection()),
             Event::Session(SessionEvent::Message { session, packet, .. }) if packet.payload() == LAST => {
