@@ -21,6 +21,7 @@ use crate::registration::Registration;
 use crate::requests::RequestId;
 use crate::rng::fnv1a;
 use crate::state::Core;
+use crate::state::connection::sending::CallsSoFar;
 use crate::state::ids::TopologyIx;
 use crate::state::peer::ConnectionId;
 use crate::state::topology::routing::Target;
@@ -63,7 +64,7 @@ fn pool_of(core: &Core, to: Target<'_>) -> Option<TopologyIx> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(pub u64);
 
-/// What the requests of one line wait for.
+/// What the requests of one line wait for. It must name all of that, or a request could stay in a blocked line although it may go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Destination {
     pool: TopologyIx,
@@ -72,8 +73,8 @@ struct Destination {
     /// For a call by key: the key's owner, and the digest of the members among which it was chosen.
     owner: Option<ConnectionId>,
     members: u64,
-    /// Under `keep_key_order`: the key's earlier owner, while it has unfinished calls.
-    old_owner: Option<ConnectionId>,
+    /// Under `keep_key_order`: the calls that the key's earlier owner must finish first.
+    awaited: Option<CallsSoFar>,
 }
 
 impl Destination {
@@ -82,7 +83,7 @@ impl Destination {
     fn may_share_keys_with(self, other: Self) -> bool {
         other != self
             && other.target == self.target
-            && (other.members != self.members || other.old_owner.is_some())
+            && (other.members != self.members || other.awaited.is_some())
     }
 }
 
@@ -131,7 +132,9 @@ impl<W> WaitQueue<W> {
             Registration::MeshNode(mesh) => outbox.core.topologies.mesh(mesh),
             _ => None,
         };
-        self.lines.iter().any(|line| Some(line.destination.pool) == pool)
+        self.lines
+            .iter()
+            .any(|line| Some(line.destination.pool) == pool && line.error == SendError::WouldBlock)
     }
 
     /// Puts a request into the line of its destination, with its earlier `ticket` or behind all others. Call this before each attempt,
@@ -247,7 +250,7 @@ impl<W> WaitQueue<W> {
         };
         let target = self.hasher.hash_one((pool, to.channel(), to.keyed().is_some(), rid, peer));
         let Some((channel, key)) = to.keyed() else {
-            return Some(Destination { pool, target, owner: None, members: 0, old_owner: None });
+            return Some(Destination { pool, target, owner: None, members: 0, awaited: None });
         };
         let Topology { end, handovers, .. } = core.topologies.get(pool);
         let owner = selection::owner(end, &core.table, channel, key).map(|it| it.id);
@@ -255,13 +258,12 @@ impl<W> WaitQueue<W> {
         let awaited = owner
             .zip(handovers.get(channel))
             .and_then(|(owner, it)| it.awaited(fnv1a(key), owner, is_finished));
-        let old_owner = awaited.map(|calls| calls.connection);
         Some(Destination {
             pool,
             target,
             owner,
             members: selection::digest(end, &core.table, channel),
-            old_owner,
+            awaited,
         })
     }
 }

@@ -256,6 +256,43 @@ def test_a_moved_key_waits_for_its_old_owner_and_holds_up_no_other_key(make: Mak
     asyncio.run(main())
 
 
+def test_no_request_overtakes_one_with_its_key_when_the_members_change_twice(make: Make) -> None:
+    (old, new), at = pool(make, 2)
+    probe, targets = caller(make, at), [w.Target("jobs", key=str(key)) for key in range(20)]
+    with running(old, lambda event: isinstance(event, w.Request) and event.reply(b"old")), running(new):
+        owned = {probe.request(to, b"new").data: to for to in targets}
+    early, late = owned[b"new"], owned[b"old"]
+
+    async def main() -> None:
+        async with w.AsyncEngine() as engine:
+
+            def ask(to: w.Target, data: bytes) -> "asyncio.Task[w.Reply]":
+                return asyncio.create_task(engine.request(to, data, timeout=2 * PATIENCE))
+
+            engine.connect("jobs", at[:1], requests_per_member_max=2, keep_key_order=True)
+            await anext(event async for event in engine if isinstance(event, w.Ready))
+            asked, short = [ask(early, b"short")], await job(old)
+            engine.set_endpoints("client", "jobs", at)
+            await anext(event async for event in engine if isinstance(event, w.Ready))
+            asked.append(ask(late, b"long"))
+            long = await job(old)
+            old.drain(PATIENCE)
+            await anext(event async for event in engine if isinstance(event, w.StateChanged))
+            asked += [ask(late, b"third"), ask(early, b"first")]
+            await asyncio.sleep(0)
+            short.reply()
+            await asked[0]
+            asked.append(ask(early, b"second"))
+            for expected in b"first", b"second", b"third":
+                if expected == b"third":
+                    long.reply()
+                (request := await job(new)).reply()
+                assert request.data == expected
+            await asyncio.gather(*asked)
+
+    asyncio.run(main())
+
+
 def test_unread_messages_do_not_hold_up_the_late_answer_that_returns_a_place(make: Make) -> None:
     (worker,), at = pool(make, 1)
     engine = make(thread=True, inbox_records_max=8)
