@@ -12,9 +12,13 @@
 /// write. With more, lone calls would be deferred for longer.
 const LONE_CALLS_MIN: u8 = 8;
 
-/// A pause ends a burst, even if no turn came in between: nothing answers a published record. On Linux this time means that the coarse
-/// clock has ticked, so a long burst pays for one more write in each tick.
-const PAUSE_NANOS: i64 = 500_000;
+/// A call is alone if the one before it is this long ago, even if no turn came in between: nothing answers a published record. On Linux
+/// this means that the coarse clock has ticked.
+const BURST_GAP_NANOS: i64 = 500_000;
+
+/// After a pause of this length, a one-way record leaves at once. With less, the write to a thousand subscribers would pass for a pause,
+/// and each record of a burst would get one. With more, more lone records would wait.
+const PAUSE_NANOS: i64 = 50_000_000;
 
 #[derive(Default)]
 pub(crate) struct Bursts {
@@ -39,7 +43,7 @@ impl Bursts {
 
     #[inline]
     fn is_burst(&self, now: i64) -> bool {
-        self.has_call_since_turn && !self.has_paused(now)
+        self.has_call_since_turn && now - self.called_at < BURST_GAP_NANOS
     }
 
     #[inline]

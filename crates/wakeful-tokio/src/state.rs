@@ -160,6 +160,8 @@ impl State {
     pub(crate) fn note_one_way_call(&mut self, now: i64) {
         if self.host.bursts.has_paused(now) && has_deferred(&self.engine) {
             flush_at_drop(&mut self.engine.outbox());
+            // The time of this write is no pause.
+            return self.host.note_call();
         }
         self.host.bursts.note_call(now);
     }

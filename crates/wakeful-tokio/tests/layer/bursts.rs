@@ -158,7 +158,7 @@ fn a_lone_send_or_publish_leaves_although_its_task_then_blocks_also_after_a_burs
                 }
                 sender.with(wakeful::Engine::flush);
                 assert!((0..10).all(|_| arrivals.recv_timeout(LONG / 2) == Ok("message")));
-                std::thread::sleep(std::time::Duration::from_millis(25));
+                std::thread::sleep(std::time::Duration::from_millis(75));
             }
             tokio::task::coop::unconstrained(async {
                 if kind == "message" {
@@ -170,7 +170,7 @@ fn a_lone_send_or_publish_leaves_although_its_task_then_blocks_also_after_a_burs
             .await
             .unwrap();
             assert_eq!(arrivals.recv_timeout(LONG / 2), Ok(kind));
-            std::thread::sleep(std::time::Duration::from_millis(25));
+            std::thread::sleep(std::time::Duration::from_millis(75));
         }
     });
 }
