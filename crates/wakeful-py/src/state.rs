@@ -170,7 +170,7 @@ impl State {
         }
     }
 
-    /// Notes a registration that is no publisher. Its peers must not find it ready while the program is still starting.
+    /// Notes a registration whose peers must not find it ready while the program is still starting.
     pub(crate) fn note_other_end(&mut self) {
         (self.only_publishes, self.accepts_until) = (false, None);
     }

@@ -267,3 +267,13 @@ def test_a_service_with_a_publisher_is_not_ready_while_it_starts(make: Make, ser
         client.request("orders", b"early", timeout=0.5)
     with running(service):
         assert client.request("orders", b"late", timeout=PATIENCE).data == b"late"
+
+
+def test_a_publisher_that_loads_its_retained_records_shows_no_empty_state(make: Make) -> None:
+    publisher, subscriber = make(transport="direct"), make(transport="direct", thread=True)
+    at = publisher.bind_publisher("state", ANY, numbered=True, retain_latest=1 << 20)
+    subscriber.subscribe("state", at, numbered=True, report_caught_up=True)
+    assert not subscriber.wait(0.5)
+    publisher.publish("state", "t", b"loaded")
+    with running(publisher):
+        assert until(subscriber, w.Published).data == b"loaded"
