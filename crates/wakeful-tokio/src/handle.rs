@@ -239,7 +239,7 @@ impl Handle {
         // Only a record that has to wait needs a timer.
         let mut timer = pin!(None::<Sleep>);
         poll_fn(|context| {
-            let result = attempt.poll(context, |state| state.outbox().try_publish(channel, topic, parts));
+            let result = attempt.poll(context, |state| state.try_publish(channel, topic, parts));
             let Some((_, error)) = attempt.waiting else { return result };
             if timer.is_none() {
                 timer.set(Some(tokio::time::sleep(timeout)));

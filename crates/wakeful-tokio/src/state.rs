@@ -155,6 +155,20 @@ impl State {
         }
     }
 
+    #[inline]
+    pub(crate) fn try_publish(
+        &mut self,
+        channel: &ChannelName,
+        topic: &[u8],
+        parts: &[&[u8]],
+    ) -> Result<(), SendError> {
+        if self.host.expects_lone_call() {
+            self.outbox().try_publish(channel, topic, parts)
+        } else {
+            self.engine.try_publish(channel, topic, parts)
+        }
+    }
+
     /// Notes a call that awaits no reply. After a pause, its record leaves now even if a burst was predicted.
     #[inline]
     pub(crate) fn note_one_way_call(&mut self, now: i64) {
