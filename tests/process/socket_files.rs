@@ -183,6 +183,34 @@ fn a_child_that_drops_its_copy_leaves_the_listener_and_the_file_of_its_parent() 
 
 #[test]
 #[ignore = "needs a C compiler"]
+fn a_dial_in_the_backlog_of_a_closed_listener_reaches_its_successor_while_a_child_lives() {
+    with_forks(|| {
+        let folder = tempfile::tempdir().unwrap();
+        transport::pin(Transport::Direct);
+        for bind in [bind_at(folder.path().join("orders")), any()] {
+            let (first, at) = serve(bind);
+            let (of_parent, mut of_child) = UnixStream::pair().unwrap();
+            if parent_id() == 0 {
+                drop(of_parent);
+                let _ = of_child.read(&mut [0]);
+                process::exit(0);
+            }
+            let mut clients = ["a", "b", "c"].map(|name| Node::client(name, &at));
+            settle(&mut clients.each_mut());
+            drop(first);
+            let (mut successor, _) = serve(at.as_str().parse().unwrap());
+            for client in &mut clients {
+                // No virtual time passes, so no time-out ends the dial.
+                first_failure(client, &mut successor);
+                let _ = client.pass(s(1));
+                until(&mut [client, &mut successor], "the successor", |nodes| nodes[0].ready_peers() == 1);
+            }
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs a C compiler"]
 fn a_parent_binds_again_while_a_child_has_a_copy_of_its_listener() {
     type Listen = fn(&mut Node, BindEndpoint) -> BindEndpoint;
     let server: Listen = |node, at| node.engine.serve(Server::new(channel(), rid("server"), at)).unwrap();

@@ -83,16 +83,19 @@ impl ListeningSocket {
     }
 
     /// A forked child can keep a closed socket alive, so the socket leaves the poller first. On Linux, the shutdown then
-    /// stops the child's copy from listening, which frees a TCP port.
+    /// stops the child's copy from listening, which frees a TCP port and resets the connections in its backlog. Those of a Unix socket
+    /// would wait there until their diallers give up, so they are accepted and closed.
     pub(in crate::io) fn close(mut self, registry: &Registry) {
         let _ = registry.deregister(self.source());
-        let _ = match self {
-            Self::Tcp(listener) => SockRef::from(&listener).shutdown(Shutdown::Read),
+        match self {
+            Self::Tcp(listener) => drop(SockRef::from(&listener).shutdown(Shutdown::Read)),
             Self::Unix(binding, listener) => {
                 drop(binding);
-                SockRef::from(&listener).shutdown(Shutdown::Read)
+                let _ = SockRef::from(&listener).shutdown(Shutdown::Read);
+                // No further one can arrive now.
+                while listener.accept().is_ok() {}
             }
-        };
+        }
     }
 }
 
