@@ -42,6 +42,16 @@ pub(crate) fn note_numbered_publisher(core: &Core, topology: TopologyIx) {
     }
 }
 
+/// Notes that a publisher's first record under the beacon's topic is no beacon.
+#[cold]
+pub(crate) fn note_greeting(topology: &Topology) {
+    topology.hints.greeting.give(anonymous!(
+        "{}: a publisher sends other records under the beacon's topic, as an XPUB does that greets each subscription; only a \
+         classic subscriber with the empty filter can read it, after a reconnect; put `wakeful bridge --from pub` in between",
+        topology.name
+    ));
+}
+
 /// Notes that a request has waited too long and is declined, which its handler never sees. A host that has chosen the
 /// limit itself needs no hint.
 #[cold]

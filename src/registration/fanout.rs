@@ -17,7 +17,7 @@ use crate::io::Listen;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, TopologyName};
 use crate::protocol::fanout::publishing::RECORDS_PER_REFRESH;
-use crate::protocol::fanout::{catching_up, publishing};
+use crate::protocol::fanout::{catching_up, publishing, subscribing};
 use crate::rng::random;
 use crate::secret::Secret;
 use crate::state::Core;
@@ -225,7 +225,8 @@ impl Publisher {
     }
 
     /// Sets how many subscribers may be connected. No limit by default; 1 to 1,000,000. A further one fails as
-    /// [`RejectReason::ResourceLimit`](crate::RejectReason::ResourceLimit), and tries again. Subscribers do not count
+    /// [`RejectReason::ResourceLimit`](crate::RejectReason::ResourceLimit), and tries again. A plain SUB socket does not,
+    /// because libzmq never redials after ZMTP's ERROR, so its program must connect again. Subscribers do not count
     /// towards [`EngineBuilder::connections_max`](crate::EngineBuilder::connections_max).
     ///
     /// A subscriber whose machine vanishes keeps its slot until TCP gives up: if it was reading, within 45 s where
@@ -634,6 +635,9 @@ pub(crate) fn set_filter(
         .filter_map(|(index, connection)| Some((index, core.table.socket(connection.socket)?.id)))
         .collect();
     for (connection, socket) in sockets {
+        if prefix.is_empty() && !wanted {
+            subscribing::restore_beacon_filter(core, connection, socket);
+        }
         core.io.filter(socket, prefix, wanted);
         catching_up::ask(core, connection);
     }

@@ -8,6 +8,7 @@ use crate::logs::Hint;
 #[derive(Debug, Default)]
 pub(crate) struct RegistrationHints {
     pub(crate) numbered_publisher: Hint,
+    pub(crate) greeting: Hint,
     pub(crate) shedding: Hint,
     pub(crate) busy_pool: Hint,
     pub(crate) overload: Hint,

@@ -443,6 +443,7 @@ impl Core {
                 open_sockets: 0,
                 closed_sockets: 0,
                 outage: Outage::default(),
+                greets: false,
             };
             let index = self.table.add_intent(intent, free.next());
             self.timers.retry(moment.now, index);

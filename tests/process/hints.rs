@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use log::{Level, LevelFilter};
 use wakeful::{Client, Config, DeclineReason, Pressure, Publisher, Server, Subscriber, Transport};
+use wakeful_testkit::fanout::{Stage, TOPIC};
 use wakeful_testkit::stream::{End, STEP, TCP, Way, pass, ready, run};
 use wakeful_testkit::{
     Node, any_path, channel, clock, ms, pass_all, rid, s, settle, transport, until, until_ready,
@@ -237,4 +238,15 @@ fn an_engine_that_cannot_use_its_shared_memory_says_why_once() {
         let _ends = ready([server, client(), client()]);
         assert_eq!(texts("wakeful::hint"), warning.map(|it| (Level::Warn, it.to_owned())).as_slice());
     }
+}
+
+#[test]
+fn a_subscriber_whose_publisher_greets_the_beacon_s_filter_is_told_once_of_the_bridge() {
+    read(LevelFilter::Warn);
+    let mut stage = Stage::connected(1, &[b"t"]);
+    for dials in 2..5 {
+        stage.raws[0].send(&[TOPIC, b"welcome"]);
+        stage.raws[0].subscribed(&mut stage.node, dials, ms(5));
+    }
+    assert_hint(Some("greets each subscription"));
 }

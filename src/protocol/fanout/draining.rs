@@ -334,7 +334,8 @@ fn cancel(core: &mut Core, index: ConnectionIx, socket: SocketId) -> Option<Drai
     // under `filters_max`, until the first of the host's filters has gone.
     let is_classic = state.channel.is_none() && !state.filters.is_empty();
     let change = subscription.last_change.or(is_classic.then_some(ChangeId::FIRST));
-    if is_classic {
+    let makes_room = is_classic && !subscription.lacks_beacon_filter;
+    if makes_room {
         core.io.remove_filter(socket, &RESERVED_TOPIC);
     }
     if let Some(change) = change {
@@ -342,7 +343,7 @@ fn cancel(core: &mut Core, index: ConnectionIx, socket: SocketId) -> Option<Drai
     }
     for (position, filter) in state.filters.iter().enumerate() {
         core.io.remove_filter(socket, filter);
-        if is_classic && position == 0 {
+        if makes_room && position == 0 {
             core.io.add_filter(socket, &RESERVED_TOPIC);
         }
     }

@@ -60,7 +60,13 @@ pub(crate) fn frame_bytes_max(topology: &Topology) -> u32 {
 /// Subscribes a fresh socket to the application's filters, and then to the beacon's topic. Because of this
 /// order, a beacon proves that the publisher knows every filter. An application record proves only that the
 /// publisher knows one filter.
+///
+/// An XPUB that greets each subscription under its topic would answer the beacon's filter with a malformed beacon. Once that has
+/// happened, a classic subscriber of all topics leaves the filter out. It does not do so from the start, because a wakeful publisher
+/// would take it for a plain SUB, and not cap TCP's retransmissions.
 pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
+    let greets =
+        core.table.get(index).and_then(Connection::intent).is_some_and(|it| core.table.intent(it).greets);
     let Some(connection) = core.table.get_mut(index) else { return };
     let TopologyEnd::Subscriber(state) = &mut core.topologies.get_mut(connection.topology).end else {
         return;
@@ -77,13 +83,38 @@ pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
     for filter in state.filters.iter().filter(|_| wants_records) {
         core.io.add_filter(socket.id, filter);
     }
-    core.io.add_filter(socket.id, &RESERVED_TOPIC);
+    if !(greets && wants_records && state.channel.is_none() && state.filters.iter().any(<[u8]>::is_empty)) {
+        core.io.add_filter(socket.id, &RESERVED_TOPIC);
+    } else if let Some(connection) = core.table.get_mut(index) {
+        connection.subscription.lacks_beacon_filter = true;
+    }
     if !wants_records {
         draining::open_drained(core, index);
     }
     // The subscriber may be paused or draining already.
     pressure::follow(core, index);
     draining::follow(core, index);
+}
+
+/// Sets the beacon's filter if it was left out. Call this before the empty filter is removed.
+pub(crate) fn restore_beacon_filter(core: &mut Core, index: ConnectionIx, socket: SocketId) {
+    if core.table.get_mut(index).is_some_and(|it| std::mem::take(&mut it.subscription.lacks_beacon_filter)) {
+        core.io.add_filter(socket, &RESERVED_TOPIC);
+    }
+}
+
+/// Notes whether a connection's first record under the beacon's topic is a beacon, or else a greeting.
+#[cold]
+fn note_first_beacon(core: &mut Core, index: ConnectionIx, kind: FanoutRecord) {
+    let Some(connection) = core.table.get_mut(index) else { return };
+    let (greets, topology) = (kind == FanoutRecord::Malformed, connection.topology);
+    connection.has_beacon = !greets;
+    if let Some(intent) = connection.intent() {
+        core.table.intent_mut(intent).greets = greets;
+    }
+    if greets {
+        hints::note_greeting(core.topologies.get(topology));
+    }
 }
 
 /// What a frame has for the host.
@@ -115,7 +146,12 @@ pub(crate) fn handle_frame(
     let Received { head, parts, .. } = *received;
     let kind = classify(head, parts.len() + 1, parts.get(0));
     let channel = core.topologies.subscribing(connection.topology)?.channel;
-    connection.has_beacon |= kind == FanoutRecord::Beacon;
+    let connection = if kind == FanoutRecord::Application || connection.has_beacon {
+        connection
+    } else {
+        note_first_beacon(core, index, kind);
+        core.table.get_mut(index)?
+    };
     let envelope = match validate(received, kind, channel, &mut connection.run, bytes_max) {
         Ok(envelope) => envelope,
         Err(failure) => {

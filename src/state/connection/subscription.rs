@@ -20,6 +20,8 @@ pub(crate) struct Subscription {
     pub(crate) lacks_counts: bool,
     /// Set while the host has paused the subscriber.
     pub(crate) pause: Option<Pause>,
+    /// Whether the beacon's filter was left out, because the publisher greets, and the empty filter brings beacons anyway.
+    pub(crate) lacks_beacon_filter: bool,
 }
 
 /// The start of a pause, in which the connection is not read.

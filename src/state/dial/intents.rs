@@ -42,6 +42,8 @@ pub(crate) struct Intent {
     /// Whether the intent ever had a ready connection.
     pub(crate) was_ready: bool,
     pub(crate) outage: Outage,
+    /// Whether the publisher there has answered the beacon's filter with something else than a beacon, and has sent none since.
+    pub(crate) greets: bool,
 }
 
 impl Intent {

@@ -124,3 +124,38 @@ fn the_waits_between_attempts_stay_short_at_a_publisher_that_connects_and_says_n
         assert!(stage.snapshot().intents[0].next_attempt.unwrap() <= ms(200));
     }
 }
+
+/// Turns the subscriber until `done`, while the publisher greets each subscription under its topic, as a Jupyter kernel does.
+fn greet_until(stage: &mut Stage, greeted: &mut usize, what: &str, mut done: impl FnMut(&mut Stage) -> bool) {
+    stage.until_later(ms(5), what, |stage| {
+        let asked = stage.raws[0].hear()[*greeted..].to_vec();
+        *greeted += asked.len();
+        for topic in asked.iter().filter_map(|it| it.strip_prefix(&[1])) {
+            stage.raws[0].send(&[topic, b"welcome", b"{}"]);
+        }
+        done(stage)
+    });
+}
+
+#[test]
+fn a_subscriber_of_all_topics_reads_a_publisher_that_greets_each_subscription() {
+    let (mut stage, mut greeted) = (Stage::connected(1, &[b""]), 0);
+    greet_until(&mut stage, &mut greeted, "the second connection", |stage| stage.became_ready().len() == 2);
+    stage.publish(0, &[b"status", b"idle"]);
+    assert_eq!(stage.published().pop().unwrap().1, [&b"status"[..], b"idle"]);
+    assert!(matches!(stage.lost()[..], [(_, 0, LostReason::Protocol)]));
+    assert_eq!(stage.raws[0].count(1, TOPIC), 1);
+
+    // Without the empty filter, the beacons of a successor would not arrive.
+    stage.node.engine.remove_filter(&ticks(), b"").unwrap();
+    stage.raws[0].subscribed(&mut stage.node, 2, ms(0));
+}
+
+#[test]
+fn after_a_real_beacon_the_next_connection_asks_for_beacons_again() {
+    let (mut stage, mut greeted) = (Stage::connected(1, &[b""]), 0);
+    greet_until(&mut stage, &mut greeted, "the second connection", |stage| stage.became_ready().len() == 2);
+    stage.beacon(0);
+    stage.until_later(s(1), "the verdict", |stage| stage.lost().len() == 2);
+    stage.raws[0].subscribed(&mut stage.node, 2, ms(5));
+}
