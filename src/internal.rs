@@ -12,10 +12,14 @@ use crate::host::Outbox;
 pub use crate::io::Binding;
 pub use crate::io::direct::handshake;
 pub use crate::logs::deferral::{Deferrable, Deferral};
+use crate::name::ChannelName;
+use crate::protocol::fanout::publishing;
 use crate::requests::ReplyToken;
+use crate::snapshot::Reach;
 #[cfg(feature = "tls")]
 pub use crate::tls::{server_verifier, x509};
 pub use crate::waiting::{Ticket, WaitQueue, count_unsent, note_wait, place_wait_max};
+use crate::wire::numbered::TOPICS_MAX;
 pub use crate::wire::zmtp;
 
 /// Lets an outbox write when it is dropped, as if `deferred_flush` were off. Unlike `Outbox::flush`, this keeps a strict
@@ -28,6 +32,22 @@ pub fn flush_at_drop(outbox: &mut Outbox<'_>) {
 /// Returns whether records wait for the next turn because of `deferred_flush`.
 pub fn has_deferred(engine: &Engine) -> bool {
     engine.has_deferred()
+}
+
+/// Returns [`Counters::published_dropped`](crate::Counters::published_dropped), which a handler of `Event::Stopped` cannot get from a snapshot.
+pub fn published_dropped(outbox: &Outbox<'_>) -> u64 {
+    outbox.core.io.dropped()
+}
+
+/// Returns what [`Engine::reach`] does.
+pub fn reach(outbox: &Outbox<'_>, channel: &ChannelName, topic: &[u8]) -> Option<Reach> {
+    Reach::of(outbox.core, channel, topic)
+}
+
+/// Returns how many new topics the numbered publisher of a channel can still take.
+pub fn topics_left(outbox: &Outbox<'_>, channel: &ChannelName) -> usize {
+    publishing::numbers(&outbox.core.topologies, channel)
+        .map_or(0, |numbers| TOPICS_MAX - numbers.counts.len())
 }
 
 /// How often tokio and Python check the requests that wait for a worker. A request is declined in the last quarter of its time-out

@@ -20,7 +20,7 @@ pub struct ConnectionFlags {
     pub tls: TlsFlags,
     /// Use the recommended set-up: the direct transport unless --keys needs libzmq, batched writes, queues that are bounded in bytes, and load shedding. Other flags win over it.
     #[arg(long)]
-    recommended: bool,
+    pub recommended: bool,
     /// How bytes move. The wire is the same, so each end chooses for itself [default: libzmq; direct with --recommended, if another flag needs it, or the build has no libzmq]
     #[arg(long, value_enum)]
     transport: Option<Choice>,

@@ -57,12 +57,13 @@ enum Task {
     /// With --to router, the bridge sends as a DEALER does, or with --delimiter as REQ does. It opens
     /// a connection for each request in flight, so the ROUTER must bind, and must answer each request
     /// at most once. A request can overtake messages, and its connection may close after a time-out.
+    /// It can also overtake earlier requests of its caller, unless you give --concurrency 1.
     ///
     /// With --to pull, the bridge declines requests as NotConfigured.
     ///
-    /// A numbered channel limits its topics, so --numbered does not suit records of one part below
-    /// 256 bytes, each of which is a topic. A longer one goes under its first word, which is all that
-    /// the filters on wakeful's side see.
+    /// A numbered channel limits its topics, so --numbered suits records with a separate topic part. A
+    /// first part of over 255 bytes goes under its first word, which is all that the filters on
+    /// wakeful's side see. After some 260,000 different topics, records with new ones share topics.
     ///
     /// If a name in --plain-connect has several addresses, the bridge dials one, and tries the next if
     /// that fails.

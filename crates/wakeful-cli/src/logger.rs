@@ -8,6 +8,16 @@ pub const CERTIFICATES: &str = "wakeful::tls";
 pub const HINTS: &str = "wakeful::hint";
 pub const PLAIN_PEERS: &str = "wakeful::plain";
 
+/// The advice of the engine's hints, and what a user of the command can do instead.
+const ADVICE: &[(&str, &str)] = &[
+    ("`queue_bytes_max`", "--queue-bytes"),
+    ("`queue_records_max`", "--queue-records"),
+    (", or wait for room with `try_publish` (`publish_wait` in tokio and Python)", ""),
+    ("turn off `shed_load`", "add --no-shed-load"),
+    ("turn on `shed_load`, as the recommended set-up does", "give --recommended without --no-shed-load"),
+    ("`shared_memory_bytes_max`", "--shared-memory"),
+];
+
 pub enum Logger {
     Verbose,
     /// Only the warnings of these targets, which no other output has.
@@ -37,10 +47,15 @@ impl log::Log for Logger {
     fn log(&self, record: &log::Record<'_>) {
         match self {
             _ if !self.enabled(record.metadata()) => {}
-            Self::Verbose => say!("{} {}", record.level(), record.args()),
-            Self::Warnings(_) => say!("warning: {}", record.args()),
+            Self::Verbose => say!("{} {}", record.level(), text_of(record)),
+            Self::Warnings(_) => say!("warning: {}", text_of(record)),
         }
     }
 
     fn flush(&self) {}
+}
+
+fn text_of(record: &log::Record<'_>) -> String {
+    let advice = if record.target() == HINTS { ADVICE } else { &[] };
+    advice.iter().fold(record.args().to_string(), |text, (setting, flag)| text.replace(setting, flag))
 }

@@ -131,13 +131,15 @@ pub(crate) fn last_sequence(
     channel: &ChannelName,
     topic: &[u8],
 ) -> Option<Sequence> {
+    numbers(topologies, channel).map(|it| Sequence { run: it.source.run, number: it.count_of(topic) })
+}
+
+/// Returns the topics of a channel, if this host is its numbered publisher.
+pub(crate) fn numbers<'a>(topologies: &'a Topologies, channel: &ChannelName) -> Option<&'a Numbers> {
     let TopologyEnd::Publisher { state, .. } = &topologies.get(topologies.publisher(channel)?).end else {
         return None;
     };
-    state
-        .numbers
-        .as_ref()
-        .map(|numbers| Sequence { run: numbers.source.run, number: numbers.count_of(topic) })
+    state.numbers.as_ref()
 }
 
 /// Drops the retained record of a topic. Returns whether there was one.

@@ -3,6 +3,7 @@
 //! about 20 s.
 
 mod bridge;
+mod bridge_feeds;
 mod bridge_restarts;
 mod bytes;
 mod cable;

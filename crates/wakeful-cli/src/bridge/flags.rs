@@ -13,10 +13,12 @@ use crate::node::flags::{
     ServerFlags, SubscriberFlags, generation, topic,
 };
 use crate::node::names::name;
+use crate::node::queue::QueueFlags;
 use crate::node::registry::RegistryFlags;
 use crate::time;
 
-/// One read can bring thousands of small records, which must fit the queue of a subscriber that keeps up.
+/// One read can bring thousands of small records, which must fit the queue of a subscriber that keeps up. The recommended
+/// bound in bytes has room for them.
 const PUBLISHED_RECORDS_MAX: u32 = 10_000;
 
 #[derive(Args)]
@@ -79,7 +81,7 @@ pub struct Flags {
     /// With --to router: put an empty part in front, as a REQ socket does.
     #[arg(long)]
     pub delimiter: bool,
-    /// The most requests that one plain peer has open at once [default: 32; at a REP socket 4].
+    /// The most requests that one plain peer has open at once. With --to router, only 1 keeps the order of a caller's requests [default: 32; at a REP socket 4].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1_000))]
     pub concurrency: Option<u16>,
     /// With --from req or dealer: the most requests that each server or node has at once. With 1, no job waits behind a long one
@@ -92,6 +94,8 @@ pub struct Flags {
     /// For fanout: wakeful's channel is numbered.
     #[arg(long)]
     pub numbered: bool,
+    #[command(flatten)]
+    queue: QueueFlags,
     #[command(flatten)]
     door: AccessFlags,
     #[command(flatten)]
@@ -202,6 +206,10 @@ impl Flags {
                 (self.numbered || !self.subscribe.is_empty()) && !self.is_fanout(),
                 "--numbered and --subscribe need --from pub or --to sub",
             ),
+            (
+                self.queue.are_given() && self.from != Some(Sender::Pub),
+                "--queue-bytes and --queue-records need --from pub",
+            ),
             (self.common.flood || !self.common.slow.is_zero(), "a bridge takes neither --flood nor --slow"),
         ];
         faults.into_iter().find(|(is_so, _)| *is_so).map_or(Ok(()), |(_, words)| Err(usage(words)))
@@ -209,7 +217,7 @@ impl Flags {
 
     /// Returns the node on wakeful's side. It sends and answers nothing by itself.
     pub fn into_role(self) -> Result<Role, Box<dyn Error>> {
-        let (subscribe, is_fanout, queue) = (self.prefixes(), self.is_fanout(), Some(PUBLISHED_RECORDS_MAX));
+        let (subscribe, is_fanout) = (self.prefixes(), self.is_fanout());
         let Self {
             channel,
             connect,
@@ -218,11 +226,13 @@ impl Flags {
             generation,
             numbered,
             requests_per_member,
+            mut queue,
             door,
             registry,
             common,
             ..
         } = self;
+        queue.default_records = Some(PUBLISHED_RECORDS_MAX);
         let own = self.rid.map_or_else(|| Rid::unique("bridge"), Ok)?;
         let (rid, every, echo, keep_latest) = (Some(own.clone()), Duration::ZERO, false, false);
         Ok(match (self.mesh, self.bind.first().cloned()) {

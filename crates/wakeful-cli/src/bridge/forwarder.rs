@@ -12,7 +12,8 @@ use wakeful::{ChannelName, Completion, DeclineReason, MeshName, Outbox, RequestI
 use super::flags::Sender;
 use super::link::{Link, State, parts_of};
 use super::socket::Plain;
-use super::{CONCURRENCY, Counts, Flags, TIMEOUT, topics, zmtp};
+use super::topics::Topics;
+use super::{CONCURRENCY, Counts, Flags, TIMEOUT, zmtp};
 use crate::errors::is_temporary;
 use crate::output::say;
 
@@ -50,7 +51,8 @@ pub struct Forwarder {
     pub sender: Sender,
     pub channel: ChannelName,
     mesh: Option<MeshName>,
-    is_numbered: bool,
+    /// Set if the channel is numbered.
+    topics: Option<Topics>,
     /// `None` if the records are no requests.
     pub timeout: Option<Duration>,
     error_reply: Option<String>,
@@ -67,7 +69,6 @@ pub struct Forwarder {
     pub is_draining: bool,
     /// Whether the bridge has had no server for `--timeout`.
     pub is_outage: bool,
-    has_shortened: bool,
     has_hinted: bool,
     pub counts: Counts,
 }
@@ -90,10 +91,9 @@ impl Forwarder {
             is_draining: false,
             has_hinted: false,
             counts: Counts::default(),
-            is_numbered: flags.numbered,
+            topics: flags.numbered.then(Topics::default),
             spares: Vec::new(),
             is_outage: false,
-            has_shortened: false,
         }
     }
 
@@ -145,13 +145,8 @@ impl Forwarder {
     /// Returns false if the record has to wait.
     fn send(&mut self, parts: &[&[u8]], outbox: &mut Outbox<'_>) -> bool {
         let sent = match self.sender {
-            Sender::Pub => match topics::shortened(parts[0]).filter(|_| self.is_numbered) {
-                Some(topic) => {
-                    if !std::mem::replace(&mut self.has_shortened, true) {
-                        say!("hint: {}", topics::SHORTENED);
-                    }
-                    outbox.publish(&self.channel, topic, parts)
-                }
+            Sender::Pub => match &mut self.topics {
+                Some(topics) => topics.publish(outbox, &self.channel, parts),
                 None => outbox.publish(&self.channel, parts[0], &parts[1..]),
             },
             _ => outbox.send(self.target(), parts),

@@ -60,11 +60,13 @@ impl ToSubscribers {
 impl Direction for ToSubscribers {
     fn on_event<'a>(&mut self, event: Event<'a>, outbox: &mut Outbox<'_>) -> Option<Event<'a>> {
         let Event::Published { topic, parts, .. } = event else { return Some(event) };
-        let is_shortened = outbox.sequence().and(parts.get(0)).and_then(topics::shortened) == Some(topic);
+        let frame = outbox.sequence().and(parts.get(0));
+        let is_shortened = frame.and_then(topics::shortened) == Some(topic);
         if is_shortened {
             self.socket.hint(topics::STRIPPED);
         }
-        let parts: Parts<'_> = (!is_shortened).then_some(topic).into_iter().chain(parts.iter()).collect();
+        let is_whole = is_shortened || frame.is_some_and(|frame| topics::is_shared(topic, frame));
+        let parts: Parts<'_> = (!is_whole).then_some(topic).into_iter().chain(parts.iter()).collect();
         let mut is_forwarded = false;
         for link in self.socket.links.iter_mut().filter(|link| link.state.want(parts[0])) {
             if link.unsent_bytes() < QUEUE_BYTES_MAX {

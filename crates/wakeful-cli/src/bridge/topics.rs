@@ -1,10 +1,25 @@
-//! A plain PUB may send topic and payload in one frame, which can be too long for a topic of a numbered channel. Such a frame
-//! travels whole as the first part, under its first word.
+//! Fits the first frames of a plain PUB into the topics of a numbered channel, which limits their length and their number.
+//!
+//! A plain PUB may send topic and payload in one frame. A record whose first frame cannot be a topic travels whole, as the payload:
+//!
+//! * A frame that is too long goes under its first word.
+//! * Once the channel's topics run out, a new one goes under a *shared topic*: as little of its beginning as the present subscribers'
+//!   filters need, and then [`SHARED`]. So there are no more such topics than filters.
 
-use wakeful::{FILTER_BYTES_MAX, TOPIC_BYTES_MAX};
+use wakeful::internal::{reach, topics_left};
+use wakeful::{ChannelName, FILTER_BYTES_MAX, Outbox, SendError, TOPIC_BYTES_MAX};
 
-pub const SHORTENED: &str = "a first frame of over 255 bytes is published under its first word, \
+use crate::output::say;
+
+/// The end of a shared topic.
+const SHARED: &[u8] = b"\x01whole";
+/// So many topics are kept for shared ones, and as many for records with a topic frame of their own.
+const RESERVE: usize = 1_024;
+
+const SHORTENED: &str = "a first frame of over 255 bytes is published under its first word, \
     so longer filters on wakeful's side miss the record";
+const USED_UP: &str = "the topics of the numbered channel are used up, so records with new first frames share topics, \
+    and travel whole; on libzmq only subscribers of all topics get them; if the plain sockets send no separate topic, leave out --numbered";
 pub const STRIPPED: &str = "a topic is stripped, because it is the first word of a first part of over 255 bytes; \
     longer filters on wakeful's side, such as --subscribe, miss the record";
 
@@ -12,4 +27,67 @@ pub const STRIPPED: &str = "a topic is stripped, because it is the first word of
 pub fn shortened(frame: &[u8]) -> Option<&[u8]> {
     let beginning = frame.get(..FILTER_BYTES_MAX).filter(|_| frame.len() > TOPIC_BYTES_MAX)?;
     beginning.split_inclusive(|byte| *byte == b' ').next()
+}
+
+/// Returns whether a record that begins with this frame travels under a shared topic.
+pub fn is_shared(topic: &[u8], frame: &[u8]) -> bool {
+    topic.strip_suffix(SHARED).is_some_and(|beginning| frame.starts_with(beginning))
+}
+
+#[derive(Default)]
+pub struct Topics {
+    shared: Vec<u8>,
+    has_shortened: bool,
+    has_shared: bool,
+}
+
+impl Topics {
+    pub fn publish(
+        &mut self,
+        outbox: &mut Outbox<'_>,
+        channel: &ChannelName,
+        frames: &[&[u8]],
+    ) -> Result<(), SendError> {
+        let (topic, parts) = match shortened(frames[0]) {
+            Some(word) => (word, frames),
+            None => (frames[0], &frames[1..]),
+        };
+        let has_topic_frame = !parts.is_empty() && parts.len() < frames.len();
+        if !fits(outbox, channel, topic, if has_topic_frame { RESERVE } else { 2 * RESERVE }) {
+            hint_once(&mut self.has_shared, USED_UP);
+            return outbox.publish(channel, self.share(outbox, channel, frames[0]), frames);
+        }
+        if parts.len() == frames.len() {
+            hint_once(&mut self.has_shortened, SHORTENED);
+        }
+        outbox.publish(channel, topic, parts)
+    }
+
+    /// Returns the shared topic of a frame. The last topic of the channel is kept for the one that needs no beginning.
+    fn share(&mut self, outbox: &Outbox<'_>, channel: &ChannelName, frame: &[u8]) -> &[u8] {
+        let subscribers = |length: usize| reach(outbox, channel, &frame[..length]).map(|it| it.subscribers);
+        let mut lengths = 0..frame.len().min(FILTER_BYTES_MAX);
+        let all = subscribers(lengths.end);
+        while !lengths.is_empty() {
+            let middle = lengths.start.midpoint(lengths.end);
+            lengths =
+                if subscribers(middle) == all { lengths.start..middle } else { middle + 1..lengths.end };
+        }
+        self.shared.clear();
+        self.shared.extend_from_slice(&frame[..lengths.end]);
+        self.shared.extend_from_slice(SHARED);
+        if fits(outbox, channel, &self.shared, 1) { &self.shared } else { SHARED }
+    }
+}
+
+/// Returns whether the channel has this topic already, or more than `kept` new ones to give.
+fn fits(outbox: &Outbox<'_>, channel: &ChannelName, topic: &[u8], kept: usize) -> bool {
+    topics_left(outbox, channel) > kept
+        || outbox.last_sequence(channel, topic).is_some_and(|it| it.number > 0)
+}
+
+fn hint_once(is_given: &mut bool, text: &str) {
+    if !std::mem::replace(is_given, true) {
+        say!("hint: {text}");
+    }
 }

@@ -19,6 +19,7 @@ use crate::connection::{ConnectionFlags, prefer_direct};
 use crate::errors::usage;
 use crate::identity::random_generation;
 use crate::node::flags::{AccessFlags, topic};
+use crate::node::queue::counts_bytes;
 use crate::node::registry::{Part, Registry, RegistryFlags};
 use crate::node::roles::{dialable, publisher_at};
 use crate::output::say;
@@ -99,8 +100,11 @@ pub fn run(flags: Flags) -> Outcome {
     let Flags { channel, topic, door, .. } = flags;
     let own = &flags.connection.credentials;
     let publisher = publisher_at(&channel, &flags.bind).report_subscribers();
-    let mut publisher =
-        own.protect(publisher.queue_records_max(QUEUE_RECORDS_MAX), Publisher::keys, Publisher::secret);
+    let mut publisher = own.protect(publisher, Publisher::keys, Publisher::secret);
+    // Each burst waits for empty queues, so it fits the recommended bound in bytes.
+    if !counts_bytes(&flags.connection, &engine) {
+        publisher = publisher.queue_records_max(QUEUE_RECORDS_MAX);
+    }
     if flags.numbered {
         publisher = publisher.numbered();
     }

@@ -12,6 +12,7 @@ use wakeful::{
 use crate::connection::{ConnectionFlags, direct_for_latest};
 use crate::credentials::{FromFile, read_allowed};
 use crate::node::names::name;
+use crate::node::queue::QueueFlags;
 use crate::node::registry::RegistryFlags;
 use crate::{size, time};
 
@@ -198,9 +199,8 @@ pub struct PublisherFlags {
     /// The time between two records, in milliseconds.
     #[arg(long, value_name = "MS", default_value = "1000", requires = "publish", value_parser = time::millis)]
     pub every: Duration,
-    /// Only a bridge sets the length of the queues.
-    #[arg(skip)]
-    pub queue: Option<u32>,
+    #[command(flatten)]
+    pub queue: QueueFlags,
     #[command(flatten)]
     pub door: AccessFlags,
     #[command(flatten)]

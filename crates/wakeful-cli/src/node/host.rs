@@ -177,8 +177,12 @@ impl Node {
     }
 
     pub fn report(&mut self, engine: &Engine) {
+        let snapshot = engine.snapshot();
+        if let Some(bridge) = &mut self.bridge {
+            bridge.follow(&snapshot);
+        }
         self.report_bridge();
-        self.lines.print(Line::Snapshot(&Snapshot::of(&engine.snapshot())));
+        self.lines.print(Line::Snapshot(&Snapshot::of(&snapshot)));
     }
 
     fn report_bridge(&mut self) {

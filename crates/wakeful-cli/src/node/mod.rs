@@ -11,6 +11,7 @@ mod monitor;
 pub mod names;
 mod once;
 pub mod pace;
+pub mod queue;
 pub mod registry;
 pub mod roles;
 mod sessions;

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use wakeful::{Counters, Engine};
 
-use crate::bridge::Bridge;
 use crate::lines::Line;
 use crate::node::flags::CommonFlags;
 use crate::node::host::Node;
@@ -45,12 +44,13 @@ impl Monitor {
         if !self.pace.is_due(now) {
             return;
         }
-        let Counters { keys_refused, secrets_refused, tls_failures, .. } = engine.snapshot().counters;
+        let snapshot = engine.snapshot();
+        let Counters { keys_refused, secrets_refused, tls_failures, .. } = snapshot.counters;
         let denied = (keys_refused, secrets_refused, tls_failures);
         if std::mem::replace(&mut self.denied, denied) != denied {
             node.lines.print(Line::Denied { keys_refused, secrets_refused, tls_failures });
         }
-        if let Some(counts) = node.bridge.as_mut().and_then(Bridge::news) {
+        if let Some(counts) = node.bridge.as_mut().and_then(|bridge| bridge.news(&snapshot)) {
             node.lines.print(Line::Bridged(counts));
         }
         self.report(engine, node);

@@ -1,0 +1,152 @@
+//! A bridge between a plain PUB and wakeful's subscribers: its queues, its counts and its topics.
+
+use rustix::process::Signal;
+use serde_json::Value;
+use wakeful::TOPICS_MAX;
+use wakeful_testkit::wait_until;
+
+use super::bridge::{counts, plain};
+use super::call::refuses;
+use super::process::{Node, vacant};
+
+/// Starts a bridge behind a plain publisher that drops nothing. Returns also the endpoint for subscribers.
+fn from_pub(more: &str) -> (zmq::Socket, Node, String) {
+    let (source, publisher) = (vacant(), plain(zmq::XPUB));
+    publisher.set_sndhwm(0).and_then(|()| publisher.bind(&source)).unwrap();
+    let (bridge, at) = Node::listening(&format!(
+        "bridge --channel ticks --from pub --transport direct --plain-connect {source} --bind {} {more}",
+        vacant()
+    ));
+    assert_eq!(publisher.recv_bytes(0).unwrap(), [1]);
+    (publisher, bridge, at)
+}
+
+fn await_subscribers(bridge: &mut Node, subscribers: usize) {
+    bridge.until(|snapshot| {
+        let all = snapshot["subscribers"].as_array().unwrap();
+        all.iter().filter(|it| it["filters"] != 0).count() == subscribers
+    });
+}
+
+/// Sends records through a bridge whose subscriber is frozen. Returns the bridge, its counts and the subscriber.
+fn overflow(more: &str, records: u64, bytes: usize) -> (Node, Value, Node) {
+    let (publisher, mut bridge, at) = from_pub(more);
+    let numbered = if more.contains("--numbered") { "--numbered" } else { "" };
+    let frozen = Node::subscriber(&[&at], &format!("--subscribe t --quiet {numbered}"));
+    await_subscribers(&mut bridge, 1);
+    frozen.signal(Signal::STOP);
+    let payload = vec![7; bytes];
+    (0..records).for_each(|_| publisher.send_multipart([b"t", &payload[..]], 0).unwrap());
+    wait_until("all records", || counts(&mut bridge)["forwarded"] == records);
+    let counts = counts(&mut bridge);
+    (bridge, counts, frozen)
+}
+
+#[test]
+fn a_recommended_bridge_bounds_the_queue_of_a_frozen_subscriber_in_bytes() {
+    // The counts of a numbered publisher wait in the queue too.
+    for (flag, queue) in [("", 60..=74), ("--numbered", 60..=90), ("--queue-bytes 8M", 5..=10)] {
+        let (mut bridge, counts, _frozen) = overflow(&format!("--recommended {flag}"), 120, 900 << 10);
+        assert!(queue.contains(&counts["waiting"].as_u64().unwrap()), "{flag}: {counts}");
+        assert!(counts["dropped"].as_u64() >= Some(120 - 20 - queue.end()), "{flag}: {counts}");
+        assert!(bridge.complaint().ends_with("raise --queue-bytes for bursts"));
+    }
+}
+
+#[test]
+fn what_a_subscriber_s_queue_drops_or_loses_at_the_stop_is_counted() {
+    for (flags, has_drain) in [("--queue-records 5000", false), ("--queue-records 5000 --drain 0.3", true)] {
+        let (mut bridge, before, _frozen) = overflow(flags, 40_000, 1_000);
+        let [dropped, waiting] = ["dropped", "waiting"].map(|name| before[name].as_u64().unwrap());
+        assert!(dropped >= 20_000 && (5_000..=10_000).contains(&waiting), "{before}");
+        assert_eq!(bridge.snapshot()["counters"]["published_dropped"], dropped);
+        assert!(bridge.complaint().ends_with("raise --queue-records for bursts"));
+        if has_drain {
+            bridge.signal(Signal::TERM);
+        } else {
+            bridge.command("stop");
+        }
+        assert_eq!(bridge.end().code(), Some(1));
+        let last = bridge.all("bridged").pop().unwrap();
+        assert!(last["dropped"].as_u64() > Some(dropped + waiting / 2) && last["waiting"] == 0, "{last}");
+    }
+}
+
+#[test]
+fn a_bridge_whose_subscriber_has_read_all_stops_well() {
+    let (publisher, mut bridge, at) = from_pub("--numbered");
+    let mut reader = Node::subscriber(&[&at], "--subscribe t --numbered");
+    await_subscribers(&mut bridge, 1);
+    publisher.send_multipart(["t", "only"], 0).unwrap();
+    reader.next("published");
+    bridge.signal(Signal::TERM);
+    assert!(bridge.end().success());
+    assert_eq!(bridge.all("bridged").pop().unwrap()["dropped"], 0);
+}
+
+#[test]
+fn a_bound_that_cannot_apply_is_refused() {
+    let (any, there) = ("tcp://127.0.0.1:0", vacant());
+    let from_pub = format!("bridge --channel c --from pub --plain-bind {any} --bind {any} --recommended");
+    for (flags, why) in [
+        (format!("{from_pub} --queue-bytes 1K"), "131072"),
+        (format!("{from_pub} --queue-bytes 1M --queue-records 9"), "cannot be used with"),
+        (format!("{from_pub} --queue-bytes 1M --transport libzmq"), "give --queue-records"),
+        (
+            format!("publisher --channel c --bind {any} --recommended --keep-latest --queue-bytes 1M"),
+            "give --queue-records",
+        ),
+        (
+            format!("bridge --channel c --to sub --plain-bind {any} --connect {there} --queue-records 9"),
+            "need --from pub",
+        ),
+    ] {
+        refuses(&flags, 2, why);
+    }
+}
+
+#[test]
+fn frames_that_would_each_be_a_new_topic_keep_reaching_the_subscribers_that_want_them() {
+    let (publisher, mut front, at) = from_pub("--recommended --numbered");
+    let frame = |kind: &str, number: usize, bytes: usize| format!("{{\"{kind}\":{number:0bytes$}}}");
+    let unique = |kind: &str, number: usize| format!("{{\"{kind}\":{number},\"a\":\"{:x<290}\"}}", "");
+    (0..TOPICS_MAX).for_each(|number| publisher.send(&unique("quote", number), 0).unwrap());
+    wait_until("the last topic", || counts(&mut front)["forwarded"] == TOPICS_MAX);
+    let [all, trades] = ["", "--subscribe {\"trade\""].map(|filter| {
+        let (sink, socket) = (vacant(), plain(zmq::SUB));
+        socket.set_subscribe(b"").and_then(|()| socket.connect(&sink)).unwrap();
+        let flags =
+            format!("bridge --channel ticks --numbered --to sub --plain-bind {sink} --connect {at} {filter}");
+        (Node::start(&flags), socket)
+    });
+    let probe = frame("trade", 0, 1);
+    wait_until("the subscriptions", || {
+        publisher.send(&probe, 0).unwrap();
+        [&all.1, &trades.1].iter().all(|socket| socket.poll(zmq::POLLIN, 20) == Ok(1))
+    });
+    let records: Vec<Vec<String>> = (1..=200)
+        .flat_map(|number| {
+            let kind = ["quote", "trade"][number % 2];
+            let short = frame(kind, number, 9);
+            [
+                vec![unique(kind, TOPICS_MAX + number)],
+                vec![short.clone(), "payload".into()],
+                vec![short + "!"],
+            ]
+        })
+        .collect();
+    for record in &records {
+        publisher.send_multipart(record.iter().map(String::as_bytes), 0).unwrap();
+    }
+    for ((_bridge, socket), prefix) in [(all, ""), (trades, "{\"trade\"")] {
+        let texts =
+            |frames: Vec<Vec<u8>>| frames.into_iter().map(|it| String::from_utf8(it).unwrap()).collect();
+        let mut arrived = std::iter::repeat_with(|| texts(socket.recv_multipart(0).unwrap()))
+            .skip_while(|record: &Vec<String>| record[0] == probe);
+        for record in records.iter().filter(|record| record[0].starts_with(prefix)) {
+            assert_eq!(arrived.next().as_ref(), Some(record));
+        }
+    }
+    assert_eq!(counts(&mut front)["dropped"], 0);
+    assert!(front.complaint().contains("first word") && front.complaint().contains("used up"));
+}
