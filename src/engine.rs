@@ -33,7 +33,7 @@ use crate::state::Core;
 use crate::state::outcome::WaitEnd;
 use crate::turn::{self, AnyHost, TurnBudget};
 
-pub use builder::{EngineBuilder, recommended_with, with_test_clock};
+pub use builder::{EngineBuilder, recommended_with, with_publisher_queue_bytes, with_test_clock};
 
 /// The messaging engine: it owns your connections, and does their work whenever your loop gives it a turn.
 ///

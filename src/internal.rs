@@ -6,7 +6,7 @@ use std::time::Duration;
 pub use crate::clock::TestClock;
 pub use crate::collections::fair_queue::{FairQueue, Flow};
 use crate::engine::Engine;
-pub use crate::engine::{recommended_with, with_test_clock};
+pub use crate::engine::{recommended_with, with_publisher_queue_bytes, with_test_clock};
 use crate::host::Outbox;
 #[cfg(unix)]
 pub use crate::io::Binding;

@@ -45,7 +45,7 @@ fn overflow(more: &str, records: u64, bytes: usize) -> (Node, Value, Node) {
 #[test]
 fn a_recommended_bridge_bounds_the_queue_of_a_frozen_subscriber_in_bytes() {
     // The counts of a numbered publisher wait in the queue too.
-    for (flag, queue) in [("", 60..=74), ("--numbered", 60..=90), ("--queue-bytes 8M", 5..=10)] {
+    for (flag, queue) in [("", 60..=74), ("--numbered", 60..=90), ("--queue-bytes 2M", 1..=4)] {
         let (mut bridge, counts, _frozen) = overflow(&format!("--recommended {flag}"), 120, 900 << 10);
         assert!(queue.contains(&counts["waiting"].as_u64().unwrap()), "{flag}: {counts}");
         assert!(counts["dropped"].as_u64() >= Some(120 - 20 - queue.end()), "{flag}: {counts}");
@@ -55,17 +55,18 @@ fn a_recommended_bridge_bounds_the_queue_of_a_frozen_subscriber_in_bytes() {
 
 #[test]
 fn what_a_subscriber_s_queue_drops_or_loses_at_the_stop_is_counted() {
-    for (flags, has_drain) in [("--queue-records 5000", false), ("--queue-records 5000 --drain 0.3", true)] {
-        let (mut bridge, before, _frozen) = overflow(flags, 40_000, 1_000);
+    for (drain, signals) in [("0", 1), ("0.3", 1), ("600", 2)] {
+        let (mut bridge, before, _frozen) =
+            overflow(&format!("--queue-records 5000 --drain {drain}"), 40_000, 1_000);
         let [dropped, waiting] = ["dropped", "waiting"].map(|name| before[name].as_u64().unwrap());
         assert!(dropped >= 20_000 && (5_000..=10_000).contains(&waiting), "{before}");
         assert_eq!(bridge.snapshot()["counters"]["published_dropped"], dropped);
         assert!(bridge.complaint().ends_with("raise --queue-records for bursts"));
-        if has_drain {
+        if signals == 2 {
             bridge.signal(Signal::TERM);
-        } else {
-            bridge.command("stop");
+            bridge.until(|snapshot| snapshot["host"] == "Draining");
         }
+        bridge.signal(Signal::TERM);
         assert_eq!(bridge.end().code(), Some(1));
         let last = bridge.all("bridged").pop().unwrap();
         assert!(last["dropped"].as_u64() > Some(dropped + waiting / 2) && last["waiting"] == 0, "{last}");
@@ -149,4 +150,17 @@ fn frames_that_would_each_be_a_new_topic_keep_reaching_the_subscribers_that_want
     }
     assert_eq!(counts(&mut front)["dropped"], 0);
     assert!(front.complaint().contains("first word") && front.complaint().contains("used up"));
+
+    let filters: Vec<_> = (0..2_100).map(|number| format!("--subscribe {number:04}")).collect();
+    let mut picky = Node::subscriber(&[&at], &format!("--numbered {}", filters.join(" ")));
+    picky.next("publisher_ready");
+    front.until(|snapshot| {
+        snapshot["subscribers"].as_array().unwrap().iter().any(|it| it["filters"] == 2_100)
+    });
+    let forwarded = counts(&mut front)["forwarded"].as_u64().unwrap() + 2_100;
+    (0..2_100).for_each(|number| publisher.send(&format!("{number:04}!"), 0).unwrap());
+    wait_until("the last filter", || counts(&mut front)["forwarded"] == forwarded);
+    let dropped = counts(&mut front)["dropped"].as_u64().unwrap();
+    assert!((1..=1_100).contains(&dropped) && front.complaint().contains("no topic is left"));
+    (dropped..2_100).for_each(|_| drop(picky.next("published")));
 }

@@ -147,12 +147,15 @@ impl Forwarder {
         let sent = match self.sender {
             Sender::Pub => match &mut self.topics {
                 Some(topics) => topics.publish(outbox, &self.channel, parts),
-                None => outbox.publish(&self.channel, parts[0], &parts[1..]),
+                None => outbox.publish(&self.channel, parts[0], &parts[1..]).map(|()| 0),
             },
-            _ => outbox.send(self.target(), parts),
+            _ => outbox.send(self.target(), parts).map(|()| 0),
         };
         match sent {
-            Ok(()) => self.counts.forwarded += 1,
+            Ok(missed) => {
+                self.counts.forwarded += 1;
+                (0..missed).for_each(|_| self.drop_record(&"no topic is left for a subscriber's filter; restart the bridge, or leave out --numbered"));
+            }
             Err(error) if is_temporary(error) => return false,
             Err(error) => self.drop_record(&error),
         }

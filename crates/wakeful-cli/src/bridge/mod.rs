@@ -22,7 +22,7 @@ use wakeful::{Engine, Event, Outbox, Snapshot};
 use crate::lines::Lines;
 use crate::lines::counts::Counts;
 pub use flags::Flags;
-use flags::Receiver;
+use flags::{Receiver, Sender};
 use from_plain::FromPlain;
 use socket::AnyPlain;
 use to_service::ToService;
@@ -69,6 +69,7 @@ impl Drain {
     }
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub struct Bridge {
     direction: Box<dyn Direction>,
     /// Where the plain socket listens, until that is printed.
@@ -76,6 +77,7 @@ pub struct Bridge {
     /// Whether the node serves only once a plain service is connected.
     pub awaits_peer: bool,
     takes_requests: bool,
+    publishes: bool,
     drain: Option<Drain>,
     is_engine_draining: bool,
     troubles_told: u64,
@@ -99,6 +101,7 @@ impl Bridge {
             bound,
             awaits_peer,
             takes_requests: flags.takes_requests(),
+            publishes: flags.from == Some(Sender::Pub),
             drain: None,
             is_engine_draining: false,
             troubles_told: 0,
@@ -132,7 +135,16 @@ impl Bridge {
         (self.drain, self.is_engine_draining) = (Some(Drain { begun: Instant::now(), time }), false);
     }
 
-    pub fn give_up(&mut self, outbox: &mut Outbox<'_>) {
+    /// Call this before the engine stops. A publisher would otherwise keep the deadline of its drain, and drop its queues after the last count.
+    pub fn prepare_stop(&mut self, engine: &mut Engine) {
+        self.give_up(&mut engine.outbox());
+        if self.is_engine_draining && self.publishes {
+            // This fails only if the engine has stopped already.
+            let _ = engine.drain(Instant::now() + LAST_RECORDS);
+        }
+    }
+
+    fn give_up(&mut self, outbox: &mut Outbox<'_>) {
         self.direction.give_up(outbox);
         self.note_end(outbox);
     }

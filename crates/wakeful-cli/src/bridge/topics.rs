@@ -19,7 +19,7 @@ const RESERVE: usize = 1_024;
 const SHORTENED: &str = "a first frame of over 255 bytes is published under its first word, \
     so longer filters on wakeful's side miss the record";
 const USED_UP: &str = "the topics of the numbered channel are used up, so records with new first frames share topics, \
-    and travel whole; on libzmq only subscribers of all topics get them; if the plain sockets send no separate topic, leave out --numbered";
+    and travel whole; if this bridge runs on libzmq, only subscribers of all topics get them; if the plain sockets send no separate topic, leave out --numbered";
 pub const STRIPPED: &str = "a topic is stripped, because it is the first word of a first part of over 255 bytes; \
     longer filters on wakeful's side, such as --subscribe, miss the record";
 
@@ -42,12 +42,13 @@ pub struct Topics {
 }
 
 impl Topics {
+    /// Publishes a record. Returns how many subscribers want it and do not get it, because no shared topic is left for their filters.
     pub fn publish(
         &mut self,
         outbox: &mut Outbox<'_>,
         channel: &ChannelName,
         frames: &[&[u8]],
-    ) -> Result<(), SendError> {
+    ) -> Result<usize, SendError> {
         let (topic, parts) = match shortened(frames[0]) {
             Some(word) => (word, frames),
             None => (frames[0], &frames[1..]),
@@ -55,17 +56,23 @@ impl Topics {
         let has_topic_frame = !parts.is_empty() && parts.len() < frames.len();
         if !fits(outbox, channel, topic, if has_topic_frame { RESERVE } else { 2 * RESERVE }) {
             hint_once(&mut self.has_shared, USED_UP);
-            return outbox.publish(channel, self.share(outbox, channel, frames[0]), frames);
+            return self.publish_shared(outbox, channel, frames);
         }
         if parts.len() == frames.len() {
             hint_once(&mut self.has_shortened, SHORTENED);
         }
-        outbox.publish(channel, topic, parts)
+        outbox.publish(channel, topic, parts).map(|()| 0)
     }
 
-    /// Returns the shared topic of a frame. The last topic of the channel is kept for the one that needs no beginning.
-    fn share(&mut self, outbox: &Outbox<'_>, channel: &ChannelName, frame: &[u8]) -> &[u8] {
-        let subscribers = |length: usize| reach(outbox, channel, &frame[..length]).map(|it| it.subscribers);
+    fn publish_shared(
+        &mut self,
+        outbox: &mut Outbox<'_>,
+        channel: &ChannelName,
+        frames: &[&[u8]],
+    ) -> Result<usize, SendError> {
+        let frame = frames[0];
+        let subscribers =
+            |length: usize| reach(outbox, channel, &frame[..length]).map_or(0, |it| it.subscribers);
         let mut lengths = 0..frame.len().min(FILTER_BYTES_MAX);
         let all = subscribers(lengths.end);
         while !lengths.is_empty() {
@@ -76,7 +83,13 @@ impl Topics {
         self.shared.clear();
         self.shared.extend_from_slice(&frame[..lengths.end]);
         self.shared.extend_from_slice(SHARED);
-        if fits(outbox, channel, &self.shared, 1) { &self.shared } else { SHARED }
+        // The last topic of the channel is kept for the one that needs no beginning.
+        let (topic, missed) = if fits(outbox, channel, &self.shared, 1) {
+            (&self.shared[..], 0)
+        } else {
+            (SHARED, all - subscribers(0))
+        };
+        outbox.publish(channel, topic, frames).map(|()| missed)
     }
 }
 

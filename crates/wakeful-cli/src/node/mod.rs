@@ -43,7 +43,11 @@ pub fn run(role: Role, mut bridge: Option<Bridge>) -> Result<(), Box<dyn Error>>
     }
     .install();
     let files = Files::of(&role)?;
-    let mut engine = role.common().connection.engine()?;
+    let mut builder = role.common().connection.builder()?;
+    if let Role::Publisher(flags) = &role {
+        builder = flags.queue.bound_engine(builder);
+    }
+    let mut engine = builder.build()?;
     if bridge.as_ref().is_some_and(|bridge| bridge.awaits_peer) {
         engine.prepare()?;
     }
@@ -56,7 +60,7 @@ pub fn run(role: Role, mut bridge: Option<Bridge>) -> Result<(), Box<dyn Error>>
     let commands = commands::read();
     let served = serve(&mut engine, &mut node, &mut monitor, &common, &commands);
     if let Some(bridge) = &mut node.bridge {
-        bridge.give_up(&mut engine.outbox());
+        bridge.prepare_stop(&mut engine);
     }
     engine.stop(&mut node);
     monitor.report(&engine, &node);

@@ -3,19 +3,21 @@
 use std::error::Error;
 
 use clap::Args;
-use wakeful::{Engine, Publisher, Transport};
+use wakeful::internal::with_publisher_queue_bytes;
+use wakeful::{Engine, EngineBuilder, Publisher, Transport};
 
 use crate::connection::ConnectionFlags;
 use crate::errors::usage;
+use crate::node::flags::PublisherFlags;
 use crate::size;
 
 #[derive(Args)]
 pub struct QueueFlags {
-    /// The most bytes that wait for one subscriber, such as 256M. A record of over a quarter of that is refused. It needs --recommended and the direct transport [default: 64M, for records of any size].
-    #[arg(long, value_name = "BYTES", requires = "recommended", conflicts_with = "queue_records")]
+    /// The most bytes that wait for one subscriber, 128K to 1024G. It needs the direct transport [default with --recommended: 64M].
+    #[arg(long, value_name = "BYTES", conflicts_with = "queue_records")]
     #[arg(value_parser = |text: &str| size::within(text, 128 << 10..=1 << 40))]
     queue_bytes: Option<u64>,
-    /// Bound that queue in records instead. It holds up to twice as many, however large they are [default where bytes cannot be counted: 1000; in a bridge 10000].
+    /// Bound that queue in records instead, 2 to 1000000. It holds up to twice as many, however large they are, and with --numbered a batch counts as one [default where bytes are not counted: 1000; in a bridge 10000].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(2..=1_000_000))]
     queue_records: Option<u32>,
     /// What a bridge takes instead of the engine's default.
@@ -28,19 +30,28 @@ impl QueueFlags {
         self.queue_bytes.is_some() || self.queue_records.is_some()
     }
 
-    pub fn bound(&self, publisher: Publisher, counts_bytes: bool) -> Result<Publisher, Box<dyn Error>> {
-        match self.queue_bytes {
-            Some(bytes) if counts_bytes => {
-                Ok(publisher.queue_bytes_max(bytes, u32::try_from(bytes / 4).unwrap_or(u32::MAX)))
+    pub fn bound_engine(&self, builder: EngineBuilder) -> EngineBuilder {
+        self.queue_bytes.into_iter().fold(builder, with_publisher_queue_bytes)
+    }
+
+    pub fn bound(
+        &self,
+        publisher: Publisher,
+        engine: &Engine,
+        flags: &PublisherFlags,
+    ) -> Result<Publisher, Box<dyn Error>> {
+        let records = match self.queue_bytes {
+            Some(_) if engine.transport() != Transport::Direct => {
+                return Err(usage("libzmq cannot count bytes: give --queue-records, or --transport direct"));
             }
-            Some(_) => {
-                Err(usage("on libzmq and with --keep-latest, a queue counts records: give --queue-records"))
+            Some(_) if flags.keep_latest => {
+                return Err(usage("--keep-latest counts records: give --queue-records"));
             }
-            None => {
-                let records = self.queue_records.or(self.default_records.filter(|_| !counts_bytes));
-                Ok(records.into_iter().fold(publisher, Publisher::queue_records_max))
-            }
-        }
+            Some(_) => None,
+            None if counts_bytes(&flags.common.connection, engine) => self.queue_records,
+            None => self.queue_records.or(self.default_records),
+        };
+        Ok(records.into_iter().fold(publisher, Publisher::queue_records_max))
     }
 }
 

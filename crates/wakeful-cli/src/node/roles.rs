@@ -22,7 +22,6 @@ use crate::node::host::{Node, Sends, Sent};
 use crate::node::names::{known, resolved, with_key};
 use crate::node::once::Once;
 use crate::node::pace::Pace;
-use crate::node::queue::counts_bytes;
 use crate::node::registry::{Part, Registry};
 
 /// The time that a mesh node waits for a reply.
@@ -164,8 +163,7 @@ fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, Common
         publisher = publisher.keep_latest();
     }
     publisher = flags.retain_latest.into_iter().fold(publisher, Publisher::retain_latest);
-    publisher =
-        flags.queue.bound(publisher, counts_bytes(&flags.common.connection, engine) && !flags.keep_latest)?;
+    publisher = flags.queue.bound(publisher, engine, &flags)?;
     publisher = flags.door.allowed().fold(publisher, Publisher::allowed_keys);
     let (bound, key) = (engine.broadcast(publisher)?, own.public());
     let (rid, generation) = (flags.rid.map_or_else(|| Rid::unique("publisher"), Ok)?, random_generation());
