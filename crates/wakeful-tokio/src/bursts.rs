@@ -12,7 +12,7 @@
 /// write. With more, lone calls would be deferred for longer.
 const LONE_CALLS_MIN: u8 = 8;
 
-/// A call is alone if the one before it is this long ago, even if no turn came in between: nothing answers a published record. On Linux
+/// A call is alone if it follows a one-way call by this time, even without a turn in between: nothing answers a published record. On Linux
 /// this means that the coarse clock has ticked.
 const BURST_GAP_NANOS: i64 = 500_000;
 
@@ -25,6 +25,7 @@ pub(crate) struct Bursts {
     has_call_since_turn: bool,
     /// The time of the last call, in the nanoseconds of the coarse clock.
     called_at: i64,
+    was_one_way: bool,
     lone_calls_missing: u8,
 }
 
@@ -35,15 +36,15 @@ impl Bursts {
     }
 
     #[inline]
-    pub(crate) fn note_call(&mut self, now: i64) {
+    pub(crate) fn note_call(&mut self, now: i64, is_one_way: bool) {
         self.lone_calls_missing =
             if self.is_burst(now) { LONE_CALLS_MIN } else { self.lone_calls_missing.saturating_sub(1) };
-        (self.has_call_since_turn, self.called_at) = (true, now);
+        (self.has_call_since_turn, self.called_at, self.was_one_way) = (true, now, is_one_way);
     }
 
     #[inline]
     fn is_burst(&self, now: i64) -> bool {
-        self.has_call_since_turn && now - self.called_at < BURST_GAP_NANOS
+        self.has_call_since_turn && !(self.was_one_way && now - self.called_at >= BURST_GAP_NANOS)
     }
 
     #[inline]

@@ -171,13 +171,13 @@ impl State {
 
     /// Notes a call that awaits no reply. After a pause, its record leaves now even if a burst was predicted.
     #[inline]
-    pub(crate) fn note_one_way_call(&mut self, now: i64) {
+    pub(crate) fn note_one_way_call(&mut self, mut now: i64) {
         if self.host.bursts.has_paused(now) && has_deferred(&self.engine) {
             flush_at_drop(&mut self.engine.outbox());
             // The time of this write is no pause.
-            return self.host.note_call();
+            now = clock::coarse_nanos();
         }
-        self.host.bursts.note_call(now);
+        self.host.bursts.note_call(now, true);
     }
 
     /// Makes a request for a future that will await it, and has `waited` for a part of its time-out.
@@ -270,7 +270,7 @@ impl Dispatcher {
 
     #[inline]
     pub(crate) fn note_call(&mut self) {
-        self.bursts.note_call(clock::coarse_nanos());
+        self.bursts.note_call(clock::coarse_nanos(), false);
     }
 
     #[inline]
