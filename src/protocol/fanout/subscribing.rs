@@ -96,7 +96,7 @@ pub(crate) fn open(core: &mut Core, index: ConnectionIx) {
     draining::follow(core, index);
 }
 
-/// Sets the beacon's filter if it was left out. Call this before the empty filter is removed.
+/// Sets the beacon's filter if it was left out. Call this at a real beacon, and before the empty filter is removed.
 pub(crate) fn restore_beacon_filter(core: &mut Core, index: ConnectionIx, socket: SocketId) {
     if core.table.get_mut(index).is_some_and(|it| std::mem::take(&mut it.subscription.lacks_beacon_filter)) {
         core.io.add_filter(socket, &RESERVED_TOPIC);
@@ -109,11 +109,14 @@ fn note_first_beacon(core: &mut Core, index: ConnectionIx, kind: FanoutRecord) {
     let Some(connection) = core.table.get_mut(index) else { return };
     let (greets, topology) = (kind == FanoutRecord::Malformed, connection.topology);
     connection.has_beacon = !greets;
+    let socket = connection.socket;
     if let Some(intent) = connection.intent() {
         core.table.intent_mut(intent).greets = greets;
     }
     if greets {
         hints::note_greeting(core.topologies.get(topology));
+    } else if let Some(socket) = core.table.socket(socket).map(|it| it.id) {
+        restore_beacon_filter(core, index, socket);
     }
 }
 

@@ -152,10 +152,11 @@ fn a_subscriber_of_all_topics_reads_a_publisher_that_greets_each_subscription() 
 }
 
 #[test]
-fn after_a_real_beacon_the_next_connection_asks_for_beacons_again() {
+fn after_a_real_beacon_this_connection_and_the_next_ask_for_beacons() {
     let (mut stage, mut greeted) = (Stage::connected(1, &[b""]), 0);
     greet_until(&mut stage, &mut greeted, "the second connection", |stage| stage.became_ready().len() == 2);
     stage.beacon(0);
+    stage.raws[0].subscribed(&mut stage.node, 2, ms(0));
     stage.until_later(s(1), "the verdict", |stage| stage.lost().len() == 2);
-    stage.raws[0].subscribed(&mut stage.node, 2, ms(5));
+    stage.raws[0].subscribed(&mut stage.node, 3, ms(5));
 }

@@ -46,9 +46,10 @@ fn the_recommended_set_up_selects_the_direct_transport_unless_a_flag_names_one()
 
 #[test]
 fn a_recommended_server_sheds_the_requests_that_would_wait_too_long() {
-    let (_server, at) = Node::server("--recommended --echo --quiet --slow 200");
+    let (mut server, at) = Node::server("--recommended --echo --quiet --slow 200");
     let request = format!("request --recommended --channel orders --connect {at} --lines --concurrency 20");
     Call::start(&format!("{request} --timeout 4s"), &numbers(20, 2)).fails(1, "CapacityExceeded");
+    assert!(server.complaint().ends_with("or add --no-shed-load"));
 }
 
 #[test]

@@ -154,7 +154,7 @@ impl Forwarder {
         match sent {
             Ok(missed) => {
                 self.counts.forwarded += 1;
-                (0..missed).for_each(|_| self.drop_record(&"no topic is left for a subscriber's filter; restart the bridge, or leave out --numbered"));
+                (0..missed).for_each(|_| self.drop_record(&"no topic is left for subscribers with a filter; restart the bridge, or leave out --numbered"));
             }
             Err(error) if is_temporary(error) => return false,
             Err(error) => self.drop_record(&error),

@@ -4,7 +4,7 @@
 //!
 //! * A frame that is too long goes under its first word.
 //! * Once the channel's topics run out, a new one goes under a *shared topic*: as little of its beginning as the present subscribers'
-//!   filters need, and then [`SHARED`]. So there are no more such topics than filters.
+//!   filters need, and then [`SHARED`]. So each filter that subscribers ever set needs at most one such topic.
 
 use wakeful::internal::{reach, topics_left};
 use wakeful::{ChannelName, FILTER_BYTES_MAX, Outbox, SendError, TOPIC_BYTES_MAX};
@@ -19,7 +19,7 @@ const RESERVE: usize = 1_024;
 const SHORTENED: &str = "a first frame of over 255 bytes is published under its first word, \
     so longer filters on wakeful's side miss the record";
 const USED_UP: &str = "the topics of the numbered channel are used up, so records with new first frames share topics, \
-    and travel whole; if this bridge runs on libzmq, only subscribers of all topics get them; if the plain sockets send no separate topic, leave out --numbered";
+    and travel whole; a bridge with --to sub needs 0.1.7 for them; if the plain sockets send no separate topic, leave out --numbered";
 pub const STRIPPED: &str = "a topic is stripped, because it is the first word of a first part of over 255 bytes; \
     longer filters on wakeful's side, such as --subscribe, miss the record";
 
@@ -71,6 +71,10 @@ impl Topics {
         frames: &[&[u8]],
     ) -> Result<usize, SendError> {
         let frame = frames[0];
+        // libzmq shows no filters, so any subscriber may miss the record.
+        if reach(outbox, channel, SHARED).is_none() {
+            return outbox.publish(channel, SHARED, frames).map(|()| 1);
+        }
         let subscribers =
             |length: usize| reach(outbox, channel, &frame[..length]).map_or(0, |it| it.subscribers);
         let mut lengths = 0..frame.len().min(FILTER_BYTES_MAX);
