@@ -158,6 +158,12 @@ impl Engine {
         })
     }
 
+    /// Gives a drain only the linger time of a stop. See `internal::shorten_drain`.
+    pub(crate) fn shorten_drain(&mut self) {
+        let core = self.core();
+        host_state::shorten_drain(core, core.clock_now().plus(CLOSE_LINGER));
+    }
+
     /// Stops the engine, and turns it until the peers have taken everything or `time` is over.
     fn stop_within(&mut self, time: Duration, host: &mut dyn AnyHost) {
         let core = self.core();

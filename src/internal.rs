@@ -39,6 +39,12 @@ pub fn published_dropped(outbox: &Outbox<'_>) -> u64 {
     outbox.core.io.dropped()
 }
 
+/// Makes the next [`Engine::stop`] end the publishers too. They would otherwise keep the deadline of a drain, and drop their queues after
+/// `Event::Stopped`.
+pub fn shorten_drain(engine: &mut Engine) {
+    engine.shorten_drain();
+}
+
 /// Returns what [`Engine::reach`] does.
 pub fn reach(outbox: &Outbox<'_>, channel: &ChannelName, topic: &[u8]) -> Option<Reach> {
     Reach::of(outbox.core, channel, topic)

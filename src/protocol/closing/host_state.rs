@@ -118,6 +118,14 @@ fn enter_stopped(core: &mut Core, until: ClockTime) {
     }
 }
 
+/// Brings the deadline of the host's drain forward to `until`, also for the publishers that have begun to close.
+pub(crate) fn shorten_drain(core: &mut Core, until: ClockTime) {
+    let of_publishers = core.ends.publishers.iter_mut().filter_map(|(_, deadline)| deadline.as_mut());
+    for deadline in of_publishers.chain(core.host.leaving.as_mut().map(|leaving| &mut leaving.until)) {
+        *deadline = until.min(*deadline);
+    }
+}
+
 /// Returns the deadline for a topology's last records: `until`, or the deadline of the host's drain if that is later.
 fn last_records_until(core: &Core, until: ClockTime) -> ClockTime {
     core.host.leaving.map_or(until, |leaving| leaving.until.max(until))

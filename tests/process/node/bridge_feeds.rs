@@ -55,16 +55,19 @@ fn a_recommended_bridge_bounds_the_queue_of_a_frozen_subscriber_in_bytes() {
 
 #[test]
 fn what_a_subscriber_s_queue_drops_or_loses_at_the_stop_is_counted() {
-    for (drain, signals) in [("0", 1), ("0.3", 1), ("600", 2)] {
+    // A second signal comes when the host is in one of these states.
+    for (drain, states) in
+        [("0", &[][..]), ("0.3", &[]), ("600", &["Draining", "Stopped"]), ("600", &["Stopped"])]
+    {
         let (mut bridge, before, _frozen) =
             overflow(&format!("--queue-records 5000 --drain {drain}"), 40_000, 1_000);
         let [dropped, waiting] = ["dropped", "waiting"].map(|name| before[name].as_u64().unwrap());
         assert!(dropped >= 20_000 && (5_000..=10_000).contains(&waiting), "{before}");
         assert_eq!(bridge.snapshot()["counters"]["published_dropped"], dropped);
         assert!(bridge.complaint().ends_with("raise --queue-records for bursts"));
-        if signals == 2 {
+        if !states.is_empty() {
             bridge.signal(Signal::TERM);
-            bridge.until(|snapshot| snapshot["host"] == "Draining");
+            bridge.until(|snapshot| states.iter().any(|state| snapshot["host"] == *state));
         }
         bridge.signal(Signal::TERM);
         assert_eq!(bridge.end().code(), Some(1));

@@ -16,7 +16,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use wakeful::internal::{published_dropped, zmtp};
+use wakeful::internal::{published_dropped, shorten_drain, zmtp};
 use wakeful::{Engine, Event, Outbox, Snapshot};
 
 use crate::lines::Lines;
@@ -135,12 +135,11 @@ impl Bridge {
         (self.drain, self.is_engine_draining) = (Some(Drain { begun: Instant::now(), time }), false);
     }
 
-    /// Call this before the engine stops. A publisher would otherwise keep the deadline of its drain, and drop its queues after the last count.
+    /// Call this before the engine stops, so that the last counts are whole.
     pub fn prepare_stop(&mut self, engine: &mut Engine) {
         self.give_up(&mut engine.outbox());
-        if self.is_engine_draining && self.publishes {
-            // This fails only if the engine has stopped already.
-            let _ = engine.drain(Instant::now() + LAST_RECORDS);
+        if self.publishes {
+            shorten_drain(engine);
         }
     }
 
