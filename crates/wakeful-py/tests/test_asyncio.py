@@ -75,6 +75,7 @@ def test_cancelling_the_task_cancels_the_request() -> None:
     play(scene)
 
 
+@pytest.mark.older_defaults("under `shed_load`, a request that nobody reads may be declined before its time-out")
 def test_failures_raise_and_time_outs_come_without_input() -> None:
     async def scene(server: w.AsyncEngine, client: w.AsyncEngine) -> None:
         task = asyncio.create_task(client.request("orders", b"dropped", timeout=1000))
