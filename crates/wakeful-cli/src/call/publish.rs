@@ -195,7 +195,7 @@ impl Broadcast {
                 let publishers = self.engine.snapshot().publishers;
                 let bound: Vec<_> = publishers.iter().map(|it| it.bound.as_str()).collect();
                 let came = format!("{found} of {wanted} subscribers came to {}", bound.join(" or "));
-                return Err(format!("nothing was published: {came}{others}{refusal}{notice}{advice}").into());
+                return Err(format!("nothing was published: {came}{refusal}{others}{notice}{advice}").into());
             }
             self.step(None)?;
         }
