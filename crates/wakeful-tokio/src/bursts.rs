@@ -5,54 +5,90 @@
 //! two writes, and a third more time. So the first call after a turn leaves at once only while calls have come singly.
 //!
 //! A wrong prediction costs one write, or the wait for one turn. That turn may come only after the calling task's next job, because
-//! tokio lets no idle worker thread poll for input while the one that did so last is busy. A task often computes after a message or
-//! a published record, because it awaits no reply. So after a pause these leave at once, whatever was predicted.
+//! tokio lets no idle worker thread poll for input while the one that did so last is busy. A task often computes after a *one-way call*,
+//! which is a message or a published record. So for these calls, time that has passed stands in for the turns that did not come.
+
+use std::mem;
 
 /// How many calls must stay alone after a burst. With fewer, a program that mixes both would more often pay for a second
 /// write. With more, lone calls would be deferred for longer.
 const LONE_CALLS_MIN: u8 = 8;
 
-/// A call is alone if it follows a one-way call by this time, even without a turn in between: nothing answers a published record. On Linux
-/// this means that the coarse clock has ticked.
-const BURST_GAP_NANOS: i64 = 500_000;
+/// So much time between two one-way calls counts as a turn. On Linux this means that the coarse clock has ticked.
+const TURN_NANOS: i64 = 500_000;
 
-/// After a pause of this length, a one-way record leaves at once. With less, the write to a thousand subscribers would pass for a pause,
-/// and each record of a burst would get one. With more, more lone records would wait.
+/// So much time counts as all the lone calls that must follow a burst. With less, a program that publishes a burst in each frame would pay a
+/// second write for each subscriber. With more, more lone records would wait.
 const PAUSE_NANOS: i64 = 50_000_000;
 
 #[derive(Default)]
 pub(crate) struct Bursts {
     has_call_since_turn: bool,
-    /// The time of the last call, in the nanoseconds of the coarse clock.
-    called_at: i64,
-    was_one_way: bool,
     lone_calls_missing: u8,
+    /// When the last one-way call ended, in the nanoseconds of the coarse clock.
+    pub(crate) sent_at: i64,
 }
 
 impl Bursts {
     #[inline]
-    pub(crate) fn expects_lone_call(&self, now: impl FnOnce() -> i64) -> bool {
-        self.lone_calls_missing == 0 && !self.is_burst(now())
+    pub(crate) fn expects_lone_call(&self) -> bool {
+        !self.has_call_since_turn && self.lone_calls_missing == 0
     }
 
     #[inline]
-    pub(crate) fn note_call(&mut self, now: i64, is_one_way: bool) {
+    pub(crate) fn note_call(&mut self) {
+        let is_burst = mem::replace(&mut self.has_call_since_turn, true);
         self.lone_calls_missing =
-            if self.is_burst(now) { LONE_CALLS_MIN } else { self.lone_calls_missing.saturating_sub(1) };
-        (self.has_call_since_turn, self.called_at, self.was_one_way) = (true, now, is_one_way);
+            if is_burst { LONE_CALLS_MIN } else { self.lone_calls_missing.saturating_sub(1) };
     }
 
+    /// Notes a one-way call, and returns whether its record should leave at once.
     #[inline]
-    fn is_burst(&self, now: i64) -> bool {
-        self.has_call_since_turn && !(self.was_one_way && now - self.called_at >= BURST_GAP_NANOS)
-    }
-
-    #[inline]
-    pub(crate) fn has_paused(&self, now: i64) -> bool {
-        now - self.called_at >= PAUSE_NANOS
+    pub(crate) fn note_one_way_call(&mut self, now: i64) -> bool {
+        let pause = now - mem::replace(&mut self.sent_at, now);
+        if pause >= TURN_NANOS {
+            self.note_turn();
+        }
+        if pause >= PAUSE_NANOS {
+            self.lone_calls_missing = 0;
+        }
+        let is_lone = self.expects_lone_call();
+        self.note_call();
+        is_lone
     }
 
     pub(crate) fn note_turn(&mut self) {
         self.has_call_since_turn = false;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MILLISECOND: i64 = 1_000_000;
+
+    /// Returns which calls leave at once, if they come at these milliseconds and no turn comes between them.
+    fn lone(times: impl IntoIterator<Item = i64>) -> Vec<bool> {
+        let mut bursts = Bursts::default();
+        times.into_iter().map(|at| bursts.note_one_way_call((1_000 + at) * MILLISECOND)).collect()
+    }
+
+    #[test]
+    fn a_task_that_computes_between_its_calls_writes_each_at_once() {
+        assert_eq!(lone([0, 4, 20, 24]), [true; 4]);
+    }
+
+    #[test]
+    fn of_a_burst_in_each_frame_only_the_very_first_record_is_written_alone() {
+        let written = lone((0..100).flat_map(|frame| [frame * 16; 3]));
+        assert!(written[0] && !written[1..].contains(&true));
+    }
+
+    #[test]
+    fn a_burst_is_over_after_eight_lone_calls_or_a_pause() {
+        let written = lone([0, 0].into_iter().chain((1..=9).map(|call| call * 10)));
+        assert_eq!(written.iter().skip(2).position(|is_lone| *is_lone), Some(8));
+        assert_eq!(lone([0, 0, 49, 99]), [true, false, false, true]);
     }
 }

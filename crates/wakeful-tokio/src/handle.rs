@@ -181,7 +181,7 @@ impl Handle {
     /// [`Target::Peer`] whose connection has ended.
     pub async fn send<'t>(&self, to: impl Into<Target<'t>>, parts: &[&[u8]]) -> Result<(), SendError> {
         let to = to.into();
-        self.until(Wait::Call { to, parts, is_request: false }, |state| state.send(to, parts)).await
+        self.until(Wait::Call { to, parts, is_request: false }, |state| state.engine.send(to, parts)).await
     }
 
     /// Sends a message, as [`send`](Self::send) does, and returns where it went.
@@ -196,7 +196,7 @@ impl Handle {
     ) -> Result<Receipt, SendError> {
         let to = to.into();
         let wait = Wait::Call { to, parts, is_request: false };
-        self.until(wait, |state| state.outbox().send_with_receipt(to, parts)).await
+        self.until(wait, |state| state.engine.outbox().send_with_receipt(to, parts)).await
     }
 
     /// Publishes a record. This never waits for a subscriber, and only lets other tasks run now and then.
@@ -213,7 +213,7 @@ impl Handle {
     ) -> Result<(), SendError> {
         poll_fn(|context| {
             let (budget, mut state) = (ready!(coop::poll_proceed(context)), self.lock());
-            let result = state.publish(channel, topic, parts);
+            let result = state.engine.publish(channel, topic, parts);
             let now = state.host.pace.charge(&budget, context);
             state.note_one_way_call(now);
             Poll::Ready(result)
@@ -239,7 +239,7 @@ impl Handle {
         // Only a record that has to wait needs a timer.
         let mut timer = pin!(None::<Sleep>);
         poll_fn(|context| {
-            let result = attempt.poll(context, |state| state.try_publish(channel, topic, parts));
+            let result = attempt.poll(context, |state| state.engine.try_publish(channel, topic, parts));
             let Some((_, error)) = attempt.waiting else { return result };
             if timer.is_none() {
                 timer.set(Some(tokio::time::sleep(timeout)));
@@ -320,7 +320,7 @@ impl Handle {
             let had_deferred = has_deferred(&state.engine);
             let result = call(&mut state.engine);
             if !had_deferred && has_deferred(&state.engine) {
-                state.host.note_call();
+                state.host.bursts.note_call();
             }
             state.host.check_next_requests(&mut state.engine);
             state.host.causes.followers.retain(|end, _| state.engine.is_registered(end));

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rustc_hash::FxHashMap;
 use wakeful::internal::{CHECK_INTERVAL, Deferrable, flush_at_drop, has_deferred, needs_checks, note_wait};
 use wakeful::{
-    ChannelName, Completion, ConnectionId, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent,
+    Completion, ConnectionId, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent,
     OwnedSessionEvent, Registration, ReplyToken, Report, RequestId, SendError, SessionEvent, Snapshot,
     StateError, Target, Unfinished,
 };
@@ -125,59 +125,14 @@ impl State {
         Self { engine, host }
     }
 
-    /// Returns an outbox for one call of a task, which writes at once unless the call belongs to a burst.
+    /// Notes a call that awaits no reply, and writes its record unless it belongs to a burst.
     #[inline]
-    pub(crate) fn outbox(&mut self) -> Outbox<'_> {
-        self.host.outbox(&mut self.engine)
-    }
-
-    /// Sends a message. In a burst, the engine's own call is cheaper than an outbox.
-    #[inline]
-    pub(crate) fn send(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-        if self.host.expects_lone_call() {
-            self.outbox().send(to, parts)
-        } else {
-            self.engine.send(to, parts)
-        }
-    }
-
-    #[inline]
-    pub(crate) fn publish(
-        &mut self,
-        channel: &ChannelName,
-        topic: &[u8],
-        parts: &[&[u8]],
-    ) -> Result<(), SendError> {
-        if self.host.expects_lone_call() {
-            self.outbox().publish(channel, topic, parts)
-        } else {
-            self.engine.publish(channel, topic, parts)
-        }
-    }
-
-    #[inline]
-    pub(crate) fn try_publish(
-        &mut self,
-        channel: &ChannelName,
-        topic: &[u8],
-        parts: &[&[u8]],
-    ) -> Result<(), SendError> {
-        if self.host.expects_lone_call() {
-            self.outbox().try_publish(channel, topic, parts)
-        } else {
-            self.engine.try_publish(channel, topic, parts)
-        }
-    }
-
-    /// Notes a call that awaits no reply. After a pause, its record leaves now even if a burst was predicted.
-    #[inline]
-    pub(crate) fn note_one_way_call(&mut self, mut now: i64) {
-        if self.host.bursts.has_paused(now) && has_deferred(&self.engine) {
+    pub(crate) fn note_one_way_call(&mut self, now: i64) {
+        if self.host.bursts.note_one_way_call(now) && has_deferred(&self.engine) {
             flush_at_drop(&mut self.engine.outbox());
-            // The time of this write is no pause.
-            now = clock::coarse_nanos();
+            // Otherwise the write to a thousand subscribers would pass for a pause, and each record of a burst would get one.
+            self.host.bursts.sent_at = clock::coarse_nanos();
         }
-        self.host.bursts.note_call(now, true);
     }
 
     /// Makes a request for a future that will await it, and has `waited` for a part of its time-out.
@@ -190,8 +145,8 @@ impl State {
         waited: Option<Duration>,
     ) -> Result<RequestId, SendError> {
         let left = waited.map_or(timeout, |waited| timeout.saturating_sub(waited));
-        let request = if self.host.expects_lone_call() {
-            self.outbox().request(to, parts, left)?
+        let request = if self.host.bursts.expects_lone_call() {
+            self.host.outbox(&mut self.engine).request(to, parts, left)?
         } else {
             self.engine.request(to, parts, left)?
         };
@@ -213,7 +168,7 @@ impl State {
         answer: Result<&[&[u8]], DeclineReason>,
     ) -> Result<(), SendError> {
         let mut outbox = self.host.outbox(&mut self.engine);
-        self.host.note_call();
+        self.host.bursts.note_call();
         self.host.answers.send(&mut outbox, caller, token, answer)
     }
 
@@ -263,20 +218,11 @@ impl State {
 }
 
 impl Dispatcher {
-    #[inline]
-    fn expects_lone_call(&self) -> bool {
-        self.bursts.expects_lone_call(clock::coarse_nanos)
-    }
-
-    #[inline]
-    pub(crate) fn note_call(&mut self) {
-        self.bursts.note_call(clock::coarse_nanos(), false);
-    }
-
+    /// Returns an outbox for one call of a task, which writes at once unless the call belongs to a burst.
     #[inline]
     fn outbox<'a>(&self, engine: &'a mut Engine) -> Outbox<'a> {
         let mut outbox = engine.outbox();
-        if self.expects_lone_call() {
+        if self.bursts.expects_lone_call() {
             flush_at_drop(&mut outbox);
         }
         outbox
