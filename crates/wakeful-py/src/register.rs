@@ -181,7 +181,7 @@ pub(crate) fn adopt(state: &mut State, end: Registration, remotes: Option<Vec<Na
         let _ = state.engine.unregister(&end);
         return Err(error);
     }
-    state.note_other_end();
+    state.forbid_early_accepts();
     if !matches!(end, Registration::Subscriber(_)) {
         state.inbox.pausable.push(end);
         state.inbox.regulate(&mut state.engine.outbox());

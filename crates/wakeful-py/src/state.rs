@@ -75,7 +75,8 @@ pub(crate) struct State {
     pub(crate) may_have_backlog: bool,
     /// Until when the helper thread turns for a new publisher, unless the program runs the engine before.
     pub(crate) accepts_until: Option<Instant>,
-    only_publishes: bool,
+    /// Whether no registration minds that its peers find it ready while the program is still starting.
+    may_accept_early: bool,
     pub(crate) turned_at: Instant,
     called_at: Instant,
     burst: u32,
@@ -110,7 +111,7 @@ impl State {
             channel: None,
             may_have_backlog: false,
             accepts_until: None,
-            only_publishes: true,
+            may_accept_early: true,
             turned_at: now,
             called_at: now,
             burst: 0,
@@ -164,15 +165,15 @@ impl State {
     /// Has the helper thread turn for a while. A program that sleeps to let subscribers connect would otherwise accept none.
     /// An event loop turns by itself.
     pub(crate) fn note_publisher(&mut self) {
-        if self.only_publishes && self.bell.is_none() {
+        if self.may_accept_early && self.bell.is_none() {
             self.accepts_until = Some(now() + ACCEPT_TIME);
             self.may_have_backlog = true;
         }
     }
 
-    /// Notes a registration whose peers must not find it ready while the program is still starting.
-    pub(crate) fn note_other_end(&mut self) {
-        (self.only_publishes, self.accepts_until) = (false, None);
+    /// Call this for a registration whose peers must not find it ready while the program is still starting.
+    pub(crate) fn forbid_early_accepts(&mut self) {
+        (self.may_accept_early, self.accepts_until) = (false, None);
     }
 
     /// Returns whether the last call has left work for the helper thread. An event loop sends a backlog itself, but it may be
