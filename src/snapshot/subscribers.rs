@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::Snapshot;
 use crate::io::SubscriberCounts;
 use crate::name::{ChannelName, TopologyName};
+use crate::protocol::fanout::publishing;
 use crate::state::Core;
 use crate::state::topology::TopologyEnd;
 use crate::tls::PeerCertificate;
@@ -54,9 +55,7 @@ pub struct Reach {
 
 impl Reach {
     pub(crate) fn of(core: &Core, channel: &ChannelName, topic: &[u8]) -> Option<Self> {
-        let topology = core.topologies.get(core.topologies.publisher(channel)?);
-        let TopologyEnd::Publisher { socket, .. } = topology.end else { return None };
-        let (subscribers, queued) = core.io.reach(core.table.socket(socket)?.id, topic)?;
+        let (subscribers, queued) = core.io.reach(publishing::socket_id(core, channel)?, topic)?;
         Some(Self { subscribers, queued })
     }
 }

@@ -57,6 +57,14 @@ impl Filters {
         self.lengths.iter().map_while(|(length, _)| topic.get(..*length))
     }
 
+    /// Returns the length of the longest filter that matches a topic.
+    pub(super) fn longest(&self, topic: &[u8]) -> Option<usize> {
+        self.prefixes_of(topic)
+            .filter(|prefix| self.subscribers.contains_key(*prefix))
+            .last()
+            .map(<[u8]>::len)
+    }
+
     /// Calls `found` with the subscriber of each filter that matches a topic. So one subscriber can be found
     /// repeatedly.
     #[inline]
@@ -98,6 +106,8 @@ mod tests {
                 found.sort_unstable();
                 let wanted: Vec<u32> = list.iter().filter(|each| topic.starts_with(&each.1)).map(|each| each.0).collect();
                 prop_assert_eq!(found, wanted);
+                let lengths = list.iter().filter(|each| topic.starts_with(&each.1)).map(|each| each.1.len());
+                prop_assert_eq!(filters.longest(&topic), lengths.max());
                 prop_assert_eq!(filters.lengths.is_empty(), list.is_empty());
             }
         }

@@ -534,6 +534,11 @@ impl Direct {
         Some(self.listeners.get(key_of_listener(socket))?.publisher.as_ref()?.reach(topic))
     }
 
+    /// Returns the length of the longest filter of any subscriber that matches a topic.
+    pub(super) fn longest_filter(&self, socket: SocketId, topic: &[u8]) -> Option<usize> {
+        self.listeners.get(key_of_listener(socket))?.publisher.as_ref()?.longest_filter(topic)
+    }
+
     /// Closes this process's copies of the sockets, and does nothing else to them: another process may use them.
     pub(super) fn abandon(&mut self, pending_set: &PendingSet) {
         *self = Self::new(self.limits, self.clock, self.moment, pending_set);

@@ -316,6 +316,11 @@ impl Publisher {
         wanting.fold((0, 0), |(count, queued), subscriber| (count + 1, queued.max(subscriber.queue.len())))
     }
 
+    /// Returns the length of the longest filter that matches a topic.
+    pub(super) fn longest_filter(&self, topic: &[u8]) -> Option<usize> {
+        self.filters.longest(topic)
+    }
+
     /// Returns whether a subscriber has asked for beacons, which a plain SUB socket does not.
     pub(super) fn wants_beacons(&self, slot: u32) -> bool {
         self.subscribers[slot as usize].filters.contains_key(&RESERVED_TOPIC[..])

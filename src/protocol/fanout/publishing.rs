@@ -134,6 +134,13 @@ pub(crate) fn last_sequence(
     numbers(topologies, channel).map(|it| Sequence { run: it.source.run, number: it.count_of(topic) })
 }
 
+/// Returns the socket of a channel's publisher.
+pub(crate) fn socket_id(core: &Core, channel: &ChannelName) -> Option<SocketId> {
+    let topology = core.topologies.get(core.topologies.publisher(channel)?);
+    let TopologyEnd::Publisher { socket, .. } = topology.end else { return None };
+    Some(core.table.socket(socket)?.id)
+}
+
 /// Returns the topics of a channel, if this host is its numbered publisher.
 pub(crate) fn numbers<'a>(topologies: &'a Topologies, channel: &ChannelName) -> Option<&'a Numbers> {
     let TopologyEnd::Publisher { state, .. } = &topologies.get(topologies.publisher(channel)?).end else {

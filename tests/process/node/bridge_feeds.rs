@@ -11,10 +11,14 @@ use super::process::{Node, vacant};
 
 /// Starts a bridge behind a plain publisher that drops nothing. Returns also the endpoint for subscribers.
 fn from_pub(more: &str) -> (zmq::Socket, Node, String) {
+    from_pub_on("direct", more)
+}
+
+fn from_pub_on(transport: &str, more: &str) -> (zmq::Socket, Node, String) {
     let (source, publisher) = (vacant(), plain(zmq::XPUB));
     publisher.set_sndhwm(0).and_then(|()| publisher.bind(&source)).unwrap();
     let (bridge, at) = Node::listening(&format!(
-        "bridge --channel ticks --from pub --transport direct --plain-connect {source} --bind {} {more}",
+        "bridge --channel ticks --from pub --transport {transport} --plain-connect {source} --bind {} {more}",
         vacant()
     ));
     assert_eq!(publisher.recv_bytes(0).unwrap(), [1]);
@@ -154,6 +158,12 @@ fn frames_that_would_each_be_a_new_topic_keep_reaching_the_subscribers_that_want
     assert_eq!(counts(&mut front)["dropped"], 0);
     assert!(front.complaint().contains("first word") && front.complaint().contains("used up"));
 
+    // The longer filter matches the topic, so the subscriber could remove the shorter one while the record waits.
+    let mut narrowing = Node::subscriber(&[&at], "--numbered --subscribe S --subscribe SP");
+    front.until(|snapshot| snapshot["subscribers"].as_array().unwrap().iter().any(|it| it["filters"] == 2));
+    publisher.send("SPY 1", 0).unwrap();
+    assert_eq!(narrowing.next("published")["topic"], "SP\x01whole");
+
     let filters: Vec<_> = (0..2_100).map(|number| format!("--subscribe {number:04}")).collect();
     let mut picky = Node::subscriber(&[&at], &format!("--numbered {}", filters.join(" ")));
     picky.next("publisher_ready");
@@ -166,4 +176,18 @@ fn frames_that_would_each_be_a_new_topic_keep_reaching_the_subscribers_that_want
     let dropped = counts(&mut front)["dropped"].as_u64().unwrap();
     assert!((1..=1_100).contains(&dropped) && front.complaint().contains("no topic is left"));
     (dropped..2_100).for_each(|_| drop(picky.next("published")));
+    // Another subscriber's further filter gets no topic, so the record takes that of a shorter one.
+    let _late = Node::subscriber(&[&at], "--numbered --subscribe SPX --subscribe a --subscribe b");
+    front.until(|snapshot| snapshot["subscribers"].as_array().unwrap().iter().any(|it| it["filters"] == 3));
+    publisher.send("SPX 1", 0).unwrap();
+    assert_eq!(narrowing.next("published")["parts"][0], "SPX 1");
+    assert_eq!(counts(&mut front)["dropped"], dropped + 1);
+}
+
+#[test]
+fn on_libzmq_each_record_under_a_shared_topic_counts_as_dropped() {
+    let (publisher, mut bridge, _) = from_pub_on("libzmq", "--numbered");
+    (0..TOPICS_MAX).for_each(|number| publisher.send(&number.to_string(), 0).unwrap());
+    wait_until("the last topic", || counts(&mut bridge)["forwarded"] == TOPICS_MAX);
+    assert_eq!(counts(&mut bridge)["dropped"], 2_048);
 }

@@ -3,10 +3,10 @@
 //! A plain PUB may send topic and payload in one frame. A record whose first frame cannot be a topic travels whole, as the payload:
 //!
 //! * A frame that is too long goes under its first word.
-//! * Once the channel's topics run out, a new one goes under a *shared topic*: as little of its beginning as the present subscribers'
-//!   filters need, and then [`SHARED`]. So each filter that subscribers ever set needs at most one such topic.
+//! * Once the channel's topics run out, a new one goes under a *shared topic*: the longest of the present filters that matches it, and then
+//!   [`SHARED`]. Every filter that matches the frame also matches that topic, and each filter needs at most one such topic.
 
-use wakeful::internal::{reach, topics_left};
+use wakeful::internal::{longest_filter, reach, topics_left};
 use wakeful::{ChannelName, FILTER_BYTES_MAX, Outbox, SendError, TOPIC_BYTES_MAX};
 
 use crate::output::say;
@@ -70,30 +70,23 @@ impl Topics {
         channel: &ChannelName,
         frames: &[&[u8]],
     ) -> Result<usize, SendError> {
-        let frame = frames[0];
+        let subscribers = |topic| reach(outbox, channel, topic).map(|it| it.subscribers);
+        let frame = &frames[0][..frames[0].len().min(FILTER_BYTES_MAX)];
+        let mut filter = frame;
+        loop {
+            filter = &filter[..longest_filter(outbox, channel, filter).unwrap_or(0)];
+            self.shared.clear();
+            self.shared.extend_from_slice(filter);
+            self.shared.extend_from_slice(SHARED);
+            // The last topic of the channel is kept for the empty filter.
+            match filter.split_last() {
+                Some((_, shorter)) if !fits(outbox, channel, &self.shared, 1) => filter = shorter,
+                _ => break,
+            }
+        }
         // libzmq shows no filters, so any subscriber may miss the record.
-        if reach(outbox, channel, SHARED).is_none() {
-            return outbox.publish(channel, SHARED, frames).map(|()| 1);
-        }
-        let subscribers =
-            |length: usize| reach(outbox, channel, &frame[..length]).map_or(0, |it| it.subscribers);
-        let mut lengths = 0..frame.len().min(FILTER_BYTES_MAX);
-        let all = subscribers(lengths.end);
-        while !lengths.is_empty() {
-            let middle = lengths.start.midpoint(lengths.end);
-            lengths =
-                if subscribers(middle) == all { lengths.start..middle } else { middle + 1..lengths.end };
-        }
-        self.shared.clear();
-        self.shared.extend_from_slice(&frame[..lengths.end]);
-        self.shared.extend_from_slice(SHARED);
-        // The last topic of the channel is kept for the one that needs no beginning.
-        let (topic, missed) = if fits(outbox, channel, &self.shared, 1) {
-            (&self.shared[..], 0)
-        } else {
-            (SHARED, all - subscribers(0))
-        };
-        outbox.publish(channel, topic, frames).map(|()| missed)
+        let missed = subscribers(frame).zip(subscribers(filter)).map_or(1, |(all, reached)| all - reached);
+        outbox.publish(channel, &self.shared, frames).map(|()| missed)
     }
 }
 
