@@ -59,3 +59,18 @@ fn text_of(record: &log::Record<'_>) -> String {
     let advice = if record.target() == HINTS { ADVICE } else { &[] };
     advice.iter().fold(record.args().to_string(), |text, (setting, flag)| text.replace(setting, flag))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_hint_names_flags_instead_of_settings() {
+        let text = |target| {
+            let hint = format_args!("raise `shared_memory_bytes_max`");
+            text_of(&log::Record::builder().target(target).args(hint).build())
+        };
+        assert_eq!(text(HINTS), "raise --shared-memory");
+        assert_eq!(text(PLAIN_PEERS), "raise `shared_memory_bytes_max`");
+    }
+}

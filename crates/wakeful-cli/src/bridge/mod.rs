@@ -5,6 +5,7 @@ mod flags;
 mod forwarder;
 mod from_plain;
 mod link;
+mod queues;
 mod service;
 mod socket;
 mod to_service;
@@ -16,7 +17,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use wakeful::internal::{published_dropped, shorten_drain, zmtp};
+use wakeful::internal::{shorten_drain, zmtp};
 use wakeful::{Engine, Event, Outbox, Snapshot};
 
 use crate::lines::Lines;
@@ -24,6 +25,7 @@ use crate::lines::counts::Counts;
 pub use flags::Flags;
 use flags::{Receiver, Sender};
 use from_plain::FromPlain;
+use queues::Queues;
 use socket::AnyPlain;
 use to_service::ToService;
 use to_subscribers::ToSubscribers;
@@ -81,10 +83,7 @@ pub struct Bridge {
     drain: Option<Drain>,
     is_engine_draining: bool,
     troubles_told: u64,
-    /// What the engine's queues for wakeful's subscribers have dropped and hold.
-    published: Counts,
-    /// What they had dropped when the bridge gave up its plain side.
-    dropped_before_end: Option<u64>,
+    queues: Queues,
 }
 
 impl Bridge {
@@ -105,17 +104,14 @@ impl Bridge {
             drain: None,
             is_engine_draining: false,
             troubles_told: 0,
-            published: Counts::default(),
-            dropped_before_end: None,
+            queues: Queues::default(),
         })
     }
 
     pub fn on_event<'a>(&mut self, event: Event<'a>, outbox: &mut Outbox<'_>) -> Option<Event<'a>> {
         if matches!(event, Event::Stopped { .. }) {
             self.give_up(outbox);
-            let dropped = published_dropped(outbox);
-            let cut_off = dropped - self.dropped_before_end.unwrap_or(dropped);
-            self.published = Counts { dropped, cut_off, ..Counts::default() };
+            self.queues.note_stop(outbox);
         }
         self.direction.on_event(event, outbox)
     }
@@ -124,7 +120,7 @@ impl Bridge {
     pub fn step(&mut self, engine: &mut Engine, lines: &mut Lines, sleep_max: Duration) {
         let is_done = self.direction.pump(&mut engine.outbox(), lines, self.drain);
         if let Some(drain) = self.drain.filter(|_| is_done && !self.is_engine_draining) {
-            self.note_end(&mut engine.outbox());
+            self.queues.note_end(&mut engine.outbox());
             self.is_engine_draining = engine.drain(Instant::now() + drain.left().max(LAST_RECORDS)).is_ok();
         }
         let due = engine.next_due().map_or(sleep_max, |due| due.at.saturating_duration_since(Instant::now()));
@@ -145,29 +141,16 @@ impl Bridge {
 
     fn give_up(&mut self, outbox: &mut Outbox<'_>) {
         self.direction.give_up(outbox);
-        self.note_end(outbox);
-    }
-
-    /// Notes that nothing more is published. What the subscribers' queues drop from now on is cut off by the stop.
-    fn note_end(&mut self, outbox: &mut Outbox<'_>) {
-        outbox.flush();
-        self.dropped_before_end.get_or_insert(published_dropped(outbox));
+        self.queues.note_end(outbox);
     }
 
     /// Takes the engine's part of the counts.
     pub fn follow(&mut self, snapshot: &Snapshot) {
-        self.published.dropped = snapshot.counters.published_dropped;
-        self.published.waiting = snapshot.subscribers.iter().map(|subscriber| subscriber.queued).sum();
+        self.queues.follow(snapshot);
     }
 
     pub fn counts(&self) -> Counts {
-        let (own, published) = (self.direction.counts(), self.published);
-        Counts {
-            dropped: own.dropped + published.dropped,
-            cut_off: own.cut_off + published.cut_off,
-            waiting: own.waiting + published.waiting,
-            ..own
-        }
+        self.queues.add_to(self.direction.counts())
     }
 
     /// Returns the counts if something has gone wrong since the last call.
