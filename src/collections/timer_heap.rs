@@ -76,26 +76,24 @@ impl<T: Copy + Ord> TimerHeap<T> {
         self.heap.len()
     }
 
-    /// Puts `entry` where it belongs, beginning at the free `place`.
+    /// Puts `entry` where it belongs, beginning at the free `place`. Most entries belong at the bottom. So the free place first sinks all the
+    /// way, which takes one comparison for each level instead of two.
     fn sift(&mut self, mut place: usize, entry: (T, u32)) {
-        while place > 0 && entry < self.heap[(place - 1) / 2] {
-            self.put(place, self.heap[(place - 1) / 2]);
-            place = (place - 1) / 2;
-        }
-        while let Some(left) = self.heap.get(2 * place + 1) {
-            let child = 2 * place + 1 + usize::from(self.heap.get(2 * place + 2).is_some_and(|it| it < left));
-            if entry <= self.heap[child] {
-                break;
-            }
-            self.put(place, self.heap[child]);
+        let (heap, places) = (&mut self.heap[..], &mut self.places[..]);
+        let mut put = |heap: &mut [(T, u32)], place: usize, entry: (T, u32)| {
+            heap[place] = entry;
+            places[entry.1 as usize] = place as u32;
+        };
+        while let Some(left) = heap.get(2 * place + 1) {
+            let child = 2 * place + 1 + usize::from(heap.get(2 * place + 2).is_some_and(|it| it < left));
+            put(heap, place, heap[child]);
             place = child;
         }
-        self.put(place, entry);
-    }
-
-    fn put(&mut self, place: usize, entry: (T, u32)) {
-        self.heap[place] = entry;
-        self.places[entry.1 as usize] = place as u32;
+        while place > 0 && entry < heap[(place - 1) / 2] {
+            put(heap, place, heap[(place - 1) / 2]);
+            place = (place - 1) / 2;
+        }
+        put(heap, place, entry);
     }
 }
 
