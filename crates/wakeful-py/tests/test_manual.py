@@ -69,7 +69,7 @@ def test_a_frame_in_the_place_of_the_topic_gets_a_warning(make: Make) -> None:
         publish("frames", np.zeros(4), np.zeros((4, 4)))
 
 
-def test_a_program_that_may_accept_early_sees_the_hint_about_a_full_queue() -> None:
+def test_a_program_that_only_publishes_sees_the_hint_about_a_full_queue() -> None:
     source = f"""
         import time
         source, sink = w.Engine(transport="direct"), w.Engine(transport="direct")
