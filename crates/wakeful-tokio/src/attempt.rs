@@ -79,7 +79,7 @@ impl<'a> Attempt<'a> {
                     Wait::Call { is_request: false, .. } | Wait::Publish { .. } => {
                         state.note_one_way_call(now);
                     }
-                    _ => state.host.bursts.note_call(),
+                    _ => state.host.bursts.note_call(|| now),
                 }
                 Poll::Ready(result)
             }

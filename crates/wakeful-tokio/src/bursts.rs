@@ -6,7 +6,7 @@
 //!
 //! A wrong prediction costs one write, or the wait for one turn. That turn may come only after the calling task's next job, because
 //! tokio lets no idle worker thread poll for input while the one that did so last is busy. A task often computes after a *one-way call*,
-//! which is a message or a published record. So for these calls, time that has passed stands in for the turns that did not come.
+//! which is a message or a published record. So time that passes after such a call stands in for the turn that did not come.
 
 use std::mem;
 
@@ -14,12 +14,8 @@ use std::mem;
 /// write. With more, lone calls would be deferred for longer.
 const LONE_CALLS_MIN: u8 = 8;
 
-/// So much time between two one-way calls counts as a turn. On Linux this means that the coarse clock has ticked.
+/// So much time after a one-way call counts as a turn. On Linux this means that the coarse clock has ticked.
 const TURN_NANOS: i64 = 500_000;
-
-/// So much time counts as all the lone calls that must follow a burst. With less, a program that publishes a burst in each frame would pay a
-/// second write for each subscriber. With more, more lone records would wait.
-const PAUSE_NANOS: i64 = 50_000_000;
 
 #[derive(Default)]
 pub(crate) struct Bursts {
@@ -27,6 +23,8 @@ pub(crate) struct Bursts {
     lone_calls_missing: u8,
     /// When the last one-way call ended, in the nanoseconds of the coarse clock.
     pub(crate) sent_at: i64,
+    /// Whether that was the last call of all.
+    was_one_way: bool,
 }
 
 impl Bursts {
@@ -35,26 +33,37 @@ impl Bursts {
         !self.has_call_since_turn && self.lone_calls_missing == 0
     }
 
+    /// Notes a request or an answer.
     #[inline]
-    pub(crate) fn note_call(&mut self) {
-        let is_burst = mem::replace(&mut self.has_call_since_turn, true);
-        self.lone_calls_missing =
-            if is_burst { LONE_CALLS_MIN } else { self.lone_calls_missing.saturating_sub(1) };
+    pub(crate) fn note_call(&mut self, now: impl FnOnce() -> i64) {
+        if mem::take(&mut self.was_one_way) {
+            self.note_time(now());
+        }
+        self.count_call();
     }
 
     /// Notes a one-way call, and returns whether its record should leave at once.
     #[inline]
     pub(crate) fn note_one_way_call(&mut self, now: i64) -> bool {
-        let pause = now - mem::replace(&mut self.sent_at, now);
-        if pause >= TURN_NANOS {
+        self.note_time(now);
+        (self.sent_at, self.was_one_way) = (now, true);
+        let is_lone = self.expects_lone_call();
+        self.count_call();
+        is_lone
+    }
+
+    #[inline]
+    fn count_call(&mut self) {
+        let is_burst = mem::replace(&mut self.has_call_since_turn, true);
+        self.lone_calls_missing =
+            if is_burst { LONE_CALLS_MIN } else { self.lone_calls_missing.saturating_sub(1) };
+    }
+
+    #[inline]
+    fn note_time(&mut self, now: i64) {
+        if now - self.sent_at >= TURN_NANOS {
             self.note_turn();
         }
-        if pause >= PAUSE_NANOS {
-            self.lone_calls_missing = 0;
-        }
-        let is_lone = self.expects_lone_call();
-        self.note_call();
-        is_lone
     }
 
     pub(crate) fn note_turn(&mut self) {
@@ -81,14 +90,24 @@ mod tests {
 
     #[test]
     fn of_a_burst_in_each_frame_only_the_very_first_record_is_written_alone() {
-        let written = lone((0..100).flat_map(|frame| [frame * 16; 3]));
-        assert!(written[0] && !written[1..].contains(&true));
+        for period in [16, 100, 5_000] {
+            let written = lone((0..100).flat_map(|frame| [frame * period; 3]));
+            assert!(written[0] && !written[1..].contains(&true));
+        }
     }
 
     #[test]
-    fn a_burst_is_over_after_eight_lone_calls_or_a_pause() {
+    fn a_reply_after_a_job_makes_no_burst_with_the_record_before_the_job() {
+        let mut bursts = Bursts::default();
+        for start in (1..20).map(|job| job * 20 * MILLISECOND) {
+            assert!(bursts.note_one_way_call(start));
+            bursts.note_call(|| start + 20 * MILLISECOND);
+        }
+    }
+
+    #[test]
+    fn a_burst_is_over_after_eight_lone_calls() {
         let written = lone([0, 0].into_iter().chain((1..=9).map(|call| call * 10)));
         assert_eq!(written.iter().skip(2).position(|is_lone| *is_lone), Some(8));
-        assert_eq!(lone([0, 0, 49, 99]), [true, false, false, true]);
     }
 }

@@ -48,9 +48,8 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// # Deferred writes
 ///
 /// With `deferred_flush`, as in the recommended set-up, a record still leaves at once while calls come one at a time. When a second call
-/// follows closely, before the driver's next turn, all calls are deferred, until eight in a row have been alone. Only a `send` or
-/// `publish` after a pause of 50 ms always leaves at once. A deferred record waits
-/// for the driver, which may have to wait until your task yields. So after a burst, flush in [`with`](Self::with) before you compute.
+/// follows closely, before the driver's next turn, all calls are deferred, until eight in a row have been alone. A deferred record
+/// waits for the driver, which may have to wait until your task yields. So after a burst, flush in [`with`](Self::with) before you compute.
 #[derive(Clone)]
 pub struct Handle(Arc<Shared>);
 
@@ -320,7 +319,7 @@ impl Handle {
             let had_deferred = has_deferred(&state.engine);
             let result = call(&mut state.engine);
             if !had_deferred && has_deferred(&state.engine) {
-                state.host.bursts.note_call();
+                state.host.bursts.note_call(clock::coarse_nanos);
             }
             state.host.check_next_requests(&mut state.engine);
             state.host.causes.followers.retain(|end, _| state.engine.is_registered(end));

@@ -168,7 +168,7 @@ impl State {
         answer: Result<&[&[u8]], DeclineReason>,
     ) -> Result<(), SendError> {
         let mut outbox = self.host.outbox(&mut self.engine);
-        self.host.bursts.note_call();
+        self.host.bursts.note_call(clock::coarse_nanos);
         self.host.answers.send(&mut outbox, caller, token, answer)
     }
 

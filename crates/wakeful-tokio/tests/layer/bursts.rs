@@ -130,7 +130,7 @@ async fn on_one_thread_a_stream_with_room_for_a_share_loses_no_published_record(
 
 /// The task of the sender's driver cannot run, so a record arrives only if its call has written it.
 #[test]
-fn a_lone_send_or_publish_leaves_although_its_task_then_blocks_also_after_a_burst() {
+fn a_lone_send_or_publish_leaves_although_its_task_then_blocks() {
     let runtime = |threads| {
         tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build().unwrap()
     };
@@ -151,15 +151,7 @@ fn a_lone_send_or_publish_leaves_although_its_task_then_blocks_also_after_a_burs
         receiver.with(|engine| engine.subscribe(wanted)).unwrap();
         ready(&sender).await;
         until(|| sender.with(|engine| engine.reach(&ticks, b"t")).is_some_and(|it| it.subscribers > 0)).await;
-        for (at, kind) in ["message", "record", "record", "message"].repeat(2).into_iter().enumerate() {
-            if at == 4 {
-                for _ in 0..10 {
-                    sender.send(&work, &[b"burst"]).await.unwrap();
-                }
-                sender.with(wakeful::Engine::flush);
-                assert!((0..10).all(|_| arrivals.recv_timeout(LONG / 2) == Ok("message")));
-                std::thread::sleep(std::time::Duration::from_millis(75));
-            }
+        for kind in ["message", "record", "record", "message"] {
             tokio::task::coop::unconstrained(async {
                 if kind == "message" {
                     sender.send(&work, &[b"!"]).await
@@ -170,7 +162,8 @@ fn a_lone_send_or_publish_leaves_although_its_task_then_blocks_also_after_a_burs
             .await
             .unwrap();
             assert_eq!(arrivals.recv_timeout(LONG / 2), Ok(kind));
-            std::thread::sleep(std::time::Duration::from_millis(75));
+            // This stands for the task's job, and outlasts a tick of the coarse clock.
+            std::thread::sleep(std::time::Duration::from_millis(25));
         }
     });
 }
