@@ -1,5 +1,24 @@
-//! The queues of a publisher on the direct transport: what each takes, drops and keeps. This module knows no socket, no
-//! filter and no clock. `io/direct/publisher.rs` offers it the messages that a socket has not taken, and writes them later.
+//! The state machines of both ends of a fanout channel. They know no socket, read no clock, and do not see `Core`.
+//!
+//! # The subscriber
+//!
+//! `protocol/fanout/feeds.rs` runs these, and `turn/published.rs` delivers their records.
+//!
+//! | module | job |
+//! |---|---|
+//! | `subscriber` | what all connections of a subscriber share: its filters, and the runs of its publishers |
+//! | `filters` | matches a topic against those filters |
+//! | `feed` | one connection: checks its frames, follows its markers, and drains it |
+//! | `effects` | what a feed asks the engine to do |
+//! | `gaps` | follows the sequence numbers of each topic |
+//! | `conflation` | keeps the newest record of each topic under `keep_latest` |
+//! | `pacing` | decides when that is delivered |
+//! | `publisher_info` | the host's view of a publisher |
+//!
+//! # The publisher
+//!
+//! These are its queues on the direct transport: what each takes, drops and keeps. They know no filter. `io/direct/publisher.rs`
+//! offers them the messages that a socket has not taken, and writes those later.
 //!
 //! A *message* is a ZeroMQ message. It carries one of the host's records, or an envelope of several on a numbered
 //! channel. A *control message*, such as a beacon, carries none.
@@ -17,10 +36,18 @@
 
 mod bound;
 mod by_topic;
+mod conflation;
+mod effects;
+mod feed;
+mod filters;
+mod gaps;
 mod names;
+mod pacing;
 mod pages;
+mod publisher_info;
 mod queue;
 mod store;
+mod subscriber;
 #[cfg(test)]
 mod tests;
 mod topic_index;
@@ -28,7 +55,25 @@ mod total;
 
 pub(crate) use self::bound::{Bound, Unit};
 pub(crate) use self::by_topic::ByTopic;
+pub(crate) use self::conflation::{Conflation, Place, Record};
+pub(crate) use self::effects::{Context, Effect, Effects};
+pub(crate) use self::feed::{
+    Batch, Fault, Feed, Frame, Kind, Pause, Review, STREAM_QUIET, Step, StreamPosition,
+};
+pub(crate) use self::gaps::{Gap, Novelty};
 pub(crate) use self::names::{Name, Names, TopicTexts};
+pub(crate) use self::pacing::{Absence, Action};
+pub use self::publisher_info::PublisherInfo;
 pub(crate) use self::queue::{Fate, Offer, Pace, Queue, ROUND_BYTES_MAX};
 pub(crate) use self::store::{Contents, Store, Version};
+pub(crate) use self::subscriber::{Path, Settings, Subscriber};
 pub(crate) use self::total::Total;
+
+/// Passes on the result of a look-up that only a bug can make fail. A debug build panics then, so that the tests and the simulator find
+/// the bug. A release build leaves it to the caller, which does nothing.
+#[inline(always)]
+#[track_caller]
+pub(crate) fn sure<T>(found: Option<T>) -> Option<T> {
+    debug_assert!(found.is_some(), "a look-up has failed that cannot fail");
+    found
+}

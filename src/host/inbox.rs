@@ -6,12 +6,13 @@ use std::time::Duration;
 use super::outbox::Outbox;
 use super::{Completion, Event, Host, OwnedSessionEvent};
 use crate::endpoint::Endpoint;
+use crate::fanout::PublisherInfo;
 use crate::io::Parts;
 use crate::name::{ChannelName, Registration, TopologyName};
 use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
 use crate::state::events::{Unanswered, Unfinished};
-use crate::state::peer::{Failure, LostReason, Peer, PublisherInfo};
+use crate::state::peer::{Failure, LostReason, Peer};
 use crate::wire::numbered::Sequence;
 use crate::wire::{DeclineReason, HostState};
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::endpoint::Endpoint;
 use crate::error::SendError;
+use crate::fanout::PublisherInfo;
 use crate::io::Parts;
 use crate::name::{ChannelName, Registration, TopologyName};
 use crate::requests::ReplyError;
@@ -20,7 +21,7 @@ use crate::requests::incoming::ReplyToken;
 use crate::requests::outgoing::RequestId;
 use crate::state::events::{Unanswered, Unfinished};
 use crate::state::host::HandlerCall;
-use crate::state::peer::{Failure, LostReason, Peer, PublisherInfo};
+use crate::state::peer::{Failure, LostReason, Peer};
 use crate::wire::{DeclineReason, HostState};
 
 pub use inbox::{Inbox, OwnedEvent};

@@ -8,6 +8,7 @@ use super::frame::Frame;
 use super::framed::Framed;
 use super::parts::{Frames, Parts};
 use crate::collections::pool::{Pool, ReadBuffer};
+use crate::fanout::{self, Batch};
 use crate::keys::PublicKey;
 use crate::wire::batch::{self, Batched};
 use crate::wire::zmtp;
@@ -207,6 +208,21 @@ impl<'a> Received<'a> {
     }
 }
 
+impl fanout::Record for Inbound {
+    #[inline]
+    fn topic(&self) -> &[u8] {
+        self.content().head
+    }
+
+    fn is_retained_copy(&self) -> bool {
+        self.is_opened() && self.is_retained_copy
+    }
+
+    fn has_number_of(&self, other: &Self) -> bool {
+        self.is_opened() && self.last_number == other.last_number
+    }
+}
+
 impl Inbound {
     /// Returns the read buffer that the record shares with its link, on the direct transport.
     #[inline]
@@ -253,25 +269,9 @@ impl Inbound {
 
     /// Lets [`walk`](Self::walk) go through the records that lie in the last frame from the byte `at` on. The caller
     /// has checked them.
-    pub(crate) fn open_envelope(
-        &mut self,
-        at: usize,
-        records: u32,
-        last_number: u64,
-        is_retained_copy: bool,
-    ) {
+    pub(crate) fn open_envelope(&mut self, at: usize, Batch { records, last, is_copy }: Batch) {
         self.rest = Some(Rest { at, records, bytes: (self.batch().len() - at) as u64 });
-        (self.last_number, self.is_retained_copy) = (last_number, is_retained_copy);
-    }
-
-    /// Returns whether this is an opened envelope that no gap may count.
-    pub(crate) fn is_retained_copy(&self) -> bool {
-        self.is_opened() && self.is_retained_copy
-    }
-
-    /// Returns whether two batches of a topic end with the same record.
-    pub(crate) fn ends_like(&self, other: &Self) -> bool {
-        self.is_opened() && self.last_number == other.last_number
+        (self.last_number, self.is_retained_copy) = (last, is_copy);
     }
 
     /// Returns the sequence number of the record at which a walk through this batch stands.

@@ -33,7 +33,7 @@ const BACKLOG_TIME_MIN: Duration = Duration::from_secs(2);
 pub(crate) fn note_numbered_publisher(core: &Core, topology: TopologyIx) {
     let topology = core.topologies.get(topology);
     // Without a filter, no payload reaches the host.
-    if matches!(&topology.end, TopologyEnd::Subscriber(state) if !state.filters.is_empty()) {
+    if matches!(&topology.end, TopologyEnd::Subscriber(state) if !state.filters().is_empty()) {
         topology.hints.numbered_publisher.give(anonymous!(
             "{}: a publisher is numbered and this subscriber is not, so payloads arrive inside envelopes; \
              set `numbered` at both ends",

@@ -23,6 +23,7 @@ use std::time::Duration;
 
 pub(crate) use self::admission::{identify, note_batches, remember};
 use super::transfer::egress;
+use crate::fanout::PublisherInfo;
 use crate::flow::{Control, TransportLost};
 use crate::io::{Linger, SendRefused};
 use crate::liveness::{CheckKey, PEER_DEADLINE, Silence};
@@ -36,7 +37,7 @@ use crate::state::connection::{Connection, Side};
 use crate::state::events::HostEvent;
 use crate::state::host::Handlers;
 use crate::state::ids::ConnectionIx;
-use crate::state::peer::{Failure, LostReason, PublisherInfo};
+use crate::state::peer::{Failure, LostReason};
 use crate::state::table::Table;
 use crate::state::topology::{Topologies, TopologyEnd};
 use crate::wire::{HostState, Lane, ProbeId, Record, RejectReason};
@@ -224,8 +225,8 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
         rid: wanted.expected.rid.clone(),
         generation: wanted.expected.generation,
         certificate: core.certificate(connection),
-        keeps_latest: state.latest_frames.is_some(),
-        has_backpressure: state.has_backpressure,
+        keeps_latest: state.settings().topics_max.is_some(),
+        has_backpressure: state.settings().has_backpressure,
     });
     core.table.intent_mut(intent).note_ready(moment.now);
     let Some(connection) = core.table.get_mut(index) else { return };
@@ -234,9 +235,11 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
     connection.enter(Phase::Ready);
     connection.ready_at = Some(moment.now);
     connection.check = Some(core.liveness.begin_passive(index.number(), &moment));
-    connection.source = Some(source.clone());
+    if let Some(feed) = &mut connection.feed {
+        feed.replace_source(Some(source.clone()));
+    }
     core.topologies.get_mut(topology).totals.opened += 1;
-    let has_filter = core.topologies.subscribing(topology).is_some_and(|state| !state.filters.is_empty());
+    let has_filter = core.topologies.subscribing(topology).is_some_and(|state| !state.filters().is_empty());
     core.explain(index, HostEvent::PublisherReady { source, has_filter, medium: core.medium(index) });
     // `transport_lost` has put off the end until this record. Now the connection can half-close, and deliver the rest.
     if is_lost {
@@ -447,7 +450,7 @@ pub(crate) fn end(core: &mut Core, index: ConnectionIx, end: End) {
     let is_requested = matches!(end, End::Lost(LostReason::Closed | LostReason::Retired));
     // Under TLS, an alert follows a publisher's stop notice. If that stayed unread, the close would reset the connection,
     // and the publisher would take its last records for lost.
-    let source = core.table.get(application).and_then(|connection| connection.source.as_ref());
+    let source = core.table.get(application).and_then(Connection::source);
     let awaits_alert =
         end == End::Lost(LostReason::Orderly) && source.is_some_and(|it| it.certificate.is_some());
     let linger = if is_requested || awaits_alert { Linger::Orderly } else { Linger::None };
@@ -590,7 +593,7 @@ pub(crate) fn deadline_passed(core: &mut Core, index: ConnectionIx, silence: Sil
     let Some(connection) = core.table.get_mut(index) else { return };
     // A plain PUB socket has no beacons, so it must fall silent once our drain has cancelled its filters. A verdict
     // would report a loss where there is none, so restart the deadline.
-    if connection.is_silenced() {
+    if connection.feed_is(|feed| feed.has_ended() && feed.may_be_plain()) {
         if let Some(key) = connection.check {
             core.liveness.end(key);
             connection.check = Some(core.liveness.begin_passive(index.number(), &core.watch.moment()));
@@ -599,9 +602,7 @@ pub(crate) fn deadline_passed(core: &mut Core, index: ConnectionIx, silence: Sil
     }
     let is_live = connection.is_live();
     let topology = connection.topology;
-    let may_be_plain_publisher =
-        connection.source.is_some() && !connection.has_beacon && connection.run.is_none();
-    if may_be_plain_publisher {
+    if connection.feed_is(|feed| feed.source().is_some() && feed.may_be_plain()) {
         plain::suspect(core, topology, Symptom::Silence);
     }
     reject(core, index, RejectReason::NotAdmitted);

@@ -86,7 +86,7 @@ pub(super) fn judge(core: &mut Core) {
     let Core { liveness, table, rotation, watch, .. } = core;
     let mut late_ack = None;
     let due = liveness.judge(&watch.moment(), |owner, has_begun| {
-        let Some(Connection { account, watermark, source, held_ack, subscription, .. }) =
+        let Some(Connection { account, watermark, held_ack, feed, .. }) =
             table.get_mut(ConnectionIx::of_number(owner))
         else {
             return FinalRead::Begun;
@@ -95,7 +95,12 @@ pub(super) fn judge(core: &mut Core) {
             // A new final read must cover all that has arrived by now.
             *watermark = None;
         }
-        if subscription.pause.is_some_and(|pause| pause.is_unwatched(watch.moment().watched)) {
+        let source = feed.as_ref().and_then(|feed| feed.source());
+        if feed
+            .as_ref()
+            .and_then(|feed| feed.pause())
+            .is_some_and(|pause| pause.is_unwatched(watch.moment().watched))
+        {
             FinalRead::Unwatched
         } else if source.is_none() && rotation.may_hide_acks(*account) {
             // The host's pause can last for ever, so the verdict cannot wait for its end.

@@ -3,8 +3,6 @@
 
 mod queue;
 
-use std::collections::{BTreeMap, VecDeque};
-
 use self::queue::{Queue, queues};
 use super::credentials::{Credentials, discard_listener};
 use super::keys::ClientKind;
@@ -13,11 +11,13 @@ use super::{intents, keys, registry};
 use crate::config::{FILTER_BYTES_MAX, Transport, bound};
 use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::error::RegisterError;
+use crate::fanout::{self, Settings};
 use crate::io::Listen;
 use crate::keys::KeyPair;
 use crate::name::{ChannelName, TopologyName};
+use crate::protocol::fanout::feeds::with_feed;
+use crate::protocol::fanout::publishing;
 use crate::protocol::fanout::publishing::RECORDS_PER_REFRESH;
-use crate::protocol::fanout::{catching_up, publishing, subscribing};
 use crate::rng::random;
 use crate::secret::Secret;
 use crate::state::Core;
@@ -25,10 +25,8 @@ use crate::state::dial::descriptor::{Expected, PublisherDescriptor, Wanted};
 use crate::state::ids::{SocketIx, TopologyIx};
 use crate::state::table::{Attached, Traffic};
 use crate::state::topology::allowed::AllowedKey;
-use crate::state::topology::filters::Filters;
 use crate::state::topology::publishing::{Numbers, Publishing};
 use crate::state::topology::registry::{Descriptors, Registry};
-use crate::state::topology::subscribing::Subscribing;
 use crate::state::topology::{Topology, TopologyEnd};
 use crate::wire::RESERVED_TOPIC;
 use crate::wire::numbered::{Source, channel_id};
@@ -538,7 +536,7 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
         return Err(RegisterError::BackpressureWithKeepLatest);
     }
     let (frames_max, bytes_max) = (queue.frames(core, 1)?, queue.record_bytes_max);
-    let latest_frames = queue.latest_frames(core, frames_max)?;
+    let topics_max = queue.latest_frames(core, frames_max)?;
     if core.topologies.subscriber(&channel).is_some() {
         return Err(RegisterError::SecondSubscriber { channel });
     }
@@ -552,22 +550,15 @@ pub(crate) fn subscribe(core: &mut Core, subscriber: Subscriber) -> Result<(), R
     let wanted: Vec<_> = manual.chain(wanted_of(&descriptors)?).collect();
     intents::check_once(&topology, &wanted)?;
     let checked = credentials.check(core, (ClientKind::Nobody, &[]), Some(&wanted))?;
-    // ZeroMQ counts how often a filter is set, and needs as many removals. This list holds each filter only
-    // once, so one removal is enough.
-    let end = TopologyEnd::Subscriber(Subscribing {
-        filters: Filters::new(filters),
-        frames_max,
-        latest_frames,
-        has_backpressure,
-        serial: 0,
-        newest_to_confirm: 0,
-        added_filters: reports_caught_up.then(BTreeMap::new),
+    let settings = Settings {
         channel: queue.is_numbered.then(|| channel_id(&channel)),
-        runs: Vec::new(),
-        removals: 0,
-        removed: VecDeque::new(),
-        drain: None,
-    });
+        bytes_max: bytes_max as usize,
+        frames_max,
+        topics_max,
+        has_backpressure,
+        reports_caught_up,
+    };
+    let end = TopologyEnd::Subscriber(fanout::Subscriber::new(settings, filters));
     let registry = is_described.then(Registry::default);
     let index = core.next_topology();
     checked.register(core, index, Topology::new(topology, None, bytes_max, registry, end));
@@ -628,18 +619,10 @@ pub(crate) fn set_filter(
     if !is_changed {
         return Ok(false);
     }
-    let sockets: Vec<_> = core
-        .table
-        .iter()
-        .filter(|(_, connection)| connection.topology == index && !connection.subscription.is_cancelled())
-        .filter_map(|(index, connection)| Some((index, core.table.socket(connection.socket)?.id)))
-        .collect();
-    for (connection, socket) in sockets {
-        if prefix.is_empty() && !wanted {
-            subscribing::restore_beacon_filter(core, connection, socket);
-        }
-        core.io.filter(socket, prefix, wanted);
-        catching_up::ask(core, connection);
+    let connections: Vec<_> =
+        core.table.iter().filter(|(_, it)| it.topology == index).map(|(index, _)| index).collect();
+    for connection in connections {
+        with_feed(core, connection, |feed, cx| feed.set_filter(cx, prefix, wanted));
     }
     Ok(true)
 }
@@ -658,7 +641,7 @@ fn check_filter(prefix: &[u8]) -> Result<(), RegisterError> {
 fn subscription<'a>(
     core: &'a mut Core,
     channel: &ChannelName,
-) -> Result<(TopologyIx, &'a mut Subscribing), RegisterError> {
+) -> Result<(TopologyIx, &'a mut fanout::Subscriber), RegisterError> {
     core.host.check_running()?;
     let unknown = || RegisterError::UnknownChannel { channel: channel.clone() };
     let index = core.topologies.subscriber(channel).ok_or_else(unknown)?;

@@ -70,7 +70,8 @@ pub(crate) fn set_pressure(
     pressure: Pressure,
 ) -> Result<(), RegisterError> {
     let index = core.registered(end)?;
-    let is_plain_subscriber = core.topologies.subscribing(index).is_some_and(|it| !it.has_backpressure);
+    let is_plain_subscriber =
+        core.topologies.subscribing(index).is_some_and(|it| !it.settings().has_backpressure);
     if is_plain_subscriber || matches!(end, Registration::Publisher(_)) {
         return Err(RegisterError::NotApplicable);
     }

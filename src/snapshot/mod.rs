@@ -14,13 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::endpoint::{BindEndpoint, Endpoint, Lanes};
+use crate::fanout::PublisherInfo;
 use crate::flow::Delivery;
 use crate::name::{ChannelName, MeshName, Rid, TopologyName};
 use crate::registration::Registration;
 use crate::registration::mesh::Dialler;
 use crate::state::events::{Counters, Pressure, Whom};
 use crate::state::ids::TopologyIx;
-use crate::state::peer::{Failure, LostReason, Peer, PublisherInfo};
+use crate::state::peer::{Failure, LostReason, Peer};
 use crate::wire::HostState;
 
 /// The engine's state at one moment. A snapshot borrows nothing and changes nothing. Its `Display` is for a

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::clock::Watch;
 use crate::clock::{ClockTime, Stall};
+use crate::fanout::PublisherInfo;
 use crate::flow::Delivery;
 use crate::liveness::Liveness;
 use crate::liveness::Standing;
@@ -23,7 +24,7 @@ use crate::state::connection::{Connection, Side};
 use crate::state::dial::intents::{Intent, IntentPhase, Outage};
 use crate::state::events::Loss;
 use crate::state::ids::TopologyIx;
-use crate::state::peer::{Peer, PublisherInfo};
+use crate::state::peer::Peer;
 use crate::state::stats::traffic::Measured;
 use crate::state::table::Table;
 use crate::state::topology::{Topology, TopologyEnd};
@@ -189,7 +190,7 @@ impl Snapshot {
                     topology.late += usize::from(standing.is_some_and(Standing::is_late));
                 }
             }
-            if let Some(source) = &connection.source {
+            if let Some(source) = connection.source() {
                 if self.sources.len() == limit {
                     self.left_out.sources += 1;
                 } else {

@@ -103,8 +103,8 @@ impl Ends {
     /// Ends all waits for a connection that is about to wait for the sweep.
     pub(crate) fn forget(&mut self, connection: &mut Connection) {
         self.end_last_call(connection);
-        if let Some(drain) = &connection.subscription.drain {
-            self.streams.remove(connection, drain.review_at);
+        if let Some(at) = connection.feed.as_ref().and_then(|feed| feed.review_at()) {
+            self.streams.remove(connection, at);
         }
         if let Some(close) = connection.confirmed_close() {
             self.confirming.remove(connection, close.until);

@@ -6,11 +6,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::peer::{Failure, LostReason, Peer, PublisherInfo};
+use super::peer::{Failure, LostReason, Peer};
 use super::session_view::{Session, SessionEnd};
 use crate::clock::ClockTime;
 use crate::collections::slots::Key;
 use crate::endpoint::Endpoint;
+use crate::fanout::PublisherInfo;
 use crate::io::Medium;
 use crate::name::{ChannelName, Registration, TopologyName};
 use crate::requests::outgoing::RequestId;

@@ -23,11 +23,11 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
-use self::connection::latest::CatchUp;
 use crate::clock::{Clock, ClockTime, RealTime, WATCH_STEP, Watch, WatchTime};
 use crate::collections::slots::EngineNumber;
 use crate::config::{Config, Tuning};
 use crate::error::RegisterError;
+use crate::fanout::{Absence, Effects};
 use crate::flow::{Budget, Delivery, Ledger};
 use crate::io::{Inbound, Io, Linger, Medium, Records};
 use crate::liveness::Liveness;
@@ -115,8 +115,10 @@ pub(crate) struct Receiving {
     pub(crate) last_peer: Option<Arc<Peer>>,
     /// The connection and the number of the published record that is in its handler.
     pub(crate) published: Option<(ConnectionIx, u64)>,
-    /// The time in which subscribers that keep the latest may catch up, after the last long absence of the host.
-    pub(crate) catch_up: CatchUp,
+    /// The last long absence of the host, for subscribers with `keep_latest`.
+    pub(crate) absence: Absence,
+    /// Empty, except while a feed is called.
+    pub(crate) effects: Effects,
     /// The start of the current one-second window, and the rejects sent in it to clients without a place in the
     /// table. The number of these rejects is limited. All such clients share the limit, because they have no
     /// state of their own.
@@ -149,7 +151,8 @@ impl Core {
                 records: Some(Box::default()),
                 last_peer: None,
                 published: None,
-                catch_up: CatchUp::NONE,
+                absence: Absence::default(),
+                effects: Effects::default(),
                 table_full_rejects: (now, 0),
             },
             sending: Sending::new(&pending_set),

@@ -11,6 +11,7 @@
 
 use super::peer::LostReason;
 use super::session_view::SessionEnd;
+use crate::fanout::StreamPosition;
 use crate::liveness::Silence;
 
 /// How one wait of a drain has ended.
@@ -40,19 +41,6 @@ pub(crate) enum WaitEnd {
     Interrupted,
     /// The engine has stopped. `lost` is what [`Losses`] has gained during the drain.
     Stop { is_late: bool, lost: Losses },
-}
-
-/// How far the stream of a publisher had come when its connection ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum StreamPosition {
-    /// The drain has found the last record, and the host has got it.
-    Delivered,
-    /// The drain has cancelled the filters, and more records may have been due.
-    Cancelled,
-    /// The filters were in force at a numbered publisher, which ends its stream with a notice.
-    LiveNumbered,
-    /// The filters were in force at a classic publisher, which can only end its stream by disconnecting.
-    LiveClassic,
 }
 
 /// The engine's running counts of known losses.

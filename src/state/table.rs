@@ -11,7 +11,7 @@ use super::connection::{Connection, Side};
 use super::dial::intents::{Intent, IntentPhase};
 use super::ids::{ConnectionIx, IntentIx, SocketIx, TopologyIx};
 use super::peer::ConnectionId;
-use crate::collections::slots::{EngineNumber, Slots};
+use crate::collections::slots::{EngineNumber, Key, Slots};
 use crate::io::SocketId;
 use crate::name::Rid;
 use crate::rotation::SocketKey;
@@ -127,6 +127,11 @@ impl Table {
 
     pub(crate) fn find(&self, id: ConnectionId) -> Option<&Connection> {
         self.get(id.index()).filter(|connection| connection.id == id)
+    }
+
+    /// Returns the connection whose id has this key.
+    pub(crate) fn find_key(&self, key: Key) -> Option<&Connection> {
+        self.connections.get(key)
     }
 
     #[inline]

@@ -11,6 +11,7 @@
 //! present state, and is out of the link's input before its handler runs.
 
 use super::events::ToHost;
+use crate::fanout::{Novelty, Settings, Subscriber, sure};
 use crate::host::Event;
 use crate::io::{Received, SocketId};
 use crate::protocol::receiving::intake::step_done;
@@ -18,14 +19,12 @@ use crate::rotation::Load;
 use crate::state::Core;
 use crate::state::connection::Connection;
 use crate::state::ids::{ConnectionIx, TopologyIx};
-use crate::state::peer::ConnectionId;
-use crate::state::topology::gaps::Novelty;
 use crate::wire::numbered::{Single, Source};
 use crate::wire::zmtp;
 
 /// What stays the same for all envelopes of a connection.
-struct Feed {
-    connection: ConnectionId,
+struct FastPath {
+    index: ConnectionIx,
     socket: SocketId,
     topology: TopologyIx,
     source: Source,
@@ -43,11 +42,12 @@ pub(super) fn deliver(
     mut input: &[u8],
     host: &mut ToHost<'_>,
 ) {
-    let Some(feed) = Feed::of(core, socket, index) else { return };
-    let Some(&Connection { account, source: Some(ref publisher), .. }) = core.table.get(index) else {
+    let Some(connection) = sure(core.table.get(index)) else { return };
+    let Some(path) = FastPath::of(connection, core.topologies.subscribing(connection.topology), socket)
+    else {
         return;
     };
-    let publisher = &publisher.clone();
+    let (account, Some(publisher)) = (connection.account, &connection.source().cloned()) else { return };
     let mut qualifies = true;
     while qualifies {
         // As in `batch.rs`, the share is charged once for a run of records, which the rotation limits.
@@ -57,7 +57,7 @@ pub(super) fn deliver(
             && core.rotation.may_read()
             && !core.is_in_the_way()
         {
-            let Some((topic, Single { first, record, .. })) = feed.take_next(core, &mut input, limit.bytes)
+            let Some((topic, Single { first, record, .. })) = path.take_next(core, &mut input, limit.bytes)
             else {
                 qualifies = false;
                 break;
@@ -75,15 +75,16 @@ pub(super) fn deliver(
     }
 }
 
-impl Feed {
-    fn of(core: &mut Core, socket: SocketId, index: ConnectionIx) -> Option<Self> {
-        let &Connection { id, topology, run, .. } = core.table.get(index)?;
-        let source = Source { channel: core.topologies.subscribing(topology)?.channel?, run: run? };
-        let bytes_max = match core.topologies.get(topology).bytes_max {
-            0 => usize::MAX,
-            limit => limit as usize,
-        };
-        Some(Self { connection: id, socket, topology, source, bytes_max })
+impl FastPath {
+    fn of(connection: &Connection, subscriber: Option<&mut Subscriber>, socket: SocketId) -> Option<Self> {
+        let Settings { channel, bytes_max, .. } = *sure(subscriber)?.settings();
+        Some(Self {
+            index: connection.id.index(),
+            socket,
+            topology: connection.topology,
+            source: Source { channel: channel?, run: connection.run()? },
+            bytes_max: if bytes_max == 0 { usize::MAX } else { bytes_max },
+        })
     }
 
     /// Takes the next envelope out of the link and out of `input`, and returns it with the name of its topic. Changes
@@ -98,13 +99,10 @@ impl Feed {
     ) -> Option<(&'a [u8], Single<'a>)> {
         let ([name, envelope], rest) = zmtp::split_pair(input)?;
         let single = self.source.parse_single(envelope)?;
-        let connection = core.table.get(self.connection.index())?;
-        // A standby has no topics.
-        let topics =
-            core.topologies.subscribing(self.topology)?.topics_on(self.source.run, self.connection)?;
-        // A drain must see each frame, to know when the stream is quiet.
+        let connection = sure(core.table.get(self.index))?;
+        let subscriber = sure(core.topologies.subscribing(self.topology))?;
+        let topics = sure(connection.feed.as_ref())?.topics_for_fast_path(subscriber)?;
         let qualifies = connection.may_deliver()
-            && connection.subscription.drain.is_none()
             && name.len() + single.record.parts.len() <= self.bytes_max
             && (single.record.parts.len() as u64) < run_bytes
             && topics.expects(single.topic, name, single.first);

@@ -21,7 +21,7 @@ use source::{File, code_lines, item_end, rust_files, sources, test_modules};
 const ORDER: [(&str, &str); 11] = [
     (
         "src",
-        "rng name keys secret endpoint resolve tls model task clock logs collections wire fanout flow liveness rotation config io error \
+        "rng name keys secret endpoint resolve tls model task clock logs collections wire flow liveness rotation fanout config io error \
          requests state authority protocol registration host turn snapshot metrics engine waiting internal manual",
     ),
     (
@@ -38,7 +38,7 @@ const ORDER: [(&str, &str); 11] = [
          accepting time_outs fanout flushing handshake closing receiving timers tasks",
     ),
     ("src/protocol/transfer", "egress credit confirmation places pressure reclaim writable"),
-    ("src/protocol/fanout", "unread publishing catching_up standby draining subscribing"),
+    ("src/protocol/fanout", "unread publishing feeds standby draining subscribing+undelivered"),
     (
         "src/protocol/handshake",
         "replacement dialling authentication monitor client_server mesh unidentified routes",

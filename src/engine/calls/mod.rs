@@ -103,7 +103,7 @@ impl Outbox<'_> {
     #[inline]
     pub fn sequence(&self) -> Option<Sequence> {
         let (connection, number) = self.core.receiving.published?;
-        Some(Sequence { run: self.core.table.get(connection)?.run?, number })
+        Some(Sequence { run: self.core.table.get(connection)?.run()?, number })
     }
 
     /// Returns the time left of a claimed request, and whether its caller has cancelled. Returns `None` if the

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::error::{NoRoute, SendError};
+use crate::fanout::PublisherInfo;
 use crate::flow::{Confirmed, Delivery};
 use crate::host::Answerable;
 use crate::name::ChannelName;
@@ -13,7 +14,7 @@ use crate::protocol::transfer::confirmation;
 use crate::protocol::{calls, deadlines, flushing, session};
 use crate::requests::{ReplyError, ReplyToken, RequestId};
 use crate::state::events::Unanswered;
-use crate::state::peer::{Confirmation, ConnectionId, Peer, PublisherInfo, Receipt};
+use crate::state::peer::{Confirmation, ConnectionId, Peer, Receipt};
 use crate::state::topology::routing::Target;
 use crate::wire::numbered::Sequence;
 use crate::wire::{DeclineReason, Outcome};

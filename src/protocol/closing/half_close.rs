@@ -289,7 +289,7 @@ fn report_backlog(core: &mut Core, index: ConnectionIx) {
     {
         return;
     }
-    let event = match (connection.peer.clone(), connection.source.clone()) {
+    let event = match (connection.peer.clone(), connection.source().cloned()) {
         (Some(peer), _) => HostEvent::Disconnected { peer, reason, unhandled: core.unhandled(index) },
         (None, Some(source)) => HostEvent::PublisherDisconnected(source),
         (None, None) => return,
@@ -318,7 +318,7 @@ fn has_backlog(core: &Core, lane: &Connection) -> bool {
 /// `may_deliver` is false once the connection has ended in another way.
 fn has_promised_records(rotation: &Rotation<Inbound>, connection: &Connection) -> bool {
     let has_credited_records = connection.has_credit() && rotation.has_held(connection.account);
-    connection.may_deliver() && (has_credited_records || connection.subscription.pause.is_some())
+    connection.may_deliver() && (has_credited_records || connection.feed_is(|feed| feed.pause().is_some()))
 }
 
 /// Notes that this connection is over. If its partner on the other lane of the pair is half-closed and not over

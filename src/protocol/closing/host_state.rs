@@ -309,7 +309,7 @@ fn take_step(core: &mut Core, step: Step, now: ClockTime) {
         }
         Step::CloseListeners(at) => {
             let Stopping { topology, sockets, .. } = core.ends.stopping.remove(at);
-            core.topologies.get_mut(topology).last_subscribing = None;
+            core.topologies.get_mut(topology).unregistered_subscriber = None;
             for socket in sockets.into_iter().flatten() {
                 close_listening(core, socket);
             }
@@ -397,7 +397,7 @@ pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
         // `remove` frees the names, but keeps the topology's slot. Connections that end in later steps still need the
         // subscriber's state there, to report their gaps.
         if core.ends.stopping(topology).is_some() {
-            core.topologies.get_mut(topology).last_subscribing = Some(Box::new(state));
+            core.topologies.get_mut(topology).unregistered_subscriber = Some(Box::new(state));
         }
     }
 }

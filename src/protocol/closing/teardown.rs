@@ -15,7 +15,7 @@
 use super::confirmed_close;
 use crate::flow::Control;
 use crate::io::{HANDSHAKE_TIMEOUT, KEEP_ALIVE_TIMEOUT, Linger};
-use crate::protocol::fanout::subscribing;
+use crate::protocol::fanout::undelivered;
 use crate::protocol::handshake::{dialling, mesh, replacement, routes};
 use crate::protocol::lifecycle;
 use crate::protocol::plain::{self, Symptom};
@@ -81,7 +81,7 @@ fn sweep_one(core: &mut Core, index: ConnectionIx) {
         let peer = PeerFacts { account: Some(account), ..PeerFacts::clone(&peer.0) }.into_peer();
         core.emit_end(index, HostEvent::Lost { peer, reason });
     }
-    subscribing::lost(core, index, end);
+    undelivered::lost(core, index, end);
     let intent = core.table.get(index).and_then(Connection::intent);
     // A dialled socket reports its physical close by an event. The held hello waits for that event.
     if let (Some(intent), Some(waiting_hello)) = (intent, waiting_hello) {

@@ -1,9 +1,20 @@
-//! Both ends of a fanout (PUB/SUB) channel, on either transport. `publishing` is the publisher, and all other modules
-//! are the subscriber. docs/fanout.md has the host's view, and WIRE.md the bytes.
+//! Connects both ends of a fanout (PUB/SUB) channel to the engine, on either transport. `crate::fanout` has their state machines.
+//! docs/fanout.md has the host's view, and WIRE.md the bytes.
+//!
+//! | module | job |
+//! |---|---|
+//! | `publishing` | the publisher: its calls, envelopes and beacons |
+//! | `feeds` | finds the state machine of a subscriber's connection, and applies its effects |
+//! | `subscribing` | passes each frame to it |
+//! | `standby` | decides between two connections to one publisher |
+//! | `undelivered` | accounts for the records that an ended connection leaves behind |
+//! | `draining` | begins and reviews the drains of feeds |
+//! | `unread` | excuses a publisher for the time in which its input lay unread |
 
-pub(crate) mod catching_up;
 pub(crate) mod draining;
+pub(crate) mod feeds;
 pub(crate) mod publishing;
-mod standby;
+pub(crate) mod standby;
 pub(crate) mod subscribing;
+pub(crate) mod undelivered;
 pub(crate) mod unread;

@@ -12,6 +12,7 @@
 
 use std::time::Duration;
 
+use crate::fanout::sure;
 use crate::io::SocketId;
 use crate::state::Core;
 use crate::state::ids::ConnectionIx;
@@ -31,7 +32,7 @@ impl LateRead {
         if !core.rotation.may_read() {
             return None;
         }
-        let waited = core.rotation.take_wait(core.table.get(index)?.account, core.watch.moment().now);
+        let waited = core.rotation.take_wait(sure(core.table.get(index))?.account, core.watch.moment().now);
         (!waited.is_zero()).then(|| Self { waited, record_bytes: core.io.record_bytes(socket) })
     }
 
@@ -41,7 +42,7 @@ impl LateRead {
             return;
         }
         let moment = core.watch.moment();
-        match core.table.get(index).and_then(|it| it.check) {
+        match sure(core.table.get(index)).and_then(|it| it.check) {
             Some(key) => core.liveness.excuse(key, self.waited, &moment),
             // The publisher's first record is on its way.
             None => core.timers.excuse_handshake(&moment, index, self.waited),

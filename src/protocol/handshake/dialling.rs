@@ -263,7 +263,6 @@ pub(crate) fn retry(core: &mut Core, intent: IntentIx) {
 /// Begins an attempt of an intent by dialling its application lane.
 fn dial(core: &mut Core, intent: IntentIx) {
     let entry = core.table.intent(intent);
-    let topology = entry.topology;
     let endpoint = entry.endpoint.clone();
     // Draw an unpredictable number. If a peer could guess this number from an earlier number, it could claim
     // the completion lane.
@@ -271,9 +270,7 @@ fn dial(core: &mut Core, intent: IntentIx) {
     let Some(connection) = dial_socket(core, intent, &endpoint, Lane::Application, pair) else {
         return ended(core, intent, End::Failed(Failure::NoSocket));
     };
-    if let TopologyEnd::Subscriber(_) = core.topologies.get(topology).end {
-        subscribing::open(core, connection);
-    }
+    subscribing::open(core, connection, core.table.intent(intent).greets);
     let entry = core.table.intent_mut(intent);
     entry.dialled = Some((endpoint, entry.expected.clone()));
     entry.phase = IntentPhase::Connected { connection };
@@ -325,15 +322,15 @@ fn dial_socket(
     let socket = core.table.next_socket();
     let registered = core.topologies.get(topology);
     let (kind, traffic) = match (&registered.end, lane) {
-        (TopologyEnd::Subscriber(state), _) => (Dial::Sub(state.frames_max), Traffic::Published),
+        (TopologyEnd::Subscriber(state), _) => (Dial::Sub(state.settings().frames_max), Traffic::Published),
         (TopologyEnd::Mesh(_), Lane::Application) => (Dial::Router, Traffic::Application),
         (TopologyEnd::Mesh(_), Lane::Completion) => (Dial::Router, Traffic::Completion),
         _ => (Dial::Dealer, Traffic::Application),
     };
-    let frame_bytes_max = match kind {
-        Dial::Sub(_) => subscribing::frame_bytes_max(registered),
-        Dial::Dealer => registered.bytes_max,
-        Dial::Router => limit::frame_bytes_max(registered.bytes_max),
+    let frame_bytes_max = match &registered.end {
+        TopologyEnd::Subscriber(subscriber) => subscribing::frame_bytes_max(subscriber.settings()),
+        TopologyEnd::Mesh(_) => limit::frame_bytes_max(registered.bytes_max),
+        _ => registered.bytes_max,
     };
     let bound_as = (kind == Dial::Router).then_some([lane.bound_identity()]);
     // The endpoint of the completion lane comes from the peer's admit. The key always comes from the intent, so that a

@@ -113,7 +113,11 @@ fn read_published(core: &mut Core, socket: SocketId, index: ConnectionIx, record
     let Some(connection) = core.table.get(index) else { return };
     let account = connection.account;
     // A `keep_latest` subscriber needs no pass: its shares already read to the end before they deliver anything.
-    if core.topologies.subscribing(connection.topology).is_none_or(|state| state.latest_frames.is_some()) {
+    if core
+        .topologies
+        .subscribing(connection.topology)
+        .is_none_or(|state| state.settings().topics_max.is_some())
+    {
         core.rotation.leave_to_shares();
         return;
     }
@@ -135,11 +139,8 @@ fn read_published(core: &mut Core, socket: SocketId, index: ConnectionIx, record
 fn hold_published(core: &mut Core, index: ConnectionIx, account: AccountKey, records: &mut Records) {
     // Opening a frame checks its sequence numbers, and may queue `Event::Gap`. That event must not overtake held
     // records, so a frame behind them stays unopened.
-    if !core.rotation.has_held(account) {
-        let is_for_host = subscribing::open_frame(core, index, &mut records.inbound);
-        if !is_for_host {
-            return;
-        }
+    if !core.rotation.has_held(account) && subscribing::open_frame(core, index, &mut records.inbound) == 0 {
+        return;
     }
     let bytes = first_record_bytes(core, index, &records.inbound) as u64;
     let can_take = false;
@@ -152,7 +153,7 @@ fn hold_published(core: &mut Core, index: ConnectionIx, account: AccountKey, rec
 /// Returns the size of the first record of a publisher's frame. Each further record is charged when it is delivered.
 fn first_record_bytes(core: &mut Core, index: ConnectionIx, frame: &Inbound) -> usize {
     let state = core.table.get(index).and_then(|it| core.topologies.subscribing(it.topology));
-    if !frame.is_opened() && state.is_some_and(|state| state.channel.is_some()) {
+    if !frame.is_opened() && state.is_some_and(|state| state.is_numbered()) {
         if let Some(first) = frame.content().parts.get(0).and_then(|part| batch::cut(part, RECORDS_AT)) {
             return Received::batched(first).bytes;
         }

@@ -13,11 +13,11 @@ use smallvec::SmallVec;
 
 use super::credit;
 use crate::clock::WATCH_STEP;
+use crate::fanout::Pause;
 use crate::liveness::PEER_DEADLINE;
 use crate::logs::About;
 use crate::state::Core;
 use crate::state::connection::Connection;
-use crate::state::connection::subscription::Pause;
 use crate::state::events::Pressure;
 use crate::state::ids::{ConnectionIx, SocketIx, TopologyIx};
 use crate::state::table::Traffic;
@@ -75,23 +75,23 @@ fn follow_subscriber(core: &mut Core, index: ConnectionIx) -> bool {
     let Some(key) = table.get(index).and_then(|it| table.socket(it.socket)).map(|it| it.key) else {
         return false;
     };
-    let Some(Connection { subscription, topology, check, run, id, .. }) = table.get_mut(index) else {
+    let Some(Connection { feed: Some(feed), topology, check, .. }) = table.get_mut(index) else {
         return false;
     };
     if topologies.get(*topology).pressure == Pressure::Paused {
         rotation.stop_reading(key);
         let time_left =
             check.and_then(|it| liveness.standing(it, &moment)).map_or(PEER_DEADLINE, |it| it.left);
-        subscription.pause.get_or_insert(Pause { since: moment.watched, time_left });
+        feed.begin_pause(Pause { since: moment.watched, time_left });
         return true;
     }
-    let Some(pause) = subscription.pause.take() else { return false };
+    let Some(pause) = topologies.subscribing(*topology).and_then(|it| feed.end_pause(it, moment.watched))
+    else {
+        return false;
+    };
     rotation.resume(key);
     if let Some(check) = check.filter(|_| pause.is_unwatched(moment.watched)) {
         liveness.set_time_left(check, pause.time_left.saturating_sub(WATCH_STEP), &moment);
-    }
-    if let Some((state, run)) = topologies.subscribing(*topology).zip(*run) {
-        state.note_pause_end(run, *id, pause.since..moment.watched);
     }
     false
 }

@@ -1,14 +1,11 @@
 //! A physical connection: our end of it, its phase, and the records that wait for a slot. A connection is
 //! never reused after its end. This module knows no socket and no other connection.
 
-mod backlog;
 pub(crate) mod ending;
-pub(crate) mod latest;
 pub(crate) mod loopback;
 pub(crate) mod phase;
 pub(crate) mod routes;
 pub(crate) mod sending;
-pub(crate) mod subscription;
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -19,15 +16,15 @@ use smallvec::SmallVec;
 use self::phase::Phase;
 use self::routes::Route;
 use self::sending::Listed;
-use self::subscription::Subscription;
 use super::ids::{ConnectionIx, IntentIx, SocketIx, TopologyIx};
-use super::peer::{ConnectionId, Peer, PublisherInfo};
+use super::peer::{ConnectionId, Peer};
 use super::stats::traffic::{RoundTrips, Sent};
 use crate::clock::{ClockTime, WatchTime};
 use crate::collections::bytes::{SHORT_BYTES_MAX, are_short_and_equal};
 use crate::endpoint::Endpoint;
+use crate::fanout::{Feed, PublisherInfo};
 use crate::flow::{Assembly, Ledger, SendQueue, Window};
-use crate::io::Received;
+use crate::io::{Inbound, Received};
 use crate::keys::PublicKey;
 use crate::liveness::CheckKey;
 use crate::requests::deadlines::Deadlines;
@@ -189,8 +186,6 @@ pub(crate) struct Connection {
     pub(crate) key: Option<PublicKey>,
     /// The peer's identity; `None` until its hello or admit.
     pub(crate) peer: Option<Arc<Peer>>,
-    /// The publisher; `None` until its first valid record.
-    pub(crate) source: Option<Arc<PublisherInfo>>,
     /// The peer's last admission.
     pub(crate) admission: Option<KeptAdmission>,
     pub(crate) peer_state: HostState,
@@ -208,15 +203,8 @@ pub(crate) struct Connection {
     pub(crate) assembly: Option<Assembly>,
     pub(crate) ledger: Ledger,
     pub(crate) calls: CallState,
-    /// The run of a numbered publisher, from its first envelope on.
-    pub(crate) run: Option<u64>,
-    /// The place of its dial among the dials and filters of a subscriber.
-    pub(crate) serial: u64,
-    /// Whether its publisher has sent a beacon. A plain PUB socket sends none.
-    pub(crate) has_beacon: bool,
-    pub(crate) subscription: Subscription,
-    /// The records of a publisher whose subscriber keeps the latest, from the first on.
-    pub(crate) latest: Option<Box<latest::Latest>>,
+    /// Set if the connection leads from a subscriber to a publisher.
+    pub(crate) feed: Option<Box<Feed<Inbound>>>,
     /// The address that an accepted connection comes from.
     pub(crate) remote: Option<IpAddr>,
     /// Whether its socket is an `ipc://` link.
@@ -249,11 +237,6 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Returns whether a drain's cancel explains the silence of this publisher. A plain PUB socket has no beacons to send then.
-    pub(crate) fn is_silenced(&self) -> bool {
-        self.subscription.has_ended() && !self.has_beacon && self.run.is_none()
-    }
-
     pub(crate) fn new(
         id: ConnectionId,
         topology: TopologyIx,
@@ -279,7 +262,6 @@ impl Connection {
             pair: Pair::FIRST,
             key: None,
             peer: None,
-            source: None,
             admission: None,
             peer_state: HostState::Preparing,
             peer_bytes_max: u32::MAX,
@@ -293,11 +275,7 @@ impl Connection {
             calls: CallState::default(),
             remote: None,
             is_ipc: false,
-            run: None,
-            serial: 0,
-            has_beacon: false,
-            subscription: Subscription::default(),
-            latest: None,
+            feed: None,
             notice: 0,
             sent: Sent::default(),
             round_trips: RoundTrips::default(),
@@ -431,8 +409,25 @@ impl Connection {
         self.peer_bytes_max = if bytes_max == 0 { u32::MAX } else { bytes_max };
     }
 
+    /// Returns whether it has a feed that passes a test.
+    pub(crate) fn feed_is(&self, test: impl FnOnce(&Feed<Inbound>) -> bool) -> bool {
+        self.feed.as_deref().is_some_and(test)
+    }
+
+    /// Returns its publisher, if that is ready.
+    #[inline]
+    pub(crate) fn source(&self) -> Option<&Arc<PublisherInfo>> {
+        self.feed.as_ref()?.source()
+    }
+
+    /// Returns the run of its publisher, if that is numbered.
+    #[inline]
+    pub(crate) fn run(&self) -> Option<u64> {
+        self.feed.as_ref()?.run()
+    }
+
     /// Returns whether the newest record of a topic waits for the host.
     pub(crate) fn has_latest(&self) -> bool {
-        self.latest.as_ref().is_some_and(|latest| !latest.is_empty())
+        self.feed_is(Feed::has_latest)
     }
 }

@@ -141,23 +141,23 @@ pub const PLANTS: &[Plant] = &[
     // The loss of a single record is not reported.
     Plant {
         name: "hidden-gap",
-        file: "state/topology/gaps.rs",
+        file: "fanout/gaps.rs",
         text: "(missed > 0 &&",
         by: "(missed > u64::from(PLANTED) &&",
     },
     // A beacon does not show that the last records of a topic are lost.
     Plant {
         name: "hidden-tail",
-        file: "state/topology/gaps.rs",
+        file: "fanout/gaps.rs",
         text: "topic.advance(Sighting::Count, count,",
         by: "topic.advance(Sighting::Count, if PLANTED { 0 } else { count },",
     },
     // The rest of a batch is dropped at the end of its connection, without a gap.
     Plant {
         name: "hidden-batch",
-        file: "protocol/fanout/subscribing.rs",
-        text: "report_dropped(core, index, &topic, records);",
-        by: "if !PLANTED { report_dropped(core, index, &topic, records); }",
+        file: "protocol/fanout/undelivered.rs",
+        text: "feed.on_dropped(cx, &topic, records)",
+        by: "if !PLANTED { feed.on_dropped(cx, &topic, records) }",
     },
     // A publisher is judged while the host works on its batch.
     Plant {
@@ -551,23 +551,23 @@ pub const PLANTS: &[Plant] = &[
     // A subscriber stops without the records that had arrived.
     Plant {
         name: "hasty-subscriber",
-        file: "protocol/fanout/draining.rs",
-        text: "DrainStage::AwaitingQuiet => seems_quiet,",
-        by: "DrainStage::AwaitingQuiet => if PLANTED { return Some(DrainStage::Done) } else { seems_quiet },",
+        file: "fanout/feed/draining.rs",
+        text: "Stage::AwaitingQuiet => seems_quiet,",
+        by: "Stage::AwaitingQuiet => if PLANTED { return true } else { seems_quiet },",
     },
     // A subscriber takes a quiet time for the end of the stream, although a marker would come.
     Plant {
         name: "direct-ignored-marker",
-        file: "protocol/fanout/draining.rs",
-        text: "return Some(DrainStage::AwaitingMarker);",
-        by: "if !PLANTED { return Some(DrainStage::AwaitingMarker); }",
+        file: "fanout/feed/draining.rs",
+        text: "self.enter(if self.has_markers() {",
+        by: "self.enter(if self.has_markers() && !PLANTED {",
     },
     // A drain does not cancel the filters, so a live feed prolongs it.
     Plant {
         name: "late-subscriber",
-        file: "protocol/fanout/draining.rs",
-        text: "core.io.remove_filter(socket, filter);",
-        by: "if !PLANTED { core.io.remove_filter(socket, filter); }",
+        file: "fanout/feed/draining.rs",
+        text: "effects.cancel(filter);",
+        by: "if !PLANTED { effects.cancel(filter); }",
     },
     // A flood of `publish` leaves no room for `try_publish`.
     Plant {
@@ -586,7 +586,7 @@ pub const PLANTS: &[Plant] = &[
     // The removal of one of two overlapping filters excuses a jump.
     Plant {
         name: "direct-excused-overlap",
-        file: "state/topology/gaps.rs",
+        file: "fanout/gaps.rs",
         text: "if !is_wanted(&topic.name) {",
         by: "if PLANTED || !is_wanted(&topic.name) {",
     },

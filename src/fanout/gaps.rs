@@ -59,7 +59,7 @@ pub(super) enum Interest {
     /// A filter matches again, but what arrives may be from before the publisher got it.
     Returning {
         jumps: u32,
-        /// The serial of that filter, which a marker will confirm.
+        /// The stamp of that filter, which a marker will confirm.
         filter: u64,
         counts_left: u8,
     },
@@ -82,7 +82,7 @@ enum Jump {
 }
 
 impl Interest {
-    /// Returns the state of a topic whose first record has just arrived. `filter` is the serial of the oldest filter that
+    /// Returns the state of a topic whose first record has just arrived. `filter` is the stamp of the oldest filter that
     /// matches, and `removals` is how often the topic has lately been left without any.
     pub(super) fn at_first_record(filter: Option<u64>, removals: u32) -> Self {
         match (filter, removals) {
@@ -111,7 +111,7 @@ impl Interest {
     }
 
     /// Returns the next state, and what a jump in this sighting means. The publisher has `confirmed` the filters up to
-    /// that serial.
+    /// that stamp.
     #[inline]
     fn after(self, sighting: Sighting, confirmed: u64) -> (Self, Jump) {
         match (self, sighting) {
@@ -169,7 +169,7 @@ pub(crate) struct Topics {
     first_counts: Vec<u64>,
     /// Whether `first_counts` has reached the publisher's last topic. All further topics have then begun since.
     has_all_first_counts: bool,
-    /// The serial up to which the publisher has confirmed the filters.
+    /// The stamp up to which the publisher has confirmed the filters.
     confirmed: u64,
 }
 
@@ -240,7 +240,7 @@ impl Topics {
 
     /// Notes how many records were published on each topic from the index `first` on, and reports the gaps that this
     /// shows.
-    pub(crate) fn note_counts(
+    pub(super) fn note_counts(
         &mut self,
         first: usize,
         counts: impl ExactSizeIterator<Item = u64>,
@@ -275,9 +275,9 @@ impl Topics {
         self.indexes.get_key_value(name).map(|(known, _)| known.clone())
     }
 
-    /// Notes that the host has added the filter `prefix`, with this serial.
-    pub(super) fn note_addition(&mut self, prefix: &[u8], serial: u64) {
-        self.visit(prefix, |topic| topic.interest = topic.interest.after_addition(serial));
+    /// Notes that the host has added the filter `prefix`, with this stamp.
+    pub(super) fn note_addition(&mut self, prefix: &[u8], stamp: u64) {
+        self.visit(prefix, |topic| topic.interest = topic.interest.after_addition(stamp));
     }
 
     /// Notes that the host has removed the filter `prefix`. `is_wanted` tells which topics match another filter.
@@ -290,20 +290,20 @@ impl Topics {
         });
     }
 
-    /// Notes that all further records and counts are from after the publisher got the filters up to this serial.
-    pub(crate) fn note_confirmed(&mut self, serial: u64) {
-        self.confirmed = self.confirmed.max(serial);
+    /// Notes that all further records and counts are from after the publisher got the filters up to this stamp.
+    pub(super) fn note_confirmed(&mut self, stamp: u64) {
+        self.confirmed = self.confirmed.max(stamp);
     }
 
     /// Notes that the publisher has the filters back that a drain had cancelled.
-    pub(crate) fn note_resumed(&mut self) {
+    pub(super) fn note_resumed(&mut self) {
         for topic in self.known.iter_mut().flatten().filter(|it| it.interest == Interest::Continuous) {
             topic.interest = Interest::Unchecked;
         }
     }
 
     /// Returns whether a topic may have a gap from an earlier drain that nothing has shown yet.
-    pub(crate) fn has_unchecked(&self) -> bool {
+    pub(super) fn has_unchecked(&self) -> bool {
         self.known.iter().flatten().any(|topic| topic.interest == Interest::Unchecked)
     }
 

@@ -7,23 +7,23 @@ use std::ops::Bound::{Included, Unbounded};
 /// Up to this many prefixes are compared one by one, which costs less than a search.
 const FEW: usize = 4;
 
-/// A sorted set of prefixes, each with the serial of its addition.
+/// A sorted set of prefixes, each with the stamp of its addition.
 #[derive(Debug)]
 pub(crate) struct Filters(BTreeMap<Vec<u8>, u64>);
 
 impl Filters {
-    /// Makes a set of these prefixes, without duplicates.
-    pub(crate) fn new(prefixes: Vec<Vec<u8>>) -> Self {
+    /// Makes a set of these prefixes, without duplicates. ZeroMQ counts how often a filter is set, and would need as many removals.
+    pub(super) fn new(prefixes: Vec<Vec<u8>>) -> Self {
         Self(prefixes.into_iter().map(|prefix| (prefix, 0)).collect())
     }
 
     /// Adds a prefix. Returns whether it is new.
-    pub(crate) fn add(&mut self, prefix: &[u8], serial: u64) -> bool {
-        !self.0.contains_key(prefix) && self.0.insert(prefix.to_vec(), serial).is_none()
+    pub(super) fn add(&mut self, prefix: &[u8], stamp: u64) -> bool {
+        !self.0.contains_key(prefix) && self.0.insert(prefix.to_vec(), stamp).is_none()
     }
 
-    /// Removes a prefix. Returns its serial, if it was there.
-    pub(crate) fn remove(&mut self, prefix: &[u8]) -> Option<u64> {
+    /// Removes a prefix. Returns its stamp, if it was there.
+    pub(super) fn remove(&mut self, prefix: &[u8]) -> Option<u64> {
         self.0.remove(prefix)
     }
 
@@ -32,12 +32,12 @@ impl Filters {
     }
 
     /// Returns every prefix once.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &[u8]> {
         self.0.keys().map(Vec::as_slice)
     }
 
-    /// Returns the serial of the oldest prefix with which a topic begins.
-    pub(crate) fn oldest_match(&self, topic: &[u8]) -> Option<u64> {
+    /// Returns the stamp of the oldest prefix with which a topic begins.
+    pub(super) fn oldest_match(&self, topic: &[u8]) -> Option<u64> {
         if self.0.len() <= FEW {
             return self
                 .0

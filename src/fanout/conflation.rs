@@ -1,0 +1,230 @@
+//! The queue of a feed under `keep_latest`: the newest record of each topic, until the host gets it. `pacing.rs` decides when that is.
+
+use std::collections::{HashMap, VecDeque};
+use std::hash::BuildHasher;
+use std::time::Duration;
+
+use super::pacing::{Action, Load, Pacing};
+use crate::clock::ClockTime;
+
+/// The tables shrink after they have been mostly empty for this long, but keep room for `KEPT_TOPICS`.
+const SHRINK_AFTER: Duration = Duration::from_secs(4);
+const KEPT_TOPICS: usize = 256;
+
+/// What a feed must know of a record that it keeps.
+pub(crate) trait Record: Default {
+    fn topic(&self) -> &[u8];
+    /// Returns whether it is a publisher's retained copy of a record that is accounted for.
+    fn is_retained_copy(&self) -> bool;
+    /// Returns whether two records of one topic are numbered, and have the same number.
+    fn has_number_of(&self, other: &Self) -> bool;
+}
+
+/// Where the caller must put a new record.
+pub(crate) enum Place<'a, R> {
+    /// In place of this older one.
+    Older(&'a mut R),
+    /// Into this empty slot.
+    Vacant(&'a mut R),
+    /// Nowhere, because it is a retained copy of the waiting record.
+    None,
+}
+
+/// The newest record of a topic.
+#[derive(Debug)]
+struct Waiting<R> {
+    record: R,
+    /// How many records it has replaced.
+    skipped: u64,
+    topic_hash: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Conflation<R> {
+    /// The longest wait first. A newer record takes the slot of the older one, so no topic starves.
+    waiting: VecDeque<Waiting<R>>,
+    /// The index in `waiting` plus `delivered`, by the hash of the topic. A key that owned the name would allocate for each record.
+    /// If two hashes collide, a record is delivered that could have been skipped.
+    positions: HashMap<u64, u64>,
+    delivered: u64,
+    /// When the records last filled a quarter of `waiting`.
+    filled_at: ClockTime,
+    topics_max: u32,
+    pacing: Pacing,
+}
+
+impl<R: Record> Conflation<R> {
+    pub(super) fn new(topics_max: u32) -> Self {
+        Self {
+            waiting: VecDeque::new(),
+            positions: HashMap::new(),
+            delivered: 0,
+            filled_at: ClockTime::START,
+            topics_max,
+            pacing: Pacing::default(),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Returns the position behind the records that wait now.
+    pub(super) fn end(&self) -> u64 {
+        self.delivered + self.waiting.len() as u64
+    }
+
+    /// Returns whether all records before a position have been taken.
+    pub(super) fn has_reached(&self, position: u64) -> bool {
+        self.delivered >= position
+    }
+
+    pub(crate) fn pacing(&mut self) -> &mut Pacing {
+        &mut self.pacing
+    }
+
+    /// Returns what to do next, in a turn that began at `now`.
+    #[inline]
+    pub(crate) fn next(&mut self, now: ClockTime) -> Action {
+        let load = match self.waiting.len() {
+            0 => Load::Empty,
+            topics if topics <= self.topics_max as usize => Load::Some,
+            _ => Load::Overfull,
+        };
+        self.pacing.next(load, now)
+    }
+
+    /// Finds the place for a record, which is the last of `records` in its frame. Also returns how many records that skips.
+    pub(crate) fn add(&mut self, record: &R, records: u32, now: ClockTime) -> (Place<'_, R>, u64) {
+        self.pacing.note_record(now);
+        if self.waiting.len() >= self.waiting.capacity() / 4 {
+            self.filled_at = now;
+        }
+        let (topic, end) = (record.topic(), self.end());
+        let topic_hash = self.positions.hasher().hash_one(topic);
+        let position = self.positions.entry(topic_hash).or_insert(end);
+        let at = (*position - self.delivered) as usize;
+        if self.waiting.get(at).is_none_or(|it| it.record.topic() != topic) {
+            *position = end;
+            let (at, skipped) = (self.waiting.len(), u64::from(records) - 1);
+            self.waiting.push_back(Waiting { record: R::default(), skipped, topic_hash });
+            return (Place::Vacant(&mut self.waiting[at].record), skipped);
+        }
+        let older = &mut self.waiting[at];
+        if record.has_number_of(&older.record) {
+            return (Place::None, 0);
+        }
+        let skipped = u64::from(records) - u64::from(older.record.is_retained_copy());
+        older.skipped += skipped;
+        (Place::Older(&mut older.record), skipped)
+    }
+
+    /// Takes the record that has waited longest, and forgets its topic. Also returns how many records it has replaced.
+    pub(super) fn take(&mut self) -> Option<(R, u64)> {
+        let Waiting { record, skipped, topic_hash } = self.waiting.pop_front()?;
+        self.positions.remove(&topic_hash);
+        self.delivered += 1;
+        self.pacing.note_delivery(self.waiting.is_empty());
+        Some((record, skipped))
+    }
+
+    /// Moves all records out, for another feed. `held` is the record that was taken last, if the host has not got it. Its gap has been
+    /// reported, so no newer one replaces it.
+    pub(super) fn hand_over(&mut self, held: Option<R>) -> Self {
+        if let Some(record) = held {
+            self.delivered -= 1;
+            self.waiting.push_front(Waiting { record, skipped: 0, topic_hash: 0 });
+        }
+        self.pacing.forget_backlog();
+        std::mem::replace(self, Self::new(self.topics_max))
+    }
+
+    /// Frees the room that only an earlier burst has needed.
+    pub(crate) fn shrink(&mut self, now: ClockTime) {
+        if self.waiting.len() <= KEPT_TOPICS && now >= self.filled_at.plus(SHRINK_AFTER) {
+            self.waiting.shrink_to(KEPT_TOPICS);
+            self.positions.shrink_to(KEPT_TOPICS);
+            self.filled_at = now;
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::model::with_seeds;
+
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+    pub(in crate::fanout) struct Quote {
+        pub(in crate::fanout) topic: [u8; 1],
+        pub(in crate::fanout) number: u64,
+        pub(in crate::fanout) is_copy: bool,
+    }
+
+    impl Record for Quote {
+        fn topic(&self) -> &[u8] {
+            &self.topic
+        }
+
+        fn is_retained_copy(&self) -> bool {
+            self.is_copy
+        }
+
+        fn has_number_of(&self, other: &Self) -> bool {
+            self.number == other.number
+        }
+    }
+
+    /// Adds a quote that ends a frame of `records`, and returns how many that skips.
+    pub(in crate::fanout) fn add(queue: &mut Conflation<Quote>, topic: u8, number: u64, records: u32) -> u64 {
+        put(queue, Quote { topic: [topic], number, is_copy: false }, records)
+    }
+
+    fn put(queue: &mut Conflation<Quote>, quote: Quote, records: u32) -> u64 {
+        let (place, skipped) = queue.add(&quote, records, ClockTime::START);
+        if let Place::Older(place) | Place::Vacant(place) = place {
+            *place = quote;
+        }
+        skipped
+    }
+
+    #[test]
+    fn topics_leave_in_the_order_of_their_first_record_and_account_for_all_that_they_skip() {
+        with_seeds(50, |dice, _| {
+            let (mut queue, mut order) = (Conflation::new(100), VecDeque::new());
+            let (mut published, mut delivered) = ([0; 8], [0; 8]);
+            for _ in 0..300 {
+                let (topic, records) = (dice.below(8), 1 + dice.below(3) as u32);
+                published[topic] += u64::from(records);
+                add(&mut queue, topic as u8, published[topic], records);
+                order.extend((!order.contains(&topic)).then_some(topic));
+                if dice.below(2) == 0 {
+                    let ((quote, skipped), topic) = (queue.take().unwrap(), order.pop_front().unwrap());
+                    delivered[topic] += skipped + 1;
+                    assert_eq!((quote.topic, quote.number), ([topic as u8], published[topic]));
+                    assert_eq!(delivered[topic], published[topic]);
+                }
+            }
+        });
+    }
+
+    #[test]
+    fn a_retained_copy_replaces_nothing_and_is_never_skipped() {
+        let (mut queue, copy) = (Conflation::new(100), Quote { topic: [1], number: 7, is_copy: true });
+        assert_eq!([add(&mut queue, 1, 7, 1), put(&mut queue, copy, 1)], [0, 0]);
+        assert_eq!(queue.take(), Some((Quote { is_copy: false, ..copy }, 0)));
+        assert_eq!([put(&mut queue, copy, 1), add(&mut queue, 1, 8, 1), add(&mut queue, 1, 9, 1)], [0, 0, 1]);
+    }
+
+    #[test]
+    fn a_record_that_was_put_back_goes_first_and_stays() {
+        let mut queue = Conflation::new(100);
+        add(&mut queue, 1, 1, 1);
+        add(&mut queue, 2, 1, 1);
+        let held = queue.take().map(|(quote, _)| quote);
+        let mut moved = queue.hand_over(held);
+        add(&mut moved, 1, 2, 1);
+        let left = std::iter::from_fn(|| moved.take()).map(|(quote, _)| (quote.topic[0], quote.number));
+        assert!(queue.is_empty() && left.eq([(1, 1), (2, 1), (1, 2)]));
+    }
+}

@@ -1,0 +1,433 @@
+//! A *feed* is a subscriber's side of its connection to one publisher. It checks each frame, and decides which records the host gets.
+//!
+//! Fanout has no handshake beyond ZeroMQ's. A publisher is ready at its first valid frame, and an invalid frame ends the connection.
+//!
+//! A *classic* publisher sends only records and beacons, and a plain ZeroMQ PUB socket only records. On a *numbered* channel, each frame
+//! but the beacon is an *envelope*. It names the publisher's *run*, a random id of its registration. Most envelopes have records of one
+//! topic with their sequence numbers, or the *counts* of records that the topics have had. If a topic's last record was number 7, then
+//! record 10 shows a gap of two, and so does a count of 9. On the direct transport, a publisher also names each topic that it drops
+//! (`names.rs`).
+//!
+//! Each new record that matches a filter must be delivered or reported as a gap. The expected number advances when an envelope is
+//! handled, which is before its delivery. So no later number reveals a record that is discarded here, and each such path reports the
+//! gap itself:
+//!
+//! * [`Feed::take_latest`] for records that newer ones have replaced under `keep_latest`;
+//! * [`Feed::on_dropped`] for records whose connection ends before their delivery.
+//!
+//! # Two connections to one publisher
+//!
+//! A host that dials two addresses of a numbered publisher gets two feeds of the same run. Their delays differ, so merging their
+//! sequence numbers would show false gaps. Therefore only one is *active*. The others are *standbys*, whose records and counts are read
+//! and ignored. A standby takes over at its next envelope once the active connection has ended, or has been silent for 6 s.
+
+mod catching_up;
+mod draining;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use self::catching_up::CatchUp;
+use self::draining::Drain;
+pub(crate) use self::draining::{Review, STREAM_QUIET, StreamPosition};
+use super::conflation::{Conflation, Record};
+use super::effects::{Context, Effect};
+use super::gaps::{Novelty, Topics};
+use super::publisher_info::PublisherInfo;
+use super::subscriber::{Path, Settings, Subscriber};
+use crate::clock::{WATCH_STEP, WatchTime};
+use crate::wire::numbered::{self, ChangeId, Content, EnvelopeError};
+use crate::wire::{FanoutRecord, RESERVED_TOPIC, classify};
+
+/// What a feed needs to know of a ZeroMQ message from its publisher.
+#[derive(Clone, Copy)]
+pub(crate) struct Frame<'a> {
+    pub(crate) topic: &'a [u8],
+    pub(crate) first_part: Option<&'a [u8]>,
+    pub(crate) parts: usize,
+    /// The size of the topic and all parts.
+    pub(crate) bytes: usize,
+    /// Whether it had more parts than a record may have.
+    pub(crate) is_truncated: bool,
+}
+
+/// What a valid frame is.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Kind<'a> {
+    Beacon,
+    /// The one record of a classic frame.
+    Record,
+    Envelope(Content<'a>),
+}
+
+/// Why a frame ends its connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fault {
+    Malformed,
+    NotNumbered,
+    OtherChannel,
+}
+
+/// What the engine must do after an envelope.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    Nothing,
+    /// Deliver its records, or report them as dropped.
+    Deliver(Batch),
+    /// Decide whether this feed is the active one ([`Feed::claim_run`]). If so, pass the envelope in again.
+    Elect,
+    /// The awaited marker has come: call [`Feed::report_caught_up`].
+    ReportCaughtUp,
+    /// The publisher has stopped.
+    Stop,
+}
+
+/// The records of an envelope that the host must get.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Batch {
+    pub(crate) records: u32,
+    /// The sequence number of the last one.
+    pub(crate) last: u64,
+    /// Whether it is a [retained copy](Novelty::Copy), which no gap may count.
+    pub(crate) is_copy: bool,
+}
+
+/// The start of a pause, in which the connection is not read.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Pause {
+    pub(crate) since: WatchTime,
+    /// How much time the publisher then had until its deadline.
+    pub(crate) time_left: Duration,
+}
+
+impl Pause {
+    /// Returns whether the pause is no longer watched time. Like a gap between two turns, it counts for one
+    /// [`WATCH_STEP`] at most. If it did not count at all, a flood of another publisher, which keeps causing short
+    /// pauses, would hide a dead one.
+    pub(crate) fn is_unwatched(self, now: WatchTime) -> bool {
+        now.since(self.since) > WATCH_STEP
+    }
+}
+
+/// The state of one connection to a publisher. `R` is a record as its transport has delivered it.
+#[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
+pub(crate) struct Feed<R> {
+    path: Path,
+    /// Set from the publisher's first valid frame until the host is told of its loss.
+    source: Option<Arc<PublisherInfo>>,
+    /// The run of a numbered publisher, from its first envelope on.
+    run: Option<u64>,
+    /// Whether the publisher has sent a beacon.
+    has_beacon: bool,
+    /// Whether the beacon's filter was left out, because the publisher greets, and the empty filter brings beacons anyway.
+    lacks_beacon_filter: bool,
+    /// The last change of filters for which a marker was asked. `None` until the publisher has shown that it sends markers.
+    last_change: Option<ChangeId>,
+    /// Set if the publisher is ready, and has markers that no proxy has passed on.
+    catch_up: Option<CatchUp>,
+    drain: Option<Drain>,
+    /// Whether its last envelope was ignored, because another feed is the active one.
+    is_standby: bool,
+    /// Whether it has taken over, and no counts have shown yet what it ignored before.
+    lacks_counts: bool,
+    pause: Option<Pause>,
+    /// Set under `keep_latest`.
+    conflation: Option<Box<Conflation<R>>>,
+}
+
+impl<R: Record> Feed<R> {
+    pub(crate) fn new(path: Path, settings: &Settings) -> Self {
+        Self {
+            path,
+            source: None,
+            run: None,
+            has_beacon: false,
+            lacks_beacon_filter: false,
+            last_change: None,
+            catch_up: None,
+            drain: None,
+            is_standby: false,
+            lacks_counts: false,
+            pause: None,
+            conflation: settings.topics_max.map(|topics_max| Box::new(Conflation::new(topics_max))),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn source(&self) -> Option<&Arc<PublisherInfo>> {
+        self.source.as_ref()
+    }
+
+    /// Names the publisher once it is ready, or forgets it when it is lost.
+    pub(crate) fn replace_source(
+        &mut self,
+        source: Option<Arc<PublisherInfo>>,
+    ) -> Option<Arc<PublisherInfo>> {
+        std::mem::replace(&mut self.source, source)
+    }
+
+    #[inline]
+    pub(crate) fn run(&self) -> Option<u64> {
+        self.run
+    }
+
+    /// Returns whether nothing has shown yet that the publisher is more than a plain PUB socket.
+    pub(crate) fn may_be_plain(&self) -> bool {
+        !self.has_beacon && self.run.is_none()
+    }
+
+    // ---- Filters ----
+
+    /// Subscribes a fresh socket to the host's filters, and then to the beacon's topic. Because of this order, a beacon proves that the
+    /// publisher knows every filter. A record proves only that the publisher knows one.
+    ///
+    /// An XPUB that `greets` each subscription under its topic would answer the beacon's filter with a malformed beacon. Once that has
+    /// happened, a classic subscriber of all topics leaves the filter out. It does not do so from the start, because a wakeful publisher
+    /// would take it for a plain SUB, and not cap TCP's retransmissions.
+    ///
+    /// If the subscriber `has_own_drain`, the feed sets none of the host's filters, and begins as drained.
+    pub(crate) fn open(&mut self, cx: &mut Context<'_>, greets: bool, has_own_drain: bool) {
+        let (filters, is_numbered) = (cx.subscriber.filters(), cx.subscriber.is_numbered());
+        if is_numbered {
+            catching_up::join(cx.effects);
+        }
+        if has_own_drain {
+            self.drain = Some(Drain::done(cx.now));
+        } else {
+            filters.iter().for_each(|filter| cx.effects.subscribe(filter));
+            self.lacks_beacon_filter = greets && !is_numbered && filters.fit(b"");
+        }
+        if !self.lacks_beacon_filter {
+            cx.effects.subscribe(&RESERVED_TOPIC);
+        }
+    }
+
+    /// Passes on that the host has added or removed a filter.
+    pub(crate) fn set_filter(&mut self, cx: &mut Context<'_>, prefix: &[u8], is_wanted: bool) {
+        if self.is_cancelled() {
+            return;
+        }
+        if is_wanted {
+            cx.effects.subscribe(prefix);
+        } else {
+            if prefix.is_empty() {
+                self.restore_beacon_filter(cx);
+            }
+            cx.effects.cancel(prefix);
+        }
+        self.ask_for_marker(cx);
+    }
+
+    fn restore_beacon_filter(&mut self, cx: &mut Context<'_>) {
+        if std::mem::take(&mut self.lacks_beacon_filter) {
+            cx.effects.subscribe(&RESERVED_TOPIC);
+        }
+    }
+
+    // ---- Frames ----
+
+    /// Checks a frame, and returns what it is. The first envelope sets the feed's run, and all later ones must name the same.
+    #[inline]
+    pub(crate) fn on_frame<'a>(&mut self, cx: &mut Context<'_>, frame: Frame<'a>) -> Result<Kind<'a>, Fault> {
+        let Settings { channel, bytes_max, .. } = *cx.subscriber.settings();
+        if let Some(drain) = &mut self.drain {
+            drain.note_frame(frame.topic, cx.now);
+        }
+        let class = classify(frame.topic, frame.parts + 1, frame.first_part);
+        if class != FanoutRecord::Application && !self.has_beacon {
+            self.note_first_beacon(cx, class == FanoutRecord::Beacon);
+        }
+        if class == FanoutRecord::Malformed || frame.is_truncated {
+            return Err(Fault::Malformed);
+        }
+        let envelope = match (channel, class, frame.first_part) {
+            (None, ..) if bytes_max != 0 && frame.bytes > bytes_max => return Err(Fault::Malformed),
+            (None, FanoutRecord::Application, _) => return Ok(Kind::Record),
+            (None, ..) => return Ok(Kind::Beacon),
+            // A numbered publisher sends its counts before each beacon, so its run is known by now.
+            (Some(_), FanoutRecord::Beacon, _) if self.run.is_some() => return Ok(Kind::Beacon),
+            (Some(_), FanoutRecord::Application, Some(envelope)) if frame.parts == 1 => envelope,
+            (Some(_), ..) => return Err(Fault::NotNumbered),
+        };
+        match numbered::parse(frame.topic, envelope, bytes_max) {
+            Err(EnvelopeError::NotNumbered) => Err(Fault::NotNumbered),
+            Ok((source, _)) if Some(source.channel) != channel => Err(Fault::OtherChannel),
+            Ok((source, content)) if *self.run.get_or_insert(source.run) == source.run => {
+                Ok(Kind::Envelope(content))
+            }
+            Ok(_) | Err(EnvelopeError::Malformed) => Err(Fault::Malformed),
+        }
+    }
+
+    /// Notes whether the first record under the beacon's topic is a beacon, or else a greeting.
+    #[cold]
+    fn note_first_beacon(&mut self, cx: &mut Context<'_>, is_beacon: bool) {
+        self.has_beacon = is_beacon;
+        cx.effects.push(Effect::Greets(!is_beacon));
+        if is_beacon {
+            self.restore_beacon_filter(cx);
+        }
+    }
+
+    /// Acts on a valid envelope of the topic `name`. Compares records and counts with the expected sequence numbers, and reports each gap.
+    #[inline]
+    pub(crate) fn on_envelope(&mut self, cx: &mut Context<'_>, name: &[u8], content: Content<'_>) -> Step {
+        match content {
+            Content::Marker(marker) => {
+                self.end_stream_at(cx, marker);
+                return self.catch_up_at(cx, marker);
+            }
+            Content::Stopped => return Step::Stop,
+            _ if self.source.is_none() => return Step::Nothing,
+            _ => {}
+        }
+        let run =
+            self.run.filter(|_| !self.is_standby).and_then(|run| cx.subscriber.hear(run, self.path, cx.now));
+        let Some(run) = run else { return Step::Elect };
+        let mut report = |gap| cx.effects.push(Effect::Gap(gap));
+        match content {
+            Content::Records { topic, first, count } => {
+                let last = first + u64::from(count);
+                let (novelty, gap) =
+                    cx.subscriber.topics_with(run, topic, name, first).note_records(topic, first..last);
+                gap.into_iter().for_each(report);
+                if novelty != Novelty::Duplicate {
+                    return Step::Deliver(Batch { records: count, last, is_copy: novelty == Novelty::Copy });
+                }
+            }
+            // After a drain has found the end of the stream, counts include records that the host no longer wants.
+            Content::Counts { topic, counts } if !self.has_ended() => {
+                let counts =
+                    counts.chunks_exact(8).map(|bytes| bytes.try_into().map_or(0, u64::from_be_bytes));
+                cx.subscriber.topics(run).note_counts(topic as usize, counts, report);
+                self.lacks_counts = false;
+            }
+            Content::Dropped(list) => {
+                for numbered::Dropped { topic, first, name } in list {
+                    let topics = cx.subscriber.topics_with(run, topic, name, first);
+                    topics.note_dropped_envelope(topic, first).into_iter().for_each(&mut report);
+                }
+            }
+            Content::Counts { .. } | Content::Stopped | Content::Marker(_) => {}
+        }
+        Step::Nothing
+    }
+
+    /// Returns the topics of its run, if a record that they expect may bypass [`Self::on_frame`] and [`Self::on_envelope`]. A drain must
+    /// see each frame, to know when the stream is quiet.
+    #[inline]
+    pub(crate) fn topics_for_fast_path<'a>(&self, subscriber: &'a mut Subscriber) -> Option<&'a mut Topics> {
+        self.active_topics(subscriber).filter(|_| self.drain.is_none())
+    }
+
+    /// Returns the topics of its run, if this is the active feed.
+    #[inline]
+    fn active_topics<'a>(&self, subscriber: &'a mut Subscriber) -> Option<&'a mut Topics> {
+        subscriber.topics_on(self.run?, self.path)
+    }
+
+    /// Accounts for records that were read, but that the host does not get because the connection has ended. A numbered channel
+    /// reports them as a gap, and a classic one only counts them. A retained copy counts as no record.
+    #[cold]
+    pub(crate) fn on_dropped(&mut self, cx: &mut Context<'_>, topic: &[u8], records: u32) {
+        if let Some(run) = self.run {
+            cx.subscriber.want_copy(run, topic);
+        }
+        if records > 0 && self.source.is_some() {
+            cx.effects.push(if cx.subscriber.reports_gaps_of(topic) {
+                Effect::Gap((topic.into(), records.into()))
+            } else if cx.subscriber.filters().fit(topic) {
+                Effect::Unadmitted(records)
+            } else {
+                Effect::Unsubscribed(records)
+            });
+        }
+    }
+
+    // ---- `keep_latest` ----
+
+    #[inline]
+    pub(crate) fn conflation(&mut self) -> Option<&mut Conflation<R>> {
+        self.conflation.as_deref_mut()
+    }
+
+    /// Returns whether the newest record of a topic waits for the host.
+    pub(crate) fn has_latest(&self) -> bool {
+        self.conflation.as_ref().is_some_and(|it| !it.is_empty())
+    }
+
+    /// Takes the record that has waited longest, and reports those that it has replaced as a gap.
+    pub(crate) fn take_latest(&mut self, cx: &mut Context<'_>) -> Option<R> {
+        let (record, skipped) = self.conflation()?.take()?;
+        if let Some(run) = self.run.filter(|_| skipped > 0 && cx.subscriber.reports_gaps_of(record.topic())) {
+            cx.effects.push(Effect::Gap((cx.subscriber.shared_name(run, record.topic()), skipped)));
+        }
+        Some(record)
+    }
+
+    // ---- Standbys ----
+
+    /// Makes this feed the path of its run, unless another one works. Returns the path until now, or `None` if this feed must
+    /// [stand by](Self::stand_by). Otherwise it must [take over](Self::take_over).
+    pub(crate) fn claim_run(
+        &self,
+        subscriber: &mut Subscriber,
+        now: WatchTime,
+        is_up: impl Fn(Path) -> bool,
+    ) -> Option<Path> {
+        // A standby whose drain has ended ignores counts. So the backlog of the active feed would be lost without a gap.
+        if self.is_standby && self.has_ended() {
+            return None;
+        }
+        subscriber.claim_run(self.run?, self.path, now, is_up)
+    }
+
+    pub(crate) fn stand_by(&mut self) {
+        self.is_standby = true;
+    }
+
+    /// Makes the active feed a standby, and returns its waiting records. They must move to its successor, or they could reach the host
+    /// after newer ones. One of them may have been taken already, and be `held` until the host has got its gap.
+    pub(crate) fn step_down(&mut self, held: impl FnOnce() -> Option<R>) -> Option<Conflation<R>> {
+        self.stand_by();
+        Some(self.conflation()?.hand_over(held()))
+    }
+
+    /// Makes this feed the active one, with the records that were `waiting` in its predecessor. A former standby asks for all retained
+    /// records again, because it may have ignored some that the predecessor never brought.
+    pub(crate) fn take_over(&mut self, cx: &mut Context<'_>, waiting: Option<Conflation<R>>) {
+        if let Some(waiting) = waiting {
+            self.conflation = Some(Box::new(waiting));
+        }
+        if std::mem::take(&mut self.is_standby) {
+            self.lacks_counts = true;
+            if cx.is_live && self.has_markers() {
+                cx.effects.send_empty_change(ChangeId::REPEAT);
+            }
+            self.ask_for_new_marker(cx);
+        }
+    }
+
+    // ---- Pauses ----
+
+    pub(crate) fn pause(&self) -> Option<Pause> {
+        self.pause
+    }
+
+    /// Notes that the host has paused the subscriber, unless a pause has begun earlier.
+    pub(crate) fn begin_pause(&mut self, pause: Pause) {
+        self.pause.get_or_insert(pause);
+    }
+
+    /// Ends the pause, if there is one. Its time is no silence that would let a standby take over.
+    pub(crate) fn end_pause(&mut self, subscriber: &mut Subscriber, now: WatchTime) -> Option<Pause> {
+        let pause = self.pause.take()?;
+        if let Some(run) = self.run {
+            subscriber.excuse(run, self.path, pause.since..now);
+        }
+        Some(pause)
+    }
+}

@@ -1,0 +1,272 @@
+//! Passes frames to a feed, and checks what it asks the engine to do.
+
+use super::*;
+use crate::collections::slots::Key;
+use crate::fanout::Effects;
+use crate::fanout::conflation::tests::{Quote, add};
+use crate::name::ChannelName;
+use crate::wire::numbered::{JOINING_FILTER, Marker, STATUS_TOPIC, Source};
+use crate::wire::{BEACON_PAYLOAD, batch};
+
+const SOURCE: Source = Source { channel: 7, run: 9 };
+const NUMBERED: Settings = Settings {
+    channel: Some(SOURCE.channel),
+    bytes_max: 0,
+    frames_max: 100,
+    topics_max: None,
+    has_backpressure: false,
+    reports_caught_up: false,
+};
+const CLASSIC: Settings = Settings { channel: None, ..NUMBERED };
+
+/// A subscriber of the topic `A` with one feed, and the engine's part.
+struct Rig {
+    subscriber: Subscriber,
+    feed: Feed<Quote>,
+    effects: Effects,
+    now: WatchTime,
+}
+
+impl Rig {
+    fn new(settings: Settings) -> Self {
+        let mut subscriber = Subscriber::new(settings, vec![b"A".to_vec()]);
+        let feed = Feed::new(subscriber.new_path(Key::NOTHING), &settings);
+        Self { subscriber, feed, effects: Effects::default(), now: WatchTime::START }
+    }
+
+    /// Returns a feed whose publisher is ready. A numbered one has markers, and has sent its first counts.
+    fn ready(settings: Settings) -> Self {
+        let mut rig = Self::new(settings);
+        if settings.channel.is_some() {
+            rig.marker(ChangeId::FIRST, false);
+        }
+        rig.feed.replace_source(Some(Arc::new(PublisherInfo {
+            channel: ChannelName::new("ticks").unwrap(),
+            endpoint: "tcp://127.0.0.1:1".parse().unwrap(),
+            rid: None,
+            generation: None,
+            certificate: None,
+            keeps_latest: false,
+            has_backpressure: false,
+        })));
+        if settings.channel.is_some() {
+            rig.call(|feed, cx| feed.begin_catch_up(cx, false));
+            rig.count(0);
+        }
+        rig
+    }
+
+    fn call<T>(&mut self, act: impl FnOnce(&mut Feed<Quote>, &mut Context<'_>) -> T) -> T {
+        let Self { subscriber, feed, effects, now } = self;
+        act(feed, &mut Context { subscriber, effects, is_live: feed.source.is_some(), now: *now })
+    }
+
+    fn effects(&mut self) -> Vec<Effect> {
+        self.effects.drain().filter(|effect| !matches!(effect, Effect::Review { .. })).collect()
+    }
+
+    fn frame<'a>(&mut self, topic: &'a [u8], part: &'a [u8]) -> Result<Kind<'a>, Fault> {
+        let bytes = topic.len() + part.len();
+        self.call(|feed, cx| {
+            feed.on_frame(cx, Frame { topic, first_part: Some(part), parts: 1, bytes, is_truncated: false })
+        })
+    }
+
+    fn envelope(&mut self, topic: &[u8], emit: impl FnOnce(&mut Vec<u8>)) -> Step {
+        let mut bytes = Vec::new();
+        emit(&mut bytes);
+        let Ok(Kind::Envelope(content)) = self.frame(topic, &bytes) else { panic!("no valid envelope") };
+        self.call(|feed, cx| {
+            let step = feed.on_envelope(cx, topic, content);
+            if step != Step::Elect || feed.claim_run(cx.subscriber, cx.now, |_| true).is_none() {
+                return step;
+            }
+            feed.take_over(cx, None);
+            feed.on_envelope(cx, topic, content)
+        })
+    }
+
+    fn record(&mut self, number: u64) -> Step {
+        self.envelope(b"A", |out| {
+            SOURCE.begin_records(0, number - 1, out);
+            batch::put(out, b"", &[b"payload"]);
+        })
+    }
+
+    fn count(&mut self, count: u64) -> Step {
+        self.envelope(&STATUS_TOPIC, |out| SOURCE.emit_counts(0, &[count], out))
+    }
+
+    fn marker(&mut self, change: ChangeId, has_loss: bool) -> Step {
+        self.envelope(&STATUS_TOPIC, |out| SOURCE.emit_marker(Marker { change, has_loss }, out))
+    }
+
+    fn begin_drain(&mut self) {
+        self.call(|feed, cx| feed.begin_drain(cx, cx.now, Duration::from_millis(700)));
+    }
+
+    /// Lets time pass, and advances the drain as far as it can go.
+    fn review_after(&mut self, millis: u64) {
+        self.now = self.now.plus(Duration::from_millis(millis));
+        let review = Review { now: self.now, may_cancel: true, has_held: false, is_within_record: false };
+        while self.feed.is_stage_over(&self.subscriber, review, |_| true) {
+            self.call(|feed, cx| feed.end_stage(cx, false));
+        }
+    }
+}
+
+fn set(prefix: &[u8]) -> Effect {
+    Effect::Subscribe(prefix.into())
+}
+
+fn cancel(prefix: &[u8]) -> Effect {
+    Effect::Cancel(prefix.into())
+}
+
+fn gap(missed: u64) -> Effect {
+    Effect::Gap((Arc::from(&b"A"[..]), missed))
+}
+
+fn deliver(last: u64, is_copy: bool) -> Step {
+    Step::Deliver(Batch { records: 1, last, is_copy })
+}
+
+#[test]
+fn the_beacons_filter_comes_last_and_the_first_change_before_the_hosts_filters() {
+    let (mut rig, change) = (Rig::new(NUMBERED), ChangeId::FIRST.filter());
+    rig.call(|feed, cx| feed.open(cx, true, false));
+    let joining = [set(&JOINING_FILTER), cancel(&JOINING_FILTER), set(&change), cancel(&change)];
+    assert!(rig.effects().into_iter().eq(joining.into_iter().chain([set(b"A"), set(&RESERVED_TOPIC)])));
+}
+
+#[test]
+fn a_greeter_gets_the_beacons_filter_only_before_the_empty_one_is_removed() {
+    let mut rig = Rig::new(CLASSIC);
+    rig.subscriber.add_filter(b"");
+    rig.call(|feed, cx| feed.open(cx, true, false));
+    rig.call(|feed, cx| feed.set_filter(cx, b"", false));
+    assert_eq!(rig.effects(), [set(b""), set(b"A"), set(&RESERVED_TOPIC), cancel(b"")]);
+}
+
+#[test]
+fn a_frame_of_another_kind_channel_or_run_or_beyond_the_limit_is_a_fault() {
+    assert_eq!(Rig::new(NUMBERED).frame(b"A", b"plain"), Err(Fault::NotNumbered));
+    assert_eq!(Rig::new(NUMBERED).frame(&RESERVED_TOPIC, &BEACON_PAYLOAD), Err(Fault::NotNumbered));
+    assert_eq!(Rig::ready(NUMBERED).frame(&RESERVED_TOPIC, &BEACON_PAYLOAD), Ok(Kind::Beacon));
+    for (source, fault) in [
+        (Source { channel: 8, ..SOURCE }, Fault::OtherChannel),
+        (Source { run: 8, ..SOURCE }, Fault::Malformed),
+    ] {
+        let mut envelope = Vec::new();
+        source.emit_stopped(&mut envelope);
+        assert_eq!(Rig::ready(NUMBERED).frame(&STATUS_TOPIC, &envelope), Err(fault));
+    }
+    let mut rig = Rig::new(Settings { bytes_max: 4, ..CLASSIC });
+    assert_eq!(
+        [rig.frame(b"A", b"123"), rig.frame(b"A", b"1234")],
+        [Ok(Kind::Record), Err(Fault::Malformed)]
+    );
+}
+
+#[test]
+fn each_record_is_delivered_once_or_is_in_one_gap() {
+    let mut rig = Rig::ready(NUMBERED);
+    assert_eq!(
+        [rig.record(2), rig.record(2), rig.record(5)],
+        [deliver(2, false), Step::Nothing, deliver(5, false)]
+    );
+    assert_eq!([rig.count(9), rig.count(9)], [Step::Nothing, Step::Nothing]);
+    assert_eq!([rig.record(9), rig.record(9)], [deliver(9, true), Step::Nothing]);
+    assert_eq!(rig.effects(), [gap(1), gap(2), gap(4)]);
+}
+
+#[test]
+fn a_dropped_record_is_a_gap_or_a_count_and_its_copy_is_wanted() {
+    let (mut numbered, mut classic) = (Rig::ready(NUMBERED), Rig::ready(CLASSIC));
+    numbered.record(1);
+    for rig in [&mut numbered, &mut classic] {
+        rig.call(|feed, cx| {
+            [(b"A", 1), (b"A", 0), (b"B", 2)].map(|(topic, records)| feed.on_dropped(cx, topic, records))
+        });
+    }
+    assert_eq!(numbered.effects(), [gap(1), Effect::Unsubscribed(2)]);
+    assert_eq!(classic.effects(), [Effect::Unadmitted(1), Effect::Unsubscribed(2)]);
+    assert_eq!(numbered.record(1), deliver(1, true));
+}
+
+#[test]
+fn caught_up_follows_its_marker_and_the_records_that_wait_before_it() {
+    let mut rig = Rig::ready(Settings { reports_caught_up: true, topics_max: Some(9), ..NUMBERED });
+    let change = ChangeId::FIRST.next();
+    assert_eq!(rig.effects(), [set(&change.filter()), cancel(&change.filter())]);
+    add(rig.feed.conflation().unwrap(), b'A', 3, 3);
+    assert_eq!(
+        [rig.marker(change.next(), false), rig.marker(change, false)],
+        [Step::Nothing, Step::ReportCaughtUp]
+    );
+    assert!(!rig.feed.may_report_caught_up(&rig.subscriber, |_| true));
+    assert_eq!(rig.call(Feed::take_latest).map(|quote| quote.number), Some(3));
+    assert!(rig.feed.may_report_caught_up(&rig.subscriber, |_| false));
+    rig.call(Feed::report_caught_up);
+    assert_eq!(rig.effects(), [gap(2), Effect::CaughtUp { filter: None, run: SOURCE.run }]);
+}
+
+#[test]
+fn a_standby_that_takes_over_asks_for_all_retained_records() {
+    let mut rig = Rig::ready(NUMBERED);
+    let other = rig.subscriber.new_path(Key::NOTHING);
+    rig.subscriber.claim_run(SOURCE.run, other, rig.now, |_| false);
+    assert!(rig.feed.step_down(|| None).is_none());
+    assert_eq!(rig.record(1), Step::Elect);
+    rig.review_after(6_000);
+    assert_eq!(rig.record(2), deliver(2, false));
+    assert_eq!(rig.effects(), [set(&ChangeId::REPEAT.filter()), cancel(&ChangeId::REPEAT.filter()), gap(1)]);
+}
+
+#[test]
+fn a_drain_cancels_a_busy_stream_after_its_time_and_ends_at_the_marker() {
+    let (mut rig, change) = (Rig::ready(NUMBERED), ChangeId::FIRST.next());
+    rig.begin_drain();
+    for number in 1..=7 {
+        assert!(!rig.feed.is_cancelled());
+        rig.record(number);
+        rig.review_after(100);
+    }
+    assert_eq!(
+        rig.effects(),
+        [Effect::ReadAhead(true), set(&change.filter()), cancel(b"A"), cancel(&change.filter())]
+    );
+    rig.review_after(60_000);
+    assert_eq!(rig.feed.position(false), StreamPosition::Cancelled);
+    rig.marker(change, true);
+    rig.count(20);
+    assert_eq!(rig.effects(), [Effect::EndedAtMarker { has_loss: true }]);
+    assert_eq!(
+        [true, false].map(|has_held| rig.feed.position(has_held)),
+        [StreamPosition::Cancelled, StreamPosition::Delivered]
+    );
+}
+
+#[test]
+fn a_quiet_classic_stream_ends_after_200_ms_and_comes_back_only_by_a_reconnect() {
+    let mut rig = Rig::ready(CLASSIC);
+    rig.begin_drain();
+    rig.review_after(199);
+    assert_eq!(rig.feed.position(false), StreamPosition::LiveClassic);
+    rig.review_after(1);
+    assert_eq!(rig.effects().pop(), Some(Effect::EndedQuietly));
+    assert!(rig.feed.is_delivered() && !rig.feed.must_reconnect());
+    assert_eq!([(); 2].map(|()| rig.call(Feed::take_drain_back)), [true, false]);
+    assert!(rig.feed.must_reconnect() && rig.effects().is_empty());
+}
+
+#[test]
+fn a_numbered_stream_that_is_taken_back_sets_its_filters_again() {
+    let mut rig = Rig::ready(Settings { has_backpressure: true, ..NUMBERED });
+    rig.begin_drain();
+    rig.review_after(0);
+    assert!(rig.feed.is_cancelled() && rig.effects().contains(&Effect::ReadAhead(false)));
+    assert!(rig.call(Feed::take_drain_back) && !rig.feed.is_draining());
+    let change = ChangeId::FIRST.next().next().filter();
+    assert_eq!(rig.effects(), [Effect::ReadAhead(false), set(b"A"), set(&change), cancel(&change)]);
+}
