@@ -38,6 +38,7 @@ use self::stall::Stall;
 use super::bound::{Bound, Unit};
 use super::names::{LISTED_BYTES, Name};
 use super::store::{Contents, Kind, Store, Version};
+use super::sure;
 use super::topic_index::TopicIndex;
 use crate::collections::pool::Pool;
 use crate::wire::numbered::DROPPED_MAX;
@@ -292,7 +293,7 @@ impl Queue {
             return false;
         }
         let position = self.begun(store).count();
-        let Some(&list) = self.entries.get(position) else { return false };
+        let Some(&list) = sure(self.entries.get(position)) else { return false };
         let message = emit(store.get(list), pool);
         self.entries[position] = store.adopt(message, Kind::Names);
         store.release(list, pool);

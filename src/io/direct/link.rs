@@ -472,7 +472,7 @@ impl Links {
         let slices = || slices_of(&out, frames());
         let written = self.write(shared, index, slices());
         let total = uncopied_bytes + out.len();
-        if written < total {
+        if let Some(written) = written.filter(|written| *written < total) {
             let mut buffered = shared.pool.take_for(total - written);
             buffered.reserve(total - written);
             let mut to_skip = written;
@@ -549,7 +549,10 @@ impl Links {
         let output = &mut self.all[index].output;
         let buffered = mem::take(&mut output.buffered);
         let mut at = mem::take(&mut output.at);
-        at = at.saturating_add(self.write(shared, index, std::iter::once(&buffered[at..])));
+        // Nothing stays buffered for a broken link.
+        at = self
+            .write(shared, index, std::iter::once(&buffered[at..]))
+            .map_or(buffered.len(), |written| at + written);
         if at >= buffered.len() {
             shared.pool.give_back(buffered);
             return true;
@@ -561,14 +564,14 @@ impl Links {
         false
     }
 
-    /// Writes `slices` until they end, the socket is full, or the step is used up. Returns how many bytes were written.
-    /// A broken link returns `usize::MAX`, so that nothing is buffered for it.
+    /// Writes `slices` until they end, the socket is full, or the step is used up. Returns how many bytes were written,
+    /// or `None` if the link is broken.
     pub(super) fn write<'a>(
         &mut self,
         shared: &mut Shared,
         index: u32,
         slices: impl Iterator<Item = &'a [u8]>,
-    ) -> usize {
+    ) -> Option<usize> {
         let mut slices = slices.filter(|slice| !slice.is_empty());
         let quota = shared.quota();
         // Without this margin, a payload of exactly one step would need a second write because of its headers.
@@ -585,25 +588,25 @@ impl Links {
                 count += 1;
             }
             let written = match &gathered[..count] {
-                [] => return total,
+                [] => return Some(total),
                 [only] => write_once(&mut self.all[index], |stream| stream.write(only)),
                 several => write_once(&mut self.all[index], |stream| stream.write_slices(several)),
             };
             let Some(written) = written else {
                 self.schedule(index);
-                return usize::MAX;
+                return None;
             };
             shared.count_write(written);
             total += written;
             let is_socket_full = written < bytes;
             let is_out_of_slices = count < SLICES_MAX && total < total_max;
             if is_socket_full || is_out_of_slices {
-                return total;
+                return Some(total);
             }
             if !shared.allows(quota) {
                 // The socket is not full, so no wake-up would continue this write.
                 self.list_writer(index);
-                return total;
+                return Some(total);
             }
         }
     }

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use crate::clock::ClockTime;
 use crate::error::{NoRoute, SendError};
-use crate::fanout::Contents;
+use crate::fanout::{Contents, sure};
 use crate::io::{Io, SendRefused, SocketId};
 use crate::logs::{About, Level, anonymous};
 use crate::name::{ChannelName, TopologyName};
@@ -183,7 +183,7 @@ pub(crate) fn send_beacon(core: &mut Core, channel: &ChannelName) -> Result<(), 
 
 /// Sends a beacon. On a numbered channel the counts go first, so that a lost last record shows.
 pub(crate) fn beacon(core: &mut Core, index: TopologyIx) {
-    let Some((mut sender, numbers)) = sender_of(core, index) else { return };
+    let Some((mut sender, numbers)) = sure(sender_of(core, index)) else { return };
     sender.refresh_next();
     if let Some(numbers) = numbers {
         sender.send_counts(numbers);
@@ -219,7 +219,7 @@ pub(crate) fn write_beacon(core: &mut Core) {
 pub(crate) fn stop(core: &mut Core, index: TopologyIx, until: ClockTime) {
     core.sending.changed.retain(|each| *each != index);
     let Some((socket, state)) = core.topologies.publishing(index) else { return };
-    let Some(id) = core.table.socket(socket).map(|entry| entry.id) else { return };
+    let Some(id) = sure(core.table.socket(socket)).map(|entry| entry.id) else { return };
     state.subscribers = 0;
     core.ends.publishers.push((id, Some(until)));
     let (mut sender, mut numbers) = Sender::of(&mut core.io, &core.table, socket, state);
@@ -282,7 +282,7 @@ pub(crate) fn note_room(core: &mut Core, socket: SocketIx) {
 pub(crate) fn note_subscriber_count(core: &mut Core, socket: SocketIx, count: usize) {
     let found = core.topologies.iter().find(|(_, topology)| topology.end.listening()[0] == Some(socket));
     let Some((index, _)) = found else { return };
-    let Some((_, state)) = core.topologies.publishing(index) else { return };
+    let Some((_, state)) = sure(core.topologies.publishing(index)) else { return };
     let before = std::mem::replace(&mut state.subscribers, count);
     let needs_settling = state.reports.is_some() || state.numbers.is_some();
     if count == before || !needs_settling {
@@ -312,7 +312,7 @@ pub(crate) fn settle(core: &mut Core) {
 
 /// Acts on the timer of one settling publisher, if that is due. Returns whether the publisher is still settling.
 fn settle_publisher(core: &mut Core, index: TopologyIx, now: ClockTime) -> bool {
-    let Some((socket, state)) = core.topologies.publishing(index) else { return false };
+    let Some((socket, state)) = sure(core.topologies.publishing(index)) else { return false };
     let Some((changed_at, _)) = state.changed.take_if(|(_, due_at)| *due_at <= now) else { return true };
     let age = now.since(changed_at);
     // A classic publisher has no announcements, and is done with the event for its last change.
@@ -336,7 +336,7 @@ fn settle_publisher(core: &mut Core, index: TopologyIx, now: ClockTime) -> bool 
 
 /// Takes the next number of subscribers whose [`SETTLE_DELAY`] has passed.
 fn next_report(topologies: &mut Topologies, index: TopologyIx, now: ClockTime) -> Option<usize> {
-    let (_, state) = topologies.publishing(index)?;
+    let (_, state) = sure(topologies.publishing(index))?;
     let reports = state.reports.as_mut()?;
     let &(due_at, count) = reports.front()?;
     if due_at > now {

@@ -17,8 +17,6 @@ use crate::io::direct::link::Links;
 use crate::io::shared::{Quota, Shared};
 use crate::logs::anonymous;
 
-/// What a write to a link returns if its socket is broken.
-const BROKEN: usize = usize::MAX;
 /// The estimated cost of queueing one message, in written bytes. With less, a step that queues for many subscribers
 /// would overrun a strict budget. With more, it would end early and leave writes to later steps.
 const QUEUEING_BYTES: usize = 64;
@@ -86,11 +84,8 @@ impl Publisher {
         let writes_directly =
             may_write && !must_defer_stop && !self.has_queue(slot) && !links.all[link].has_buffered_output();
         let slices = self.subscribers[slot as usize].staged.iter().map(|range| self.staging.bytes_of(range));
-        let written = if writes_directly { links.write(shared, link, slices.clone()) } else { 0 };
-        if written == BROKEN {
-            self.drop_staged(slot);
-            return;
-        }
+        let written = if writes_directly { links.write(shared, link, slices.clone()) } else { Some(0) };
+        let Some(written) = written else { return self.drop_staged(slot) };
         if written == slices.map(<[u8]>::len).sum::<usize>() {
             self.subscribers[slot as usize].staged.clear();
             return;
@@ -278,9 +273,7 @@ impl Publisher {
         let slices = queue.unwritten(&self.store);
         let written =
             shared.with_steps_of(first.map_or(0, <[u8]>::len), |shared| links.write(shared, link, slices));
-        if written == BROKEN {
-            return false;
-        }
+        let Some(written) = written else { return false };
         queue.advance(written, links.all[link].unsent(), &mut self.store, &mut shared.pool);
         if !queue.is_empty() && links.all[link].is_full() {
             queue.note_full_socket(shared.watched);
