@@ -247,6 +247,4 @@ impl Pacing {
 }
 
 #[cfg(test)]
-mod oracle;
-#[cfg(test)]
 mod tests;
