@@ -218,7 +218,7 @@ calls!(
     ///
     /// # Errors
     ///
-    /// `ReservedTopic`, `TooManyParts` and `UnknownChannel` of [`SendError`], and `ShuttingDown` after a stop.
+    /// `ReservedTopic`, `TooManyParts` and `UnknownChannel` of [`SendError`], and `ShuttingDown` after a stop, or near the end of a drain.
     /// `TooLarge` above the limit of the publisher, `TopicLimit` on a numbered channel, and `RetainLimit`.
     pub fn publish(&mut self, channel: &ChannelName, topic: &[u8], parts: &[&[u8]]) -> Result<(), SendError> {
         publishing::publish(self.lend().core, channel, topic, parts, WhenFull::Drop)

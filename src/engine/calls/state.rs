@@ -76,7 +76,7 @@ calls!(
     /// A drain first stops each source of new work, and then takes everything that was already accepted. Peers stop
     /// calling this host, and their earlier messages are still delivered. Requests that have not reached the host are
     /// declined as `ShuttingDown`. The host can answer, get its replies and publish, but makes no new calls and takes
-    /// no new peers.
+    /// no new peers. Once only its last records are left to send, `publish` fails as `ShuttingDown`. That is before `Stopped`, so keep turning.
     ///
     /// With a deadline, [subscribers](crate::Subscriber#closing) then cancel their filters and read their backlog. The engine stops when nothing is
     /// left and the peers have taken its last records, which takes at least the quiet period of 200 ms, and at the
