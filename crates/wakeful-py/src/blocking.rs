@@ -40,6 +40,11 @@ const HELD_MAX: Duration = Duration::from_millis(250);
 /// then writes to only a few, and leaves the rest to later turns or to `flush`. Bursts are not batched.
 ///
 /// While packets of sessions fill the inbox, the engine turns only ten times a second, unless a call is waiting.
+/// Sessions with less than the average backlog are spared at the inbox's hard limit, until it holds twice as much.
+///
+/// Unless you set `inbox_records_max`, the hard limit for published records is 262,144. After a drop it shrinks gradually towards 65,536, so
+/// that a slow program gets fresher records, and it is restored once you have caught up. With `keep_latest`, it is always 256 times
+/// `inbox_records_max`.
 ///
 /// Settings: `recommended`, `transport`, `thread`, `tls`, `inbox_records_max`, `inbox_bytes_max`, `queue_frames_max`,
 /// `published_records_max`, `connections_max`, `requests_max`, `replies_max`, `retry_wait_max`,
