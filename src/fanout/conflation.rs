@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasher;
 use std::time::Duration;
 
-use super::pacing::{Action, Load, Pacing};
+use super::pacing::{Action, Fill, Pacing};
 use crate::clock::ClockTime;
 
 /// The tables shrink after they have been mostly empty for this long, but keep room for `KEPT_TOPICS`.
@@ -83,15 +83,15 @@ impl<R: Record> Conflation<R> {
         &mut self.pacing
     }
 
-    /// Returns what to do next, in a turn that began at `now`.
+    /// Advances the pacing, and returns what to do next in a turn that began at `now`.
     #[inline]
-    pub(crate) fn next(&mut self, now: ClockTime) -> Action {
-        let load = match self.waiting.len() {
-            0 => Load::Empty,
-            topics if topics <= self.topics_max as usize => Load::Some,
-            _ => Load::Overfull,
+    pub(crate) fn advance(&mut self, now: ClockTime) -> Action {
+        let fill = match self.waiting.len() {
+            0 => Fill::Empty,
+            topics if topics <= self.topics_max as usize => Fill::Some,
+            _ => Fill::Overfull,
         };
-        self.pacing.next(load, now)
+        self.pacing.advance(fill, now)
     }
 
     /// Finds the place for a record, which is the last of `records` in its frame. Also returns how many records that skips.
@@ -132,6 +132,7 @@ impl<R: Record> Conflation<R> {
     /// reported, so no newer one replaces it.
     pub(super) fn hand_over(&mut self, held: Option<R>) -> Self {
         if let Some(record) = held {
+            // This keeps the positions of the other records valid. The held one gets no entry there.
             self.delivered -= 1;
             self.waiting.push_front(Waiting { record, skipped: 0, topic_hash: 0 });
         }

@@ -349,6 +349,10 @@ impl<R: Record> Feed<R> {
 
     // ---- `keep_latest` ----
 
+    pub(crate) fn keeps_latest(&self) -> bool {
+        self.conflation.is_some()
+    }
+
     #[inline]
     pub(crate) fn conflation(&mut self) -> Option<&mut Conflation<R>> {
         self.conflation.as_deref_mut()

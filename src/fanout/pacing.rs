@@ -7,18 +7,24 @@
 //!    up to 20 ms, although the socket has more. It also delivers while too many topics wait.
 //! 2. **After an [`Absence`] of the host, a deep buffer** such as a ring can hold seconds of records. The flush is put off while the
 //!    feed is on course to work off that [`Backlog`].
-//! 3. **After an absence, a full socket** holds stale records, and the newer ones wait at the publisher. During the short [`Refill`] that
-//!    follows, the flush is put off too, and an empty socket is worth a wait.
+//! 3. **After an absence, a socket may be full** of stale records, while the newer ones wait at the publisher. During the short [`Refill`]
+//!    that follows, the flush is put off too, and an empty socket is worth a wait. Any socket with 32 KiB of unread input counts as full.
+//!    A feed that the absence has interrupted after it had read a record gets no refill, or a host that is often away would get nothing.
 //!
-//! ```text
-//!          a record            20 ms                         20 ms, or all delivered
-//!   Idle ────────────> Reading ───────┬───────────────────> Flushing ────────────────> Idle
-//!                                     ├─> WorkingOff ─┤     while the backlog shrinks
-//!                                     └─> Refilling ──┘     while the refill lasts
-//! ```
+//! | state | the feed | leaves it | for |
+//! |---|---|---|---|
+//! | `Idle` | reads | at a record | `Reading` |
+//! | `Reading` | reads | after 20 ms | the first that applies: `WorkingOff` if the backlog shrinks, `Refilling` in a refill, `Flushing` |
+//! | `WorkingOff` | reads | when the backlog stops shrinking | `Refilling` in a refill, or else `Flushing` |
+//! | `Refilling` | reads | after 20 ms | the same as `Reading` |
+//! | | | when the refill ends | `Flushing`, for the rest of those 20 ms |
+//! | `Flushing` | delivers | after 20 ms | `Idle` |
 //!
-//! A delivery in `Reading` or `WorkingOff` leads back to `Idle`. The 20 ms are measured between the beginnings of turns (`ClockTime`), so
-//! they cannot pass within one turn. Backlog and refill end by the reading of the clock (`RealTime`), because a turn can spin on them.
+//! An empty socket, or too many topics, cause deliveries in any state. A delivery ends the refill and leads to `Idle`, unless a flush is due and
+//! more records wait.
+//!
+//! There are two clocks. The 20 ms are measured between the beginnings of turns (`ClockTime`), so they cannot pass within one turn. The
+//! limits of backlog and refill are compared with a fresh reading (`RealTime`), at the beginning of each share.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -45,7 +51,7 @@ pub(crate) enum Action {
 
 /// How many topics wait for the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Load {
+pub(super) enum Fill {
     Empty,
     Some,
     Overfull,
@@ -83,7 +89,7 @@ enum State {
     },
     /// A flush is due, but the backlog shrinks.
     WorkingOff,
-    /// A flush is due, but the refill lasts. The flush's time runs meanwhile, and begins anew when it is over.
+    /// A flush has been due since then, but the refill lasts.
     Refilling {
         since: ClockTime,
     },
@@ -105,7 +111,7 @@ enum Socket {
 /// The time in which a publisher replaces the stale content of a full socket. It ends with the first delivery at the latest.
 #[derive(Debug, Default)]
 struct Refill {
-    /// Until when an empty socket is worth a wait, because the publisher was within a record just before.
+    /// Until when an empty socket is worth a wait, because a record was arriving just before.
     next_record_by: RealTime,
 }
 
@@ -147,10 +153,10 @@ pub(crate) struct Pacing {
 impl Pacing {
     /// Advances the state, and returns what to do next in a turn that began at `now`.
     #[inline]
-    pub(super) fn next(&mut self, load: Load, now: ClockTime) -> Action {
-        match (self.socket, load) {
+    pub(super) fn advance(&mut self, fill: Fill, now: ClockTime) -> Action {
+        match (self.socket, fill) {
             (Socket::AboutToFill, _) => return Action::Wait,
-            (_, Load::Empty) => return Action::Read,
+            (_, Fill::Empty) => return Action::Read,
             (Socket::Empty, _) => return Action::Deliver,
             (Socket::MayHaveInput, _) => {}
         }
@@ -162,7 +168,7 @@ impl Pacing {
             State::Flushing { since } if is_over(since) => State::Idle,
             state => state,
         };
-        if matches!(self.state, State::Flushing { .. }) || load == Load::Overfull {
+        if matches!(self.state, State::Flushing { .. }) || fill == Fill::Overfull {
             Action::Deliver
         } else {
             Action::Read
@@ -196,7 +202,6 @@ impl Pacing {
         self.socket = Socket::MayHaveInput;
         self.backlog = self.backlog.take().and_then(|backlog| backlog.review(unread()?, now));
         if std::mem::replace(&mut self.absence, absence) != absence {
-            // No record waits through two refills, or a host that is often away would never get one.
             let has_read = !matches!(self.state, State::Idle | State::Flushing { .. });
             self.refill = (!has_read && is_socket_full()).then(Refill::default);
             if !self.is_backlog_shrinking() {
@@ -220,10 +225,10 @@ impl Pacing {
         }
     }
 
-    /// Notes that a read has found nothing, or only a part of a record.
-    pub(crate) fn note_empty_socket(&mut self, is_within_record: bool, now: RealTime) {
+    /// Notes that a read has brought no whole record. More `is_arriving` if it has brought a part of one, or has not emptied the socket.
+    pub(crate) fn note_empty_socket(&mut self, is_arriving: bool, now: RealTime) {
         self.forget_backlog();
-        if let Some(refill) = self.refill.as_mut().filter(|_| is_within_record) {
+        if let Some(refill) = self.refill.as_mut().filter(|_| is_arriving) {
             refill.next_record_by = now.plus(NEXT_RECORD);
         }
         let is_about_to_fill = self.refill.as_ref().is_some_and(|refill| now < refill.next_record_by);

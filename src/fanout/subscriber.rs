@@ -43,6 +43,12 @@ pub(crate) struct Settings {
     pub(crate) reports_caught_up: bool,
 }
 
+impl Settings {
+    pub(crate) fn keeps_latest(&self) -> bool {
+        self.topics_max.is_some()
+    }
+}
+
 /// Names a feed among those of its subscriber.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Path {

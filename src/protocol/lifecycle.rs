@@ -225,7 +225,7 @@ pub(super) fn publisher_ready(core: &mut Core, index: ConnectionIx) {
         rid: wanted.expected.rid.clone(),
         generation: wanted.expected.generation,
         certificate: core.certificate(connection),
-        keeps_latest: state.settings().topics_max.is_some(),
+        keeps_latest: state.settings().keeps_latest(),
         has_backpressure: state.settings().has_backpressure,
     });
     core.table.intent_mut(intent).note_ready(moment.now);

@@ -190,9 +190,8 @@ impl<R: Record> Feed<R> {
         });
         self.schedule_review(cx, Some(now.plus(STREAM_QUIET)));
         // Reading ahead goes on after the cancel, so that a slow handler here does not make a closing publisher miss its
-        // deadline. Under `keep_latest` it would skip this socket, whose input is all read before any delivery anyway.
-        cx.effects
-            .push(Effect::ReadAhead(self.conflation.is_none() && !self.holds_publisher_back(cx.subscriber)));
+        // deadline. Under `keep_latest`, the feed's own shares read as far as they can.
+        cx.effects.push(Effect::ReadAhead(!self.keeps_latest() && !self.holds_publisher_back(cx.subscriber)));
     }
 
     /// Returns whether the stream is read only at the host's pace, and is cancelled without waiting for its backlog.

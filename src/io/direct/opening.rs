@@ -270,7 +270,7 @@ impl Direct {
                         let command = Command::parse(&input.bytes()[body]).map_err(|_| Failure::Broken)?;
                         let peer_info = handshake.take(
                             command,
-                            publisher.is_some_and(Publisher::is_full),
+                            publisher.is_some_and(Publisher::has_all_subscribers),
                             &mut self.links.out,
                         )?;
                         if handshake.awaited == Awaited::Decision {

@@ -248,7 +248,7 @@ impl Publisher {
     }
 
     /// Returns whether a further subscriber must be refused.
-    pub(super) fn is_full(&self) -> bool {
+    pub(super) fn has_all_subscribers(&self) -> bool {
         self.subscribers.len() - self.departed.len() >= self.subscribers_max
     }
 

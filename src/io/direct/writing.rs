@@ -174,7 +174,7 @@ impl Direct {
         let publisher = listener.and_then(|key| self.listeners.get_mut(key)?.publisher.as_mut());
         let is_drained = match publisher.zip(subscriber) {
             Some((publisher, number)) => {
-                let is_drained = publisher.drain(shared, &mut self.links, number);
+                let is_drained = publisher.write_step(shared, &mut self.links, number);
                 if let Some(listener) = listener {
                     if publisher.needs_step() {
                         self.schedule(listener);

@@ -46,7 +46,7 @@ pub(crate) fn begin_in(core: &mut Core, index: TopologyIx) {
 }
 
 /// Returns whether the host has asked for the drain of this very subscriber.
-fn has_own_drain(core: &Core, index: TopologyIx) -> bool {
+pub(super) fn has_own_drain(core: &Core, index: TopologyIx) -> bool {
     core.topologies.get(index).drain.is_some()
 }
 

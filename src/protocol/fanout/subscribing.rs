@@ -32,7 +32,8 @@ pub(crate) fn open(core: &mut Core, index: ConnectionIx, greets: bool) {
     let Some(subscriber) = core.topologies.subscribing(connection.topology) else { return };
     connection.feed =
         Some(Box::new(Feed::new(subscriber.new_path(connection.id.key()), subscriber.settings())));
-    let has_own_drain = core.topologies.get(connection.topology).drain.is_some();
+    let topology = connection.topology;
+    let has_own_drain = draining::has_own_drain(core, topology);
     with_feed(core, index, |feed, cx| feed.open(cx, greets, has_own_drain));
     // The subscriber may be paused or draining already.
     pressure::follow(core, index);
@@ -182,21 +183,23 @@ pub(crate) fn note_held_records(core: &mut Core, index: ConnectionIx) {
     }
 }
 
-/// Keeps the record that was just `read` as the newest of its topic. Its frame had `records` records, of which the
-/// earlier ones count as skipped.
-pub(crate) fn keep_latest(
-    core: &mut Core,
-    index: ConnectionIx,
-    read: &mut Records,
-    records: u32,
-) -> Option<()> {
-    let connection = sure(core.table.get_mut(index))?;
-    let topology = connection.topology;
-    if !sure(core.topologies.subscribing(topology))?.filters().fit(read.inbound.content().head) {
+/// Keeps the last of the `records` in the frame that was just `read` as the newest of its topic. The earlier ones count as skipped.
+pub(crate) fn keep_latest(core: &mut Core, index: ConnectionIx, read: &mut Records, records: u32) {
+    let Some(&mut Connection { topology, ref mut feed, .. }) = sure(core.table.get_mut(index)) else {
+        return;
+    };
+    if !sure(core.topologies.subscribing(topology))
+        .is_some_and(|it| it.filters().fit(read.inbound.content().head))
+    {
         core.stats.counters.unsubscribed += u64::from(records);
-        return None;
+        return;
     }
-    let conflation = sure(connection.feed.as_mut().and_then(|feed| feed.conflation()))?;
+    if records > 1 {
+        let mut walk = read.inbound.walk();
+        while walk.go_on() {}
+        read.inbound.keep(walk.rest());
+    }
+    let Some(conflation) = sure(feed.as_mut().and_then(|feed| feed.conflation())) else { return };
     let (place, skipped) = conflation.add(&read.inbound, records, core.watch.moment().now);
     match place {
         Place::Older(older) => read.exchange(older, core.io.pool()),
@@ -204,7 +207,6 @@ pub(crate) fn keep_latest(
         Place::None => {}
     }
     count_skipped(core, topology, skipped);
-    Some(())
 }
 
 /// Counts records that the host has replaced in a queue of its own, and reports them as a gap on a numbered channel.

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use crate::fanout::sure;
 use crate::io::SocketId;
+use crate::rotation::AccountKey;
 use crate::state::Core;
 use crate::state::ids::ConnectionIx;
 
@@ -27,12 +28,12 @@ pub(crate) struct LateRead {
 
 impl LateRead {
     #[inline]
-    pub(crate) fn begin(core: &mut Core, index: ConnectionIx, socket: SocketId) -> Option<Self> {
+    pub(crate) fn begin(core: &mut Core, account: AccountKey, socket: SocketId) -> Option<Self> {
         // A pause can forbid the read, and the wait then goes on.
         if !core.rotation.may_read() {
             return None;
         }
-        let waited = core.rotation.take_wait(sure(core.table.get(index))?.account, core.watch.moment().now);
+        let waited = core.rotation.take_wait(account, core.watch.moment().now);
         (!waited.is_zero()).then(|| Self { waited, record_bytes: core.io.record_bytes(socket) })
     }
 

@@ -112,16 +112,12 @@ fn read_socket(core: &mut Core, index: SocketIx, records: &mut Records) {
 fn read_published(core: &mut Core, socket: SocketId, index: ConnectionIx, records: &mut Records) {
     let Some(connection) = core.table.get(index) else { return };
     let account = connection.account;
-    // A `keep_latest` subscriber needs no pass: its shares already read to the end before they deliver anything.
-    if core
-        .topologies
-        .subscribing(connection.topology)
-        .is_none_or(|state| state.settings().topics_max.is_some())
-    {
+    // A `keep_latest` subscriber needs no pass: its own shares read as far as they can.
+    if core.topologies.subscribing(connection.topology).is_none_or(|state| state.settings().keeps_latest()) {
         core.rotation.leave_to_shares();
         return;
     }
-    let late = LateRead::begin(core, index, socket);
+    let late = LateRead::begin(core, account, socket);
     while core.rotation.may_read() {
         match core.io.receive(socket, &mut records.inbound) {
             Reading::Record => hold_published(core, index, account, records),

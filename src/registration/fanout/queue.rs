@@ -25,7 +25,7 @@ impl Queue {
         self.within_bytes(records * slots)
     }
 
-    /// Returns the bound in frames of a publisher's queues. If they count bytes, it bounds only control messages and the
+    /// Returns the bound in frames of a publisher's queues. If they count bytes, it bounds only the
     /// staging buffer, so the size of the largest record must not lower it.
     pub(super) fn publisher_frames(self, core: &Core) -> Result<u32, RegisterError> {
         // libzmq frees the slots of a queue only in halves, so only half of them are sure to be free for a burst.
@@ -119,7 +119,7 @@ macro_rules! queues {
             /// [`note_skipped`](crate::Outbox::note_skipped).
             ///
             /// A publisher on the direct transport replaces the records that wait for a slow subscriber, whatever
-            /// that subscriber has set, and hands the kernel only about one record in advance. It counts them in
+            /// that subscriber has set, and hands the kernel only a little in advance: 16 KiB, or more once a burst or record was larger. It counts them in
             /// [`Counters::published_replaced`](crate::Counters::published_replaced), which is part of
             /// `published_dropped`. libzmq's queues keep every record.
             ///

@@ -42,7 +42,8 @@ pub(super) struct Markers {
     /// Whether a change has begun and not ended.
     pub(super) is_changing: bool,
     /// Whether the full queue has dropped a record since the last beacon, whose counts reveal earlier drops. The
-    /// marker reports this, because a draining subscriber does not wait for the next counts.
+    /// marker reports this, because a draining subscriber does not wait for the next counts. `serve` clears it when it
+    /// offers a beacon, and `enqueue` sets it again if the queue drops that.
     pub(super) has_dropped: bool,
 }
 

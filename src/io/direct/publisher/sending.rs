@@ -101,7 +101,7 @@ impl Publisher {
             return;
         }
         if may_write && !would_overflow && self.store.unit() == Unit::Bytes {
-            self.drain(shared, links, slot);
+            self.write_step(shared, links, slot);
         }
         if !links.all[link].wants_room() {
             // No poll will report this link, so a later step must write its queue.
@@ -138,7 +138,7 @@ impl Publisher {
         }
         loop {
             let before = self.subscribers[slot as usize].queue.position();
-            let is_drained = self.drain(shared, links, slot);
+            let is_drained = self.write_step(shared, links, slot);
             let subscriber = &self.subscribers[slot as usize];
             let is_stuck = subscriber.queue.position() == before;
             if is_drained || !subscriber.would_overflow(&self.staging, &self.store) || is_stuck {
@@ -223,13 +223,18 @@ impl Publisher {
     /// Begins to write a queue that has just got messages, unless its socket is waiting for room.
     pub(super) fn write_queue(&mut self, shared: &mut Shared, links: &mut Links, slot: u32, link: u32) {
         if !links.all[link].wants_room() {
-            let is_drained = self.drain(shared, links, slot);
+            let is_drained = self.write_step(shared, links, slot);
             links.set_wants_room(shared, link, !is_drained);
         }
     }
 
     /// Writes a subscriber's queue for one step, or until its socket is full. Returns whether nothing is left.
-    pub(in crate::io::direct) fn drain(&mut self, shared: &mut Shared, links: &mut Links, slot: u32) -> bool {
+    pub(in crate::io::direct) fn write_step(
+        &mut self,
+        shared: &mut Shared,
+        links: &mut Links,
+        slot: u32,
+    ) -> bool {
         let Some(link) = self.subscribers[slot as usize].link else { return true };
         // The link's own output, such as a PONG, is older than the queue.
         if !links.flush(shared, link) {

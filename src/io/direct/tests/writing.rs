@@ -182,7 +182,7 @@ fn a_subscriber_gets_each_message_whole_or_it_counts_as_dropped_wherever_the_soc
                     }
                     while peer.make_room(&mut links, if kind == 10 { usize::MAX } else { dice.size(&ROOMS) })
                     {
-                        let is_drained = publisher.drain(shared, &mut links, *number);
+                        let is_drained = publisher.write_step(shared, &mut links, *number);
                         links.set_wants_room(shared, peer.link, !is_drained);
                         if kind != 10 {
                             break;
@@ -215,7 +215,7 @@ fn what_a_subscriber_cannot_read_when_its_link_ends_counts_as_dropped_wherever_t
         publisher.filter(number, Command::Subscribe(b"t"), WatchTime::START).unwrap();
         for _ in 0..=dice.below(4) {
             peer.make_room(&mut links, dice.below(50_000));
-            publisher.drain(shared, &mut links, number);
+            publisher.write_step(shared, &mut links, number);
             for _ in 0..dice.below(100_000 / (size + 200)) {
                 if publisher.publish(&mut shared.pool, b"t", &[part], ONE_RECORD).unwrap() {
                     publisher.empty_staging(shared, &mut links);
