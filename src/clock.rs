@@ -19,7 +19,7 @@
 //! | gap | constant | what the gap means | reaction |
 //! |---|---|---|---|
 //! | 2 ms | [`FIXED_RATE_GAP`] | The host may sleep between frames, so a connection carries one window per frame. | `flow/ceiling.rs` counts the frame. |
-//! | 10 ms | [`READ_FIRST_GAP`] | Input has piled up, and later records may supersede earlier ones. | `turn/receive.rs` reads ahead before it calls a handler. |
+//! | 10 ms | [`READ_FIRST_GAP`] | Input has piled up, and later records may supersede earlier ones. | `turn/receive.rs` reads ahead before it calls a handler, except under `keep_latest`. |
 //! | 100 ms | [`STALE_INPUT_GAP`] | Sockets may be full, so newer records wait at the publisher. | A conflating subscriber delays delivery to catch up. |
 //! | 200 ms | `io::CLOSE_LINGER` | A peer may have closed with its last records still in its kernel, and a write of ours would reset them. | `io/direct/transfer.rs` reads up to 1 MiB from a full socket before it delivers a record. |
 //! | 1 s | [`WATCH_STEP`] | The process may have been stopped, so a peer's silence proves nothing. | The rest of the gap counts against no peer. |

@@ -6,7 +6,7 @@
 //! 1. **Input that never ends** would keep all records from the host. So after reading for 20 ms, the feed *flushes*: it delivers for
 //!    up to 20 ms, although the socket has more. It also delivers while too many topics wait.
 //! 2. **After an [`Absence`] of the host, a deep buffer** such as a ring can hold seconds of records. The flush is put off while the
-//!    feed is on course to work off that [`Backlog`].
+//!    feed is on course to work off that [`Backlog`]. Only `ipc://` on the direct transport shows one: TCP keeps most of it at the sender.
 //! 3. **After an absence, a socket may be full** of stale records, while the newer ones wait at the publisher. During the short [`Refill`]
 //!    that follows, the flush is put off too, and an empty socket is worth a wait. Any socket with 32 KiB of unread input counts as full.
 //!    A feed that the absence has interrupted after it had read a record gets no refill, or a host that is often away would get nothing.
@@ -57,7 +57,8 @@ pub(super) enum Fill {
     Overfull,
 }
 
-/// The last gap of at least 100 ms between two turns, as the limits that it sets for all feeds.
+/// The last gap of at least 100 ms between the beginnings of two turns, as the limits that it sets for all feeds. So a sleep or a slow
+/// handler counts too.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Absence {
     /// A refill may take a quarter of the absence, and at most 100 ms.
@@ -202,18 +203,26 @@ impl Pacing {
         self.socket = Socket::MayHaveInput;
         self.backlog = self.backlog.take().and_then(|backlog| backlog.review(unread()?, now));
         if std::mem::replace(&mut self.absence, absence) != absence {
-            let has_read = !matches!(self.state, State::Idle | State::Flushing { .. });
-            self.refill = (!has_read && is_socket_full()).then(Refill::default);
-            if !self.is_backlog_shrinking() {
-                // A short absence must not take away the time that a long one has left.
-                let until = self
-                    .backlog
-                    .as_ref()
-                    .map_or(absence.backlog_until, |it| it.until.max(absence.backlog_until));
-                self.backlog = unread().map(|found| Backlog { found, until, is_shrinking: false });
-            }
+            self.note_absence(is_socket_full, unread);
         }
         self.refill.take_if(|_| now >= absence.refill_until);
+    }
+
+    fn note_absence(
+        &mut self,
+        is_socket_full: impl FnOnce() -> bool,
+        unread: impl Fn() -> Option<Range<u64>>,
+    ) {
+        let has_read_since_delivery = !matches!(self.state, State::Idle | State::Flushing { .. });
+        self.refill = (!has_read_since_delivery && is_socket_full()).then(Refill::default);
+        // A backlog that shrinks keeps its measure. Any other begins anew, and does not count as shrinking before the next share has
+        // reviewed it. So a flush that has become due during the absence is not put off.
+        if !self.is_backlog_shrinking() {
+            // A short absence must not take away the time that a long one has left.
+            let until =
+                self.absence.backlog_until.max(self.backlog.as_ref().map_or(RealTime::START, |it| it.until));
+            self.backlog = unread().map(|found| Backlog { found, until, is_shrinking: false });
+        }
     }
 
     /// Notes a record that now waits for the host.
@@ -225,7 +234,8 @@ impl Pacing {
         }
     }
 
-    /// Notes that a read has brought no whole record. More `is_arriving` if it has brought a part of one, or has not emptied the socket.
+    /// Notes that a read has brought no whole record. More `is_arriving` while a part of one is buffered, so a publisher that is stuck
+    /// within a record is awaited for the whole refill.
     pub(crate) fn note_empty_socket(&mut self, is_arriving: bool, now: RealTime) {
         self.forget_backlog();
         if let Some(refill) = self.refill.as_mut().filter(|_| is_arriving) {

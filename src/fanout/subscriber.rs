@@ -34,7 +34,7 @@ pub(crate) struct Settings {
     pub(crate) channel: Option<u32>,
     /// The largest record with its topic, or 0 for no limit.
     pub(crate) bytes_max: usize,
-    /// How many frames each connection queues.
+    /// How many frames libzmq queues for each connection.
     pub(crate) frames_max: u32,
     /// Set under `keep_latest`: how many topics may wait in one feed.
     pub(crate) topics_max: Option<u32>,
@@ -77,7 +77,7 @@ pub(crate) struct Subscriber {
     removals: u64,
     /// The last of them, the oldest first.
     removed: VecDeque<RemovedFilter>,
-    /// Set while the subscriber drains: where the scan has begun that on all feeds.
+    /// Set while the subscriber drains. Once the scan has reached this place, each feed has begun its own drain.
     drain: Option<ScanEnd>,
 }
 

@@ -61,8 +61,7 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     let socket = feed.run().and(core.table.socket(connection.socket)).map(|entry| entry.id);
     let stream = feed.position(core.rotation.has_held(account));
     core.end_wait_in(topology, WaitEnd::Publisher { reason, stream });
-    let undelivered = Undelivered { account, socket, reads_left: FINAL_READS_MAX };
-    for (topic, records) in undelivered.count_by_topic(core, index) {
+    for (topic, records) in count_by_topic(core, index, account, socket) {
         with_feed(core, index, |feed, cx| feed.on_dropped(cx, &topic, records));
     }
     while let Some(record) = with_feed(core, index, Feed::take_latest).flatten() {
@@ -74,64 +73,42 @@ pub(crate) fn lost(core: &mut Core, index: ConnectionIx, how: End) {
     }
 }
 
-/// The frames that an ended connection leaves behind: first the held ones, and then those in its socket.
-struct Undelivered {
+/// Discards the held frames, and then those in the `socket`. Sums their lost records by topic, because a gap for each frame would flood
+/// the host with events.
+fn count_by_topic(
+    core: &mut Core,
+    index: ConnectionIx,
     account: AccountKey,
-    /// `None` if the socket is not to be read.
     socket: Option<SocketId>,
-    reads_left: usize,
-}
-
-impl Undelivered {
-    /// Discards the frames, and sums their lost records by topic. A gap for each frame would flood the host with
-    /// events.
-    fn count_by_topic(mut self, core: &mut Core, index: ConnectionIx) -> BTreeMap<Vec<u8>, u32> {
-        let mut dropped = BTreeMap::new();
-        let mut frame = Inbound::default();
-        // This comes before `orphaned_run`, or the loss of many silent publishers would take quadratic time.
-        if !self.next_frame(core, &mut frame) {
-            return dropped;
-        }
-        let run = orphaned_run(&core.table, index);
-        if run.is_none() {
-            // Another connection brings what is still in the socket.
-            self.socket = None;
-        }
-        loop {
-            let received = frame.content();
-            // An opened envelope has advanced the sequence numbers already, and would now pass for a duplicate.
-            let records = if frame.is_retained_copy() {
-                Some(0)
-            } else if frame.is_opened() {
-                Some(frame.left().records)
-            } else {
-                count_late(core, index, run, &received)
-            };
-            if let Some(records) = records {
-                *dropped.entry(received.head.to_vec()).or_default() += records;
-            }
-            if !self.next_frame(core, &mut frame) {
-                return dropped;
-            }
-        }
-    }
-
-    /// Puts the next frame into `frame`. Returns whether there was one.
-    fn next_frame(&mut self, core: &mut Core, frame: &mut Inbound) -> bool {
-        if let Some(held) = core.rotation.take_held(self.account) {
+) -> BTreeMap<Vec<u8>, u32> {
+    let (mut dropped, mut frame, mut reads) = (BTreeMap::new(), Inbound::default(), 0..FINAL_READS_MAX);
+    let mut next_frame = |core: &mut Core, frame: &mut Inbound, socket: Option<SocketId>| {
+        if let Some(held) = core.rotation.take_held(account) {
             *frame = held;
             return true;
         }
-        let Some(socket) = self.socket else { return false };
-        while self.reads_left > 0 {
-            self.reads_left -= 1;
-            match core.io.receive(socket, frame) {
-                Reading::Record => return true,
-                Reading::Nothing => return false,
-                // A large frame takes several reads, and must not hide those behind it.
-                Reading::Unfinished | Reading::PassedOver => {}
-            }
+        // A large frame takes several reads, and must not hide those behind it.
+        let mut readings = reads.by_ref().map_while(|_| Some(core.io.receive(socket?, frame)));
+        readings.find(|it| matches!(it, Reading::Record | Reading::Nothing)) == Some(Reading::Record)
+    };
+    // This comes before `orphaned_run`, or the loss of many silent publishers would take quadratic time.
+    if !next_frame(core, &mut frame, socket) {
+        return dropped;
+    }
+    let run = orphaned_run(&core.table, index);
+    loop {
+        // An opened envelope has advanced the sequence numbers already, and would now pass for a duplicate.
+        let records = if frame.is_opened() {
+            Some(if frame.is_retained_copy() { 0 } else { frame.left().records })
+        } else {
+            count_late(core, index, run, &frame.content())
+        };
+        if let Some(records) = records {
+            *dropped.entry(frame.topic().to_vec()).or_default() += records;
         }
-        false
+        // Without an orphaned run, another connection brings what is still in the socket.
+        if !next_frame(core, &mut frame, run.and(socket)) {
+            return dropped;
+        }
     }
 }

@@ -134,7 +134,7 @@ macro_rules! queues {
             /// After 100 ms or more without a turn, a subscriber first reads its whole backlog, and then delivers fresh records. That
             /// needs `ipc://` on the direct transport, and a turn budget in which it reads at least twice as fast as the publisher
             /// writes. At twenty times, a stall of 5 s is followed by about 250 ms without records of that publisher. Records that it
-            /// had read before the stall are still delivered first. The wait is never longer than the stall, and a drain ends it.
+            /// had read before the stall may still be delivered first. The wait is never longer than the stall, and a drain ends it.
             ///
             /// If the stall has filled the ring or socket, the records that have waited at the publisher look like new ones. With 1,000
             /// topics, the subscriber must then read about five times as fast as the publisher writes, or have a ring with room for

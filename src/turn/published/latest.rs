@@ -48,7 +48,7 @@ impl Share<'_, '_> {
     }
 
     /// Tells the pacing what it needs to know of the socket after an absence of the host. On libzmq, whose thread has read on meanwhile,
-    /// a socket is never full and has no backlog.
+    /// a socket is never full. Only `ipc://` on the direct transport tells what is unread.
     fn begin_latest(&mut self, core: &mut Core) {
         let Some(feed) = feed_of(&mut core.table, self.index) else { return };
         let (is_draining, Some(conflation)) = (feed.is_draining(), sure(feed.conflation())) else { return };
