@@ -124,7 +124,7 @@ impl<R: Record> Feed<R> {
         self.drain.as_ref().map(|drain| drain.stage)
     }
 
-    fn enter(&mut self, stage: Stage) {
+    fn set_stage(&mut self, stage: Stage) {
         if let Some(drain) = &mut self.drain {
             (drain.stage, drain.watermark) = (stage, None);
         }
@@ -256,7 +256,7 @@ impl<R: Record> Feed<R> {
         match self.stage() {
             Some(Stage::ReadingAhead { .. }) => {
                 self.cancel_filters(cx);
-                self.enter(if self.has_markers() { Stage::AwaitingMarker } else { Stage::AwaitingQuiet });
+                self.set_stage(if self.has_markers() { Stage::AwaitingMarker } else { Stage::AwaitingQuiet });
                 // `Event::Drained` must follow the records that cross the cancel.
                 if let Some(drain) = self.drain.as_mut().filter(|_| is_own_drain) {
                     drain.quiet_since = cx.now;
@@ -264,9 +264,9 @@ impl<R: Record> Feed<R> {
             }
             Some(Stage::AwaitingQuiet) => {
                 cx.effects.push(Effect::EndedQuietly);
-                self.enter(Stage::Done);
+                self.set_stage(Stage::Done);
             }
-            _ => self.enter(Stage::Done),
+            _ => self.set_stage(Stage::Done),
         }
     }
 
@@ -303,7 +303,7 @@ impl<R: Record> Feed<R> {
         if self.stage() != Some(Stage::AwaitingMarker) || self.last_change != Some(marker.change) {
             return;
         }
-        self.enter(Stage::Delivering);
+        self.set_stage(Stage::Delivering);
         self.schedule_review(cx, Some(cx.now));
         // Later counts include records from after the cancel, so they are ignored. No `Gap` will thus report the
         // publisher's latest drops. Nor will one report what this feed has ignored as a standby, or what an earlier drain has

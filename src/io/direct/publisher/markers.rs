@@ -18,7 +18,7 @@
 use std::collections::BTreeSet;
 
 use super::{Publisher, Subscriber};
-use crate::fanout::{Names, sure};
+use crate::fanout::Names;
 use crate::io::direct::filters::Prefix;
 use crate::io::direct::link::Links;
 use crate::io::shared::Shared;
@@ -107,7 +107,8 @@ impl Publisher {
         slot: u32,
         emit: impl FnOnce(Source, &mut Vec<u8>),
     ) {
-        let Some(source) = sure(self.source) else { return };
+        // A classic publisher knows changes of filters too, but has no envelopes.
+        let Some(source) = self.source else { return };
         let mut envelope = shared.pool.take();
         emit(source, &mut envelope);
         let mut message = shared.pool.take();

@@ -559,8 +559,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-ignored-marker",
         file: "fanout/feed/draining.rs",
-        text: "self.enter(if self.has_markers() {",
-        by: "self.enter(if self.has_markers() && !PLANTED {",
+        text: "self.set_stage(if self.has_markers() {",
+        by: "self.set_stage(if self.has_markers() && !PLANTED {",
     },
     // A drain does not cancel the filters, so a live feed prolongs it.
     Plant {
