@@ -151,8 +151,10 @@ fn a_subscriber_that_has_not_asked_for_names_gets_none() {
         raw.poll();
         !raw.seen.is_empty()
     });
-    let has_dropped = (0..100_000_u32).any(|topic| {
-        source.engine.publish(&wakeful_testkit::channel(), &topic.to_be_bytes(), &[&[0; 10_000]]).unwrap();
+    // libzmq reads meanwhile, and could keep up with records that fit the socket.
+    let large = vec![0; 8 << 20];
+    let has_dropped = (0..100_u32).any(|topic| {
+        source.engine.publish(&wakeful_testkit::channel(), &topic.to_be_bytes(), &[&large]).unwrap();
         source.engine.snapshot().counters.published_dropped > 0
     });
     assert!(has_dropped);
