@@ -45,7 +45,7 @@ pub(super) static FAMILIES: &[Family] = &[
         },
     ),
     engine(
-        spans("wakeful_turn_duration_seconds", "Duration of a turn, including the host's handlers"),
+        spans("wakeful_turn_duration_seconds", "Duration of a turn, including the handlers that it calls"),
         |all, emit| histogram(emit, &all.turns),
     ),
     engine(
