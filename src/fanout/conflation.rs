@@ -136,7 +136,7 @@ impl<R: Record> Conflation<R> {
             self.delivered -= 1;
             self.waiting.push_front(Waiting { record, skipped: 0, topic_hash: 0 });
         }
-        self.pacing.forget_backlog();
+        self.pacing.forget_socket();
         std::mem::replace(self, Self::new(self.topics_max))
     }
 
@@ -153,6 +153,7 @@ impl<R: Record> Conflation<R> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use crate::clock::RealTime;
     use crate::model::with_seeds;
 
     #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -215,6 +216,25 @@ pub(super) mod tests {
         assert_eq!([add(&mut queue, 1, 7, 1), put(&mut queue, copy, 1)], [0, 0]);
         assert_eq!(queue.take(), Some((Quote { is_copy: false, ..copy }, 0)));
         assert_eq!([put(&mut queue, copy, 1), add(&mut queue, 1, 8, 1), add(&mut queue, 1, 9, 1)], [0, 0, 1]);
+    }
+
+    #[test]
+    fn a_successor_reads_its_own_socket_before_it_delivers() {
+        let mut queue = Conflation::new(100);
+        add(&mut queue, 1, 1, 1);
+        queue.pacing().note_empty_socket(false, RealTime::START);
+        assert_eq!(queue.advance(ClockTime::START), Action::Deliver);
+        assert_eq!(queue.hand_over(None).advance(ClockTime::START), Action::Read);
+    }
+
+    #[test]
+    fn more_topics_than_the_limit_are_delivered_at_once() {
+        let mut queue = Conflation::new(2);
+        let actions = [1, 2, 3].map(|topic| {
+            add(&mut queue, topic, 1, 1);
+            queue.advance(ClockTime::START)
+        });
+        assert_eq!(actions, [Action::Read, Action::Read, Action::Deliver]);
     }
 
     #[test]

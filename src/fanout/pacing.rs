@@ -237,7 +237,7 @@ impl Pacing {
     /// Notes that a read has brought no whole record. More `is_arriving` while a part of one is buffered, so a publisher that is stuck
     /// within a record is awaited for the whole refill.
     pub(crate) fn note_empty_socket(&mut self, is_arriving: bool, now: RealTime) {
-        self.forget_backlog();
+        self.backlog = None;
         if let Some(refill) = self.refill.as_mut().filter(|_| is_arriving) {
             refill.next_record_by = now.plus(NEXT_RECORD);
         }
@@ -255,9 +255,9 @@ impl Pacing {
         };
     }
 
-    /// Notes that the socket was found empty, or that another socket takes its place.
-    pub(super) fn forget_backlog(&mut self) {
-        self.backlog = None;
+    /// Forgets all that it knows of the socket, because another takes its place.
+    pub(super) fn forget_socket(&mut self) {
+        (self.socket, self.backlog) = (Socket::MayHaveInput, None);
     }
 }
 
