@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use super::gaps::Gap;
 use super::subscriber::Subscriber;
 use crate::clock::WatchTime;
-use crate::wire::numbered::ChangeId;
+use crate::wire::numbered::{COUNTS_MAX, ChangeId};
 
 /// The surroundings of a feed, for one call.
 pub(crate) struct Context<'a> {
@@ -25,6 +25,10 @@ pub(crate) enum Effect {
     Subscribe(SmallVec<[u8; 24]>),
     /// Remove this filter at the publisher.
     Cancel(SmallVec<[u8; 24]>),
+    /// Set all of the host's filters.
+    SubscribeAll,
+    /// Remove the host's filters, from this position on.
+    CancelFrom(usize),
     /// Report missing records, before any further record.
     Gap(Gap),
     /// Count records that were read, but that no filter matches.
@@ -59,6 +63,11 @@ impl Effects {
 
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = Effect> {
         self.0.drain(..)
+    }
+
+    /// Frees what only a rare call has needed. An envelope of counts can come again and again, so the room for its gaps stays.
+    pub(crate) fn shrink(&mut self) {
+        self.0.shrink_to(COUNTS_MAX.next_power_of_two());
     }
 
     pub(super) fn push(&mut self, effect: Effect) {

@@ -197,7 +197,7 @@ impl<R: Record> Feed<R> {
         if has_own_drain {
             self.drain = Some(Drain::done(cx.now));
         } else {
-            filters.iter().for_each(|filter| cx.effects.subscribe(filter));
+            cx.effects.push(Effect::SubscribeAll);
             self.lacks_beacon_filter = greets && !is_numbered && filters.fit(b"");
         }
         if !self.lacks_beacon_filter {

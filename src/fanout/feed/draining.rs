@@ -212,7 +212,7 @@ impl<R: Record> Feed<R> {
         self.drain = None;
         cx.effects.push(Effect::ReadAhead(false));
         if was_cancelled {
-            cx.subscriber.filters().iter().for_each(|filter| cx.effects.subscribe(filter));
+            cx.effects.push(Effect::SubscribeAll);
             if let Some(catch_up) = &mut self.catch_up {
                 catch_up.is_resuming = true;
             }
@@ -286,12 +286,11 @@ impl<R: Record> Feed<R> {
         if let Some(change) = change {
             effects.subscribe(&change.filter());
         }
-        for (position, filter) in filters.iter().enumerate() {
-            effects.cancel(filter);
-            if makes_room && position == 0 {
-                effects.subscribe(&RESERVED_TOPIC);
-            }
+        if let Some(first) = filters.iter().next().filter(|_| makes_room) {
+            effects.cancel(first);
+            effects.subscribe(&RESERVED_TOPIC);
         }
+        effects.push(Effect::CancelFrom(usize::from(makes_room)));
         if let Some(change) = change {
             effects.cancel(&change.filter());
         }

@@ -136,7 +136,9 @@ fn the_beacons_filter_comes_last_and_the_first_change_before_the_hosts_filters()
     let (mut rig, change) = (Rig::new(NUMBERED), ChangeId::FIRST.filter());
     rig.call(|feed, cx| feed.open(cx, true, false));
     let joining = [set(&JOINING_FILTER), cancel(&JOINING_FILTER), set(&change), cancel(&change)];
-    assert!(rig.effects().into_iter().eq(joining.into_iter().chain([set(b"A"), set(&RESERVED_TOPIC)])));
+    assert!(
+        rig.effects().into_iter().eq(joining.into_iter().chain([Effect::SubscribeAll, set(&RESERVED_TOPIC)]))
+    );
 }
 
 #[test]
@@ -145,7 +147,7 @@ fn a_greeter_gets_the_beacons_filter_only_before_the_empty_one_is_removed() {
     rig.subscriber.add_filter(b"");
     rig.call(|feed, cx| feed.open(cx, true, false));
     rig.call(|feed, cx| feed.set_filter(cx, b"", false));
-    assert_eq!(rig.effects(), [set(b""), set(b"A"), set(&RESERVED_TOPIC), cancel(b"")]);
+    assert_eq!(rig.effects(), [Effect::SubscribeAll, set(&RESERVED_TOPIC), cancel(b"")]);
 }
 
 #[test]
@@ -234,7 +236,7 @@ fn a_drain_cancels_a_busy_stream_after_its_time_and_ends_at_the_marker() {
     }
     assert_eq!(
         rig.effects(),
-        [Effect::ReadAhead(true), set(&change.filter()), cancel(b"A"), cancel(&change.filter())]
+        [Effect::ReadAhead(true), set(&change.filter()), Effect::CancelFrom(0), cancel(&change.filter())]
     );
     rig.review_after(60_000);
     assert_eq!(rig.feed.position(false), StreamPosition::Cancelled);
@@ -268,5 +270,8 @@ fn a_numbered_stream_that_is_taken_back_sets_its_filters_again() {
     assert!(rig.feed.is_cancelled() && rig.effects().contains(&Effect::ReadAhead(false)));
     assert!(rig.call(Feed::take_drain_back) && !rig.feed.is_draining());
     let change = ChangeId::FIRST.next().next().filter();
-    assert_eq!(rig.effects(), [Effect::ReadAhead(false), set(b"A"), set(&change), cancel(&change)]);
+    assert_eq!(
+        rig.effects(),
+        [Effect::ReadAhead(false), Effect::SubscribeAll, set(&change), cancel(&change)]
+    );
 }

@@ -49,6 +49,7 @@ fn apply_all(core: &mut Core, index: ConnectionIx) {
     for effect in effects.drain() {
         sure(apply(core, index, effect));
     }
+    effects.shrink();
     core.receiving.effects = effects;
 }
 
@@ -58,6 +59,14 @@ fn apply(core: &mut Core, index: ConnectionIx, effect: Effect) -> Option<()> {
     match effect {
         Effect::Subscribe(prefix) => core.io.add_filter(socket, &prefix),
         Effect::Cancel(prefix) => core.io.remove_filter(socket, &prefix),
+        Effect::SubscribeAll => {
+            let filters = core.topologies.get_mut(topology).last_subscriber()?.filters();
+            filters.iter().for_each(|prefix| core.io.add_filter(socket, prefix));
+        }
+        Effect::CancelFrom(first) => {
+            let filters = core.topologies.get_mut(topology).last_subscriber()?.filters();
+            filters.iter().skip(first).for_each(|prefix| core.io.remove_filter(socket, prefix));
+        }
         Effect::Gap(gap) => {
             let event = count_gap(core, topology, source?, gap);
             core.explain(index, event);

@@ -566,8 +566,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "late-subscriber",
         file: "fanout/feed/draining.rs",
-        text: "effects.cancel(filter);",
-        by: "if !PLANTED { effects.cancel(filter); }",
+        text: "effects.push(Effect::CancelFrom(usize::from(makes_room)));",
+        by: "if !PLANTED { effects.push(Effect::CancelFrom(usize::from(makes_room))); }",
     },
     // A flood of `publish` leaves no room for `try_publish`.
     Plant {
