@@ -105,6 +105,13 @@ impl Rig {
         self.call(|feed, cx| feed.begin_drain(cx, cx.now, Duration::from_millis(700)));
     }
 
+    /// Begins a drain of a numbered feed, and cancels its filters at once. Returns the change whose marker will end it.
+    fn cancel(&mut self) -> ChangeId {
+        self.begin_drain();
+        self.call(|feed, cx| feed.end_stage(cx, false));
+        self.feed.last_change.unwrap()
+    }
+
     /// Lets time pass, and advances the drain as far as it can go.
     fn review_after(&mut self, millis: u64) {
         self.now = self.now.plus(Duration::from_millis(millis));
@@ -274,4 +281,140 @@ fn a_numbered_stream_that_is_taken_back_sets_its_filters_again() {
         rig.effects(),
         [Effect::ReadAhead(false), Effect::SubscribeAll, set(&change), cancel(&change)]
     );
+}
+
+#[test]
+fn a_classic_cancel_makes_room_for_its_change_until_the_first_filter_has_gone() {
+    let (mut rig, change) = (Rig::ready(CLASSIC), ChangeId::FIRST.filter());
+    rig.begin_drain();
+    rig.effects();
+    rig.call(|feed, cx| feed.end_stage(cx, false));
+    let room = [cancel(&RESERVED_TOPIC), set(&change), cancel(b"A"), set(&RESERVED_TOPIC)];
+    assert!(rig.effects().into_iter().eq(room.into_iter().chain([Effect::CancelFrom(1), cancel(&change)])));
+    rig.call(|feed, cx| feed.set_filter(cx, b"B", true));
+    assert_eq!(rig.effects(), []);
+}
+
+#[test]
+fn silence_ends_a_stage_only_when_nothing_waits_arrives_or_is_unread() {
+    let quiet = Review {
+        now: WatchTime::START.plus(STREAM_QUIET),
+        may_cancel: true,
+        has_held: false,
+        is_within_record: false,
+    };
+    // The last column says whether the stage ends: before the cancel, and after it.
+    for (review, has_read, has_latest, expected) in [
+        (quiet, true, false, [true, true]),
+        (Review { may_cancel: false, ..quiet }, true, false, [false, true]),
+        (Review { has_held: true, ..quiet }, true, false, [false, false]),
+        (Review { is_within_record: true, ..quiet }, true, false, [false, false]),
+        (quiet, false, false, [false, false]),
+        (quiet, true, true, [false, false]),
+    ] {
+        let mut rig = Rig::ready(Settings { topics_max: Some(9), ..CLASSIC });
+        if has_latest {
+            add(rig.feed.conflation().unwrap(), b'A', 1, 1);
+        }
+        rig.begin_drain();
+        let ends = [(); 2].map(|()| {
+            let is_over = rig.feed.is_stage_over(&rig.subscriber, review, |_| has_read);
+            rig.call(|feed, cx| feed.end_stage(cx, false));
+            is_over
+        });
+        assert_eq!(ends, expected, "{review:?}, {has_read}, {has_latest}");
+    }
+}
+
+#[test]
+fn only_its_own_marker_ends_a_drain_and_tells_of_each_loss_that_no_gap_reports() {
+    let standing_by = |rig: &mut Rig| {
+        rig.feed.stand_by();
+        rig.record(2);
+    };
+    let resuming = |rig: &mut Rig| {
+        rig.cancel();
+        rig.call(Feed::take_drain_back);
+    };
+    let resumed = |rig: &mut Rig| {
+        resuming(rig);
+        rig.marker(rig.feed.last_change.unwrap(), false);
+    };
+    let cases: [(&dyn Fn(&mut Rig), bool); 4] =
+        [(&|_| {}, false), (&standing_by, true), (&resuming, true), (&resumed, true)];
+    for (prepare, could_hide_loss) in cases {
+        for has_counts in [false, true] {
+            let mut rig = Rig::ready(NUMBERED);
+            rig.record(1);
+            prepare(&mut rig);
+            let is_resuming = rig.feed.catch_up.as_ref().unwrap().is_resuming;
+            if has_counts {
+                rig.count(2);
+            }
+            let change = rig.cancel();
+            rig.marker(change.next(), false);
+            assert!(!rig.feed.has_ended());
+            rig.marker(change, false);
+            let has_loss = is_resuming || could_hide_loss && !has_counts;
+            assert_eq!(rig.effects().pop(), Some(Effect::EndedAtMarker { has_loss }));
+        }
+    }
+}
+
+#[test]
+fn a_standby_has_caught_up_only_with_the_active_feed_and_takes_over_no_more_after_its_drain() {
+    let mut rig = Rig::ready(Settings { reports_caught_up: true, ..NUMBERED });
+    rig.feed.stand_by();
+    rig.marker(rig.feed.last_change.unwrap(), false);
+    assert_eq!(
+        [false, true].map(|active| rig.feed.may_report_caught_up(&rig.subscriber, |_| active)),
+        [false, true]
+    );
+    let change = rig.cancel();
+    assert!(rig.feed.claim_run(&mut rig.subscriber, rig.now, |_| false).is_some());
+    rig.marker(change, false);
+    assert_eq!(rig.feed.claim_run(&mut rig.subscriber, rig.now, |_| false), None);
+}
+
+#[test]
+fn one_marker_stands_for_all_filters_that_were_added_while_the_last_was_awaited() {
+    let mut rig = Rig::ready(Settings { reports_caught_up: true, ..NUMBERED });
+    let caught_up =
+        |filter: Option<&[u8]>| Effect::CaughtUp { filter: filter.map(Arc::from), run: SOURCE.run };
+    rig.effects();
+    for prefix in [b"B", b"C"] {
+        rig.subscriber.add_filter(prefix);
+        rig.call(|feed, cx| feed.set_filter(cx, prefix, true));
+    }
+    assert_eq!(rig.effects(), [set(b"B"), set(b"C")]);
+    let [first, second] = [(); 2].map(|()| {
+        assert_eq!(rig.marker(rig.feed.last_change.unwrap(), false), Step::ReportCaughtUp);
+        rig.call(Feed::report_caught_up);
+        rig.effects()
+    });
+    let change = rig.feed.last_change.unwrap().filter();
+    assert_eq!(first, [caught_up(None), set(&change), cancel(&change)]);
+    assert_eq!(second, [caught_up(Some(b"B")), caught_up(Some(b"C"))]);
+}
+
+#[test]
+fn behind_a_proxy_or_without_markers_no_catching_up_is_promised() {
+    let change = ChangeId::FIRST.filter();
+    for (has_markers, is_proxy, confirms) in [(false, false, false), (true, true, false), (false, true, true)]
+    {
+        let mut rig = Rig::new(Settings { reports_caught_up: true, ..NUMBERED });
+        if has_markers {
+            rig.marker(ChangeId::FIRST, false);
+        }
+        rig.call(|feed, cx| feed.begin_catch_up(cx, is_proxy));
+        let confirmation = [set(&change), cancel(&change)].into_iter().filter(|_| confirms);
+        assert!(rig.effects().into_iter().eq(confirmation.chain([Effect::CatchUpUnsupported])));
+    }
+}
+
+#[test]
+fn a_feed_that_opens_during_its_subscribers_own_drain_wants_only_beacons() {
+    let mut rig = Rig::new(CLASSIC);
+    rig.call(|feed, cx| feed.open(cx, false, true));
+    assert!(rig.feed.is_delivered() && rig.effects() == [set(&RESERVED_TOPIC)]);
 }
