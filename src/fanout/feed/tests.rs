@@ -153,8 +153,9 @@ fn a_greeter_gets_the_beacons_filter_only_before_the_empty_one_is_removed() {
     let mut rig = Rig::new(CLASSIC);
     rig.subscriber.add_filter(b"");
     rig.call(|feed, cx| feed.open(cx, true, false));
+    assert_eq!(rig.effects(), [Effect::SubscribeAll]);
     rig.call(|feed, cx| feed.set_filter(cx, b"", false));
-    assert_eq!(rig.effects(), [Effect::SubscribeAll, set(&RESERVED_TOPIC), cancel(b"")]);
+    assert_eq!(rig.effects(), [set(&RESERVED_TOPIC), cancel(b"")]);
 }
 
 #[test]
@@ -296,6 +297,22 @@ fn a_classic_cancel_makes_room_for_its_change_until_the_first_filter_has_gone() 
 }
 
 #[test]
+fn a_classic_cancel_needs_no_room_without_filters_or_without_the_beacons_filter() {
+    let (mut empty, mut greeter, change) =
+        (Rig::ready(CLASSIC), Rig::ready(CLASSIC), ChangeId::FIRST.filter());
+    empty.subscriber.remove_filter(b"A", empty.now);
+    greeter.subscriber.add_filter(b"");
+    greeter.call(|feed, cx| feed.open(cx, true, false));
+    for rig in [&mut empty, &mut greeter] {
+        rig.begin_drain();
+        rig.effects();
+        rig.call(|feed, cx| feed.end_stage(cx, false));
+    }
+    assert_eq!(empty.effects(), [Effect::CancelFrom(0)]);
+    assert_eq!(greeter.effects(), [set(&change), Effect::CancelFrom(0), cancel(&change)]);
+}
+
+#[test]
 fn silence_ends_a_stage_only_when_nothing_waits_arrives_or_is_unread() {
     let quiet = Review {
         now: WatchTime::START.plus(STREAM_QUIET),
@@ -328,26 +345,30 @@ fn silence_ends_a_stage_only_when_nothing_waits_arrives_or_is_unread() {
 
 #[test]
 fn only_its_own_marker_ends_a_drain_and_tells_of_each_loss_that_no_gap_reports() {
-    let standing_by = |rig: &mut Rig| {
+    fn standing_by(rig: &mut Rig) {
         rig.feed.stand_by();
         rig.record(2);
-    };
-    let resuming = |rig: &mut Rig| {
+    }
+    fn resuming(rig: &mut Rig) {
         rig.cancel();
         rig.call(Feed::take_drain_back);
-    };
-    let resumed = |rig: &mut Rig| {
+    }
+    fn resumed(rig: &mut Rig) {
         resuming(rig);
         rig.marker(rig.feed.last_change.unwrap(), false);
-    };
-    let cases: [(&dyn Fn(&mut Rig), bool); 4] =
-        [(&|_| {}, false), (&standing_by, true), (&resuming, true), (&resumed, true)];
-    for (prepare, could_hide_loss) in cases {
-        for has_counts in [false, true] {
+    }
+    // The losses are those without counts before the drain, and with them.
+    let cases: [(fn(&mut Rig), _); 4] = [
+        (|_| {}, [false, false]),
+        (standing_by, [true, false]),
+        (resuming, [true, true]),
+        (resumed, [true, false]),
+    ];
+    for (prepare, losses) in cases {
+        for (has_counts, has_loss) in [false, true].into_iter().zip(losses) {
             let mut rig = Rig::ready(NUMBERED);
             rig.record(1);
             prepare(&mut rig);
-            let is_resuming = rig.feed.catch_up.as_ref().unwrap().is_resuming;
             if has_counts {
                 rig.count(2);
             }
@@ -355,7 +376,6 @@ fn only_its_own_marker_ends_a_drain_and_tells_of_each_loss_that_no_gap_reports()
             rig.marker(change.next(), false);
             assert!(!rig.feed.has_ended());
             rig.marker(change, false);
-            let has_loss = is_resuming || could_hide_loss && !has_counts;
             assert_eq!(rig.effects().pop(), Some(Effect::EndedAtMarker { has_loss }));
         }
     }

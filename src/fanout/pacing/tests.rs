@@ -107,3 +107,12 @@ fn a_short_absence_leaves_a_backlog_the_time_of_a_long_one() {
     pacing.begin_share(Absence::of(STALE_INPUT_GAP, at(1_100)), at(1_100), || false, || Some(0..2_000));
     assert_eq!(pacing.backlog.map(|it| (it.found, it.until)), Some((0..2_000, at(1_400))));
 }
+
+#[test]
+fn the_backlog_of_another_socket_puts_no_flush_off() {
+    let mut pacing = Pacing::default();
+    share(&mut pacing, 1_000, false, Some((0, 1_000)));
+    assert_eq!(share(&mut pacing, 1_050, false, Some((100, 1_000))), Read);
+    pacing.forget_socket();
+    assert_eq!(step(&mut pacing, 1_050), Deliver);
+}

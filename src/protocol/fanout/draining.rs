@@ -133,9 +133,14 @@ pub(crate) fn step(core: &mut Core) {
     // Only a ready publisher has shown whether it has markers. One that has disconnected stays in its stage, even in
     // `Delivering`: it is read until its connection ends, and `undelivered::lost` then reports how far it has come.
     if connection.is_live() {
-        let may_cancel = !calls_need_feeds(core, topology);
+        // The scan is about to end the connections of an unregistered subscriber, so their filters stay as they are.
+        let (is_registered, is_needed) = (
+            matches!(core.topologies.get(topology).end, TopologyEnd::Subscriber(_)),
+            calls_need_feeds(core, topology),
+        );
+        let may_cancel = is_registered && !is_needed;
         // This stream was done a quiet period ago, and the host has begun calls since its cancel. They may need the feed.
-        if !may_cancel && connection.feed_is(Feed::is_delivered) {
+        if is_registered && is_needed && connection.feed_is(Feed::is_delivered) {
             with_feed(core, index, Feed::take_drain_back);
             follow(core, index);
         }
@@ -154,7 +159,6 @@ pub(crate) fn step(core: &mut Core) {
     with_feed(core, index, |feed, cx| feed.schedule_review(cx, next));
 }
 
-/// Returns `None` if the subscriber was unregistered, and the scan is about to end this connection.
 fn is_stage_over(core: &mut Core, index: ConnectionIx, may_cancel: bool) -> Option<bool> {
     let Core { table, topologies, rotation, io, watch, .. } = core;
     let (Connection { feed, account, topology, .. }, socket) = sure(table.with_socket(index))?;
@@ -165,7 +169,11 @@ fn is_stage_over(core: &mut Core, index: ConnectionIx, may_cancel: bool) -> Opti
         is_within_record: io.is_within_record(socket),
     };
     let has_read = |watermark: &mut _| rotation.has_read(*account, watermark);
-    Some(sure(feed.as_mut())?.is_stage_over(topologies.subscribing(*topology)?, review, has_read))
+    Some(sure(feed.as_mut())?.is_stage_over(
+        sure(topologies.get_mut(*topology).last_subscriber())?,
+        review,
+        has_read,
+    ))
 }
 
 fn close_unheard(core: &mut Core, index: ConnectionIx) {
