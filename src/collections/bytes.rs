@@ -11,7 +11,7 @@ pub(crate) fn are_equal(one: &[u8], other: &[u8]) -> bool {
 
 /// Returns whether two strings are equal, and have 4 to 32 bytes. Two overlapping loads cover such a string, which costs
 /// less than a call of `memcmp`.
-#[inline]
+#[inline(always)]
 pub(crate) fn are_short_and_equal(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len()
         && match one.len() {

@@ -94,14 +94,19 @@ impl<R: Record> Conflation<R> {
         self.pacing.advance(fill, now)
     }
 
-    /// Finds the place for a record, which is the last of `records` in its frame. Also returns how many records that skips.
-    pub(crate) fn add(&mut self, record: &R, records: u32, now: ClockTime) -> (Place<'_, R>, u64) {
+    /// Finds the place for a record of this topic, which is the last of `records` in its frame. Also returns how many records that skips.
+    pub(crate) fn add(
+        &mut self,
+        topic: &[u8],
+        record: &R,
+        records: u32,
+        now: ClockTime,
+    ) -> (Place<'_, R>, u64) {
         self.pacing.note_record(now);
         if self.waiting.len() >= self.waiting.capacity() / 4 {
             self.filled_at = now;
         }
-        let (topic, end) = (record.topic(), self.end());
-        let topic_hash = self.positions.hasher().hash_one(topic);
+        let (topic_hash, end) = (self.positions.hasher().hash_one(topic), self.end());
         let position = self.positions.entry(topic_hash).or_insert(end);
         let at = (*position - self.delivered) as usize;
         if self.waiting.get(at).is_none_or(|it| it.record.topic() != topic) {
@@ -183,7 +188,7 @@ pub(super) mod tests {
     }
 
     fn put(queue: &mut Conflation<Quote>, quote: Quote, records: u32) -> u64 {
-        let (place, skipped) = queue.add(&quote, records, ClockTime::START);
+        let (place, skipped) = queue.add(&quote.topic, &quote, records, ClockTime::START);
         if let Place::Older(place) | Place::Vacant(place) = place {
             *place = quote;
         }

@@ -33,10 +33,10 @@ use self::catching_up::CatchUp;
 use self::draining::Drain;
 pub(crate) use self::draining::{Review, STREAM_QUIET, StreamPosition};
 use super::conflation::{Conflation, Record};
-use super::effects::{Context, Effect};
+use super::effects::{Context, Effect, Effects};
 use super::gaps::{Novelty, Topics};
 use super::publisher_info::PublisherInfo;
-use super::subscriber::{Path, Settings, Subscriber};
+use super::subscriber::{Path, RunIx, Settings, Subscriber};
 use crate::clock::{WATCH_STEP, WatchTime};
 use crate::wire::numbered::{self, ChangeId, Content, EnvelopeError};
 use crate::wire::{FanoutRecord, RESERVED_TOPIC, classify};
@@ -214,16 +214,16 @@ impl<R: Record> Feed<R> {
             cx.effects.subscribe(prefix);
         } else {
             if prefix.is_empty() {
-                self.restore_beacon_filter(cx);
+                self.restore_beacon_filter(cx.effects);
             }
             cx.effects.cancel(prefix);
         }
         self.ask_for_marker(cx);
     }
 
-    fn restore_beacon_filter(&mut self, cx: &mut Context<'_>) {
+    fn restore_beacon_filter(&mut self, effects: &mut Effects) {
         if std::mem::take(&mut self.lacks_beacon_filter) {
-            cx.effects.subscribe(&RESERVED_TOPIC);
+            effects.subscribe(&RESERVED_TOPIC);
         }
     }
 
@@ -238,7 +238,7 @@ impl<R: Record> Feed<R> {
         }
         let class = classify(frame.topic, frame.parts + 1, frame.first_part);
         if class != FanoutRecord::Application && !self.has_beacon {
-            self.note_first_beacon(cx, class == FanoutRecord::Beacon);
+            self.note_first_beacon(cx.effects, class == FanoutRecord::Beacon);
         }
         if class == FanoutRecord::Malformed || frame.is_truncated {
             return Err(Fault::Malformed);
@@ -264,11 +264,11 @@ impl<R: Record> Feed<R> {
 
     /// Notes whether the first record under the beacon's topic is a beacon, or else a greeting.
     #[cold]
-    fn note_first_beacon(&mut self, cx: &mut Context<'_>, is_beacon: bool) {
+    fn note_first_beacon(&mut self, effects: &mut Effects, is_beacon: bool) {
         self.has_beacon = is_beacon;
-        cx.effects.push(Effect::Greets(!is_beacon));
+        effects.push(Effect::Greets(!is_beacon));
         if is_beacon {
-            self.restore_beacon_filter(cx);
+            self.restore_beacon_filter(effects);
         }
     }
 
@@ -316,17 +316,13 @@ impl<R: Record> Feed<R> {
         Step::Nothing
     }
 
-    /// Returns the topics of its run, if a record that they expect may bypass [`Self::on_frame`] and [`Self::on_envelope`]. A drain must
-    /// see each frame, to know when the stream is quiet.
-    #[inline]
-    pub(crate) fn topics_for_fast_path<'a>(&self, subscriber: &'a mut Subscriber) -> Option<&'a mut Topics> {
-        self.active_topics(subscriber).filter(|_| self.drain.is_none())
+    /// Returns its run, if this is the active feed. Only an envelope can change that.
+    pub(crate) fn active_run(&self, subscriber: &Subscriber) -> Option<RunIx> {
+        subscriber.index_on(self.run?, self.path)
     }
 
-    /// Returns the topics of its run, if this is the active feed.
-    #[inline]
     fn active_topics<'a>(&self, subscriber: &'a mut Subscriber) -> Option<&'a mut Topics> {
-        subscriber.topics_on(self.run?, self.path)
+        self.active_run(subscriber).map(|run| subscriber.topics(run))
     }
 
     /// Accounts for records that were read, but that the host does not get because the connection has ended. A numbered channel

@@ -50,6 +50,7 @@ impl Filters {
     }
 
     /// Returns whether a topic begins with one of the prefixes.
+    #[inline]
     pub(crate) fn fit(&self, mut topic: &[u8]) -> bool {
         if self.0.len() <= FEW {
             return self.iter().any(|prefix| topic.starts_with(prefix));

@@ -66,7 +66,7 @@ pub(crate) use self::pacing::{Absence, Action};
 pub use self::publisher_info::PublisherInfo;
 pub(crate) use self::queue::{Fate, Offer, Pace, Queue, ROUND_BYTES_MAX};
 pub(crate) use self::store::{Contents, Store, Version};
-pub(crate) use self::subscriber::{Path, Settings, Subscriber};
+pub(crate) use self::subscriber::{Path, RunIx, Settings, Subscriber};
 pub(crate) use self::total::Total;
 
 /// Passes on the result of a look-up that only a bug can make fail. A debug build panics then, so that the tests and the simulator find

@@ -59,7 +59,7 @@ pub(crate) struct Path {
 
 /// Stands for a run until the next one is added.
 #[derive(Clone, Copy)]
-pub(super) struct RunIx(usize);
+pub(crate) struct RunIx(usize);
 
 #[derive(Debug)]
 pub(crate) struct Subscriber {
@@ -152,9 +152,7 @@ impl Subscriber {
     /// Notes that a feed has brought an envelope. Returns its run, if it is the active feed of that run.
     #[inline]
     pub(super) fn hear(&mut self, run: u64, path: Path, now: WatchTime) -> Option<RunIx> {
-        let at = self.index_on(run, path)?;
-        self.runs[at].heard_at = now;
-        Some(RunIx(at))
+        self.index_on(run, path).inspect(|RunIx(at)| self.runs[*at].heard_at = now)
     }
 
     /// Makes a feed the active one of its run, unless another one is up and was heard lately. Returns the active one until now.
@@ -180,9 +178,10 @@ impl Subscriber {
         Some(std::mem::replace(&mut run.path, path))
     }
 
+    /// Finds a run, if this is its active feed.
     #[inline]
-    fn index_on(&self, run: u64, path: Path) -> Option<usize> {
-        self.index_of(run).filter(|at| self.runs[*at].path.stamp == path.stamp)
+    pub(super) fn index_on(&self, run: u64, path: Path) -> Option<RunIx> {
+        self.index_of(run).filter(|at| self.runs[*at].path.stamp == path.stamp).map(RunIx)
     }
 
     #[inline]
@@ -211,7 +210,7 @@ impl Subscriber {
 
     /// Notes the time of a pause, in which a feed was not read. That time is no silence of this feed.
     pub(super) fn excuse(&mut self, run: u64, path: Path, pause: Range<WatchTime>) {
-        if let Some(run) = self.index_on(run, path).map(|at| &mut self.runs[at]) {
+        if let Some(run) = self.index_on(run, path).map(|RunIx(at)| &mut self.runs[at]) {
             run.heard_at = run.heard_at.plus(pause.end.since(pause.start.max(run.heard_at)));
         }
     }
@@ -297,13 +296,8 @@ impl Subscriber {
         self.index_of(run).and_then(|at| self.runs[at].topics.name(name)).unwrap_or_else(|| name.into())
     }
 
-    /// Returns the topics of a run, if this is its active feed.
     #[inline]
-    pub(super) fn topics_on(&mut self, run: u64, path: Path) -> Option<&mut Topics> {
-        self.index_on(run, path).map(|at| &mut self.runs[at].topics)
-    }
-
-    pub(super) fn topics(&mut self, RunIx(at): RunIx) -> &mut Topics {
+    pub(crate) fn topics(&mut self, RunIx(at): RunIx) -> &mut Topics {
         &mut self.runs[at].topics
     }
 

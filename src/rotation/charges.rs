@@ -160,7 +160,7 @@ impl<R> Rotation<R> {
     }
 
     /// Charges a run of records that the caller has handled within [`run_max`](Self::run_max).
-    #[inline]
+    #[inline(always)]
     pub(crate) fn charge_run(&mut self, key: AccountKey, run: Load) {
         self.charge(key, run, |meter, stride| meter.step_run(key, run.records as u8, stride));
     }

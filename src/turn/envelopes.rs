@@ -11,7 +11,7 @@
 //! present state, and is out of the link's input before its handler runs.
 
 use super::events::ToHost;
-use crate::fanout::{Novelty, Settings, Subscriber, sure};
+use crate::fanout::{Feed, Novelty, RunIx, Settings, Subscriber, sure};
 use crate::host::Event;
 use crate::io::{Received, SocketId};
 use crate::protocol::receiving::intake::step_done;
@@ -28,6 +28,7 @@ struct FastPath {
     socket: SocketId,
     topology: TopologyIx,
     source: Source,
+    run: RunIx,
     /// The largest record with its topic.
     bytes_max: usize,
 }
@@ -77,12 +78,14 @@ pub(super) fn deliver(
 
 impl FastPath {
     fn of(connection: &Connection, subscriber: Option<&mut Subscriber>, socket: SocketId) -> Option<Self> {
-        let Settings { channel, bytes_max, .. } = *sure(subscriber)?.settings();
+        let subscriber = sure(subscriber)?;
+        let Settings { channel, bytes_max, .. } = *subscriber.settings();
         Some(Self {
             index: connection.id.index(),
             socket,
             topology: connection.topology,
             source: Source { channel: channel?, run: connection.run()? },
+            run: sure(connection.feed.as_ref())?.active_run(subscriber)?,
             bytes_max: if bytes_max == 0 { usize::MAX } else { bytes_max },
         })
     }
@@ -100,9 +103,10 @@ impl FastPath {
         let ([name, envelope], rest) = zmtp::split_pair(input)?;
         let single = self.source.parse_single(envelope)?;
         let connection = sure(core.table.get(self.index))?;
-        let subscriber = sure(core.topologies.subscribing(self.topology))?;
-        let topics = sure(connection.feed.as_ref())?.topics_for_fast_path(subscriber)?;
+        let topics = sure(core.topologies.subscribing(self.topology))?.topics(self.run);
+        // A drain must see each frame, to know when the stream is quiet.
         let qualifies = connection.may_deliver()
+            && !connection.feed_is(Feed::is_draining)
             && name.len() + single.record.parts.len() <= self.bytes_max
             && (single.record.parts.len() as u64) < run_bytes
             && topics.expects(single.topic, name, single.first);

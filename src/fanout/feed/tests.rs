@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::collections::slots::Key;
-use crate::fanout::Effects;
 use crate::fanout::conflation::tests::{Quote, add};
 use crate::name::ChannelName;
 use crate::wire::numbered::{JOINING_FILTER, Marker, STATUS_TOPIC, Source};

@@ -114,7 +114,7 @@ fn make_ready(core: &mut Core, index: ConnectionIx) {
 }
 
 /// Passes a valid envelope of the topic `name` to the feed. Returns its records, unless they are duplicates or a standby's.
-#[inline]
+#[inline(never)]
 pub(super) fn handle_envelope(
     core: &mut Core,
     index: ConnectionIx,
@@ -188,19 +188,18 @@ pub(crate) fn keep_latest(core: &mut Core, index: ConnectionIx, read: &mut Recor
     let Some(&mut Connection { topology, ref mut feed, .. }) = sure(core.table.get_mut(index)) else {
         return;
     };
-    if !sure(core.topologies.subscribing(topology))
-        .is_some_and(|it| it.filters().fit(read.inbound.content().head))
-    {
-        core.stats.counters.unsubscribed += u64::from(records);
-        return;
-    }
     if records > 1 {
         let mut walk = read.inbound.walk();
         while walk.go_on() {}
         read.inbound.keep(walk.rest());
     }
+    let topic = read.inbound.content().head;
+    if !sure(core.topologies.subscribing(topology)).is_some_and(|it| it.filters().fit(topic)) {
+        core.stats.counters.unsubscribed += u64::from(records);
+        return;
+    }
     let Some(conflation) = sure(feed.as_mut().and_then(|feed| feed.conflation())) else { return };
-    let (place, skipped) = conflation.add(&read.inbound, records, core.watch.moment().now);
+    let (place, skipped) = conflation.add(topic, &read.inbound, records, core.watch.moment().now);
     match place {
         Place::Older(older) => read.exchange(older, core.io.pool()),
         Place::Vacant(slot) => *slot = read.take(core.io.pool()),
