@@ -20,8 +20,8 @@
 //! | | | when the refill ends | `Flushing`, for the rest of those 20 ms |
 //! | `Flushing` | delivers | after 20 ms | `Idle` |
 //!
-//! An empty socket, or too many topics, cause deliveries in any state. A delivery ends the refill and leads to `Idle`, unless a flush is due and
-//! more records wait.
+//! In any state, the feed also delivers if too many topics wait, or if the socket is empty and no refill is about to bring more. A delivery
+//! ends the refill. It leads to `Idle`, unless a flush is due and more records wait.
 //!
 //! There are two clocks. The 20 ms are measured between the beginnings of turns (`ClockTime`), so they cannot pass within one turn. The
 //! limits of backlog and refill are compared with a fresh reading (`RealTime`), at the beginning of each share.
@@ -234,8 +234,8 @@ impl Pacing {
         }
     }
 
-    /// Notes that a read has brought no whole record. More `is_arriving` while a part of one is buffered, so a publisher that is stuck
-    /// within a record is awaited for the whole refill.
+    /// Notes that a read has brought no whole record. `is_arriving` is true while a part of one is buffered. So a publisher that is
+    /// stuck within a record is awaited for the whole refill.
     pub(crate) fn note_empty_socket(&mut self, is_arriving: bool, now: RealTime) {
         self.backlog = None;
         if let Some(refill) = self.refill.as_mut().filter(|_| is_arriving) {

@@ -130,7 +130,7 @@ impl State {
     pub(crate) fn note_one_way_call(&mut self, now: i64) {
         if self.host.bursts.note_one_way_call(now) && has_deferred(&self.engine) {
             flush_at_drop(&mut self.engine.outbox());
-            // Otherwise the write to a thousand subscribers would pass for a pause, and each record of a burst would get one.
+            // Otherwise the time of a write to a thousand subscribers would count as a turn, and each record of a burst would leave alone.
             self.host.bursts.sent_at = clock::coarse_nanos();
         }
     }

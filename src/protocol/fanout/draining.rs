@@ -159,6 +159,7 @@ pub(crate) fn step(core: &mut Core) {
     with_feed(core, index, |feed, cx| feed.schedule_review(cx, next));
 }
 
+/// Asks a feed whether the stage of its drain may end. That can begin a final read of its socket.
 fn is_stage_over(core: &mut Core, index: ConnectionIx, may_cancel: bool) -> Option<bool> {
     let Core { table, topologies, rotation, io, watch, .. } = core;
     let (Connection { feed, account, topology, .. }, socket) = sure(table.with_socket(index))?;

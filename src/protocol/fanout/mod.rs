@@ -6,7 +6,7 @@
 //! | `publishing` | the publisher: its calls, envelopes and beacons |
 //! | `feeds` | finds the state machine of a subscriber's connection, and applies its effects |
 //! | `subscribing` | passes each frame to it |
-//! | `standby` | decides between two connections to one publisher |
+//! | `standby` | decides between two connections to one publisher, and when a feed has caught up |
 //! | `undelivered` | accounts for the records that an ended connection leaves behind |
 //! | `draining` | begins and reviews the drains of feeds |
 //! | `unread` | excuses a publisher for the time in which its input lay unread |
