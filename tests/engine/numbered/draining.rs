@@ -3,10 +3,12 @@
 use std::mem::ManuallyDrop;
 use std::time::Duration;
 
-use wakeful::{Config, Event, HostState, OwnedEvent, Subscriber, host_fn};
-use wakeful_testkit::{Node, arrive, channel, clock, ms, s, settle, spend, transport, wait_until};
+use wakeful::{
+    Config, Endpoint, Event, HostState, OwnedEvent, Registration, SendError, Subscriber, Transport, host_fn,
+};
+use wakeful_testkit::{Node, arrive, channel, clock, ms, s, settle, spend, transport, until, wait_until};
 
-use super::{broadcast, expect, publish, publish_together, publisher, subscribe, subscriber};
+use super::{broadcast, expect, publish, publish_together, publisher, story, subscribe, subscriber};
 
 fn slow_pair(is_numbered: bool, subscriber: Subscriber) -> (Node, Node) {
     let ((mut source, at), mut sink) = (broadcast(publisher(is_numbered)), Node::with(Config::default()));
@@ -279,4 +281,64 @@ fn the_bytes_of_envelopes_that_are_read_ahead_count_once() {
     sink.engine.drain(sink.now + s(60)).unwrap();
     settle(&mut [&mut sink]);
     assert_eq!(received(&sink) - before, 90_000);
+}
+
+fn has_stopped(node: &Node) -> bool {
+    node.inbox.events.iter().any(|event| matches!(event, OwnedEvent::Stopped { .. }))
+}
+
+/// Under a strict budget, the review of a stream can come before the scan that ends its connection.
+#[test]
+fn a_subscriber_that_is_unregistered_in_its_drain_accounts_for_each_record() {
+    for turns in [0, 1, 3, 10, 30] {
+        let mut sink = Node::of(transport::builder(Config::default()).strict_budget(true).build().unwrap());
+        let (mut sources, endpoints): (Vec<_>, Vec<_>) = (0..12).map(|_| broadcast(publisher(true))).unzip();
+        sink.engine.subscribe(endpoints.into_iter().fold(subscriber(true), Subscriber::publisher)).unwrap();
+        let mut nodes: Vec<_> = sources.iter_mut().chain([&mut sink]).collect();
+        until(&mut nodes, "all publishers", |nodes| {
+            nodes[..12].iter_mut().for_each(|source| source.now += ms(16));
+            nodes[12].inbox.events.len() == 12
+        });
+        nodes[..12].iter_mut().for_each(|source| publish(source, "t", "x"));
+        settle(&mut nodes);
+        sink.engine.drain(sink.now + s(120)).unwrap();
+        for _ in 0..turns {
+            sink.now += ms(5);
+            let _ = sink.least_turn();
+        }
+        sink.engine.unregister(&Registration::Subscriber(channel())).unwrap();
+        sink.now += ms(300);
+        let mut nodes: Vec<_> = sources.iter_mut().chain([&mut sink]).collect();
+        until(&mut nodes, "the stop", |nodes| {
+            nodes[12].now += ms(5);
+            has_stopped(nodes[12])
+        });
+        let counters = sink.engine.snapshot().counters;
+        let records = story(&mut sink).iter().filter(|line| *line == "t=x").count();
+        assert_eq!((records, counters.published_missed), (12, 0), "after {turns} turns");
+    }
+}
+
+#[test]
+fn a_draining_publisher_refuses_records_before_it_stops_and_delivers_those_that_it_accepted() {
+    let mut source = Node::of(transport::builder_on(Transport::Direct, Config::default()).build().unwrap());
+    let at = Endpoint::try_from(&source.engine.bind_publisher(publisher(true)).unwrap()).unwrap();
+    let mut sink = subscribe(subscriber(true), &at);
+    expect(&mut source, &mut sink, &["ready"]);
+    source.engine.drain(source.now + s(120)).unwrap();
+    // The subscriber stands still, so the publisher's last records take their time.
+    let (accepted, refusal) = (0..1_000)
+        .find_map(|accepted| {
+            let _ = source.pass(ms(5));
+            source.engine.publish(&channel(), b"t", &[b"x"]).err().map(|error| (accepted, error))
+        })
+        .unwrap();
+    assert_eq!((refusal, has_stopped(&source)), (SendError::ShuttingDown, false));
+    until(&mut [&mut source, &mut sink], "the stop", |nodes| {
+        nodes[0].now += ms(5);
+        has_stopped(nodes[0])
+    });
+    settle(&mut [&mut sink]);
+    assert!(accepted > 0);
+    assert_eq!(story(&mut sink).iter().filter(|line| *line == "t=x").count(), accepted);
 }
