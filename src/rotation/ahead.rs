@@ -26,6 +26,9 @@ const QUOTA_BASE: u32 = 256;
 /// What each peer with credit adds to its socket's quota, because a shared socket has the input of all its peers. The
 /// trade-off is that of [`QUOTA_BASE`].
 const QUOTA_PER_PEER: u32 = 4;
+/// After a mass disconnect, a pass may skip thousands of sockets. With more of them between two clock readings, it would overshoot
+/// its time by more. With fewer, the readings would take longer than the skipping.
+const SKIPS_PER_CLOCK_READING: u32 = 128;
 
 /// Which sockets of the queue a pass reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -119,11 +122,6 @@ impl<R> Rotation<R> {
         self.unread.head().map(|index| self.sockets[index].unread_since)
     }
 
-    /// Returns the owner of the socket at the head of the read-ahead queue.
-    pub(crate) fn first_unread(&self) -> Option<u32> {
-        self.unread.head().map(|index| self.sockets[index].owner)
-    }
-
     /// Begins a pass that lasts from `now` until `end`. Even if `end` has passed, it has time for one read.
     pub(crate) fn begin_ahead(&mut self, now: RealTime, end: RealTime, scope: PassScope) -> Pass {
         self.meter.begin(now);
@@ -133,13 +131,11 @@ impl<R> Rotation<R> {
     }
 
     /// Returns the owner of the next socket, which the caller reads while [`may_read`](Self::may_read) allows it.
-    /// Returns `None` when the time is over or every queued socket was visited.
-    pub(crate) fn next_ahead(&mut self, pass: &Pass) -> Option<u32> {
+    /// Returns `None` when the time is over or every queued socket was visited. `now` reads the clock.
+    pub(crate) fn next_ahead(&mut self, pass: &Pass, now: impl Fn() -> RealTime) -> Option<u32> {
         self.leave_ahead(pass);
-        if self.now() >= pass.end {
-            return None;
-        }
-        while let Some(index) = self.unread.head() {
+        let mut skipped = 0_u32;
+        while let Some(index) = self.unread.head().filter(|_| self.now() < pass.end) {
             let socket = &mut self.sockets[index];
             if socket.last_pass == pass.number {
                 return None;
@@ -153,6 +149,10 @@ impl<R> Rotation<R> {
                 return Some(socket.owner);
             }
             self.requeue_unread(index);
+            skipped += 1;
+            if skipped % SKIPS_PER_CLOCK_READING == 0 {
+                self.meter.begin(now());
+            }
         }
         None
     }

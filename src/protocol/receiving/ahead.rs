@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::intake::{self, Handler};
 use super::records;
-use crate::clock::{ClockTime, RealTime};
+use crate::clock::{ClockTime, RealTime, nanos};
 use crate::io::{Inbound, Reading, Received, Records, SocketId};
 use crate::protocol::closing::scan;
 use crate::protocol::fanout::subscribing;
@@ -31,39 +31,27 @@ use crate::wire::numbered::RECORDS_AT;
 /// loop would make more futile system calls. With more, credit that has arrived would stay unused for longer.
 const GRANT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// How long reading ahead is put off for a shared-memory ring. With less, more of a flood would pass through the holds,
-/// which is slower. With more, control records would wait longer, on this socket and on those queued behind it.
-const RING_DELAY: Duration = Duration::from_millis(2);
+/// How long a pass is put off. With less, more of a flood would pass through the holds, which is slower. With more, control
+/// records would wait longer.
+const DELAY: Duration = Duration::from_millis(2);
 
 /// Returns when the next pass is due: since the first socket began to wait, so the scheduler can tell how late it is.
 pub(crate) fn need(core: &Core) -> Need {
     let since = core.rotation.unread_since();
-    Need::timer(DueReason::WorkLeft, since).blocked_if(is_delayed_for_ring(core, since))
+    Need::timer(DueReason::WorkLeft, since).blocked_if(since.is_some_and(|since| is_delayed(core, since)))
 }
 
-/// Returns whether the pass should wait, so that ordinary shares can empty a shared-memory ring.
+/// Returns whether the pass should wait, so that ordinary shares can empty the sockets.
 ///
-/// A writer refills a ring as fast as the engine empties it. Reading ahead in every turn would therefore hold a whole
-/// window, which falls out of the CPU cache and halves the throughput.
+/// A fast sender refills its socket as fast as the engine empties it. Reading ahead in every turn would therefore hold a whole
+/// window, which costs a copy and falls out of the CPU cache.
 #[inline]
-fn is_delayed_for_ring(core: &Core, waiting_since: Option<ClockTime>) -> bool {
-    let uses_shared_memory = core.io.shared.memory_budget.used_bytes() > 0;
-    // The delay has no timer. It relies on the rotation's remaining work to make the next turn due.
-    if !uses_shared_memory || !core.rotation.work_left() {
-        return false;
-    }
+fn is_delayed(core: &Core, waiting_since: ClockTime) -> bool {
     let moment = core.watch.moment();
     // If the host turns less often, waiting for its next turn would exceed the delay.
-    let turns_often = moment.gap() < RING_DELAY;
-    let is_within_delay = waiting_since.is_some_and(|since| moment.now < since.plus(RING_DELAY));
-    turns_often && is_within_delay && is_ring_next(core)
-}
-
-/// Returns whether the head of the read-ahead queue uses shared memory.
-fn is_ring_next(core: &Core) -> bool {
-    let owner = core.rotation.first_unread().filter(|owner| *owner < FIRST_OWNER);
-    let socket = owner.and_then(|owner| core.table.socket(SocketIx::of_number(owner)));
-    socket.is_some_and(|socket| core.io.has_rings(socket.id))
+    let turns_often = moment.gap_nanos < nanos(DELAY);
+    // The delay has no timer. It relies on the rotation's remaining work to make the next turn due.
+    core.rotation.work_left() && turns_often && moment.now < waiting_since.plus(DELAY)
 }
 
 /// Stands in for the host during a pass. `intake` holds all records for the host, so none of them gets here.
@@ -80,7 +68,7 @@ impl Handler for ControlOnly {
 pub(crate) fn run_pass(core: &mut Core, now: RealTime, end: RealTime, scope: PassScope) {
     let pass = &core.rotation.begin_ahead(now, end, scope);
     let mut records = core.receiving.records.take().unwrap_or_default();
-    while let Some(owner) = core.rotation.next_ahead(pass) {
+    while let Some(owner) = core.rotation.next_ahead(pass, || core.clock.now()) {
         match owner.checked_sub(FIRST_OWNER) {
             Some(index) => read_session(core, index),
             None => read_socket(core, SocketIx::of_number(owner), &mut records),

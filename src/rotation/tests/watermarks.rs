@@ -17,7 +17,7 @@ fn readable() -> (Rotation<u32>, SocketKey, AccountKey) {
 /// Begins to read ahead, sets a watermark if one is wanted, and returns the owner of the socket.
 fn begin(rotation: &mut Rotation<u32>, counts_bytes: bool) -> Option<u32> {
     let pass = rotation.begin_ahead(RealTime::START, RealTime::START.plus_nanos(1), PassScope::All);
-    let owner = rotation.next_ahead(&pass);
+    let owner = rotation.next_ahead(&pass, || RealTime::START);
     if rotation.wants_watermark() {
         rotation.note_watermark(counts_bytes);
     }
@@ -90,7 +90,7 @@ fn a_pass_that_leaves_out_an_ended_connection_reaches_no_watermark() {
     rotation.note_ending(peer);
     assert!(!rotation.has_read(peer, &mut watermark));
     let pass = rotation.begin_ahead(RealTime::START, RealTime::START.plus_nanos(1), PassScope::SkipEnded);
-    assert_eq!(rotation.next_ahead(&pass), None);
+    assert_eq!(rotation.next_ahead(&pass, || RealTime::START), None);
     assert!(!rotation.has_read(peer, &mut watermark));
 }
 

@@ -260,7 +260,7 @@ impl World {
         let (rotation, key) = (&mut self.rotation, self.peers[peer].key);
         let has_read = rotation.has_read(key, watermark);
         let pass = rotation.begin_ahead(rotation.now(), rotation.now(), PassScope::All);
-        while rotation.next_ahead(&pass).is_some() {
+        while rotation.next_ahead(&pass, || RealTime::START).is_some() {
             if rotation.wants_watermark() {
                 rotation.note_watermark(false);
             }
