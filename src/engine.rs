@@ -25,6 +25,7 @@ use crate::error::StartError;
 use crate::host::host_fn;
 use crate::io::{CLOSE_LINGER, Io, LAST_RECORDS, Limits};
 use crate::logs::{self, About, Hint, Level, anonymous};
+use crate::protocol::burst::Bursting;
 use crate::protocol::closing::host_state;
 use crate::protocol::handshake::monitor;
 use crate::protocol::session::scan as sessions;
@@ -94,7 +95,7 @@ pub use builder::{EngineBuilder, recommended_with, with_publisher_queue_bytes, w
 /// a message never leaves the child.
 #[doc(alias("context", "zmq_ctx_new"))]
 pub struct Engine {
-    core: Core,
+    core: Bursting<Core>,
 
     /// The process that made the engine, and the last time at which this was known to be it.
     process: (u32, RealTime),
@@ -151,7 +152,7 @@ impl Engine {
             core.reserve(core.tuning.reserved_connections as usize);
         }
         Ok(Self {
-            core,
+            core: Bursting::new(core),
             process: (process::id(), RealTime::START),
             has_poll_failed: false,
             polled: (RealTime::START, false),
@@ -254,7 +255,7 @@ impl Drop for Engine {
             leaving.until = now.plus(time);
         }
         self.stop_within(time, &mut &mut host_fn(|_, _| {}));
-        let core = &mut self.core;
+        let core = &mut *self.core;
         let mut now = core.clock.now();
         let mut left = DROP_TIME_MAX - now.since(begun).min(time);
         while core.io.sockets() > 0 {

@@ -47,12 +47,12 @@ pub fn shorten_drain(engine: &mut Engine) {
 
 /// Returns what [`Engine::reach`] does.
 pub fn reach(outbox: &Outbox<'_>, channel: &ChannelName, topic: &[u8]) -> Option<Reach> {
-    Reach::of(outbox.core, channel, topic)
+    Reach::of(&outbox.core, channel, topic)
 }
 
 /// Returns the length of the longest filter of any subscriber that matches a topic. libzmq shows no filters.
 pub fn longest_filter(outbox: &Outbox<'_>, channel: &ChannelName, topic: &[u8]) -> Option<usize> {
-    outbox.core.io.longest_filter(publishing::socket_id(outbox.core, channel)?, topic)
+    outbox.core.io.longest_filter(publishing::socket_id(&outbox.core, channel)?, topic)
 }
 
 /// Returns how many new topics the numbered publisher of a channel can still take.

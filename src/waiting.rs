@@ -35,7 +35,7 @@ pub fn place_wait_max(timeout: Duration) -> Duration {
 
 /// Counts a request that has waited too long for a place, and so fails unsent, as declined.
 pub fn count_unsent(outbox: &mut Outbox<'_>, to: Target<'_>, waited: Duration) {
-    if let Some(pool) = pool_of(outbox.core, to) {
+    if let Some(pool) = pool_of(&outbox.core, to) {
         outbox.core.topologies.get_mut(pool).totals.count_answered(true, nanos(waited));
         hints::note_busy_pool(outbox.core.topologies.get(pool));
     }

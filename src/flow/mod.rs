@@ -2,6 +2,7 @@
 //! of large records, and the count of what the peer has confirmed. This module knows no socket and no other
 //! connection, and gets the time from its caller.
 
+mod allowance;
 #[doc(hidden)]
 mod assembly;
 mod budget;
@@ -19,6 +20,7 @@ mod window;
 pub use self::assembly::Assembly;
 pub use self::ledger::{Confirmed, Delivery};
 pub(crate) use self::{
+    allowance::{Allowance, Fill},
     budget::{Budget, CreditKind},
     ceiling::HostFrames,
     control::{Control, Controls},

@@ -17,6 +17,7 @@
 
 use std::collections::VecDeque;
 
+use super::allowance::{Allowance, Fill};
 use super::control::{Control, Controls};
 use super::credit::Credit;
 use super::entry::{Entry, FrameLimits, Load, Outgoing, Refusal, RequestClock, SizeClass, frame_cost};
@@ -242,21 +243,53 @@ impl SendQueue {
         if self.is_small(batched) { SizeClass::Small } else { SizeClass::Large }
     }
 
+    /// Returns whether a record of this batched size fits the last batch.
+    #[inline(always)]
+    pub(crate) fn fits_last(&self, batched: usize) -> bool {
+        // Only a peer with credit takes any number of records in a batch.
+        self.entries.back().is_some_and(|last| {
+            last.is_batch
+                && self.is_batchable(batched)
+                && last.bytes.len() + batched <= self.batch_bytes_max as usize
+                && (self.credit.is_some() || last.records < SENT_RECORDS_MAX)
+        })
+    }
+
     /// Counts a record as part of the last batch, and returns the buffer to which the caller must append it. Returns
     /// `None` if the record does not fit there. The caller should then flush before it pushes the record.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn join(&mut self, batched: usize) -> Option<&mut Vec<u8>> {
-        let is_batchable = self.is_batchable(batched);
-        let class = self.size_class(batched);
-        let last = self.entries.back_mut()?;
-        // Only a peer with credit takes any number of records in a batch.
-        let joins = last.is_batch
-            && is_batchable
-            && last.bytes.len() + batched <= self.batch_bytes_max as usize
-            && (self.credit.is_some() || last.records < SENT_RECORDS_MAX);
-        if !joins {
+        if self.fits_last(batched) { self.add_to_last(batched, self.size_class(batched)) } else { None }
+    }
+
+    /// Returns what may [join](Self::join_allowed) the last batch without further checks, until the queue changes in any
+    /// other way. `batched_max` is the caller's limit on the size of a record.
+    pub(crate) fn allowance(&self, fill: Fill, batched_max: usize) -> Option<Allowance> {
+        let last = self.entries.back().filter(|last| last.is_batch)?;
+        let divisor = if fill == Fill::Half { 2 } else { 1 };
+        if self.load.large > self.capacity.large / divisor {
             return None;
         }
+        let records_of_batch = if self.credit.is_some() { u32::MAX } else { SENT_RECORDS_MAX };
+        let records = (self.capacity.small / divisor)
+            .checked_sub(self.load.small)?
+            .min(records_of_batch.checked_sub(last.records)?);
+        let bytes = u64::from((self.capacity.small_bytes / divisor).checked_sub(self.load.small_bytes)?)
+            .min(self.bytes_max.checked_sub(self.bytes + 1)?)
+            .min(u64::from(self.batch_bytes_max).checked_sub(last.bytes.len() as u64)?);
+        Some(Allowance::new(records, bytes as usize, batched_max.min(self.small_end.checked_sub(1)?)))
+    }
+
+    /// Does what [`Self::join`] does, for a record that an [allowance](Self::allowance) has taken.
+    #[inline(always)]
+    pub(crate) fn join_allowed(&mut self, batched: usize) -> Option<&mut Vec<u8>> {
+        debug_assert!(self.is_small(batched));
+        self.add_to_last(batched, SizeClass::Small)
+    }
+
+    #[inline(always)]
+    fn add_to_last(&mut self, batched: usize, class: SizeClass) -> Option<&mut Vec<u8>> {
+        let last = self.entries.back_mut()?;
         last.count(batched, class);
         self.load.add(batched, class);
         self.bytes += batched as u64;

@@ -10,9 +10,9 @@
 //! 2. [`pick`] selects the connection. That advances the load balancer, so each call must pick only once.
 //! 3. [`send_payload`] checks size and room, and queues the record. A reply knows its connection, and needs only this.
 //!
-//! The `join` functions are fast paths for a burst of messages. They only append to a batch that is already open, so
-//! they touch no socket. They give way while a *scan* brings a change of the host to all connections, because the
-//! update about that change must precede the records of later calls.
+//! [`join_message`] is a shortcut for stage 3. It only appends to a batch that is already open, so it touches no socket.
+//! It gives way while a *scan* brings a change of the host to all connections, because the update about that change must
+//! precede the records of later calls. A series of messages to one target skips all three stages (`burst.rs`).
 //!
 //! `bytes` is the size of a record's head and parts, which the peer limits. `batched` adds the length fields of a
 //! batch, and is what the queue counts.
@@ -34,9 +34,11 @@ use crate::state::Core;
 use crate::state::connection::sending::{Obstacle, Sending};
 use crate::state::connection::{Connection, Side};
 use crate::state::ids::ConnectionIx;
+use crate::state::peer::ConnectionId;
 use crate::state::table::Table;
 use crate::state::topology::routing::{Destination, Target};
-use crate::state::topology::{Topology, handover, selection};
+use crate::state::topology::{Topologies, Topology, handover, selection};
+use crate::wire::batch::Preamble;
 use crate::wire::calls::{TIME_BYTES, millis};
 use crate::wire::{Correlation, DeclineReason, HostState, Name, Outcome, PARTS_MAX, Record, batch};
 
@@ -58,21 +60,18 @@ enum WhenFull {
     Overfill,
 }
 
-/// Accepts a message of a client with one server, if it fits the open batch. Most messages of a burst need no more.
-/// Returns false if the caller must take the general path, which also reports any error.
-#[inline]
-pub(crate) fn join_only_server(core: &mut Core, channel: &ChannelName, parts: &[&[u8]]) -> bool {
-    let Some(index) = only_server(core, channel) else { return false };
-    if check_parts(parts, 1).is_err() {
-        return false;
-    }
-    let Some(only) = core.table.get_mut(index).filter(|it| it.takes_work()) else { return false };
-    join(&mut core.sending, only, &Record::ChannelSend { channel: Name::from(channel) }, parts)
+/// The connection that [`join_message`] has picked.
+#[derive(Clone, Copy)]
+pub(crate) enum Picked {
+    /// The message is accepted.
+    Joined(ConnectionId),
+    /// The caller must pass the message to [`send_message_on`].
+    NotJoined(ConnectionIx),
 }
 
 /// Returns the connection of a channel with exactly one server, if the host may make calls and no scan is under way.
 #[inline]
-fn only_server(core: &mut Core, channel: &ChannelName) -> Option<ConnectionIx> {
+pub(super) fn only_server(core: &mut Core, channel: &ChannelName) -> Option<ConnectionIx> {
     if !core.host.state.admits() || core.ends.scan.is_under_way() {
         return None;
     }
@@ -80,14 +79,11 @@ fn only_server(core: &mut Core, channel: &ChannelName) -> Option<ConnectionIx> {
 }
 
 /// Appends a message to the open batch of a connection. Returns false, and changes nothing, if it does not fit.
-#[inline]
+#[inline(always)]
 fn join(sending: &mut Sending, connection: &mut Connection, record: &Record<'_>, parts: &[&[u8]]) -> bool {
     let bytes = size(record, parts);
     let batched = batch::batched_bytes(bytes, parts.len());
-
-    // A record that reaches the queue's bound in bytes needs a flush, which only `send_payload` does.
-    let has_room = connection.queue.has_room(batched) && connection.queue.stays_below_bound(batched);
-    if !(has_room && check_size(connection, bytes).is_ok()) {
+    if !may_join(connection, bytes, batched) {
         return false;
     }
     let Some(open) = connection.queue.join(batched) else { return false };
@@ -98,6 +94,14 @@ fn join(sending: &mut Sending, connection: &mut Connection, record: &Record<'_>,
     true
 }
 
+#[inline(always)]
+fn may_join(connection: &Connection, bytes: usize, batched: usize) -> bool {
+    // A record that reaches the queue's bound in bytes needs a flush, which only `send_payload` does.
+    connection.queue.has_room(batched)
+        && connection.queue.stays_below_bound(batched)
+        && check_size(connection, bytes).is_ok()
+}
+
 /// Sends a message to one peer. Returns its connection.
 #[inline(never)]
 pub(crate) fn send_message(
@@ -105,7 +109,7 @@ pub(crate) fn send_message(
     to: Target<'_>,
     parts: &[&[u8]],
 ) -> Result<ConnectionIx, SendError> {
-    let implied_channel = peer_channel(core, to, parts, CallKind::Message)?;
+    let implied_channel = peer_channel(core, to, parts, CallKind::Message)?.cloned();
     let record = message_record(to, implied_channel.as_ref());
     let bytes = size(&record, parts);
     let connection = pick(core, to, parts, bytes, CallKind::Message)?;
@@ -114,24 +118,38 @@ pub(crate) fn send_message(
     Ok(connection)
 }
 
-/// Picks a connection for a message, and tries to append it to the open batch there. Returns `None` if that has worked.
-/// Otherwise returns the connection, which the caller must pass to [`send_message_on`].
-#[inline(never)]
-pub(crate) fn join_message(
+/// Picks a connection for a message, and tries to append it to the open batch there.
+#[inline(always)]
+pub(super) fn join_message(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> Result<Picked, SendError> {
+    let implied_channel = peer_channel(core, to, parts, CallKind::Message)?;
+    let bytes = size(&message_record(to, implied_channel), parts);
+    let index = pick(core, to, parts, bytes, CallKind::Message)?;
+    let Some(picked) = core.table.get_mut(index).filter(|_| !core.ends.scan.is_under_way()) else {
+        return Ok(Picked::NotJoined(index));
+    };
+    let record = message_on(&core.topologies, picked, to);
+    let has_joined = join(&mut core.sending, picked, &record, parts);
+    Ok(if has_joined { Picked::Joined(picked.id) } else { Picked::NotJoined(index) })
+}
+
+/// Returns whether [`join_message`] would append a message to this connection's batch, with this preamble. Debug builds ask this
+/// for each message of a burst.
+pub(super) fn would_join(
     core: &mut Core,
     to: Target<'_>,
-    parts: &[&[u8]],
-) -> Result<Option<ConnectionIx>, SendError> {
-    let implied_channel = peer_channel(core, to, parts, CallKind::Message)?;
-    let record = message_record(to, implied_channel.as_ref());
-    let bytes = size(&record, parts);
-    let index = pick(core, to, parts, bytes, CallKind::Message)?;
-    if core.ends.scan.is_under_way() {
-        return Ok(Some(index));
-    }
-    let Some(picked) = core.table.get_mut(index) else { return Ok(Some(index)) };
-    let has_joined = join(&mut core.sending, picked, &record, parts);
-    Ok(if has_joined { None } else { Some(index) })
+    part: &[u8],
+    id: ConnectionId,
+    preamble: &Preamble,
+) -> bool {
+    let Ok(implied_channel) = peer_channel(core, to, &[part], CallKind::Message) else { return false };
+    let record = message_record(to, implied_channel);
+    let (bytes, has_preamble) = (size(&record, &[part]), Preamble::of(&record).as_ref() == Some(preamble));
+    let batched = batch::batched_bytes(bytes, 1);
+    let takes_it = |it: &Connection| may_join(it, bytes, batched) && it.queue.fits_last(batched);
+    has_preamble
+        && pick(core, to, &[part], bytes, CallKind::Message) == Ok(id.index())
+        && !core.ends.scan.is_under_way()
+        && core.table.find(id).is_some_and(|it| takes_it(it) && it.listed.open)
 }
 
 /// Sends a message on the connection that [`join_message`] has picked, unless the engine has stopped since.
@@ -144,7 +162,7 @@ pub(crate) fn send_message_on(
     if core.host.state == HostState::Stopped {
         return Err(SendError::ShuttingDown);
     }
-    let implied_channel = peer_channel(core, to, parts, CallKind::Message)?;
+    let implied_channel = peer_channel(core, to, parts, CallKind::Message)?.cloned();
     let record = message_record(to, implied_channel.as_ref());
     send_payload_outlined(core, index, &record, parts)
         .inspect_err(|error| note_keyed_refusal(core, to, index, *error))
@@ -155,6 +173,26 @@ fn message_record<'a>(to: Target<'a>, implied_channel: Option<&'a ChannelName>) 
     to.channel()
         .or(implied_channel)
         .map_or(Record::NodeSend, |channel| Record::ChannelSend { channel: Name::from(channel) })
+}
+
+/// Returns the record of a message whose connection is known.
+#[inline]
+pub(super) fn message_on<'a>(topologies: &'a Topologies, picked: &Connection, to: Target<'a>) -> Record<'a> {
+    message_record(to, if let Target::Peer(_) = to { channel_of(topologies, picked) } else { None })
+}
+
+/// Returns the channel of a connection of ClientServer.
+#[inline]
+fn channel_of<'a>(topologies: &'a Topologies, connection: &Connection) -> Option<&'a ChannelName> {
+    match &topologies.get(connection.topology).name {
+        TopologyName::ClientServer(channel) => Some(channel),
+        _ => None,
+    }
+}
+
+/// Returns whether the peer of a connection is a client of this host.
+pub(super) fn is_client(topologies: &Topologies, connection: &Connection) -> bool {
+    connection.is_accepted() && channel_of(topologies, connection).is_some()
 }
 
 /// Sends a request to one peer. The request is pending from now on.
@@ -186,7 +224,7 @@ fn request(
     if core.requests.is_full() {
         return Err(SendError::TooManyRequests);
     }
-    let implied_channel = peer_channel(core, to, parts, CallKind::Request)?;
+    let implied_channel = peer_channel(core, to, parts, CallKind::Request)?.cloned();
     let channel = to.channel().or(implied_channel.as_ref()).map(Name::from);
     let plain = |correlation| match channel {
         Some(channel) => Record::ChannelRequest { correlation, channel },
@@ -253,20 +291,18 @@ fn refuse_for_place(core: &mut Core, to: Target<'_>, index: ConnectionIx, bytes:
 ///
 /// Also checks a server's call to its client, which takes no requests, and messages only with the calls extension.
 /// These messages may fill only half of the queue, so that replies still find room.
-#[inline]
-fn peer_channel(
-    core: &mut Core,
+#[inline(always)]
+fn peer_channel<'c>(
+    core: &'c mut Core,
     to: Target<'_>,
     parts: &[&[u8]],
     kind: CallKind,
-) -> Result<Option<ChannelName>, SendError> {
+) -> Result<Option<&'c ChannelName>, SendError> {
     // Every caller sums the sizes of the parts next, which must not overflow.
     check_addressable(parts)?;
     let Target::Peer(id) = to else { return Ok(None) };
     let Some(connection) = core.table.find_mut(id).filter(|each| each.takes_work()) else { return Ok(None) };
-    let TopologyName::ClientServer(channel) = &core.topologies.get(connection.topology).name else {
-        return Ok(None);
-    };
+    let Some(channel) = channel_of(&core.topologies, connection) else { return Ok(None) };
     if connection.is_accepted() {
         if kind == CallKind::Request || !connection.calls.is_extended {
             return Err(SendError::Unsupported);
@@ -278,7 +314,7 @@ fn peer_channel(
             return Err(would_block(connection));
         }
     }
-    Ok(Some(channel.clone()))
+    Ok(Some(channel))
 }
 
 /// Refuses a call for lack of room, and arranges for `Event::Writable`.
@@ -398,7 +434,7 @@ fn send_answer(
 
 /// Checks that a call is allowed, and selects its connection. `bytes` leaves out the time-out of a request, which only
 /// some peers get.
-#[inline]
+#[inline(always)]
 fn pick(
     core: &mut Core,
     to: Target<'_>,

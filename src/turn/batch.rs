@@ -64,10 +64,10 @@ impl Run<'_, '_> {
             walk.take_run(head.len(), (limit.records, limit.bytes), |next, parts| {
                 let is_alike = are_short_and_equal(head, next)
                     && parts.get(0).is_some_and(|part| part.len() <= part_bytes_max);
-                if !is_alike || is_invalidated(outbox.core) {
+                if !is_alike || is_invalidated(&outbox.core) {
                     return false;
                 }
-                records::count_fast_path(outbox.core, index, std::mem::take(&mut is_first));
+                records::count_fast_path(&mut outbox.core, index, std::mem::take(&mut is_first));
                 panics::catch(&mut outbox, |outbox| {
                     host.on_event(Event::Message { peer, channel, parts }, outbox);
                 });

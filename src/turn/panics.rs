@@ -29,7 +29,7 @@ use crate::wire::HostState;
 #[inline(always)]
 pub(super) fn catch(outbox: &mut Outbox<'_>, handler: impl FnOnce(&mut Outbox<'_>)) {
     if let Err(payload) = catch_unwind(AssertUnwindSafe(|| handler(outbox))) {
-        keep(outbox.core, payload);
+        keep(&mut outbox.core, payload);
     }
 }
 

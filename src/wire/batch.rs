@@ -242,6 +242,54 @@ pub(crate) fn put_record(batch: &mut Vec<u8>, record: &Record<'_>, parts: &[&[u8
     }
 }
 
+/// The bytes before the part of a batched message of one part, for a series of messages with the same head.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Preamble {
+    /// A copy of a fixed size needs no call of `memcpy`.
+    padded: [u8; PREAMBLE_BYTES_MAX],
+    len: u8,
+}
+
+/// Leaves 35 bytes for the name of a channel.
+const PREAMBLE_BYTES_MAX: usize = 48;
+
+impl Preamble {
+    /// Returns `None` if the record is no message, or its head is too long.
+    pub(crate) fn of(message: &Record<'_>) -> Option<Self> {
+        let mut padded = [0; PREAMBLE_BYTES_MAX];
+        let len = batched_bytes(message.head_bytes(), 1);
+        let (lengths, head) = padded.get_mut(..len)?.split_at_mut(PREFIX + PART_LENGTH);
+        lengths.copy_from_slice(&single_lengths(head.len(), &[]));
+        head[..BODY_AT].copy_from_slice(&head_of(message.command()));
+        match message {
+            Record::NodeSend => {}
+            Record::ChannelSend { channel } => {
+                head[BODY_AT] = channel.as_bytes().len() as u8;
+                head[BODY_AT + 1..].copy_from_slice(channel.as_bytes());
+            }
+            _ => return None,
+        }
+        Some(Self { padded, len: len as u8 })
+    }
+
+    #[inline(always)]
+    pub(crate) fn len(&self) -> usize {
+        self.len.into()
+    }
+
+    /// Appends the message with this part to a batch that has begun.
+    #[inline(always)]
+    pub(crate) fn put_with(&self, batch: &mut Vec<u8>, part: &[u8]) {
+        let at = batch.len();
+        batch.extend_from_slice(&self.padded);
+        if let Some(preamble) = batch.last_chunk_mut::<PREAMBLE_BYTES_MAX>() {
+            preamble[PREFIX..][..PART_LENGTH].copy_from_slice(&(part.len() as u32).to_be_bytes());
+        }
+        batch.truncate(at + self.len());
+        batch.extend_from_slice(part);
+    }
+}
+
 #[inline(always)]
 fn put_lengths(batch: &mut Vec<u8>, head: usize, parts: &[&[u8]]) {
     if let [part] = parts {

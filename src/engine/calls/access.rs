@@ -34,7 +34,7 @@ calls!(
         end: &Registration,
         keys: Option<&[AllowedKey]>,
     ) -> Result<(), RegisterError> {
-        registration::set_allowed_keys(self.lend().core, end, keys)
+        registration::set_allowed_keys(&mut self.lend().core, end, keys)
     }
 
     /// Replaces the keys of a client, a subscriber or a mesh node that does not listen. Existing connections
@@ -46,7 +46,7 @@ calls!(
     /// `ListenerKeysFixed`, `PeerKeyMissing` if an endpoint to dial has no key, `NoCurve`, `SecretAsPublic`,
     /// `UnknownChannel`, `UnknownMesh` and `ShuttingDown`.
     pub fn set_keys(&mut self, end: &Registration, keys: KeyPair) -> Result<(), RegisterError> {
-        registration::set_keys(self.lend().core, end, keys)
+        registration::set_keys(&mut self.lend().core, end, keys)
     }
 
     /// Replaces the secret of a registration, for all later connections. Existing connections stay.
@@ -59,7 +59,7 @@ calls!(
     ///
     /// `ListenerWithoutSecret`, `SecretWithKeys`, `UnknownChannel`, `UnknownMesh` and `ShuttingDown`.
     pub fn set_secret(&mut self, end: &Registration, secret: Secret) -> Result<(), RegisterError> {
-        registration::set_secret(self.lend().core, end, secret)
+        registration::set_secret(&mut self.lend().core, end, secret)
     }
 
     /// Replaces [the engine's TLS settings](crate::EngineBuilder::tls), for all later connections of the registrations
@@ -72,7 +72,7 @@ calls!(
     /// registration would lack them, and `ShuttingDown`.
     #[cfg(feature = "tls")]
     pub fn set_tls(&mut self, tls: Tls) -> Result<(), RegisterError> {
-        registration::tls::replace_shared(self.lend().core, tls)
+        registration::tls::replace_shared(&mut self.lend().core, tls)
     }
 
     /// Replaces the TLS settings of one registration, like [`set_tls`](Self::set_tls). That registration no longer
@@ -83,7 +83,7 @@ calls!(
     /// The errors of [`set_tls`](Self::set_tls), `UnknownChannel` and `UnknownMesh`.
     #[cfg(feature = "tls")]
     pub fn set_registration_tls(&mut self, end: &Registration, tls: Tls) -> Result<(), RegisterError> {
-        registration::set_tls(self.lend().core, end, tls)
+        registration::set_tls(&mut self.lend().core, end, tls)
     }
 
     /// Replaces the TLS settings of the session listener and the session dialler of this name, like
@@ -94,7 +94,7 @@ calls!(
     /// The errors of [`set_tls`](Self::set_tls), and `UnknownChannel`.
     #[cfg(feature = "tls")]
     pub fn set_session_tls(&mut self, channel: &ChannelName, tls: Tls) -> Result<(), RegisterError> {
-        registration::session::set_tls(self.lend().core, channel, tls)
+        registration::session::set_tls(&mut self.lend().core, channel, tls)
     }
 
     /// Ends each connection whose peer the present settings would not let in: its authority is gone, it has no
@@ -108,6 +108,6 @@ calls!(
     /// its handshake ends nothing.
     #[cfg(feature = "tls")]
     pub fn close_untrusted(&mut self) -> usize {
-        registration::tls::close_untrusted(self.lend().core)
+        registration::tls::close_untrusted(&mut self.lend().core)
     }
 );

@@ -28,10 +28,12 @@ mod access;
 use super::Engine;
 use crate::error::SendError;
 use crate::host::Outbox;
+use crate::protocol::calls::Picked;
 use crate::protocol::transfer::confirmation;
 use crate::protocol::{calls, deadlines};
 use crate::requests::ReplyToken;
 use crate::requests::deadlines::RequestStatus;
+use crate::state::ids::ConnectionIx;
 use crate::state::peer::{Confirmation, ConnectionId};
 use crate::state::topology::routing::Target;
 use crate::wire::numbered::Sequence;
@@ -57,30 +59,26 @@ impl Engine {
         Outbox::between_turns(&mut self.core, Some(now))
     }
 
-    /// While a turn is due for earlier calls, a message that only joins a batch needs no outbox, and no system call to
-    /// check for a fork.
     #[inline]
     fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-        match (to, self.core.sending.is_deferred) {
-            (Target::Channel(channel), true) if calls::join_only_server(&mut self.core, channel, parts) => {
-                Ok(())
-            }
-            _ => self.send_any_message(to, parts),
-        }
+        if self.core.continue_burst(to, parts) { Ok(()) } else { self.send_outside_burst(to, parts) }
     }
 
-    fn send_any_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
+    /// While a turn is due for earlier calls, a message that only joins a batch needs no outbox, and no system call to
+    /// check for a fork.
+    fn send_outside_burst(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
         if !self.core.sending.is_deferred {
             // `Outbox::send_message` would first try to join an open batch, which a single call seldom finds.
             let mut outbox = self.outbox();
-            return calls::send_message(outbox.core, to, parts)
+            return calls::send_message(&mut outbox.core, to, parts)
                 .map(drop)
                 .inspect_err(|error| outbox.note_refusal(*error));
         }
-        let Some(picked) = calls::join_message(&mut self.core, to, parts).transpose() else { return Ok(()) };
-        let mut outbox = self.outbox();
-        let sent = picked.and_then(|connection| calls::send_message_on(outbox.core, connection, to, parts));
-        sent.inspect_err(|error| outbox.note_refusal(*error))
+        match self.core.join_message(to, parts) {
+            Ok(Picked::Joined(_)) => Ok(()),
+            Ok(Picked::NotJoined(connection)) => self.outbox().send_message_on(connection, to, parts),
+            Err(error) => Err(error).inspect_err(|error| self.outbox().note_refusal(*error)),
+        }
     }
 }
 
@@ -95,7 +93,7 @@ impl Outbox<'_> {
     /// the peer has gone or has no flow control, or the message is deferred or confirmed already.
     #[inline]
     pub fn defer_confirmation(&mut self, connection: ConnectionId) -> Option<Confirmation> {
-        confirmation::defer(self.core, connection)
+        confirmation::defer(&mut self.core, connection)
     }
 
     /// Returns the sequence number of the record that this handler has got in [`Event::Published`](crate::Event::Published). It is
@@ -109,7 +107,7 @@ impl Outbox<'_> {
     /// Returns the time left of a claimed request, and whether its caller has cancelled. Returns `None` if the
     /// request is gone.
     pub fn request_status(&self, token: &ReplyToken) -> Option<RequestStatus> {
-        deadlines::status(self.core, token, self.core.clock_now())
+        deadlines::status(&self.core, token, self.core.clock_now())
     }
 
     #[inline]
@@ -119,9 +117,24 @@ impl Outbox<'_> {
 
     #[inline]
     fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-        if matches!(to, Target::Channel(channel) if calls::join_only_server(self.core, channel, parts)) {
-            return Ok(());
+        if self.core.continue_burst(to, parts) { Ok(()) } else { self.send_outside_burst(to, parts) }
+    }
+
+    fn send_outside_burst(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
+        match self.core.join_message(to, parts) {
+            Ok(Picked::Joined(_)) => Ok(()),
+            Ok(Picked::NotJoined(connection)) => self.send_message_on(connection, to, parts),
+            Err(error) => Err(error).inspect_err(|error| self.note_refusal(*error)),
         }
-        calls::send_message(self.core, to, parts).map(drop).inspect_err(|error| self.note_refusal(*error))
+    }
+
+    fn send_message_on(
+        &mut self,
+        index: ConnectionIx,
+        to: Target<'_>,
+        parts: &[&[u8]],
+    ) -> Result<(), SendError> {
+        calls::send_message_on(&mut self.core, index, to, parts)
+            .inspect_err(|error| self.note_refusal(*error))
     }
 }

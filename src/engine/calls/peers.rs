@@ -34,7 +34,7 @@ calls!(
         channel: &ChannelName,
         endpoints: &[Endpoint],
     ) -> Result<(), RegisterError> {
-        registration::client_server::set_servers(self.lend().core, channel, endpoints)
+        registration::client_server::set_servers(&mut self.lend().core, channel, endpoints)
     }
 
     /// Gives a new snapshot of the host's service registry to a client that was registered with descriptors.
@@ -51,7 +51,7 @@ calls!(
         channel: &ChannelName,
         snapshot: impl Into<Descriptors<'d, ServerDescriptor>>,
     ) -> Result<(), RegisterError> {
-        registration::client_server::set_descriptors(self.lend().core, channel, snapshot.into())
+        registration::client_server::set_descriptors(&mut self.lend().core, channel, snapshot.into())
     }
 
     /// Replaces a mesh node's own list of endpoints to dial. Endpoints in both lists are left alone.
@@ -77,7 +77,7 @@ calls!(
         configuration: u64,
         endpoints: &[NodeEndpoint],
     ) -> Result<(), RegisterError> {
-        registration::mesh::set_endpoints(self.lend().core, mesh, configuration, endpoints)
+        registration::mesh::set_endpoints(&mut self.lend().core, mesh, configuration, endpoints)
     }
 
     /// Replaces all descriptors of a mesh by a new snapshot of the host's service registry.
@@ -101,7 +101,7 @@ calls!(
         mesh: &MeshName,
         snapshot: impl Into<Descriptors<'d, NodeDescriptor>>,
     ) -> Result<(), RegisterError> {
-        registration::mesh::set_descriptors(self.lend().core, mesh, snapshot.into())
+        registration::mesh::set_descriptors(&mut self.lend().core, mesh, snapshot.into())
     }
 
     /// Gives a new list of publishers to a subscriber that has fixed endpoints or no publisher yet. Works like
@@ -116,7 +116,7 @@ calls!(
         channel: &ChannelName,
         endpoints: &[Endpoint],
     ) -> Result<(), RegisterError> {
-        registration::fanout::set_endpoints(self.lend().core, channel, endpoints)
+        registration::fanout::set_endpoints(&mut self.lend().core, channel, endpoints)
     }
 
     /// Replaces the publishers of a subscriber by a new snapshot of the host's service registry. Publishers
@@ -135,7 +135,7 @@ calls!(
         channel: &ChannelName,
         snapshot: impl Into<Descriptors<'d, PublisherDescriptor>>,
     ) -> Result<(), RegisterError> {
-        registration::fanout::set_publishers(self.lend().core, channel, snapshot.into())
+        registration::fanout::set_publishers(&mut self.lend().core, channel, snapshot.into())
     }
 
     /// Reports that the host could not read its service registry. `topology` names a mesh, or the channel of
@@ -150,7 +150,7 @@ calls!(
     ///
     /// `UnknownMesh`, `UnknownChannel`, `MixedSources` where the endpoints are fixed, and `ShuttingDown`.
     pub fn registry_unavailable(&mut self, topology: &TopologyName) -> Result<(), RegisterError> {
-        registration::registry::unavailable(self.lend().core, topology)
+        registration::registry::unavailable(&mut self.lend().core, topology)
     }
 
     /// Adds a filter for all present and future publishers of a channel. Returns whether the filter is new.
@@ -161,7 +161,7 @@ calls!(
     /// `FilterTooLong` and `ShuttingDown`.
     #[doc(alias = "ZMQ_SUBSCRIBE")]
     pub fn add_filter(&mut self, channel: &ChannelName, prefix: &[u8]) -> Result<bool, RegisterError> {
-        registration::fanout::set_filter(self.lend().core, channel, prefix, true)
+        registration::fanout::set_filter(&mut self.lend().core, channel, prefix, true)
     }
 
     /// Removes a filter. Returns whether the filter existed.
@@ -171,7 +171,7 @@ calls!(
     /// The errors of [`add_filter`](Self::add_filter).
     #[doc(alias("unsubscribe", "ZMQ_UNSUBSCRIBE"))]
     pub fn remove_filter(&mut self, channel: &ChannelName, prefix: &[u8]) -> Result<bool, RegisterError> {
-        registration::fanout::set_filter(self.lend().core, channel, prefix, false)
+        registration::fanout::set_filter(&mut self.lend().core, channel, prefix, false)
     }
 
     /// Returns whether a peer is ready now.
@@ -208,7 +208,7 @@ calls!(
             !matches!(found.side, Side::Loopback) && (found.stands() || found.may_deliver())
         });
         if is_open {
-            lifecycle::close(outbox.core, connection.index());
+            lifecycle::close(&mut outbox.core, connection.index());
         }
         is_open
     }

@@ -74,7 +74,7 @@ calls!(
         parts: &[&[u8]],
     ) -> Result<Receipt, SendError> {
         let outbox = &mut self.lend();
-        let index = calls::send_message(outbox.core, to.into(), parts)
+        let index = calls::send_message(&mut outbox.core, to.into(), parts)
             .inspect_err(|error| outbox.note_refusal(*error))?;
         let connection = outbox.core.table.get(index).ok_or(SendError::RouteNotConnected(NoRoute::Lost))?;
         Ok(Receipt { connection: connection.id, number: connection.ledger.messages })
@@ -122,7 +122,7 @@ calls!(
         timeout: Duration,
     ) -> Result<RequestId, SendError> {
         let outbox = &mut self.lend();
-        calls::send_request(outbox.core, to.into(), parts, timeout, outbox.called_at)
+        calls::send_request(&mut outbox.core, to.into(), parts, timeout, outbox.called_at)
             .inspect_err(|error| outbox.note_refusal(*error))
     }
 
@@ -197,7 +197,7 @@ calls!(
     pub fn forget(&mut self, token: impl Into<ReplyToken>) -> bool {
         let outbox = &mut self.lend();
         let token = token.into();
-        deadlines::forget(outbox.core, &token) || session::calls::forget(outbox.core, &token)
+        deadlines::forget(&mut outbox.core, &token) || session::calls::forget(&mut outbox.core, &token)
     }
 
     /// Cancels a request. The request ends now, and a late reply is dropped. Returns whether the request was
@@ -207,8 +207,8 @@ calls!(
     /// was already told to expect it. In all other cases, the next turn tells the peer of the cancellation.
     pub fn cancel(&mut self, request: RequestId) -> bool {
         let outbox = &mut self.lend();
-        session::calls::give_up(outbox.core, request, Unanswered::Cancelled)
-            || deadlines::give_up(outbox.core, request, Unanswered::Cancelled)
+        session::calls::give_up(&mut outbox.core, request, Unanswered::Cancelled)
+            || deadlines::give_up(&mut outbox.core, request, Unanswered::Cancelled)
     }
 
     /// Publishes a record: a topic and 0 to 254 parts. Every topic is allowed except exactly the five bytes
@@ -221,7 +221,7 @@ calls!(
     /// `ReservedTopic`, `TooManyParts` and `UnknownChannel` of [`SendError`], and `ShuttingDown` after a stop, or near the end of a drain.
     /// `TooLarge` above the limit of the publisher, `TopicLimit` on a numbered channel, and `RetainLimit`.
     pub fn publish(&mut self, channel: &ChannelName, topic: &[u8], parts: &[&[u8]]) -> Result<(), SendError> {
-        publishing::publish(self.lend().core, channel, topic, parts, WhenFull::Drop)
+        publishing::publish(&mut self.lend().core, channel, topic, parts, WhenFull::Drop)
     }
 
     /// Publishes a record only if every subscriber of its topic has room for it, like `ZMQ_XPUB_NODROP`. No queue drops the record
@@ -252,7 +252,7 @@ calls!(
         topic: &[u8],
         parts: &[&[u8]],
     ) -> Result<(), SendError> {
-        publishing::publish(self.lend().core, channel, topic, parts, WhenFull::Refuse)
+        publishing::publish(&mut self.lend().core, channel, topic, parts, WhenFull::Refuse)
     }
 
     /// Returns the sequence number of the last record that this host has published on a topic; before the first, that is 0. Send it
@@ -269,14 +269,14 @@ calls!(
     ///
     /// `UnknownChannel` of [`SendError`].
     pub fn forget_retained(&mut self, channel: &ChannelName, topic: &[u8]) -> Result<bool, SendError> {
-        publishing::forget_retained(self.lend().core, channel, topic)
+        publishing::forget_retained(&mut self.lend().core, channel, topic)
     }
 
     /// Reports the number of `records` of a topic that your own queue has replaced by a newer one, for a subscriber
     /// that [keeps the latest](PublisherInfo::keeps_latest). The engine counts them with those that it skips itself. On
     /// a numbered channel, [`Event::Gap`](crate::Event::Gap) follows.
     pub fn note_skipped(&mut self, publisher: &PublisherInfo, topic: &[u8], records: u64) {
-        subscribing::note_skipped(self.lend().core, publisher, topic, records);
+        subscribing::note_skipped(&mut self.lend().core, publisher, topic, records);
     }
 
     /// Sends a publisher's beacon (its heartbeat) now, in addition to those every 5 s. A new subscriber is ready at its
@@ -288,7 +288,7 @@ calls!(
     /// `UnknownChannel` of [`SendError`], and `ShuttingDown` after a stop.
     #[doc(alias = "heartbeat")]
     pub fn send_beacon(&mut self, channel: &ChannelName) -> Result<(), SendError> {
-        publishing::send_beacon(self.lend().core, channel)
+        publishing::send_beacon(&mut self.lend().core, channel)
     }
 
     /// Writes the records that wait in unfinished batches, as far as flow control allows. Without this call, that

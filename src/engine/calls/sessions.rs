@@ -21,7 +21,7 @@ calls!(
     ///
     /// `RouteNotConnected` after the end of the session, `WouldBlock`, `TooLarge` and `Packet` of [`SendError`].
     pub fn push(&mut self, session: SessionId, packet: Packet<'_>) -> Result<(), SendError> {
-        calls::push(self.lend().core, session, &packet)
+        calls::push(&mut self.lend().core, session, &packet)
     }
 
     /// Pushes one packet to many sessions. Returns how many have accepted it. A session whose queue is full is
@@ -35,7 +35,7 @@ calls!(
         sessions: impl IntoIterator<Item = SessionId>,
         packet: Packet<'_>,
     ) -> Result<usize, SendError> {
-        calls::push_many(self.lend().core, sessions.into_iter(), &packet, Earlier::Stays)
+        calls::push_many(&mut self.lend().core, sessions.into_iter(), &packet, Earlier::Stays)
     }
 
     /// Pushes a state of which only the newest matters. If the last packet of this name from this call or from
@@ -54,7 +54,7 @@ calls!(
     /// The errors of [`push`](Self::push). A packet that replaces one of at least its size never meets a full queue.
     #[doc(alias = "conflation")]
     pub fn push_latest(&mut self, session: SessionId, packet: Packet<'_>) -> Result<(), SendError> {
-        calls::push_latest(self.lend().core, session, &packet)
+        calls::push_latest(&mut self.lend().core, session, &packet)
     }
 
     /// Pushes the newest state to many sessions. It combines [`push_latest`](Self::push_latest) and
@@ -68,7 +68,7 @@ calls!(
         sessions: impl IntoIterator<Item = SessionId>,
         packet: Packet<'_>,
     ) -> Result<usize, SendError> {
-        calls::push_many(self.lend().core, sessions.into_iter(), &packet, Earlier::IsReplaced)
+        calls::push_many(&mut self.lend().core, sessions.into_iter(), &packet, Earlier::IsReplaced)
     }
 
     /// Exempts a session from its listener's [`login_time_max`](crate::SessionListener::login_time_max). Returns
@@ -93,7 +93,7 @@ calls!(
         timeout: Duration,
     ) -> Result<RequestId, SendError> {
         let outbox = &mut self.lend();
-        calls::request(outbox.core, session, &packet, timeout, outbox.called_at)
+        calls::request(&mut outbox.core, session, &packet, timeout, outbox.called_at)
     }
 
     /// Answers the request of a session. The name of the packet is not sent. Within the request's own handler, an answer to a
@@ -108,7 +108,7 @@ calls!(
         packet: Packet<'_>,
     ) -> Result<(), ReplyError<T>> {
         token
-            .answer(|token| calls::reply(self.lend().core, token, &packet))
+            .answer(|token| calls::reply(&mut self.lend().core, token, &packet))
             .map_err(|error| ReplyError { error, token })
     }
 
@@ -125,7 +125,7 @@ calls!(
         message: &str,
     ) -> Result<(), ReplyError<T>> {
         token
-            .answer(|token| calls::fail(self.lend().core, token, code, message))
+            .answer(|token| calls::fail(&mut self.lend().core, token, code, message))
             .map_err(|error| ReplyError { error, token })
     }
 
@@ -148,14 +148,14 @@ calls!(
     /// session as `NotReading`.
     pub fn close_session(&mut self, session: SessionId, reason: CloseReason, text: &str) -> bool {
         let key = self.core.sessions.key(session);
-        closing::close(self.lend().core, key, SessionEnd::Closed(reason), text.to_owned().into())
+        closing::close(&mut self.lend().core, key, SessionEnd::Closed(reason), text.to_owned().into())
     }
 
     /// Resets the connection of a session at once, also after its close. The other end gets no reason, and what has not arrived is
     /// lost in both directions. An open session ends as closed with [`CloseReason::TransportError`]. Returns whether there was a connection.
     pub fn reset_session(&mut self, session: SessionId) -> bool {
         let key = self.core.sessions.key(session);
-        closing::reset(self.lend().core, key)
+        closing::reset(&mut self.lend().core, key)
     }
 
     /// Drains one listener of sessions, as [`drain`](Self::drain) would: it refuses new sessions and requests, and closes each
@@ -187,6 +187,6 @@ calls!(
         deadline: impl Into<Option<Instant>>,
     ) -> Result<(), RegisterError> {
         let until = deadline.into().map(|deadline| self.core.clock.at(deadline));
-        registration::session::drain(self.lend().core, channel, until)
+        registration::session::drain(&mut self.lend().core, channel, until)
     }
 );

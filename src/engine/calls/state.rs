@@ -47,7 +47,7 @@ calls!(
     ///
     /// `Already` and `Stopped` of [`StateError`].
     pub fn prepare(&mut self) -> Result<(), StateError> {
-        host_state::enter(self.lend().core, HostState::Preparing, None)
+        host_state::enter(&mut self.lend().core, HostState::Preparing, None)
     }
 
     /// Enters the state `Serving`. Call this when the handlers are prepared, or to end the state
@@ -63,10 +63,10 @@ calls!(
     /// `Already` and `Stopped` of [`StateError`].
     pub fn resume(&mut self) -> Result<(), StateError> {
         let outbox = &mut self.lend();
-        host_state::enter(outbox.core, HostState::Serving, None)?;
+        host_state::enter(&mut outbox.core, HostState::Serving, None)?;
         if !outbox.between_turns {
-            scan::open_prepared(outbox.core);
-            scan::after_call(outbox.core);
+            scan::open_prepared(&mut outbox.core);
+            scan::after_call(&mut outbox.core);
         }
         Ok(())
     }
@@ -96,7 +96,7 @@ calls!(
     #[doc(alias("graceful shutdown", "linger", "ZMQ_LINGER"))]
     pub fn drain(&mut self, deadline: impl Into<Option<Instant>>) -> Result<(), StateError> {
         let until = deadline.into().map(|deadline| self.core.clock.at(deadline));
-        host_state::enter(self.lend().core, HostState::Draining, until)
+        host_state::enter(&mut self.lend().core, HostState::Draining, until)
     }
 
     /// Returns whether the engine has stopped at the end of a [drain](Self::drain) or relocation that nothing has cut short.
@@ -134,7 +134,7 @@ calls!(
     /// The errors of [`drain`](Self::drain).
     pub fn relocate(&mut self, deadline: impl Into<Option<Instant>>) -> Result<(), StateError> {
         let until = deadline.into().map(|deadline| self.core.clock.at(deadline));
-        host_state::enter(self.lend().core, HostState::Relocating, until)
+        host_state::enter(&mut self.lend().core, HostState::Relocating, until)
     }
 
     /// Enters the state `Error`. Only the host's own call leads to this state. A failure of a peer never
@@ -147,7 +147,7 @@ calls!(
     ///
     /// `Already` and `Stopped` of [`StateError`].
     pub fn fail(&mut self) -> Result<(), StateError> {
-        host_state::enter(self.lend().core, HostState::Error, None)
+        host_state::enter(&mut self.lend().core, HostState::Error, None)
     }
 
     /// Drains one server, mesh node or [subscriber](#a-subscriber). The peers of a server or node see the state `Draining`, with the effects of [`drain`](Self::drain).
@@ -181,7 +181,7 @@ calls!(
         deadline: impl Into<Option<Instant>>,
     ) -> Result<(), RegisterError> {
         let until = deadline.into().map(|deadline| self.core.clock.at(deadline));
-        registration::drain(self.lend().core, end, until)
+        registration::drain(&mut self.lend().core, end, until)
     }
 
     /// Ends the drain of one registration. Its peers see the state of the host again.
@@ -190,7 +190,7 @@ calls!(
     ///
     /// The errors of [`drain_registration`](Self::drain_registration).
     pub fn resume_registration(&mut self, end: &Registration) -> Result<(), RegisterError> {
-        registration::resume(self.lend().core, end)
+        registration::resume(&mut self.lend().core, end)
     }
 
     /// Sets the weight of a channel that is served here, and notifies the peers. A weight is 0 to 10,000.
@@ -201,8 +201,8 @@ calls!(
         let body = outbox.core.topologies.get_mut(index).body.as_mut();
         if body.and_then(|body| body.set_weight(channel, weight)) == Some(true) {
             registration::mesh::own_weights_changed(&mut outbox.core.topologies, index);
-            notices::announce(outbox.core, index);
-            scan::after_call(outbox.core);
+            notices::announce(&mut outbox.core, index);
+            scan::after_call(&mut outbox.core);
         }
         true
     }
@@ -229,8 +229,8 @@ calls!(
     #[doc(alias("pause", "backpressure"))]
     pub fn set_pressure(&mut self, pressure: Pressure) {
         let outbox = &mut self.lend();
-        pressure::set(outbox.core, None, pressure);
-        scan::after_call(outbox.core);
+        pressure::set(&mut outbox.core, None, pressure);
+        scan::after_call(&mut outbox.core);
     }
 
     /// Sets the pressure of one server, client or mesh node. So a gateway can pause its front end, and still get
@@ -246,6 +246,6 @@ calls!(
         end: &Registration,
         pressure: Pressure,
     ) -> Result<(), RegisterError> {
-        registration::set_pressure(self.lend().core, end, pressure)
+        registration::set_pressure(&mut self.lend().core, end, pressure)
     }
 );
