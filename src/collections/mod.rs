@@ -8,4 +8,5 @@ pub(crate) mod pool;
 pub(crate) mod route_hash;
 pub(crate) mod slots;
 pub(crate) mod timer_heap;
+pub(crate) mod timer_queue;
 pub(crate) mod worklist;

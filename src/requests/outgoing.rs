@@ -12,7 +12,7 @@ use super::pending::{Pending, Quota};
 use crate::clock::{ClockTime, WatchTime, nanos};
 use crate::collections::deadline_queue::DeadlineQueue;
 use crate::collections::slots::{EngineNumber, Key};
-use crate::collections::timer_heap::TimerHeap;
+use crate::collections::timer_queue::TimerQueue;
 use crate::rotation::Watermark;
 use crate::task::Tracked;
 
@@ -56,7 +56,7 @@ pub(crate) struct Requests {
     /// The value is the position of the request, and its deadline.
     pending: Pending<(Position, ClockTime)>,
     /// The deadline of each pending request, or none that can come if it is overdue. Of equal ones, the older request comes first.
-    deadlines: TimerHeap<(ClockTime, Key)>,
+    deadlines: TimerQueue<(ClockTime, Key)>,
     pub(crate) overdue: Overdue,
     engine: EngineNumber,
 }
@@ -66,7 +66,7 @@ impl Requests {
     pub(crate) const fn new(most: u32, engine: EngineNumber, overdue: Tracked<DeadlineQueue>) -> Self {
         Self {
             pending: Pending::new(most, Quota::All),
-            deadlines: TimerHeap::new(),
+            deadlines: TimerQueue::new(),
             overdue: Overdue::new(overdue),
             engine,
         }
@@ -93,7 +93,7 @@ impl Requests {
         position: Position,
     ) -> Result<RequestId, Full> {
         let key = self.pending.add(owner, (position, deadline))?;
-        self.deadlines.set(key.index(), (deadline, key));
+        self.deadlines.add(key.index(), (deadline, key));
         Ok(self.id(key))
     }
 
@@ -213,7 +213,7 @@ impl Requests {
     /// Lets an expired request [wait](super::overdue) for the input before a watermark.
     pub(crate) fn put_off(&mut self, RequestId { key, .. }: RequestId, watermark: Watermark, now: WatchTime) {
         if let Some((owner, _)) = self.pending.get(key) {
-            self.deadlines.set(key.index(), (ClockTime::END, key));
+            self.deadlines.change(key.index(), (ClockTime::END, key));
             self.overdue.add(owner, key, watermark, now);
         }
     }
