@@ -164,7 +164,7 @@ impl SendQueue {
     }
 
     /// Returns whether the queue takes a record of this batched size.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn has_room(&self, batched: usize) -> bool {
         if self.is_small(batched) { self.takes_small() } else { self.takes_large() }
     }

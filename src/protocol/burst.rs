@@ -14,7 +14,9 @@ use std::ops::{Deref, DerefMut};
 use super::calls::{self, Picked};
 use crate::error::SendError;
 use crate::flow::{Allowance, Fill};
+use crate::name::ChannelName;
 use crate::state::Core;
+use crate::state::ids::ConnectionIx;
 use crate::state::peer::ConnectionId;
 use crate::state::topology::routing::Target;
 use crate::wire::Record;
@@ -31,9 +33,9 @@ pub(crate) struct Bursting<C> {
 #[derive(Debug)]
 enum LastCall {
     Other,
-    /// A message has joined the open batch of this connection. A host that changes its target with each message never gets
-    /// further, and so computes no allowance in vain.
-    Joined(ConnectionId),
+    /// A message of one part to this connection. A host that changes its target with each message never gets further, and so
+    /// computes no allowance in vain.
+    Message(ConnectionIx),
     Burst(Burst),
 }
 
@@ -70,61 +72,89 @@ impl<C: BorrowMut<Core>> Bursting<C> {
     }
 
     /// Accepts a message if it continues the burst. Otherwise changes nothing, and returns false.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn continue_burst(&mut self, to: Target<'_>, parts: &[&[u8]]) -> bool {
         let (LastCall::Burst(burst), &[part]) = (&mut self.last, parts) else { return false };
         burst.append(self.core.borrow_mut(), to, part)
     }
 
-    /// Does what [`calls::join_message`] does, and begins a burst with the second message that joins the same batch.
-    #[inline(always)]
-    pub(crate) fn join_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<Picked, SendError> {
-        // All arms do the same. `join` is inlined, so the first two become faster paths for the most common calls.
-        match (to, parts) {
-            (Target::Channel(channel), &[part]) => self.join(Target::Channel(channel), &[part]),
-            (Target::Channel(channel), _) => self.join(Target::Channel(channel), parts),
-            _ => self.join(to, parts),
-        }
+    /// Accepts a message as [`calls::join_only_server`] does. Returns whether it has.
+    #[inline(never)]
+    pub(crate) fn join_only_server(&mut self, channel: &ChannelName, parts: &[&[u8]]) -> bool {
+        let before = self.last_message();
+        // Both arms do the same. The function is inlined, so the first becomes a faster path for the most common call.
+        let joined = match parts {
+            &[part] => calls::join_only_server(self, channel, &[part]),
+            _ => calls::join_only_server(self, channel, parts),
+        };
+        joined.inspect(|index| self.note_message(before, Target::Channel(channel), *index, parts)).is_some()
     }
 
-    #[inline(always)]
-    fn join(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<Picked, SendError> {
-        let before = if let LastCall::Joined(connection) = self.last { Some(connection) } else { None };
+    /// Does what [`calls::join_message`] does.
+    #[inline]
+    pub(crate) fn join_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<Picked, SendError> {
+        let before = self.last_message();
         let picked = calls::join_message(self, to, parts)?;
-        if let (Picked::Joined(connection), [_]) = (picked, parts) {
-            self.last = LastCall::Joined(connection);
-            if before == Some(connection) {
-                self.begin_burst(to, connection);
-            }
+        if let Picked::Joined(index) = picked {
+            self.note_message(before, to, index, parts);
         }
         Ok(picked)
     }
 
-    #[inline(never)]
-    fn begin_burst(&mut self, to: Target<'_>, connection: ConnectionId) {
-        self.last =
-            Burst::of(self.core.borrow_mut(), to, connection).map_or(LastCall::Other, LastCall::Burst);
+    /// Does what [`calls::send_message`] does.
+    #[inline]
+    pub(crate) fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
+        let before = self.last_message();
+        calls::send_message(self, to, parts).map(|index| self.note_message(before, to, index, parts))
+    }
+
+    #[inline(always)]
+    fn last_message(&self) -> Option<ConnectionIx> {
+        if let LastCall::Message(index) = self.last { Some(index) } else { None }
+    }
+
+    /// Notes a message that was just accepted, and begins a burst if the one `before` went to the same connection.
+    #[inline(always)]
+    fn note_message(
+        &mut self,
+        before: Option<ConnectionIx>,
+        to: Target<'_>,
+        index: ConnectionIx,
+        parts: &[&[u8]],
+    ) {
+        if parts.len() == 1 {
+            self.last = LastCall::Message(index);
+            if before == Some(index) {
+                self.begin_burst(to, index);
+            }
+        }
+    }
+
+    #[cold]
+    fn begin_burst(&mut self, to: Target<'_>, index: ConnectionIx) {
+        self.last = Burst::of(self.core.borrow_mut(), to, index).map_or(LastCall::Other, LastCall::Burst);
     }
 }
 
 impl Burst {
-    /// Returns the burst that may follow a message which has just joined the open batch of this connection.
-    fn of(core: &mut Core, to: Target<'_>, id: ConnectionId) -> Option<Self> {
+    /// Returns the burst that may follow a message which this connection has just accepted.
+    fn of(core: &mut Core, to: Target<'_>, index: ConnectionIx) -> Option<Self> {
         // A choice among several members must count each call.
         let is_to_channel = match to {
-            Target::Channel(channel) if calls::only_server(core, channel) == Some(id.index()) => true,
-            Target::Peer(_) => false,
+            Target::Channel(channel) if calls::only_server(core, channel) == Some(index) => true,
+            Target::Peer(_) if !core.ends.scan.is_under_way() => false,
             _ => return None,
         };
-        let connection = core.table.find(id)?;
+        // The message may have caused a flush, and that the end of the connection.
+        let connection = core.table.get(index).filter(|it| it.listed.open && it.takes_work())?;
         let record = calls::message_on(&core.topologies, connection, to);
         let fill = if calls::is_client(&core.topologies, connection) { Fill::Half } else { Fill::Whole };
         let batched_max = batch::batched_bytes(0, 1).saturating_add(connection.peer_bytes_max as usize);
         let allowance = connection.queue.allowance(fill, batched_max)?;
-        Some(Self { connection: id, is_to_channel, preamble: Preamble::of(&record)?, allowance })
+        Some(Self { connection: connection.id, is_to_channel, preamble: Preamble::of(&record)?, allowance })
     }
 
-    #[inline]
+    #[inline(always)]
     fn append(&mut self, core: &mut Core, to: Target<'_>, part: &[u8]) -> bool {
         let is_same_target = match to {
             Target::Channel(channel) => self.is_to_channel && core.topologies.was_called_last(channel),

@@ -10,9 +10,10 @@
 //! 2. [`pick`] selects the connection. That advances the load balancer, so each call must pick only once.
 //! 3. [`send_payload`] checks size and room, and queues the record. A reply knows its connection, and needs only this.
 //!
-//! [`join_message`] is a shortcut for stage 3. It only appends to a batch that is already open, so it touches no socket.
-//! It gives way while a *scan* brings a change of the host to all connections, because the update about that change must
-//! precede the records of later calls. A series of messages to one target skips all three stages (`burst.rs`).
+//! The `join` functions are fast paths for messages. They only append to a batch that is already open, so
+//! they touch no socket. They give way while a *scan* brings a change of the host to all connections, because the
+//! update about that change must precede the records of later calls. A series of messages to one target needs not even
+//! these (`burst.rs`).
 //!
 //! `bytes` is the size of a record's head and parts, which the peer limits. `batched` adds the length fields of a
 //! batch, and is what the queue counts.
@@ -60,17 +61,31 @@ enum WhenFull {
     Overfill,
 }
 
-/// The connection that [`join_message`] has picked.
+/// What [`join_message`] has done.
 #[derive(Clone, Copy)]
 pub(crate) enum Picked {
-    /// The message is accepted.
-    Joined(ConnectionId),
-    /// The caller must pass the message to [`send_message_on`].
+    /// It has accepted the message on this connection.
+    Joined(ConnectionIx),
+    /// The caller must pass the message and this connection to [`send_message_on`].
     NotJoined(ConnectionIx),
 }
 
+/// Accepts a message of a client with one server, if it fits the open batch, and returns its connection. Otherwise the caller
+/// must take the general path, which also reports any error.
+#[inline(always)]
+pub(super) fn join_only_server(
+    core: &mut Core,
+    channel: &ChannelName,
+    parts: &[&[u8]],
+) -> Option<ConnectionIx> {
+    let index = only_server(core, channel).filter(|_| check_parts(parts, 1).is_ok())?;
+    let only = core.table.get_mut(index).filter(|it| it.takes_work())?;
+    let record = Record::ChannelSend { channel: Name::from(channel) };
+    join(&mut core.sending, only, &record, parts).then_some(index)
+}
+
 /// Returns the connection of a channel with exactly one server, if the host may make calls and no scan is under way.
-#[inline]
+#[inline(always)]
 pub(super) fn only_server(core: &mut Core, channel: &ChannelName) -> Option<ConnectionIx> {
     if !core.host.state.admits() || core.ends.scan.is_under_way() {
         return None;
@@ -119,7 +134,7 @@ pub(crate) fn send_message(
 }
 
 /// Picks a connection for a message, and tries to append it to the open batch there.
-#[inline(always)]
+#[inline(never)]
 pub(super) fn join_message(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> Result<Picked, SendError> {
     let implied_channel = peer_channel(core, to, parts, CallKind::Message)?;
     let bytes = size(&message_record(to, implied_channel), parts);
@@ -129,7 +144,7 @@ pub(super) fn join_message(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> 
     };
     let record = message_on(&core.topologies, picked, to);
     let has_joined = join(&mut core.sending, picked, &record, parts);
-    Ok(if has_joined { Picked::Joined(picked.id) } else { Picked::NotJoined(index) })
+    Ok(if has_joined { Picked::Joined(index) } else { Picked::NotJoined(index) })
 }
 
 /// Returns whether [`join_message`] would append a message to this connection's batch, with this preamble. Debug builds ask this
@@ -434,7 +449,7 @@ fn send_answer(
 
 /// Checks that a call is allowed, and selects its connection. `bytes` leaves out the time-out of a request, which only
 /// some peers get.
-#[inline(always)]
+#[inline]
 fn pick(
     core: &mut Core,
     to: Target<'_>,

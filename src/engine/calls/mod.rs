@@ -33,7 +33,6 @@ use crate::protocol::transfer::confirmation;
 use crate::protocol::{calls, deadlines};
 use crate::requests::ReplyToken;
 use crate::requests::deadlines::RequestStatus;
-use crate::state::ids::ConnectionIx;
 use crate::state::peer::{Confirmation, ConnectionId};
 use crate::state::topology::routing::Target;
 use crate::wire::numbered::Sequence;
@@ -59,24 +58,31 @@ impl Engine {
         Outbox::between_turns(&mut self.core, Some(now))
     }
 
-    #[inline]
+    /// While a turn is due for earlier calls, a message that only joins a batch needs no outbox, and no system call to
+    /// check for a fork. Only such a message begins a burst.
+    #[inline(always)]
     fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-        if self.core.continue_burst(to, parts) { Ok(()) } else { self.send_outside_burst(to, parts) }
+        if self.core.continue_burst(to, parts) {
+            return Ok(());
+        }
+        match (to, self.core.sending.is_deferred) {
+            (Target::Channel(channel), true) if self.core.join_only_server(channel, parts) => Ok(()),
+            _ => self.send_any_message(to, parts),
+        }
     }
 
-    /// While a turn is due for earlier calls, a message that only joins a batch needs no outbox, and no system call to
-    /// check for a fork.
-    fn send_outside_burst(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
+    fn send_any_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
         if !self.core.sending.is_deferred {
             // `Outbox::send_message` would first try to join an open batch, which a single call seldom finds.
-            let mut outbox = self.outbox();
-            return calls::send_message(&mut outbox.core, to, parts)
-                .map(drop)
-                .inspect_err(|error| outbox.note_refusal(*error));
+            return self.outbox().send_any_message(to, parts);
         }
         match self.core.join_message(to, parts) {
             Ok(Picked::Joined(_)) => Ok(()),
-            Ok(Picked::NotJoined(connection)) => self.outbox().send_message_on(connection, to, parts),
+            Ok(Picked::NotJoined(index)) => {
+                let mut outbox = self.outbox();
+                calls::send_message_on(&mut outbox.core, index, to, parts)
+                    .inspect_err(|error| outbox.note_refusal(*error))
+            }
             Err(error) => Err(error).inspect_err(|error| self.outbox().note_refusal(*error)),
         }
     }
@@ -115,26 +121,14 @@ impl Outbox<'_> {
         self
     }
 
-    #[inline]
+    #[inline(always)]
     fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-        if self.core.continue_burst(to, parts) { Ok(()) } else { self.send_outside_burst(to, parts) }
+        let has_joined = self.core.continue_burst(to, parts)
+            || matches!(to, Target::Channel(channel) if self.core.join_only_server(channel, parts));
+        if has_joined { Ok(()) } else { self.send_any_message(to, parts) }
     }
 
-    fn send_outside_burst(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-        match self.core.join_message(to, parts) {
-            Ok(Picked::Joined(_)) => Ok(()),
-            Ok(Picked::NotJoined(connection)) => self.send_message_on(connection, to, parts),
-            Err(error) => Err(error).inspect_err(|error| self.note_refusal(*error)),
-        }
-    }
-
-    fn send_message_on(
-        &mut self,
-        index: ConnectionIx,
-        to: Target<'_>,
-        parts: &[&[u8]],
-    ) -> Result<(), SendError> {
-        calls::send_message_on(&mut self.core, index, to, parts)
-            .inspect_err(|error| self.note_refusal(*error))
+    fn send_any_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
+        self.core.send_message(to, parts).inspect_err(|error| self.note_refusal(*error))
     }
 }

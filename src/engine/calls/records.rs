@@ -57,6 +57,7 @@ calls!(
     /// * `ShuttingDown` while this host drains or is in error, and after it has stopped. A relocating host
     ///   gets this error for calls by channel only.
     #[doc(alias = "zmq_send")]
+    #[inline]
     pub fn send<'t>(&mut self, to: impl Into<Target<'t>>, parts: &[&[u8]]) -> Result<(), SendError> {
         self.send_message(to.into(), parts)
     }
