@@ -84,15 +84,22 @@ fn is_invalidated(core: &Core) -> bool {
 
 /// Delivers the next records of a batch for as long as they qualify for the fast path, which may be none. Returns
 /// whether the batch has records left. If so, `walk` is at the first of them.
+#[inline(always)]
 pub(super) fn serve_fast_path(
     core: &mut Core,
     index: ConnectionIx,
     walk: &mut Walk<'_>,
     host: &mut ToHost<'_>,
 ) -> bool {
+    let record = walk.record();
+    !(record.parts.len() == 1 && records::is_message(record.head)) || serve_runs(core, index, walk, host)
+}
+
+#[inline(never)]
+fn serve_runs(core: &mut Core, index: ConnectionIx, walk: &mut Walk<'_>, host: &mut ToHost<'_>) -> bool {
     let head = walk.record().head;
     // A waiting event or a scan may have to precede the next record, and only the general path sees to that.
-    if walk.record().parts.len() != 1 || core.is_in_the_way() {
+    if core.is_in_the_way() {
         return true;
     }
     let Some(connection) = core.table.get(index) else { return true };
@@ -111,6 +118,9 @@ pub(super) fn serve_fast_path(
     core.schedule.pending_set.replace(core.schedule.pending_set.tasks().without(INVALIDATING_TASKS));
     let has_more = loop {
         let limit = core.rotation.run_max(account);
+        if limit.records == 0 {
+            break true;
+        }
         core.handler.message_from = Some(index);
         let run = Run { core, walk, index, peer: &peer, channel, head, part_bytes_max, limit };
         let Delivered { records, bytes, has_more } = host.host.on_messages(run);

@@ -79,9 +79,7 @@ pub(crate) fn take_payload<'a>(
     received: &Received<'a>,
 ) -> Option<ForHost<'a>> {
     let connection = core.table.get_mut(index)?;
-    if matches!(Command::of_head(received.head), Some(Command::NodeSend | Command::ChannelSend))
-        && takes_fast_path(&core.topologies, connection, received)
-    {
+    if is_message(received.head) && takes_fast_path(&core.topologies, connection, received) {
         let is_first = true;
         count_fast_path(core, index, is_first);
         refund_fast_path(core, index, cost(received.bytes, received.parts.len()));
@@ -103,6 +101,12 @@ pub(crate) fn take_payload<'a>(
         note_message(core, index, &for_host, received.head);
     }
     Some(for_host)
+}
+
+/// Returns whether a head has the command of a message.
+#[inline]
+pub(crate) fn is_message(head: &[u8]) -> bool {
+    matches!(Command::of_head(head), Some(Command::NodeSend | Command::ChannelSend))
 }
 
 /// Counts a message for its confirmation. If the host gets it, remembers its head for the fast path.
