@@ -94,7 +94,7 @@ impl Engine {
     fn repeat_turns(&mut self, time: Duration, host: &mut dyn AnyHost) -> Report {
         let begun = self.core.clock.now();
         let end = begun.plus(time);
-        let mut budget = TurnBudget::of_call(begun, Some(end));
+        let mut budget = TurnBudget { rotations_end: end, ..TurnBudget::of_call(begun, Some(end)) };
         let (mut records, mut bytes, mut held, mut was_overdue) = (0_u32, 0, 0_u32, false);
         loop {
             let last = self.run(budget.begun.as_clock(), budget, host);
@@ -119,6 +119,7 @@ impl Engine {
             poll_error = self.poll(Some(Duration::ZERO)).err();
         }
         self.polled.1 = false;
+        budget.rotations_end = budget.rotations_end.min(self.polled.0.plus(POLL_INTERVAL));
         turn::run(&mut self.core, now, &budget, poll_error, host)
     }
 

@@ -33,7 +33,7 @@
 //!
 //! | token | from | allows | consumed by |
 //! |---|---|---|---|
-//! | [`Running`](serve::Running) | `begin_until` | `next_socket` | |
+//! | [`Running`] | `begin_until` | `next_socket` | |
 //! | [`ServedSocket`] | `next_socket` | `next_holder`, `next_held` | `leave` |
 //! | [`Loan`](serve::Loan) | `next_held` | `may_go_on` | `finish` or `give_back` |
 //! | [`Offered`] | `offer` or `offer_more` | `extend_hold` | `hold`, `hold_entry` or `drop_offered` |
@@ -64,7 +64,7 @@ pub(crate) use self::{
     },
     peer::AccountCounters,
     report::RotationEnd,
-    serve::{Held, Offer, Offered, ServedSocket},
+    serve::{Held, Offer, Offered, Running, ServedSocket},
     watermark::Watermark,
 };
 #[cfg(test)]

@@ -10,6 +10,7 @@
 //! up again after each call of the handler.
 
 use super::batch::{channel_name, serve_fast_path};
+use super::budget::TurnBudget;
 use super::events::{AnyHost, ToHost};
 use crate::clock::{READ_FIRST_GAP, RealTime, nanos};
 use crate::host::{Completion, Event, Slot, Unclaimed};
@@ -19,8 +20,8 @@ use crate::protocol::receiving::intake::{Handler, load_of, step_done};
 use crate::protocol::receiving::records::ForHost;
 use crate::protocol::receiving::{ahead, intake, records};
 use crate::protocol::transfer::writable;
-use crate::protocol::{calls, flushing};
-use crate::rotation::{AccountKey, COUNT_CAP, Held, Load, PassScope, RotationEnd, ServedSocket};
+use crate::protocol::{calls, flushing, tasks};
+use crate::rotation::{AccountKey, COUNT_CAP, Held, Load, PassScope, RotationEnd, Running, ServedSocket};
 use crate::state::Core;
 use crate::state::ids::{ConnectionIx, SocketIx};
 use crate::state::sessions::FIRST_OWNER;
@@ -53,21 +54,40 @@ pub(super) fn before_record(core: &mut Core, index: ConnectionIx, host: &mut ToH
     }
 }
 
-/// Runs the turn's rotation from `now` until `end`, and returns why it ended. The turn began at `begun`. These
-/// times are real, even if the host sets the time of the turn.
+/// Runs the turn's rotation from `now` until `end`, and returns why it ended. These times are real, even if the host sets the
+/// time of the turn.
+///
+/// In `turn_for`, the next turn may have nothing to do but the next rotation. That rotation then runs here, which saves the
+/// scheduler's work and two clock readings for each share.
 #[inline]
 pub(super) fn run(
     core: &mut Core,
-    begun: RealTime,
-    (now, end): (RealTime, RealTime),
+    budget: &TurnBudget,
+    (mut now, end): (RealTime, RealTime),
     host: &mut dyn AnyHost,
 ) -> RotationEnd {
-    let running = core.rotation.begin_until(now, end);
-    let host = &mut ToHost::new(core, host);
-    if follows_long_gap(core, begun) {
+    let mut running = core.rotation.begin_until(now, end);
+    let mut host = ToHost::new(core, host);
+    if follows_long_gap(core, budget.begun) {
         read_ahead_first(core, now, end);
     }
-    while let Some(service) = core.rotation.next_socket(&running) {
+    loop {
+        let ended = rotate(core, &running, &mut host);
+        // A rotation that has read no clock cannot tell whether there is time for another.
+        let began_at = std::mem::replace(&mut now, core.rotation.now());
+        let has_time = began_at < now && now < budget.rotations_end;
+        if !(has_time && ended == RotationEnd::Round && tasks::is_only_receiving(core)) {
+            return ended;
+        }
+        running = core.rotation.begin_until(now, end);
+        host = ToHost::new(core, host.host);
+    }
+}
+
+/// Serves each ready socket once, as far as the time goes.
+#[inline(always)]
+fn rotate(core: &mut Core, running: &Running, host: &mut ToHost<'_>) -> RotationEnd {
+    while let Some(service) = core.rotation.next_socket(running) {
         intake::delay_flush(core);
         // Owner numbers from `FIRST_OWNER` on are sessions.
         match service.owner.checked_sub(FIRST_OWNER) {

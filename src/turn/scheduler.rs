@@ -18,6 +18,7 @@
 //! A *polling* task waits for something that wakes nobody, and so goes through its list once in every turn, due or not.
 //! `Recheck::InPass` means that it is partway through that list.
 
+use super::budget::TurnBudget;
 use super::events::{self, AnyHost};
 use super::receive;
 use crate::clock::{ClockTime, RealTime};
@@ -33,25 +34,6 @@ use crate::task::{Task, Tasks};
 /// writes.
 const FOLLOW_UP: [Tasks; 3] =
     [Tasks::of(&[Task::Writes, Task::Refusals]), Tasks::of(&[Task::Events]), Tasks::of(&[Task::Writes])];
-
-/// The real time that a turn may use.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct TurnBudget {
-    pub(crate) begun: RealTime,
-    /// The end that the caller has set, as `turn_for` does. `None` means `receiving_time_max` after `begun`.
-    pub(crate) end: Option<RealTime>,
-    /// True until the turn's first system call. Until then, `begun` is recent enough to stand in for a clock reading.
-    pub(crate) is_fresh: bool,
-    /// True for all turns of one `turn_for` but the first.
-    pub(crate) is_repeated: bool,
-}
-
-impl TurnBudget {
-    /// Returns the budget of the first turn of a call.
-    pub(crate) const fn of_call(begun: RealTime, end: Option<RealTime>) -> Self {
-        Self { begun, end, is_fresh: false, is_repeated: false }
-    }
-}
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct PassResult {
@@ -294,7 +276,7 @@ impl SchedulerPass<'_> {
             let times = (self.time(), self.end);
             ended = match task {
                 Task::OwnCalls => receive::own_calls(self.core, times, self.host),
-                _ => receive::run(self.core, self.budget.begun, times, self.host),
+                _ => receive::run(self.core, self.budget, times, self.host),
             };
             self.result.cached_time = Some(self.core.rotation.now());
         }
