@@ -7,8 +7,7 @@ use wakeful::{Engine, EngineBuilder, Event, SessionEvent, SessionId, Transport, 
 use wakeful_benchkit::engine::PATIENCE;
 use wakeful_benchkit::options::{flag, full_or};
 use wakeful_benchkit::process::Child;
-use wakeful_benchkit::system::thread_time;
-use wakeful_benchkit::table::percentile;
+use wakeful_benchkit::system::{spin, thread_time};
 use wakeful_testkit::tls::USUAL;
 
 const STEP: Duration = Duration::from_millis(1);
@@ -21,10 +20,15 @@ pub enum Kind {
     Tls,
 }
 
+#[derive(Default)]
 pub struct Row {
     pub label: String,
     /// The microseconds of each call.
     pub calls: Vec<f64>,
+    /// The turns that went beyond their budget to keep peers alive.
+    pub overdue: u32,
+    /// The microseconds of the longest loop that only spun for the budget. What exceeds the budget there is the machine's doing.
+    pub longest_control: f64,
 }
 
 #[derive(Default)]
@@ -43,7 +47,8 @@ pub struct Stepper {
     pub kind: Kind,
     pub seen: Seen,
     pub rows: Vec<Row>,
-    calls: Vec<f64>,
+    /// The row that is being measured.
+    row: Row,
     next: Instant,
 }
 
@@ -64,7 +69,7 @@ impl Stepper {
             kind,
             seen,
             rows: Vec::new(),
-            calls: Vec::new(),
+            row: Row::default(),
             next: Instant::now(),
         }
     }
@@ -80,7 +85,7 @@ impl Stepper {
     pub fn call<T>(&mut self, call: impl FnOnce(&mut Engine) -> T) -> T {
         let begun = thread_time();
         let result = call(&mut self.engine);
-        self.calls.push((thread_time() - begun).as_secs_f64() * 1e6);
+        self.row.calls.push(micros_since(begun));
         result
     }
 
@@ -103,6 +108,10 @@ impl Stepper {
         let report = self.call(|engine| engine.turn_for(BUDGET, &mut host));
         self.seen = seen;
         report.polled().unwrap();
+        self.row.overdue += u32::from(report.was_overdue);
+        let begun = thread_time();
+        spin(BUDGET);
+        self.row.longest_control = self.row.longest_control.max(micros_since(begun));
         report.work_left
     }
 
@@ -141,23 +150,26 @@ impl Stepper {
 
     /// Makes a row of the calls in `scene`, and of the steps until no work is left.
     pub fn row(&mut self, label: impl Into<String>, scene: impl FnOnce(&mut Self)) {
-        self.calls = Vec::with_capacity(100_000);
+        self.row = Row { label: label.into(), calls: Vec::with_capacity(100_000), ..Row::default() };
         scene(self);
         self.until(|it| !it.step());
-        let (label, calls) = (label.into(), std::mem::take(&mut self.calls));
         if flag("--long-calls") {
+            let Row { label, calls, .. } = &self.row;
             let long = calls.iter().enumerate().filter(|(_, time)| **time > 300.0);
             let long: Vec<String> = long.map(|(at, time)| format!("{at}: {time:.0}")).collect();
             eprintln!(
-                "{label}: p99 {:.0}, {} messages and {} overdue turns so far; {} of {} calls; {}",
-                percentile(&calls, 99),
+                "{label}: {} messages so far; {} of {} calls; {}",
                 self.seen.messages,
-                self.engine.snapshot().counters.turns_overdue,
                 long.len(),
                 calls.len(),
                 long[..long.len().min(30)].join(", ")
             );
         }
-        self.rows.push(Row { label, calls });
+        self.rows.push(std::mem::take(&mut self.row));
     }
+}
+
+/// Returns the processor time of this thread since a reading.
+fn micros_since(begun: Duration) -> f64 {
+    (thread_time() - begun).as_secs_f64() * 1e6
 }

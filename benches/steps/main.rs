@@ -1,7 +1,7 @@
 //! Does a turn keep its budget, whatever the peers do?
 //!
 //! The host steps at 1 kHz and calls `turn_for(200 µs)` with a handler that only counts. Each call is timed in the
-//! processor time of its thread. `--scenes A,B` chooses scenes, and `--hosts A,B` columns.
+//! processor time of its thread. After each turn, a control spins for 200 µs and is timed in the same way. `--scenes A,B` chooses scenes, and `--hosts A,B` columns.
 //! The full run needs 16,000 file descriptors.
 #![expect(clippy::disallowed_methods, reason = "a bench measures time")]
 
@@ -13,7 +13,7 @@ mod sessions;
 use wakeful_benchkit::options::{is_chosen, rounds};
 use wakeful_benchkit::process::play_role;
 use wakeful_benchkit::system::allow_many_descriptors;
-use wakeful_benchkit::table::{figure, median, percentile, row, table};
+use wakeful_benchkit::table::{figure, median, percentile, row, table, whole};
 
 use host::{Kind, Row, Stepper};
 
@@ -50,12 +50,16 @@ fn main() {
     play_role(peers::play);
     let head = [
         "processor time of one call, µs",
-        "direct, p99.9",
+        "direct, p99",
         "direct, longest",
-        "libzmq, p99.9",
+        "direct, overdue turns",
+        "control, longest",
+        "libzmq, p99",
         "libzmq, longest",
-        "direct with TLS, p99.9",
+        "libzmq, overdue turns",
+        "direct with TLS, p99",
         "direct with TLS, longest",
+        "direct with TLS, overdue turns",
         "direct without `strict_budget`, longest",
     ];
     table("budget", &head, || {
@@ -76,21 +80,24 @@ fn print((_, has_libzmq, scene): Scene) {
     }
     let Some(first) = runs.iter().flatten().next() else { return };
     for (at, Row { label, .. }) in first.iter().enumerate() {
-        let cell = |runs: &[Vec<Row>], of: fn(&Row) -> f64| {
+        let cell = |runs: &[Vec<Row>], of: fn(&Row) -> f64, format: fn(f64) -> String| {
             let values: Vec<f64> = runs.iter().map(|rows| of(&rows[at])).collect();
-            if values.is_empty() { String::new() } else { figure(median(&values)) }
+            if values.is_empty() { String::new() } else { format(median(&values)) }
         };
-        let [strict @ .., loose] = &runs;
-        let cells = strict.iter().flat_map(|runs| [cell(runs, Row::nearly_all), cell(runs, Row::longest)]);
-        row(label, cells.chain([cell(loose, Row::longest)]));
+        let strict = |runs| {
+            let overdue = cell(runs, |row| row.overdue.into(), |turns| whole(turns.round() as i64));
+            [cell(runs, Row::p99, figure), cell(runs, Row::longest, figure), overdue]
+        };
+        let [direct, libzmq, tls, loose] = &runs;
+        let control = cell(direct, |row| row.longest_control, figure);
+        let cells = strict(direct).into_iter().chain([control]).chain(strict(libzmq)).chain(strict(tls));
+        row(label, cells.chain([cell(loose, Row::longest, figure)]));
     }
 }
 
 impl Row {
-    fn nearly_all(&self) -> f64 {
-        let mut sorted = self.calls.clone();
-        sorted.sort_by(f64::total_cmp);
-        sorted[(sorted.len() * 999).div_ceil(1_000) - 1]
+    fn p99(&self) -> f64 {
+        percentile(&self.calls, 99)
     }
 
     fn longest(&self) -> f64 {

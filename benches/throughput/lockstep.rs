@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use wakeful::internal::recommended_with;
 use wakeful::{
-    ChannelName, Config, Engine, Event, IoError, Packet, Publisher, ReplyToken, SessionDialler, SessionEvent,
-    SessionId, Subscriber, Transport, host_fn,
+    ChannelName, Config, ConnectionId, Engine, Event, IoError, Packet, Publisher, ReplyToken, SessionDialler,
+    SessionEvent, SessionId, Subscriber, Target, Transport, host_fn,
 };
-use wakeful_benchkit::engine::{PATIENCE, TRANSPORTS, any_port, channel, dial, listen, step, transport};
+use wakeful_benchkit::engine::{PATIENCE, TRANSPORTS, any_port, channel, dial, listen, rid, step, transport};
 use wakeful_benchkit::options::{full_or, option};
 use wakeful_benchkit::session;
 use wakeful_benchkit::table::{row, table, whole};
@@ -27,6 +27,8 @@ const REQUESTS: usize = 64;
 enum Work {
     Burst,
     Deferred,
+    /// A server sends a burst to its client.
+    ToPeer,
     Single,
     Trip,
     Session,
@@ -39,9 +41,10 @@ enum Work {
 }
 
 /// Each work with its name on the command line, and its label.
-const WORKS: [(Work, &str, &str); 10] = [
+const WORKS: [(Work, &str, &str); 11] = [
     (Work::Burst, "burst", "messages in bursts"),
     (Work::Deferred, "deferred", "messages with deferred flushing"),
+    (Work::ToPeer, "to-peer", "messages in bursts to a client"),
     (Work::Single, "single", "single messages"),
     (Work::Trip, "trip", "round trips"),
     (Work::Pipelined, "pipelined", "requests among 1,000 open ones"),
@@ -56,6 +59,8 @@ struct Pair {
     client: Engine,
     server: Engine,
     channel: ChannelName,
+    /// The client, as the server knows it.
+    peer: Option<ConnectionId>,
     /// The session of the client, and that of the server.
     sessions: [Option<SessionId>; 2],
     /// The requests that the server has not answered, the oldest first.
@@ -97,11 +102,14 @@ impl Pair {
             }
             _ => dial(&mut client, "client", &listen(&mut server)),
         }
-        let (begin, mut ready, mut sessions) = (Instant::now(), 0, [None; 2]);
+        let (begin, mut ready, mut sessions, mut client_id) = (Instant::now(), 0, [None; 2], None);
         while ready < 2 {
             for (engine, own) in [&mut client, &mut server].into_iter().zip(&mut sessions) {
                 step(engine, Duration::from_millis(1), |event, _| match event {
-                    Event::Ready { .. } => ready += 1,
+                    Event::Ready { peer } => {
+                        ready += 1;
+                        client_id = client_id.or((*peer.rid() == rid("client")).then(|| peer.connection()));
+                    }
                     // The publisher has all filters by then.
                     Event::PublisherReady { .. } => ready = 2,
                     Event::Session(SessionEvent::Opened { session, .. }) => {
@@ -115,15 +123,17 @@ impl Pair {
         let settle = (transport == Transport::Libzmq)
             .then(|| Duration::from_micros(option("--settle-micros").unwrap_or(200)));
         let open = VecDeque::with_capacity(OPEN + 1);
-        Self { client, server, channel: channel(), sessions, open, topics, settle }
+        Self { client, server, channel: channel(), peer: client_id, sessions, open, topics, settle }
     }
 
     /// Does one step of this work. Returns how many records, round trips or turns that was.
     fn step(&mut self, work: Work) -> usize {
-        let Self { client, server, channel, sessions: [dialled, accepted], open, topics, settle } = self;
+        let Self { client, server, channel, peer, sessions: [dialled, accepted], open, topics, settle } =
+            self;
         let packet = || Packet::new("echo", RECORD[0]);
         let (there, back) = match work {
-            Work::Burst => (burst(client, channel), 0),
+            Work::Burst => (burst(client, Target::Channel(channel)), 0),
+            Work::ToPeer => (0, burst(server, Target::Peer(peer.unwrap()))),
             Work::Deferred => {
                 (0..BURST).for_each(|_| client.send(&*channel, RECORD).unwrap());
                 client.flush();
@@ -161,9 +171,9 @@ impl Pair {
 }
 
 #[inline(never)]
-fn burst(client: &mut Engine, channel: &ChannelName) -> usize {
-    let mut outbox = client.outbox();
-    (0..BURST).for_each(|_| outbox.send(channel, &[black_box(RECORD[0])]).unwrap());
+fn burst(sender: &mut Engine, to: Target<'_>) -> usize {
+    let mut outbox = sender.outbox();
+    (0..BURST).for_each(|_| outbox.send(to, &[black_box(RECORD[0])]).unwrap());
     BURST
 }
 

@@ -120,6 +120,11 @@ impl Job {
         matches!(self.traffic, Traffic::Closed(_) | Traffic::Open(_))
     }
 
+    /// Returns whether several requests are always open.
+    pub fn is_pipelined(self) -> bool {
+        matches!(self.traffic, Traffic::Closed(2..))
+    }
+
     /// Returns the endpoint at which a server listens.
     pub fn bind(self) -> String {
         if self.is_ipc {

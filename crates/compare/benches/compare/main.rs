@@ -24,7 +24,7 @@ use wakeful_benchkit::contest::Show::{P50, P99, Rate, SenderMemory};
 use wakeful_benchkit::contest::{Column, Contest, Row, print_together};
 use wakeful_benchkit::engine::Wakeful;
 use wakeful_benchkit::job::Traffic::{Bursts, Closed, Flood, Singles};
-use wakeful_benchkit::job::{Job, headline};
+use wakeful_benchkit::job::{Job, Traffic, headline};
 use wakeful_benchkit::process::play_role;
 use wakeful_benchkit::raw::Raw;
 use wakeful_benchkit::tcp;
@@ -39,7 +39,7 @@ const ZMQ: Column = Column("zmq", "raw zmq", &[&Raw::Plain]);
 const BATCHED: Column = Column("batched", "raw zmq, batched", &[&Raw::Batched]);
 const OMQ: Column = Column("omq", "omq-tokio", &[&omq::Omq::OneThread, &omq::Omq::IoThread]);
 #[cfg(feature = "zenoh")]
-const ZENOH: Column = Column("zenoh", "zenoh", &[&zenoh::Zenoh]);
+const ZENOH: Column = Column("zenoh", "zenoh", &[&zenoh::Zenoh::Samples, &zenoh::Zenoh::Queries]);
 #[cfg(not(feature = "zenoh"))]
 const ZENOH: Column = Column("zenoh", "zenoh", &[]);
 #[cfg(feature = "aeron")]
@@ -69,6 +69,10 @@ const POLLED: Column = Column("polled", "TCP with a poller", &[&tcp::Tcp::Polled
 
 const TRIP: Job = Job::new(Closed(1), 64);
 
+const fn deferred(traffic: Traffic) -> Job {
+    Job { is_deferred: true, ..Job::new(traffic, 64) }
+}
+
 const fn flood(sockets: usize) -> Job {
     Job { cost: Duration::from_micros(1), ..Job::new(Flood { flooders: 1, sockets }, 64) }
 }
@@ -77,7 +81,7 @@ const fn local(job: Job) -> Job {
     Job { is_ipc: true, reads_payload: true, ..job }
 }
 
-const CONTESTS: [Contest; 4] = [
+const CONTESTS: [Contest; 5] = [
     Contest {
         name: "peers-throughput",
         unit: "thousand messages a second",
@@ -87,15 +91,21 @@ const CONTESTS: [Contest; 4] = [
         rows: &[
             Row("64", "64 B, in batches", headline(Job::new(Bursts, 64)), Rate),
             Row("single", "64 B, one call each", headline(Job::new(Singles, 64)), Rate),
-            Row(
-                "deferred",
-                "64 B, one call each, `deferred_flush`",
-                headline(Job { is_deferred: true, ..Job::new(Singles, 64) }),
-                Rate,
-            ),
+            Row("deferred", "64 B, one call each, `deferred_flush`", headline(deferred(Singles)), Rate),
             Row("1k", "1 KiB, in batches", Job::new(Bursts, 1 << 10), Rate),
             Row("64k", "64 KiB", Job::new(Bursts, 64 << 10), Rate),
             Row("1m", "1 MiB", Job::new(Bursts, 1 << 20), Rate),
+        ],
+    },
+    Contest {
+        name: "peers-requests",
+        unit: "thousand requests of 64 B a second",
+        rounds: 15,
+        columns: &[DIRECT, WAKEFUL, TOKIO, ZMQ, OMQ, ZENOH],
+        versus: &["zmq", "omq"],
+        rows: &[
+            Row("open64", "64 are open", deferred(Closed(64)), Rate),
+            Row("open1000", "1,000 are open", deferred(Closed(1_000)), Rate),
         ],
     },
     Contest {
@@ -131,11 +141,12 @@ const CONTESTS: [Contest; 4] = [
             Row("spin", "round trip p99, both spin, µs", headline(Job { spins: true, ..local(TRIP) }), P99),
             Row("trip", "round trip p50, both sleep, µs", headline(local(TRIP)), P50),
             Row(
-                "single",
-                "64 B, one call each, thousand a second",
-                headline(local(Job::new(Singles, 64))),
+                "deferred",
+                "64 B, one call each, `deferred_flush`, thousand a second",
+                headline(local(deferred(Singles))),
                 Rate,
             ),
+            Row("single", "64 B, one call each, thousand a second", local(Job::new(Singles, 64)), Rate),
             Row("64", "64 B, in batches, thousand a second", local(Job::new(Bursts, 64)), Rate),
             Row("64k", "64 KiB, thousand a second", local(Job::new(Bursts, 64 << 10)), Rate),
             Row("1m", "1 MiB, thousand a second", headline(local(Job::new(Bursts, 1 << 20))), Rate),

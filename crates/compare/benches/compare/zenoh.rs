@@ -2,15 +2,24 @@
 //! What must not wait for a batch is sent express, and the server handles samples in callbacks.
 
 use std::net::TcpListener;
+use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 use wakeful_benchkit::job::{Job, Library, Sink, Source, Trips, announce};
+use zenoh::handlers::FifoChannel;
 use zenoh::pubsub::Publisher;
 use zenoh::qos::CongestionControl;
+use zenoh::query::ConsolidationMode;
 use zenoh::{Config, Session, Wait};
 
-pub struct Zenoh;
+#[derive(PartialEq, Eq)]
+pub enum Zenoh {
+    /// A request is a sample, and so is its reply.
+    Samples,
+    /// Requests are queries. Only for pipelined ones.
+    Queries,
+}
 
 fn open(listen: &[&str], connect: &[&str]) -> Session {
     let mut config = Config::default();
@@ -48,14 +57,14 @@ fn to_server(session: &Session, is_express: bool) -> Publisher<'static> {
 
 impl Library for Zenoh {
     fn supports(&self, job: Job) -> bool {
-        job.sockets() == 1
+        job.sockets() == 1 && (*self == Self::Samples || job.is_pipelined())
     }
 
     fn serve(&self, job: Job, mut sink: Sink) {
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let endpoint = format!("tcp/{free}");
         let session = open(&[&endpoint], &[]);
-        let back = publisher(&session, "back", true);
+        let back = publisher(&session, "back", !job.is_pipelined());
         let subscriber = session.declare_subscriber("out").callback_mut(move |sample| {
             if job.has_requests() {
                 back.put(sample.payload().clone()).wait().unwrap();
@@ -65,6 +74,11 @@ impl Library for Zenoh {
             }
         });
         subscriber.background().wait().unwrap();
+        let queryable = session.declare_queryable("ask").callback(|query| {
+            // This fails when the parent has killed the asker.
+            _ = query.reply("ask", query.payload().unwrap().clone()).wait();
+        });
+        queryable.background().wait().unwrap();
         announce([endpoint]);
         loop {
             thread::park();
@@ -83,11 +97,35 @@ impl Library for Zenoh {
 
     fn ask(&self, job: Job, endpoint: &str, trips: &mut Trips) {
         let session = open(&[], &[endpoint]);
-        let replies = session.declare_subscriber("back").wait().unwrap();
-        let (publisher, payload) = (to_server(&session, true), job.payload());
-        while trips.due().is_some() {
-            publisher.put(&payload[..]).wait().unwrap();
+        let payload = job.payload();
+        if *self == Self::Queries {
+            return query(&session, &payload, trips);
+        }
+        let replies = session.declare_subscriber("back").with(FifoChannel::new(2_048)).wait().unwrap();
+        let publisher = to_server(&session, !job.is_pipelined());
+        while let Some(count) = trips.due() {
+            (0..count).for_each(|_| publisher.put(&payload[..]).wait().unwrap());
             replies.recv().unwrap();
+            trips.replied();
+            replies.drain().for_each(|_| trips.replied());
+        }
+    }
+}
+
+fn query(session: &Session, payload: &[u8], trips: &mut Trips) {
+    let querier = session.declare_querier("ask").consolidation(ConsolidationMode::None).wait().unwrap();
+    while !querier.matching_status().wait().unwrap().matching() {
+        thread::sleep(Duration::from_millis(1));
+    }
+    let (replied, replies) = mpsc::channel();
+    while let Some(count) = trips.due() {
+        for _ in 0..count {
+            let replied = replied.clone();
+            let query = querier.get().payload(payload).callback(move |reply| _ = replied.send(reply));
+            query.wait().unwrap();
+        }
+        for reply in [replies.recv().unwrap()].into_iter().chain(replies.try_iter()) {
+            reply.into_result().unwrap();
             trips.replied();
         }
     }
