@@ -25,7 +25,7 @@ use crate::error::StartError;
 use crate::host::host_fn;
 use crate::io::{CLOSE_LINGER, Io, LAST_RECORDS, Limits};
 use crate::logs::{self, About, Hint, Level, anonymous};
-use crate::protocol::burst::Bursting;
+use crate::protocol::calls::Bursting;
 use crate::protocol::closing::host_state;
 use crate::protocol::handshake::monitor;
 use crate::protocol::session::scan as sessions;

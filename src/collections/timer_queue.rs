@@ -47,17 +47,24 @@ impl<T: Copy + Ord> TimerQueue<T> {
     /// Adds the time of an index that has none.
     #[inline]
     pub(crate) fn add(&mut self, index: u32, at: T) {
+        if index as usize >= self.listed.len() {
+            self.grow(index as usize + 1);
+        }
         let earlier = self.last;
         match self.entry(earlier) {
             Some(last) if (at, index) < (last.at, earlier) => return self.others.set(index, at),
             Some(last) => last.later = index,
             None => self.first = index,
         }
-        if index as usize >= self.listed.len() {
-            self.listed.resize(index as usize + 1, None);
-        }
         self.listed[index as usize] = Some(Listed { at, earlier, later: NONE });
         self.last = index;
+    }
+
+    /// Makes room for so many indexes in both parts, so that a change in the order of the times allocates nothing.
+    #[cold]
+    fn grow(&mut self, indexes: usize) {
+        self.listed.resize(indexes, None);
+        self.others.reserve(indexes);
     }
 
     /// Changes the time of an index. It leaves the list, where a late time would keep all others out.

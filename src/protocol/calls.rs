@@ -10,16 +10,17 @@
 //! 2. [`pick`] selects the connection. That advances the load balancer, so each call must pick only once.
 //! 3. [`send_payload`] checks size and room, and queues the record. A reply knows its connection, and needs only this.
 //!
-//! The `join` functions are fast paths for messages. They only append to a batch that is already open, so
-//! they touch no socket. They give way while a *scan* brings a change of the host to all connections, because the
-//! update about that change must precede the records of later calls. A series of messages to one target needs not even
-//! these (`burst.rs`).
+//! Messages have two fast paths: `joining.rs` replaces stage 3, and `burst.rs` all three.
 //!
 //! `bytes` is the size of a record's head and parts, which the peer limits. `batched` adds the length fields of a
 //! batch, and is what the queue counts.
 
+mod burst;
+mod joining;
+
 use std::time::Duration;
 
+pub(crate) use self::{burst::Bursting, joining::Picked};
 use super::closing::notices;
 use super::lifecycle;
 use super::transfer::writable::has_room;
@@ -32,14 +33,12 @@ use crate::requests::outgoing::Position;
 use crate::requests::{ReplyToken, RequestId};
 use crate::rng::fnv1a;
 use crate::state::Core;
-use crate::state::connection::sending::{Obstacle, Sending};
+use crate::state::connection::sending::Obstacle;
 use crate::state::connection::{Connection, Side};
 use crate::state::ids::ConnectionIx;
-use crate::state::peer::ConnectionId;
 use crate::state::table::Table;
 use crate::state::topology::routing::{Destination, Target};
 use crate::state::topology::{Topologies, Topology, handover, selection};
-use crate::wire::batch::Preamble;
 use crate::wire::calls::{TIME_BYTES, millis};
 use crate::wire::{Correlation, DeclineReason, HostState, Name, Outcome, PARTS_MAX, Record, batch};
 
@@ -61,60 +60,13 @@ enum WhenFull {
     Overfill,
 }
 
-/// What [`join_message`] has done.
-#[derive(Clone, Copy)]
-pub(crate) enum Picked {
-    /// It has accepted the message on this connection.
-    Joined(ConnectionIx),
-    /// The caller must pass the message and this connection to [`send_message_on`].
-    NotJoined(ConnectionIx),
-}
-
-/// Accepts a message of a client with one server, if it fits the open batch, and returns its connection. Otherwise the caller
-/// must take the general path, which also reports any error.
-#[inline(always)]
-pub(super) fn join_only_server(
-    core: &mut Core,
-    channel: &ChannelName,
-    parts: &[&[u8]],
-) -> Option<ConnectionIx> {
-    let index = only_server(core, channel).filter(|_| check_parts(parts, 1).is_ok())?;
-    let only = core.table.get_mut(index).filter(|it| it.takes_work())?;
-    let record = Record::ChannelSend { channel: Name::from(channel) };
-    join(&mut core.sending, only, &record, parts).then_some(index)
-}
-
 /// Returns the connection of a channel with exactly one server, if the host may make calls and no scan is under way.
 #[inline(always)]
-pub(super) fn only_server(core: &mut Core, channel: &ChannelName) -> Option<ConnectionIx> {
+fn only_server(core: &mut Core, channel: &ChannelName) -> Option<ConnectionIx> {
     if !core.host.state.admits() || core.ends.scan.is_under_way() {
         return None;
     }
     selection::only_server(&mut core.topologies, &core.table, channel)
-}
-
-/// Appends a message to the open batch of a connection. Returns false, and changes nothing, if it does not fit.
-#[inline(always)]
-fn join(sending: &mut Sending, connection: &mut Connection, record: &Record<'_>, parts: &[&[u8]]) -> bool {
-    let bytes = size(record, parts);
-    let batched = batch::batched_bytes(bytes, parts.len());
-    if !may_join(connection, bytes, batched) {
-        return false;
-    }
-    let Some(open) = connection.queue.join(batched) else { return false };
-    connection.sent.count(bytes);
-    connection.ledger.accept(record);
-    batch::put_record(open, record, parts);
-    egress::flush_soon(sending, connection);
-    true
-}
-
-#[inline(always)]
-fn may_join(connection: &Connection, bytes: usize, batched: usize) -> bool {
-    // A record that reaches the queue's bound in bytes needs a flush, which only `send_payload` does.
-    connection.queue.has_room(batched)
-        && connection.queue.stays_below_bound(batched)
-        && check_size(connection, bytes).is_ok()
 }
 
 /// Sends a message to one peer. Returns its connection.
@@ -133,41 +85,7 @@ pub(crate) fn send_message(
     Ok(connection)
 }
 
-/// Picks a connection for a message, and tries to append it to the open batch there.
-#[inline(never)]
-pub(super) fn join_message(core: &mut Core, to: Target<'_>, parts: &[&[u8]]) -> Result<Picked, SendError> {
-    let implied_channel = peer_channel(core, to, parts, CallKind::Message)?;
-    let bytes = size(&message_record(to, implied_channel), parts);
-    let index = pick(core, to, parts, bytes, CallKind::Message)?;
-    let Some(picked) = core.table.get_mut(index).filter(|_| !core.ends.scan.is_under_way()) else {
-        return Ok(Picked::NotJoined(index));
-    };
-    let record = message_on(&core.topologies, picked, to);
-    let has_joined = join(&mut core.sending, picked, &record, parts);
-    Ok(if has_joined { Picked::Joined(index) } else { Picked::NotJoined(index) })
-}
-
-/// Returns whether [`join_message`] would append a message to this connection's batch, with this preamble. Debug builds ask this
-/// for each message of a burst.
-pub(super) fn would_join(
-    core: &mut Core,
-    to: Target<'_>,
-    part: &[u8],
-    id: ConnectionId,
-    preamble: &Preamble,
-) -> bool {
-    let Ok(implied_channel) = peer_channel(core, to, &[part], CallKind::Message) else { return false };
-    let record = message_record(to, implied_channel);
-    let (bytes, has_preamble) = (size(&record, &[part]), Preamble::of(&record).as_ref() == Some(preamble));
-    let batched = batch::batched_bytes(bytes, 1);
-    let takes_it = |it: &Connection| may_join(it, bytes, batched) && it.queue.fits_last(batched);
-    has_preamble
-        && pick(core, to, &[part], bytes, CallKind::Message) == Ok(id.index())
-        && !core.ends.scan.is_under_way()
-        && core.table.find(id).is_some_and(|it| takes_it(it) && it.listed.open)
-}
-
-/// Sends a message on the connection that [`join_message`] has picked, unless the engine has stopped since.
+/// Sends a message on the connection that [`joining::join_message`] has picked, unless the engine has stopped since.
 pub(crate) fn send_message_on(
     core: &mut Core,
     index: ConnectionIx,
@@ -190,12 +108,6 @@ fn message_record<'a>(to: Target<'a>, implied_channel: Option<&'a ChannelName>) 
         .map_or(Record::NodeSend, |channel| Record::ChannelSend { channel: Name::from(channel) })
 }
 
-/// Returns the record of a message whose connection is known.
-#[inline]
-pub(super) fn message_on<'a>(topologies: &'a Topologies, picked: &Connection, to: Target<'a>) -> Record<'a> {
-    message_record(to, if let Target::Peer(_) = to { channel_of(topologies, picked) } else { None })
-}
-
 /// Returns the channel of a connection of ClientServer.
 #[inline]
 fn channel_of<'a>(topologies: &'a Topologies, connection: &Connection) -> Option<&'a ChannelName> {
@@ -203,11 +115,6 @@ fn channel_of<'a>(topologies: &'a Topologies, connection: &Connection) -> Option
         TopologyName::ClientServer(channel) => Some(channel),
         _ => None,
     }
-}
-
-/// Returns whether the peer of a connection is a client of this host.
-pub(super) fn is_client(topologies: &Topologies, connection: &Connection) -> bool {
-    connection.is_accepted() && channel_of(topologies, connection).is_some()
 }
 
 /// Sends a request to one peer. The request is pending from now on.

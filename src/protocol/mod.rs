@@ -7,7 +7,6 @@
 //! `tests/source_rules/main.rs` keeps the files in an order: a file imports only from files before it.
 
 mod accepting;
-pub(crate) mod burst;
 pub(crate) mod calls;
 pub(crate) mod certificates;
 pub(crate) mod closing;

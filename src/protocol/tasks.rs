@@ -161,11 +161,13 @@ pub(crate) fn is_idle(Core { rotation, schedule, .. }: &Core) -> bool {
         && !(rotation.is_poll_incomplete() || rotation.work_left() || rotation.has_unread())
 }
 
-/// Returns whether no task but `Receiving` may have a step to take in this turn.
+/// Returns whether no task but `Receiving` has a step to take in this turn.
 #[inline]
 pub(crate) fn is_only_receiving(core: &Core) -> bool {
-    pending(core).without(const { Tasks::of(&[Task::Receiving, Task::ReadingAhead]) }).is_empty()
-        && ahead::need(core).at > now(core)
+    pending(core).without(Tasks::of_number(Task::Receiving as usize)).all(|number| {
+        let need = (TABLE[number].need)(core);
+        need.at > now(core) && !need.is_polling()
+    })
 }
 
 /// Asks a task what it needs, and caches the answer.

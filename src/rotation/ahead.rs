@@ -122,6 +122,14 @@ impl<R> Rotation<R> {
         self.unread.head().map(|index| self.sockets[index].unread_since)
     }
 
+    /// Returns whether the shares alone are likely to empty the sockets, and nothing else waits for a pass: the last rotation
+    /// has had time for all sockets, another will follow, and no deadline has put a watermark at the head of the queue.
+    #[inline]
+    pub(crate) fn may_put_off_pass(&self) -> bool {
+        let has_watermark = self.unread.head().is_some_and(|index| self.sockets[index].watermarks.needs_pass);
+        self.work_left() && self.has_time() && !has_watermark
+    }
+
     /// Begins a pass that lasts from `now` until `end`. Even if `end` has passed, it has time for one read.
     pub(crate) fn begin_ahead(&mut self, now: RealTime, end: RealTime, scope: PassScope) -> Pass {
         self.meter.begin(now);

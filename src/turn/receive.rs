@@ -1,4 +1,4 @@
-//! The receive phase of a turn: drives one rotation (a round-robin pass over the sockets with input), and passes each
+//! The receive phase of a turn: drives a rotation (a round-robin pass over the sockets with input), and passes each
 //! record to the host.
 //!
 //! `rotation` decides which socket is next and when a peer has had its share. For each socket, this file first serves

@@ -34,7 +34,7 @@ const ORDER: [(&str, &str); 11] = [
     ),
     (
         "src/protocol",
-        "certificates retransmission hints shedding plain transfer lifecycle closing/last_call closing/notices calls burst deadlines session \
+        "certificates retransmission hints shedding plain transfer lifecycle closing/last_call closing/notices calls deadlines session \
          accepting time_outs fanout flushing handshake closing receiving timers tasks",
     ),
     ("src/protocol/transfer", "egress credit confirmation places pressure reclaim writable"),

@@ -51,7 +51,7 @@ fn is_delayed(core: &Core, waiting_since: ClockTime) -> bool {
     // If the host turns less often, waiting for its next turn would exceed the delay.
     let turns_often = moment.gap_nanos < nanos(DELAY);
     // The delay has no timer. It relies on the rotation's remaining work to make the next turn due.
-    core.rotation.work_left() && turns_often && moment.now < waiting_since.plus(DELAY)
+    turns_often && moment.now < waiting_since.plus(DELAY) && core.rotation.may_put_off_pass()
 }
 
 /// Stands in for the host during a pass. `intake` holds all records for the host, so none of them gets here.

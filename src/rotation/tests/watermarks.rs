@@ -95,6 +95,36 @@ fn a_pass_that_leaves_out_an_ended_connection_reaches_no_watermark() {
 }
 
 #[test]
+fn a_pass_that_skips_thousands_of_ended_connections_ends_in_time_and_the_next_goes_on() {
+    let mut rotation = Rotation::<u32>::new(CAPS);
+    for owner in 0..=5_000 {
+        let (socket, peer) = rotation.add_dedicated(owner, owner);
+        rotation.set_credit(peer, true);
+        rotation.note_readable(socket);
+        if owner < 5_000 {
+            rotation.note_ending(peer);
+        }
+    }
+    // Each pass has no time left at its first clock reading.
+    let found = (0..100).find_map(|passes| {
+        let (now, end) = (RealTime::START.plus_nanos(passes), RealTime::START.plus_nanos(passes + 1));
+        let pass = rotation.begin_ahead(now, end, PassScope::SkipEnded);
+        rotation.next_ahead(&pass, || end).map(|owner| (owner, passes))
+    });
+    assert_eq!(found, Some((5_000, 5_000 / 128)));
+}
+
+#[test]
+fn a_watermark_does_not_let_a_pass_be_put_off() {
+    let (mut rotation, _, peer) = readable();
+    rotation.set_credit(peer, true);
+    rotation.begin(RealTime::START);
+    assert!(rotation.may_put_off_pass());
+    rotation.watermark(peer);
+    assert!(!rotation.may_put_off_pass());
+}
+
+#[test]
 fn only_a_socket_that_counts_no_bytes_reaches_a_watermark_by_its_records() {
     for counts_bytes in [false, true] {
         let (mut rotation, _, peer) = readable();

@@ -8,6 +8,7 @@ mod events;
 mod interleavings;
 mod large_floods;
 mod overdue;
+mod rotations;
 mod steps;
 mod strict;
 

@@ -1,5 +1,6 @@
 //! Packs (WIRE.md): many application records in one frame, received from raw peers and sent to them.
 
+mod bursts;
 mod deferred;
 mod received;
 mod sent;

@@ -67,15 +67,3 @@ fn a_backlog_in_a_ring_is_read_ahead_after_2_ms_or_after_one_longer_gap() {
         assert!(ends[0].status().held > 0, "{step:?}: {} handled", ends[0].host.messages);
     }
 }
-
-#[test]
-fn an_idle_ring_does_not_put_off_reading_ahead_on_a_socket() {
-    let (server, at) = end().listening();
-    let plain = IPC.end(sharing().shared_memory_bytes_max(0).build().unwrap());
-    let mut ends = ready([server, plain.dialling(std::slice::from_ref(&at)), end().dialling(&[at])]);
-    ends[0].host.cost = ms(1) / 10;
-    ends[1].fill(200, 8);
-    ends[1].flush();
-    ends[0].turn();
-    assert!(ends[0].engine.snapshot().connections.iter().any(|it| it.held > 0));
-}

@@ -2,7 +2,7 @@
 //!
 //! Such a message passes the same checks as the one before it, and gets the same head. So the second message of a burst
 //! computes an [`Allowance`]: how much certainly fits the open batch. Those that follow are only counted and appended. Any
-//! message that a burst does not take goes the general way, in `calls.rs`, which also reports all errors.
+//! message that a burst does not take goes the general way, which also reports all errors.
 //!
 //! A burst is only a cache. The core is complete after each message, so a burst can be dropped at any time. It must be
 //! dropped before anything else changes the core. [`Bursting`] ensures that: the host's calls reach the core only through it,
@@ -11,7 +11,8 @@
 use std::borrow::BorrowMut;
 use std::ops::{Deref, DerefMut};
 
-use super::calls::{self, Picked};
+use super::joining::{self, Picked};
+use super::{channel_of, only_server, send_message};
 use crate::error::SendError;
 use crate::flow::{Allowance, Fill};
 use crate::name::ChannelName;
@@ -78,34 +79,34 @@ impl<C: BorrowMut<Core>> Bursting<C> {
         burst.append(self.core.borrow_mut(), to, part)
     }
 
-    /// Accepts a message as [`calls::join_only_server`] does. Returns whether it has.
+    /// Accepts a message as [`joining::join_only_server`] does. Returns whether it has.
     #[inline(never)]
     pub(crate) fn join_only_server(&mut self, channel: &ChannelName, parts: &[&[u8]]) -> bool {
         let before = self.last_message();
         // Both arms do the same. The function is inlined, so the first becomes a faster path for the most common call.
         let joined = match parts {
-            &[part] => calls::join_only_server(self, channel, &[part]),
-            _ => calls::join_only_server(self, channel, parts),
+            &[part] => joining::join_only_server(self, channel, &[part]),
+            _ => joining::join_only_server(self, channel, parts),
         };
         joined.inspect(|index| self.note_message(before, Target::Channel(channel), *index, parts)).is_some()
     }
 
-    /// Does what [`calls::join_message`] does.
+    /// Does what [`joining::join_message`] does.
     #[inline]
     pub(crate) fn join_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<Picked, SendError> {
         let before = self.last_message();
-        let picked = calls::join_message(self, to, parts)?;
+        let picked = joining::join_message(self, to, parts)?;
         if let Picked::Joined(index) = picked {
             self.note_message(before, to, index, parts);
         }
         Ok(picked)
     }
 
-    /// Does what [`calls::send_message`] does.
+    /// Does what [`send_message`] does.
     #[inline]
     pub(crate) fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
         let before = self.last_message();
-        calls::send_message(self, to, parts).map(|index| self.note_message(before, to, index, parts))
+        send_message(self, to, parts).map(|index| self.note_message(before, to, index, parts))
     }
 
     #[inline(always)]
@@ -141,14 +142,16 @@ impl Burst {
     fn of(core: &mut Core, to: Target<'_>, index: ConnectionIx) -> Option<Self> {
         // A choice among several members must count each call.
         let is_to_channel = match to {
-            Target::Channel(channel) if calls::only_server(core, channel) == Some(index) => true,
+            Target::Channel(channel) if only_server(core, channel) == Some(index) => true,
             Target::Peer(_) if !core.ends.scan.is_under_way() => false,
             _ => return None,
         };
         // The message may have caused a flush, and that the end of the connection.
         let connection = core.table.get(index).filter(|it| it.listed.open && it.takes_work())?;
-        let record = calls::message_on(&core.topologies, connection, to);
-        let fill = if calls::is_client(&core.topologies, connection) { Fill::Half } else { Fill::Whole };
+        let record = joining::message_on(&core.topologies, connection, to);
+        // A server keeps half of the queue to its client for replies.
+        let is_to_client = connection.is_accepted() && channel_of(&core.topologies, connection).is_some();
+        let fill = if is_to_client { Fill::Half } else { Fill::Whole };
         let batched_max = batch::batched_bytes(0, 1).saturating_add(connection.peer_bytes_max as usize);
         let allowance = connection.queue.allowance(fill, batched_max)?;
         Some(Self { connection: connection.id, is_to_channel, preamble: Preamble::of(&record)?, allowance })
@@ -165,7 +168,7 @@ impl Burst {
         if !(is_same_target && self.allowance.take(batched)) {
             return false;
         }
-        debug_assert!(calls::would_join(core, to, part, self.connection, &self.preamble));
+        debug_assert!(joining::would_join(core, to, part, self.connection, &self.preamble));
         let Some(connection) = core.table.get_mut(self.connection.index()) else { return false };
         let Some(open) = connection.queue.join_allowed(batched) else { return false };
         connection.sent.count(batched - batch::batched_bytes(0, 1));

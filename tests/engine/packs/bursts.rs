@@ -1,0 +1,170 @@
+//! Messages that follow each other to one target skip most checks. No host may be able to tell.
+
+use wakeful::{
+    ChannelName, Client, ConnectionId, Engine, Outbox, OwnedEvent, Registration, SendError, Server, Target,
+};
+use wakeful_testkit::{
+    Dice, Node, any, channel, mesh, rid, s, seeded, settle, transport, until, until_ready,
+};
+
+/// What the sender names as its target.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Way {
+    Channel,
+    Server,
+    Client,
+    Node,
+}
+
+struct Link {
+    sender: Node,
+    receiver: Node,
+    channel: ChannelName,
+    /// The target, unless that is the channel.
+    peer: Option<ConnectionId>,
+}
+
+impl Link {
+    fn new(way: Way, name: &str, queue_bytes: u64) -> Self {
+        let deferring = || Node::of(transport::builder(seeded()).deferred_flush(true).build().unwrap());
+        let (mut listening, mut dialling, channel) =
+            (deferring(), deferring(), name.parse::<ChannelName>().unwrap());
+        if way == Way::Node {
+            let bound = listening.engine.join(mesh::listening("a")).unwrap().unwrap();
+            dialling.engine.join(mesh::plain("b").peer(mesh::application(&bound))).unwrap();
+        } else {
+            let at =
+                listening.serve(Server::new(channel.clone(), rid("server"), any()).message_bytes_max(4_096));
+            let client = Client::new(channel.clone(), rid("client")).server(at);
+            dialling.engine.connect(client.queue_bytes_max(queue_bytes)).unwrap();
+        }
+        until_ready(&mut [&mut listening, &mut dialling], 1);
+        settle(&mut [&mut listening, &mut dialling]);
+        let (mut sender, receiver) =
+            if way == Way::Client { (listening, dialling) } else { (dialling, listening) };
+        let peer = sender.events().iter().find_map(|event| match event {
+            OwnedEvent::Ready { peer, .. } if way != Way::Channel => Some(peer.connection()),
+            _ => None,
+        });
+        Self { sender, receiver, channel, peer }
+    }
+
+    fn split(&mut self) -> (&mut Engine, Target<'_>) {
+        (&mut self.sender.engine, self.peer.map_or(Target::Channel(&self.channel), Target::Peer))
+    }
+
+    /// Returns the first `count` messages.
+    fn receive(&mut self, count: usize) -> Vec<Vec<u8>> {
+        let mut got = Vec::new();
+        until(&mut [&mut self.receiver, &mut self.sender], "the messages", |nodes| {
+            got.extend(nodes[0].events().into_iter().filter_map(|event| match event {
+                OwnedEvent::Message { parts, .. } => Some(parts.concat()),
+                _ => None,
+            }));
+            got.len() >= count
+        });
+        got
+    }
+}
+
+/// `send_with_receipt` always takes the general path. Nobody turns, so the queues fill up.
+#[test]
+fn a_burst_is_accepted_counted_and_delivered_as_messages_with_receipts_are() {
+    let long_name = "n".repeat(36);
+    for (seed, way) in (0..).zip([Way::Channel, Way::Server, Way::Client, Way::Node].repeat(2)) {
+        let mut dice = Dice(seed);
+        let name = ["c", "prices", &long_name[1..], &long_name][(seed as usize + seed as usize / 4) % 4];
+        let queue_bytes = [64 << 10, 4 << 20][seed as usize / 4];
+        let [mut bursting, mut plain] = [(); 2].map(|()| Link::new(way, name, queue_bytes));
+        let (mut accepted, mut refusals) = (Vec::new(), 0);
+        while refusals < 20 {
+            let most = dice.pick(&[2, 100, 100, 4_200]).unwrap();
+            let messages: Vec<_> =
+                (0..dice.index(300)).map(|_| vec![dice.roll(256) as u8; dice.index(most)]).collect();
+            let (engine, to) = bursting.split();
+            let results: Vec<_> = if dice.roll(2) == 0 {
+                messages.iter().map(|message| engine.send(to, &[message])).collect()
+            } else {
+                let mut outbox = engine.outbox();
+                messages.iter().map(|message| outbox.send(to, &[message])).collect()
+            };
+            let (engine, to) = plain.split();
+            for (message, result) in messages.into_iter().zip(results) {
+                assert_eq!(
+                    result,
+                    engine.send_with_receipt(to, &[&message]).map(drop),
+                    "{way:?}, seed {seed}"
+                );
+                refusals += u32::from(result == Err(SendError::WouldBlock));
+                accepted.extend(result.is_ok().then_some(message));
+            }
+        }
+        let counts = [&bursting, &plain].map(|link| {
+            let connections = link.sender.engine.snapshot().connections;
+            (link.sender.engine.delivery(), connections.iter().map(|it| it.sent).collect::<Vec<_>>())
+        });
+        assert_eq!(counts[0], counts[1], "{way:?}, seed {seed}");
+        assert!(bursting.receive(accepted.len()) == accepted, "{way:?}, seed {seed}");
+    }
+}
+
+#[test]
+fn any_other_call_ends_a_burst() {
+    type Change = fn(&mut Outbox<'_>, ConnectionId, std::time::Instant);
+    let changes: [(Change, _); 3] = [
+        (|outbox, _, now| outbox.drain(now + s(1)).unwrap(), true),
+        (|outbox, peer, _| assert!(outbox.close(peer)), false),
+        (
+            |outbox, _, _| {
+                outbox.set_server_endpoints(&channel(), &["tcp://127.0.0.1:1".parse().unwrap()]).unwrap()
+            },
+            false,
+        ),
+    ];
+    for (change, is_shutting_down) in changes {
+        for (has_one_outbox, is_to_peer) in [(false, false), (false, true), (true, false), (true, true)] {
+            let Link { mut sender, channel, peer, receiver: _receiver } =
+                Link::new(Way::Server, channel().as_str(), 1 << 20);
+            let (peer, now, engine) = (peer.unwrap(), sender.now, &mut sender.engine);
+            let to = if is_to_peer { Target::Peer(peer) } else { Target::Channel(&channel) };
+            let refused = if has_one_outbox {
+                let mut outbox = engine.outbox();
+                (0..10).for_each(|_| outbox.send(to, &[b"before"]).unwrap());
+                change(&mut outbox, peer, now);
+                outbox.send(to, &[b"after"])
+            } else {
+                (0..10).for_each(|_| engine.send(to, &[b"before"]).unwrap());
+                change(&mut engine.outbox(), peer, now);
+                engine.send(to, &[b"after"])
+            };
+            match refused {
+                Err(SendError::ShuttingDown) => assert!(is_shutting_down),
+                Err(SendError::RouteNotConnected(_)) => assert!(!is_shutting_down),
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+}
+
+#[test]
+fn so_does_the_end_of_its_registration() {
+    let mut link = Link::new(Way::Channel, "prices", 1 << 20);
+    let (registration, (engine, to)) = (Registration::Client(link.channel.clone()), link.split());
+    (0..10).for_each(|_| engine.send(to, &[b"before"]).unwrap());
+    engine.unregister(&registration).unwrap();
+    assert_eq!(engine.send(to, &[b"after"]), Err(SendError::UnknownChannel));
+    assert_eq!(link.receive(10), [b"before"; 10]);
+}
+
+#[test]
+fn a_burst_takes_no_message_for_another_target() {
+    let mut link = Link::new(Way::Channel, "prices", 1 << 20);
+    let (engine, to) = link.split();
+    (0..10).for_each(|_| engine.send(to, &[b"before"]).unwrap());
+    assert_eq!(
+        engine.send(&ChannelName::new("orders").unwrap(), &[b"astray"]),
+        Err(SendError::UnknownChannel)
+    );
+    (0..10).for_each(|_| engine.send(to, &[b"after"]).unwrap());
+    assert_eq!(link.receive(20), [vec![b"before".to_vec(); 10], vec![b"after".to_vec(); 10]].concat());
+}
