@@ -19,6 +19,7 @@ use wakeful_benchkit::system::{allow_many_descriptors, pin, spin};
 use wakeful_benchkit::table::{alternate, figure, median, percentile, row, table, whole};
 
 const TRIP: Job = Job::new(Traffic::Closed(1), 64);
+const STREAM: Job = Job { is_deferred: true, ..Job::new(Traffic::Singles, 64) };
 const STEP: Duration = Duration::from_millis(1);
 const BUDGET: Duration = Duration::from_micros(200);
 
@@ -40,6 +41,9 @@ fn main() {
             }
             play_end(TRIP, &Wakeful::Direct, end, endpoint);
         }
+        ["stream", way, end, endpoint] => {
+            play_end(Job { repeats_turns: way == "with", ..STREAM }, &Wakeful::Direct, end, endpoint);
+        }
         #[cfg(target_os = "linux")]
         ["slack", way] => {
             if way == "with" {
@@ -58,6 +62,9 @@ fn main() {
         _ => unreachable!(),
     });
     table("tuning", &["measure", "what is measured", "without", "with"], || {
+        print("`turn_for` instead of `turn` at the receiver", "thousand messages of 64 B a second", |way| {
+            run(STREAM, |end, endpoint| Child::start(&["stream", way, end, endpoint]))[Show::Rate as usize]
+        });
         let alone = |role, way: &str| Child::start(&[role, way]).numbers::<1>("result")[0];
         let what = format!("longest turn by the wall clock while {} sessions connect, µs", whole(clients()));
         print("`reserve_connections`", &what, |way| alone("accept", way));

@@ -82,7 +82,7 @@ impl Library for Secured {
     fn serve(&self, _: Job, sink: Sink) {
         let mut engine = self.engine(USUAL.1.shown());
         announce([with_authority(&engine::listen(&mut engine))]);
-        engine::serve(&mut engine, sink);
+        engine::serve(&mut engine, job, sink);
     }
 
     fn stream(&self, job: Job, endpoint: &str, source: Source) {

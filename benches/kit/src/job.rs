@@ -84,6 +84,8 @@ pub struct Job {
     pub own_work: Duration,
     /// wakeful defers its flushes. The other libraries send as they always do.
     pub is_deferred: bool,
+    /// wakeful's server calls `turn_for` instead of `turn`.
+    pub repeats_turns: bool,
     /// The measured time. A third as much passes before it, to warm up.
     pub millis: u64,
     /// The least number of rounds, for a job that needs more than the others of its table.
@@ -111,6 +113,7 @@ impl Job {
             reads_payload: false,
             own_work: Duration::ZERO,
             is_deferred: false,
+            repeats_turns: matches!(traffic, Traffic::Bursts | Traffic::Singles),
             millis: 500,
             rounds_min: 1,
         }
