@@ -63,6 +63,8 @@ pub trait Host {
 }
 
 impl<F: FnMut(Event<'_>, &mut Outbox<'_>) + ?Sized> Host for F {
+    // The closure alone then decides whether it is inlined into the loop over a batch.
+    #[inline(always)]
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         self(event, outbox);
     }
