@@ -79,7 +79,7 @@ impl Library for Secured {
         self.0.is_none() || job.bytes >= 4 << 10
     }
 
-    fn serve(&self, _: Job, sink: Sink) {
+    fn serve(&self, job: Job, sink: Sink) {
         let mut engine = self.engine(USUAL.1.shown());
         announce([with_authority(&engine::listen(&mut engine))]);
         engine::serve(&mut engine, job, sink);

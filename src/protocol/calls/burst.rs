@@ -27,12 +27,12 @@ use crate::wire::batch::{self, Preamble};
 #[derive(Debug)]
 pub(crate) struct Bursting<C> {
     core: C,
-    last: LastCall,
+    previous: Previous,
 }
 
 /// What has last changed the core.
 #[derive(Debug)]
-enum LastCall {
+enum Previous {
     Other,
     /// A message of one part to this connection. A host that changes its target with each message never gets further, and so
     /// computes no allowance in vain.
@@ -61,7 +61,7 @@ impl<C: BorrowMut<Core>> Deref for Bursting<C> {
 impl<C: BorrowMut<Core>> DerefMut for Bursting<C> {
     #[inline]
     fn deref_mut(&mut self) -> &mut Core {
-        self.last = LastCall::Other;
+        self.previous = Previous::Other;
         self.core.borrow_mut()
     }
 }
@@ -69,13 +69,13 @@ impl<C: BorrowMut<Core>> DerefMut for Bursting<C> {
 impl<C: BorrowMut<Core>> Bursting<C> {
     #[inline]
     pub(crate) fn new(core: C) -> Self {
-        Self { core, last: LastCall::Other }
+        Self { core, previous: Previous::Other }
     }
 
     /// Accepts a message if it continues the burst. Otherwise changes nothing, and returns false.
     #[inline(always)]
     pub(crate) fn continue_burst(&mut self, to: Target<'_>, parts: &[&[u8]]) -> bool {
-        let (LastCall::Burst(burst), &[part]) = (&mut self.last, parts) else { return false };
+        let (Previous::Burst(burst), &[part]) = (&mut self.previous, parts) else { return false };
         burst.append(self.core.borrow_mut(), to, part)
     }
 
@@ -111,7 +111,7 @@ impl<C: BorrowMut<Core>> Bursting<C> {
 
     #[inline(always)]
     fn last_message(&self) -> Option<ConnectionIx> {
-        if let LastCall::Message(index) = self.last { Some(index) } else { None }
+        if let Previous::Message(index) = self.previous { Some(index) } else { None }
     }
 
     /// Notes a message that was just accepted, and begins a burst if the one `before` went to the same connection.
@@ -124,7 +124,7 @@ impl<C: BorrowMut<Core>> Bursting<C> {
         parts: &[&[u8]],
     ) {
         if parts.len() == 1 {
-            self.last = LastCall::Message(index);
+            self.previous = Previous::Message(index);
             if before == Some(index) {
                 self.begin_burst(to, index);
             }
@@ -133,7 +133,7 @@ impl<C: BorrowMut<Core>> Bursting<C> {
 
     #[cold]
     fn begin_burst(&mut self, to: Target<'_>, index: ConnectionIx) {
-        self.last = Burst::of(self.core.borrow_mut(), to, index).map_or(LastCall::Other, LastCall::Burst);
+        self.previous = Burst::of(self.core.borrow_mut(), to, index).map_or(Previous::Other, Previous::Burst);
     }
 }
 

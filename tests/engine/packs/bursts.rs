@@ -116,7 +116,7 @@ fn any_other_call_ends_a_burst() {
         (|outbox, peer, _| assert!(outbox.close(peer)), false),
         (
             |outbox, _, _| {
-                outbox.set_server_endpoints(&channel(), &["tcp://127.0.0.1:1".parse().unwrap()]).unwrap()
+                outbox.set_server_endpoints(&channel(), &["tcp://127.0.0.1:1".parse().unwrap()]).unwrap();
             },
             false,
         ),
