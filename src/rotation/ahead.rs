@@ -122,12 +122,10 @@ impl<R> Rotation<R> {
         self.unread.head().map(|index| self.sockets[index].unread_since)
     }
 
-    /// Returns whether the shares alone are likely to empty the sockets, and nothing else waits for a pass: the last rotation
-    /// has had time for all sockets, another will follow, and no deadline has put a watermark at the head of the queue.
+    /// Returns whether a deadline waits for the head of the queue. A new watermark moves its socket there.
     #[inline]
-    pub(crate) fn may_put_off_pass(&self) -> bool {
-        let has_watermark = self.unread.head().is_some_and(|index| self.sockets[index].watermarks.needs_pass);
-        self.work_left() && self.has_time() && !has_watermark
+    pub(crate) fn has_watermark_first(&self) -> bool {
+        self.unread.head().is_some_and(|index| self.sockets[index].watermarks.needs_pass)
     }
 
     /// Begins a pass that lasts from `now` until `end`. Even if `end` has passed, it has time for one read.

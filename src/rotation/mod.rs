@@ -5,7 +5,7 @@
 //! until they were declared dead. So sockets are served round-robin, and each peer has a quantum. This module only does
 //! the accounting. Its caller reads the sockets, handles the records and passes in the time.
 //!
-//! * A *rotation* is one turn's pass over the [ready set](ready), the sockets with unread input or held records. It
+//! * A *rotation* is one pass over the [ready set](ready), the sockets with unread input or held records. It
 //!   serves each socket at most once, and starts right after the socket where the last rotation stopped.
 //! * A *share* is a peer's quantum. It ends at the first of three [caps]: 64 records, a byte cap or a time cap. Nothing
 //!   carries over into the next rotation.

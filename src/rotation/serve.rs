@@ -216,7 +216,7 @@ pub(crate) struct Offered {
 }
 
 impl<R> Rotation<R> {
-    /// Begins the turn's rotation, which gives each peer a new share. It lasts from `now` until `end` at the latest.
+    /// Begins a rotation, which gives each peer a new share. It lasts from `now` until `end` at the latest.
     #[inline]
     pub(crate) fn begin_until(&mut self, now: RealTime, end: RealTime) -> Running {
         self.number += 1;

@@ -16,7 +16,7 @@ use crate::clock::ClockTime;
 /// Selects a socket's links in the read-ahead queue. Its default links are those of the ready set.
 pub(super) const READ_AHEAD: u8 = 1;
 
-/// Why the engine stopped serving a socket in a rotation. Each turn makes one rotation: one pass over the sockets
+/// Why the engine stopped serving a socket in a rotation. A rotation is one pass over the sockets
 /// that have work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stop {

@@ -54,7 +54,7 @@ pub(super) fn before_record(core: &mut Core, index: ConnectionIx, host: &mut ToH
     }
 }
 
-/// Runs the turn's rotation from `now` until `end`, and returns why it ended. These times are real, even if the host sets the
+/// Runs a rotation from `now` until `end`, and returns why it ended. These times are real, even if the host sets the
 /// time of the turn.
 ///
 /// In `turn_for`, the next turn may have nothing to do but the next rotation. That rotation then runs here, which saves the

@@ -268,8 +268,7 @@ impl SchedulerPass<'_> {
         })
     }
 
-    /// Runs one rotation over the readable sockets, or over a node's calls to itself. The rotation checks the clock
-    /// itself.
+    /// Serves the readable sockets, or a node's calls to itself. A rotation checks the clock itself.
     fn receive(&mut self, task: Task) -> Progress {
         let mut ended = RotationEnd::TurnTime;
         if self.try_begin_step(task, self.end) {
@@ -296,7 +295,11 @@ impl SchedulerPass<'_> {
         // If time is left, each socket was read once. A flood always leaves more, which must not count as deferred
         // work.
         let ran_out_of_time = self.core.rotation.has_unread() && self.core.rotation.now() >= end;
-        if ran_out_of_time { Progress::Unfinished } else { Progress::Finished }
+        if ran_out_of_time {
+            return Progress::Unfinished;
+        }
+        ahead::note_complete_pass(self.core);
+        Progress::Finished
     }
 
     /// Returns whether a task may take a step now. If so, the step uses up the task's guarantee.

@@ -1,8 +1,8 @@
 //! The fast path of `send`, for a *burst*: messages of one part that go to the same target, with no other call between them.
 //!
-//! Such a message passes the same checks as the one before it, and gets the same head. So the second message of a burst
-//! computes an [`Allowance`]: how much certainly fits the open batch. Those that follow are only counted and appended. Any
-//! message that a burst does not take goes the general way, which also reports all errors.
+//! Such a message passes the same checks as the one before it, and gets the same head. So after [`MESSAGES_BEFORE`] of them, the
+//! engine computes an [`Allowance`]: how much certainly fits the open batch. Those that follow are only counted and
+//! appended. Any message that a burst does not take goes the general way, which also reports all errors.
 //!
 //! A burst is only a cache. The core is complete after each message, so a burst can be dropped at any time. It must be
 //! dropped before anything else changes the core. [`Bursting`] ensures that: the host's calls reach the core only through it,
@@ -23,6 +23,10 @@ use crate::state::topology::routing::Target;
 use crate::wire::Record;
 use crate::wire::batch::{self, Preamble};
 
+/// So many messages in a row take the general path before a burst begins. Beginning costs as much as three messages save. With
+/// fewer, a host that sends a few messages to each target would pay for that noticeably. With more, long series would gain less.
+const MESSAGES_BEFORE: u32 = 16;
+
 /// The core of an engine, or the one that an outbox has borrowed, with the burst that is under way.
 #[derive(Debug)]
 pub(crate) struct Bursting<C> {
@@ -34,9 +38,8 @@ pub(crate) struct Bursting<C> {
 #[derive(Debug)]
 enum Previous {
     Other,
-    /// A message of one part to this connection. A host that changes its target with each message never gets further, and so
-    /// computes no allowance in vain.
-    Message(ConnectionIx),
+    /// So many messages of one part to this connection.
+    Messages(ConnectionIx, u32),
     Burst(Burst),
 }
 
@@ -82,7 +85,7 @@ impl<C: BorrowMut<Core>> Bursting<C> {
     /// Accepts a message as [`joining::join_only_server`] does. Returns whether it has.
     #[inline(never)]
     pub(crate) fn join_only_server(&mut self, channel: &ChannelName, parts: &[&[u8]]) -> bool {
-        let before = self.last_message();
+        let before = self.last_messages();
         // Both arms do the same. The function is inlined, so the first becomes a faster path for the most common call.
         let joined = match parts {
             &[part] => joining::join_only_server(self, channel, &[part]),
@@ -94,7 +97,7 @@ impl<C: BorrowMut<Core>> Bursting<C> {
     /// Does what [`joining::join_message`] does.
     #[inline]
     pub(crate) fn join_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<Picked, SendError> {
-        let before = self.last_message();
+        let before = self.last_messages();
         let picked = joining::join_message(self, to, parts)?;
         if let Picked::Joined(index) = picked {
             self.note_message(before, to, index, parts);
@@ -105,27 +108,28 @@ impl<C: BorrowMut<Core>> Bursting<C> {
     /// Does what [`send_message`] does.
     #[inline]
     pub(crate) fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-        let before = self.last_message();
+        let before = self.last_messages();
         send_message(self, to, parts).map(|index| self.note_message(before, to, index, parts))
     }
 
     #[inline(always)]
-    fn last_message(&self) -> Option<ConnectionIx> {
-        if let Previous::Message(index) = self.previous { Some(index) } else { None }
+    fn last_messages(&self) -> Option<(ConnectionIx, u32)> {
+        if let Previous::Messages(index, count) = self.previous { Some((index, count)) } else { None }
     }
 
-    /// Notes a message that was just accepted, and begins a burst if the one `before` went to the same connection.
+    /// Notes a message that was just accepted, and begins a burst if enough of those `before` went to the same connection.
     #[inline(always)]
     fn note_message(
         &mut self,
-        before: Option<ConnectionIx>,
+        before: Option<(ConnectionIx, u32)>,
         to: Target<'_>,
         index: ConnectionIx,
         parts: &[&[u8]],
     ) {
         if parts.len() == 1 {
-            self.previous = Previous::Message(index);
-            if before == Some(index) {
+            let count = before.filter(|(last, _)| *last == index).map_or(1, |(_, count)| count + 1);
+            self.previous = Previous::Messages(index, count);
+            if count == MESSAGES_BEFORE {
                 self.begin_burst(to, index);
             }
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::intake::{self, Handler};
 use super::records;
-use crate::clock::{ClockTime, RealTime, nanos};
+use crate::clock::RealTime;
 use crate::io::{Inbound, Reading, Received, Records, SocketId};
 use crate::protocol::closing::scan;
 use crate::protocol::fanout::subscribing;
@@ -31,27 +31,34 @@ use crate::wire::numbered::RECORDS_AT;
 /// loop would make more futile system calls. With more, credit that has arrived would stay unused for longer.
 const GRANT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// How long a pass is put off. With less, more of a flood would pass through the holds, which is slower. With more, control
-/// records would wait longer.
-const DELAY: Duration = Duration::from_millis(2);
+/// The time from a complete pass to the next, while nothing waits for one. With less, more of a flood would pass through the
+/// holds, which is slower. With more, control records would wait longer.
+const PASS_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Returns when the next pass is due: since the first socket began to wait, so the scheduler can tell how late it is.
 pub(crate) fn need(core: &Core) -> Need {
     let since = core.rotation.unread_since();
-    Need::timer(DueReason::WorkLeft, since).blocked_if(since.is_some_and(|since| is_delayed(core, since)))
+    Need::timer(DueReason::WorkLeft, since).blocked_if(since.is_some() && may_wait(core))
 }
 
-/// Returns whether the pass should wait, so that ordinary shares can empty the sockets.
+/// Notes that a pass has visited every socket.
+pub(crate) fn note_complete_pass(core: &mut Core) {
+    core.receiving.next_pass_at = core.watch.moment().now.plus(PASS_INTERVAL);
+}
+
+/// Returns whether the pass may wait for the end of its interval, so that ordinary shares can empty the sockets.
 ///
 /// A fast sender refills its socket as fast as the engine empties it. Reading ahead in every turn would therefore hold a whole
 /// window, which costs a copy and falls out of the CPU cache.
 #[inline]
-fn is_delayed(core: &Core, waiting_since: ClockTime) -> bool {
+fn may_wait(core: &Core) -> bool {
     let moment = core.watch.moment();
-    // If the host turns less often, waiting for its next turn would exceed the delay.
-    let turns_often = moment.gap_nanos < nanos(DELAY);
-    // The delay has no timer. It relies on the rotation's remaining work to make the next turn due.
-    turns_often && moment.now < waiting_since.plus(DELAY) && core.rotation.may_put_off_pass()
+    // The interval would never end for a host that supplies the same time again and again.
+    let is_in_interval = moment.now < core.receiving.next_pass_at && moment.gap_nanos > 0;
+    // A blocked queue may need a grant that lies behind a backlog. It would get only one window in each interval.
+    let is_awaited = core.sending.blocked_queues > 0 || core.rotation.has_watermark_first();
+    // The interval has no timer. It relies on the rotation's remaining work to make the next turn due.
+    is_in_interval && !is_awaited && core.rotation.work_left()
 }
 
 /// Stands in for the host during a pass. `intake` holds all records for the host, so none of them gets here.

@@ -115,13 +115,14 @@ fn a_pass_that_skips_thousands_of_ended_connections_ends_in_time_and_the_next_go
 }
 
 #[test]
-fn a_watermark_does_not_let_a_pass_be_put_off() {
+fn the_queue_shows_that_a_deadline_waits_until_its_watermark_is_reached() {
     let (mut rotation, _, peer) = readable();
     rotation.set_credit(peer, true);
-    rotation.begin(RealTime::START);
-    assert!(rotation.may_put_off_pass());
+    assert!(!rotation.has_watermark_first());
     rotation.watermark(peer);
-    assert!(!rotation.may_put_off_pass());
+    assert!(rotation.has_watermark_first());
+    begin(&mut rotation, true);
+    assert!(rotation.emptied() && !rotation.has_watermark_first());
 }
 
 #[test]

@@ -18,6 +18,11 @@ fn flooded<const N: usize>(messages: usize) -> (Node, [Node; N]) {
         nodes[N].ready_peers() == N && nodes.iter().all(|it| it.ready_peers() > 0)
     });
     settle(&mut nodes);
+    flood(&mut clients, messages);
+    (server, clients)
+}
+
+fn flood(clients: &mut [Node], messages: usize) {
     for (number, client) in clients.iter_mut().enumerate() {
         for _ in 0..messages / 50 {
             let mut outbox = client.engine.outbox();
@@ -26,6 +31,14 @@ fn flooded<const N: usize>(messages: usize) -> (Node, [Node; N]) {
         }
     }
     arrive();
+}
+
+/// Returns a server that has just read a first backlog ahead, and whose client has sent a second one.
+fn flooded_again(prepare: impl FnOnce(&mut Node)) -> (Node, [Node; 1]) {
+    let (mut server, mut clients) = flooded::<1>(300);
+    prepare(&mut server);
+    assert!(server.pass(ms(3)).held > 200);
+    flood(&mut clients, 500);
     (server, clients)
 }
 
@@ -37,13 +50,24 @@ fn turns(node: &Node) -> u32 {
 }
 
 #[test]
-fn a_backlog_is_read_ahead_after_2_ms_or_after_one_longer_gap() {
-    for (step, turns) in [(ms(1), 3), (ms(16), 1)] {
-        let (mut server, _clients) = flooded::<1>(1_000);
-        let held: Vec<_> = (0..turns).map(|_| server.pass(step).held).collect();
-        // The rest of the batch in which a share ends is held at once.
-        assert!(held[..turns - 1].iter().all(|records| *records < 50) && held[turns - 1] > 500, "{held:?}");
-    }
+fn a_backlog_is_read_ahead_at_once_and_then_every_2_ms() {
+    let (mut server, _clients) = flooded_again(|_| {});
+    assert_eq!([ms(1), ms(1)].map(|step| server.pass(step).held), [0, 500]);
+}
+
+#[test]
+fn it_is_read_ahead_in_each_turn_if_the_time_stands_still() {
+    let (mut server, _clients) = flooded_again(|_| {});
+    assert_eq!(server.turn().held, 500);
+}
+
+#[test]
+fn so_it_is_while_a_queue_waits_for_a_grant() {
+    let (mut server, _clients) = flooded_again(|server| {
+        let client = server.engine.snapshot().connections[0].peer.connection();
+        (0..100).for_each(|_| server.engine.send(client, &[&[7; 1_000]]).unwrap());
+    });
+    assert_eq!(server.pass(ms(1)).held, 500);
 }
 
 #[test]

@@ -129,11 +129,11 @@ fn any_other_call_ends_a_burst() {
             let to = if is_to_peer { Target::Peer(peer) } else { Target::Channel(&channel) };
             let refused = if has_one_outbox {
                 let mut outbox = engine.outbox();
-                (0..10).for_each(|_| outbox.send(to, &[b"before"]).unwrap());
+                (0..20).for_each(|_| outbox.send(to, &[b"before"]).unwrap());
                 change(&mut outbox, peer, now);
                 outbox.send(to, &[b"after"])
             } else {
-                (0..10).for_each(|_| engine.send(to, &[b"before"]).unwrap());
+                (0..20).for_each(|_| engine.send(to, &[b"before"]).unwrap());
                 change(&mut engine.outbox(), peer, now);
                 engine.send(to, &[b"after"])
             };
@@ -150,21 +150,21 @@ fn any_other_call_ends_a_burst() {
 fn so_does_the_end_of_its_registration() {
     let mut link = Link::new(Way::Channel, "prices", 1 << 20);
     let (registration, (engine, to)) = (Registration::Client(link.channel.clone()), link.split());
-    (0..10).for_each(|_| engine.send(to, &[b"before"]).unwrap());
+    (0..20).for_each(|_| engine.send(to, &[b"before"]).unwrap());
     engine.unregister(&registration).unwrap();
     assert_eq!(engine.send(to, &[b"after"]), Err(SendError::UnknownChannel));
-    assert_eq!(link.receive(10), [b"before"; 10]);
+    assert_eq!(link.receive(20), [b"before"; 20]);
 }
 
 #[test]
 fn a_burst_takes_no_message_for_another_target() {
     let mut link = Link::new(Way::Channel, "prices", 1 << 20);
     let (engine, to) = link.split();
-    (0..10).for_each(|_| engine.send(to, &[b"before"]).unwrap());
+    (0..20).for_each(|_| engine.send(to, &[b"before"]).unwrap());
     assert_eq!(
         engine.send(&ChannelName::new("orders").unwrap(), &[b"astray"]),
         Err(SendError::UnknownChannel)
     );
-    (0..10).for_each(|_| engine.send(to, &[b"after"]).unwrap());
-    assert_eq!(link.receive(20), [vec![b"before".to_vec(); 10], vec![b"after".to_vec(); 10]].concat());
+    (0..20).for_each(|_| engine.send(to, &[b"after"]).unwrap());
+    assert_eq!(link.receive(40), [vec![b"before".to_vec(); 20], vec![b"after".to_vec(); 20]].concat());
 }
