@@ -92,7 +92,8 @@ pub(super) fn serve_fast_path(
     host: &mut ToHost<'_>,
 ) -> bool {
     let record = walk.record();
-    !(record.parts.len() == 1 && records::is_message(record.head)) || serve_runs(core, index, walk, host)
+    let may_qualify = record.parts.len() == 1 && records::is_message(record.head);
+    if may_qualify { serve_runs(core, index, walk, host) } else { true }
 }
 
 #[inline(never)]

@@ -120,6 +120,7 @@ impl Sending {
         is_blocked: bool,
         now: impl FnOnce() -> ClockTime,
     ) {
+        // `sent` calls this only at a change, so each queue counts once.
         sent.note_blocked(is_blocked, || {
             self.blocked_queues = if is_blocked { self.blocked_queues + 1 } else { self.blocked_queues - 1 };
             now()
