@@ -153,8 +153,10 @@ fn a_request_and_its_reply_allocate_nothing() {
 #[test]
 fn a_record_of_a_peer_that_reaches_its_cap_in_every_turn_allocates_nothing() {
     let mut nodes = Nodes::new(3);
-    // A socket is read ahead into the holds only every 2 ms.
-    nodes.step = ms(2);
+    // A ring is read ahead into the holds only if time passes.
+    if transport::has_rings() {
+        nodes.step = ms(2);
+    }
     for parts in [1, 6] {
         let before = nodes.held();
         assert_eq!(allocations(&mut nodes, |nodes| nodes.messages(480, parts)), 0, "{parts} parts");

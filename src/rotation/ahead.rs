@@ -122,10 +122,9 @@ impl<R> Rotation<R> {
         self.unread.head().map(|index| self.sockets[index].unread_since)
     }
 
-    /// Returns whether a deadline waits for the head of the queue. A new watermark moves its socket there.
-    #[inline]
-    pub(crate) fn has_watermark_first(&self) -> bool {
-        self.unread.head().is_some_and(|index| self.sockets[index].watermarks.needs_pass)
+    /// Returns the owner of the socket at the head of the read-ahead queue.
+    pub(crate) fn first_unread(&self) -> Option<u32> {
+        self.unread.head().map(|index| self.sockets[index].owner)
     }
 
     /// Begins a pass that lasts from `now` until `end`. Even if `end` has passed, it has time for one read.

@@ -111,8 +111,6 @@ pub(crate) struct Receiving {
     pub(crate) budget: Budget,
     /// The record being read, and spare buffers. The reader takes them out meanwhile.
     pub(crate) records: Option<Box<Records>>,
-    /// Until then, reading ahead may wait.
-    pub(crate) next_pass_at: ClockTime,
     /// The peer of the last record that the host received. [`Core::peer_of`] reuses this `Arc`.
     pub(crate) last_peer: Option<Arc<Peer>>,
     /// The connection and the number of the published record that is in its handler.
@@ -151,7 +149,6 @@ impl Core {
             receiving: Receiving {
                 budget: Budget::new(tuning.window_budget_bytes, &pending_set),
                 records: Some(Box::default()),
-                next_pass_at: ClockTime::START,
                 last_peer: None,
                 published: None,
                 absence: Absence::default(),

@@ -295,11 +295,7 @@ impl SchedulerPass<'_> {
         // If time is left, each socket was read once. A flood always leaves more, which must not count as deferred
         // work.
         let ran_out_of_time = self.core.rotation.has_unread() && self.core.rotation.now() >= end;
-        if ran_out_of_time {
-            return Progress::Unfinished;
-        }
-        ahead::note_complete_pass(self.core);
-        Progress::Finished
+        if ran_out_of_time { Progress::Unfinished } else { Progress::Finished }
     }
 
     /// Returns whether a task may take a step now. If so, the step uses up the task's guarantee.

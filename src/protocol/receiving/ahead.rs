@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::intake::{self, Handler};
 use super::records;
-use crate::clock::RealTime;
+use crate::clock::{ClockTime, RealTime};
 use crate::io::{Inbound, Reading, Received, Records, SocketId};
 use crate::protocol::closing::scan;
 use crate::protocol::fanout::subscribing;
@@ -31,34 +31,39 @@ use crate::wire::numbered::RECORDS_AT;
 /// loop would make more futile system calls. With more, credit that has arrived would stay unused for longer.
 const GRANT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The time from a complete pass to the next, while nothing waits for one. With less, more of a flood would pass through the
-/// holds, which is slower. With more, control records would wait longer.
-const PASS_INTERVAL: Duration = Duration::from_millis(2);
+/// How long reading ahead is put off for a shared-memory ring. With less, more of a flood would pass through the holds,
+/// which is slower. With more, control records would wait longer, on this socket and on those queued behind it.
+const RING_DELAY: Duration = Duration::from_millis(2);
 
 /// Returns when the next pass is due: since the first socket began to wait, so the scheduler can tell how late it is.
 pub(crate) fn need(core: &Core) -> Need {
     let since = core.rotation.unread_since();
-    Need::timer(DueReason::WorkLeft, since).blocked_if(since.is_some() && may_wait(core))
+    Need::timer(DueReason::WorkLeft, since).blocked_if(is_delayed_for_ring(core, since))
 }
 
-/// Notes that a pass has visited every socket.
-pub(crate) fn note_complete_pass(core: &mut Core) {
-    core.receiving.next_pass_at = core.watch.moment().now.plus(PASS_INTERVAL);
-}
-
-/// Returns whether the pass may wait for the end of its interval, so that ordinary shares can empty the sockets.
+/// Returns whether the pass should wait, so that ordinary shares can empty a shared-memory ring.
 ///
-/// A fast sender refills its socket as fast as the engine empties it. Reading ahead in every turn would therefore hold a whole
-/// window, which costs a copy and falls out of the CPU cache.
+/// A writer refills a ring as fast as the engine empties it. Reading ahead in every turn would therefore hold a whole
+/// window, which falls out of the CPU cache and halves the throughput.
 #[inline]
-fn may_wait(core: &Core) -> bool {
+fn is_delayed_for_ring(core: &Core, waiting_since: Option<ClockTime>) -> bool {
+    let uses_shared_memory = core.io.shared.memory_budget.used_bytes() > 0;
+    // The delay has no timer. It relies on the rotation's remaining work to make the next turn due.
+    if !uses_shared_memory || !core.rotation.work_left() {
+        return false;
+    }
     let moment = core.watch.moment();
-    // The interval would never end for a host that supplies the same time again and again.
-    let is_in_interval = moment.now < core.receiving.next_pass_at && moment.gap_nanos > 0;
-    // A blocked queue may need a grant that lies behind a backlog. It would get only one window in each interval.
-    let is_awaited = core.sending.blocked_queues > 0 || core.rotation.has_watermark_first();
-    // The interval has no timer. It relies on the rotation's remaining work to make the next turn due.
-    is_in_interval && !is_awaited && core.rotation.work_left()
+    // If the host turns less often, waiting for its next turn would exceed the delay.
+    let turns_often = moment.gap() < RING_DELAY;
+    let is_within_delay = waiting_since.is_some_and(|since| moment.now < since.plus(RING_DELAY));
+    turns_often && is_within_delay && is_ring_next(core)
+}
+
+/// Returns whether the head of the read-ahead queue uses shared memory.
+fn is_ring_next(core: &Core) -> bool {
+    let owner = core.rotation.first_unread().filter(|owner| *owner < FIRST_OWNER);
+    let socket = owner.and_then(|owner| core.table.socket(SocketIx::of_number(owner)));
+    socket.is_some_and(|socket| core.io.has_rings(socket.id))
 }
 
 /// Stands in for the host during a pass. `intake` holds all records for the host, so none of them gets here.

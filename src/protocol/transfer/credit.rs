@@ -163,7 +163,7 @@ pub(crate) fn release(core: &mut Core, index: ConnectionIx) {
     }
     connection.calls = CallState::default();
     connection.control = PendingControl::default();
-    core.sending.note_blocked(&mut connection.sent, false, || core.watch.moment().now);
+    connection.sent.note_blocked(false, || core.watch.moment().now);
     connection.listed.owed_credit = false;
     core.rotation.set_credit(connection.account, false);
 }

@@ -306,7 +306,7 @@ pub(crate) fn note_room(core: &mut Core, index: ConnectionIx) {
     // Makes a send between turns poll for grants. That poll, or the next turn, clears the flag.
     sending.is_blocked |= is_blocked;
     // Between turns, `moment` is stale. But if the host supplies the time, `moment` can be ahead of the clock.
-    sending.note_blocked(&mut connection.sent, is_blocked, || clock.now().as_clock().max(moment.now));
+    connection.sent.note_blocked(is_blocked, || clock.now().as_clock().max(moment.now));
     if (connection.wants_room || connection.holds_requests) && connection.queue.is_writable() {
         // Both lanes of a mesh pair have `holds_requests`, but only room on the lane of the replies counts.
         let carries_replies = connection.partner.is_none() || connection.lane == Lane::Completion;

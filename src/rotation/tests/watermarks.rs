@@ -115,17 +115,6 @@ fn a_pass_that_skips_thousands_of_ended_connections_ends_in_time_and_the_next_go
 }
 
 #[test]
-fn the_queue_shows_that_a_deadline_waits_until_its_watermark_is_reached() {
-    let (mut rotation, _, peer) = readable();
-    rotation.set_credit(peer, true);
-    assert!(!rotation.has_watermark_first());
-    rotation.watermark(peer);
-    assert!(rotation.has_watermark_first());
-    begin(&mut rotation, true);
-    assert!(rotation.emptied() && !rotation.has_watermark_first());
-}
-
-#[test]
 fn only_a_socket_that_counts_no_bytes_reaches_a_watermark_by_its_records() {
     for counts_bytes in [false, true] {
         let (mut rotation, _, peer) = readable();

@@ -11,7 +11,6 @@ use crate::flow::HostFrames;
 use crate::name::ChannelName;
 use crate::state::ids::{ConnectionIx, TopologyIx};
 use crate::state::peer::ConnectionId;
-use crate::state::stats::traffic::Sent;
 use crate::task::{PendingSet, Task, Tracked};
 
 /// Why a call to a channel met `WouldBlock`. `members` is a digest of the members that took calls then: with
@@ -62,8 +61,6 @@ pub(crate) struct Sending {
     pub(crate) is_deferred: bool,
     /// Whether payload has been blocked, for lack of credit or of a slot, since the engine last polled for grants.
     pub(crate) is_blocked: bool,
-    /// How many queues have kept payload at their last flush.
-    pub(crate) blocked_queues: u32,
     /// When a turn or a call between turns last polled for grants.
     pub(crate) polled_at: RealTime,
     /// Connections whose senders have credit that they could give back.
@@ -110,21 +107,6 @@ impl Sending {
             beacon: pending_set.list(&[Task::Beacons]),
             ..Self::default()
         }
-    }
-
-    /// Notes whether the queue of a connection keeps payload. Asks for the time only if that has changed.
-    #[inline]
-    pub(crate) fn note_blocked(
-        &mut self,
-        sent: &mut Sent,
-        is_blocked: bool,
-        now: impl FnOnce() -> ClockTime,
-    ) {
-        // `sent` calls this only at a change, so each queue counts once.
-        sent.note_blocked(is_blocked, || {
-            self.blocked_queues = if is_blocked { self.blocked_queues + 1 } else { self.blocked_queues - 1 };
-            now()
-        });
     }
 }
 

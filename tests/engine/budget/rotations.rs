@@ -1,4 +1,4 @@
-//! A backlog is served in shares, while reading ahead waits, and `turn_for` saves the turns between them.
+//! A backlog is served in shares, and `turn_for` saves the turns between them.
 
 use std::time::Duration;
 
@@ -12,17 +12,12 @@ fn flooded<const N: usize>(messages: usize) -> (Node, [Node; N]) {
     transport::pin(Transport::Direct);
     let mut server = Node::at_present(transport::builder_on(Transport::Direct, config).build().unwrap());
     let at = server.serve(Server::new(channel(), rid("server"), any()));
-    let mut clients = std::array::from_fn(|number| Node::client(&number.to_string(), &at));
+    let mut clients: [Node; N] = std::array::from_fn(|number| Node::client(&number.to_string(), &at));
     let mut nodes: Vec<_> = clients.iter_mut().chain([&mut server]).collect();
     until(&mut nodes, "all clients", |nodes| {
         nodes[N].ready_peers() == N && nodes.iter().all(|it| it.ready_peers() > 0)
     });
     settle(&mut nodes);
-    flood(&mut clients, messages);
-    (server, clients)
-}
-
-fn flood(clients: &mut [Node], messages: usize) {
     for (number, client) in clients.iter_mut().enumerate() {
         for _ in 0..messages / 50 {
             let mut outbox = client.engine.outbox();
@@ -31,14 +26,6 @@ fn flood(clients: &mut [Node], messages: usize) {
         }
     }
     arrive();
-}
-
-/// Returns a server that has just read a first backlog ahead, and whose client has sent a second one.
-fn flooded_again(prepare: impl FnOnce(&mut Node)) -> (Node, [Node; 1]) {
-    let (mut server, mut clients) = flooded::<1>(300);
-    prepare(&mut server);
-    assert!(server.pass(ms(3)).held > 200);
-    flood(&mut clients, 500);
     (server, clients)
 }
 
@@ -47,27 +34,6 @@ fn turns(node: &Node) -> u32 {
     text.lines()
         .find_map(|line| line.strip_prefix("wakeful_turn_duration_seconds_count ")?.parse().ok())
         .unwrap()
-}
-
-#[test]
-fn a_backlog_is_read_ahead_at_once_and_then_every_2_ms() {
-    let (mut server, _clients) = flooded_again(|_| {});
-    assert_eq!([ms(1), ms(1)].map(|step| server.pass(step).held), [0, 500]);
-}
-
-#[test]
-fn it_is_read_ahead_in_each_turn_if_the_time_stands_still() {
-    let (mut server, _clients) = flooded_again(|_| {});
-    assert_eq!(server.turn().held, 500);
-}
-
-#[test]
-fn so_it_is_while_a_queue_waits_for_a_grant() {
-    let (mut server, _clients) = flooded_again(|server| {
-        let client = server.engine.snapshot().connections[0].peer.connection();
-        (0..100).for_each(|_| server.engine.send(client, &[&[7; 1_000]]).unwrap());
-    });
-    assert_eq!(server.pass(ms(1)).held, 500);
 }
 
 #[test]
