@@ -322,6 +322,7 @@ impl<R> Rotation<R> {
 
     /// Returns whether the next record of the held entry may be handled now. If it may, charges the record.
     /// `bytes` is the record's size.
+    #[inline]
     pub(crate) fn may_go_on(&mut self, loan: &Loan, bytes: u64) -> bool {
         let may = self.peer_if_may_go_on(loan.0).is_some();
         if may {

@@ -153,6 +153,7 @@ calls!(
     /// # Errors
     ///
     /// `WouldBlock`, `TooLarge`, `TooManyParts`, `RouteNotConnected` and `RequestGone` of [`SendError`].
+    #[inline]
     pub fn reply<T: Answerable>(&mut self, token: T, parts: &[&[u8]]) -> Result<(), ReplyError<T>> {
         self.lend().answer(token, Outcome::Reply, parts)
     }
