@@ -232,7 +232,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Appends a `bytes8` or `text8`. The types of [`crate::name`] hold at most 255 bytes.
-#[inline]
+#[inline(always)]
 pub(super) fn put_bytes8(out: &mut Vec<u8>, bytes: &[u8]) {
     debug_assert!(bytes.len() <= u8::MAX.into());
     out.push(bytes.len() as u8);

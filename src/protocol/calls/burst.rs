@@ -85,53 +85,45 @@ impl<C: BorrowMut<Core>> Bursting<C> {
     /// Accepts a message as [`joining::join_only_server`] does. Returns whether it has.
     #[inline(never)]
     pub(crate) fn join_only_server(&mut self, channel: &ChannelName, parts: &[&[u8]]) -> bool {
-        let before = self.last_messages();
+        let core = self.core.borrow_mut();
         // Both arms do the same. The function is inlined, so the first becomes a faster path for the most common call.
         let joined = match parts {
-            &[part] => joining::join_only_server(self, channel, &[part]),
-            _ => joining::join_only_server(self, channel, parts),
+            &[part] => joining::join_only_server(core, channel, &[part]),
+            _ => joining::join_only_server(core, channel, parts),
         };
-        joined.inspect(|index| self.note_message(before, Target::Channel(channel), *index, parts)).is_some()
+        self.note_send(Target::Channel(channel), parts, joined);
+        joined.is_some()
     }
 
     /// Does what [`joining::join_message`] does.
     #[inline]
     pub(crate) fn join_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<Picked, SendError> {
-        let before = self.last_messages();
-        let picked = joining::join_message(self, to, parts)?;
-        if let Picked::Joined(index) = picked {
-            self.note_message(before, to, index, parts);
-        }
-        Ok(picked)
+        let picked = joining::join_message(self.core.borrow_mut(), to, parts);
+        self.note_send(to, parts, if let Ok(Picked::Joined(index)) = picked { Some(index) } else { None });
+        picked
     }
 
     /// Does what [`send_message`] does.
     #[inline]
     pub(crate) fn send_message(&mut self, to: Target<'_>, parts: &[&[u8]]) -> Result<(), SendError> {
-        let before = self.last_messages();
-        send_message(self, to, parts).map(|index| self.note_message(before, to, index, parts))
+        let sent = send_message(self.core.borrow_mut(), to, parts);
+        self.note_send(to, parts, sent.ok());
+        sent.map(drop)
     }
 
+    /// Ends the burst after a send that has not continued it. Counts the message if a connection has `accepted` it, and begins a
+    /// new burst after enough of them.
     #[inline(always)]
-    fn last_messages(&self) -> Option<(ConnectionIx, u32)> {
-        if let Previous::Messages(index, count) = self.previous { Some((index, count)) } else { None }
-    }
-
-    /// Notes a message that was just accepted, and begins a burst if enough of those `before` went to the same connection.
-    #[inline(always)]
-    fn note_message(
-        &mut self,
-        before: Option<(ConnectionIx, u32)>,
-        to: Target<'_>,
-        index: ConnectionIx,
-        parts: &[&[u8]],
-    ) {
-        if parts.len() == 1 {
-            let count = before.filter(|(last, _)| *last == index).map_or(1, |(_, count)| count + 1);
-            self.previous = Previous::Messages(index, count);
-            if count == MESSAGES_BEFORE {
-                self.begin_burst(to, index);
+    fn note_send(&mut self, to: Target<'_>, parts: &[&[u8]], accepted: Option<ConnectionIx>) {
+        match (accepted.filter(|_| parts.len() == 1), &mut self.previous) {
+            (Some(index), Previous::Messages(last, count)) if *last == index => {
+                *count += 1;
+                if *count == MESSAGES_BEFORE {
+                    self.begin_burst(to, index);
+                }
             }
+            (Some(index), previous) => *previous = Previous::Messages(index, 1),
+            (None, previous) => *previous = Previous::Other,
         }
     }
 
