@@ -1,7 +1,7 @@
 //! A comparison for the short byte strings that fast paths check for each record: heads and topics.
 
 /// The longest string that [`are_short_and_equal`] compares.
-pub(crate) const SHORT_BYTES_MAX: usize = 32;
+pub(crate) const SHORT_BYTES_MAX: usize = 48;
 
 /// Returns `one == other`.
 #[inline(always)]
@@ -9,14 +9,14 @@ pub(crate) fn are_equal(one: &[u8], other: &[u8]) -> bool {
     are_short_and_equal(one, other) || one == other
 }
 
-/// Returns whether two strings are equal, and have 4 to 32 bytes. Two overlapping loads cover such a string, which costs
+/// Returns whether two strings are equal, and have 4 to 48 bytes. Two or three overlapping loads cover such a string, which costs
 /// less than a call of `memcmp`.
 #[inline(always)]
 pub(crate) fn are_short_and_equal(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len()
         && match one.len() {
             8..=16 => ends::<8>(one) == ends(other),
-            17..=SHORT_BYTES_MAX => ends::<16>(one) == ends(other),
+            17..=SHORT_BYTES_MAX => ends::<16>(one) == ends(other) && middle(one) == middle(other),
             4..8 => ends::<4>(one) == ends(other),
             _ => false,
         }
@@ -25,6 +25,11 @@ pub(crate) fn are_short_and_equal(one: &[u8], other: &[u8]) -> bool {
 #[inline]
 fn ends<const N: usize>(bytes: &[u8]) -> ([u8; N], [u8; N]) {
     (bytes.first_chunk().copied().unwrap_or([0; N]), bytes.last_chunk().copied().unwrap_or([0; N]))
+}
+
+#[inline]
+fn middle(bytes: &[u8]) -> Option<&[u8; 16]> {
+    bytes[bytes.len().saturating_sub(16) / 2..].first_chunk()
 }
 
 #[cfg(test)]

@@ -232,8 +232,8 @@ pub(crate) struct Connection {
     /// When the connection became ready. The value stays after the end of the connection.
     pub(crate) ready_at: Option<ClockTime>,
     /// The head of the last message, if it is short. The next message usually has the same head and then
-    /// needs no parsing.
-    pub(crate) last_head: SmallVec<[u8; SHORT_BYTES_MAX]>,
+    /// needs no parsing. Few heads are longer than 32 bytes, so those go to the heap.
+    pub(crate) last_head: SmallVec<[u8; 32]>,
 }
 
 impl Connection {
