@@ -23,7 +23,8 @@ calls!(
     const HEADING: &str = "Sending, answering and publishing";
 
     /// Sends a message of 1 to 255 parts to one peer. The message is sent once, and never again to any peer
-    /// ([contract §6](crate::manual::contract#6-loss-and-reconnect)).
+    /// ([contract §6](crate::manual::contract#6-loss-and-reconnect)). The manual says how to send
+    /// [many small messages](crate::manual::tuning#many-small-messages) fast.
     ///
     /// ```
     /// # use wakeful::{EngineBuilder, Inbox, MeshName, MeshNode, Rid, SendError};
