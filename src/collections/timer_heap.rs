@@ -16,9 +16,15 @@ impl<T: Copy + Ord> TimerHeap<T> {
         Self { heap: Vec::new(), places: Vec::new() }
     }
 
+    /// Makes room for so many indexes in all.
     pub(crate) fn reserve(&mut self, count: usize) {
-        self.heap.reserve(count);
-        self.places.reserve(count);
+        self.heap.reserve(count.saturating_sub(self.heap.len()));
+        self.places.reserve(count.saturating_sub(self.places.len()));
+    }
+
+    #[cfg(test)]
+    pub(super) fn capacity(&self) -> (usize, usize) {
+        (self.heap.capacity(), self.places.capacity())
     }
 
     /// Returns the earliest time, and its index.

@@ -1,7 +1,7 @@
 //! A priority queue for times that mostly come in order, such as the deadlines of requests with the same time-out.
 //!
 //! A time that is not before the last one of a linked list joins that list, where adding and removing take constant time.
-//! All other times go to a [`TimerHeap`].
+//! An earlier time first moves that last one out. What still does not fit goes to a [`TimerHeap`].
 
 use super::timer_heap::TimerHeap;
 
@@ -49,6 +49,11 @@ impl<T: Copy + Ord> TimerQueue<T> {
     pub(crate) fn add(&mut self, index: u32, at: T) {
         if index as usize >= self.listed.len() {
             self.grow(index as usize + 1);
+        }
+        // A single late time, such as that of a long poll, would keep all others out of the list.
+        let last = self.last;
+        if let Some(late) = self.entry(last).map(|it| it.at).filter(|late| at < *late) {
+            self.change(last, late);
         }
         let earlier = self.last;
         match self.entry(earlier) {
@@ -113,6 +118,23 @@ mod tests {
         let mut queue = TimerQueue::new();
         (0..100).for_each(|index| queue.add(99 - index, index));
         assert_eq!((queue.first(), queue.len(), queue.others.len()), (Some((0, 99)), 100, 0));
+    }
+
+    #[test]
+    fn one_late_time_does_not_send_the_others_to_the_heap() {
+        let mut queue = TimerQueue::new();
+        queue.add(0, 1_000);
+        (1..100).for_each(|index| queue.add(index, index));
+        assert_eq!((queue.first(), queue.len(), queue.others.len()), (Some((1, 1)), 100, 1));
+    }
+
+    #[test]
+    fn nothing_grows_within_a_reservation() {
+        let mut queue = TimerQueue::new();
+        queue.reserve(100);
+        let reserved = (queue.listed.capacity(), queue.others.capacity());
+        (0..100).for_each(|index| queue.add(index, 100 - index));
+        assert_eq!((queue.listed.capacity(), queue.others.capacity()), reserved);
     }
 
     proptest! {
