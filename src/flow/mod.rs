@@ -2,7 +2,6 @@
 //! of large records, and the count of what the peer has confirmed. This module knows no socket and no other
 //! connection, and gets the time from its caller.
 
-mod allowance;
 #[doc(hidden)]
 mod assembly;
 mod budget;
@@ -11,6 +10,7 @@ mod control;
 mod credit;
 mod dispositions;
 mod entry;
+mod headroom;
 mod ledger;
 mod queue;
 #[cfg(test)]
@@ -20,11 +20,11 @@ mod window;
 pub use self::assembly::Assembly;
 pub use self::ledger::{Confirmed, Delivery};
 pub(crate) use self::{
-    allowance::{Allowance, Fill},
     budget::{Budget, CreditKind},
     ceiling::HostFrames,
     control::{Control, Controls},
     entry::{FrameLimits, Outgoing, Refusal, RequestClock},
+    headroom::{FillLimit, Headroom},
     ledger::Ledger,
     queue::{SMALL_BYTES_MAX, SendQueue, TransportLost},
     window::{Overrun, Window},

@@ -17,10 +17,10 @@
 
 use std::collections::VecDeque;
 
-use super::allowance::{Allowance, Fill};
 use super::control::{Control, Controls};
 use super::credit::Credit;
 use super::entry::{Entry, FrameLimits, Load, Outgoing, Refusal, RequestClock, SizeClass, frame_cost};
+use super::headroom::{FillLimit, Headroom};
 use crate::clock::ClockTime;
 use crate::collections::pool::Pool;
 use crate::wire::Correlation;
@@ -262,11 +262,11 @@ impl SendQueue {
         if self.fits_last(batched) { self.add_to_last(batched, self.size_class(batched)) } else { None }
     }
 
-    /// Returns what may [join](Self::join_allowed) the last batch without further checks, until the queue changes in any
+    /// Returns what may [join](Self::join_unchecked) the last batch without further checks, until the queue changes in any
     /// other way. `batched_max` is the caller's limit on the size of a record.
-    pub(crate) fn allowance(&self, fill: Fill, batched_max: usize) -> Option<Allowance> {
+    pub(crate) fn headroom(&self, fill: FillLimit, batched_max: usize) -> Option<Headroom> {
         let last = self.entries.back().filter(|last| last.is_batch)?;
-        let divisor = if fill == Fill::Half { 2 } else { 1 };
+        let divisor = if fill == FillLimit::Half { 2 } else { 1 };
         if self.load.large > self.capacity.large / divisor {
             return None;
         }
@@ -277,12 +277,12 @@ impl SendQueue {
         let bytes = u64::from((self.capacity.small_bytes / divisor).checked_sub(self.load.small_bytes)?)
             .min(self.bytes_max.checked_sub(self.bytes + 1)?)
             .min(u64::from(self.batch_bytes_max).checked_sub(last.bytes.len() as u64)?);
-        Some(Allowance::new(records, bytes as usize, batched_max.min(self.small_end.checked_sub(1)?)))
+        Some(Headroom::new(records, bytes as usize, batched_max.min(self.small_end.checked_sub(1)?)))
     }
 
-    /// Does what [`Self::join`] does, for a record that an [allowance](Self::allowance) has taken.
+    /// Does what [`Self::join`] does, for a record that was taken from the [headroom](Self::headroom).
     #[inline(always)]
-    pub(crate) fn join_allowed(&mut self, batched: usize) -> Option<&mut Vec<u8>> {
+    pub(crate) fn join_unchecked(&mut self, batched: usize) -> Option<&mut Vec<u8>> {
         debug_assert!(self.is_small(batched));
         self.add_to_last(batched, SizeClass::Small)
     }

@@ -1,7 +1,7 @@
 //! The fast path of `send`, for a *burst*: messages of one part that go to the same target, with no other call between them.
 //!
-//! Such a message passes the same checks as the one before it, and gets the same head. So after [`MESSAGES_BEFORE`] of them, the
-//! engine computes an [`Allowance`]: how much certainly fits the open batch. Those that follow are only counted and
+//! Such a message passes the same checks as the one before it, and gets the same head. So after [`MESSAGES_BEFORE_BURST`] of them, the
+//! engine computes the [`Headroom`]: how much certainly fits the open batch. Those that follow are only counted and
 //! appended. Any message that a burst does not take goes the general way, which also reports all errors.
 //!
 //! A burst is only a cache. The core is complete after each message, so a burst can be dropped at any time. It must be
@@ -14,7 +14,7 @@ use std::ops::{Deref, DerefMut};
 use super::joining::{self, Picked};
 use super::{channel_of, only_server, send_message};
 use crate::error::SendError;
-use crate::flow::{Allowance, Fill};
+use crate::flow::{FillLimit, Headroom};
 use crate::name::ChannelName;
 use crate::state::Core;
 use crate::state::ids::ConnectionIx;
@@ -25,7 +25,7 @@ use crate::wire::batch::{self, Preamble};
 
 /// So many messages in a row take the general path before a burst begins. Beginning costs as much as three messages save. With
 /// fewer, a host that sends a few messages to each target would pay for that noticeably. With more, long series would gain less.
-const MESSAGES_BEFORE: u32 = 16;
+const MESSAGES_BEFORE_BURST: u32 = 16;
 
 /// The core of an engine, or the one that an outbox has borrowed, with the burst that is under way.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ struct Burst {
     /// Whether the target is the channel that was called last. Otherwise it is the connection itself.
     is_to_channel: bool,
     preamble: Preamble,
-    allowance: Allowance,
+    headroom: Headroom,
 }
 
 impl<C: BorrowMut<Core>> Deref for Bursting<C> {
@@ -111,14 +111,14 @@ impl<C: BorrowMut<Core>> Bursting<C> {
         sent.map(drop)
     }
 
-    /// Ends the burst after a send that has not continued it. Counts the message if a connection has `accepted` it, and begins a
-    /// new burst after enough of them.
+    /// Ends the burst, in place of `deref_mut`: each send that has changed the core directly must call this. Counts the message if
+    /// a connection has `accepted` it, and begins a new burst after enough of them.
     #[inline(always)]
     fn note_send(&mut self, to: Target<'_>, parts: &[&[u8]], accepted: Option<ConnectionIx>) {
         match (accepted.filter(|_| parts.len() == 1), &mut self.previous) {
             (Some(index), Previous::Messages(last, count)) if *last == index => {
                 *count += 1;
-                if *count == MESSAGES_BEFORE {
+                if *count == MESSAGES_BEFORE_BURST {
                     self.begin_burst(to, index);
                 }
             }
@@ -147,10 +147,10 @@ impl Burst {
         let record = joining::message_on(&core.topologies, connection, to);
         // A server keeps half of the queue to its client for replies.
         let is_to_client = connection.is_accepted() && channel_of(&core.topologies, connection).is_some();
-        let fill = if is_to_client { Fill::Half } else { Fill::Whole };
+        let fill = if is_to_client { FillLimit::Half } else { FillLimit::Whole };
         let batched_max = batch::batched_bytes(0, 1).saturating_add(connection.peer_bytes_max as usize);
-        let allowance = connection.queue.allowance(fill, batched_max)?;
-        Some(Self { connection: connection.id, is_to_channel, preamble: Preamble::of(&record)?, allowance })
+        let headroom = connection.queue.headroom(fill, batched_max)?;
+        Some(Self { connection: connection.id, is_to_channel, preamble: Preamble::of(&record)?, headroom })
     }
 
     #[inline(always)]
@@ -161,12 +161,12 @@ impl Burst {
             _ => false,
         };
         let batched = self.preamble.len() + part.len();
-        if !(is_same_target && self.allowance.take(batched)) {
+        if !(is_same_target && self.headroom.take(batched)) {
             return false;
         }
         debug_assert!(joining::would_join(core, to, part, self.connection, &self.preamble));
         let Some(connection) = core.table.get_mut(self.connection.index()) else { return false };
-        let Some(open) = connection.queue.join_allowed(batched) else { return false };
+        let Some(open) = connection.queue.join_unchecked(batched) else { return false };
         connection.sent.count(batched - batch::batched_bytes(0, 1));
         // The ledger counts all messages alike.
         connection.ledger.accept(&Record::NodeSend);

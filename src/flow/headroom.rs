@@ -2,20 +2,20 @@
 
 /// How far records may fill a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fill {
+pub(crate) enum FillLimit {
     Whole,
     Half,
 }
 
 /// What certainly fits the last batch of a queue. The queue itself may take a little more. Sizes are batched sizes.
 #[derive(Debug)]
-pub(crate) struct Allowance {
+pub(crate) struct Headroom {
     records: u32,
     bytes: usize,
     record_bytes_max: usize,
 }
 
-impl Allowance {
+impl Headroom {
     pub(super) fn new(records: u32, bytes: usize, record_bytes_max: usize) -> Self {
         Self { records, bytes, record_bytes_max }
     }
