@@ -12,7 +12,8 @@ pub(crate) struct TurnBudget {
     pub(crate) is_fresh: bool,
     /// True for all turns of one `turn_for` but the first.
     pub(crate) is_repeated: bool,
-    /// Until this time, the turn may begin further rotations in place of the turns that would follow it without a poll.
+    /// Until this time, the turn may begin further rotations. It is at most 20 µs after the last poll, because no poll comes between
+    /// them, and a quiet peer's input would stay unseen.
     pub(crate) rotations_end: RealTime,
 }
 

@@ -74,8 +74,8 @@ pub(super) fn run(
     loop {
         let ended = rotate(core, &running, &mut host);
         // A rotation that has read no clock cannot tell whether there is time for another.
-        let began_at = std::mem::replace(&mut now, core.rotation.now());
-        let has_time = began_at < now && now < budget.rotations_end;
+        let before = std::mem::replace(&mut now, core.rotation.now());
+        let has_time = before < now && now < budget.rotations_end;
         if !(has_time && ended == RotationEnd::Round && tasks::is_only_receiving(core)) {
             return ended;
         }

@@ -5,13 +5,13 @@ use std::time::Duration;
 use wakeful::{Config, Event, Server, Transport, host_fn};
 use wakeful_testkit::{Node, any, arrive, channel, clock, ms, rid, s, seeded, settle, transport, until};
 
-/// Returns a server whose clients have each sent so many messages, in batches of 50.
-fn flooded<const N: usize>(messages: usize) -> (Node, [Node; N]) {
+/// Returns a server whose clients have sent so many messages, in batches of 50.
+fn flooded<const N: usize>(messages: [usize; N]) -> (Node, [Node; N]) {
     clock::set_tick(Duration::from_nanos(50));
     let config = Config { share_time_max: ms(10), receiving_time_max: ms(100), ..seeded() };
     transport::pin(Transport::Direct);
     let mut server = Node::at_present(transport::builder_on(Transport::Direct, config).build().unwrap());
-    let at = server.serve(Server::new(channel(), rid("server"), any()));
+    let at = server.serve(Server::new(channel(), rid("server"), any()).skip_expired_requests());
     let mut clients: [Node; N] = std::array::from_fn(|number| Node::client(&number.to_string(), &at));
     let mut nodes: Vec<_> = clients.iter_mut().chain([&mut server]).collect();
     until(&mut nodes, "all clients", |nodes| {
@@ -19,7 +19,7 @@ fn flooded<const N: usize>(messages: usize) -> (Node, [Node; N]) {
     });
     settle(&mut nodes);
     for (number, client) in clients.iter_mut().enumerate() {
-        for _ in 0..messages / 50 {
+        for _ in 0..messages[number] / 50 {
             let mut outbox = client.engine.outbox();
             (0..50).for_each(|_| outbox.send(&channel(), &[&[number as u8]]).unwrap());
             outbox.flush();
@@ -38,7 +38,7 @@ fn turns(node: &Node) -> u32 {
 
 #[test]
 fn the_rotations_of_turn_for_need_fewer_turns_and_keep_the_cap_of_64_records() {
-    let (mut server, _clients) = flooded::<2>(1_000);
+    let (mut server, _clients) = flooded([1_000, 1_000]);
     let (before, mut senders) = (turns(&server), Vec::new());
     let report = server.engine.turn_for(
         s(1),
@@ -56,10 +56,43 @@ fn the_rotations_of_turn_for_need_fewer_turns_and_keep_the_cap_of_64_records() {
 
 #[test]
 fn a_single_turn_has_one_rotation() {
-    let (mut server, _clients) = flooded::<1>(1_000);
+    let (mut server, _clients) = flooded([1_000]);
     let mut messages = 0;
     let report = server
         .engine
         .turn(&mut host_fn(|event, _| messages += usize::from(matches!(event, Event::Message { .. }))));
     assert_eq!((messages, report.work_left), (64, true));
+}
+
+#[test]
+fn turn_for_finds_a_quiet_peers_message_in_the_middle_of_a_backlog() {
+    let (mut server, [_flooder, mut quiet]) = flooded([1_000, 0]);
+    let mut senders = Vec::new();
+    let mut host = host_fn(|event, _| {
+        let Event::Message { parts, .. } = event else { return };
+        senders.push(parts[0][0]);
+        clock::spend(Duration::from_nanos(200));
+        if senders.len() == 300 {
+            quiet.engine.send(&channel(), &[&[1]]).unwrap();
+            quiet.engine.flush();
+            arrive();
+        }
+    });
+    server.engine.turn_for(s(1), &mut host).polled().unwrap();
+    // The 20 µs between two polls end within two shares, and a third can precede the quiet peer's.
+    let at = senders.iter().position(|sender| *sender == 1).unwrap();
+    assert!(at <= 300 + 3 * 64, "{at}");
+}
+
+#[test]
+fn turn_for_reads_a_cancellation_ahead_before_the_next_share() {
+    let (mut server, [mut client]) = flooded([100]);
+    let request = client.engine.request(&channel(), &[b"job"], s(1)).unwrap();
+    client.engine.flush();
+    assert!(client.engine.cancel(request));
+    client.turn().polled().unwrap();
+    arrive();
+    let mut host = host_fn(|event, _| assert!(!matches!(event, Event::Request { .. })));
+    server.engine.turn_for(s(1), &mut host).polled().unwrap();
+    assert_eq!(server.engine.snapshot().counters.requests_expired, 1);
 }
