@@ -25,9 +25,9 @@ pub struct Row {
     pub label: String,
     /// The microseconds of each call.
     pub calls: Vec<f64>,
-    /// The turns that went beyond their budget to keep peers alive.
+    /// The calls of `turn_for` that went beyond their budget to keep peers alive.
     pub overdue: u32,
-    /// The microseconds of the longest loop that only spun for the budget. What exceeds the budget there is the machine's doing.
+    /// The microseconds of the longest loop that only spun, for the budget at most. What exceeds the budget there is the machine's doing.
     pub longest_control: f64,
 }
 
@@ -109,8 +109,10 @@ impl Stepper {
         self.seen = seen;
         report.polled().unwrap();
         self.row.overdue += u32::from(report.was_overdue);
+        // A control that spun for longer than the turn would meet more interrupts.
+        let took = Duration::from_secs_f64(self.row.calls[self.row.calls.len() - 1] / 1e6);
         let begun = thread_time();
-        spin(BUDGET);
+        spin(took.min(BUDGET));
         self.row.longest_control = self.row.longest_control.max(micros_since(begun));
         report.work_left
     }

@@ -1,7 +1,7 @@
 //! Does a turn keep its budget, whatever the peers do?
 //!
 //! The host steps at 1 kHz and calls `turn_for(200 µs)` with a handler that only counts. Each call is timed in the
-//! processor time of its thread. After each turn, a control spins for 200 µs and is timed in the same way.
+//! processor time of its thread. After each turn, a control spins for as long, up to 200 µs, and is timed in the same way.
 //! `--scenes A,B` chooses scenes, and `--hosts A,B` columns. The full run needs 16,000 file descriptors.
 #![expect(clippy::disallowed_methods, reason = "a bench measures time")]
 

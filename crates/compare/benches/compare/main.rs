@@ -39,7 +39,11 @@ const ZMQ: Column = Column("zmq", "raw zmq", &[&Raw::Plain]);
 const BATCHED: Column = Column("batched", "raw zmq, batched", &[&Raw::Batched]);
 const OMQ: Column = Column("omq", "omq-tokio", &[&omq::Omq::OneThread, &omq::Omq::IoThread]);
 #[cfg(feature = "zenoh")]
-const ZENOH: Column = Column("zenoh", "zenoh", &[&zenoh::Zenoh::Samples, &zenoh::Zenoh::Queries]);
+const ZENOH: Column = Column(
+    "zenoh",
+    "zenoh",
+    &[&zenoh::Zenoh::Samples, &zenoh::Zenoh::ExpressSamples, &zenoh::Zenoh::Queries],
+);
 #[cfg(not(feature = "zenoh"))]
 const ZENOH: Column = Column("zenoh", "zenoh", &[]);
 #[cfg(feature = "aeron")]

@@ -17,6 +17,8 @@ use zenoh::{Config, Session, Wait};
 pub enum Zenoh {
     /// A request is a sample, and so is its reply.
     Samples,
+    /// The same in express mode. Only for pipelined requests, because single ones always use it.
+    ExpressSamples,
     /// Requests are queries. Only for pipelined ones.
     Queries,
 }
@@ -55,6 +57,12 @@ fn to_server(session: &Session, is_express: bool) -> Publisher<'static> {
     publisher
 }
 
+impl Zenoh {
+    fn is_express(&self, job: Job) -> bool {
+        *self == Self::ExpressSamples || !job.is_pipelined()
+    }
+}
+
 impl Library for Zenoh {
     fn supports(&self, job: Job) -> bool {
         job.sockets() == 1 && (*self == Self::Samples || job.is_pipelined())
@@ -64,7 +72,7 @@ impl Library for Zenoh {
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let endpoint = format!("tcp/{free}");
         let session = open(&[&endpoint], &[]);
-        let back = publisher(&session, "back", !job.is_pipelined());
+        let back = publisher(&session, "back", self.is_express(job));
         let subscriber = session.declare_subscriber("out").callback_mut(move |sample| {
             if job.has_requests() {
                 back.put(sample.payload().clone()).wait().unwrap();
@@ -102,7 +110,7 @@ impl Library for Zenoh {
             return query(&session, &payload, trips);
         }
         let replies = session.declare_subscriber("back").with(FifoChannel::new(2_048)).wait().unwrap();
-        let publisher = to_server(&session, !job.is_pipelined());
+        let publisher = to_server(&session, self.is_express(job));
         while let Some(count) = trips.due() {
             (0..count).for_each(|_| publisher.put(&payload[..]).wait().unwrap());
             replies.recv().unwrap();
