@@ -34,13 +34,14 @@ fn middle(bytes: &[u8]) -> Option<&[u8; 16]> {
 
 #[cfg(test)]
 mod tests {
-    use super::are_equal;
+    use super::{are_equal, are_short_and_equal};
 
     #[test]
     fn each_byte_and_the_length_count() {
         for length in 0..70 {
             let one = vec![7; length];
             assert!(are_equal(&one, &one.clone()) && !are_equal(&one, &vec![7; length + 1]));
+            assert_eq!(are_short_and_equal(&one, &one.clone()), (4..=48).contains(&length));
             for at in 0..length {
                 let mut other = one.clone();
                 other[at] = 8;

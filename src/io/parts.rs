@@ -87,6 +87,7 @@ impl<'a> Parts<'a> {
 impl Index<usize> for Parts<'_> {
     type Output = [u8];
 
+    #[inline]
     #[track_caller]
     fn index(&self, index: usize) -> &[u8] {
         let Some(part) = self.get(index) else {
