@@ -37,9 +37,7 @@ impl BuildHasher for RouteHashes {
 impl Hasher for RouteHasher {
     fn write(&mut self, bytes: &[u8]) {
         for chunk in bytes.chunks(8) {
-            let mut word = [0; 8];
-            word[..chunk.len()].copy_from_slice(chunk);
-            self.write_u64(u64::from_le_bytes(word));
+            self.write_u64(word_of(chunk));
         }
     }
 
@@ -54,5 +52,30 @@ impl Hasher for RouteHasher {
 
     fn finish(&self) -> u64 {
         self.hash
+    }
+}
+
+/// Returns up to eight bytes as a little-endian number. A copy into a padded word would call `memcpy`, and stall the load behind it.
+#[inline]
+fn word_of(bytes: &[u8]) -> u64 {
+    let (Some(low), Some(high)) = (bytes.first_chunk(), bytes.last_chunk()) else {
+        return bytes.iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte));
+    };
+    // The halves overlap unless there are eight bytes.
+    u64::from(u32::from_le_bytes(*low)) | u64::from(u32::from_le_bytes(*high)) << (8 * (bytes.len() - 4))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::word_of;
+
+    #[test]
+    fn a_word_has_each_byte_in_its_place() {
+        let bytes = [0x81, 2, 0xF3, 4, 0x55, 6, 0x77, 0xC8];
+        for length in 0..=8 {
+            let mut padded = [0; 8];
+            padded[..length].copy_from_slice(&bytes[..length]);
+            assert_eq!(word_of(&bytes[..length]), u64::from_le_bytes(padded), "{length} bytes");
+        }
     }
 }
