@@ -28,7 +28,7 @@ pub(super) struct Framed {
 
 impl Framed {
     /// Makes the message at this place the record.
-    #[inline]
+    #[inline(always)]
     pub(super) fn share(&mut self, buffer: &ReadBuffer, at: usize, message: Message, pool: &mut Pool) {
         if !self.buffer.as_ref().is_some_and(|shared| Arc::ptr_eq(shared, buffer)) {
             self.clear(pool);

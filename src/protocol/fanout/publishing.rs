@@ -20,6 +20,7 @@
 use std::time::Duration;
 
 use crate::clock::ClockTime;
+use crate::collections::bytes::are_equal;
 use crate::error::{NoRoute, SendError};
 use crate::fanout::{Contents, sure};
 use crate::io::{Io, SendRefused, SocketId};
@@ -118,10 +119,10 @@ pub(crate) fn publish(
 }
 
 /// Returns whether an envelope is open, and can take a record of this topic and size.
-#[inline]
+#[inline(always)]
 fn fits_open_envelope(numbers: &Numbers, topic: &[u8], bytes: usize, parts: usize) -> bool {
     !numbers.envelope.is_empty()
-        && numbers.topic == topic
+        && are_equal(&numbers.topic, topic)
         && numbers.envelope.len() + batch::batched_bytes(bytes, parts) <= ENVELOPE_BYTES_MAX
 }
 

@@ -156,16 +156,23 @@ pub(crate) fn open_frame(core: &mut Core, index: ConnectionIx, frame: &mut Inbou
 ///
 /// The publisher has filtered already, but that is not enough. A filter may have been removed since, and the beacon's
 /// filter also matches longer topics that begin with the same bytes.
-pub(crate) fn source_if_wanted(
+///
+/// A handler can end the connection, so the publisher is lent from a clone in `kept`. That is reused, because counting
+/// references takes atomic operations.
+#[inline]
+pub(crate) fn source_if_wanted<'a>(
     core: &mut Core,
     index: ConnectionIx,
     topic: &[u8],
-) -> Option<Arc<PublisherInfo>> {
+    kept: &'a mut Option<Arc<PublisherInfo>>,
+) -> Option<&'a PublisherInfo> {
     let connection = sure(core.table.get(index))?;
     if !connection.may_deliver() {
         with_feed(core, index, |feed, cx| feed.on_dropped(cx, topic, 1));
     } else if sure(core.topologies.subscribing(connection.topology))?.filters().fit(topic) {
-        return connection.source().cloned();
+        let source = connection.source()?;
+        kept.take_if(|kept| !Arc::ptr_eq(kept, source));
+        return Some(kept.get_or_insert_with(|| source.clone()));
     } else {
         core.stats.counters.unsubscribed += 1;
     }
