@@ -37,11 +37,12 @@ enum Work {
     Pipelined,
     /// A numbered feed whose records take their turn on this many topics.
     Feed(usize),
+    ClassicFeed,
     Idle,
 }
 
 /// Each work with its name on the command line, and its label.
-const WORKS: [(Work, &str, &str); 11] = [
+const WORKS: [(Work, &str, &str); 12] = [
     (Work::Burst, "burst", "messages in bursts"),
     (Work::Deferred, "deferred", "messages with deferred flushing"),
     (Work::ToPeer, "to-peer", "messages in bursts to a client"),
@@ -50,6 +51,7 @@ const WORKS: [(Work, &str, &str); 11] = [
     (Work::Pipelined, "pipelined", "requests among 1,000 open ones"),
     (Work::Feed(1), "feed", "published records on one topic"),
     (Work::Feed(1_000), "wide-feed", "published records on 1,000 topics"),
+    (Work::ClassicFeed, "classic", "published records of a classic channel"),
     (Work::Session, "session", "round trips of a session"),
     (Work::Pushes, "pushes", "pushes to a session"),
     (Work::Idle, "idle", "idle turns"),
@@ -82,7 +84,7 @@ impl Pair {
         };
         let [mut client, mut server] = [config.clone(), config].map(|config| {
             let builder = match work {
-                Work::Pipelined | Work::Feed(_) => recommended_with(config),
+                Work::Pipelined | Work::Feed(_) | Work::ClassicFeed => recommended_with(config),
                 _ => Engine::builder(config).deferred_flush(work == Work::Deferred),
             };
             builder.transport(transport).build().unwrap()
@@ -93,9 +95,14 @@ impl Pair {
                 let endpoint = session::listen(&mut server, "tcp").parse().unwrap();
                 client.dial_session(SessionDialler::new(channel(), endpoint)).unwrap();
             }
-            Work::Feed(count) => {
-                let bound = server.bind_publisher(Publisher::new(channel(), any_port()).numbered()).unwrap();
-                let subscriber = Subscriber::new(channel()).numbered().filter(b"topic");
+            Work::Feed(_) | Work::ClassicFeed => {
+                let (publisher, subscriber) =
+                    (Publisher::new(channel(), any_port()), Subscriber::new(channel()).filter(b"topic"));
+                let (publisher, subscriber, count) = match work {
+                    Work::Feed(count) => (publisher.numbered(), subscriber.numbered(), count),
+                    _ => (publisher, subscriber, 1),
+                };
+                let bound = server.bind_publisher(publisher).unwrap();
                 client.subscribe(subscriber.publisher((&bound).try_into().unwrap())).unwrap();
                 let name = |number| <[u8; 8]>::try_from(format!("topic{number:03}").as_bytes()).unwrap();
                 topics.extend((0..count).map(name));
@@ -104,6 +111,10 @@ impl Pair {
         }
         let (begin, mut ready, mut sessions, mut client_id) = (Instant::now(), 0, [None; 2], None);
         while ready < 2 {
+            // A classic publisher would otherwise be ready only with its next regular beacon.
+            if work == Work::ClassicFeed {
+                server.send_beacon(&channel()).unwrap();
+            }
             for (engine, own) in [&mut client, &mut server].into_iter().zip(&mut sessions) {
                 step(engine, Duration::from_millis(1), |event, _| match event {
                     Event::Ready { peer } => {
@@ -156,7 +167,7 @@ impl Pair {
                 receive(client, server, *settle, replies);
                 return REQUESTS;
             }
-            Work::Feed(_) => {
+            Work::Feed(_) | Work::ClassicFeed => {
                 publish(server, channel, topics);
                 receive(client, server, *settle, BURST);
                 turn(server, &mut 0).unwrap();
