@@ -5,8 +5,8 @@
 //! appended. Any message that a burst does not take goes the general way, which also reports all errors.
 //!
 //! A burst is only a cache. The core is complete after each message, so a burst can be dropped at any time. It must be
-//! dropped before anything else changes the core. [`Bursting`] ensures that: the host's calls reach the core only through it,
-//! and each mutable access ends the burst.
+//! dropped before anything else changes the core. The host's calls reach the core only through [`Bursting`], and each mutable access from
+//! outside this file ends the burst. The three sends in here end it with `note_send`.
 
 use std::borrow::BorrowMut;
 use std::ops::{Deref, DerefMut};
