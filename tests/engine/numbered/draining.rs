@@ -321,7 +321,9 @@ fn a_subscriber_that_is_unregistered_in_its_drain_accounts_for_each_record() {
 
 #[test]
 fn a_draining_publisher_refuses_records_before_it_stops_and_delivers_those_that_it_accepted() {
-    let mut source = Node::of(transport::builder_on(Transport::Direct, Config::default()).build().unwrap());
+    // libzmq's thread would close the subscriber's end at once, and so could complete the stop within its first turn.
+    transport::pin(Transport::Direct);
+    let mut source = Node::with(Config::default());
     let at = Endpoint::try_from(&source.engine.bind_publisher(publisher(true)).unwrap()).unwrap();
     let mut sink = subscribe(subscriber(true), &at);
     expect(&mut source, &mut sink, &["ready"]);
