@@ -157,8 +157,8 @@ pub(crate) fn open_frame(core: &mut Core, index: ConnectionIx, frame: &mut Inbou
 /// The publisher has filtered already, but that is not enough. A filter may have been removed since, and the beacon's
 /// filter also matches longer topics that begin with the same bytes.
 ///
-/// A handler can end the connection, so the publisher is lent from a clone in `kept`. That is reused, because counting
-/// references takes atomic operations.
+/// A handler can end the connection, so the publisher is lent from a clone in `kept`. Counting references takes atomic
+/// operations, so further records of the same connection reuse it. A connection never changes its publisher.
 #[inline]
 pub(crate) fn source_if_wanted<'a>(
     core: &mut Core,
@@ -171,7 +171,7 @@ pub(crate) fn source_if_wanted<'a>(
         with_feed(core, index, |feed, cx| feed.on_dropped(cx, topic, 1));
     } else if sure(core.topologies.subscribing(connection.topology))?.filters().fit(topic) {
         let source = connection.source()?;
-        kept.take_if(|kept| !Arc::ptr_eq(kept, source));
+        debug_assert!(kept.as_ref().is_none_or(|kept| Arc::ptr_eq(kept, source)));
         return Some(kept.get_or_insert_with(|| source.clone()));
     } else {
         core.stats.counters.unsubscribed += 1;
