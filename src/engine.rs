@@ -254,6 +254,7 @@ impl Drop for Engine {
             time = leaving.until.since(now).clamp(CLOSE_LINGER, LAST_RECORDS);
             leaving.until = now.plus(time);
         }
+        #[expect(clippy::mut_mut, reason = "a reference to a host is the `AnyHost`")]
         self.stop_within(time, &mut &mut host_fn(|_, _| {}));
         let core = &mut *self.core;
         let mut now = core.clock.now();

@@ -177,8 +177,8 @@ impl Eq for SecretKey {}
 
 fn encode(bytes: &[u8; KEY_BYTES]) -> [u8; KEY_CHARS] {
     let mut text = [0; KEY_CHARS];
-    for (four, five) in bytes.chunks_exact(4).zip(text.chunks_exact_mut(5)) {
-        let mut value = four.iter().fold(0_u32, |value, byte| value << 8 | u32::from(*byte));
+    for (four, five) in bytes.as_chunks().0.iter().zip(text.as_chunks_mut::<5>().0) {
+        let mut value = u32::from_be_bytes(*four);
         for char in five.iter_mut().rev() {
             *char = ALPHABET[(value % 85) as usize];
             value /= 85;
@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn the_example_of_the_rfc_is_read_and_written() {
         let mut bytes = [0; KEY_BYTES];
-        bytes.chunks_exact_mut(8).for_each(|eight| eight.copy_from_slice(&HELLO_WORLD));
+        bytes.as_chunks_mut().0.fill(HELLO_WORLD);
         let text = repeated("HelloWorld");
         assert_eq!(PublicKey::from_bytes(bytes).to_string(), text);
         assert_eq!(text.parse::<PublicKey>().unwrap().as_bytes(), &bytes);

@@ -50,9 +50,9 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container:
-      # The steps install Debian's packages. Each release of clippy brings new lints, so a change of this version is a commit
-      # of its own.
-      image: rust:1.95-bookworm
+      # The steps install Debian's packages. This Rust is the oldest that Cargo.toml allows. Each release of clippy brings
+      # new lints, so a change of this version is a commit of its own.
+      image: rust:1.100-bookworm
       # The tests make network namespaces. The init process reaps the children of those that they kill.
       options: --privileged --init
     steps:
@@ -63,7 +63,7 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

@@ -117,10 +117,10 @@ pub fn publisher(name: &str) -> Result<(), Box<dyn Error>> {
 /// Runs a subscriber until standard input ends. Each publisher is given as a name and an endpoint.
 pub fn subscriber(publishers: &[&str]) -> Result<(), Box<dyn Error>> {
     let mut options = Subscriber::new(ChannelName::new(CHANNEL)?).filter(b"");
-    for pair in publishers.chunks_exact(2) {
+    for &[rid, endpoint] in publishers.as_chunks().0 {
         options = options.described_publisher(PublisherDescriptor {
-            rid: Rid::new(pair[0])?,
-            endpoint: pair[1].parse()?,
+            rid: Rid::new(rid)?,
+            endpoint: endpoint.parse()?,
             generation: Generation::new(1)?,
         });
     }

@@ -154,7 +154,7 @@ mod tests {
                         model.push_back((name, [item].into()));
                     }
                     (10, _) => {
-                        let is_kept = |other: &usize| (other + item) % 3 > 0;
+                        let is_kept = |other: &usize| !(other + item).is_multiple_of(3);
                         queue.retain(|other| is_kept(other));
                         for (_, items) in &mut model {
                             items.retain(is_kept);

@@ -135,7 +135,7 @@ impl AsMut<Self> for Pool {
 
 #[inline]
 fn class_of(bytes: usize) -> usize {
-    (usize::BITS - bytes.saturating_sub(1).leading_zeros()) as usize
+    bytes.saturating_sub(1).bit_width() as usize
 }
 
 /// Returns the class and the size of the smallest read buffer for `bytes`. Sizes lie a little above the powers of two,

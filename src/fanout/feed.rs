@@ -300,8 +300,7 @@ impl<R: Record> Feed<R> {
             }
             // After a drain has found the end of the stream, counts include records that the host no longer wants.
             Content::Counts { topic, counts } if !self.has_ended() => {
-                let counts =
-                    counts.chunks_exact(8).map(|bytes| bytes.try_into().map_or(0, u64::from_be_bytes));
+                let counts = counts.as_chunks::<8>().0.iter().map(|&bytes| u64::from_be_bytes(bytes));
                 cx.subscriber.topics(run).note_counts(topic as usize, counts, report);
                 self.lacks_counts = false;
             }

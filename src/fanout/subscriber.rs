@@ -193,10 +193,10 @@ impl Subscriber {
     #[cold]
     fn add_run(&mut self, run: Run, is_up: &dyn Fn(Path) -> bool) -> usize {
         let absent = || self.runs.iter().enumerate().filter(|(_, it)| !is_up(it.path));
-        if absent().count() >= ABSENT_RUNS_MAX {
-            if let Some((oldest, _)) = absent().min_by_key(|(_, it)| it.heard_at) {
-                self.runs.remove(oldest);
-            }
+        if absent().count() >= ABSENT_RUNS_MAX
+            && let Some((oldest, _)) = absent().min_by_key(|(_, it)| it.heard_at)
+        {
+            self.runs.remove(oldest);
         }
         let at = self.runs.partition_point(|it| it.id < run.id);
         self.runs.insert(at, run);

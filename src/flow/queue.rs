@@ -366,10 +366,10 @@ impl SendQueue {
         self.entries[at].load.subtract(load);
         self.load.subtract(load);
         self.bytes -= batched as u64;
-        if self.entries[at].rest().is_empty() {
-            if let Some(entry) = self.entries.remove(at) {
-                self.free(entry, pool);
-            }
+        if self.entries[at].rest().is_empty()
+            && let Some(entry) = self.entries.remove(at)
+        {
+            self.free(entry, pool);
         }
         true
     }
@@ -510,10 +510,10 @@ impl SendQueue {
             let unsent = entry.rest().len();
             self.bytes -= (before - unsent) as u64;
             self.spend(cost);
-            if unsent == 0 {
-                if let Some(entry) = self.entries.pop_front() {
-                    self.free(entry, transport.as_mut());
-                }
+            if unsent == 0
+                && let Some(entry) = self.entries.pop_front()
+            {
+                self.free(entry, transport.as_mut());
             }
         }
         Ok(())

@@ -32,7 +32,6 @@ pub(super) const KEEP_ALIVE: KeepAlive = (Duration::from_secs(15), Duration::fro
 /// A subscriber sends nothing else that would show that another machine has taken its publisher's address.
 pub(super) const SUBSCRIBER_KEEP_ALIVE: KeepAlive = (Duration::from_secs(1), Duration::from_secs(1), 29);
 /// How long keep-alive takes to end an idle connection whose peer is gone.
-#[allow(dead_code, reason = "Rust 1.85 does not count the use in a constant assertion")]
 pub(crate) const KEEP_ALIVE_TIMEOUT: Duration =
     KEEP_ALIVE.0.saturating_add(KEEP_ALIVE.1.saturating_mul(KEEP_ALIVE.2.unsigned_abs()));
 /// How long a dial waits for TCP's answer.

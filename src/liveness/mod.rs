@@ -261,10 +261,10 @@ impl Liveness {
     /// Notes that the transport refused the probe. The probe stays queued. In every turn, the caller retries
     /// the probe before receiving records.
     pub(crate) fn refused(&mut self, key: CheckKey) {
-        if let Some(check) = self.find_mut(key) {
-            if let Duty::Probe(Probe::Handed { sent }) = check.duty {
-                check.duty = Duty::Probe(Probe::Owed { sent });
-            }
+        if let Some(check) = self.find_mut(key)
+            && let Duty::Probe(Probe::Handed { sent }) = check.duty
+        {
+            check.duty = Duty::Probe(Probe::Owed { sent });
         }
     }
 

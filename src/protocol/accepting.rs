@@ -43,10 +43,8 @@ pub(super) fn accept(core: &mut Core, acceptor: Key) {
         Owner::Sessions(group) => session::accepting::step(core, group, has_slot),
     };
     // Evict last, because only a successful accept shows that another connection needs the slot.
-    if has_accepted {
-        if let Some(idlest) = vacancy.evictable() {
-            evict(core, idlest);
-        }
+    if has_accepted && let Some(idlest) = vacancy.evictable() {
+        evict(core, idlest);
     }
 }
 

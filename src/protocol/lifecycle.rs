@@ -593,12 +593,12 @@ pub(crate) fn deadline_passed(core: &mut Core, index: ConnectionIx, silence: Sil
     let Some(connection) = core.table.get_mut(index) else { return };
     // A plain PUB socket has no beacons, so it must fall silent once our drain has cancelled its filters. A verdict
     // would report a loss where there is none, so restart the deadline.
-    if connection.feed_is(|feed| feed.has_ended() && feed.may_be_plain()) {
-        if let Some(key) = connection.check {
-            core.liveness.end(key);
-            connection.check = Some(core.liveness.begin_passive(index.number(), &core.watch.moment()));
-            return;
-        }
+    if connection.feed_is(|feed| feed.has_ended() && feed.may_be_plain())
+        && let Some(key) = connection.check
+    {
+        core.liveness.end(key);
+        connection.check = Some(core.liveness.begin_passive(index.number(), &core.watch.moment()));
+        return;
     }
     let is_live = connection.is_live();
     let topology = connection.topology;

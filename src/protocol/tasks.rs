@@ -292,7 +292,7 @@ fn authenticate(core: &mut Core) {
 }
 
 fn descriptors(core: &Core) -> Need {
-    let at = Some(core.file_descriptors.check_at()).filter(|_| is_running(core));
+    let at = is_running(core).then_some(core.file_descriptors.check_at());
     Need::timer(DueReason::Descriptors, at).wakes_only_if(core.file_descriptors.is_in_doubt(now(core)))
 }
 

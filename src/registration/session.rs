@@ -495,7 +495,7 @@ fn check(
 
 fn check_limits(limits: &Limits) -> Result<(), ConfigError> {
     let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-    let (least, day) = (nanos(Duration::from_millis(10)), nanos(Duration::from_secs(86_400)));
+    let (least, day) = (nanos(Duration::from_millis(10)), nanos(Duration::from_hours(24)));
     bound("payload_bytes_max", limits.payload_bytes_max.into(), 1 << 10..=16 << 20)?;
     bound("queue_bytes_max", limits.queue_bytes_max.into(), 1 << 10..=1 << 30)?;
     bound("sessions_max", limits.sessions_max.into(), 1..=1_000_000)?;

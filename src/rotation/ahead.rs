@@ -155,7 +155,7 @@ impl<R> Rotation<R> {
             }
             self.requeue_unread(index);
             skipped += 1;
-            if skipped % SKIPS_PER_CLOCK_READING == 0 {
+            if skipped.is_multiple_of(SKIPS_PER_CLOCK_READING) {
                 self.meter.begin(now());
             }
         }

@@ -184,11 +184,12 @@ impl Snapshot {
                 continue;
             }
             let standing = standing(&core.liveness, &core.watch, connection);
-            if state == RouteState::Ready && connection.lane == Lane::Application {
-                if let Some(topology) = place.map(|place| &mut self.topologies[place]) {
-                    topology.ready += 1;
-                    topology.late += usize::from(standing.is_some_and(Standing::is_late));
-                }
+            if state == RouteState::Ready
+                && connection.lane == Lane::Application
+                && let Some(topology) = place.map(|place| &mut self.topologies[place])
+            {
+                topology.ready += 1;
+                topology.late += usize::from(standing.is_some_and(Standing::is_late));
             }
             if let Some(source) = connection.source() {
                 if self.sources.len() == limit {

@@ -96,10 +96,11 @@ impl Layer {
     /// room for [output](Self::has_output), or at once if [input is left](Self::holds_input).
     pub(crate) fn step_handshake(&mut self, wire: &mut impl Wire) -> Result<bool, TlsFailure> {
         self.is_cut_short = false;
-        if self.connection.is_handshaking() && self.is_handshaking() {
-            if let Err(failure) = with_scratch(|scratch| self.take_flight(wire, scratch)) {
-                self.end_input(wire, Some(failure));
-            }
+        if self.connection.is_handshaking()
+            && self.is_handshaking()
+            && let Err(failure) = with_scratch(|scratch| self.take_flight(wire, scratch))
+        {
+            self.end_input(wire, Some(failure));
         }
         // After a failed write, the input may still say why.
         let is_flushed = self.flush(wire);

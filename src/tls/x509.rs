@@ -318,7 +318,8 @@ fn bare_secret<'a>(key: &'a PrivateKeyDer<'_>) -> Option<&'a [u8]> {
 
 /// Reads a time of RFC 5280, 4.1.2.5. One before 1970 gives 0.
 fn unix_time(tag: u8, text: &[u8]) -> Option<u64> {
-    let mut pairs = text.chunks_exact(2).map(|pair| std::str::from_utf8(pair).ok()?.parse::<i64>().ok());
+    let mut pairs =
+        text.as_chunks::<2>().0.iter().map(|pair| std::str::from_utf8(pair).ok()?.parse::<i64>().ok());
     let mut next = || pairs.next().flatten();
     let year = match (tag, next()?) {
         (UTC_TIME, year @ ..50) => 2_000 + year,

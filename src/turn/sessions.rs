@@ -232,10 +232,8 @@ fn end_share(core: &mut Core, key: Key) {
         core.sessions.draining.insert(key);
     }
     let has_reached_watermark = core.rotation.emptied();
-    if has_reached_watermark {
-        if let Some(link) = core.sessions.links.get_mut(key) {
-            link.stream.clear_watermark();
-        }
+    if has_reached_watermark && let Some(link) = core.sessions.links.get_mut(key) {
+        link.stream.clear_watermark();
     }
 }
 

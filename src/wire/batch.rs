@@ -192,8 +192,7 @@ pub(crate) fn cut_single(records: &[u8], head_length: usize) -> Option<(Batched<
 /// Returns the lengths of a batched record's parts.
 #[inline]
 pub(crate) fn each_length(lengths: &[u8]) -> impl ExactSizeIterator<Item = usize> + '_ {
-    let length = |bytes: &[u8]| bytes.iter().fold(0, |number, &byte| number << 8 | usize::from(byte));
-    lengths.chunks_exact(PART_LENGTH).map(length)
+    lengths.as_chunks::<PART_LENGTH>().0.iter().map(|&length| u32::from_be_bytes(length) as usize)
 }
 
 /// Returns the length of a batched record's first part, and the bytes with the lengths of the other parts.

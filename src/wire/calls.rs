@@ -49,6 +49,6 @@ impl GivenUp {
 
     /// Reads the body of a cancel record.
     pub fn each(body: &[u8]) -> impl Iterator<Item = Self> {
-        body.chunks_exact(8).filter_map(|bytes| Some(Self(u64::from_be_bytes(bytes.try_into().ok()?))))
+        body.as_chunks::<8>().0.iter().map(|&bytes| Self(u64::from_be_bytes(bytes)))
     }
 }

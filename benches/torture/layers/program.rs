@@ -89,7 +89,7 @@ async fn call(handle: Handle, own: String, mut dice: Dice, end: Instant) {
             }
             match handle.request(&to, &parts, time).await {
                 Ok(reply) => {
-                    say("replied", Some(&id).filter(|_| reply.iter().eq(parts)).expect("its own reply"));
+                    say("replied", reply.iter().eq(parts).then_some(&id).expect("its own reply"));
                 }
                 Err(RequestError::Unanswered(_) | RequestError::Declined(DeclineReason::InternalFailure)) => {
                 }

@@ -310,7 +310,7 @@ impl Scene {
     fn replace(&mut self) {
         for seat in 0..self.seats.len() {
             if self.at(seat).has_ended {
-                if self.seats[seat].runs % 2 == 0 {
+                if self.seats[seat].runs.is_multiple_of(2) {
                     self.at(seat).kill();
                 }
                 self.start(seat);

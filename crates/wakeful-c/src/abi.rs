@@ -184,7 +184,7 @@ pub(crate) unsafe trait Growing: Sized {
 unsafe fn stated_size<T: Growing>(given: *const T, what: &str) -> Result<usize> {
     // SAFETY: Every version begins with its size.
     let size = *need(unsafe { given.cast::<u32>().as_ref() }, what)? as usize;
-    if size == 0 || size > STRUCT_BYTES_MAX || size % align_of::<T>() != 0 {
+    if size == 0 || size > STRUCT_BYTES_MAX || !size.is_multiple_of(align_of::<T>()) {
         return Err(invalid(what, format_args!("size is {size}; set it to the size of the struct")));
     }
     Ok(size)

@@ -113,7 +113,7 @@ impl Known {
 }
 
 fn text(value: Option<impl ToString>) -> Vec<u8> {
-    value.map(|value| value.to_string().into_bytes()).unwrap_or_default()
+    value.map_or_default(|value| value.to_string().into_bytes())
 }
 
 impl Ids {

@@ -274,11 +274,10 @@ impl Wait {
         to: w::Target<'_>,
         send: impl FnOnce(&mut State) -> Result<w::RequestId, SendError>,
     ) -> Result<w::RequestId, SendError> {
-        if self.ticket.is_some() || !state.inbox.pools.is_empty() {
-            if let Some(error) = self.join(state, to).and_then(|ticket| state.inbox.pools.holds_back(ticket))
-            {
-                return Err(error);
-            }
+        if (self.ticket.is_some() || !state.inbox.pools.is_empty())
+            && let Some(error) = self.join(state, to).and_then(|ticket| state.inbox.pools.holds_back(ticket))
+        {
+            return Err(error);
         }
         send(state).inspect_err(|error| {
             // Later requests take on the line's error, so it must be no fault of this one.

@@ -391,7 +391,7 @@ impl Shared {
         let signalled = self.linger(py, timeout);
         let (unconfirmed, lines) = py.detach(|| {
             let mut guard = lock(&self.state);
-            let (unconfirmed, lines) = guard.take().map(|state| closing::finish(*state)).unwrap_or_default();
+            let (unconfirmed, lines) = guard.take().map_or_default(|state| closing::finish(*state));
             (*self.unconfirmed.get_or_init(|| unconfirmed), lines)
         });
         let logged = if lines.is_empty() { Ok(()) } else { logs::emit(py, lines) };

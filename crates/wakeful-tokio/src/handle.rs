@@ -31,7 +31,7 @@ use crate::records::{Message, Published, Request};
 use crate::state::{Call, State};
 
 /// A longer drain has this deadline, which the clock can still express.
-const DRAIN_TIME_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+const DRAIN_TIME_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// The access to an engine that a task drives. Clones are cheap, and any task or thread may use them.
 ///

@@ -337,10 +337,10 @@ impl Direct {
             stream.end_writing();
         }
         // The budget may have delayed the last write until just before the deadline. The peer needs time to read it.
-        if shared.is_strict() {
-            if let Some(until) = self.linger_deadlines.get(index) {
-                self.linger_deadlines.set(index, until.max(self.clock.now().plus(CLOSE_LINGER)));
-            }
+        if shared.is_strict()
+            && let Some(until) = self.linger_deadlines.get(index)
+        {
+            self.linger_deadlines.set(index, until.max(self.clock.now().plus(CLOSE_LINGER)));
         }
     }
 

@@ -394,10 +394,10 @@ impl Links {
     pub(super) fn switch_reader(&mut self, shared: &mut Shared, index: u32) {
         let previous = mem::replace(&mut self.last_reader, index);
         self.is_reader_repeated = previous == index;
-        if previous != index {
-            if let Some(link) = self.all.at_mut(previous).filter(|link| !link.input.is_empty()) {
-                link.input.shrink(&mut shared.pool);
-            }
+        if previous != index
+            && let Some(link) = self.all.at_mut(previous).filter(|link| !link.input.is_empty())
+        {
+            link.input.shrink(&mut shared.pool);
         }
     }
 

@@ -198,10 +198,10 @@ impl Direct {
     #[inline(never)]
     fn woken_slow(&mut self, index: u32, event: &Event) {
         let Some(link) = self.links.all.at_mut(index) else { return };
-        if event.is_error() {
-            if let Some(stream) = link.stream_mut() {
-                stream.note_reset();
-            }
+        if event.is_error()
+            && let Some(stream) = link.stream_mut()
+        {
+            stream.note_reset();
         }
         let unread = if event.is_read_closed() || event.is_error() {
             Unread::UntilEof

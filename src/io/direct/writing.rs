@@ -175,10 +175,10 @@ impl Direct {
         let is_drained = match publisher.zip(subscriber) {
             Some((publisher, number)) => {
                 let is_drained = publisher.write_step(shared, &mut self.links, number);
-                if let Some(listener) = listener {
-                    if publisher.needs_step() {
-                        self.schedule(listener);
-                    }
+                if let Some(listener) = listener
+                    && publisher.needs_step()
+                {
+                    self.schedule(listener);
                 }
                 is_drained
             }

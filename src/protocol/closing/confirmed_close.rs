@@ -261,10 +261,10 @@ fn is_output_confirmed(core: &Core, lane: &Connection, reason: LostReason) -> bo
 /// Tells a peer without credit of the stop, once no payload is queued. An earlier update would overtake that payload,
 /// and the peer drops every record behind the update that says `stopped`.
 fn say_stopped_if_flushed(core: &mut Core, index: ConnectionIx) {
-    if lanes(&core.table, index).all(|lane| !lane.has_credit() && !lane.queue.has_payload()) {
-        if let Some(&close) = core.table.get(index).and_then(Connection::confirmed_close) {
-            say_stopped(core, index, close.reason);
-        }
+    if lanes(&core.table, index).all(|lane| !lane.has_credit() && !lane.queue.has_payload())
+        && let Some(&close) = core.table.get(index).and_then(Connection::confirmed_close)
+    {
+        say_stopped(core, index, close.reason);
     }
 }
 

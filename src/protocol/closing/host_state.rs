@@ -207,10 +207,10 @@ fn is_ending(Core { host, ends, .. }: &Core) -> bool {
 /// The order matters. Before the scan has visited all connections, a topology would seem to have no close to wait for.
 /// And closing a listener before the sweep would remove its connections without `Event::Lost`.
 fn next_step(core: &Core, now: ClockTime) -> Option<Step> {
-    if let Some(Leaving { until, .. }) = core.host.leaving {
-        if stops_at(core).is_some_and(|at| at <= now) {
-            return Some(Step::Stop(until));
-        }
+    if let Some(Leaving { until, .. }) = core.host.leaving
+        && stops_at(core).is_some_and(|at| at <= now)
+    {
+        return Some(Step::Stop(until));
     }
     if may_drain_subscribers(core) {
         return Some(Step::DrainSubscribers);

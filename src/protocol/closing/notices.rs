@@ -73,10 +73,8 @@ pub(in crate::protocol) fn follow(core: &mut Core, index: ConnectionIx) -> bool 
     if takes_updates && notices.update > applied {
         lifecycle::send_control(core, index, Control::Update);
     }
-    if is_caller {
-        if let Some((_, revision)) = new_wait {
-            last_call::begin_wait(core, index, Notice::Update { revision });
-        }
+    if is_caller && let Some((_, revision)) = new_wait {
+        last_call::begin_wait(core, index, Notice::Update { revision });
     }
     // A host that waits for room must learn that it may make no more calls.
     if !core.host.state.admits() {

@@ -55,16 +55,15 @@ pub(crate) fn ended(core: &mut Core, intent: IntentIx, end: End) {
         return;
     }
     // A failed dial is no outage if another connection reaches the peer.
-    if !is_covered {
-        if let End::Failed(failure) = end {
-            failed(core, intent, failure);
-        }
+    if !is_covered && let End::Failed(failure) = end {
+        failed(core, intent, failure);
     }
-    if let End::Failed(Failure::Refused(reason) | Failure::Unexpected(reason)) = end {
-        if !reason.may_be_retried() && may_be_needless(&core.table, &core.topologies, intent) {
-            core.table.intent_mut(intent).phase = IntentPhase::NotRequired;
-            return;
-        }
+    if let End::Failed(Failure::Refused(reason) | Failure::Unexpected(reason)) = end
+        && !reason.may_be_retried()
+        && may_be_needless(&core.table, &core.topologies, intent)
+    {
+        core.table.intent_mut(intent).phase = IntentPhase::NotRequired;
+        return;
     }
     let entry = core.table.intent_mut(intent);
     core.timers.retry(entry.back_off(&moment), intent);

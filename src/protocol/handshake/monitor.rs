@@ -90,10 +90,10 @@ fn dialled(core: &mut Core, connection: ConnectionIx, event: SocketEvent) {
         | SocketEvent::Disconnected => true,
         _ => false,
     };
-    if may_be_plain {
-        if let Some(dialled) = core.table.get(connection).filter(|it| it.phase() == Phase::Dialling) {
-            plain::suspect(core, dialled.topology, Symptom::WrongType);
-        }
+    if may_be_plain
+        && let Some(dialled) = core.table.get(connection).filter(|it| it.phase() == Phase::Dialling)
+    {
+        plain::suspect(core, dialled.topology, Symptom::WrongType);
     }
     match event {
         SocketEvent::Connected => {
@@ -133,7 +133,7 @@ fn has_waited_for_tcp(core: &Core, connection: ConnectionIx) -> bool {
 /// Infers why an attempt has failed from the way in which its TLS or ZeroMQ handshake ended.
 fn failure_of(core: &Core, dialled: &Connection, how: Handshake) -> Failure {
     let now = core.watch.moment().now;
-    let took = dialled.dialled_at.map(|at| now.since(at)).unwrap_or_default();
+    let took = dialled.dialled_at.map_or_default(|at| now.since(at));
     let topology = core.topologies.get(dialled.topology);
     let is_subscriber = topology.body.is_none();
     let has_secret = topology.secret.is_some();
@@ -224,10 +224,10 @@ fn count_failed_handshake(core: &mut Core, socket: SocketIx, how: Handshake) {
         }
         Handshake::NotBegun => core.stats.counters.failed_handshakes += 1,
         Handshake::Mechanism | Handshake::CutOff | Handshake::WrongType(_) | Handshake::Broken => {
-            if matches!(how, Handshake::WrongType(_) | Handshake::CutOff) {
-                if let Some(topology) = core.topologies.index_listening_on(socket) {
-                    plain::suspect(core, topology, Symptom::WrongType);
-                }
+            if matches!(how, Handshake::WrongType(_) | Handshake::CutOff)
+                && let Some(topology) = core.topologies.index_listening_on(socket)
+            {
+                plain::suspect(core, topology, Symptom::WrongType);
             }
             core.stats.counters.failed_handshakes += 1;
             // A peer without any secret fails here, before `authentication` could count it.

@@ -77,10 +77,10 @@ pub(crate) fn accept_hello(core: &mut Core, index: ConnectionIx, existing: Optio
         if core.topologies.get(topology).is_above(rid.as_bytes()) {
             end_dials(core, index);
         }
-        if let Some(intent) = closing_intent(core, topology, &rid) {
-            if let Some(held) = hold_hello(core, index) {
-                return wait_for_close(core, intent, held);
-            }
+        if let Some(intent) = closing_intent(core, topology, &rid)
+            && let Some(held) = hold_hello(core, index)
+        {
+            return wait_for_close(core, intent, held);
         }
     }
     lifecycle::send_control(core, index, Control::Greeting);

@@ -26,10 +26,10 @@ pub(crate) fn answered(core: &mut Core, index: ConnectionIx, id: u64) {
     let moment = core.watch.moment();
     let Some(connection) = core.table.get_mut(index) else { return };
     // This ACK follows the last record of a peer that has stopped. Its probe is no part of the liveness check.
-    if id == LastProbe::ID.get() {
-        if let Some(half_closed) = connection.half_closed_mut() {
-            half_closed.last_probe = LastProbe::Answered;
-        }
+    if id == LastProbe::ID.get()
+        && let Some(half_closed) = connection.half_closed_mut()
+    {
+        half_closed.last_probe = LastProbe::Answered;
     }
     connection.held_ack.take_if(|held| held.get() == id);
     let topology = connection.topology;

@@ -149,10 +149,11 @@ fn hold_published(core: &mut Core, index: ConnectionIx, account: AccountKey, rec
 /// Returns the size of the first record of a publisher's frame. Each further record is charged when it is delivered.
 fn first_record_bytes(core: &mut Core, index: ConnectionIx, frame: &Inbound) -> usize {
     let state = core.table.get(index).and_then(|it| core.topologies.subscribing(it.topology));
-    if !frame.is_opened() && state.is_some_and(|state| state.is_numbered()) {
-        if let Some(first) = frame.content().parts.get(0).and_then(|part| batch::cut(part, RECORDS_AT)) {
-            return Received::batched(first).bytes;
-        }
+    if !frame.is_opened()
+        && state.is_some_and(|state| state.is_numbered())
+        && let Some(first) = frame.content().parts.get(0).and_then(|part| batch::cut(part, RECORDS_AT))
+    {
+        return Received::batched(first).bytes;
     }
     frame.walk().record().bytes
 }

@@ -166,10 +166,8 @@ pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, hand
         }
         step_done(core);
     }
-    if is_completion {
-        if let Some(lane) = only {
-            note_lane_bytes(core, lane, socket);
-        }
+    if is_completion && let Some(lane) = only {
+        note_lane_bytes(core, lane, socket);
     }
 }
 
@@ -180,10 +178,10 @@ pub(crate) fn read(core: &mut Core, index: SocketIx, records: &mut Records, hand
 fn note_lane_bytes(core: &mut Core, index: ConnectionIx, socket: SocketId) {
     let Some(lane) = core.table.get_mut(index) else { return };
     let Some(stream) = core.io.stream(socket.0) else { return };
-    if stream.position() > lane.bytes_heard {
-        if let Some(key) = lane.check {
-            core.liveness.heard(key, &core.watch.moment());
-        }
+    if stream.position() > lane.bytes_heard
+        && let Some(key) = lane.check
+    {
+        core.liveness.heard(key, &core.watch.moment());
     }
     lane.bytes_heard = stream.position();
 }
@@ -243,10 +241,10 @@ fn offer(
     };
     // A completion lane gets no probes of its own, so any frame counts as its sign of life. It is *watched* if the peer
     // has agreed to send something on it for each probe of the other lane.
-    if connection.is_watched_lane {
-        if let Some(key) = connection.check {
-            core.liveness.heard(key, &core.watch.moment());
-        }
+    if connection.is_watched_lane
+        && let Some(key) = connection.check
+    {
+        core.liveness.heard(key, &core.watch.moment());
     }
     let mut batch = open_batch(&core.topologies, connection, &records.inbound);
     // A fenced connection has given its window back, so nothing may be charged to it.
@@ -422,10 +420,9 @@ fn hold(core: &mut Core, index: ConnectionIx, offered: Offered, records: &mut Re
     let account = connection.account;
     let has_credit = connection.has_credit();
     // A request must not time out while its reply is held, so the ledger notes how far time-outs have to wait.
-    if awaits_replies {
-        if let Some(behind) = records_behind_last_reply(&core.requests, records.inbound.walk()) {
-            connection.ledger.last_reply = connection.ledger.read - behind;
-        }
+    if awaits_replies && let Some(behind) = records_behind_last_reply(&core.requests, records.inbound.walk())
+    {
+        connection.ledger.last_reply = connection.ledger.read - behind;
     }
     if has_credit {
         // The time limit of a peer's request runs from its arrival, and not from when the handler gets it. Only a peer

@@ -428,12 +428,12 @@ pub(super) fn remove(core: &mut Core, key: Key) {
     let Some(link) = core.sessions.links.get_mut(key) else { return };
     core.io.shared.acceptors.leave(PendingConnection::Session(key));
     limit_kernel_leftovers(link);
-    if link.session.is_some() {
-        if let Count::Paused { bytes_read } = count_unhandled(core, key) {
-            core.sessions.set_stage(key, Stage::Counting(bytes_read));
-            core.sessions.set_link_timer(key, core.watch.moment().now);
-            return;
-        }
+    if link.session.is_some()
+        && let Count::Paused { bytes_read } = count_unhandled(core, key)
+    {
+        core.sessions.set_stage(key, Stage::Counting(bytes_read));
+        core.sessions.set_link_timer(key, core.watch.moment().now);
+        return;
     }
     input::discard(core, key);
     let Some(mut link) = core.sessions.remove(key) else { return };

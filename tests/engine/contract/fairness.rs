@@ -134,7 +134,7 @@ fn each_rotation_starts_after_the_connection_where_the_last_one_stopped() {
     }
     let round = &visits[..PEERS];
     assert!((0..PEERS as u8).all(|peer| round.contains(&peer)), "{round:?}");
-    let rounds = || visits.chunks_exact(PEERS);
+    let rounds = || visits.as_chunks::<PEERS>().0.iter();
     assert!(
         rounds().all(|next| next == round),
         "each round must visit all peers in the same order: {visits:?}"
@@ -189,7 +189,7 @@ fn each_rotation_starts_after_the_publisher_where_the_last_one_stopped() {
     }
     let round = &visits[..PUBLISHERS];
     assert!(visited.iter().all(|publisher| round.contains(publisher)), "{round:?}");
-    let mut rounds = visits.chunks_exact(PUBLISHERS);
+    let mut rounds = visits.as_chunks::<PUBLISHERS>().0.iter();
     assert!(
         rounds.all(|next| next == round),
         "each round must visit all publishers in the same order: {visits:?}"

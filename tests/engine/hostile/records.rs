@@ -47,7 +47,7 @@ fn a_head_truncated_at_any_byte_ends_only_its_own_connection() {
             // A malformed hello is an invalid descriptor, if it is long enough to have its command byte.
             if head[3] == raw::HELLO {
                 first(&what, record, if length < 4 { NOT_ADMITTED } else { INVALID })
-            } else if length % 2 == 0 {
+            } else if length.is_multiple_of(2) {
                 first(&what, record, NOT_ADMITTED)
             } else {
                 later(&what, record)

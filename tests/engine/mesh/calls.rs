@@ -169,10 +169,10 @@ fn slow_records_of_a_node_to_itself_leave_its_peers_their_shares() {
         a.outbox().send((&mesh(), &rid("a")), &[b"slow"]).unwrap();
         arrive();
         let _ = a.engine.turn_at(a.now, &mut |event: Event<'_>, _: &mut Outbox<'_>| {
-            if let Event::Message { parts, .. } = event {
-                if parts.iter().map(<[u8]>::len).sum::<usize>() == 4 {
-                    spend(ms(12));
-                }
+            if let Event::Message { parts, .. } = event
+                && parts.iter().map(<[u8]>::len).sum::<usize>() == 4
+            {
+                spend(ms(12));
             }
         });
     }

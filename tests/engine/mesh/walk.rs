@@ -55,7 +55,10 @@ impl Walk {
                 let list: Vec<NodeDescriptor> = (0..3)
                     .filter(|&of| self.dice.0 >> of & 1 == 1)
                     .map(|of| {
-                        self.descriptor(of, self.runs[of] + u64::from((self.dice.0 >> (of + 8)) % 8 == 0))
+                        self.descriptor(
+                            of,
+                            self.runs[of] + u64::from((self.dice.0 >> (of + 8)).is_multiple_of(8)),
+                        )
                     })
                     .collect();
                 self.nodes[who].is_told_of(&list);
@@ -149,7 +152,7 @@ fn walk(seed: u64) {
     for _ in 0..STEPS {
         walk.step();
     }
-    walk.heal(seed % 2 == 0);
+    walk.heal(seed.is_multiple_of(2));
     let [a, b, c] = &mut walk.nodes;
     come_to_rest(&mut [("a", a), ("b", b), ("c", c)], 2, &format!("seed {seed}"));
     for (who, of) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {

@@ -429,10 +429,10 @@ struct SlowToAdmit {
 
 impl Host for SlowToAdmit {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
-        if let Event::Admitted { peer } = &event {
-            if peer.rid() == &self.slow {
-                spend(ms(3));
-            }
+        if let Event::Admitted { peer } = &event
+            && peer.rid() == &self.slow
+        {
+            spend(ms(3));
         }
         self.inbox.on_event(event, outbox);
     }

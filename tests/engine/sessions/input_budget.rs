@@ -189,7 +189,7 @@ fn a_session_that_waits_keeps_nothing_of_what_its_held_requests_had_reserved() {
         asked == 500
     });
     settle(&mut [&mut rig.node]);
-    assert!(before % 60_012 > 0 && memory(&mut rig) == 4 * 60_012, "{before}");
+    assert!(!before.is_multiple_of(60_012) && memory(&mut rig) == 4 * 60_012, "{before}");
 }
 
 #[test]

@@ -260,9 +260,10 @@ fn a_client_that_reads_late_gets_whole_pushes_the_newest_state_and_an_orderly_en
     server.engine.unregister_sessions(&channel()).unwrap();
     let mut all = Vec::new();
     until(&mut [&mut server], "a close_notify", |_| client.read_to_end(&mut all).is_ok());
-    let pushes = all.chunks_exact(12 + 20_000);
-    assert!(pushes.remainder().windows(15).any(|name| name == b"session-closing"));
+    let (pushes, rest) = all.as_chunks::<{ 12 + 20_000 }>();
+    assert!(rest.windows(15).any(|name| name == b"session-closing"));
     let numbers: Vec<_> = pushes
+        .iter()
         .inspect(|push| assert!(push[12..] == push[12..16].repeat(5000)))
         .map(|push| &push[12..16])
         .collect();

@@ -105,10 +105,10 @@ impl<H: Host> Follower<H> {
     /// that may help a record. A report names only the earliest timer, so any timer that earlier attempts
     /// have brought nearer than 50 ms can hide this one.
     fn wait_for_room(&mut self) {
-        if let Some(next) = self.last.and_then(|last| last.next) {
-            if next.reason == DueReason::QueueFull || next.at < self.now + ms(50) {
-                self.now = self.now.max(next.at);
-            }
+        if let Some(next) = self.last.and_then(|last| last.next)
+            && (next.reason == DueReason::QueueFull || next.at < self.now + ms(50))
+        {
+            self.now = self.now.max(next.at);
         }
     }
 

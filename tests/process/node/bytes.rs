@@ -36,7 +36,7 @@ fn serve(
     let mut call = Call::start(&format!("{flags} {}", to(bound.as_str())), input);
     while call.is_running() {
         engine.wait(Some(ms(10))).unwrap();
-        engine.turn(&mut host_fn(&mut handler)).polled().unwrap();
+        engine.turn(&mut handler).polled().unwrap();
     }
     call
 }

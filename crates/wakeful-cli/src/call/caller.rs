@@ -257,7 +257,7 @@ fn dialling_node(rid: Rid, generation: wakeful::Generation) -> NodeDescriptor {
 
 /// The dialler has the name of its endpoint, because its events have only the name.
 fn session_dialler(endpoint: &Endpoint, flags: &DialFlags) -> Outcome<SessionDialler> {
-    let silence = flags.timeout().clamp(Duration::from_secs(5), Duration::from_secs(86_400));
+    let silence = flags.timeout().clamp(Duration::from_secs(5), Duration::from_hours(24));
     let path = flags.connect.first().and_then(|url| url.path.as_ref());
     if flags.connect.iter().any(|url| url.path.as_ref() != path) {
         return Err(usage("all addresses of --connect must have the same path"));

@@ -30,7 +30,7 @@ const QUEUE_RECORDS_MAX: u32 = 1_000_000;
 /// The most records and bytes between two looks at the queues.
 const BURST: (usize, usize) = (4_096, 256 << 10);
 /// The time that the last records may take. It stands for no limit.
-const CLOSING_TIME_MAX: Duration = Duration::from_secs(20 * 86_400);
+const CLOSING_TIME_MAX: Duration = Duration::from_hours(20 * 24);
 /// The shortest time from the first record to the close. A subscriber of an earlier release drops all records of a
 /// connection that ends before its host has read the first.
 const FIRST_READ: Duration = Duration::from_millis(250);
@@ -189,8 +189,7 @@ impl Broadcast {
                     0 => String::new(),
                     others => format!("; subscribers that want other topics: {others}"),
                 };
-                let notice =
-                    self.notice.as_ref().map(|text| format!("; registry: {text}")).unwrap_or_default();
+                let notice = self.notice.as_ref().map_or_default(|text| format!("; registry: {text}"));
                 let advice = timeout.advice();
                 let publishers = self.engine.snapshot().publishers;
                 let bound: Vec<_> = publishers.iter().map(|it| it.bound.as_str()).collect();

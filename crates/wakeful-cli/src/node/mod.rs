@@ -104,7 +104,7 @@ fn serve(
         if report.as_mut().is_some_and(|pace| pace.is_due(now)) {
             node.report(engine);
         }
-        for notice in node.names.as_mut().map(|names| names.apply(engine)).unwrap_or_default() {
+        for notice in node.names.as_mut().map_or_default(|names| names.apply(engine)) {
             node.lines.print(Line::Names { notice: notice.name(), text: notice.to_string() });
         }
         for (notice, text) in node.registry.apply(engine) {

@@ -184,10 +184,11 @@ impl Watch {
             terminal.draw(|frame| draw(frame, &shown, &mut self.view))?;
             if event::poll(if is_behind { Duration::ZERO } else { FRAME })? {
                 // A new size takes effect in the next frame.
-                if let Event::Key(key) = event::read()? {
-                    if key.kind != KeyEventKind::Release && self.view.press(key) {
-                        return Ok(());
-                    }
+                if let Event::Key(key) = event::read()?
+                    && key.kind != KeyEventKind::Release
+                    && self.view.press(key)
+                {
+                    return Ok(());
                 }
             }
         }

@@ -297,7 +297,7 @@ fn asks(peer: &Peer) -> Span<'static> {
     match (peer.asks, peer.asked_ms) {
         (0, _) => "-".dark_gray(),
         (asks @ 1, Some(since)) => format!("{asks} {}", seconds(since)).into(),
-        (asks, since) => format!("{asks} {}", since.map(seconds).unwrap_or_default()).yellow(),
+        (asks, since) => format!("{asks} {}", since.map_or_default(seconds)).yellow(),
     }
 }
 

@@ -131,10 +131,11 @@ impl Publisher {
     fn make_room(&mut self, shared: &mut Shared, links: &mut Links, slot: u32) {
         // A replay limits the kernel's unsent bytes only for latency. That must not cost a message which the kernel
         // could take. The limit of `keep_latest` stays, because there the host prefers fresh messages.
-        if self.retained.is_some() && !self.keeps_latest {
-            if let Some(stream) = self.subscribers[slot as usize].stream(links) {
-                stream.limit_unsent(NO_UNSENT_LIMIT);
-            }
+        if self.retained.is_some()
+            && !self.keeps_latest
+            && let Some(stream) = self.subscribers[slot as usize].stream(links)
+        {
+            stream.limit_unsent(NO_UNSENT_LIMIT);
         }
         loop {
             let before = self.subscribers[slot as usize].queue.position();

@@ -103,10 +103,10 @@ fn held_records_stay_whole_and_in_order_wherever_a_batch_is_left_or_copied() {
                     held.push_back(records.copy(&mut pool));
                     left -= held.back().unwrap().left().records;
                 }
-            } else if let Some(first) = held.front_mut() {
-                if !handle(first, if step < 100 { dice.below(12) } else { usize::MAX }, &mut expected) {
-                    records.give_back(held.pop_front().unwrap(), &mut pool);
-                }
+            } else if let Some(first) = held.front_mut()
+                && !handle(first, if step < 100 { dice.below(12) } else { usize::MAX }, &mut expected)
+            {
+                records.give_back(held.pop_front().unwrap(), &mut pool);
             }
         }
         assert!(held.is_empty() && expected.is_empty());

@@ -38,8 +38,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "unheard-lane",
         file: "protocol/receiving/intake.rs",
-        text: "if connection.is_watched_lane {",
-        by: "if connection.is_watched_lane && !PLANTED {",
+        text: "if connection.is_watched_lane\n",
+        by: "if connection.is_watched_lane && !PLANTED\n",
     },
     // A new filter brings no retained record.
     Plant {
