@@ -206,6 +206,7 @@ impl Clock {
 
     /// Reads the clock.
     #[expect(clippy::disallowed_methods, reason = "only this module reads the clock")]
+    #[inline]
     pub(crate) fn now(&self) -> RealTime {
         RealTime(self.at(self.test.map_or_else(Instant::now, TestClock::now)))
     }
