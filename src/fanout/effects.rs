@@ -22,9 +22,9 @@ pub(crate) struct Context<'a> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     /// Set this filter at the publisher.
-    Subscribe(SmallVec<[u8; 24]>),
+    Subscribe(SmallVec<u8, 24>),
     /// Remove this filter at the publisher.
-    Cancel(SmallVec<[u8; 24]>),
+    Cancel(SmallVec<u8, 24>),
     /// Set all of the host's filters.
     SubscribeAll,
     /// Remove the host's filters, from this position on.

@@ -265,7 +265,7 @@ impl Entry {
             }
         }
         let record = self.record_at(self.at);
-        transmit(Outgoing::Payload(record.head, &record.each_part().collect::<SmallVec<[&[u8]; 8]>>()))?;
+        transmit(Outgoing::Payload(record.head, &record.each_part().collect::<SmallVec<&[u8], 8>>()))?;
         Ok(Some(self.advance(self.bytes.len(), 1)))
     }
 

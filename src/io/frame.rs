@@ -11,7 +11,7 @@ pub(super) use self::copy::Frame;
 #[expect(clippy::unused_self)]
 mod copy {
     #[derive(Debug, Default)]
-    pub(in crate::io) struct Frame(smallvec::SmallVec<[u8; 32]>);
+    pub(in crate::io) struct Frame(smallvec::SmallVec<u8, 32>);
 
     impl Frame {
         pub(in crate::io) fn new() -> Self {
@@ -29,7 +29,7 @@ mod copy {
 
     impl From<&[u8]> for Frame {
         fn from(bytes: &[u8]) -> Self {
-            Self(smallvec::SmallVec::from_slice(bytes))
+            Self(smallvec::SmallVec::from(bytes))
         }
     }
 

@@ -99,7 +99,7 @@ impl Index<usize> for Parts<'_> {
 
 /// The parts of a record as a slice of slices.
 #[derive(Debug, Clone)]
-pub struct Slices<'a>(SmallVec<[&'a [u8]; 8]>);
+pub struct Slices<'a>(SmallVec<&'a [u8], 8>);
 
 impl<'a> Deref for Slices<'a> {
     type Target = [&'a [u8]];

@@ -373,7 +373,7 @@ fn with_scratch<T>(work: impl FnOnce(&mut [u8]) -> T) -> T {
 
 /// Returns `most` bytes of `slices` behind the first `skipped`, or as many as there are. A few more go along, if they
 /// are the last: payloads often are a power of two, and have a head besides.
-fn part_of<'a>(slices: &'a [IoSlice<'_>], mut skipped: usize, most: usize) -> SmallVec<[IoSlice<'a>; 64]> {
+fn part_of<'a>(slices: &'a [IoSlice<'_>], mut skipped: usize, most: usize) -> SmallVec<IoSlice<'a>, 64> {
     let rest = slices.iter().map(|slice| slice.len()).sum::<usize>() - skipped;
     let mut left = if rest <= most + most / 16 { rest } else { most };
     let mut part = SmallVec::new();

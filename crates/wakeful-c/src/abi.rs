@@ -19,7 +19,7 @@ const STRUCT_BYTES_MAX: usize = 4096;
 const LIST_MAX: usize = 256;
 
 /// Has room on the stack for the most parts of a record, or the most metadata of a packet.
-pub(crate) type List<T> = SmallVec<[T; LIST_MAX]>;
+pub(crate) type List<T> = SmallVec<T, LIST_MAX>;
 
 /// UTF-8 that ends with a NUL.
 #[repr(transparent)]

@@ -135,7 +135,7 @@ impl Unsent {
         for (token, kept, bytes) in std::mem::take(&mut self.answers) {
             let sent = match &kept {
                 Kept::Parts(copied) => {
-                    Answer::Parts(&copied.parts().collect::<SmallVec<[_; 4]>>()).send(&mut outbox, token)
+                    Answer::Parts(&copied.parts().collect::<SmallVec<_, 4>>()).send(&mut outbox, token)
                 }
                 Kept::Decline(reason) => Answer::Decline(*reason).send(&mut outbox, token),
                 Kept::Packet(packet) => Answer::Packet(packet).send(&mut outbox, token),

@@ -90,7 +90,7 @@ pub(crate) fn topic<'py>(value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyByt
 #[derive(Default)]
 pub(crate) struct TextOrBytes(pub(crate) Box<[u8]>);
 
-pub(crate) struct Parts<'py>(SmallVec<[Bound<'py, PyBytes>; 4]>);
+pub(crate) struct Parts<'py>(SmallVec<Bound<'py, PyBytes>, 4>);
 
 impl<'py> Parts<'py> {
     #[inline]
@@ -108,7 +108,7 @@ impl<'py> Parts<'py> {
     }
 
     #[inline]
-    pub(crate) fn slices(&self) -> SmallVec<[&[u8]; 4]> {
+    pub(crate) fn slices(&self) -> SmallVec<&[u8], 4> {
         self.0.iter().map(PyBytesMethods::as_bytes).collect()
     }
 }

@@ -35,7 +35,7 @@ enum Form<'a, 'py> {
 #[derive(PartialEq, Hash)]
 pub(crate) struct Topic {
     channel: w::ChannelName,
-    name: SmallVec<[u8; 16]>,
+    name: SmallVec<u8, 16>,
 }
 
 #[pymethods]

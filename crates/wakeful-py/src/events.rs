@@ -12,8 +12,8 @@ use crate::values::RequestId;
 /// A copy of a record's parts. A small record needs no allocation.
 #[derive(Default)]
 pub(crate) struct Copied {
-    bytes: SmallVec<[u8; 96]>,
-    lengths: SmallVec<[u32; 4]>,
+    bytes: SmallVec<u8, 96>,
+    lengths: SmallVec<u32, 4>,
 }
 
 impl Copied {
@@ -21,7 +21,7 @@ impl Copied {
     pub(crate) fn of<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let mut copied = Self::default();
         for part in parts {
-            copied.bytes.extend_from_slice(part);
+            copied.bytes.extend_from_slice_copy(part);
             copied.lengths.push(part.len() as u32);
         }
         copied
@@ -152,7 +152,7 @@ record!(Reply {
 #[pyclass(frozen, module = "wakeful")]
 pub(crate) struct Published {
     pub(crate) publisher: Arc<w::PublisherInfo>,
-    pub(crate) topic: SmallVec<[u8; 16]>,
+    pub(crate) topic: SmallVec<u8, 16>,
     pub(crate) sequence: Option<w::Sequence>,
     pub(crate) content: Content,
 }

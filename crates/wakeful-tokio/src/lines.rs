@@ -140,7 +140,7 @@ impl Lines {
 
     /// Wakes the first of each line whose error may be over. Lines can compete for the same room, so the longest wait goes first.
     pub(crate) fn wake(&mut self, wakeups: &mut Wakeups, may_be_over: impl Fn(SendError) -> bool) {
-        let mut firsts = SmallVec::<[Ticket; 8]>::new();
+        let mut firsts = SmallVec::<Ticket, 8>::new();
         let mut after = Unbounded;
         while let Some((&ticket, first)) = self.waiting.range((after, Unbounded)).next() {
             if may_be_over(first.error) {
@@ -170,7 +170,7 @@ impl Lines {
 
     /// Takes a look. Behind a forgotten future all are woken, so that other forgotten ones lose their places together.
     pub(crate) fn drop_forgotten(&mut self, wakeups: &mut Wakeups) {
-        let (mut broken, mut woken) = (None, SmallVec::<[u64; 8]>::new());
+        let (mut broken, mut woken) = (None, SmallVec::<u64, 8>::new());
         self.waiting.retain(|&Ticket { line, .. }, waiter| {
             waiter.woken = waiter.woken.map(|looks| looks + 1);
             if waiter.woken >= Some(TIMEOUT.0) {

@@ -23,7 +23,7 @@ pub struct OwnedParts {
 const POSITION: usize = size_of::<usize>();
 const INLINE_BYTES: usize = 64;
 
-/// A `SmallVec` would put few bytes at an odd address, and clone many one by one into a buffer of up to twice their size.
+/// A `SmallVec` would align few bytes to less than 16, and clone many one by one into a buffer of up to twice their size.
 #[derive(Clone)]
 enum Bytes {
     Inline(Aligned, u8),
@@ -139,7 +139,7 @@ impl OwnedParts {
 
     /// Returns the parts as a slice, ready to be sent again. Up to eight parts need no allocation.
     pub fn slices(&self) -> impl Deref<Target = [&[u8]]> + Send + Sync {
-        self.iter().collect::<SmallVec<[&[u8]; 8]>>()
+        self.iter().collect::<SmallVec<&[u8], 8>>()
     }
 
     /// Returns the bytes of all parts, one after the other. That reuses their allocation, if they have one.

@@ -19,7 +19,7 @@ use crate::fanout::TopicIndex;
 const IDLE_LOOKS_MAX: u8 = 3;
 
 /// The tasks to wake when the lock is free again.
-pub(crate) type Wakeups = SmallVec<[Waker; 8]>;
+pub(crate) type Wakeups = SmallVec<Waker, 8>;
 
 /// What callers have addressed. A `&ChannelName` and a `&MeshName` convert into it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,13 +10,13 @@ use smallvec::SmallVec;
 
 use crate::collections::route_hash::RouteHashes;
 
-pub(super) type Prefix = SmallVec<[u8; 24]>;
+pub(super) type Prefix = SmallVec<u8, 24>;
 
 /// The filters of all subscribers of one publisher.
 #[derive(Default)]
 pub(super) struct Filters {
     /// The slots of the subscribers that have each prefix. No list is empty.
-    subscribers: HashMap<Prefix, SmallVec<[u32; 4]>, RouteHashes>,
+    subscribers: HashMap<Prefix, SmallVec<u32, 4>, RouteHashes>,
     /// The lengths of the prefixes, ascending, and how many prefixes have each.
     lengths: Vec<(usize, u32)>,
 }

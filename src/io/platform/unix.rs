@@ -66,7 +66,7 @@ pub(super) fn peek(stream: &TcpStream, into: &mut [u8]) -> io::Result<usize> {
 
 /// Returns whether the process can open `count` more file descriptors. Opens and closes that many to find out.
 pub(super) fn has_descriptors(registry: &Registry, count: usize) -> bool {
-    let mut opened: SmallVec<[OwnedFd; 32]> = SmallVec::new();
+    let mut opened: SmallVec<OwnedFd, 32> = SmallVec::new();
     for _ in 0..count {
         match registry.as_fd().try_clone_to_owned() {
             Ok(descriptor) => opened.push(descriptor),

@@ -34,7 +34,7 @@ pub(crate) fn sender(core: &mut Core, socket: SocketIx, inbound: &mut Inbound) -
     if let Some(known) = core.table.routes_at(socket)?.find(route) {
         return (!is_taken_over(core, known, inbound)).then_some(known);
     }
-    let index = add(core, socket, Route::from_slice(route), inbound)?;
+    let index = add(core, socket, Route::from(route), inbound)?;
     note_fd(core, index, socket, inbound.fd());
     Some(index)
 }

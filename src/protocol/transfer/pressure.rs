@@ -31,7 +31,7 @@ pub(crate) fn set(core: &mut Core, topology: Option<TopologyIx>, pressure: Press
         return;
     }
     core.log_detail(About::Host, format_args!("pressure: {pressure:?}"));
-    for index in core.topologies.iter().map(|(index, _)| index).collect::<SmallVec<[_; 8]>>() {
+    for index in core.topologies.iter().map(|(index, _)| index).collect::<SmallVec<_, 8>>() {
         let end = &core.topologies.get(index).end;
         if let TopologyEnd::Mesh(node) = end {
             let is_paused = core.is_paused(index);

@@ -15,8 +15,6 @@
 
 use std::cell::OnceCell;
 
-use smallvec::smallvec;
-
 use super::egress;
 use crate::config::Config;
 use crate::flow::SMALL_BYTES_MAX;
@@ -79,7 +77,7 @@ pub(crate) fn note_refused(
     match refused.iter_mut().find(|it| it.topology == topology && it.channel == *channel) {
         Some(known) if known.obstacles.contains(&obstacle) => {}
         Some(known) => known.obstacles.push(obstacle),
-        None => refused.push(Refused { topology, channel: channel.clone(), obstacles: smallvec![obstacle] }),
+        None => refused.push(Refused { topology, channel: channel.clone(), obstacles: [obstacle].into() }),
     }
 }
 

@@ -233,7 +233,7 @@ pub(crate) struct Connection {
     pub(crate) ready_at: Option<ClockTime>,
     /// The head of the last message, if it is short. The next message usually has the same head and then
     /// needs no parsing. Few heads are longer than 32 bytes, so those go to the heap.
-    pub(crate) last_head: SmallVec<[u8; 32]>,
+    pub(crate) last_head: SmallVec<u8, 32>,
 }
 
 impl Connection {
@@ -339,7 +339,7 @@ impl Connection {
     pub(crate) fn keep_head(&mut self, head: &[u8]) {
         self.last_head.clear();
         if head.len() <= SHORT_BYTES_MAX {
-            self.last_head.extend_from_slice(head);
+            self.last_head.extend_from_slice_copy(head);
         }
     }
 

@@ -13,7 +13,7 @@ use crate::collections::route_hash::RouteHashes;
 use crate::state::ids::ConnectionIx;
 
 /// The routing id that ZeroMQ gave an accepted connection: five bytes, unless a foreign client chose its own.
-pub(crate) type Route = SmallVec<[u8; 8]>;
+pub(crate) type Route = SmallVec<u8, 8>;
 
 /// The connections behind one listening socket of libzmq.
 #[derive(Debug, Default)]
@@ -59,7 +59,7 @@ impl Routes {
             Some((last, index)) if last[..] == *route => Some(*index),
             _ => {
                 let index = *self.by_route.get(route)?;
-                self.last_found = Some((Route::from_slice(route), index));
+                self.last_found = Some((Route::from(route), index));
                 Some(index)
             }
         }
@@ -162,7 +162,7 @@ mod tests {
     const SECOND: ConnectionIx = ConnectionIx::of_number(1);
 
     fn names() -> [Route; 2] {
-        [b"route-1", b"route-2"].map(|route| Route::from_slice(route))
+        [b"route-1", b"route-2"].map(Route::from)
     }
 
     fn with_two_connections() -> Routes {

@@ -32,7 +32,7 @@ pub(crate) enum Obstacle {
 pub(crate) struct Refused {
     pub(crate) topology: TopologyIx,
     pub(crate) channel: ChannelName,
-    pub(crate) obstacles: SmallVec<[Obstacle; 8]>,
+    pub(crate) obstacles: SmallVec<Obstacle, 8>,
 }
 
 /// The calls on a connection up to some point.

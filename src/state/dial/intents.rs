@@ -93,7 +93,7 @@ pub(crate) struct Outage {
     pub(crate) since: Option<ClockTime>,
     /// The kinds of failure that the host was notified of. Each kind is reported once, even if different
     /// failures alternate.
-    told: SmallVec<[Failure; 2]>,
+    told: SmallVec<Failure, 2>,
 }
 
 impl Outage {

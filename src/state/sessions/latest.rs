@@ -20,7 +20,7 @@ use crate::collections::pool::Pool;
 /// allocate again and again. With more, idle sessions would keep more memory.
 const SPARE_ENTRIES: usize = 4;
 
-type Name = SmallVec<[u8; 32]>;
+type Name = SmallVec<u8, 32>;
 
 /// A queued push that can still be replaced.
 #[derive(Debug, Clone, Copy)]
@@ -90,7 +90,7 @@ impl Latest {
         if self.numbers.len() >= 2 * self.entries.len() + SPARE_ENTRIES {
             self.numbers.retain(|_, number| *number >= self.first_number);
         }
-        self.numbers.insert(SmallVec::from_slice(name.as_bytes()), number);
+        self.numbers.insert(SmallVec::from(name.as_bytes()), number);
     }
 
     /// Returns the queued push of this name, if it can still be replaced.

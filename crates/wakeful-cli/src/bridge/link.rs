@@ -33,7 +33,7 @@ const WITH_END: SendFlags = SendFlags::MORE;
 #[cfg(not(target_os = "linux"))]
 const WITH_END: SendFlags = SendFlags::empty();
 
-pub type Parts<'a> = SmallVec<[&'a [u8]; 8]>;
+pub type Parts<'a> = SmallVec<&'a [u8], 8>;
 
 /// What the bridge is to its plain peers.
 pub struct Own {

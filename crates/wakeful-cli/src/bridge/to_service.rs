@@ -215,7 +215,7 @@ impl Direction for ToService {
             }
             _ => return Some(event),
         };
-        let parts: SmallVec<[_; 8]> = parts.iter().collect();
+        let parts: SmallVec<_, 8> = parts.iter().collect();
         if let Some(link) = link {
             self.send(link, work, &parts, outbox);
         } else {

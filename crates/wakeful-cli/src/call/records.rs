@@ -18,7 +18,7 @@ use crate::errors::usage;
 const BYTES_MAX: usize = 1 << 30;
 const READ_BYTES: usize = 64 << 10;
 
-pub type Record<'a> = SmallVec<[&'a [u8]; 4]>;
+pub type Record<'a> = SmallVec<&'a [u8], 4>;
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("payload").args(["parts", "file", "lines"]).multiple(true).required(true))]

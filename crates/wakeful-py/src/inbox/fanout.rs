@@ -64,7 +64,7 @@ impl Inbox {
         kind: Kind,
     ) -> usize {
         let bytes = topic.len() + record.0.bytes();
-        let item = Item::Published(self.share(publisher), SmallVec::from_slice(topic), record, 0);
+        let item = Item::Published(self.share(publisher), SmallVec::from(topic), record, 0);
         self.push(item, kind, bytes);
         bytes
     }
@@ -88,7 +88,7 @@ impl Inbox {
             *missed = missed.saturating_add(records);
         } else if self.gaps.len() < w::TOPICS_MAX {
             self.gaps.insert(key, records);
-            let gap = Item::Gap(self.share(publisher), SmallVec::from_slice(topic), 0);
+            let gap = Item::Gap(self.share(publisher), SmallVec::from(topic), 0);
             self.push(gap, Kind::Own, 0);
         } else {
             self.count_dropped(0, 1);

@@ -61,9 +61,9 @@ pub(crate) enum Item {
     Message(Arc<Origin>, Copied, Option<w::Confirmation>),
     Request(Arc<Origin>, Copied, w::ReplyToken),
     /// The number is a gap that the program must see first.
-    Published(Arc<w::PublisherInfo>, SmallVec<[u8; 16]>, Numbered, u64),
+    Published(Arc<w::PublisherInfo>, SmallVec<u8, 16>, Numbered, u64),
     /// The gap of records that the inbox has dropped. Their number is filled in when it leaves.
-    Gap(Arc<w::PublisherInfo>, SmallVec<[u8; 16]>, u64),
+    Gap(Arc<w::PublisherInfo>, SmallVec<u8, 16>, u64),
     SessionPacket(&'static str, Arc<w::Session>, Packet),
     SessionRequest(Arc<w::Session>, Packet, w::ReplyToken),
     Ended(w::RequestId, Outcome),
