@@ -4,12 +4,19 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::Command;
 
+/// Returns the folder of the examples in this test's profile: `target/PROFILE/examples`. The test itself lies below
+/// `target/PROFILE`, at a depth that Cargo does not promise.
+fn folder() -> PathBuf {
+    let own = std::env::current_exe().unwrap();
+    let mut folders = own.ancestors().map(|ancestor| ancestor.join("examples"));
+    folders.find(|folder| folder.is_dir()).expect("Cargo makes this folder for each profile")
+}
+
 /// Builds an example in this test's profile and returns its path. `cargo test` builds the examples anyway;
 /// `cargo test --test NAME` does not.
 pub fn build(name: &str) -> PathBuf {
-    // target/PROFILE/deps/TEST-…
-    let own = std::env::current_exe().unwrap();
-    let profile = own.ancestors().nth(2).unwrap();
+    let folder = folder();
+    let profile = folder.parent().unwrap();
     let profile_name = match profile.file_name().unwrap().to_str().unwrap() {
         "debug" => "dev",
         other => other,
@@ -28,5 +35,5 @@ pub fn build(name: &str) -> PathBuf {
         .status()
         .unwrap();
     assert!(status.success(), "the example {name} does not build");
-    profile.join("examples").join(name)
+    folder.join(name)
 }

@@ -30,8 +30,10 @@ fn the_manual_prints_the_examples() {
 /// The server can answer 200 requests a second, and gets 400. Without shedding, the later ones would wait for 3 s.
 #[tokio::test]
 async fn at_twice_its_capacity_the_server_answers_or_declines_every_request_in_time() {
+    // Cargo does not promise how deep below `target/PROFILE` a test lies.
     let tests = std::env::current_exe().unwrap();
-    let program = tests.ancestors().nth(2).unwrap().join("examples/server");
+    let examples = tests.ancestors().map(|it| it.join("examples")).find(|it| it.is_dir()).unwrap();
+    let program = examples.join("server");
     let child = Command::new(program).arg("tcp://127.0.0.1:0").stdout(Stdio::piped()).spawn();
     let mut server = Example(child.expect("`cargo test -p wakeful-tokio` builds the examples"));
     let endpoint = BufReader::new(server.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();
