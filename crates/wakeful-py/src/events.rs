@@ -21,6 +21,11 @@ impl Copied {
     pub(crate) fn of<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let mut copied = Self::default();
         for part in parts {
+            // Growing by itself, the vector would take 256 bytes for a record of 97.
+            let length = copied.bytes.len() + part.len();
+            if length > copied.bytes.capacity() {
+                copied.bytes.grow(length.next_power_of_two());
+            }
             copied.bytes.extend_from_slice_copy(part);
             copied.lengths.push(part.len() as u32);
         }
