@@ -21,7 +21,7 @@ impl Copied {
     pub(crate) fn of<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let mut copied = Self::default();
         for part in parts {
-            // Growing by itself, the vector would take 256 bytes for a record of 97.
+            // `SmallVec` would double its capacity before it rounds up, and so take 256 bytes for a record of 97.
             let length = copied.bytes.len() + part.len();
             if length > copied.bytes.capacity() {
                 copied.bytes.grow(length.next_power_of_two());

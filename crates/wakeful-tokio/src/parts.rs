@@ -23,7 +23,8 @@ pub struct OwnedParts {
 const POSITION: usize = size_of::<usize>();
 const INLINE_BYTES: usize = 64;
 
-/// A `SmallVec` would align few bytes to less than 16, and clone many one by one into a buffer of up to twice their size.
+/// This is no `SmallVec`, whose inline bytes lack the alignment of [`Aligned`], and whose clone copies a large payload
+/// byte by byte into a buffer of up to twice its size.
 #[derive(Clone)]
 enum Bytes {
     Inline(Aligned, u8),
