@@ -52,6 +52,11 @@ pub fn expired(mut params: CertificateParams) -> CertificateParams {
     params
 }
 
+/// Returns a key on P-256, which the manual advises and the benches measure. rcgen's default, P-384, is much slower.
+fn new_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()
+}
+
 fn of_authority(mut params: CertificateParams) -> CertificateParams {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params
@@ -59,18 +64,18 @@ fn of_authority(mut params: CertificateParams) -> CertificateParams {
 
 /// Returns a self-signed certificate like that of `openssl req -x509`, which marks it as an authority.
 pub fn self_signed(params: CertificateParams) -> Issued {
-    let key = KeyPair::generate().unwrap();
+    let key = new_key();
     Issued { chain: of_authority(params).self_signed(&key).unwrap().pem(), key: key.serialize_pem() }
 }
 
 impl Authority {
     pub fn new(name: &str) -> Self {
-        let (params, key) = (of_authority(named(&[name])), KeyPair::generate().unwrap());
+        let (params, key) = (of_authority(named(&[name])), new_key());
         Self { pem: params.self_signed(&key).unwrap().pem(), issuer: Issuer::new(params, key) }
     }
 
     pub fn intermediate(&self, name: &str) -> Self {
-        let (params, key) = (of_authority(named(&[name])), KeyPair::generate().unwrap());
+        let (params, key) = (of_authority(named(&[name])), new_key());
         Self { pem: params.signed_by(&key, &self.issuer).unwrap().pem(), issuer: Issuer::new(params, key) }
     }
 
@@ -79,7 +84,7 @@ impl Authority {
     }
 
     pub fn sign(&self, params: &CertificateParams) -> Issued {
-        let key = KeyPair::generate().unwrap();
+        let key = new_key();
         Issued { chain: params.signed_by(&key, &self.issuer).unwrap().pem(), key: key.serialize_pem() }
     }
 
