@@ -236,12 +236,15 @@ def test_a_burst_leaves_while_the_event_loop_is_blocked(make: Make) -> None:
             await engine.send("orders", b"first")
             until(server, w.Message)
             for _ in range(3):
+                # A blocked loop reads no grant, and 100 messages can take most of a window. Confirmations refill it.
                 await asyncio.sleep(0.01)
+                while engine.unconfirmed:
+                    await asyncio.sleep(0.01)
                 for number in range(100):
                     await engine.send("orders", bytes([number]))
                 assert [until(server, w.Message).data[0] for _ in range(100)] == [*range(100)]
 
-    asyncio.run(main())
+    asyncio.run(asyncio.wait_for(main(), PATIENCE))
 
 
 def test_a_publisher_that_sleeps_before_its_first_record_has_accepted_its_subscribers(make: Make) -> None:
