@@ -7,7 +7,8 @@ use wakeful::{Endpoint, Event, OwnedEvent, Publisher, Subscriber, Transport, hos
 use wakeful_testkit::mesh::{count, mesh, mesh_pair, named};
 use wakeful_testkit::steps::next_token;
 use wakeful_testkit::{
-    Node, arrive, channel, claim, context, ms, pass_all, s, seeded, settle, spend, transport, until, zmtp,
+    Node, any_path, arrive, channel, claim, context, ms, pass_all, s, seeded, settle, spend, transport,
+    until, zmtp,
 };
 
 use super::wire::{STATUS, marker, raw_pair, records, silent_raw_pair};
@@ -378,10 +379,14 @@ const RETAINED: u64 = 5_000;
 
 /// Returns a publisher and its subscriber, early in a replay that is larger than their sockets.
 pub(super) fn replaying(is_numbered: bool) -> (Node, Node) {
-    let (mut source, at) = direct(publisher(is_numbered).retain_latest(1 << 30));
+    replaying_from(publisher(is_numbered), subscriber(is_numbered))
+}
+
+fn replaying_from(publisher: Publisher, subscriber: Subscriber) -> (Node, Node) {
+    let (mut source, at) = direct(publisher.retain_latest(1 << 30));
     let text = "x".repeat(3_000);
     (0..RETAINED).for_each(|topic| publish(&mut source, &format!("t{topic}"), &text));
-    let mut sink = subscribe(subscriber(is_numbered).queue_records_max(10), &at);
+    let mut sink = subscribe(subscriber.queue_records_max(10), &at);
     step_until(&mut source, &mut sink, "ready", |sink| !sink.inbox.events.is_empty());
     (source, sink)
 }
@@ -424,7 +429,9 @@ fn a_drain_gets_the_rest_of_a_replay() {
 
 #[test]
 fn a_replay_does_not_keep_the_live_feed_of_a_draining_subscriber_going() {
-    let (mut source, mut sink) = replaying(true);
+    // The drain reads quickly, upon which TCP may grow its buffer to hold the whole replay.
+    let on_path = Publisher::new(channel(), any_path()).numbered();
+    let (mut source, mut sink) = replaying_from(on_path, subscriber(true));
     sink.engine.drain(sink.now + s(40)).unwrap();
     pass_all(&mut [&mut sink], s(1), ms(100));
     settle(&mut [&mut source]);
