@@ -17,8 +17,9 @@ use crate::logs;
 use crate::notices::Notice;
 use crate::waiters::Followers;
 
-/// Calls that follow each other within this time are a burst.
-const BURST_GAP: Duration = Duration::from_micros(20);
+/// Calls that follow each other within this time are a burst. In a debug build, one call alone takes longer than 20 µs, so
+/// its tests would meet no burst.
+const BURST_GAP: Duration = Duration::from_micros(if cfg!(debug_assertions) { 200 } else { 20 });
 /// So many calls of a burst leave at once. The others share frames.
 const BURST_CALLS: u32 = 4;
 /// A call turns the engine if nothing else has for so long.
