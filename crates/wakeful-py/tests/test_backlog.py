@@ -231,7 +231,8 @@ def test_a_burst_leaves_while_the_event_loop_is_blocked(make: Make) -> None:
     at = server.serve("orders", ANY)
 
     async def main() -> None:
-        async with w.AsyncEngine() as engine:
+        # Only the loop retries a full queue of libzmq, so that queue must hold the frames of all rounds.
+        async with w.AsyncEngine(queue_frames_max=1000) as engine:
             engine.connect("orders", at)
             await engine.send("orders", b"first")
             until(server, w.Message)
