@@ -238,7 +238,6 @@ def test_a_burst_leaves_while_the_event_loop_is_blocked(make: Make) -> None:
             until(server, w.Message)
             for _ in range(3):
                 # A blocked loop reads no grant, and 100 messages can take most of a window. Confirmations refill it.
-                await asyncio.sleep(0.01)
                 while engine.unconfirmed:
                     await asyncio.sleep(0.01)
                 for number in range(100):
@@ -246,6 +245,23 @@ def test_a_burst_leaves_while_the_event_loop_is_blocked(make: Make) -> None:
                 assert [until(server, w.Message).data[0] for _ in range(100)] == [*range(100)]
 
     asyncio.run(asyncio.wait_for(main(), PATIENCE))
+
+
+def test_with_a_thread_more_than_a_window_leaves_while_the_event_loop_is_blocked(make: Make) -> None:
+    server = make()
+
+    async def main() -> None:
+        async with w.AsyncEngine(thread=True) as engine:
+            engine.connect("orders", server.serve("orders", ANY))
+            with running(server):
+                await engine.request("orders", b"ready")
+            # The server stands still, so it grants nothing before the loop blocks.
+            for number in range(1000):
+                await engine.send("orders", b"%d" % number, KIB)
+            assert [int(until(server, w.Message).parts[0]) for _ in range(1000)] == [*range(1000)]
+            await engine.close(0)
+
+    asyncio.run(main())
 
 
 def test_a_publisher_that_sleeps_before_its_first_record_has_accepted_its_subscribers(make: Make) -> None:

@@ -1,10 +1,11 @@
 """The tests that wait for verdicts. The cases of each run side by side."""
 
+import asyncio
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
-from kit import ANY, Make, ending, line, program, until
+from kit import ANY, PATIENCE, Make, ending, line, program, running, until
 
 import wakeful as w
 
@@ -89,6 +90,27 @@ def test_an_event_loop_that_hangs_after_a_burst_is_judged(make: Make) -> None:
         for _ in range(101):
             until(worker, w.Message)
         assert until(worker, w.Lost).reason == "noAnswer"
+
+
+def test_what_a_blocked_event_loop_has_kept_back_until_its_verdict_is_counted(make: Make) -> None:
+    worker = make()
+
+    async def main() -> None:
+        async with w.AsyncEngine() as engine:
+            engine.connect("jobs", worker.serve("jobs", ANY))
+            with running(worker):
+                await engine.request("jobs", b"ready")
+            # The worker stands still, so it grants nothing before the loop blocks.
+            for _ in range(1000):
+                await engine.send("jobs", bytes(1024))
+            arrived = 0
+            while not isinstance(event := until(worker, w.Event), w.Lost):
+                arrived += isinstance(event, w.Message)
+            assert 0 < arrived < 1000
+            lost = await anext(event async for event in engine if isinstance(event, w.Lost))
+            assert lost.unconfirmed == await engine.close() == 1000 - arrived
+
+    asyncio.run(asyncio.wait_for(main(), PATIENCE))
 
 
 SLEEPER = """
