@@ -17,8 +17,8 @@ use crate::logs;
 use crate::notices::Notice;
 use crate::waiters::Followers;
 
-/// Calls that follow each other within this time are a burst. In a debug build, one call alone takes longer than 20 µs, so
-/// its tests would meet no burst.
+/// Calls that follow each other within this time are a burst. A debug build needs more than 20 µs for each call, and would
+/// never batch with the shorter time.
 const BURST_GAP: Duration = Duration::from_micros(if cfg!(debug_assertions) { 200 } else { 20 });
 /// So many calls of a burst leave at once. The others share frames.
 const BURST_CALLS: u32 = 4;

@@ -377,11 +377,12 @@ fn the_filters_stay_without_a_deadline_and_while_a_request_is_open() {
 
 const RETAINED: u64 = 5_000;
 
-/// Returns a publisher and its subscriber, early in a replay that is larger than their sockets.
+/// Returns a publisher and its subscriber, early in a replay over TCP.
 pub(super) fn replaying(is_numbered: bool) -> (Node, Node) {
     replaying_from(publisher(is_numbered), subscriber(is_numbered))
 }
 
+/// Starts both ends, and returns them early in a replay that is larger than their new sockets.
 fn replaying_from(publisher: Publisher, subscriber: Subscriber) -> (Node, Node) {
     let (mut source, at) = direct(publisher.retain_latest(1 << 30));
     let text = "x".repeat(3_000);
@@ -429,7 +430,7 @@ fn a_drain_gets_the_rest_of_a_replay() {
 
 #[test]
 fn a_replay_does_not_keep_the_live_feed_of_a_draining_subscriber_going() {
-    // The drain reads quickly, upon which TCP may grow its buffer to hold the whole replay.
+    // A drain reads so quickly that a TCP buffer can grow to hold the whole replay. The buffer of a path cannot grow.
     let on_path = Publisher::new(channel(), any_path()).numbered();
     let (mut source, mut sink) = replaying_from(on_path, subscriber(true));
     sink.engine.drain(sink.now + s(40)).unwrap();
