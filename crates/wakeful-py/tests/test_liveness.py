@@ -104,7 +104,7 @@ def test_what_a_blocked_event_loop_has_kept_back_until_its_verdict_is_counted(ma
             for _ in range(1000):
                 await engine.send("jobs", bytes(1024))
             arrived = 0
-            while not isinstance(event := until(worker, w.Event), w.Lost):
+            while not isinstance(event := until(worker, object), w.Lost):
                 arrived += isinstance(event, w.Message)
             assert 0 < arrived < 1000
             lost = await anext(event async for event in engine if isinstance(event, w.Lost))
