@@ -73,7 +73,7 @@ mod gateway {
     pub fn run() -> Result<(), Box<dyn Error + Send + Sync>> {
         let backend = Backend::start()?;
         let echo = ChannelName::new("echo")?;
-        let mut engine = EngineBuilder::recommended().build()?;
+        let mut engine = EngineBuilder::new().build()?;
         engine
             .connect(Client::new(echo.clone(), Rid::unique("gateway")?).server(backend.endpoint.clone()))?;
 

@@ -27,7 +27,7 @@ const PLAYERS: usize = 8;
 fn main() -> Result<(), Box<dyn Error>> {
     // Shows the engine's advice if the program makes a mistake. `RUST_LOG=info` shows more.
     env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful::hint"));
-    let mut engine = EngineBuilder::recommended().strict_budget(true).build()?;
+    let mut engine = EngineBuilder::new().strict_budget(true).build()?;
     let bound = engine.serve(Server::new(
         ChannelName::new("world")?,
         Rid::new("game")?,
@@ -112,7 +112,7 @@ fn play(endpoint: &Endpoint, over: &AtomicBool) -> Result<(), Box<dyn Error>> {
     let world = ChannelName::new("world")?;
     let mut players = Vec::new();
     for number in 1..=PLAYERS {
-        let mut engine = EngineBuilder::recommended().strict_budget(true).build()?;
+        let mut engine = EngineBuilder::new().strict_budget(true).build()?;
         let rid = Rid::new(format!("player-{number}"))?;
         engine.connect(Client::new(world.clone(), rid).server(endpoint.clone()))?;
         players.push((engine, Inbox::default()));

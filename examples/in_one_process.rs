@@ -14,7 +14,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let orders = ChannelName::new("orders")?;
 
     // The server listens on a port that the system chooses. It prints its events and answers requests.
-    let mut server = EngineBuilder::recommended().build()?;
+    let mut server = EngineBuilder::new().build()?;
     let listening =
         server.serve(Server::new(orders.clone(), Rid::new("gateway")?, "tcp://127.0.0.1:0".parse()?))?;
     let mut gateway = |event: Event<'_>, outbox: &mut Outbox<'_>| match event {
@@ -28,7 +28,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     };
 
     // The client collects its events and reads them between its turns.
-    let mut client = EngineBuilder::recommended().build()?;
+    let mut client = EngineBuilder::new().build()?;
     client.connect(
         Client::new(orders.clone(), Rid::unique("trader")?).server(Endpoint::try_from(&listening)?),
     )?;

@@ -160,7 +160,7 @@ impl Host for Trader {
 }
 
 fn direct_engine() -> Outcome<Engine> {
-    Ok(EngineBuilder::recommended().build()?)
+    Ok(EngineBuilder::new().build()?)
 }
 
 fn main() -> Outcome {

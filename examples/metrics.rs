@@ -75,7 +75,7 @@ fn main() -> ExitCode {
 fn run(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
     let listener = TcpListener::bind(arguments.listen)
         .map_err(|error| format!("cannot listen at {}: {error}", arguments.listen))?;
-    let mut engine = EngineBuilder::recommended().build()?;
+    let mut engine = EngineBuilder::new().build()?;
     let (channel, rid) = (ChannelName::new("prices")?, Rid::new("gateway")?);
     let bound = engine.serve(Server::new(channel, rid, "tcp://127.0.0.1:0".parse()?))?;
 
@@ -197,7 +197,7 @@ fn answer(request: &Request<Incoming>, page: &Page) -> Response<String> {
 /// Runs a client that requests the price a hundred times a second.
 fn ask(number: usize, server: Endpoint, over: &AtomicBool) -> Result<(), Box<dyn Error + Send + Sync>> {
     let prices = ChannelName::new("prices")?;
-    let mut engine = EngineBuilder::recommended().build()?;
+    let mut engine = EngineBuilder::new().build()?;
     engine.connect(Client::new(prices.clone(), Rid::new(format!("client-{number}"))?).server(server))?;
     let mut next = Instant::now();
     while !over.load(Ordering::Relaxed) {

@@ -52,7 +52,7 @@ struct Watcher {
 
 impl Watcher {
     fn new(file: PathBuf) -> Result<Self, Fault> {
-        let (mut engine, orders) = (EngineBuilder::recommended().build()?, ChannelName::new("orders")?);
+        let (mut engine, orders) = (EngineBuilder::new().build()?, ChannelName::new("orders")?);
         engine.connect(Client::new(orders.clone(), Rid::unique("watcher")?).described([]))?;
         Ok(Self { engine, orders, file, next: Instant::now(), fault: None })
     }
@@ -112,7 +112,7 @@ impl Watcher {
 
 /// Starts a run of a server. Returns the engine and the server's entry for the file.
 fn serve(rid: &str, run: u64) -> Result<(Engine, Value), Fault> {
-    let mut engine = EngineBuilder::recommended().build()?;
+    let mut engine = EngineBuilder::new().build()?;
     let server = Server::new(ChannelName::new("orders")?, Rid::new(rid)?, "tcp://127.0.0.1:0".parse()?);
     let bound = engine.serve(server.generation(Generation::new(run)?))?;
     let endpoint = Endpoint::try_from(&bound)?.to_string();

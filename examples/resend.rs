@@ -75,7 +75,7 @@ fn main() -> Result<()> {
             .push(std::thread::spawn(|| lines.filter_map(|line| line.parse().ok()).collect::<Vec<u64>>()));
         servers.push(server);
     }
-    let mut engine = EngineBuilder::recommended().build()?;
+    let mut engine = EngineBuilder::new().build()?;
     engine.connect(client)?;
     let resent = trade(&mut engine, &channel, &mut servers[0])?;
 
@@ -131,7 +131,7 @@ fn serve(channel: ChannelName, name: &str) -> Result<()> {
         let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
         std::process::exit(0)
     });
-    let mut engine = EngineBuilder::recommended().build()?;
+    let mut engine = EngineBuilder::new().build()?;
     println!("{}", engine.serve(Server::new(channel, Rid::new(name)?, "tcp://127.0.0.1:0".parse()?))?);
     let mut host = host_fn(|event, _| {
         let Event::Message { parts, .. } = event else { return };

@@ -78,7 +78,7 @@ fn run_role() -> Outcome {
 
 /// Returns the settings that all processes share.
 fn builder() -> EngineBuilder {
-    EngineBuilder::recommended().strict_budget(true).shared_memory_bytes_max(1 << 30)
+    EngineBuilder::new().strict_budget(true).shared_memory_bytes_max(1 << 30)
 }
 
 fn publisher(channel: &str, at: &str) -> Outcome<Publisher> {
@@ -164,7 +164,7 @@ fn view(frames: &str) -> Outcome {
 
 /// Delivers the last records, and tells the subscribers that the feed has ended.
 fn drain(engine: &mut Engine) -> Outcome {
-    engine.drain(Instant::now() + Duration::from_secs(10))?;
+    engine.drain(Duration::from_secs(10))?;
     let mut has_stopped = false;
     while !has_stopped {
         engine.wait(None)?;

@@ -142,7 +142,7 @@ fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     // Shows the engine's advice if the program makes a mistake. `RUST_LOG=info` shows more.
     env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful::hint"));
     let backend = Backend::start()?;
-    let mut engine = EngineBuilder::recommended().build()?;
+    let mut engine = EngineBuilder::new().build()?;
     let client =
         Client::new(ChannelName::new("echo")?, Rid::unique("threads")?).server(backend.endpoint.clone());
     engine.connect(client)?;

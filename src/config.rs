@@ -1,6 +1,7 @@
 //! The settings of an engine, with their defaults and bounds. The fixed values (5 s, 15 s, 64
 //! records) are not here: contract §2 lets no host change them.
 
+use std::fmt;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -23,7 +24,7 @@ pub const MESSAGE_BYTES_MIN: u32 = 4096;
 /// byte, on the publisher's own thread. A filter of 16 KiB overflows a stack of 2 MiB.
 /// [`Publisher`](crate::Publisher) documents the cost of long filters.
 pub const FILTER_BYTES_MAX: usize = 128;
-/// The shortest wait between two attempts to connect, and the lower bound of [`Config::retry_wait_max`].
+/// The shortest wait between two attempts to connect, and the lower bound of `retry_wait_max`.
 pub(crate) const RETRY_FLOOR: Duration = Duration::from_millis(100);
 pub(crate) const RETRY_WAIT_DEFAULT: Duration = Duration::from_secs(5);
 const RETRY_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -32,110 +33,113 @@ pub(crate) const WINDOW_TCP_DEFAULT: u32 = 896 << 10;
 /// A link within one machine cannot collapse.
 const WINDOW_IPC_DEFAULT: u32 = 16 << 20;
 
-/// The bound of a send queue in the recommended set-up. It equals 128 records of 64 KiB, so only larger records wait
-/// sooner than without it. Less would slow a frame loop that sends much, and more would only cost memory.
-pub(crate) const RECOMMENDED_SEND_QUEUE_BYTES: u64 = 8 << 20;
-/// The bound of a publisher's queue for each subscriber in the recommended set-up. Less would drop smaller bursts. More
-/// would let a slow subscriber fall further behind, and tie up more memory.
-pub(crate) const RECOMMENDED_PUBLISHER_QUEUE_BYTES: u64 = 64 << 20;
+/// The default bound of a send queue. It equals 128 records of 64 KiB, so only larger records wait sooner than without
+/// it. Less would slow a frame loop that sends much, and more would only cost memory.
+pub(crate) const SEND_QUEUE_BYTES_DEFAULT: u64 = 8 << 20;
+/// The default bound of a publisher's queue for each subscriber. Less would drop smaller bursts. More would let a slow
+/// subscriber fall further behind, and tie up more memory.
+const PUBLISHER_QUEUE_BYTES_DEFAULT: u64 = 64 << 20;
+/// The default length of a fanout queue that counts records.
+const PUBLISHED_RECORDS_DEFAULT: u16 = 1_000;
 
-/// Some settings of an engine, as a plain struct for [`Engine::new`](crate::Engine::new).
-/// [`EngineBuilder`](crate::EngineBuilder) has all settings, and documents them.
-///
-/// ```
-/// use wakeful::Config;
-/// let config = Config { connections_max: 200, ..Config::default() };
-/// assert!(config.check().is_ok());
-/// assert!(Config { connections_max: 0, ..Config::default() }.check().is_err());
-/// ```
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Config {
-    /// See [`EngineBuilder::share_bytes_max`](crate::EngineBuilder::share_bytes_max).
-    pub share_bytes_max: u64,
-    /// See [`EngineBuilder::share_time_max`](crate::EngineBuilder::share_time_max).
-    pub share_time_max: Duration,
-    /// See [`EngineBuilder::receiving_time_max`](crate::EngineBuilder::receiving_time_max).
-    pub receiving_time_max: Duration,
-    /// See [`EngineBuilder::queue_frames_max`](crate::EngineBuilder::queue_frames_max).
-    pub queue_frames_max: u16,
-    /// See [`EngineBuilder::published_records_max`](crate::EngineBuilder::published_records_max).
-    pub published_records_max: u16,
-    /// See [`EngineBuilder::pause_records_max`](crate::EngineBuilder::pause_records_max).
-    pub pause_records_max: u32,
-    /// See [`EngineBuilder::pause_bytes_max`](crate::EngineBuilder::pause_bytes_max).
-    pub pause_bytes_max: u64,
-    /// See [`EngineBuilder::snapshot_entries_max`](crate::EngineBuilder::snapshot_entries_max).
-    pub snapshot_entries_max: u32,
-    /// See [`EngineBuilder::connections_max`](crate::EngineBuilder::connections_max).
-    pub connections_max: u32,
-    /// See [`EngineBuilder::requests_max`](crate::EngineBuilder::requests_max).
-    pub requests_max: u32,
-    /// See [`EngineBuilder::replies_max`](crate::EngineBuilder::replies_max).
-    pub replies_max: u32,
-    /// See [`EngineBuilder::retry_wait_max`](crate::EngineBuilder::retry_wait_max).
-    pub retry_wait_max: Duration,
-    /// See [`EngineBuilder::seed`](crate::EngineBuilder::seed).
-    pub seed: Option<u64>,
+/// The settings of an engine. [`EngineBuilder`](crate::EngineBuilder) sets and documents them.
+#[derive(Debug, Clone)]
+pub(crate) struct Config {
+    pub(crate) transport: Transport,
+    pub(crate) deferred_flush: bool,
+
+    /// Unless the host has set this, waiting events may overrun the default.
+    pub(crate) receiving_time_max: Option<Duration>,
+    pub(crate) strict_budget: bool,
+    pub(crate) spin_time_max: Duration,
+    pub(crate) reserved_connections: u32,
+    pub(crate) share_bytes_max: u64,
+    pub(crate) share_time_max: Duration,
+
+    pub(crate) queue_frames_max: u16,
+    /// If the host has set this, a publisher's queues count records.
+    pub(crate) published_records_max: Option<u16>,
+    pub(crate) publisher_queue_bytes: u64,
+    pub(crate) window_bytes_max: Option<u32>,
+    pub(crate) window_budget_bytes: u64,
+    pub(crate) pause_records_max: u32,
+    pub(crate) pause_bytes_max: u64,
+
+    pub(crate) connections_max: u32,
+    pub(crate) requests_max: u32,
+    pub(crate) replies_max: u32,
+    pub(crate) snapshot_entries_max: u32,
+
+    pub(crate) retry_wait_max: Duration,
+    pub(crate) tls: Option<Tls>,
+    pub(crate) tls_time_max: Duration,
+    pub(crate) network: Network,
+    pub(crate) shared_memory: SharedMemory,
+
+    pub(crate) seed: Option<u64>,
+    pub(crate) flow_control: bool,
+    pub(crate) test_clock: Option<&'static dyn TestClock>,
 }
 
 impl Default for Config {
     fn default() -> Self {
         Self {
+            transport: Transport::default(),
+            deferred_flush: true,
+            receiving_time_max: None,
+            strict_budget: false,
+            spin_time_max: Duration::ZERO,
+            reserved_connections: 0,
             share_bytes_max: rotation::BYTES_DEFAULT,
             share_time_max: rotation::TIME_DEFAULT,
-            receiving_time_max: rotation::TURN_TIME_DEFAULT,
             queue_frames_max: 128,
-            published_records_max: 1_000,
+            published_records_max: None,
+            publisher_queue_bytes: PUBLISHER_QUEUE_BYTES_DEFAULT,
+            window_bytes_max: None,
+            window_budget_bytes: 256 << 20,
             pause_records_max: 10_000,
             pause_bytes_max: 64 << 20,
-            snapshot_entries_max: 10_000,
             connections_max: 10_000,
             requests_max: 65_536,
             replies_max: 65_536,
+            snapshot_entries_max: 10_000,
             retry_wait_max: RETRY_WAIT_DEFAULT,
+            tls: None,
+            tls_time_max: Duration::from_millis(2),
+            network: Network::default(),
+            shared_memory: SharedMemory::default(),
             seed: None,
+            flow_control: true,
+            test_clock: None,
         }
     }
 }
 
-/// A setting outside its bounds. Nothing was changed.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("{setting} is {value}; it must be {min} to {max}{}", if setting.contains("_time_") || setting.contains("_wait_") { " (nanoseconds)" } else { "" })]
-pub struct ConfigError {
-    /// The name of the field of [`Config`], or of the method of [`EngineBuilder`](crate::EngineBuilder).
-    pub setting: &'static str,
-    /// The refused value. Times are in nanoseconds.
-    pub value: u64,
-    /// The smallest value that is allowed.
-    pub min: u64,
-    /// The largest value that is allowed.
-    pub max: u64,
-}
-
 impl Config {
-    /// Checks that every setting lies within its bounds.
-    ///
-    /// # Errors
-    ///
-    /// The first setting outside its bounds, with the bounds.
-    pub fn check(&self) -> Result<(), ConfigError> {
-        let nanos = |span: Duration| u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
-        let times = |min, max| nanos(min)..=nanos(max);
+    /// Returns the first setting that lies outside its bounds.
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        let (micros, millis) = (Duration::from_micros, Duration::from_millis);
+        let turn_times = rotation::TURN_TIME_MIN..=rotation::TURN_TIME_MAX;
+        bound_time("receiving_time_max", self.caps().turn_time, turn_times)?;
+        bound_time("spin_time_max", self.spin_time_max, Duration::ZERO..=millis(100))?;
+        bound("reserve_connections", self.reserved_connections.into(), 0..=1_000_000)?;
         bound("share_bytes_max", self.share_bytes_max, rotation::BYTES_MIN..=rotation::BYTES_MAX)?;
-        let time = times(rotation::TIME_MIN, rotation::TIME_MAX);
-        bound("share_time_max", nanos(self.share_time_max), time)?;
-        let turn_time = times(rotation::TURN_TIME_MIN, rotation::TURN_TIME_MAX);
-        bound("receiving_time_max", nanos(self.receiving_time_max), turn_time)?;
+        bound_time("share_time_max", self.share_time_max, rotation::TIME_MIN..=rotation::TIME_MAX)?;
         bound("queue_frames_max", self.queue_frames_max.into(), 2..=10_000)?;
-        bound("published_records_max", self.published_records_max.into(), 2..=10_000)?;
+        bound("published_records_max", self.published_records().into(), 2..=10_000)?;
+        check_window(self.window_bytes_max)?;
+        bound("window_budget_bytes", self.window_budget_bytes, 0..=1 << 40)?;
         bound("pause_records_max", self.pause_records_max.into(), 1..=1_000_000)?;
         bound("pause_bytes_max", self.pause_bytes_max, 64 << 10..=4 << 30)?;
-        bound("snapshot_entries_max", self.snapshot_entries_max.into(), 1..=1_000_000)?;
         bound("connections_max", self.connections_max.into(), 1..=1_000_000)?;
         bound("requests_max", self.requests_max.into(), 1..=1 << 24)?;
         bound("replies_max", self.replies_max.into(), 1..=1 << 24)?;
-        let retry_wait = times(RETRY_FLOOR, RETRY_WAIT_MAX);
-        bound("retry_wait_max", nanos(self.retry_wait_max), retry_wait)
+        bound("snapshot_entries_max", self.snapshot_entries_max.into(), 1..=1_000_000)?;
+        bound_time("retry_wait_max", self.retry_wait_max, RETRY_FLOOR..=RETRY_WAIT_MAX)?;
+        bound_time("tls_time_max", self.tls_time_max, micros(100)..=millis(100))?;
+        bound("dscp", self.network.dscp.map_or(0, u64::from), 0..=63)?;
+        bound("shared_memory_bytes_max", self.shared_memory.bytes_max, 0..=1 << 40)?;
+        bound("ring_bytes", self.shared_memory.ring_bytes.into(), SharedMemory::RING_BYTES)
     }
 
     pub(crate) fn pause_limits(&self) -> HoldLimits {
@@ -144,31 +148,64 @@ impl Config {
 
     /// Returns how much a drain holds of one publisher's backlog. Two kernels can hold far more small records than a pause does. On
     /// libzmq, the socket has a queue besides.
-    pub(crate) fn read_ahead_limits(&self, transport: Transport) -> HoldLimits {
-        let factor = if transport == Transport::Direct { 10 } else { 1 };
+    pub(crate) fn read_ahead_limits(&self) -> HoldLimits {
+        let factor = if self.transport == Transport::Direct { 10 } else { 1 };
         HoldLimits { records: self.pause_records_max.saturating_mul(factor), bytes: self.pause_bytes_max }
     }
 
     pub(crate) fn caps(&self) -> Caps {
-        Caps { bytes: self.share_bytes_max, time: self.share_time_max, turn_time: self.receiving_time_max }
+        let turn_time = self.receiving_time_max.unwrap_or(rotation::TURN_TIME_DEFAULT);
+        Caps { bytes: self.share_bytes_max, time: self.share_time_max, turn_time }
     }
 
-    /// Returns `receiving_time_max` if the host has chosen it. A public field cannot become an `Option`, so in a `Config` the default
-    /// stands for "not set".
-    pub(crate) fn chosen_budget(&self) -> Option<Duration> {
-        Some(self.receiving_time_max).filter(|time| *time != Self::default().receiving_time_max)
+    /// Returns the length of a fanout queue that counts records, unless its registration has set one.
+    pub(crate) fn published_records(&self) -> u32 {
+        self.published_records_max.unwrap_or(PUBLISHED_RECORDS_DEFAULT).into()
     }
 
-    /// Returns `published_records_max` if the host has chosen another value than the default.
-    pub(crate) fn chosen_published_records(&self) -> Option<u32> {
-        (self.published_records_max != Self::default().published_records_max)
-            .then_some(self.published_records_max.into())
+    /// Returns the ceiling of a connection's window. `own` is the setting of its registration.
+    pub(crate) fn window_ceiling(&self, own: Option<u32>, is_ipc: bool) -> u32 {
+        own.or(self.window_bytes_max).unwrap_or(if is_ipc { WINDOW_IPC_DEFAULT } else { WINDOW_TCP_DEFAULT })
+    }
+}
+
+/// A setting outside its bounds. Nothing was changed.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error("{setting} is {value}; it must be {min} to {max}")]
+#[non_exhaustive]
+pub struct ConfigError {
+    /// The name of the method of [`EngineBuilder`](crate::EngineBuilder), or of a registration's builder.
+    pub setting: &'static str,
+    /// The refused value.
+    pub value: SettingValue,
+    /// The smallest value that is allowed.
+    pub min: SettingValue,
+    /// The largest value that is allowed.
+    pub max: SettingValue,
+}
+
+/// A value or a bound in a [`ConfigError`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SettingValue {
+    /// A number, in the unit that the setting's name gives.
+    Count(u64),
+    /// A time.
+    Time(Duration),
+}
+
+impl fmt::Display for SettingValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Count(count) => write!(f, "{count}"),
+            Self::Time(time) => write!(f, "{time:?}"),
+        }
     }
 }
 
 /// How an engine moves the bytes of its ZeroMQ topologies. Both transports speak the same wire, so each end chooses for
 /// itself. [`EngineBuilder::transport`](crate::EngineBuilder::transport) sets it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Transport {
     /// The library libzmq, with two threads of its own. They go on connecting, writing and reading while the host does
@@ -176,6 +213,7 @@ pub enum Transport {
     Libzmq,
     /// The engine's own sockets, without a thread. It is faster, needs less memory, and can close an accepted
     /// connection. Bytes move only in turns and calls. Only this transport can use TLS.
+    #[default]
     Direct,
 }
 
@@ -227,77 +265,6 @@ impl SharedMemory {
     }
 }
 
-/// The settings that [`Config`] lacks, because a new field would break callers.
-#[derive(Debug, Clone)]
-#[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
-pub(crate) struct Tuning {
-    pub(crate) transport: Transport,
-    pub(crate) network: Network,
-    pub(crate) shared_memory: SharedMemory,
-    pub(crate) deferred_flush: bool,
-    /// Whether registrations inherit the recommended bound of send queues, and load shedding.
-    pub(crate) is_recommended: bool,
-    /// The bound that publishers inherit for their queues. Without one, those queues count records.
-    pub(crate) publisher_queue_bytes: Option<u64>,
-    pub(crate) strict_budget: bool,
-    /// `receiving_time_max`, if the host has set it.
-    pub(crate) chosen_budget: Option<Duration>,
-    pub(crate) reserved_connections: u32,
-    pub(crate) flow_control: bool,
-    pub(crate) window_bytes_max: Option<u32>,
-    pub(crate) window_budget_bytes: u64,
-    pub(crate) spin_time_max: Duration,
-    pub(crate) tls_time_max: Duration,
-    pub(crate) tls: Option<Tls>,
-    pub(crate) test_clock: Option<&'static dyn TestClock>,
-}
-
-impl Default for Tuning {
-    fn default() -> Self {
-        Self {
-            transport: Transport::default(),
-            network: Network::default(),
-            shared_memory: SharedMemory::default(),
-            deferred_flush: false,
-            is_recommended: false,
-            publisher_queue_bytes: None,
-            strict_budget: false,
-            chosen_budget: None,
-            reserved_connections: 0,
-            flow_control: true,
-            window_bytes_max: None,
-            window_budget_bytes: 256 << 20,
-            spin_time_max: Duration::ZERO,
-            tls_time_max: Duration::from_millis(2),
-            tls: None,
-            test_clock: None,
-        }
-    }
-}
-
-impl Tuning {
-    pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        check_window(self.window_bytes_max)?;
-        bound(
-            "spin_time_max",
-            self.spin_time_max.as_nanos().try_into().unwrap_or(u64::MAX),
-            0..=100_000_000,
-        )?;
-        let tls_time_max = self.tls_time_max.as_nanos().try_into().unwrap_or(u64::MAX);
-        bound("tls_time_max", tls_time_max, 100_000..=100_000_000)?;
-        bound("dscp", self.network.dscp.map_or(0, u64::from), 0..=63)?;
-        bound("shared_memory_bytes_max", self.shared_memory.bytes_max, 0..=1 << 40)?;
-        bound("ring_bytes", self.shared_memory.ring_bytes.into(), SharedMemory::RING_BYTES)?;
-        bound("reserve_connections", self.reserved_connections.into(), 0..=1_000_000)?;
-        bound("window_budget_bytes", self.window_budget_bytes, 0..=1 << 40)
-    }
-
-    /// Returns the ceiling of a connection's window. `own` is the setting of its registration.
-    pub(crate) fn window_ceiling(&self, own: Option<u32>, is_ipc: bool) -> u32 {
-        own.or(self.window_bytes_max).unwrap_or(if is_ipc { WINDOW_IPC_DEFAULT } else { WINDOW_TCP_DEFAULT })
-    }
-}
-
 pub(crate) fn check_window(bytes: Option<u32>) -> Result<(), ConfigError> {
     bytes.map_or(Ok(()), |bytes| bound("window_bytes_max", bytes.into(), WINDOW_MIN.into()..=1 << 30))
 }
@@ -307,10 +274,28 @@ pub(crate) fn bound(
     value: u64,
     range: RangeInclusive<u64>,
 ) -> Result<(), ConfigError> {
+    within(setting, value, range, SettingValue::Count)
+}
+
+pub(crate) fn bound_time(
+    setting: &'static str,
+    value: Duration,
+    range: RangeInclusive<Duration>,
+) -> Result<(), ConfigError> {
+    within(setting, value, range, SettingValue::Time)
+}
+
+fn within<T: Ord>(
+    setting: &'static str,
+    value: T,
+    range: RangeInclusive<T>,
+    shown: fn(T) -> SettingValue,
+) -> Result<(), ConfigError> {
     if range.contains(&value) {
         return Ok(());
     }
-    Err(ConfigError { setting, value, min: *range.start(), max: *range.end() })
+    let (min, max) = range.into_inner();
+    Err(ConfigError { setting, value: shown(value), min: shown(min), max: shown(max) })
 }
 
 #[cfg(test)]
@@ -324,12 +309,10 @@ mod tests {
 
     #[test]
     fn a_setting_out_of_bounds_is_named_with_its_bounds() {
-        let config = Config { receiving_time_max: Duration::from_secs(1), ..Config::default() };
+        let config = Config { receiving_time_max: Some(Duration::from_secs(1)), ..Config::default() };
         let error = config.check().unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "receiving_time_max is 1000000000; it must be 100000 to 100000000 (nanoseconds)"
-        );
-        assert_eq!(Config { queue_frames_max: 1, ..Config::default() }.check().unwrap_err().min, 2);
+        assert_eq!(error.to_string(), "receiving_time_max is 1s; it must be 100µs to 100ms");
+        let error = Config { queue_frames_max: 1, ..Config::default() }.check().unwrap_err();
+        assert_eq!(error.to_string(), "queue_frames_max is 1; it must be 2 to 10000");
     }
 }

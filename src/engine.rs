@@ -10,8 +10,6 @@ mod calls;
 
 mod observing;
 
-mod superseded;
-
 mod builder;
 
 #[cfg(unix)]
@@ -20,7 +18,7 @@ use std::time::Duration;
 use std::{fmt, process};
 
 use crate::clock::{Clock, RealTime, Watch};
-use crate::config::{Config, Transport, Tuning};
+use crate::config::{Config, Transport};
 use crate::error::StartError;
 use crate::host::host_fn;
 use crate::io::{CLOSE_LINGER, Io, LAST_RECORDS, Limits};
@@ -34,7 +32,7 @@ use crate::state::Core;
 use crate::state::outcome::WaitEnd;
 use crate::turn::{self, AnyHost, TurnBudget};
 
-pub use builder::{EngineBuilder, recommended_with, with_publisher_queue_bytes, with_test_clock};
+pub use builder::{EngineBuilder, OfferFlowControl, with_publisher_queue_bytes, with_test_clock};
 
 /// The messaging engine: it owns your connections, and does their work whenever your loop gives it a turn.
 ///
@@ -124,32 +122,31 @@ impl Engine {
         self.core.sending.is_deferred
     }
 
-    fn start(config: Config, tuning: Tuning) -> Result<Self, StartError> {
+    fn start(config: Config) -> Result<Self, StartError> {
         config.check()?;
-        tuning.check()?;
-        if let Some(what) = crate::io::unavailable_setting(&tuning) {
+        if let Some(what) = crate::io::unavailable_setting(&config) {
             return Err(StartError::Unavailable { what });
         }
-        if let (Transport::Libzmq, Some(setting)) = (tuning.transport, tuning.network.needing_direct()) {
+        if let (Transport::Libzmq, Some(setting)) = (config.transport, config.network.needing_direct()) {
             return Err(StartError::NeedsDirect { setting });
         }
         let limits = Limits { hwm: config.queue_frames_max };
-        let clock = tuning.test_clock.map_or_else(Clock::start, Clock::of_test);
+        let clock = config.test_clock.map_or_else(Clock::start, Clock::of_test);
         let watch = Watch::start(clock.now().as_clock());
-        let mut io = match tuning.transport {
-            Transport::Libzmq => Io::new(limits, tuning.strict_budget)?,
-            Transport::Direct => Io::direct(limits, tuning.strict_budget, clock, watch.moment())?,
+        let mut io = match config.transport {
+            Transport::Libzmq => Io::new(limits, config.strict_budget)?,
+            Transport::Direct => Io::direct(limits, config.strict_budget, clock, watch.moment())?,
         };
-        io.shared.network = tuning.network;
-        io.shared.memory_budget.settings = tuning.shared_memory;
-        if tuning.transport == Transport::Libzmq && io.shared.memory_budget.is_on() {
+        io.shared.network = config.network;
+        io.shared.memory_budget.settings = config.shared_memory;
+        if config.transport == Transport::Libzmq && io.shared.memory_budget.is_on() {
             Hint::default().give(anonymous!(
                 "`shared_memory_bytes_max` has no effect on libzmq; choose the direct transport"
             ));
         }
-        let mut core = Core::new(config, tuning, clock, watch, io);
-        if core.tuning.reserved_connections > 0 {
-            core.reserve(core.tuning.reserved_connections as usize);
+        let mut core = Core::new(config, clock, watch, io);
+        if core.config.reserved_connections > 0 {
+            core.reserve(core.config.reserved_connections as usize);
         }
         Ok(Self {
             core: Bursting::new(core),
@@ -169,7 +166,7 @@ impl Engine {
     fn stop_within(&mut self, time: Duration, host: &mut dyn AnyHost) {
         let core = self.core();
         // This call blocks, so it has no budget to keep.
-        (core.tuning.strict_budget, core.io.shared.step_bytes) = (false, usize::MAX);
+        (core.config.strict_budget, core.io.shared.step_bytes) = (false, usize::MAX);
         let (end, until) = (core.clock.now().plus(time), core.clock_now().plus(time));
         core.end_wait(WaitEnd::Interrupted);
         host_state::stop(core, until);

@@ -6,7 +6,8 @@ use std::time::Duration;
 pub use crate::clock::TestClock;
 pub use crate::collections::fair_queue::{FairQueue, Flow};
 use crate::engine::Engine;
-pub use crate::engine::{recommended_with, with_publisher_queue_bytes, with_test_clock};
+pub use crate::engine::{OfferFlowControl, with_publisher_queue_bytes, with_test_clock};
+use crate::error::RegisterError;
 use crate::host::Outbox;
 #[cfg(unix)]
 pub use crate::io::Binding;
@@ -43,6 +44,19 @@ pub fn published_dropped(outbox: &Outbox<'_>) -> u64 {
 /// `Event::Stopped`.
 pub fn shorten_drain(engine: &mut Engine) {
     engine.shorten_drain();
+}
+
+/// Does what [`Engine::unregister_sessions`] does, for an interface whose caller names the role.
+///
+/// # Errors
+///
+/// `UnknownChannel` if no registration of that role has the name, and `ShuttingDown`.
+pub fn unregister_session_end(
+    engine: &mut Engine,
+    channel: &ChannelName,
+    is_listener: bool,
+) -> Result<(), RegisterError> {
+    engine.unregister_session_end(channel, is_listener)
 }
 
 /// Returns what [`Engine::reach`] does.

@@ -14,13 +14,13 @@ use std::time::{Duration, Instant};
 use wakeful::Pressure;
 
 use wakeful::{
-    ChannelName, Client, Config, Endpoint, Engine, Event, Host, Outbox, Publisher, Server, Snapshot,
-    Subscriber, Transport,
+    ChannelName, Client, Endpoint, Engine, Event, Host, Outbox, Publisher, Server, Snapshot, Subscriber,
+    Transport,
 };
 use wakeful_testkit::mesh::named;
 use wakeful_testkit::{
-    CHANNEL, Node, any, channel, clock, ms, raw, require, rid, s, transport, until, until_met, wait_until,
-    zmtp,
+    CHANNEL, Config, Node, any, channel, clock, ms, raw, require, rid, s, transport, until, until_met,
+    wait_until, zmtp,
 };
 
 const PARTS: [&[u8]; 6] = [b"one", b"two", b"three", b"four", b"five", b"six"];
@@ -190,10 +190,9 @@ fn retaining_and_skipping_to_the_newest_published_record_allocates_nothing() {
     assert_eq!(allocations(&mut nodes, round), 0);
 }
 
-/// Returns a recommended engine that publishes, and its subscriber, which has had a record.
+/// Returns an engine that publishes, and its subscriber, which has had a record.
 fn feed(builder: wakeful::EngineBuilder) -> Nodes {
-    let all =
-        [builder, wakeful::EngineBuilder::recommended()].map(|it| (it.build().unwrap(), Counting::default()));
+    let all = [builder, wakeful::EngineBuilder::new()].map(|it| (it.build().unwrap(), Counting::default()));
     let mut nodes = Nodes { channel: channel(), all: all.into(), now: clock::now(), step: Duration::ZERO };
     let publisher = Publisher::new(channel(), wakeful_testkit::any_path()).numbered();
     let at = Endpoint::try_from(&nodes.all[0].0.bind_publisher(publisher).unwrap()).unwrap();
@@ -208,7 +207,7 @@ fn feed(builder: wakeful::EngineBuilder) -> Nodes {
 
 #[test]
 fn publishing_small_and_large_records_in_turn_allocates_nothing() {
-    let (mut nodes, large) = (feed(wakeful::EngineBuilder::recommended()), vec![0; 300_000]);
+    let (mut nodes, large) = (feed(wakeful::EngineBuilder::new()), vec![0; 300_000]);
     for round in 0..20 {
         let wanted = nodes.all[1].1.published + 2;
         let used = heap::measure(|| {
@@ -222,7 +221,7 @@ fn publishing_small_and_large_records_in_turn_allocates_nothing() {
 
 #[test]
 fn the_queue_of_a_dead_subscriber_is_counted_at_once_and_freed_in_small_steps() {
-    let mut nodes = feed(wakeful::EngineBuilder::recommended().strict_budget(true));
+    let mut nodes = feed(wakeful::EngineBuilder::new().strict_budget(true));
     for topic in 0..60_000_u32 {
         nodes.all[0].0.publish(&nodes.channel, &(topic % 100).to_be_bytes(), &[&[0; 1_000]]).unwrap();
     }
@@ -252,7 +251,7 @@ fn the_queue_of_a_dead_subscriber_is_counted_at_once_and_freed_in_small_steps() 
 #[test]
 fn ten_subscribers_that_stall_one_after_another_take_160_mib_which_are_freed_in_steps() {
     for record_bytes in [4_000, 1_000_000] {
-        let mut nodes = feed(transport::recommended().strict_budget(true));
+        let mut nodes = feed(transport::direct().strict_budget(true));
         let at = Endpoint::try_from(&nodes.all[0].0.snapshot().publishers[0].bound).unwrap();
         let (payload, mut stalled) = (vec![0; record_bytes], Vec::new());
         let mut grown = heap::measure(|| {
@@ -267,7 +266,7 @@ fn ten_subscribers_that_stall_one_after_another_take_160_mib_which_are_freed_in_
                         let _ = engine.turn_at(nodes.now, host);
                     }
                 }
-                let next = (wakeful::EngineBuilder::recommended().build().unwrap(), Counting::default());
+                let next = (wakeful::EngineBuilder::new().build().unwrap(), Counting::default());
                 stalled.push(std::mem::replace(&mut nodes.all[1], next));
                 let subscriber = Subscriber::new(channel()).numbered().filter(b"");
                 nodes.all[1].0.subscribe(subscriber.publisher(at.clone())).unwrap();
@@ -293,13 +292,13 @@ fn ten_subscribers_that_stall_one_after_another_take_160_mib_which_are_freed_in_
 
 #[test]
 fn subscribers_that_come_and_go_leave_no_more_than_a_small_budget_can_free() {
-    let mut nodes = feed(wakeful::EngineBuilder::recommended().strict_budget(true));
+    let mut nodes = feed(wakeful::EngineBuilder::new().strict_budget(true));
     let at = Endpoint::try_from(&nodes.all[0].0.snapshot().publishers[0].bound).unwrap();
     let mut round = || {
         for topic in 0..20_000_u32 {
             nodes.all[0].0.publish(&nodes.channel, &(topic % 100).to_be_bytes(), &[&[0; 1_000]]).unwrap();
         }
-        nodes.all[1] = (wakeful::EngineBuilder::recommended().build().unwrap(), Counting::default());
+        nodes.all[1] = (wakeful::EngineBuilder::new().build().unwrap(), Counting::default());
         nodes.all[1]
             .0
             .subscribe(Subscriber::new(channel()).numbered().filter(b"").publisher(at.clone()))

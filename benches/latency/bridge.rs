@@ -103,7 +103,7 @@ pub fn play_hop() {
     });
     let first = env::args().nth(1).unwrap();
     if first == "bridge" {
-        assert_eq!(wakeful_cli::main("wakeful"), process::ExitCode::SUCCESS);
+        assert_eq!(wakeful_cli::main(), process::ExitCode::SUCCESS);
     } else {
         // With one caller, a proxy needs no envelope, and this is its fastest form.
         let context = zmq::Context::new();

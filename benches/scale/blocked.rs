@@ -4,7 +4,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful::{Config, Engine, EngineBuilder, Event, FlowStatus, Pressure, Transport};
+use wakeful::{Engine, EngineBuilder, Event, FlowStatus, Pressure, Transport};
 use wakeful_benchkit::engine::{await_ready, channel, dial, listen, step, transport};
 use wakeful_benchkit::options::full_or;
 use wakeful_benchkit::process::Child;
@@ -17,7 +17,7 @@ const WINDOW_MIN: u64 = 64 << 10;
 
 /// Returns a row of the table `blocked`.
 pub fn receive(count: usize, budget_mib: u64, transport_name: &str) -> [f64; 4] {
-    let builder = EngineBuilder::recommended().transport(transport(transport_name));
+    let builder = EngineBuilder::new().transport(transport(transport_name));
     let mut engine = builder.window_budget_bytes(budget_mib << 20).build().unwrap();
     // No record arrives until the memory of the idle connections is known.
     engine.set_pressure(Pressure::Paused);
@@ -56,8 +56,8 @@ fn run(engine: &mut Engine, millis: u64) {
 pub fn send(count: usize, endpoint: &str) {
     let client = |number| {
         // Short queues keep the memory of a thousand senders small.
-        let config = Config { queue_frames_max: 16, ..Config::default() };
-        let mut engine = Engine::builder(config).transport(Transport::Libzmq).build().unwrap();
+        let builder = EngineBuilder::new().transport(Transport::Libzmq).deferred_flush(false);
+        let mut engine = builder.queue_frames_max(16).build().unwrap();
         dial(&mut engine, &format!("sender-{}-{number}", std::process::id()), endpoint);
         engine
     };

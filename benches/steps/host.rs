@@ -54,8 +54,7 @@ pub struct Stepper {
 
 impl Stepper {
     pub fn new(kind: Kind, is_strict: bool) -> Self {
-        let builder =
-            EngineBuilder::recommended().strict_budget(is_strict).reserve_connections(full_or(5_000, 5));
+        let builder = EngineBuilder::new().strict_budget(is_strict).reserve_connections(full_or(5_000, 5));
         let builder = match kind {
             Kind::Direct => builder.transport(Transport::Direct),
             Kind::Libzmq => builder.transport(Transport::Libzmq),

@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use wakeful::{
-    Client, Engine, EngineBuilder, Event, Server, SessionDialler, SessionEvent, Subscriber, Tls, Transport,
-    host_fn,
+    Client, Engine, EngineBuilder, Event, Server, SessionDialler, SessionEvent, Subscriber, Tls, host_fn,
 };
 use wakeful_benchkit::engine::{any_port, channel, rid};
 use wakeful_benchkit::options::full_or;
@@ -34,7 +33,7 @@ pub fn play(role: &[&str]) {
     });
     let endpoints = RefCell::new(Vec::new());
     let mut unstarted = (0..count.parse::<usize>().unwrap()).map(|number| {
-        let builder = EngineBuilder::new().transport(Transport::Direct);
+        let builder = EngineBuilder::new();
         let mut engine = tls.iter().cloned().fold(builder, EngineBuilder::tls).build().unwrap();
         let name = format!("peer-{number}");
         match role {

@@ -135,7 +135,7 @@ fn publish(kind: &str, topics: u64, count: usize) {
         let is_lossless = is_lossless(kind);
         let publisher = if kind.ends_with("libzmq") { publisher.queue_records_max(QUEUE) } else { publisher };
         let bound = engine
-            .broadcast(if kind.starts_with("numbered") { publisher.numbered() } else { publisher })
+            .bind_publisher(if kind.starts_with("numbered") { publisher.numbered() } else { publisher })
             .unwrap();
         pace(kind, &bound.to_string(), count, |first, length| {
             let mut outbox = engine.outbox();

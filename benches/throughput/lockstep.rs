@@ -6,10 +6,9 @@ use std::hint::black_box;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use wakeful::internal::recommended_with;
 use wakeful::{
-    ChannelName, Config, ConnectionId, Engine, Event, IoError, Packet, Publisher, ReplyToken, SessionDialler,
-    SessionEvent, SessionId, Subscriber, Target, Transport, host_fn,
+    ChannelName, ConnectionId, Engine, EngineBuilder, Event, IoError, Packet, Publisher, ReplyToken,
+    SessionDialler, SessionEvent, SessionId, Subscriber, Target, Transport, host_fn,
 };
 use wakeful_benchkit::engine::{PATIENCE, TRANSPORTS, any_port, channel, dial, listen, rid, step, transport};
 use wakeful_benchkit::options::{full_or, option};
@@ -76,19 +75,13 @@ struct Pair {
 impl Pair {
     fn new(work: Work, transport: Transport) -> Self {
         // Under valgrind the default time caps would end shares early.
-        let config = Config {
-            share_time_max: Duration::from_millis(10),
-            receiving_time_max: Duration::from_millis(100),
-            seed: Some(1),
-            ..Config::default()
-        };
-        let [mut client, mut server] = [config.clone(), config].map(|config| {
-            let builder = match work {
-                Work::Pipelined | Work::Feed(_) | Work::ClassicFeed => recommended_with(config),
-                _ => Engine::builder(config).deferred_flush(work == Work::Deferred),
-            };
-            builder.transport(transport).build().unwrap()
-        });
+        let builder = EngineBuilder::new()
+            .share_time_max(Duration::from_millis(10))
+            .receiving_time_max(Duration::from_millis(100));
+        let is_deferred =
+            matches!(work, Work::Deferred | Work::Pipelined | Work::Feed(_) | Work::ClassicFeed);
+        let builder = builder.transport(transport).deferred_flush(is_deferred).seed(1);
+        let [mut client, mut server] = [builder.clone(), builder].map(|builder| builder.build().unwrap());
         let mut topics = VecDeque::new();
         match work {
             Work::Session | Work::Pushes => {

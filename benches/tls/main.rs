@@ -61,7 +61,7 @@ struct Secured(Option<u32>);
 
 impl Secured {
     fn engine(&self, tls: Tls) -> Engine {
-        let builder = EngineBuilder::recommended().tls(tls);
+        let builder = EngineBuilder::new().tls(tls);
         self.0.into_iter().fold(builder, EngineBuilder::window_bytes_max).build().unwrap()
     }
 

@@ -17,7 +17,7 @@ pub const NAME: &str = "torture.test";
 pub const TOPICS: [&str; 3] = ["a", "b", "unwanted"];
 
 /// Each of these is left at its default two times in three.
-const CHOICES: [(&str, &[u32]); 18] = [
+const CHOICES: [(&str, &[u32]); 17] = [
     ("--window-bytes", &[64 << 10, 100_000, 256 << 10, 4 << 20]),
     ("--window-budget-bytes", &[0, 200_000, 2 << 20]),
     ("--queue-frames", &[2, 3, 16, 1000]),
@@ -35,7 +35,6 @@ const CHOICES: [(&str, &[u32]); 18] = [
     ("--calls-per-turn", &[1, 5, 2000]),
     ("--calls-in-handlers", &[1]),
     ("--ring-bytes", &[64 << 10, 64 << 10, 1 << 20]),
-    ("--recommended", &[1]),
 ];
 
 pub fn draw(dice: &mut Dice) -> Vec<String> {
@@ -89,9 +88,8 @@ fn tls() -> Option<Tls> {
 pub fn engine() -> Engine {
     let micros = |flag| option(flag).map(Duration::from_micros);
     let transport = if is_on("--direct") { Transport::Direct } else { Transport::Libzmq };
-    let builder = if is_on("--recommended") { EngineBuilder::recommended() } else { EngineBuilder::new() };
     let builder = set!(
-        builder.transport(transport).deferred_flush(is_on("--deferred-flush")).strict_budget(is_on("--strict-budget")),
+        EngineBuilder::new().transport(transport).deferred_flush(is_on("--deferred-flush")).strict_budget(is_on("--strict-budget")),
         window_bytes_max: option("--window-bytes"),
         window_budget_bytes: option("--window-budget-bytes"),
         queue_frames_max: option("--queue-frames"),

@@ -45,7 +45,7 @@ fn is_over(commands: &Receiver<String>) -> bool {
 }
 
 fn engine(transport: Transport, commands: &Receiver<String>, cost: Duration) -> BTreeMap<String, u64> {
-    let mut engine = EngineBuilder::recommended().transport(transport).build().unwrap();
+    let mut engine = EngineBuilder::new().transport(transport).build().unwrap();
     let bind = "tcp://127.0.0.1:0".parse().unwrap();
     let server = Server::new(ChannelName::new(CHANNEL).unwrap(), Rid::new("observer").unwrap(), bind);
     say(&format!("listening {}", engine.serve(server).unwrap()));

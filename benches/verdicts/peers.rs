@@ -83,7 +83,7 @@ fn record(number: u64, bytes: usize) -> Vec<u8> {
 
 fn engine(transport: Transport, endpoint: &str, name: &str, rate: u32, bytes: usize) -> u64 {
     let channel = ChannelName::new(CHANNEL).unwrap();
-    let mut engine = EngineBuilder::recommended().transport(transport).build().unwrap();
+    let mut engine = EngineBuilder::new().transport(transport).build().unwrap();
     let client = Client::new(channel.clone(), Rid::new(name).unwrap()).server(endpoint.parse().unwrap());
     engine.connect(client).unwrap();
     let (mut pace, mut sent) = (Pace::new(rate), 0);

@@ -117,7 +117,7 @@ fn main() -> Result<()> {
         signal_hook::flag::register(signal, is_interrupted.clone())?;
     }
     let mut gateway = Gateway::new("game".parse()?, "accounts".parse()?, &flags);
-    let mut engine = EngineBuilder::recommended().strict_budget(true).build()?;
+    let mut engine = EngineBuilder::new().strict_budget(true).build()?;
     let accounts = start_accounts(gateway.mesh.clone(), gateway.accounts.clone())?;
     engine.join(MeshNode::new(gateway.mesh.clone(), Rid::new("gateway")?).peer(accounts))?;
     let begun = Instant::now();
@@ -149,7 +149,7 @@ fn main() -> Result<()> {
     }
 
     // A draining host makes no calls. So the front closes first, and the accounts node still gets each accepted join.
-    engine.drain_sessions(&front, Instant::now() + TIMEOUT)?;
+    engine.drain_sessions(&front, TIMEOUT)?;
     while !gateway.has_stopped {
         engine.wait(None)?;
         engine.turn(&mut gateway).polled()?;
@@ -206,7 +206,7 @@ impl Host for Gateway {
                     println!("closed {} {}", session.remote_address(), end.name());
                 }
             }
-            Event::Session(SessionEvent::Drained { .. }) => drop(outbox.drain(Instant::now() + TIMEOUT)),
+            Event::Session(SessionEvent::Drained { .. }) => drop(outbox.drain(TIMEOUT)),
             Event::Ready { .. } => self.has_accounts = true,
             Event::Stopped { .. } => self.has_stopped = true,
             _ => {}

@@ -16,7 +16,7 @@ const STATES_PER_MOVE: usize = 15;
 
 /// Starts the mesh node that gives each name a lasting number. Returns its endpoint.
 pub fn start_accounts(mesh: MeshName, channel: ChannelName) -> Result<Endpoint> {
-    let mut engine = EngineBuilder::recommended().build()?;
+    let mut engine = EngineBuilder::new().build()?;
     let node = MeshNode::new(mesh, Rid::new("accounts")?)
         .listen(Lanes { application: LOOPBACK.parse()?, completion: LOOPBACK.parse()? })
         .serve(channel, Weight::new(100)?);
@@ -39,7 +39,7 @@ pub fn start_accounts(mesh: MeshName, channel: ChannelName) -> Result<Endpoint> 
 
 /// Starts bots that join, and walk in squares of different sizes.
 pub fn start_bots(gateway: &BindEndpoint, bots: u8) -> Result<()> {
-    let mut engine = EngineBuilder::recommended().build()?;
+    let mut engine = EngineBuilder::new().build()?;
     for bot in 1..=bots {
         engine.dial_session(SessionDialler::new(format!("bot-{bot}").parse()?, gateway.try_into()?))?;
     }

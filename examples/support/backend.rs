@@ -18,7 +18,7 @@ pub struct Backend {
 
 impl Backend {
     pub fn start() -> Result<Self, Box<dyn Error + Send + Sync>> {
-        let mut engine = EngineBuilder::recommended().build()?;
+        let mut engine = EngineBuilder::new().build()?;
         let bind = "tcp://127.0.0.1:0".parse()?;
         let bound = engine.serve(Server::new(ChannelName::new("echo")?, Rid::new("backend")?, bind))?;
         let over = Arc::new(AtomicBool::new(false));

@@ -24,7 +24,7 @@ const JOB_CHANNEL: &str = "jobs";
 fn engine() -> Result<Engine, Box<dyn Error>> {
     let transport =
         if std::env::var_os(crate::DIRECT).is_some() { Transport::Direct } else { Transport::default() };
-    Ok(EngineBuilder::recommended().transport(transport).build()?)
+    Ok(EngineBuilder::new().transport(transport).build()?)
 }
 
 /// Runs a server that answers every request, until standard input ends.

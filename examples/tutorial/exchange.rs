@@ -34,7 +34,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     env_logger::init_from_env(env_logger::Env::new().default_filter_or("warn"));
     let ctrl_c = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(signal_hook::consts::SIGINT, Arc::clone(&ctrl_c))?;
-    let mut engine = EngineBuilder::recommended().build()?;
+    let mut engine = EngineBuilder::new().build()?;
 
     let orders = ChannelName::new("orders")?;
     let endpoint = std::env::var("ORDERS").unwrap_or("tcp://127.0.0.1:5555".into());
@@ -60,7 +60,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         engine.turn(&mut exchange).polled()?;
     }
 
-    engine.drain(Instant::now() + Duration::from_secs(5))?;
+    engine.drain(Duration::from_secs(5))?;
     while !exchange.is_stopped {
         engine.wait(None)?;
         engine.turn(&mut exchange).polled()?;

@@ -99,7 +99,7 @@ fn watch(mut engine: Engine) -> Result<(), Box<dyn Error>> {
 
 fn main() -> Result<(), Box<dyn Error>> {
     env_logger::init_from_env(env_logger::Env::new().default_filter_or("warn"));
-    let engine = EngineBuilder::recommended().build()?;
+    let engine = EngineBuilder::new().build()?;
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match &arguments[..] {
         [count, per_second] => trade(engine, count.parse()?, per_second.parse()?),

@@ -20,7 +20,7 @@ impl Engine {
     /// allocates only if there is more to write than before.
     ///
     /// ```
-    /// # let mut engine = wakeful::EngineBuilder::recommended().build()?;
+    /// # let mut engine = wakeful::EngineBuilder::new().build()?;
     /// let mut snapshot = wakeful::Snapshot::default();
     /// engine.snapshot_into(&mut snapshot);
     /// println!("{snapshot}");
@@ -65,6 +65,6 @@ impl Engine {
 
     /// Returns the transport that the engine was built with.
     pub fn transport(&self) -> Transport {
-        self.core.tuning.transport
+        self.core.config.transport
     }
 }

@@ -110,13 +110,22 @@ impl Engine {
         self.register(|core| registration::unregister(core, end))
     }
 
-    /// Removes the session listener and the session dialler of this name, and closes their sessions gracefully.
+    /// Removes the session listener or the session dialler of this name, and closes its sessions gracefully. If both have the
+    /// name, this removes the listener, and a second call the dialler.
     ///
     /// # Errors
     ///
     /// `UnknownChannel` and `ShuttingDown` of [`RegisterError`].
     pub fn unregister_sessions(&mut self, channel: &ChannelName) -> Result<(), RegisterError> {
-        self.register(|core| session::unregister(core, channel))
+        self.register(|core| session::unregister_either(core, channel))
+    }
+
+    pub(crate) fn unregister_session_end(
+        &mut self,
+        channel: &ChannelName,
+        is_listener: bool,
+    ) -> Result<(), RegisterError> {
+        self.register(|core| session::unregister(core, channel, is_listener))
     }
 
     /// Stops the engine, and closes its connections gracefully. To finish accepted work first, use [`Engine::drain`].

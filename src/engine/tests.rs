@@ -12,7 +12,9 @@ use wakeful_testkit::{CHANNEL, clock};
 
 use super::with_test_clock;
 use crate::clock::TestClock;
-use crate::{ChannelName, Client, Config, Endpoint, Engine, Event, Inbox, Outbox, Rid, Subscriber};
+use crate::{
+    ChannelName, Client, Endpoint, Engine, EngineBuilder, Event, Inbox, Outbox, Rid, Subscriber, Transport,
+};
 
 /// The clock of the test kit. The kit itself knows only the trait of another build of this crate.
 #[derive(Debug)]
@@ -52,25 +54,19 @@ impl Crowded for Engine {
     }
 }
 
-/// Returns settings under which a turn has time for the shares of only two of the three flooders. So each
+/// Returns an engine whose turn has time for the shares of only two of the three flooders. So each
 /// turn begins with another flooder.
-fn config() -> Config {
-    Config {
-        share_time_max: Duration::from_micros(500),
-        receiving_time_max: Duration::from_millis(1),
-        seed: Some(7),
-        ..Config::default()
-    }
-}
-
 fn capped() -> Engine {
-    with_test_clock(Engine::builder(config()), &KitClock).build().unwrap()
+    let builder = EngineBuilder::new().transport(Transport::Libzmq).deferred_flush(false).seed(7);
+    let builder =
+        builder.share_time_max(Duration::from_micros(500)).receiving_time_max(Duration::from_millis(1));
+    with_test_clock(builder, &KitClock).build().unwrap()
 }
 
 fn uncapped() -> Engine {
     let mut engine = capped();
     engine.core.rotation.lift_caps();
-    engine.core.config.receiving_time_max = Duration::from_secs(3_600);
+    engine.core.config.receiving_time_max = Some(Duration::from_secs(3_600));
     engine
 }
 
@@ -95,7 +91,7 @@ fn walks_to_replace(count: usize) -> usize {
         (1..=count).map(|host| format!("tcp://127.0.{net}.{host}:{port}").parse().unwrap()).collect()
     };
     let ticks = ChannelName::new("ticks").unwrap();
-    let mut engine = Engine::new(Config::default()).unwrap();
+    let mut engine = EngineBuilder::new().transport(Transport::Libzmq).build().unwrap();
     let subscriber = endpoints(1).into_iter().fold(Subscriber::new(ticks.clone()), Subscriber::publisher);
     engine.subscribe(subscriber).unwrap();
     while engine.core.table.len() < count {

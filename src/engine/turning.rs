@@ -82,7 +82,7 @@ impl Engine {
     /// the other peers their connections.
     ///
     /// ```
-    /// # let (mut engine, mut host) = (wakeful::EngineBuilder::recommended().build()?, wakeful::Inbox::default());
+    /// # let (mut engine, mut host) = (wakeful::EngineBuilder::new().build()?, wakeful::Inbox::default());
     /// let report = engine.turn_for(std::time::Duration::from_millis(2), &mut host);
     /// assert!(!report.work_left);
     /// # Ok::<(), wakeful::StartError>(())
@@ -176,7 +176,7 @@ impl Engine {
             timeout.map_or(limit, |it| limit.min(nanos(it)))
         };
         let mut spun = None;
-        if !self.core.tuning.spin_time_max.is_zero() && limit > 0 {
+        if !self.core.config.spin_time_max.is_zero() && limit > 0 {
             spun = self.spin(begun, &mut limit)?;
         }
         let (polled, at) = match spun {
@@ -210,7 +210,7 @@ impl Engine {
     /// Polls without sleeping, and takes that time off the `limit` of a wait. Returns when it polled last, if that ends the wait.
     #[inline(never)]
     fn spin(&mut self, begun: RealTime, limit: &mut u64) -> Result<Option<RealTime>, IoError> {
-        let end = begun.plus_nanos(nanos(self.core.tuning.spin_time_max).min(*limit));
+        let end = begun.plus_nanos(nanos(self.core.config.spin_time_max).min(*limit));
         let mut now = begun;
         // A poll takes about as long as a peer needs to answer through a ring. So with hot rings, a recent poll still counts.
         let mut polled_at = (self.core.io.has_hot_rings() && !self.has_poll_failed).then_some(self.polled.0);
@@ -241,7 +241,7 @@ impl Engine {
     /// Returns a handle with which any thread can end [`Engine::wait`], or the wait of the host's own poller.
     ///
     /// ```
-    /// # let (mut engine, mut host) = (wakeful::EngineBuilder::recommended().build()?, wakeful::Inbox::default());
+    /// # let (mut engine, mut host) = (wakeful::EngineBuilder::new().build()?, wakeful::Inbox::default());
     /// let (waker, (results, finished)) = (engine.waker(), std::sync::mpsc::channel());
     /// std::thread::spawn(move || {
     ///     let _ = results.send(6 * 7);
@@ -286,7 +286,7 @@ impl Engine {
     /// use std::time::{Duration, Instant};
     /// use wakeful::{Client, EngineBuilder, Inbox, LostReason, OwnedEvent, Server, Silence};
     ///
-    /// let (mut server, mut client) = (EngineBuilder::recommended().build()?, EngineBuilder::recommended().build()?);
+    /// let (mut server, mut client) = (EngineBuilder::new().build()?, EngineBuilder::new().build()?);
     /// let bound = server.serve(Server::new("orders".parse()?, "gateway".parse()?, "tcp://127.0.0.1:0".parse()?))?;
     /// client.connect(Client::new("orders".parse()?, "trader".parse()?).server((&bound).try_into()?))?;
     ///

@@ -25,7 +25,7 @@ use crate::wire::{DeclineReason, HostState};
 /// ```
 /// use wakeful::{EngineBuilder, Inbox};
 ///
-/// let mut engine = EngineBuilder::recommended().build()?;
+/// let mut engine = EngineBuilder::new().build()?;
 /// let mut inbox = Inbox::default();
 /// engine.turn(&mut inbox);
 /// assert!(inbox.pop().is_none());
@@ -41,12 +41,14 @@ pub struct Inbox {
 #[non_exhaustive]
 #[expect(missing_docs, reason = "each has the fields of its event; three stand for `Event::Completed`")]
 pub enum OwnedEvent {
+    #[non_exhaustive]
     Admitted {
         peer: Peer,
     },
     Ready {
         peer: Peer,
     },
+    #[non_exhaustive]
     StateChanged {
         peer: Peer,
         state: HostState,
@@ -59,17 +61,20 @@ pub enum OwnedEvent {
         peer: Peer,
         reason: LostReason,
     },
+    #[non_exhaustive]
     Failed {
         topology: TopologyName,
         endpoint: Endpoint,
         failure: Failure,
         attempt: u32,
     },
+    #[non_exhaustive]
     Message {
         peer: Peer,
         channel: Option<String>,
         parts: Vec<Vec<u8>>,
     },
+    #[non_exhaustive]
     Request {
         peer: Peer,
         channel: Option<String>,
@@ -91,8 +96,10 @@ pub enum OwnedEvent {
     Stalled {
         unwatched: Duration,
     },
+    #[non_exhaustive]
     Stopped {
         unfinished: Unfinished,
+        is_complete: bool,
     },
     DescriptorsExhausted,
     DescriptorsFree {
@@ -105,6 +112,7 @@ pub enum OwnedEvent {
         publisher: PublisherInfo,
         reason: LostReason,
     },
+    #[non_exhaustive]
     Published {
         publisher: PublisherInfo,
         topic: Vec<u8>,
@@ -254,7 +262,7 @@ impl From<Event<'_>> for OwnedEvent {
             }
             Event::Session(event) => Self::Session(event.into()),
             Event::Stalled { unwatched } => Self::Stalled { unwatched },
-            Event::Stopped { unfinished } => Self::Stopped { unfinished },
+            Event::Stopped { unfinished, is_complete } => Self::Stopped { unfinished, is_complete },
             Event::DescriptorsExhausted => Self::DescriptorsExhausted,
             Event::DescriptorsFree { lasted } => Self::DescriptorsFree { lasted },
             Event::PublisherReady { publisher } => Self::PublisherReady { publisher: publisher.clone() },

@@ -101,6 +101,7 @@ pub fn host_fn<F: FnMut(Event<'_>, &mut Outbox<'_>)>(handler: F) -> F {
 #[doc(alias = "zmq_socket_monitor")]
 pub enum Event<'a> {
     /// A peer was admitted: its identity is verified. It is not ready yet.
+    #[non_exhaustive]
     Admitted {
         /// The peer.
         peer: &'a Peer,
@@ -115,6 +116,7 @@ pub enum Event<'a> {
     /// The host of a ready peer has entered another state. Calls go to the peer only while the state is
     /// [`HostState::Serving`](crate::HostState). Otherwise the engine picks another peer of the channel. If
     /// there is none, the call fails as [`SendError::RouteNotConnected`].
+    #[non_exhaustive]
     StateChanged {
         /// The peer.
         peer: &'a Peer,
@@ -145,6 +147,7 @@ pub enum Event<'a> {
     /// ([contract §3](crate::manual::contract#3-routemesh-and-clientserver)). For each endpoint, the host gets one
     /// event for each kind of failure until the connection is ready again. [`IntentStatus`](crate::IntentStatus) counts
     /// all attempts.
+    #[non_exhaustive]
     Failed {
         /// The mesh, or the channel of the client or subscriber.
         topology: &'a TopologyName,
@@ -156,6 +159,7 @@ pub enum Event<'a> {
         attempt: u32,
     },
     /// A message arrived.
+    #[non_exhaustive]
     Message {
         /// The sender.
         peer: &'a Peer,
@@ -169,6 +173,7 @@ pub enum Event<'a> {
     /// declines the request as `DeclineReason::NotConfigured`.
     ///
     /// The [status](Unclaimed::status) of the token says whether the caller still waits.
+    #[non_exhaustive]
     Request {
         /// The caller.
         peer: &'a Peer,
@@ -209,10 +214,13 @@ pub enum Event<'a> {
     },
     /// This host has stopped. Either it called [`Engine::stop`](crate::Engine::stop), or it was relocating or draining
     /// with a deadline, and has finished its work or reached that deadline. This event comes once, as the last of all.
-    /// [`Outbox::is_drain_complete`] says whether work was cut off.
+    #[non_exhaustive]
     Stopped {
         /// The work that was left undone. The callers of unanswered requests see their connection end.
         unfinished: Unfinished,
+        /// Whether this is the end of a drain or relocation that nothing has cut short. [`Outbox::is_drain_complete`] has the
+        /// details.
+        is_complete: bool,
     },
     /// A publisher is ready: its first valid record arrived. On a quiet classic channel this record is the next beacon
     /// (heartbeat), up to 5 s after connecting ([`CHECK_INTERVAL`](crate::CHECK_INTERVAL)).
@@ -233,6 +241,7 @@ pub enum Event<'a> {
         reason: LostReason,
     },
     /// A published record arrived. On a numbered channel, [`Outbox::sequence`] has its number.
+    #[non_exhaustive]
     Published {
         /// The publisher.
         publisher: &'a PublisherInfo,

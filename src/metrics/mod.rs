@@ -23,7 +23,7 @@ use family::{Family, Read, Row};
 /// [`for_each`](Self::for_each) visits all samples.
 ///
 /// ```
-/// # let mut engine = wakeful::EngineBuilder::recommended().build()?;
+/// # let mut engine = wakeful::EngineBuilder::new().build()?;
 /// let mut metrics = wakeful::Metrics::default();
 /// engine.metrics_into(&mut metrics); // for example once a second; reuses the memory
 /// let text = metrics.to_string();
@@ -95,6 +95,7 @@ pub enum MetricValue<'a> {
     /// A span of time.
     Span(Duration),
     /// Many spans of time, as a histogram.
+    #[non_exhaustive]
     Spans {
         /// For each upper bound, the number of spans up to and including that length. Spans above the last
         /// bound count only in `count`.
@@ -109,6 +110,7 @@ pub enum MetricValue<'a> {
 /// The error for a name that no metric has.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("no metric is called `{name}`")]
+#[non_exhaustive]
 pub struct UnknownMetric {
     /// The unknown name.
     pub name: String,

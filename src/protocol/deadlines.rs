@@ -177,7 +177,7 @@ pub(super) fn open(
         has_waited: false,
     };
     let topology = core.topologies.get_mut(connection.topology);
-    let (has_rules, skips_expired) = (topology.policy.has_rules(), topology.policy.skips_expired);
+    let (has_rules, skips_expired) = (topology.policy.has_rules(), topology.policy.declines_expired());
     let status = status_on(connection, &asked, now);
     let judged = if has_rules && !shedding::is_fresh(&topology.policy, status) {
         shedding::judge(topology, connection, &asked, now, &mut core.stats.counters)

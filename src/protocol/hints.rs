@@ -101,7 +101,7 @@ pub(crate) fn note_reply(core: &mut Core, token: &ReplyToken) {
     if hints.overload_score >= OVERLOAD_SCORE_MIN && now.since(hints.late_since) >= LATE_TIME_MIN {
         hints.overload.give(anonymous!(
             "{}: replies keep leaving after their callers have timed out; if this server is overloaded, turn on \
-             `shed_load`, as the recommended set-up does, and bound the requests that it works on at once",
+             `shed_load`, and bound the requests that it works on at once",
             name
         ));
     }

@@ -26,8 +26,8 @@ const REVIEWS_PER_STEP: usize = 8;
 /// Returns when the scan has a step to take.
 pub(super) fn need(core: &Core) -> Need {
     // The engine cannot reach libzmq's sockets. Sessions use the engine's own sockets on either transport.
-    let is_wanted = core.tuning.network.caps_retransmission
-        && (core.tuning.transport == Transport::Direct || core.cap_scan.has_sessions);
+    let is_wanted = core.config.network.caps_retransmission
+        && (core.config.transport == Transport::Direct || core.cap_scan.has_sessions);
     Need::without_wakeup(is_wanted.then_some(core.cap_scan.at))
 }
 

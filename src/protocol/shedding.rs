@@ -28,12 +28,12 @@ pub(super) fn judge(
     now: ClockTime,
     counters: &mut Counters,
 ) -> Result<bool, DeclineReason> {
-    let Policy { skips_expired, request_wait_max, .. } = topology.policy;
+    let Policy { request_wait_max, .. } = topology.policy;
     let status = connection.calls.deadlines.status(asked, now);
     let wait = wait_of(topology, connection, asked, now);
     // This comes first, because an expired request can be evidence of overload.
     let is_shed = wait.is_some_and(|wait| topology.overload.sheds(wait, now));
-    if skips_expired && (status.is_expired() || connection.has_ended()) {
+    if topology.policy.declines_expired() && (status.is_expired() || connection.has_ended()) {
         counters.requests_expired += 1;
         Err(DeclineReason::DeadlineExceeded)
     } else if is_shed || request_wait_max.is_some_and(|wait_max| status.status().waited > wait_max) {
@@ -48,7 +48,7 @@ pub(super) fn judge(
 /// Returns the wait of a request, if the rule of `shed_load` applies to it.
 #[inline]
 fn wait_of(topology: &Topology, connection: &Connection, asked: &Asked, now: ClockTime) -> Option<Wait> {
-    let applies = topology.policy.sheds_load == Some(true) && topology.policy.request_wait_max.is_none();
+    let applies = topology.policy.sheds_load && topology.policy.request_wait_max.is_none();
     let wait = connection.calls.deadlines.wait(asked, now).filter(|_| applies)?;
     Some(Wait { is_given_up: wait.is_given_up || connection.has_ended(), ..wait })
 }

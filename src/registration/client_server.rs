@@ -2,7 +2,7 @@
 
 use super::keys::ClientKind;
 use super::node::{Node, says_of_itself};
-use super::policy::{FrameBound, check_policy, inherit, makes_calls, sizes_its_queues, takes_calls};
+use super::policy::{FrameBound, check_policy, makes_calls, sizes_its_queues, takes_calls};
 use super::tls::takes_tls;
 use super::{intents, keys, registry};
 use crate::config::MESSAGE_BYTES_MIN;
@@ -197,7 +197,7 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
     let (socket, bound) = checked.listen(
         core,
         (kind, &bind),
-        frames.at(&bind, &core.tuning),
+        frames.at(&bind, &core.config),
         (attached, Traffic::Application),
     )?;
     let endpoint = advertised.or_else(|| Endpoint::try_from(&bound).ok());
@@ -205,7 +205,6 @@ pub(crate) fn serve(core: &mut Core, server: Server) -> Result<BindEndpoint, Reg
     let body = node.body(core, service, endpoint, vec![(channel, weight)]);
     let end = TopologyEnd::Server { socket, bound: bound.clone() };
     let topology = Topology::new(topology, Some(body), node.bytes_max, None, end);
-    let policy = inherit(policy, &core.tuning);
     checked.register(core, index, Topology { policy, ..topology });
     Ok(bound)
 }
@@ -232,7 +231,6 @@ pub(crate) fn connect(core: &mut Core, client: Client) -> Result<(), RegisterErr
     let end = TopologyEnd::Client { selector: Selector::beginning_at(core.first_pick) };
     let (index, is_described) = (core.next_topology(), registry.is_some());
     let topology = Topology::new(topology, Some(body), node.bytes_max, registry, end);
-    let policy = inherit(policy, &core.tuning);
     checked.register(core, index, Topology { policy, ..topology });
     replace_servers(core, index, wanted, is_described);
     Ok(())

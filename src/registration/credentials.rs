@@ -41,7 +41,7 @@ impl Credentials {
         wanted: Option<&[Wanted]>,
     ) -> Result<Checked, RegisterError> {
         let duties = Duties { listens: !binds.is_empty(), dials: wanted.is_some() };
-        let tls = tls::settle(&core.io, &core.tuning, self.tls.as_ref(), duties)?;
+        let tls = tls::settle(&core.io, &core.config, self.tls.as_ref(), duties)?;
         keys::check_binds(&core.io, self.keys.as_ref(), binds)?;
         let endpoints = wanted.unwrap_or_default().iter().map(|(endpoint, _)| endpoint);
         let keys = keys::settle(&core.io, self.keys.clone(), duties.listens, endpoints)?;

@@ -445,7 +445,7 @@ fn check_limits(publisher: &Publisher, transport: Transport) -> Result<(), Regis
 
 /// Registers a publisher. Its first beacon leaves at once.
 pub(crate) fn bind(core: &mut Core, publisher: Publisher) -> Result<BindEndpoint, RegisterError> {
-    check_limits(&publisher, core.tuning.transport)?;
+    check_limits(&publisher, core.config.transport)?;
     let Publisher {
         channel,
         binds,

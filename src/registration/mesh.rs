@@ -3,7 +3,7 @@
 use super::credentials::{Checked, discard_listener};
 use super::keys::ClientKind;
 use super::node::{Node, says_of_itself};
-use super::policy::{FrameBound, check_policy, inherit, makes_calls, sizes_its_queues, takes_calls};
+use super::policy::{FrameBound, check_policy, makes_calls, sizes_its_queues, takes_calls};
 use super::tls::takes_tls;
 use super::{client_server, intents, keys, registry, verify};
 use crate::config::SERVES_MAX;
@@ -199,12 +199,9 @@ pub(crate) fn join(core: &mut Core, node: MeshNode) -> Result<Option<Lanes<BindE
     members.arrived(&node.rid, loopback, None, serves);
     let end = TopologyEnd::Mesh(Box::new(Mesh { listening, members, loopback, configuration: 0 }));
     let topology = Topology::new(name, Some(body), node.bytes_max, None, end);
-    let policy = inherit(policy, &core.tuning);
     checked.register(core, index, Topology { policy, ..topology });
     let is_paused = core.is_paused(index);
-    // With the older defaults, `queue_bytes_max` covers only the queues to peers.
-    let bytes_max = policy.queue_bytes_max.filter(|bytes| core.tuning.is_recommended && *bytes > 0);
-    core.loopback.add_node(loopback, is_paused, bytes_max);
+    core.loopback.add_node(loopback, is_paused, policy.queue_bound());
     core.add_intents(index, wanted, false);
     Ok(bound)
 }
@@ -253,7 +250,7 @@ fn listen(
         let kind = Listen::Router { identity: lane.bound_identity() };
         let attached = Attached::Listener { topology, routes: Box::default() };
         let traffic = if lane == Lane::Application { Traffic::Application } else { Traffic::Completion };
-        match checked.listen(core, (kind, endpoint), frames.at(endpoint, &core.tuning), (attached, traffic)) {
+        match checked.listen(core, (kind, endpoint), frames.at(endpoint, &core.config), (attached, traffic)) {
             Ok((socket, at)) => {
                 opened.push(socket);
                 bound.push(at);

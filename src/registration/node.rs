@@ -38,7 +38,7 @@ impl Node {
         channels: Vec<(ChannelName, Weight)>,
     ) -> AdmissionBody {
         let extensions =
-            credit::extensions(&core.tuning, self.bytes_max, matches!(service, Service::RouteMesh { .. }));
+            credit::extensions(&core.config, self.bytes_max, matches!(service, Service::RouteMesh { .. }));
         let (rid, generation, security) = (self.rid.clone(), self.generation, self.security.clone());
         AdmissionBody::new(
             Identity { service, rid, generation, security, endpoint },

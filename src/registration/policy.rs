@@ -1,6 +1,6 @@
 //! The settings of windows, send queues and calls, which servers, clients and mesh nodes share.
 
-use crate::config::{ConfigError, RECOMMENDED_SEND_QUEUE_BYTES, Tuning, bound, check_window};
+use crate::config::{Config, ConfigError, bound, check_window};
 use crate::endpoint::BindEndpoint;
 use crate::state::topology::Policy;
 use crate::wire::HEAD_BYTES_MAX;
@@ -18,8 +18,7 @@ macro_rules! sizes_its_queues {
             }
 
             /// Bounds the send queue of each connection with flow control, in bytes. 0 means no bound. The default is
-            /// 8 MiB in the [recommended](crate::EngineBuilder::recommended) set-up, and otherwise 0. The bound on the
-            /// number of records applies too. In the recommended set-up, this also bounds a mesh node's calls to itself.
+            /// 8 MiB. The bound on the number of records applies too. This also bounds a mesh node's calls to itself.
             ///
             /// The queue accepts a record of any size while it holds fewer than `bytes`, so one record always fits.
             /// Records of up to 4 KiB are counted separately from larger ones, so a large upload does not lock them
@@ -27,7 +26,7 @@ macro_rules! sizes_its_queues {
             ///
             /// A bound of 1 MiB makes a stream of [large records](crate::manual::flow#large-records) faster.
             pub fn queue_bytes_max(mut self, bytes: u64) -> Self {
-                self.policy.queue_bytes_max = Some(bytes);
+                self.policy.queue_bytes_max = bytes;
                 self
             }
         }
@@ -93,7 +92,7 @@ macro_rules! takes_calls {
             }
 
             /// Sets whether the engine sheds load, so that an overloaded handler spends its time on answers that still
-            /// come in time. It is on in the [recommended](crate::EngineBuilder::recommended) set-up, and otherwise off.
+            /// come in time. Default true.
             ///
             /// | the engine declines a request | as | and counts it in [`Counters`](crate::Counters) as |
             /// |---|---|---|
@@ -110,7 +109,7 @@ macro_rules! takes_calls {
             /// [`skip_expired_requests`](Self::skip_expired_requests) apply even if this one is off.
             #[doc(alias("overload", "load shedding"))]
             pub fn shed_load(mut self, is_on: bool) -> Self {
-                self.policy.sheds_load = Some(is_on);
+                self.policy.sheds_load = is_on;
                 self
             }
 
@@ -142,19 +141,6 @@ pub(super) fn check_policy(policy: &Policy) -> Result<(), ConfigError> {
     limit.map_or(Ok(()), |limit| bound("requests_per_member_max", limit.into(), 1..=u16::MAX.into()))
 }
 
-/// Completes a policy by what a registration inherits from its engine.
-pub(super) fn inherit(own: Policy, tuning: &Tuning) -> Policy {
-    let sheds_load = own.sheds_load.unwrap_or(tuning.is_recommended);
-    Policy {
-        sheds_load: Some(sheds_load),
-        skips_expired: own.skips_expired || sheds_load,
-        queue_bytes_max: own
-            .queue_bytes_max
-            .or(tuning.is_recommended.then_some(RECOMMENDED_SEND_QUEUE_BYTES)),
-        ..own
-    }
-}
-
 /// What decides the largest frame of a listener. Nothing else bounds what libzmq stores of a stranger's handshake.
 #[derive(Clone, Copy)]
 pub(super) struct FrameBound {
@@ -167,10 +153,10 @@ pub(super) struct FrameBound {
 impl FrameBound {
     /// A listener that has a secret or requires flow control has peers that are recent enough to send large
     /// records in fragments that fit its window. Any other listener may have peers that send them whole.
-    pub(super) fn at(self, bind: &BindEndpoint, tuning: &Tuning) -> u32 {
-        let ceiling = tuning.window_ceiling(self.policy.window_bytes_max, bind.socket_addr().is_none());
+    pub(super) fn at(self, bind: &BindEndpoint, config: &Config) -> u32 {
+        let ceiling = config.window_ceiling(self.policy.window_bytes_max, bind.socket_addr().is_none());
         match self.bytes_max {
-            0 if (self.has_secret || self.policy.requires_credit) && tuning.flow_control => {
+            0 if (self.has_secret || self.policy.requires_credit) && config.flow_control => {
                 2 * ceiling.max(HEAD_BYTES_MAX as u32)
             }
             0 => u32::MAX,

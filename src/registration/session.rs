@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::tls::Duties;
 use crate::clock::ClockTime;
 
-use crate::config::{ConfigError, bound};
+use crate::config::{ConfigError, bound, bound_time};
 use crate::endpoint::{BindEndpoint, Endpoint, Scheme};
 use crate::error::RegisterError;
 use crate::logs::{About, Level, anonymous};
@@ -47,7 +47,7 @@ const DEFAULTS: Limits = Limits {
 ///
 /// ```
 /// use wakeful::{EngineBuilder, Event, SessionEvent, SessionListener, host_fn};
-/// let mut engine = EngineBuilder::recommended().build()?;
+/// let mut engine = EngineBuilder::new().build()?;
 /// engine.listen_sessions(SessionListener::new("players".parse()?, "tcp://127.0.0.1:0".parse()?))?;
 /// let mut echo = host_fn(|event, outbox| {
 ///     if let Event::Session(SessionEvent::Request { packet, token, .. }) = event {
@@ -376,9 +376,18 @@ pub(crate) fn dial(core: &mut Core, dialler: SessionDialler) -> Result<(), Regis
     Ok(())
 }
 
-pub(crate) fn unregister(core: &mut Core, channel: &ChannelName) -> Result<(), RegisterError> {
+/// Removes the listener of this name, or else the dialler.
+pub(crate) fn unregister_either(core: &mut Core, channel: &ChannelName) -> Result<(), RegisterError> {
+    unregister(core, channel, true).or_else(|_| unregister(core, channel, false))
+}
+
+pub(crate) fn unregister(
+    core: &mut Core,
+    channel: &ChannelName,
+    is_listener: bool,
+) -> Result<(), RegisterError> {
     core.host.check_running()?;
-    if !scan::unregister(core, |group| group.channel == *channel) {
+    if !scan::unregister(core, |group| group.channel == *channel && group.is_listener() == is_listener) {
         return Err(RegisterError::UnknownChannel { channel: channel.clone() });
     }
     core.log(About::Topology, Level::Info, anonymous!("sessions {}: unregistered", channel));
@@ -494,16 +503,15 @@ fn check(
 }
 
 fn check_limits(limits: &Limits) -> Result<(), ConfigError> {
-    let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-    let (least, day) = (nanos(Duration::from_millis(10)), nanos(Duration::from_hours(24)));
+    let (least, day) = (Duration::from_millis(10), Duration::from_hours(24));
     bound("payload_bytes_max", limits.payload_bytes_max.into(), 1 << 10..=16 << 20)?;
     bound("queue_bytes_max", limits.queue_bytes_max.into(), 1 << 10..=1 << 30)?;
     bound("sessions_max", limits.sessions_max.into(), 1..=1_000_000)?;
-    bound("ping_time_apart", nanos(limits.ping_interval), least..=day / 2)?;
-    bound("silence_time_max", nanos(limits.silence_time_max), 2 * nanos(limits.ping_interval)..=day)?;
-    bound("frame_time_max", nanos(limits.frame_time_max), least..=day)?;
-    bound("write_time_max", nanos(limits.write_time()), least..=day)?;
-    bound("handshake_time_max", nanos(limits.handshake_time_max), least..=day)?;
+    bound_time("ping_time_apart", limits.ping_interval, least..=day / 2)?;
+    bound_time("silence_time_max", limits.silence_time_max, 2 * limits.ping_interval..=day)?;
+    bound_time("frame_time_max", limits.frame_time_max, least..=day)?;
+    bound_time("write_time_max", limits.write_time(), least..=day)?;
+    bound_time("handshake_time_max", limits.handshake_time_max, least..=day)?;
     bound("bytes_per_second_min", limits.bytes_per_second_min.into(), 1 << 10..=u32::MAX.into())?;
     [
         ("queue_budget_bytes", limits.queue_budget_bytes, 64 << 10..=1 << 40),
@@ -514,9 +522,10 @@ fn check_limits(limits: &Limits) -> Result<(), ConfigError> {
         ),
         ("unsent_bytes_max", limits.unsent_bytes_max.map(u64::from), 1 << 10..=1 << 30),
         ("sessions_per_address_max", limits.sessions_per_address_max.map(u64::from), 1..=1_000_000),
-        ("login_time_max", limits.login_time_max.map(nanos), least..=day),
-        ("idle_time_max", limits.idle_time_max.map(nanos), least..=day),
     ]
     .into_iter()
-    .try_for_each(|(setting, value, range)| value.map_or(Ok(()), |value| bound(setting, value, range)))
+    .try_for_each(|(setting, value, range)| value.map_or(Ok(()), |value| bound(setting, value, range)))?;
+    [("login_time_max", limits.login_time_max), ("idle_time_max", limits.idle_time_max)]
+        .into_iter()
+        .try_for_each(|(setting, time)| time.map_or(Ok(()), |time| bound_time(setting, time, least..=day)))
 }

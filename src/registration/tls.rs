@@ -2,7 +2,7 @@
 //! topology uses TLS for all its connections or for none.
 #![cfg_attr(not(feature = "tls"), allow(dead_code))]
 
-use crate::config::Tuning;
+use crate::config::Config;
 use crate::error::RegisterError;
 use crate::io::Io;
 use crate::protocol::handshake::authentication;
@@ -66,11 +66,11 @@ impl Duties {
 /// Returns the settings of a new topology: its own, or else the engine's.
 pub(super) fn settle(
     io: &Io,
-    tuning: &Tuning,
+    config: &Config,
     own: Option<&Tls>,
     duties: Duties,
 ) -> Result<Option<Secured>, RegisterError> {
-    let Some(settings) = own.or(tuning.tls.as_ref()) else { return Ok(None) };
+    let Some(settings) = own.or(config.tls.as_ref()) else { return Ok(None) };
     if !io.takes_tls() {
         return Err(RegisterError::TlsNeedsDirect);
     }
@@ -103,13 +103,13 @@ pub(super) fn replace(core: &mut Core, index: TopologyIx, settings: Tls) -> Resu
 /// Replaces the settings of the engine, and of each topology that has them.
 pub(crate) fn replace_shared(core: &mut Core, settings: Tls) -> Result<(), RegisterError> {
     core.host.check_running()?;
-    core.tuning.tls.as_ref().ok_or(RegisterError::WithoutTls)?;
+    core.config.tls.as_ref().ok_or(RegisterError::WithoutTls)?;
     let sharing = core.topologies.iter().filter(|(_, it)| it.tls.as_ref().is_some_and(|tls| tls.is_shared));
     let checked = sharing.map(|(index, topology)| Duties::of(topology).check(&settings).map(|()| index));
     for index in checked.collect::<Result<Vec<_>, _>>()? {
         apply(core, index, Some(Secured { settings: settings.clone(), is_shared: true }));
     }
-    core.tuning.tls = Some(settings);
+    core.config.tls = Some(settings);
     Ok(())
 }
 

@@ -435,6 +435,7 @@ pub struct FlowStatus {
 
 /// A number of records, and their size with their heads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Volume {
     /// The number of records.
     pub records: u64,

@@ -88,7 +88,7 @@ pub(crate) enum HostEvent {
     Failed { topology: TopologyName, endpoint: Endpoint, failure: Failure, attempt: u32 },
     Ended { request: RequestId, why: Unanswered },
     Stalled { unwatched: Duration },
-    Stopped(Unfinished),
+    Stopped { unfinished: Unfinished, is_complete: bool },
     PublisherReady { source: Arc<PublisherInfo>, has_filter: bool, medium: Option<Medium> },
     PublisherLost { source: Arc<PublisherInfo>, reason: LostReason },
 }
@@ -201,6 +201,7 @@ impl Events {
 
 /// The requests that a host has not finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[non_exhaustive]
 pub struct Unfinished {
     /// Accepted requests of peers that this host has not answered.
     pub replies: usize,

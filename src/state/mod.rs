@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use crate::clock::{Clock, ClockTime, RealTime, WATCH_STEP, Watch, WatchTime};
 use crate::collections::slots::EngineNumber;
-use crate::config::{Config, Tuning};
+use crate::config::Config;
 use crate::error::RegisterError;
 use crate::fanout::{Absence, Effects};
 use crate::flow::{Budget, Delivery, Ledger};
@@ -69,7 +69,6 @@ const RESERVED_REQUESTS_MAX: u32 = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) config: Config,
-    pub(crate) tuning: Tuning,
     pub(crate) host: Tracked<HostStatus>,
     pub(crate) handler: HandlerCall,
 
@@ -126,7 +125,7 @@ pub(crate) struct Receiving {
 }
 
 impl Core {
-    pub(crate) fn new(config: Config, tuning: Tuning, clock: Clock, watch: Watch, io: Io) -> Self {
+    pub(crate) fn new(config: Config, clock: Clock, watch: Watch, io: Io) -> Self {
         let (engine, now) = (EngineNumber::next(), watch.moment().now);
         let seed = config.seed.unwrap_or_else(random);
         let pending_set = io.shared.pending_set.clone();
@@ -147,7 +146,7 @@ impl Core {
             sessions: Sessions::new(&config, &pending_set),
             rotation: Rotation::new(config.caps()),
             receiving: Receiving {
-                budget: Budget::new(tuning.window_budget_bytes, &pending_set),
+                budget: Budget::new(config.window_budget_bytes, &pending_set),
                 records: Some(Box::default()),
                 last_peer: None,
                 published: None,
@@ -168,7 +167,6 @@ impl Core {
             loop_hints: hints::LoopHints::default(),
             first_pick: Draws::new(!seed).next(),
             draws: Draws::new(seed),
-            tuning,
             config,
         }
     }

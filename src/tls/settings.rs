@@ -38,7 +38,7 @@ const HAS_VERSIONS: &str = "ring has ciphers for TLS 1.2 and 1.3";
 /// use std::fs::read;
 /// use wakeful::{EngineBuilder, Tls};
 /// let tls = Tls::new().certificate(read("orders.pem")?, read("orders.key")?)?.authorities(read("ca.pem")?)?;
-/// let engine = EngineBuilder::recommended().tls(tls).build()?;
+/// let engine = EngineBuilder::new().tls(tls).build()?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///

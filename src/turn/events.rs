@@ -198,7 +198,7 @@ fn event_of(news: &HostEvent) -> Option<Event<'_>> {
         HostEvent::PublisherLost { source, reason } => {
             Event::PublisherLost { publisher: source, reason: *reason }
         }
-        HostEvent::Stopped(unfinished) => Event::Stopped { unfinished: *unfinished },
+        &HostEvent::Stopped { unfinished, is_complete } => Event::Stopped { unfinished, is_complete },
         HostEvent::Stalled { unwatched } => Event::Stalled { unwatched: *unwatched },
     })
 }

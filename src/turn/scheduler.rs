@@ -88,7 +88,7 @@ pub(super) fn run(core: &mut Core, budget: &TurnBudget, host: &mut dyn AnyHost) 
 fn is_final_turn(core: &Core, deadline: ClockTime) -> bool {
     let now = core.watch.moment().now;
     let next_turn = now.plus_nanos(core.schedule.calls.expected_interval);
-    let may_wait = core.tuning.strict_budget && next_turn < deadline.plus(COMPLETE_FROM);
+    let may_wait = core.config.strict_budget && next_turn < deadline.plus(COMPLETE_FROM);
     deadline <= now && !may_wait
 }
 
@@ -201,7 +201,7 @@ impl SchedulerPass<'_> {
     /// Returns when the steps of TLS handshakes must end. Their time is added to the budget, unless the caller has set
     /// its end.
     fn grant_tls_time(&mut self) -> RealTime {
-        let time = self.core.tuning.tls_time_max;
+        let time = self.core.config.tls_time_max;
         self.end = self.budget.end.unwrap_or(self.end.plus(time));
         self.end.min(self.time().plus(time))
     }
@@ -245,8 +245,8 @@ impl SchedulerPass<'_> {
     /// Delivers the waiting events. Unless the host has chosen a budget, their time comes out of their overrun budget
     /// first, so that slow event handlers leave the turn budget to the other tasks.
     fn deliver_events(&mut self) -> Progress {
-        let tuning = &self.core.tuning;
-        if self.budget.end.is_some() || tuning.chosen_budget.is_some() || tuning.strict_budget {
+        let config = &self.core.config;
+        if self.budget.end.is_some() || config.receiving_time_max.is_some() || config.strict_budget {
             return self.deliver_events_until(self.end);
         }
         let overrun_budget = self.core.schedule.event_overrun_budget() - self.event_nanos;
@@ -307,7 +307,7 @@ impl SchedulerPass<'_> {
         self.has_stepped = true;
         // A strict budget guarantees one step per turn. Otherwise each task gets one step, and a task that writes gets
         // all.
-        if self.core.tuning.strict_budget {
+        if self.core.config.strict_budget {
             self.guaranteed = Tasks::NONE;
         } else if !WRITES.contains(task) {
             self.guaranteed.set(task, false);
@@ -330,7 +330,7 @@ impl SchedulerPass<'_> {
         self.guaranteed = Tasks::NONE;
         self.is_beyond_budget = true;
         self.result.was_overdue = self.run_overdue(urgent, begun, Schedule::liveness_overrun_budget);
-        if !self.core.tuning.strict_budget {
+        if !self.core.config.strict_budget {
             // A long job in a handler keeps new connections waiting just as an absence of the host does.
             let handler_overrun = begun.nanos_since(self.end);
             self.run_overdue(CHURN, begun, |schedule, task, now| {

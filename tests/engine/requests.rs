@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use wakeful::{Config, Endpoint, LostReason, NoRoute, OwnedEvent, RequestId, SendError, Unanswered};
+use wakeful::{Endpoint, LostReason, NoRoute, OwnedEvent, RequestId, SendError, Unanswered};
 use wakeful_testkit::mesh::mesh;
 use wakeful_testkit::peer::{self, KINDS, Kind, Peer, dialling};
 use wakeful_testkit::proxy::Proxy;
@@ -10,7 +10,7 @@ use wakeful_testkit::raw::{self, COMPLETION, Raw, RawNode, host, reply};
 use wakeful_testkit::scene::Scene;
 use wakeful_testkit::steps::{reasons, replied};
 use wakeful_testkit::{
-    Node, Sleeps, channel, is_busy, ms, rid, s, seeded, settle, until, until_lost, wait_until,
+    Config, Node, Sleeps, channel, is_busy, ms, rid, s, seeded, settle, until, until_lost, wait_until,
 };
 
 /// Reported in zeromq/libzmq#1695.

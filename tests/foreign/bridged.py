@@ -4,7 +4,6 @@ Arguments: the wakeful command, and its transport.
 """
 
 import json
-import os
 import subprocess
 import sys
 from contextlib import ExitStack, contextmanager
@@ -12,13 +11,11 @@ from contextlib import ExitStack, contextmanager
 import zmq
 
 ANY = "tcp://127.0.0.1:0"
-SET_UP = ["--recommended"] if "RECOMMENDED" in os.environ else []
 RECORDS = [[b"one"], [b"", b"\x00\xff", b""], [b"ZM\x01", bytes(range(256)) * 8192], [b"part"] * 200]
 
 
 def bridge(stack, flags, event):
     command = [sys.argv[1], "bridge", "--channel", "c", "--transport", sys.argv[2], "--for", "2m", *flags.split()]
-    command += SET_UP
     process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE))
     stack.callback(process.kill)
     return next(line["endpoint"] for line in map(json.loads, process.stdout) if line["event"] == event)

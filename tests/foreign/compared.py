@@ -5,7 +5,6 @@ Arguments: the wakeful command, two vacant endpoints, and the name of a scene.
 """
 
 import json
-import os
 import signal
 import subprocess
 import sys
@@ -17,7 +16,6 @@ from zmq.utils.monitor import recv_monitor_message
 
 WAKEFUL, OLD, NEW, SCENE = sys.argv[1:]
 ANY = "tcp://127.0.0.1:0"
-SET_UP = ["--recommended"] if "RECOMMENDED" in os.environ else []
 UP, DOWN = zmq.EVENT_HANDSHAKE_SUCCEEDED, zmq.EVENT_DISCONNECTED
 # It prints what `wakeful server --echo` does.
 PEER = """
@@ -49,7 +47,7 @@ class Play(ExitStack):
         return process
 
     def node(self, flags):
-        return self.run(WAKEFUL, *flags.split(), *SET_UP, "--channel", "c", "--for", "2m")
+        return self.run(WAKEFUL, *flags.split(), "--channel", "c", "--for", "2m")
 
     def peer(self, kind, how, seconds=0, ttl=0):
         return self.run(sys.executable, "-c", PEER, kind, how, OLD, str(seconds), str(ttl))

@@ -202,7 +202,7 @@ def test_the_gateway_answers_all_orders_of_a_rolling_restart(loop, endpoint, tmp
     orders = [b"buy %d" % number for number in range(50)]
     with Program(sys.executable, *arguments, ORDERS=endpoint) as gateway:
         gateway.expect("Uvicorn running")
-        with wakeful.Engine(recommended=True, thread=True) as old:
+        with wakeful.Engine(thread=True) as old:
             old.serve("orders", endpoint)
             callers = [post(path, order) for order in orders]
             deadline = time.monotonic() + PATIENCE
@@ -211,7 +211,7 @@ def test_the_gateway_answers_all_orders_of_a_rolling_restart(loop, endpoint, tmp
                 time.sleep(0.01)
             old.drain()
             assert not any(isinstance(event, wakeful.Request) for event in old)
-        with wakeful.Engine(recommended=True, thread=True) as successor:
+        with wakeful.Engine(thread=True) as successor:
             successor.serve("orders", endpoint)
             answer(take(successor, len(orders)))
             assert [response(caller) for caller in callers] == [(200, order) for order in orders]

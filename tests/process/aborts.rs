@@ -9,9 +9,9 @@ use std::os::unix::process::ExitStatusExt;
 use std::time::Instant;
 
 use rustix::process::{Resource, Rlimit, Signal, setrlimit};
-use wakeful::{Client, Config, Endpoint, Secret, Server, Transport};
+use wakeful::{Client, Endpoint, Secret, Server, Transport};
 use wakeful_testkit::zmtp::{connect, greeting, ready, shake_hands};
-use wakeful_testkit::{Node, WATCHDOG, channel, ms, rid, seeded, transport, until_ready, wait_until};
+use wakeful_testkit::{Config, Node, WATCHDOG, channel, ms, rid, seeded, transport, until_ready, wait_until};
 
 use crate::child::{self, Process};
 

@@ -4,9 +4,9 @@
 
 use std::net::{TcpListener, TcpStream};
 
-use wakeful::{Client, Config, Endpoint, Inbox, Lanes, MeshNode, Publisher, Server, Subscriber};
+use wakeful::{Client, Endpoint, Inbox, Lanes, MeshNode, Publisher, Server, Subscriber};
 use wakeful_testkit::mesh::mesh;
-use wakeful_testkit::{channel, rid, transport, wait_until};
+use wakeful_testkit::{Config, channel, rid, transport, wait_until};
 
 use crate::child;
 
@@ -88,7 +88,7 @@ pub fn say() {
     };
     let mut engine = transport::engine(Config::default());
     say("engine", 0);
-    engine.broadcast(Publisher::new(channel(), any())).unwrap();
+    engine.bind_publisher(Publisher::new(channel(), any())).unwrap();
     say("first lane", 0);
     let bound = engine.serve(Server::new("work".parse().unwrap(), rid("a"), any())).unwrap();
     say("server", 0);

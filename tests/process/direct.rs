@@ -3,10 +3,10 @@
 use std::io::Write;
 use std::net::TcpListener;
 
-use wakeful::{Client, Config, Endpoint, Inbox, Publisher, Server, Subscriber, Transport};
+use wakeful::{Client, Endpoint, Inbox, Publisher, Server, Subscriber, Transport};
 use wakeful_testkit::raw::{Admission, HELLO, channel_request, head, probe};
 use wakeful_testkit::zmtp::{connect, greeting, ready, record};
-use wakeful_testkit::{CHANNEL, Node, any, channel, rid, transport, until, until_lost, wait_until};
+use wakeful_testkit::{CHANNEL, Config, Node, any, channel, rid, transport, until, until_lost, wait_until};
 
 use crate::child;
 
@@ -31,7 +31,7 @@ fn the_direct_transport_starts_no_thread_and_takes_one_file_descriptor_for_each_
         takes("engine", 2);
         let at = Endpoint::try_from(&engine.serve(Server::new(channel(), rid("a"), any())).unwrap()).unwrap();
         takes("server", 1);
-        engine.broadcast(Publisher::new("ticks".parse().unwrap(), any())).unwrap();
+        engine.bind_publisher(Publisher::new("ticks".parse().unwrap(), any())).unwrap();
         takes("publisher", 1);
         engine.connect(Client::new(channel(), rid("a")).server(mute.1.clone())).unwrap();
         engine.subscribe(Subscriber::new("ticks".parse().unwrap()).publisher(mute.1.clone())).unwrap();

@@ -9,9 +9,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
-use wakeful::{Client, Config, Endpoint, Event, LastFailure, Outbox, Server};
+use wakeful::{Client, Endpoint, Event, LastFailure, Outbox, Server};
 use wakeful_testkit::raw::{ACK, ADMIT, HELLO, Raw, head, probe};
-use wakeful_testkit::{Node, channel, ms, rid, transport, until_ready, wait_until, zmtp};
+use wakeful_testkit::{Config, Node, channel, ms, rid, transport, until_ready, wait_until, zmtp};
 
 use crate::child;
 

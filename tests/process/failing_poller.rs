@@ -3,7 +3,8 @@
 use std::fs::File;
 use std::{env, process};
 
-use wakeful::{Config, Inbox, IoError};
+use wakeful::{Inbox, IoError};
+use wakeful_testkit::Config;
 use wakeful_testkit::ms;
 use wakeful_testkit::transport;
 

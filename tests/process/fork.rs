@@ -7,12 +7,12 @@ use std::time::Duration;
 use std::{process, thread};
 
 use wakeful::{
-    Client, Config, Endpoint, Engine, HostState, Inbox, Publisher, RegisterError, Registration, SendError,
-    Server, StateError, Transport,
+    Client, Endpoint, Engine, HostState, Inbox, Publisher, RegisterError, Registration, SendError, Server,
+    StateError, Transport,
 };
 use wakeful_testkit::raw::Raw;
 use wakeful_testkit::steps::texts;
-use wakeful_testkit::{Node, any, channel, rid, seeded, settle, transport, until_ready};
+use wakeful_testkit::{Config, Node, any, channel, rid, seeded, settle, transport, until_ready};
 
 use crate::child;
 use crate::exhaustion::{round_trips, shake_hands};
@@ -84,7 +84,7 @@ fn check_inert(mut engine: Engine) {
     let client = Client::new("more".parse().unwrap(), rid("a")).server("tcp://127.0.0.1:1".parse().unwrap());
     assert_eq!(engine.connect(client), Err(RegisterError::ShuttingDown));
     let publisher = Publisher::new("ticks".parse().unwrap(), any());
-    assert_eq!(engine.broadcast(publisher), Err(RegisterError::ShuttingDown));
+    assert_eq!(engine.bind_publisher(publisher), Err(RegisterError::ShuttingDown));
     assert_eq!(engine.drain(None), Err(StateError::Stopped));
     assert_eq!(engine.unregister(&Registration::Server(channel())), Err(RegisterError::ShuttingDown));
     assert_eq!((engine.snapshot().host, engine.snapshot().connections.len()), (HostState::Stopped, 0));

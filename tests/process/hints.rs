@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use log::{Level, LevelFilter};
-use wakeful::{Client, Config, DeclineReason, Pressure, Publisher, Server, Subscriber, Transport};
+use wakeful::{Client, DeclineReason, Pressure, Publisher, Server, Subscriber, Transport};
 use wakeful_testkit::fanout::{Stage, TOPIC};
 use wakeful_testkit::stream::{End, STEP, TCP, Way, pass, ready, run};
 use wakeful_testkit::{
-    Node, any_path, channel, clock, ms, pass_all, rid, s, settle, transport, until, until_ready,
+    Config, Node, any_path, channel, clock, ms, pass_all, rid, s, settle, transport, until, until_ready,
 };
 
 use crate::logs::{read, texts};
@@ -180,7 +180,7 @@ fn a_server_that_keeps_replying_too_late_is_told_once_to_shed_load() {
 fn a_server_that_sheds_load_is_told_once_unless_it_has_chosen_the_limit() {
     read(LevelFilter::Warn);
     for wait_max in [None, Some(ms(100))] {
-        let [mut near, mut far] = [(); 2].map(|()| Node::of(transport::recommended().build().unwrap()));
+        let [mut near, mut far] = [(); 2].map(|()| Node::of(transport::direct().build().unwrap()));
         let server = Server::new(channel(), rid("server"), any_path());
         let at = far.engine.serve(wait_max.into_iter().fold(server, Server::request_wait_max)).unwrap();
         near.engine.connect(Client::new(channel(), rid("client")).server((&at).try_into().unwrap())).unwrap();

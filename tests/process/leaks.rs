@@ -5,11 +5,10 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use wakeful::{
-    Client, Config, Endpoint, Engine, HostState, Inbox, Lanes, MeshNode, Publisher, Registration, Server,
-    Subscriber,
+    Client, Endpoint, Engine, HostState, Inbox, Lanes, MeshNode, Publisher, Registration, Server, Subscriber,
 };
 use wakeful_testkit::mesh::{mesh, named};
-use wakeful_testkit::{Node, any_path, channel, ms, rid, s, settle, transport, until, wait_until};
+use wakeful_testkit::{Config, Node, any_path, channel, ms, rid, s, settle, transport, until, wait_until};
 
 use crate::child;
 
@@ -156,7 +155,7 @@ fn register_all(engine: &mut Engine) {
     let client = Client::new(channel(), rid("client")).server(Endpoint::try_from(&served).unwrap());
     engine.connect(client.server(nobody.clone())).unwrap();
     let ticks = named("ticks");
-    let published = engine.broadcast(Publisher::new(ticks.clone(), any())).unwrap();
+    let published = engine.bind_publisher(Publisher::new(ticks.clone(), any())).unwrap();
     let at = Endpoint::try_from(&published).unwrap();
     engine.subscribe(Subscriber::new(ticks).publisher(at).publisher(nobody.clone()).filter(b"")).unwrap();
     let node = MeshNode::new(mesh(), rid("node")).peer(nobody);

@@ -246,7 +246,7 @@ fn a_logger_that_blocks_or_panics_changes_no_verdict_and_no_event() {
                     OwnedEvent::Lost { peer, reason } => format!("{} is lost: {reason}", peer.rid()),
                     OwnedEvent::Missed { peer, asks } => format!("{} missed {asks}", peer.rid()),
                     OwnedEvent::Ready { peer } => format!("{} is ready", peer.rid()),
-                    OwnedEvent::Admitted { peer } => format!("{} is admitted", peer.rid()),
+                    OwnedEvent::Admitted { peer, .. } => format!("{} is admitted", peer.rid()),
                     other => panic!("{other:?}"),
                 };
                 seen.push((node.now - begin, what));

@@ -4,9 +4,9 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
-use wakeful::{Client, Config, Endpoint, Inbox, Lanes, MeshNode, Publisher, Server, Subscriber};
+use wakeful::{Client, Endpoint, Inbox, Lanes, MeshNode, Publisher, Server, Subscriber};
 use wakeful_testkit::mesh::mesh;
-use wakeful_testkit::{channel, ms, rid, transport};
+use wakeful_testkit::{Config, channel, ms, rid, transport};
 
 use crate::child;
 
@@ -50,7 +50,7 @@ pub fn open(kind: &str, limit: u64) {
                 .peer(nobody);
             engine.join(node).map(drop)
         }
-        "publisher" => engine.broadcast(Publisher::new(channel(), any())).map(drop),
+        "publisher" => engine.bind_publisher(Publisher::new(channel(), any())).map(drop),
         "subscriber" => engine.subscribe(Subscriber::new(channel()).publisher(mute).publisher(nobody)),
         _ => panic!("no such kind: {kind}"),
     };

@@ -16,7 +16,7 @@ fn a_secret_appears_in_no_debug_text_log_line_snapshot_or_metric() {
         let node = listening("a").secret(right.clone());
         let mut printed = vec![format!("{server:?} {publisher:?} {node:?}")];
         let (mut listener, node) = Node::listens(node);
-        let [server, publisher] = [listener.engine.serve(server), listener.engine.broadcast(publisher)]
+        let [server, publisher] = [listener.engine.serve(server), listener.engine.bind_publisher(publisher)]
             .map(|bound| Endpoint::try_from(&bound.unwrap()).unwrap());
         let [mut friend, mut stranger] = [right, wrong].map(|secret| {
             let (mut dialler, _) = Node::join(plain("b").peer(node.clone()).secret(secret.clone()));

@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use log::Level;
 use rustix::process::{Signal, WaitOptions};
-use wakeful::{CloseReason, Config, Failure, OwnedEvent, Packet, SessionDialler, SessionListener};
+use wakeful::{CloseReason, Failure, OwnedEvent, Packet, SessionDialler, SessionListener};
+use wakeful_testkit::Config;
 use wakeful_testkit::{Node, channel, example, ms, pass_all, s, seeded, until, wait_until};
 
 use crate::child::{self, alone, alone_with};

@@ -6,9 +6,9 @@ use std::io::Write;
 use std::time::Instant;
 use std::{env, process, thread};
 
-use wakeful::{Config, Endpoint, Event, Outbox, Server};
+use wakeful::{Endpoint, Event, Outbox, Server};
 use wakeful_testkit::raw::{Admission, HELLO, channel_request, head, probe};
-use wakeful_testkit::{CHANNEL, channel, ms, rid, transport, wait_until, zmtp};
+use wakeful_testkit::{CHANNEL, Config, channel, ms, rid, transport, wait_until, zmtp};
 
 use crate::child;
 

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use omq_tokio::{Message, Options, Socket, SocketType};
-use wakeful::{Client, Config, Engine, Event, Publisher, Server, Subscriber, Transport};
+use wakeful::{Client, Engine, EngineBuilder, Event, Publisher, Server, Subscriber};
 use wakeful_benchkit::engine::{CHANNEL, PATIENCE, any_port, channel, rid, step};
 use wakeful_testkit::fanout::TOPIC;
 use wakeful_testkit::raw::{self, ADMIT, Admission, HELLO, head};
@@ -14,7 +14,7 @@ use wakeful_testkit::raw::{self, ADMIT, Admission, HELLO, head};
 const LARGE: usize = 300_000;
 
 fn engine() -> Engine {
-    Engine::builder(Config::default()).transport(Transport::Direct).build().unwrap()
+    EngineBuilder::new().build().unwrap()
 }
 
 /// Turns the engine while omq works on another thread. `act` runs before each turn. The engine echoes requests, and
@@ -106,7 +106,7 @@ fn a_router_of_omq_gets_a_message() {
 #[test]
 fn a_subscriber_of_omq_gets_its_topic() {
     let mut engine = engine();
-    let at = engine.broadcast(Publisher::new(channel(), any_port())).unwrap().to_string();
+    let at = engine.bind_publisher(Publisher::new(channel(), any_port())).unwrap().to_string();
     let omq = async move || {
         let subscriber = socket(SocketType::Sub);
         subscriber.subscribe("wanted").await.unwrap();

@@ -5,7 +5,9 @@ use std::error::Error;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use wakeful::{ChannelName, Client, Completion, Config, Engine, Event, Host, Outbox, Rid, SendError, Server};
+use wakeful::{
+    ChannelName, Client, Completion, Engine, EngineBuilder, Event, Host, Outbox, Rid, SendError, Server,
+};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
@@ -79,7 +81,7 @@ impl End {
 }
 
 fn main() -> Result {
-    let (engine, channel) = (Engine::new(Config::default())?, ChannelName::new("bench")?);
+    let (engine, channel) = (EngineBuilder::new().build()?, ChannelName::new("bench")?);
     let mut end = End { engine, seen: Seen::default(), channel: channel.clone(), payload: Vec::new() };
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [endpoint, work, bytes, millis] = &*arguments else {

@@ -5,7 +5,7 @@ use std::mem::{MaybeUninit, offset_of};
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
-use wakeful::{Config, Engine, EngineBuilder, Report, Transport};
+use wakeful::{Engine, EngineBuilder, Report, Transport};
 
 use crate::abi::{self, Growing, WAKEFUL_FOREVER, nanos, need, time_limit, wakeful_text};
 use crate::event::wakeful_on_event;
@@ -127,7 +127,7 @@ impl wakeful_config {
         copy!(From::from: window_bytes_max, window_budget_bytes);
         copy!(Duration::from_nanos: share_time_max, retry_wait_max, spin_time_max, tls_time_max);
         // As in a `Config`, the default budget counts as unset.
-        if self.receiving_time_max != nanos(Config::default().receiving_time_max) {
+        if self.receiving_time_max != 2_000_000 {
             copy!(Duration::from_nanos: receiving_time_max);
         }
         builder = builder.deferred_flush(self.deferred_flush != 0).transport(match self.transport {

@@ -140,7 +140,7 @@ mod tests {
             assert_eq!(unsafe { CStr::from_ptr(wakeful_last_error()) }, c"a bug in wakeful: planted");
             assert_eq!(wakeful_set_paused(Some(engine), true), WAKEFUL_ERROR_PANIC);
         }
-        let engine = Box::new(wakeful_engine::new(Engine::new(wakeful::Config::default()).unwrap()));
+        let engine = Box::new(wakeful_engine::new(wakeful::EngineBuilder::new().build().unwrap()));
         assert_eq!(wakeful_batch(Some(&engine), Some(callback), null_mut()), WAKEFUL_ERROR_PANIC);
         assert_eq!(wakeful_wait(Some(&engine), 0), WAKEFUL_ERROR_PANIC);
         // SAFETY: The handle is a box, and is not used again.

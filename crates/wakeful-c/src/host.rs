@@ -34,15 +34,15 @@ impl Host for Foreign<'_> {
     #[inline(always)]
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         match event {
-            Event::Message { peer, channel, parts } => {
+            Event::Message { peer, channel, parts, .. } => {
                 let event = WAKEFUL_EVENT_MESSAGE.about(self.peer(peer)).name(channel.unwrap_or(""));
                 self.tell_parts(outbox, event, parts);
             }
-            Event::Request { peer, channel, parts, token } => {
+            Event::Request { peer, channel, parts, token, .. } => {
                 let event = WAKEFUL_EVENT_REQUEST.about(self.peer(peer)).name(channel.unwrap_or(""));
                 self.with_token(token, |id| self.tell_parts(outbox, event.id(id), parts));
             }
-            Event::Published { publisher, topic, parts } => {
+            Event::Published { publisher, topic, parts, .. } => {
                 let (number, run) = outbox.sequence().map_or((0, 0), |it| (it.number, it.run));
                 self.tell_parts(
                     outbox,
@@ -168,9 +168,9 @@ impl<'a> Foreign<'a> {
         // The event points into these two.
         let (mut text, mut other_end) = (None, None);
         let event = match *event {
-            Event::Admitted { peer } => WAKEFUL_EVENT_ADMITTED.about(self.look_up(peer, true)),
+            Event::Admitted { peer, .. } => WAKEFUL_EVENT_ADMITTED.about(self.look_up(peer, true)),
             Event::Ready { peer } => WAKEFUL_EVENT_READY.about(self.peer(peer)),
-            Event::StateChanged { peer, state } => {
+            Event::StateChanged { peer, state, .. } => {
                 let name = text.insert(state.to_string());
                 WAKEFUL_EVENT_STATE_CHANGED.about(self.peer(peer)).value(state as u64).reason(name)
             }
@@ -184,7 +184,7 @@ impl<'a> Foreign<'a> {
                 let (role, name) = role_and_name(registration);
                 WAKEFUL_EVENT_DRAINED.event().name(name).values(is_complete.into(), role as u64)
             }
-            Event::Failed { topology, endpoint, failure, attempt } => {
+            Event::Failed { topology, endpoint, failure, attempt, .. } => {
                 let event =
                     WAKEFUL_EVENT_FAILED.about(other_end.insert(place(topology.as_str(), Some(endpoint))));
                 event.value(attempt.into()).reason(failure.name()).text(text.insert(failure.to_string()))
@@ -192,7 +192,7 @@ impl<'a> Foreign<'a> {
             Event::Stalled { unwatched } => WAKEFUL_EVENT_STALLED.event().value(nanos(unwatched)),
             Event::DescriptorsExhausted => WAKEFUL_EVENT_DESCRIPTORS_EXHAUSTED.event(),
             Event::DescriptorsFree { lasted } => WAKEFUL_EVENT_DESCRIPTORS_FREE.event().value(nanos(lasted)),
-            Event::Stopped { unfinished } => {
+            Event::Stopped { unfinished, .. } => {
                 WAKEFUL_EVENT_STOPPED.event().values(unfinished.replies as u64, unfinished.requests as u64)
             }
             Event::Writable { peer: Some(peer), .. } => WAKEFUL_EVENT_WRITABLE.about(self.peer(peer)),

@@ -170,13 +170,17 @@ pub unsafe extern "C" fn wakeful_set_endpoints(
         let end = named(role, name)?;
         handle.outbox(|outbox| {
             Ok(match &end {
-                Registration::Client(name) => outbox.set_servers(name, &each(&all, wakeful_remote::plain)?),
+                Registration::Client(name) => {
+                    outbox.set_server_endpoints(name, &each(&all, wakeful_remote::plain)?)
+                }
                 Registration::Subscriber(name) => {
                     outbox.set_publisher_endpoints(name, &each(&all, wakeful_remote::plain)?)
                 }
-                Registration::MeshNode(name) => {
-                    outbox.set_endpoints(name, configuration, &each(&all, wakeful_remote::node_endpoint)?)
-                }
+                Registration::MeshNode(name) => outbox.set_node_endpoints(
+                    name,
+                    configuration,
+                    &each(&all, wakeful_remote::node_endpoint)?,
+                ),
                 _ => return Err(does_not_dial()),
             }?)
         })?;
@@ -207,10 +211,10 @@ pub unsafe extern "C" fn wakeful_set_descriptors(
                 outbox.set_server_descriptors(&name, at(revision, &each(&all, wakeful_remote::server)?))
             }
             Registration::Subscriber(name) => {
-                outbox.set_publishers(&name, at(revision, &each(&all, wakeful_remote::publisher)?))
+                outbox.set_publisher_descriptors(&name, at(revision, &each(&all, wakeful_remote::publisher)?))
             }
             Registration::MeshNode(name) => {
-                outbox.set_descriptors(&name, at(revision, &each(&all, wakeful_remote::node)?))
+                outbox.set_node_descriptors(&name, at(revision, &each(&all, wakeful_remote::node)?))
             }
             _ => return Err(does_not_dial()),
         }?)
@@ -225,7 +229,7 @@ pub extern "C" fn wakeful_store_unavailable(
     name: wakeful_text,
 ) -> wakeful_status {
     with_outbox(engine, |outbox| {
-        Ok(outbox.store_unavailable(&match named(role, name)? {
+        Ok(outbox.registry_unavailable(&match named(role, name)? {
             Registration::Client(name) => TopologyName::ClientServer(name),
             Registration::Subscriber(name) => TopologyName::Fanout(name),
             Registration::MeshNode(name) => TopologyName::RouteMesh(name),

@@ -3,8 +3,7 @@
 use std::error::Error;
 use std::net::IpAddr;
 
-use clap::builder::ArgPredicate;
-use clap::{Arg, Args, ValueEnum};
+use clap::{Args, ValueEnum};
 use wakeful::{Engine, EngineBuilder, Transport};
 
 use crate::credentials::Credentials;
@@ -18,10 +17,10 @@ pub struct ConnectionFlags {
     pub credentials: Credentials,
     #[command(flatten)]
     pub tls: TlsFlags,
-    /// Use the recommended set-up: the direct transport unless --keys needs libzmq, batched writes, queues that are bounded in bytes, and load shedding. Other flags win over it.
-    #[arg(long)]
-    pub recommended: bool,
-    /// How bytes move. The wire is the same, so each end chooses for itself [default: libzmq; direct with --recommended, if another flag needs it, or the build has no libzmq]
+    /// This chooses nothing.
+    #[arg(long = "recommended", hide = true)]
+    _recommended: bool,
+    /// How bytes move. The wire is the same, so each end chooses for itself [default: direct; libzmq with --keys]
     #[arg(long, value_enum)]
     transport: Option<Choice>,
     /// Dial from this address of the machine. Needs the direct transport.
@@ -33,26 +32,10 @@ pub struct ConnectionFlags {
     /// Let TCP wait longer than 2 s between retransmissions, for a link with a longer round trip.
     #[arg(long)]
     uncapped_retransmission: bool,
-    /// Move the bytes of ipc:// connections through shared memory, up to 256M or =BYTES in all. A connection usually takes just over 8M. Both ends need this flag, which selects the direct transport.
+    /// Move the bytes of ipc:// connections through shared memory, up to 256M or =BYTES in all. A connection usually takes just over 8M. Both ends need this flag and the direct transport.
     #[arg(long, value_name = "BYTES", num_args = 0..=1, require_equals = true, default_missing_value = "256M", conflicts_with = "keys")]
     #[arg(value_parser = |text: &str| size::within(text, 1 << 20..=1 << 40))]
     shared_memory: Option<u64>,
-}
-
-/// Makes the direct transport the default of `--transport`, except under keys.
-pub fn prefer_direct(flag: Arg) -> Arg {
-    let flag = flag
-        .help("How bytes move. The wire is the same, so each end chooses for itself. --keys needs libzmq");
-    flag.default_value("direct").default_value_if("keys", ArgPredicate::IsPresent, "libzmq")
-}
-
-/// Makes the direct transport the default of a publisher with `--retain-latest`, except under keys.
-pub fn direct_for_latest(flag: Arg) -> Arg {
-    flag.default_value_if("keys", ArgPredicate::IsPresent, None).default_value_if(
-        "retain_latest",
-        ArgPredicate::IsPresent,
-        "direct",
-    )
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -68,18 +51,12 @@ impl ConnectionFlags {
         // A node has installed its own logger by now.
         Logger::Warnings(&[CERTIFICATES, HINTS]).install();
         let tls = self.tls.settings()?;
-        let needs_direct = tls.is_some()
-            || self.source_address.is_some()
-            || self.dscp.is_some()
-            || self.shared_memory.is_some();
-        let prefers_direct = self.recommended && self.credentials.public().is_none();
-        let transport = match (self.transport, needs_direct || prefers_direct) {
-            (None, false) => Transport::default(),
-            (Some(Choice::Libzmq), _) => Transport::Libzmq,
-            (Some(Choice::Direct), _) | (None, true) => Transport::Direct,
+        let transport = match self.transport {
+            Some(Choice::Libzmq) => Transport::Libzmq,
+            None if self.credentials.public().is_some() => Transport::Libzmq,
+            Some(Choice::Direct) | None => Transport::Direct,
         };
-        let builder = if self.recommended { EngineBuilder::recommended() } else { EngineBuilder::new() };
-        let builder = builder
+        let builder = EngineBuilder::new()
             .transport(transport)
             .shared_memory_bytes_max(self.shared_memory.unwrap_or(0))
             .cap_retransmission(!self.uncapped_retransmission);

@@ -9,18 +9,18 @@ const WITHOUT_LIBZMQ: &str = "This build has no libzmq, and so no --keys. Use TL
 
 /// Each line begins with its subcommand.
 const EXAMPLES: &[&str] = &[
-    "server --recommended --channel orders \\\n    --bind tcp://127.0.0.1:5555 --echo",
-    "client --recommended --channel orders \\\n    --connect tcp://127.0.0.1:5555 --request hi",
-    "mesh --recommended --mesh lobby --rid a --serve chat --echo \\\n    --bind tcp://127.0.0.1:5557 --bind-completion tcp://127.0.0.1:5558",
-    "publisher --recommended --channel ticks \\\n    --bind tcp://127.0.0.1:5556 --numbered --publish EUR=1.1",
-    "subscriber --recommended --channel ticks \\\n    --connect tcp://127.0.0.1:5556 --numbered --subscribe EUR",
-    "sessions --recommended --bind ws://127.0.0.1:8080 --echo",
-    "bridge --recommended --channel orders --from req \\\n    --plain-bind tcp://127.0.0.1:5554 --connect tcp://127.0.0.1:5555",
-    "request --recommended --channel orders \\\n    --connect tcp://127.0.0.1:5555 hello",
-    "send --recommended --channel orders \\\n    --connect tcp://127.0.0.1:5555 hello",
-    "publish --recommended --channel ticks \\\n    --bind tcp://127.0.0.1:5556 --numbered --topic EUR 1.1",
-    "ping --recommended --channel orders \\\n    --connect tcp://127.0.0.1:5555 --timeout 2s",
-    "bench --recommended --channel orders \\\n    --connect tcp://127.0.0.1:5555 --size 128,4K",
+    "server --channel orders \\\n    --bind tcp://127.0.0.1:5555 --echo",
+    "client --channel orders \\\n    --connect tcp://127.0.0.1:5555 --request hi",
+    "mesh --mesh lobby --rid a --serve chat --echo \\\n    --bind tcp://127.0.0.1:5557 --bind-completion tcp://127.0.0.1:5558",
+    "publisher --channel ticks \\\n    --bind tcp://127.0.0.1:5556 --numbered --publish EUR=1.1",
+    "subscriber --channel ticks \\\n    --connect tcp://127.0.0.1:5556 --numbered --subscribe EUR",
+    "sessions --bind ws://127.0.0.1:8080 --echo",
+    "bridge --channel orders --from req \\\n    --plain-bind tcp://127.0.0.1:5554 --connect tcp://127.0.0.1:5555",
+    "request --channel orders \\\n    --connect tcp://127.0.0.1:5555 hello",
+    "send --channel orders \\\n    --connect tcp://127.0.0.1:5555 hello",
+    "publish --channel ticks \\\n    --bind tcp://127.0.0.1:5556 --numbered --topic EUR 1.1",
+    "ping --channel orders \\\n    --connect tcp://127.0.0.1:5555 --timeout 2s",
+    "bench --channel orders \\\n    --connect tcp://127.0.0.1:5555 --size 128,4K",
     "watch gateway.log",
     "keys --output gateway.keys",
     "completions bash",
@@ -57,12 +57,7 @@ fn heading_of(flag: &str) -> Option<&'static str> {
     Some(match flag {
         "drain" | "flood" | "slow" | "no-shed-load" => "Stopping and load tests",
         "report" | "metrics-file" | "verbose" | "quiet" | "json" | "raw" => "Output",
-        "recommended"
-        | "transport"
-        | "source-address"
-        | "dscp"
-        | "uncapped-retransmission"
-        | "shared-memory" => "Transport",
+        "transport" | "source-address" | "dscp" | "uncapped-retransmission" | "shared-memory" => "Transport",
         "keys" | "allow" | "secret-file" | "watch-files" => "Security",
         _ if flag.starts_with("tls-") => "Security",
         _ if flag.starts_with("registry") || flag.starts_with("advertise") => "Discovery",

@@ -30,7 +30,8 @@ use clap::{CommandFactory, FromArgMatches, Parser};
 use wakeful::RegisterError;
 
 use output::say;
-pub use watch::main as watch_main;
+
+const NAME: &str = "wakeful";
 
 /// Runs, calls, checks and watches nodes of the wakeful ZeroMQ engine.
 #[derive(Parser)]
@@ -98,7 +99,7 @@ enum Task {
     /// Fanout has no confirmations, so success does not prove that a subscriber has handled what it
     /// read.
     ///
-    /// All this needs the direct transport, which is the default here. On libzmq, which --keys
+    /// All this needs the direct transport. On libzmq, which --keys
     /// requires, every subscriber counts whatever its topics, up to 1,000,000 records of input wait in
     /// memory, and the command ends once the kernel has taken the last one.
     Publish(call::publish::Flags),
@@ -123,16 +124,16 @@ enum Task {
     /// Print a new pair of keys for --keys. That needs a libzmq with CURVE: see docs/cli.md.
     Keys {
         /// Write the pair to a new file of mode 0600, and print only the public key.
-        #[arg(long, short, visible_alias = "out", value_name = "FILE")]
+        #[arg(long, short, value_name = "FILE")]
         output: Option<PathBuf>,
     },
     /// Print the completions for a shell.
     Completions { shell: clap_complete::Shell },
 }
 
-/// Runs the command with the arguments of the process. Help and completions call it `name`.
-pub fn main(name: &'static str) -> ExitCode {
-    let Err(error) = run(name) else { return ExitCode::SUCCESS };
+/// Runs the command with the arguments of the process.
+pub fn main() -> ExitCode {
+    let Err(error) = run() else { return ExitCode::SUCCESS };
     if let Some(error) = error.downcast_ref::<clap::Error>() {
         say!("{}", one_line(error));
         return ExitCode::from(2);
@@ -160,8 +161,8 @@ pub fn main(name: &'static str) -> ExitCode {
     }
 }
 
-fn run(name: &'static str) -> Result<(), Box<dyn Error>> {
-    let mut command = help::arrange(Task::command().name(name));
+fn run() -> Result<(), Box<dyn Error>> {
+    let mut command = help::arrange(Task::command().name(NAME));
     let matches = match command.clone().try_get_matches() {
         Err(help) if !help.use_stderr() => return Ok(output::print(help.to_string().as_bytes())?),
         matches => matches?,
@@ -185,12 +186,12 @@ fn run(name: &'static str) -> Result<(), Box<dyn Error>> {
         Task::Publish(flags) => signals::pass_on(call::publish::run(flags)),
         Task::Ping(flags) => signals::pass_on(call::ping::run(&flags)),
         Task::Bench(flags) => signals::pass_on(call::bench::run(&flags)),
-        Task::Watch(arguments) => watch::run(&arguments, std::env::current_exe),
+        Task::Watch(arguments) => watch::run(&arguments),
         Task::Keys { output } => credentials::generate(output.as_deref()),
         Task::Completions { shell } => {
             // The generator panics if it cannot write.
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut command, name, &mut script);
+            clap_complete::generate(shell, &mut command, NAME, &mut script);
             Ok(output::print(&script)?)
         }
     }

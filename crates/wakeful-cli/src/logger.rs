@@ -14,7 +14,7 @@ const ADVICE: &[(&str, &str)] = &[
     ("`queue_records_max`", "--queue-records"),
     (", or wait for room with `try_publish` (`publish_wait` in tokio and Python)", ""),
     ("turn off `shed_load`", "add --no-shed-load"),
-    ("turn on `shed_load`, as the recommended set-up does", "give --recommended without --no-shed-load"),
+    ("turn on `shed_load`", "leave out --no-shed-load"),
     ("`shared_memory_bytes_max`", "--shared-memory"),
 ];
 

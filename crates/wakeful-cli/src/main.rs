@@ -1,5 +1,5 @@
 //! The `wakeful` command.
 
 fn main() -> std::process::ExitCode {
-    wakeful_cli::main("wakeful")
+    wakeful_cli::main()
 }

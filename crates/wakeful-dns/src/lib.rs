@@ -6,7 +6,7 @@
 //! use wakeful::{ChannelName, Client, Engine, EngineBuilder, Rid, host_fn};
 //! use wakeful_dns::{Follower, Names};
 //!
-//! let (mut engine, orders) = (EngineBuilder::recommended().build()?, ChannelName::new("orders")?);
+//! let (mut engine, orders) = (EngineBuilder::new().build()?, ChannelName::new("orders")?);
 //! engine.connect(Client::new(orders.clone(), Rid::new("trader")?).servers_later())?;
 //! let mut follower = Follower::client(&engine, orders, Names::new(["tcp://orders.internal:5555".parse()?]))?;
 //! loop {

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    BindEndpoint, ChannelName, Client, Config, Endpoint, Engine, Event, Lanes, MeshName, MeshNode, PublicKey,
-    Publisher, Server, Subscriber, host_fn,
+    BindEndpoint, ChannelName, Client, Endpoint, Engine, EngineBuilder, Event, Lanes, MeshName, MeshNode,
+    PublicKey, Publisher, Server, Subscriber, host_fn,
 };
 use wakeful_dns::{Follower, Name, Names, ParseError};
 
@@ -49,7 +49,7 @@ fn orders() -> ChannelName {
 }
 
 fn engine() -> Engine {
-    Engine::new(Config::default()).unwrap()
+    EngineBuilder::new().build().unwrap()
 }
 
 fn any() -> BindEndpoint {

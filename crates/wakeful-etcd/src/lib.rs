@@ -6,7 +6,7 @@
 //! use wakeful::{ChannelName, Client, Engine, EngineBuilder, Rid, host_fn};
 //! use wakeful_etcd::Discovery;
 //!
-//! let (mut engine, orders) = (EngineBuilder::recommended().build()?, ChannelName::new("orders")?);
+//! let (mut engine, orders) = (EngineBuilder::new().build()?, ChannelName::new("orders")?);
 //! engine.connect(Client::new(orders.clone(), Rid::new("trader")?).described([]))?;
 //! let mut discovery = Discovery::client(&"etcd://127.0.0.1:2379/shop".parse()?, orders)?;
 //! loop {

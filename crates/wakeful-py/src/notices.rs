@@ -62,7 +62,7 @@ impl Notice {
     pub(crate) fn of(event: &Event<'_>) -> Option<Self> {
         Some(match *event {
             Event::Ready { peer } => Self("Ready", vec![who(peer)]),
-            Event::StateChanged { peer, state } => Self("StateChanged", vec![who(peer), text(&state)]),
+            Event::StateChanged { peer, state, .. } => Self("StateChanged", vec![who(peer), text(&state)]),
             Event::Missed { peer, asks } => Self("Missed", vec![who(peer), Field::Count(asks.into())]),
             Event::Disconnected { peer, reason, unhandled, .. } => {
                 Self("Disconnected", vec![who(peer), text(reason.name()), Field::Count(unhandled)])
@@ -107,7 +107,7 @@ impl Notice {
             Event::DescriptorsFree { lasted } => {
                 Self("DescriptorsFree", vec![Field::Seconds(lasted.as_secs_f64())])
             }
-            Event::Stopped { unfinished } => {
+            Event::Stopped { unfinished, .. } => {
                 let counts = [unfinished.replies, unfinished.requests];
                 Self("Stopped", counts.map(|count| Field::Count(count as u64)).into())
             }

@@ -25,8 +25,7 @@ pub(crate) fn engine(options: Options<'_>) -> PyResult<(w::Engine, Inbox, bool, 
     let mut builder = if is_recommended { w::EngineBuilder::recommended() } else { w::EngineBuilder::new() };
     builder = builder.deferred_flush(!is_strict).strict_budget(is_strict);
     // As in a `Config`, the default budget counts as unset.
-    let budget =
-        options.take("receiving_time_max")?.filter(|it| *it != w::Config::default().receiving_time_max);
+    let budget = options.take("receiving_time_max")?.filter(|it| *it != std::time::Duration::from_millis(2));
     builder = budget.into_iter().fold(builder, w::EngineBuilder::receiving_time_max);
     apply!(options, builder: transport, queue_frames_max, published_records_max, connections_max, requests_max);
     apply!(options, builder: replies_max, retry_wait_max, seed);
@@ -195,11 +194,11 @@ pub(crate) fn dial(state: &mut State, end: &Registration, remotes: Vec<Name>) ->
     let addresses: Result<Vec<w::Endpoint>, _> = remotes.iter().map(|name| name.as_str().parse()).collect();
     if let Ok(addresses) = addresses {
         match end {
-            Registration::Client(name) => engine.set_servers(name, &addresses),
+            Registration::Client(name) => engine.set_server_endpoints(name, &addresses),
             Registration::Subscriber(name) => engine.set_publisher_endpoints(name, &addresses),
             Registration::MeshNode(name) => {
                 let nodes = addresses.into_iter().map(|endpoint| w::NodeEndpoint { endpoint, rid: None });
-                engine.set_endpoints(name, 0, &nodes.collect::<Vec<_>>())
+                engine.set_node_endpoints(name, 0, &nodes.collect::<Vec<_>>())
             }
             _ => return Err(not_for("listening end")),
         }

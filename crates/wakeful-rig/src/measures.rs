@@ -19,7 +19,7 @@ pub enum Stack {
 }
 
 pub fn on(transport: Transport) -> EngineBuilder {
-    EngineBuilder::recommended().transport(transport)
+    EngineBuilder::new().transport(transport)
 }
 
 impl Stack {

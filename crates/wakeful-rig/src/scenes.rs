@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use wakeful::EngineBuilder;
 use wakeful::Transport::{self, Direct, Libzmq};
+use wakeful::internal::OfferFlowControl;
 
 use crate::hosts::{COMPLETION_PORT, Host, PORT};
 use crate::measures::{Stack, long_path, on};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 use wakeful::internal::{flush_at_drop, has_deferred};
-use wakeful::{Config, DueReason, Engine, Transport};
+use wakeful::{DueReason, Engine, EngineBuilder};
 
 use crate::{Node, clock, ms, s, tcp, threads};
 
@@ -291,7 +291,7 @@ pub fn fill_by(mut round: impl FnMut() -> usize) -> usize {
 
 /// Returns an engine without registrations, which takes the place of one that is moved out.
 pub(crate) fn stand_in() -> Option<Engine> {
-    Engine::builder(Config::default()).transport(Transport::Direct).build().ok()
+    EngineBuilder::new().build().ok()
 }
 
 /// Drops an engine, and returns when its last records are out. It then waits 200 ms for peers that the test does not

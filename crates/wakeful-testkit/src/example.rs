@@ -1,4 +1,4 @@
-//! Builds the crate's examples, for tests that run them as programs.
+//! Builds the crate's examples and the command, for tests that run them as programs.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -15,6 +15,21 @@ fn folder() -> PathBuf {
 /// Builds an example in this test's profile and returns its path. `cargo test` builds the examples anyway;
 /// `cargo test --test NAME` does not.
 pub fn build(name: &str) -> PathBuf {
+    run_cargo(&["--example", name]);
+    folder().join(name)
+}
+
+/// Builds the `wakeful` command, without etcd, in this test's profile, and returns its path.
+pub fn build_command() -> PathBuf {
+    // With an example of the root package among the targets, Cargo reuses the libraries that it has built for the tests.
+    let root = ["--package", "wakeful", "--example", "metrics"];
+    run_cargo(
+        &[&root[..], &["--package", "wakeful-cli", "--no-default-features", "--bin", "wakeful"]].concat(),
+    );
+    folder().with_file_name("wakeful")
+}
+
+fn run_cargo(targets: &[&str]) {
     let folder = folder();
     let profile = folder.parent().unwrap();
     let profile_name = match profile.file_name().unwrap().to_str().unwrap() {
@@ -29,11 +44,11 @@ pub fn build(name: &str) -> PathBuf {
     let status = Command::new(env!("CARGO"))
         .env_clear()
         .envs(std::env::vars_os().filter(|(name, _)| is_inherited(name)))
-        .args(["build", "--quiet", "--locked", "--example", name, "--profile", profile_name, "--target-dir"])
+        .args(["build", "--quiet", "--locked", "--profile", profile_name, "--target-dir"])
         .arg(profile.parent().unwrap())
+        .args(targets)
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
         .status()
         .unwrap();
-    assert!(status.success(), "the example {name} does not build");
-    folder.join(name)
+    assert!(status.success(), "{targets:?} does not build");
 }

@@ -348,7 +348,7 @@ impl Stage {
 /// Lists the published records among `events`: the publisher, and all frames.
 pub fn published<'a>(events: impl IntoIterator<Item = &'a OwnedEvent>) -> Vec<(PublisherInfo, Record)> {
     let published = |event: &OwnedEvent| match event {
-        OwnedEvent::Published { publisher, topic, parts } => {
+        OwnedEvent::Published { publisher, topic, parts, .. } => {
             Some((publisher.clone(), [std::slice::from_ref(topic), parts].concat()))
         }
         _ => None,

@@ -11,7 +11,7 @@
 //! A `Node` has an engine, a host that records its events, and the time of its next turn. `tests/engine/backpressure/turn_budget.rs` is a
 //! short example with a handler of its own.
 //!
-//! The same test runs on each transport, and with the recommended set-up, which defers its writes to the next turn: see [`transport`].
+//! The same test runs on each transport: see [`transport`].
 //!
 //! | to | use |
 //! |---|---|
@@ -43,6 +43,7 @@
 #![allow(clippy::new_without_default, clippy::return_self_not_must_use, reason = "only tests call these")]
 
 pub mod clock;
+mod config;
 pub mod crowding;
 mod drive;
 pub mod example;
@@ -66,12 +67,14 @@ pub mod zmtp;
 
 use std::time::{Duration, Instant};
 
+use wakeful::internal::OfferFlowControl;
 use wakeful::{
-    BindEndpoint, ChannelName, Client, Config, Endpoint, Engine, Event, Generation, Host, KeyPair, Outbox,
+    BindEndpoint, ChannelName, Client, Endpoint, Engine, Event, Generation, Host, KeyPair, Outbox,
     OwnedEvent, Pressure, ReplyToken, Report, Rid, Server,
 };
 
 pub use clock::{in_real_time, spend};
+pub use config::Config;
 pub use drive::*;
 pub use preconditions::*;
 pub use tcp::claim;
@@ -162,7 +165,7 @@ impl Node {
         Self::of(transport::engine(config))
     }
 
-    /// Makes a node that offers no flow control, like a peer of an earlier release.
+    /// Makes a node that speaks only the base protocol, without flow control.
     pub fn without_credit() -> Self {
         Self::of(transport::builder(seeded()).flow_control(false).build().unwrap())
     }

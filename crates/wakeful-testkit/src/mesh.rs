@@ -1,8 +1,9 @@
 //! Shared parts of the RouteMesh tests: nodes of one mesh on loopback, driven in virtual time.
 
+use crate::Config;
 use wakeful::{
-    BindEndpoint, ChannelName, Config, Endpoint, Engine, Lanes, MeshName, MeshNode, NodeDescriptor,
-    ObjectRole, Outbox, OwnedEvent, SecurityId, Weight,
+    BindEndpoint, ChannelName, Endpoint, Engine, Lanes, MeshName, MeshNode, NodeDescriptor, ObjectRole,
+    Outbox, OwnedEvent, SecurityId, Weight,
 };
 
 use super::{Node, generation, rid, seeded, tcp, until};

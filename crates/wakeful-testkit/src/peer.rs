@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use wakeful::{Client, Config, Endpoint, RequestId, SendError};
+use wakeful::{Client, Endpoint, RequestId, SendError};
 
 use crate::mesh::{application, mesh};
 use crate::raw::{
     self, APPLICATION, Admission, COMPLETION, Raw, RawNode, Seen, ack, channel_request, channel_send, head,
     host, node_request, node_send,
 };
-use crate::{CHANNEL, Node, channel, rid};
+use crate::{CHANNEL, Config, Node, channel, rid};
 
 /// The topology.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

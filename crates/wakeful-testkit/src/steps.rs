@@ -138,3 +138,8 @@ pub fn loss_of(node: &Node, name: &str) -> Option<LostReason> {
 pub fn is_lost(event: &OwnedEvent) -> bool {
     matches!(event, OwnedEvent::Lost { .. })
 }
+
+/// Returns whether the only event is a stop that has left no request undone.
+pub fn is_clean_stop(events: &[OwnedEvent]) -> bool {
+    matches!(events, [OwnedEvent::Stopped { unfinished, .. }] if *unfinished == wakeful::Unfinished::default())
+}

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    BindEndpoint, Client, Completion, Config, ConnectionId, ConnectionStatus, Delivery, Endpoint, Engine,
-    Event, Host, Lanes, LostReason, MeshNode, NodeEndpoint, Outbox, OwnedEvent, Peer, Receipt, Registration,
+    BindEndpoint, Client, Completion, ConnectionId, ConnectionStatus, Delivery, Endpoint, Engine, Event,
+    Host, Lanes, LostReason, MeshNode, NodeEndpoint, Outbox, OwnedEvent, Peer, Receipt, Registration,
     ReplyToken, RequestId, SendError, Server, Target,
 };
 
 use crate::mesh::{mesh, plain, weight};
-use crate::{WATCHDOG, Watchdog, any, any_path, channel, clock, ms, pause, rid, s, transport};
+use crate::{Config, WATCHDOG, Watchdog, any, any_path, channel, clock, ms, pause, rid, s, transport};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Way {
@@ -129,6 +129,24 @@ impl Way {
     pub fn pair(self) -> [End; 2] {
         let (receiver, at) = self.receiver();
         ready([receiver, self.sender(&[at])])
+    }
+
+    /// Returns a receiver that sheds no load, so that even an expired request reaches its handler.
+    pub fn patient_receiver(self) -> (End, Endpoint) {
+        let end = self.end(transport::engine(Config::default()));
+        end.listening_as(|server| server.shed_load(false), |node| node.shed_load(false))
+    }
+
+    /// Returns a sender whose queue is bounded only in records.
+    pub fn unbounded_sender(self, to: &[Endpoint]) -> End {
+        let end = self.end(transport::engine(Config::default()));
+        end.dialling_as(to, |client| client.queue_bytes_max(0), |node| node.queue_bytes_max(0))
+    }
+
+    /// Returns a patient receiver and its unbounded sender, both ready.
+    pub fn unlimited_pair(self) -> [End; 2] {
+        let (receiver, at) = self.patient_receiver();
+        ready([receiver, self.unbounded_sender(&[at])])
     }
 
     /// Returns the registration of a receiver.

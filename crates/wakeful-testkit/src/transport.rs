@@ -1,13 +1,9 @@
-//! The transport and the set-up of the engines that a test makes. Variables choose them for a whole run.
-//!
-//! If `RECOMMENDED` is set, to any value, every engine begins with [`EngineBuilder::recommended`], and otherwise with the older
-//! defaults. `TRANSPORT` applies to both:
+//! The transport of the engines that a test makes. The variable `TRANSPORT` chooses it for a whole run:
 //!
 //! | value | engines |
 //! |---|---|
-//! | none | all on the transport of their set-up: the direct one with `RECOMMENDED`, and otherwise libzmq |
+//! | none, or `direct` | all on the direct transport |
 //! | `libzmq` | all on libzmq |
-//! | `direct` | all on the direct transport |
 //! | `rings` | the same with shared memory, which `ipc://` connections then use |
 //! | `tls` | the direct transport under TLS, with a terminator in front of each raw peer |
 //! | `direct-first`, `libzmq-first` | on both in turn, in the order in which a test makes them |
@@ -17,23 +13,20 @@
 
 use std::cell::Cell;
 
-use wakeful::internal::recommended_with;
-use wakeful::{Config, Engine, EngineBuilder, Transport};
+use wakeful::{Engine, EngineBuilder, Transport};
 
+use crate::Config;
 use crate::tls::USUAL;
 
 pub const TRANSPORT: &str = "TRANSPORT";
 /// If this variable is set, all engines have a strict budget.
 pub const STRICT: &str = "STRICT_BUDGET";
-/// If this variable is set, all engines have the recommended set-up. The tests of tokio, Python and C read it too.
-pub const RECOMMENDED: &str = "RECOMMENDED";
 pub const BOTH: [Transport; 2] = [Transport::Libzmq, Transport::Direct];
 
 thread_local! {
     static PINNED: Cell<Option<Transport>> = const { Cell::new(None) };
     static IS_LENIENT: Cell<bool> = const { Cell::new(false) };
     static WRITES_AT_ONCE: Cell<bool> = const { Cell::new(false) };
-    static HAS_OLDER_LIMITS: Cell<bool> = const { Cell::new(false) };
     static HAS_DIRECT: Cell<bool> = const { Cell::new(false) };
     static MADE: Cell<usize> = const { Cell::new(0) };
 }
@@ -53,20 +46,9 @@ pub fn without_strict_budget(_why: &str) {
     IS_LENIENT.set(true);
 }
 
-/// Keeps a test from `deferred_flush`, because it is about calls that write at once, as they do with the older defaults.
+/// Keeps a test from `deferred_flush`, because it is about calls that write at once.
 pub fn without_deferred_flush(_why: &str) {
     WRITES_AT_ONCE.set(true);
-}
-
-/// Keeps a test from load shedding and from the recommended bounds in bytes, because it is about the older default of one
-/// of them.
-pub fn with_older_limits(_why: &str) {
-    HAS_OLDER_LIMITS.set(true);
-}
-
-/// Returns whether the engines of this run begin with the recommended set-up.
-pub fn is_recommended() -> bool {
-    std::env::var_os(RECOMMENDED).is_some()
 }
 
 /// Returns whether the engines of this test have a strict budget, because the whole run does.
@@ -94,9 +76,8 @@ pub fn next() -> Transport {
     crate::threads::own();
     let made = MADE.replace(MADE.get() + 1);
     let transport = PINNED.get().unwrap_or_else(|| match std::env::var(TRANSPORT).as_deref() {
-        Err(_) if is_recommended() => Transport::Direct,
-        Err(_) | Ok("libzmq") => Transport::Libzmq,
-        Ok("direct" | "rings" | "tls") => Transport::Direct,
+        Err(_) | Ok("direct" | "rings" | "tls") => Transport::Direct,
+        Ok("libzmq") => Transport::Libzmq,
         Ok("libzmq-first") => BOTH[made % 2],
         Ok("direct-first") => BOTH[1 - made % 2],
         Ok(other) => panic!("{TRANSPORT} is {other}, which is no transport"),
@@ -115,11 +96,11 @@ pub fn builder(config: Config) -> EngineBuilder {
     with_settings_of_run(builder_on(next(), config))
 }
 
-/// Returns a builder with the recommended set-up, which keeps its direct transport in every run.
-pub fn recommended() -> EngineBuilder {
+/// Returns a builder with the defaults, which keeps its direct transport in every run.
+pub fn direct() -> EngineBuilder {
     crate::threads::own();
     HAS_DIRECT.set(true);
-    with_settings_of_run(crate::clock::attach(EngineBuilder::recommended()).seed(7))
+    with_settings_of_run(crate::clock::attach(EngineBuilder::new()).seed(7))
 }
 
 fn with_settings_of_run(builder: EngineBuilder) -> EngineBuilder {
@@ -128,18 +109,10 @@ fn with_settings_of_run(builder: EngineBuilder) -> EngineBuilder {
     if is_under_tls() { builder.tls(USUAL.1.trusting(&USUAL.0)) } else { builder }
 }
 
-/// Returns a builder for a test that chooses its transport, budget, TLS and shared memory itself. Of the run's variables, only
-/// `RECOMMENDED` applies.
+/// Returns a builder for a test that chooses its transport, budget, TLS and shared memory itself. No variable of the run applies.
 pub fn builder_on(transport: Transport, config: Config) -> EngineBuilder {
     crate::threads::own();
-    crate::clock::attach(set_up(config)).transport(transport)
-}
-
-/// Returns a builder with the set-up of the run, less the parts that the test has turned off.
-fn set_up(config: Config) -> EngineBuilder {
-    let has_limits = is_recommended() && !HAS_OLDER_LIMITS.get();
-    let builder = if has_limits { recommended_with(config) } else { Engine::builder(config) };
-    builder.deferred_flush(is_recommended() && !WRITES_AT_ONCE.get())
+    crate::clock::attach(config.builder()).transport(transport).deferred_flush(!WRITES_AT_ONCE.get())
 }
 
 pub fn engine(config: Config) -> Engine {

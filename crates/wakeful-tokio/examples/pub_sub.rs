@@ -60,11 +60,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let prices = ChannelName::new("prices")?;
 
     // Only the direct transport can wait for room. Both ends are numbered, so any loss shows as a `Gap`.
-    let mut feed = EngineBuilder::recommended().build()?;
+    let mut feed = EngineBuilder::new().build()?;
     let publisher = Publisher::new(prices.clone(), "tcp://127.0.0.1:0".parse()?);
     let bound = feed.bind_publisher(publisher.numbered().report_subscribers())?;
 
-    let mut reader = EngineBuilder::recommended().build()?;
+    let mut reader = EngineBuilder::new().build()?;
     let subscriber = Subscriber::new(prices.clone()).numbered().filter(b"EUR");
     reader.subscribe(subscriber.publisher(Endpoint::try_from(&bound)?))?;
 

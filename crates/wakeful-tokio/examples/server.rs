@@ -12,7 +12,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let endpoint = std::env::args().nth(1).unwrap_or("tcp://127.0.0.1:5555".into());
     let echo = ChannelName::new("echo")?;
     let server = Server::new(echo.clone(), Rid::unique("server")?, endpoint.parse()?);
-    let mut engine = EngineBuilder::recommended().build()?;
+    let mut engine = EngineBuilder::new().build()?;
     println!("{}", engine.serve(server)?);
 
     let mut requests = wakeful_tokio::spawn(engine)?.requests(&echo);

@@ -70,13 +70,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     env_logger::init_from_env(env_logger::Env::new().default_filter_or("wakeful=info"));
     let stock = ChannelName::new("stock")?;
 
-    let mut engine = EngineBuilder::recommended().build()?;
+    let mut engine = EngineBuilder::new().build()?;
     let server = Server::new(stock.clone(), Rid::unique("warehouse")?, "tcp://127.0.0.1:0".parse()?);
     let bound = engine.serve(server)?;
     let server = wakeful_tokio::spawn(engine)?;
     tokio::spawn(serve(server.requests(&stock)));
 
-    let mut engine = EngineBuilder::recommended().build()?;
+    let mut engine = EngineBuilder::new().build()?;
     engine.connect(Client::new(stock.clone(), Rid::unique("shop")?).server(Endpoint::try_from(&bound)?))?;
     let client = wakeful_tokio::spawn(engine)?;
     for call in [

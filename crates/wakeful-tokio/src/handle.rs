@@ -47,7 +47,7 @@ const DRAIN_TIME_MAX: Duration = Duration::from_hours(365 * 24);
 ///
 /// # Deferred writes
 ///
-/// With `deferred_flush`, as in the recommended set-up, a record still leaves at once while calls come one at a time. When a second call
+/// With `deferred_flush`, which is the default, a record still leaves at once while calls come one at a time. When a second call
 /// follows closely, before the driver's next turn, all calls are deferred, until eight in a row have been alone. A deferred record
 /// waits for the driver, which may have to wait until your task yields. So after a burst, flush in [`with`](Self::with) before you compute.
 #[derive(Clone)]
@@ -307,7 +307,7 @@ impl Handle {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let handle = wakeful_tokio::spawn(wakeful::EngineBuilder::recommended().build()?)?;
+    /// let handle = wakeful_tokio::spawn(wakeful::EngineBuilder::new().build()?)?;
     /// println!("{}", handle.with(|engine| engine.snapshot()));
     /// # Ok(())
     /// # }

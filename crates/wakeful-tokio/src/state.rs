@@ -9,7 +9,7 @@ use wakeful::internal::{CHECK_INTERVAL, Deferrable, flush_at_drop, has_deferred,
 use wakeful::{
     Completion, ConnectionId, DeclineReason, Delivery, Engine, Event, Host, Outbox, OwnedEvent,
     OwnedSessionEvent, Registration, ReplyToken, Report, RequestId, SendError, SessionEvent, Snapshot,
-    StateError, Target, Unfinished,
+    Target, Unfinished,
 };
 
 use crate::answers::Answers;
@@ -173,11 +173,9 @@ impl State {
     }
 
     /// Begins a drain, and declines the requests that no task has taken.
-    pub(crate) fn drain(&mut self, mut time: Duration) {
-        // The engine refuses a deadline that has passed. Its other error means that it has stopped already.
-        while self.engine.drain(clock::now() + time) == Err(StateError::DeadlinePassed) {
-            time = 2 * time + Duration::from_millis(1);
-        }
+    pub(crate) fn drain(&mut self, time: Duration) {
+        // This fails only if the engine has stopped already.
+        let _ = self.engine.drain(time);
         if !self.host.is_draining {
             self.host.discarded_before_drain = self.host.discarded();
         }
@@ -426,7 +424,7 @@ fn is_session_message(event: &OwnedEvent) -> bool {
 impl Host for Dispatcher {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         match event {
-            Event::Request { peer, channel, parts, token } => {
+            Event::Request { peer, channel, parts, token, .. } => {
                 self.news.records += 1;
                 let (index, caller) = (self.requests.of(peer, channel), peer.connection());
                 let queue = &mut self.requests.all[index];
@@ -448,7 +446,7 @@ impl Host for Dispatcher {
                     self.pause(Place::Requests(index), peer, outbox);
                 }
             }
-            Event::Message { peer, channel, parts } => {
+            Event::Message { peer, channel, parts, .. } => {
                 self.news.records += 1;
                 let (index, parts) = (self.messages.of(peer, channel), OwnedParts::of(parts));
                 let queue = &mut self.messages.all[index];
@@ -466,7 +464,7 @@ impl Host for Dispatcher {
                     self.pause(Place::Messages(index), peer, outbox);
                 }
             }
-            Event::Published { publisher, topic, parts } => {
+            Event::Published { publisher, topic, parts, .. } => {
                 self.news.records += 1;
                 let parts = OwnedParts::copy(topic, parts.iter());
                 let record = Published { publisher: publisher.clone(), parts, sequence: outbox.sequence() };
@@ -505,7 +503,7 @@ impl Host for Dispatcher {
                         own.for_each(|(_, result)| *result = Some(is_complete));
                     }
                     Event::PublisherLost { publisher, .. } => self.drop_caught_up(publisher),
-                    Event::Stopped { unfinished } => self.stop(unfinished),
+                    Event::Stopped { unfinished, .. } => self.stop(unfinished),
                     _ => {}
                 }
                 self.report(event, outbox);

@@ -28,7 +28,7 @@ calls!(
     ///
     /// ```
     /// # use wakeful::{EngineBuilder, Inbox, MeshName, MeshNode, Rid, SendError};
-    /// # let (mut engine, mut host) = (EngineBuilder::recommended().build()?, Inbox::default());
+    /// # let (mut engine, mut host) = (EngineBuilder::new().build()?, Inbox::default());
     /// # let (mesh, node) = (MeshName::new("lobby")?, Rid::new("game-3")?);
     /// # engine.join(MeshNode::new(mesh.clone(), node.clone()))?;
     /// # let mut was_full = false;

@@ -1,7 +1,8 @@
 //! The calls on sessions.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use crate::deadline::Deadline;
 use crate::error::{RegisterError, SendError};
 use crate::host::Answerable;
 use crate::name::ChannelName;
@@ -184,9 +185,9 @@ calls!(
     pub fn drain_sessions(
         &mut self,
         channel: &ChannelName,
-        deadline: impl Into<Option<Instant>>,
+        deadline: impl Into<Deadline>,
     ) -> Result<(), RegisterError> {
-        let until = deadline.into().map(|deadline| self.core.clock.at(deadline));
+        let until = deadline.into().on(&self.core.clock, self.core.clock_now());
         registration::session::drain(&mut self.lend().core, channel, until)
     }
 );

@@ -1,7 +1,6 @@
 //! The calls that change the state and the pressure of the host, or of one registration.
 
-use std::time::Instant;
-
+use crate::deadline::Deadline;
 use crate::error::{RegisterError, StateError};
 use crate::name::{ChannelName, Registration, Weight};
 use crate::protocol::closing::notices;
@@ -47,7 +46,7 @@ calls!(
     ///
     /// `Already` and `Stopped` of [`StateError`].
     pub fn prepare(&mut self) -> Result<(), StateError> {
-        host_state::enter(&mut self.lend().core, HostState::Preparing, None)
+        host_state::enter(&mut self.lend().core, HostState::Preparing, Deadline::Never)
     }
 
     /// Enters the state `Serving`. Call this when the handlers are prepared, or to end the state
@@ -63,7 +62,7 @@ calls!(
     /// `Already` and `Stopped` of [`StateError`].
     pub fn resume(&mut self) -> Result<(), StateError> {
         let outbox = &mut self.lend();
-        host_state::enter(&mut outbox.core, HostState::Serving, None)?;
+        host_state::enter(&mut outbox.core, HostState::Serving, Deadline::Never)?;
         if !outbox.between_turns {
             scan::open_prepared(&mut outbox.core);
             scan::after_call(&mut outbox.core);
@@ -80,10 +79,10 @@ calls!(
     ///
     /// With a deadline, [subscribers](crate::Subscriber#closing) then cancel their filters and read their backlog. The engine stops when nothing is
     /// left and the peers have taken its last records, which takes at least the quiet period of 200 ms, and at the
-    /// deadline in any case. Turn until [`Event::Stopped`](crate::Event), and then ask
-    /// [`is_drain_complete`](Self::is_drain_complete).
+    /// deadline in any case. Turn until [`Event::Stopped`](crate::Event::Stopped), whose `is_complete` says whether work was
+    /// cut off.
     ///
-    /// Without a deadline, the host drains until [`resume`](Self::resume). Call this again to set, change or remove the deadline.
+    /// The [deadline](Deadline) is a `Duration` or an `Instant`. With `None`, the host drains until [`resume`](Self::resume). Call this again to set, change or remove the deadline.
     ///
     /// End any pause first. A host that must forward its accepted work first
     /// [drains only the server](Self::drain_registration) that accepts it. The manual says
@@ -94,13 +93,12 @@ calls!(
     ///
     /// `Already`, `DeadlinePassed` and `Stopped` of [`StateError`].
     #[doc(alias("graceful shutdown", "linger", "ZMQ_LINGER"))]
-    pub fn drain(&mut self, deadline: impl Into<Option<Instant>>) -> Result<(), StateError> {
-        let until = deadline.into().map(|deadline| self.core.clock.at(deadline));
-        host_state::enter(&mut self.lend().core, HostState::Draining, until)
+    pub fn drain(&mut self, deadline: impl Into<Deadline>) -> Result<(), StateError> {
+        host_state::enter(&mut self.lend().core, HostState::Draining, deadline.into())
     }
 
     /// Returns whether the engine has stopped at the end of a [drain](Self::drain) or relocation that nothing has cut short.
-    /// Ask at [`Event::Stopped`](crate::Event::Stopped) or later; until the stop it is false.
+    /// This is the `is_complete` of [`Event::Stopped`](crate::Event::Stopped). Until the stop it is false.
     ///
     /// It stays false if accepted work may be lost: the deadline or [`stop`](crate::Engine::stop) came first, or the
     /// engine gave up a peer before its last record, or it counted a record as unhandled or dropped during the drain, or
@@ -109,10 +107,10 @@ calls!(
     /// [all cases](crate::manual::lifecycle#every-way-to-lose-a-message).
     ///
     /// ```
-    /// use std::time::{Duration, Instant};
+    /// use std::time::Duration;
     /// use wakeful::{Event, host_fn};
-    /// # let mut engine = wakeful::EngineBuilder::recommended().build()?;
-    /// engine.drain(Instant::now() + Duration::from_secs(60))?;
+    /// # let mut engine = wakeful::EngineBuilder::new().build()?;
+    /// engine.drain(Duration::from_secs(60))?;
     /// let mut is_stopped = false;
     /// while !is_stopped {
     ///     engine.wait(None)?;
@@ -132,9 +130,8 @@ calls!(
     /// # Errors
     ///
     /// The errors of [`drain`](Self::drain).
-    pub fn relocate(&mut self, deadline: impl Into<Option<Instant>>) -> Result<(), StateError> {
-        let until = deadline.into().map(|deadline| self.core.clock.at(deadline));
-        host_state::enter(&mut self.lend().core, HostState::Relocating, until)
+    pub fn relocate(&mut self, deadline: impl Into<Deadline>) -> Result<(), StateError> {
+        host_state::enter(&mut self.lend().core, HostState::Relocating, deadline.into())
     }
 
     /// Enters the state `Error`. Only the host's own call leads to this state. A failure of a peer never
@@ -147,7 +144,7 @@ calls!(
     ///
     /// `Already` and `Stopped` of [`StateError`].
     pub fn fail(&mut self) -> Result<(), StateError> {
-        host_state::enter(&mut self.lend().core, HostState::Error, None)
+        host_state::enter(&mut self.lend().core, HostState::Error, Deadline::Never)
     }
 
     /// Drains one server, mesh node or [subscriber](#a-subscriber). The peers of a server or node see the state `Draining`, with the effects of [`drain`](Self::drain).
@@ -178,9 +175,9 @@ calls!(
     pub fn drain_registration(
         &mut self,
         end: &Registration,
-        deadline: impl Into<Option<Instant>>,
+        deadline: impl Into<Deadline>,
     ) -> Result<(), RegisterError> {
-        let until = deadline.into().map(|deadline| self.core.clock.at(deadline));
+        let until = deadline.into().on(&self.core.clock, self.core.clock_now());
         registration::drain(&mut self.lend().core, end, until)
     }
 

@@ -19,6 +19,7 @@
 use super::scan;
 use super::{confirmed_close, drain, teardown};
 use crate::clock::ClockTime;
+use crate::deadline::Deadline;
 use crate::error::StateError;
 use crate::io::{CLOSE_LINGER, SocketId};
 use crate::logs::{About, Level, anonymous};
@@ -345,7 +346,7 @@ fn finish(core: &mut Core) {
     }
     core.host.left_by = core.host.leaving.take().map(|leaving| leaving.until);
     if let Some(unfinished) = core.host.undone.take() {
-        core.emit(HostEvent::Stopped(unfinished));
+        core.emit(HostEvent::Stopped { unfinished, is_complete: core.host.outcome == Outcome::Complete });
     }
 }
 
@@ -402,19 +403,20 @@ pub(crate) fn unregister(core: &mut Core, topology: TopologyIx) {
     }
 }
 
-/// Changes the state of this host to any state but `Stopped`, and notifies all peers. `until` is the deadline of a
-/// leaving host, which the peers do not learn. Entering the same state again can change or remove the deadline.
-pub(crate) fn enter(core: &mut Core, state: HostState, until: Option<ClockTime>) -> Result<(), StateError> {
+/// Changes the state of this host to any state but `Stopped`, and notifies all peers. Only a leaving host has a
+/// deadline, which the peers do not learn. Entering the same state again can change or remove the deadline.
+pub(crate) fn enter(core: &mut Core, state: HostState, deadline: Deadline) -> Result<(), StateError> {
     if core.host.state == HostState::Stopped {
         return Err(StateError::Stopped);
     }
     let now = core.clock_now();
+    let until = deadline.on(&core.clock, now);
     let before = core.host.state;
     let changes_deadline = until.is_some() || core.host.leaving.is_some();
     if before == state && !changes_deadline {
         return Err(StateError::Already { state });
     }
-    if until.is_some_and(|until| until <= now) {
+    if matches!(deadline, Deadline::At(_)) && until.is_some_and(|until| until <= now) {
         return Err(StateError::DeadlinePassed);
     }
     core.host.state = state;

@@ -352,7 +352,7 @@ fn dial_socket(
     let (socket_key, account) = core.rotation.add_dedicated(socket.number(), id.index().number());
     match core.topologies.subscribing(topology) {
         Some(_) => {
-            core.rotation.expect_publisher(socket_key, core.config.read_ahead_limits(core.tuning.transport));
+            core.rotation.expect_publisher(socket_key, core.config.read_ahead_limits());
         }
         None => core.rotation.expect_handshake(socket_key),
     }

@@ -119,7 +119,7 @@ pub(crate) fn flush(core: &mut Core) {
 pub(crate) fn flush_first(core: &mut Core, ends: bool) {
     if flushing::has_open(core) {
         flushing::flush_new(core);
-        if !ends && core.tuning.strict_budget {
+        if !ends && core.config.strict_budget {
             core.rotation.note_time(core.clock.now());
         }
     }

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::egress;
-use crate::config::{Transport, Tuning};
+use crate::config::{Config, Transport};
 use crate::flow::{Budget, Control, CreditKind, FrameLimits, Overrun};
 use crate::io::STEP_BYTES;
 use crate::state::Core;
@@ -36,15 +36,15 @@ const STRICT_FRAMES: FrameLimits =
 const _: () = assert!(STRICT_FRAMES.whole_bytes <= SMALL_FRAMES.whole_bytes);
 
 /// Returns the extensions of this node's admission, by ascending id. `bytes_max` is the topology's limit on records.
-pub(crate) fn extensions(tuning: &Tuning, bytes_max: u32, is_mesh: bool) -> Vec<(u8, Box<[u8]>)> {
+pub(crate) fn extensions(config: &Config, bytes_max: u32, is_mesh: bool) -> Vec<(u8, Box<[u8]>)> {
     let mut extensions = vec![batch::announce(bytes_max)];
-    if tuning.flow_control {
+    if config.flow_control {
         extensions.push((CREDIT_EXTENSION, Terms::own(WINDOW_MIN, bytes_max).to_bytes().into()));
         extensions.extend([CALLS_EXTENSION, RECLAIM_EXTENSION].map(|id| (id, Box::default())));
         if is_mesh {
             extensions.push((WATCHED_LANE_EXTENSION, Box::default()));
         }
-        if is_mesh && tuning.transport == Transport::Libzmq {
+        if is_mesh && config.transport == Transport::Libzmq {
             extensions.push((SMALL_FRAMES_EXTENSION, Box::default()));
         }
     }
@@ -65,7 +65,7 @@ pub(crate) fn judge_hello(topology: &Topology, hello: &Admission<'_>) -> Result<
 
 /// Turns on credit, and the extensions that require it, if both this engine and the peer's greeting offer them.
 pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'_>) {
-    let terms = if core.tuning.flow_control { Terms::announced(greeting.extensions()) } else { None };
+    let terms = if core.config.flow_control { Terms::announced(greeting.extensions()) } else { None };
     let Some(connection) = core.table.get_mut(index) else { return };
     core.rotation.set_credit(connection.account, terms.is_some());
     let Some(terms) = terms else { return };
@@ -75,20 +75,20 @@ pub(crate) fn agree(core: &mut Core, index: ConnectionIx, greeting: &Admission<'
     if carries_replies {
         connection.queue.widen_for_replies();
     }
-    if let Some(bytes_max @ 1..) = policy.queue_bytes_max {
+    if let Some(bytes_max) = policy.queue_bound() {
         connection.queue.bound(bytes_max);
     }
     let peer_offers = |wanted| greeting.extensions().any(|(id, content)| id == wanted && content.is_empty());
     connection.calls.is_extended = peer_offers(CALLS_EXTENSION);
     connection.is_watched_lane = connection.lane == Lane::Completion && peer_offers(WATCHED_LANE_EXTENSION);
-    if core.tuning.strict_budget {
+    if core.config.strict_budget {
         connection.queue.limit_frames(STRICT_FRAMES);
     } else if connection.lane == Lane::Completion && peer_offers(SMALL_FRAMES_EXTENSION) {
         connection.queue.limit_frames(SMALL_FRAMES);
     }
     connection.window.credit_kind =
         if peer_offers(RECLAIM_EXTENSION) { CreditKind::Returnable } else { CreditKind::Permanent };
-    connection.window.ceiling = core.tuning.window_ceiling(policy.window_bytes_max, connection.is_ipc);
+    connection.window.ceiling = core.config.window_ceiling(policy.window_bytes_max, connection.is_ipc);
 
     // A dialler that was paused has granted nothing in its hello. If the pause has ended since, that has cleared
     // `owed_credit` without a grant, because credit was not agreed yet. Without this grant, the peer could never send.

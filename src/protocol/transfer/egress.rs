@@ -206,7 +206,7 @@ fn flush_with_controls(
     let is_in_handler = core.handler.message_from == Some(index);
     // Writing a grant resizes the window, which may have to shrink if the turns cannot keep up with the input.
     core.receiving.budget.is_reading_behind =
-        core.tuning.strict_budget && core.schedule.is_reading_behind(core.watch.moment().now);
+        core.config.strict_budget && core.schedule.is_reading_behind(core.watch.moment().now);
     let Core { table, io, sending, receiving, topologies, watch, ends, requests, clock, .. } = core;
     let Some(connection) = table.get_mut(index) else { return Ok(sent_controls) };
     let Connection { queue, side, bound_as, control, window, ledger, topology, lane, pair, .. } = connection;

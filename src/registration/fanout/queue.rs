@@ -20,7 +20,7 @@ impl Queue {
     /// Returns the high-water mark of libzmq, with `slots` for each record of the stated queue.
     pub(super) fn frames(self, core: &Core, slots: u32) -> Result<u32, RegisterError> {
         client_server::check_limit(self.record_bytes_max)?;
-        let records = self.records_max.unwrap_or(core.config.published_records_max.into());
+        let records = self.records_max.unwrap_or(core.config.published_records());
         bound("queue_records_max", records.into(), 2..=1_000_000)?;
         self.within_bytes(records * slots)
     }
@@ -38,19 +38,22 @@ impl Queue {
 
     /// Returns the length of a queue that keeps the latest, if this one does. Unless the host bounds it, all topics fit.
     pub(super) fn latest_frames(self, core: &Core, frames: u32) -> Result<Option<u32>, RegisterError> {
-        let is_bounded = self.records_max.or(core.config.chosen_published_records()).is_some();
+        let is_bounded = self.has_bound_in_records(core);
         let frames = if is_bounded { frames } else { self.within_bytes(TOPICS_MAX as u32 + frames)? };
         Ok(self.keeps_latest.then_some(frames))
     }
 
-    /// Returns the bound of a publisher's queues if they count bytes. They do in the recommended set-up, unless the host
-    /// has bounded their records. libzmq cannot count bytes, and under `keep_latest` each topic needs its place.
+    /// Returns the bound of a publisher's queues if they count bytes. They do unless the host has bounded their records.
+    /// libzmq cannot count bytes, and under `keep_latest` each topic needs its place.
     pub(super) fn counted_bytes(self, core: &Core) -> Option<u64> {
-        let tuning = &core.tuning;
-        let counts_records =
-            self.records_max.is_some() || self.keeps_latest || tuning.transport != Transport::Direct;
-        let inherited = tuning.publisher_queue_bytes.filter(|_| !counts_records)?;
-        Some(self.bytes_max.unwrap_or(inherited))
+        let counts_records = self.has_bound_in_records(core)
+            || self.keeps_latest
+            || core.config.transport != Transport::Direct;
+        (!counts_records).then(|| self.bytes_max.unwrap_or(core.config.publisher_queue_bytes))
+    }
+
+    fn has_bound_in_records(self, core: &Core) -> bool {
+        self.records_max.is_some() || core.config.published_records_max.is_some()
     }
 
     fn within_bytes(self, frames: u32) -> Result<u32, RegisterError> {
@@ -124,8 +127,8 @@ macro_rules! queues {
             /// `published_dropped`. libzmq's queues keep every record.
             ///
             /// [`TOPICS_MAX`](crate::TOPICS_MAX) topics can wait, unless you bound the queue with
-            /// [`queue_records_max`](Self::queue_records_max), [`queue_bytes_max`](Self::queue_bytes_max) or another
-            /// [`published_records_max`](crate::EngineBuilder::published_records_max) than the default. With more topics, a
+            /// [`queue_records_max`](Self::queue_records_max), [`queue_bytes_max`](Self::queue_bytes_max) or
+            /// [`published_records_max`](crate::EngineBuilder::published_records_max). With more topics, a
             /// publisher drops records as usual, and a subscriber delivers before it reads on, so it can fall
             /// behind.
             ///
@@ -158,8 +161,7 @@ macro_rules! queues {
 
             /// Sets the length of this end's queue for each connection, in place of
             /// [`EngineBuilder::published_records_max`](crate::EngineBuilder::published_records_max). 2 to 1,000,000.
-            /// It also replaces the bound in bytes that a publisher has in the
-            /// [recommended](crate::EngineBuilder::recommended) set-up.
+            /// It also replaces the bound in bytes that a publisher has on the direct transport.
             ///
             /// A publisher holds up to twice this number, so that a burst of this size always fits. On the direct
             /// transport, a subscriber has a queue only with [`keep_latest`](Self::keep_latest).
@@ -173,7 +175,7 @@ macro_rules! queues {
             /// must have room for four such records, and on a numbered channel be at least 128 KiB. A publisher refuses a
             /// larger record, and a subscriber loses a publisher that sends one.
             ///
-            /// **A publisher in the [recommended](crate::EngineBuilder::recommended) set-up counts real bytes,** and `bytes`
+            /// **A publisher on the direct transport counts real bytes,** and `bytes`
             /// replaces its 64 MiB. Each record, or batch of a numbered channel, counts as its size plus about 300 bytes.
             /// The queue takes a record of any size while it holds less than `bytes`, so the last one can exceed the bound.
             /// Once it has had to drop a record, it drops all records until it is half empty, so that no size is starved.

@@ -87,7 +87,7 @@ fn place(event: &HostEvent) -> Option<(About, Level)> {
         }
         HostEvent::Session(SessionNews::Failed(..)) => (About::Session, Level::Warn),
         HostEvent::Session(_) => (About::Session, Level::Debug),
-        HostEvent::Stopped(_) => (About::Host, Level::Info),
+        HostEvent::Stopped { .. } => (About::Host, Level::Info),
     })
 }
 
@@ -201,7 +201,7 @@ impl LogText<'_> {
             HostEvent::Subscribers(channel, count) => {
                 put(anonymous!("Fanout {}: {} subscribers", channel, count))
             }
-            HostEvent::Stopped(left) => put(anonymous!(
+            HostEvent::Stopped { unfinished: left, .. } => put(anonymous!(
                 "stopped; {} replies and {} requests were left undone",
                 left.replies,
                 left.requests

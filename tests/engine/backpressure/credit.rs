@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use wakeful::{Client, Config, LostReason, Pressure, SendError, Silence, Target};
+use wakeful::internal::OfferFlowControl;
+use wakeful::{Client, LostReason, Pressure, SendError, Silence, Target};
 use wakeful_testkit::mesh::mesh;
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::{End, STEP, TCP, assert_no_loss, pass, pass_seconds, ready, run};
-use wakeful_testkit::{arrive, channel, clock, ms, rid, s, transport};
+use wakeful_testkit::{Config, arrive, channel, clock, ms, rid, s, transport};
 
 /// Sends `total` messages. `time_of` says how long a turn of the receiver took that handled some of them.
 fn flood(mut ends: [End; 2], total: u64, time_of: impl Fn(u32) -> Duration) {
@@ -83,11 +84,11 @@ fn a_pause_of_a_minute_costs_no_connection_and_no_record() {
 
 #[test]
 fn a_connection_made_during_a_pause_gets_no_credit_but_takes_a_whole_burst() {
-    transport::with_older_limits("the burst fills the bound in records, and exceeds 8 MiB");
+    // The burst fills the bound in records, and exceeds 8 MiB.
     for way in TCP {
         let (mut receiver, at) = way.receiver();
         receiver.engine.set_pressure(Pressure::Paused);
-        let mut ends = ready([receiver, way.sender(&[at])]);
+        let mut ends = ready([receiver, way.unbounded_sender(&[at])]);
         // Without credit, libzmq's 128 frames and 33 packs take this many.
         ends[1].fill(u64::MAX, 100_000);
         assert_eq!(ends[1].sent, 128);

@@ -1,10 +1,10 @@
 //! The bytes of flow control, from raw peers.
 
-use wakeful::{Config, Endpoint, Lanes, LostReason, OwnedEvent, Pressure, Server};
+use wakeful::{Endpoint, Lanes, LostReason, OwnedEvent, Pressure, Server};
 use wakeful_testkit::mesh::{kinds, plain};
 use wakeful_testkit::raw::{HELLO, REJECT, Raw, channel_request, channel_send, head};
 use wakeful_testkit::stream::{End, TCP, pass, run};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, transport, until};
+use wakeful_testkit::{CHANNEL, Config, Node, channel, ms, rid, transport, until};
 
 const GRANT: u8 = 8;
 const PIECE: u8 = 9;

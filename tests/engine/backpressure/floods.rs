@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 
-use wakeful::{Config, Endpoint, Event, Outbox, Server, StopReason};
+use wakeful::{Endpoint, Event, Outbox, Server, StopReason};
 use wakeful_testkit::raw::{ADMIT, Raw, probe};
 use wakeful_testkit::*;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use wakeful::{BindEndpoint, Config, LostReason, OwnedEvent, SendError, Silence};
+use wakeful::{BindEndpoint, LostReason, OwnedEvent, SendError, Silence};
 use wakeful_testkit::steps::losses;
 use wakeful_testkit::*;
 

@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 
 use wakeful::{
-    ChannelName, Client, Completion, Config, Endpoint, Event, Host, Outbox, Pressure, Publisher,
-    RegisterError, Registration, ReplyToken, RequestId, Server,
+    ChannelName, Client, Completion, Endpoint, Event, Host, Outbox, Pressure, Publisher, RegisterError,
+    Registration, ReplyToken, RequestId, Server,
 };
 use wakeful_testkit::mesh::{mesh, plain, weight};
 use wakeful_testkit::stream::{TCP, Way, run};
-use wakeful_testkit::{Node, any, channel, rid, s, transport};
+use wakeful_testkit::{Config, Node, any, channel, rid, s, transport};
 
 fn back() -> ChannelName {
     ChannelName::new("back").unwrap()

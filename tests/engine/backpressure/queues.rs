@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use wakeful::{Client, Config, Pressure, RequestId, SendError};
+use wakeful::{Client, Pressure, RequestId, SendError};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass, ready, run, stop_beside};
-use wakeful_testkit::{Dice, Node, channel, ms, rid, s, settle, transport, until_ready};
+use wakeful_testkit::{Config, Dice, Node, channel, ms, rid, s, settle, transport, until_ready};
 
 /// Returns a receiver that grants no credit before its pause ends, and its sender. Their virtual time is ahead, so
 /// the real clock decides no time-out.
@@ -19,13 +19,11 @@ fn without_credit_yet(way: Way, sender: impl FnOnce(End, &[wakeful::Endpoint]) -
 
 #[test]
 fn requests_that_time_out_before_a_slow_link_never_leave() {
-    transport::with_older_limits(
-        "the queued requests exceed 8 MiB, and an expired one must reach the handler",
-    );
+    // The queued requests exceed 8 MiB, and an expired one must reach the handler.
     for way in TCP {
-        let (receiver, at) = way.receiver();
+        let (receiver, at) = way.patient_receiver();
         let proxy = Proxy::to(&at);
-        let mut ends = [receiver, way.sender(std::slice::from_ref(&proxy.endpoint))];
+        let mut ends = [receiver, way.unbounded_sender(std::slice::from_ref(&proxy.endpoint))];
         pass(&mut ends, s(3_600));
         let mut ends = ready(ends);
         proxy.throttle();
@@ -151,9 +149,9 @@ fn small_messages_of_a_server_get_in_behind_its_upload() {
 
 #[test]
 fn requests_that_a_stop_has_ended_do_not_cost_the_message_behind_them() {
-    transport::with_older_limits("the queued requests exceed 8 MiB");
+    // The queued requests exceed 8 MiB.
     for way in TCP {
-        let [server, mut client] = way.pair();
+        let [server, mut client] = way.unlimited_pair();
         (0..100).for_each(|_| _ = client.request(1 << 20, s(60)).unwrap());
         client.send(8).unwrap();
         let End { host, .. } = &stop_beside(server, client);

@@ -1,9 +1,9 @@
 //! Requests wait while their replies would find no place.
 
-use wakeful::{Config, DueReason, Event, LostReason, Pressure, SendError, host_fn};
+use wakeful::{DueReason, Event, LostReason, Pressure, SendError, host_fn};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass_seconds, ready, run};
-use wakeful_testkit::{pause, s, transport};
+use wakeful_testkit::{Config, pause, s, transport};
 
 #[test]
 #[ignore = "computes long"]

@@ -1,10 +1,10 @@
 //! Credit follows use, and a window's ceiling suits its link.
 
-use wakeful::{Config, Pressure, RegisterError, Secret, Server};
+use wakeful::{Pressure, RegisterError, Secret, Server};
 use wakeful_testkit::stream::{
     ALL, End, STEP, TCP, Way, assert_no_loss, pass, pass_seconds, ready, run, stop_beside,
 };
-use wakeful_testkit::{any, arrive, channel, ms, rid, s, transport};
+use wakeful_testkit::{Config, any, arrive, channel, ms, rid, s, transport};
 
 /// With this budget, 25 clients are what 400 are with the default.
 const BUDGET: u64 = 16 << 20;
@@ -142,9 +142,9 @@ fn stream_of_frames(ends: &mut [End; 2]) -> u64 {
 #[test]
 #[ignore = "computes long"]
 fn a_stream_of_large_records_at_60_hz_passes_over_ipc_and_over_tcp_the_host_is_told_the_cause() {
-    transport::with_older_limits("the sender queues more than 8 MiB");
+    // The sender queues more than 8 MiB.
     for way in ALL {
-        let mut ends = way.pair();
+        let mut ends = way.unlimited_pair();
         let arrived = stream_of_frames(&mut ends);
         let status = ends[0].status();
         if way.is_ipc {

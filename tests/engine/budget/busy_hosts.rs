@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use wakeful::{Config, EngineBuilder, Event, Server, SessionEvent, Transport, host_fn};
+use wakeful::{EngineBuilder, Event, Server, SessionEvent, Transport, host_fn};
 use wakeful_testkit::mesh::named;
-use wakeful_testkit::{Node, any, arrive, channel, clock, ms, rid, s, seeded, spend, transport, zmtp};
+use wakeful_testkit::{
+    Config, Node, any, arrive, channel, clock, ms, rid, s, seeded, spend, transport, zmtp,
+};
 
 use super::builder;
 use super::events::unanswered;

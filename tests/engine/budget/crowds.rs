@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use rustls::ClientConnection;
 use wakeful::{
-    Client, Config, Endpoint, Event, Registration, Server, SessionDialler, SessionEnd, SessionEvent,
-    SessionListener, Transport, host_fn,
+    Client, Endpoint, Event, Registration, Server, SessionDialler, SessionEnd, SessionEvent, SessionListener,
+    Transport, host_fn,
 };
 use wakeful_testkit::mesh::named;
 use wakeful_testkit::proxy::Proxy;
@@ -16,7 +16,7 @@ use wakeful_testkit::raw::{ACK, ADMIT, Raw, channel_send, probe, reply};
 use wakeful_testkit::steps::lost;
 use wakeful_testkit::tls::{Authority, address};
 use wakeful_testkit::{
-    Node, any, arrive, channel, ms, mute, pass_all, rid, s, seeded, settle, spend, transport, until,
+    Config, Node, any, arrive, channel, ms, mute, pass_all, rid, s, seeded, settle, spend, transport, until,
     until_ready, wait_until, zmtp,
 };
 

@@ -4,11 +4,11 @@ use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use wakeful::{
-    Completion, Config, ConnectionId, Event, OwnedEvent, Pressure, ReplyToken, SessionDialler, SessionEvent,
+    Completion, ConnectionId, Event, OwnedEvent, Pressure, ReplyToken, SessionDialler, SessionEvent,
     SessionId, SessionOutcome, Target, Unanswered, host_fn,
 };
 use wakeful_testkit::steps::next_token;
-use wakeful_testkit::{Node, arrive, channel, ms, s, settle, spend, until, wait_until};
+use wakeful_testkit::{Config, Node, arrive, channel, ms, s, settle, spend, until, wait_until};
 
 use crate::sessions::kit::{HI, Rig, endpoint, message, response};
 

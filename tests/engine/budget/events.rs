@@ -5,13 +5,13 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use wakeful::{
-    Client, Completion, Config, Event, Outbox, Packet, RequestId, SessionDialler, SessionEvent,
-    SessionOutcome, Unanswered, host_fn,
+    Client, Completion, Event, Outbox, Packet, RequestId, SessionDialler, SessionEvent, SessionOutcome,
+    Unanswered, host_fn,
 };
 use wakeful_testkit::mesh::{listening, mesh, named};
 use wakeful_testkit::raw::{ACK, Raw, probe, reply};
 use wakeful_testkit::{
-    Node, Watchdog, arrive, channel, ms, rid, s, seeded, settle, spend, transport, wait_until,
+    Config, Node, Watchdog, arrive, channel, ms, rid, s, seeded, settle, spend, transport, wait_until,
 };
 
 use super::{builder, crowded, hasty};

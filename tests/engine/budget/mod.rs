@@ -15,9 +15,9 @@ mod strict;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use wakeful::{Config, Endpoint, EngineBuilder, Server, Transport};
+use wakeful::{Endpoint, EngineBuilder, Server, Transport};
 use wakeful_testkit::raw::Raw;
-use wakeful_testkit::{Node, any, channel, clock, rid, seeded, settle, transport, zmtp};
+use wakeful_testkit::{Config, Node, any, channel, clock, rid, seeded, settle, transport, zmtp};
 
 /// More peers than a call or a turn without time writes to.
 const CROWD: usize = 40;

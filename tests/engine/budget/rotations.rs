@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use wakeful::{Config, Event, Server, Transport, host_fn};
+use wakeful::{Event, Server, Transport, host_fn};
+use wakeful_testkit::Config;
 use wakeful_testkit::{Node, any, arrive, channel, clock, ms, rid, s, seeded, settle, transport, until};
 
 /// Returns a server whose clients have sent so many messages, in batches of 50.

@@ -170,7 +170,7 @@ fn held_requests_expire_or_are_shed_by_their_own_age() {
 #[test]
 fn a_slow_handler_at_twice_its_capacity_still_answers_in_time() {
     for kind in KINDS {
-        let server = Node::with(wakeful::Config::default());
+        let server = Node::with(wakeful_testkit::Config::default());
         let (mut caller, mut server) = kind.pair_of(Node::new(), server, Policy::WaitAtMost(STEP * 5));
         let mut handled = 0;
         for _ in 0..150 {
@@ -185,7 +185,7 @@ fn a_slow_handler_at_twice_its_capacity_still_answers_in_time() {
                         assert!(
                             token.status().waited <= STEP * 5 && token.status().time_left >= Some(STEP * 35)
                         );
-                        spend(wakeful::Config::default().receiving_time_max);
+                        spend(wakeful_testkit::Config::default().receiving_time_max);
                         outbox.reply(token, &[]).unwrap();
                         handled += 1;
                     }

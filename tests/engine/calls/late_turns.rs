@@ -3,13 +3,15 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
+use wakeful::internal::OfferFlowControl;
 use wakeful::internal::{TestClock, with_test_clock};
-use wakeful::{Config, Event, OwnedEvent, Pressure, RequestId, Target, Unanswered, host_fn};
+use wakeful::{Event, OwnedEvent, Pressure, RequestId, Target, Unanswered, host_fn};
 use wakeful_testkit::mesh::{listening, mesh, mesh_pair, named, weight};
 use wakeful_testkit::raw::{self};
 use wakeful_testkit::steps::replied;
 use wakeful_testkit::{
-    Node, arrive, channel, clock, ms, pair, pair_with, rid, s, seeded, settle, spend, transport, wait_until,
+    Config, Node, arrive, channel, clock, ms, pair, pair_with, rid, s, seeded, settle, spend, transport,
+    wait_until,
 };
 
 const REQUESTS: usize = 100;

@@ -41,7 +41,10 @@ fn a_server_sends_small_and_large_messages_to_a_chosen_client() {
                 !nodes[0].inbox.events.is_empty()
             });
             let channel = (kind == Kind::ClientServer).then(|| CHANNEL.into());
-            assert!(b.events() == [OwnedEvent::Message { peer: peer(&b, "s0"), channel, parts: vec![part] }]);
+            let [OwnedEvent::Message { peer: from, channel: on, parts, .. }] = &b.events()[..] else {
+                panic!("not one message")
+            };
+            assert!((from, on, parts) == (&peer(&b, "s0"), &channel, &vec![part]));
         }
         assert_eq!(a.events(), []);
     }

@@ -298,7 +298,7 @@ fn the_histogram_has_the_time_of_each_request_whatever_its_end() {
         pool.pass(2);
         let mut seen = Vec::new();
         pool.caller.engine.metrics().for_each(|sample| match sample.value {
-            MetricValue::Spans { buckets, count, sum }
+            MetricValue::Spans { buckets, count, sum, .. }
                 if sample.metric.name == "wakeful_request_duration_seconds" =>
             {
                 seen.push((

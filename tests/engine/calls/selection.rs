@@ -1,8 +1,8 @@
 //! Which member a call by channel or by key goes to.
 
-use wakeful::{Balancing, Config, Endpoint, NoRoute, OwnedEvent, SendError, Target};
+use wakeful::{Balancing, Endpoint, NoRoute, OwnedEvent, SendError, Target};
 use wakeful_testkit::mesh::{count, mesh};
-use wakeful_testkit::{Node, channel, ms, s};
+use wakeful_testkit::{Config, Node, channel, ms, s};
 
 use super::{KINDS, Kind, ready, run, tokens, unanswered_probes};
 

@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use wakeful::{
-    Client, Config, DueReason, Endpoint, Event, Host, LostReason, Outbox, OwnedEvent, Rid, Server, Silence,
+    Client, DueReason, Endpoint, Event, Host, LostReason, Outbox, OwnedEvent, Rid, Server, Silence,
 };
 use wakeful_testkit::raw::{REJECT, Raw, ack, probe};
 use wakeful_testkit::steps::*;

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::net::{Ipv6Addr, SocketAddr, SocketAddrV6};
 
 use wakeful::{
-    ChannelName, Client, Completion, Config, ConnectionStatus, DueReason, Endpoint, Event, LostReason,
-    Outbox, OwnedEvent, Pressure, RouteState, Server, Unanswered,
+    ChannelName, Client, Completion, ConnectionStatus, DueReason, Endpoint, Event, LostReason, Outbox,
+    OwnedEvent, Pressure, RouteState, Server, Unanswered,
 };
 use wakeful_testkit::raw::{self, Raw, Seen};
 use wakeful_testkit::{
-    CHANNEL, Node, arrive, channel, ms, rid, s, seeded, settle, spend, transport, until, until_lost,
+    CHANNEL, Config, Node, arrive, channel, ms, rid, s, seeded, settle, spend, transport, until, until_lost,
 };
 
 /// The draining state in an admission. Such a node takes no new work.

@@ -3,11 +3,13 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use wakeful::{Client, Config, Endpoint, Event, LostReason, OwnedEvent, Pressure, host_fn};
+use wakeful::{Client, Endpoint, Event, LostReason, OwnedEvent, Pressure, host_fn};
 use wakeful_testkit::raw::{ADMIT, Admission, HELLO, Raw, head, probe};
 use wakeful_testkit::steps::{became_ready, loss_of, lost};
 use wakeful_testkit::zmtp::{connect, greeting, ready, record};
-use wakeful_testkit::{Node, arrive, channel, ms, pass_all, rid, s, seeded, settle, spend, transport, until};
+use wakeful_testkit::{
+    Config, Node, arrive, channel, ms, pass_all, rid, s, seeded, settle, spend, transport, until,
+};
 
 /// Returns how many peers are ready, and how many attempts or connections have ended.
 fn after_the_last_second(node: &mut Node) -> (usize, usize) {

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use wakeful::{
-    CHECK_INTERVAL, Config, LastFailure, LostReason, NoRoute, OwnedEvent, PEER_DEADLINE, RouteState,
-    SendError, Silence,
+    CHECK_INTERVAL, LastFailure, LostReason, NoRoute, OwnedEvent, PEER_DEADLINE, RouteState, SendError,
+    Silence,
 };
 use wakeful_testkit::peer::{KINDS, Kind, Peer};
 use wakeful_testkit::raw::{self, Raw, channel_request, channel_send, probe, reply};
 use wakeful_testkit::scene::{Scene, judged_at, name};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, rid, s, until};
+use wakeful_testkit::{CHANNEL, Config, Node, channel, ms, rid, s, until};
 
 // ---- A probe every 5 s, without application traffic ----
 

@@ -3,14 +3,12 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 
-use wakeful::{
-    Completion, Config, Event, LostReason, Outbox, OwnedEvent, Pressure, Silence, StopReason, Subscriber,
-};
+use wakeful::{Completion, Event, LostReason, Outbox, OwnedEvent, Pressure, Silence, StopReason, Subscriber};
 use wakeful_testkit::fanout::{PAYLOAD, TOPIC};
 use wakeful_testkit::raw::{self, Raw, channel_send, reply};
 use wakeful_testkit::scene::{Scene, name};
 use wakeful_testkit::zmtp::{Trap, record};
-use wakeful_testkit::{CHANNEL, Node, arrive, channel, ms, s, spend, until};
+use wakeful_testkit::{CHANNEL, Config, Node, arrive, channel, ms, s, spend, until};
 
 /// Creates two clients of one server. The time and byte caps are so high that only the cap of 64 records ends
 /// a share.

@@ -3,9 +3,7 @@
 
 use std::iter::repeat_n;
 
-use wakeful::{
-    Client, Config, Event, HostState, LostReason, Outbox, OwnedEvent, Pressure, Server, Subscriber,
-};
+use wakeful::{Client, Event, HostState, LostReason, Outbox, OwnedEvent, Pressure, Server, Subscriber};
 use wakeful_testkit::fanout::{RawPublisher, ticks};
 use wakeful_testkit::mesh::mesh;
 use wakeful_testkit::raw::{
@@ -13,7 +11,9 @@ use wakeful_testkit::raw::{
     pack, probe, reply,
 };
 use wakeful_testkit::scene::{MeshScene, Probed, Scene};
-use wakeful_testkit::{CHANNEL, Node, arrive, channel, ms, rid, s, seeded, settle, spend, transport, until};
+use wakeful_testkit::{
+    CHANNEL, Config, Node, arrive, channel, ms, rid, s, seeded, settle, spend, transport, until,
+};
 
 const BOTH: [Pressure; 2] = [Pressure::Running, Pressure::Paused];
 

@@ -274,7 +274,7 @@ fn a_host_that_relocates_leaves_no_timer_behind() {
         scene.node.engine.relocate(deadline).unwrap();
         scene.follow(s(10));
         let stopped = |event: &OwnedEvent| match event {
-            OwnedEvent::Stopped { unfinished } => Some(unfinished.replies + unfinished.requests),
+            OwnedEvent::Stopped { unfinished, .. } => Some(unfinished.replies + unfinished.requests),
             _ => None,
         };
         assert_eq!(scene.events.iter().find_map(|(_, event)| stopped(event)), Some(1));

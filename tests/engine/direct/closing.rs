@@ -2,15 +2,13 @@
 
 use std::io::Write;
 
-use wakeful::{
-    Config, Failure, LostReason, OwnedEvent, Pressure, RejectReason, Silence, Subscriber, Transport,
-};
+use wakeful::{Failure, LostReason, OwnedEvent, Pressure, RejectReason, Silence, Subscriber, Transport};
 use wakeful_testkit::fanout::ticks;
 use wakeful_testkit::raw::{ACK, PROBE, REJECT, REPLY, ack, channel_request, channel_send, probe, reject};
 use wakeful_testkit::steps::{losses, lost, next_token, texts};
 use wakeful_testkit::stream::{ALL, End, TCP, pass, ready, run};
 use wakeful_testkit::zmtp::{Trap, large, record};
-use wakeful_testkit::{CHANNEL, Node, Watchdog, ms, s, seeded, settle, transport, until, until_lost};
+use wakeful_testkit::{CHANNEL, Config, Node, Watchdog, ms, s, seeded, settle, transport, until, until_lost};
 
 use super::{Wire, hello, server, server_with};
 

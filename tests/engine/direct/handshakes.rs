@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use wakeful::{Client, Config, Event, Secret, Server, Transport, host_fn};
+use wakeful::{Client, Event, Secret, Server, Transport, host_fn};
 use wakeful_testkit::mesh::listening;
 use wakeful_testkit::raw::{ADMIT, HELLO, channel_send, head, says};
 use wakeful_testkit::zmtp::{greeting, large, ready, record};
 use wakeful_testkit::{
-    CHANNEL, Node, any, arrive, channel, clock, ms, pass_all, rid, s, seeded, settle, spend, tls, transport,
-    until, until_ready,
+    CHANNEL, Config, Node, any, arrive, channel, clock, ms, pass_all, rid, s, seeded, settle, spend, tls,
+    transport, until, until_ready,
 };
 
 use super::{Wire, hello, node_with, server};

@@ -1,8 +1,8 @@
 //! The direct transport beside libzmq, and beside peers that use what else ZMTP allows.
 
 use wakeful::{
-    Client, Config, Endpoint, Engine, Failure, KeyPair, LostReason, OwnedEvent, Publisher, RegisterError,
-    Secret, Server, Silence, Subscriber, Transport,
+    Client, Endpoint, Engine, Failure, KeyPair, LostReason, OwnedEvent, Publisher, RegisterError, Secret,
+    Server, Silence, Subscriber, Transport,
 };
 use wakeful_testkit::fanout::{published, ticks};
 use wakeful_testkit::mesh::listening;
@@ -10,7 +10,7 @@ use wakeful_testkit::raw::{ADMIT, channel_send, probe};
 use wakeful_testkit::steps::{losses, texts};
 use wakeful_testkit::stream::{self, ALL, assert_no_loss, run};
 use wakeful_testkit::zmtp::{greeting, ready, record};
-use wakeful_testkit::{CHANNEL, Node, any, arrive, channel, ms, rid, s, seeded, transport, until};
+use wakeful_testkit::{CHANNEL, Config, Node, any, arrive, channel, ms, rid, s, seeded, transport, until};
 
 use super::{Wire, hello, node_with, server};
 

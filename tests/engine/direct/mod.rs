@@ -12,10 +12,10 @@ mod reading;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 
-use wakeful::{Config, Endpoint, Transport};
+use wakeful::{Endpoint, Transport};
 use wakeful_testkit::raw::{ACK, ADMIT, Admission, HELLO, head, probe};
 use wakeful_testkit::zmtp::{connect, greeting, ready, record};
-use wakeful_testkit::{Node, seeded, transport, until};
+use wakeful_testkit::{Config, Node, seeded, transport, until};
 
 fn node_with(config: Config) -> Node {
     transport::pin(Transport::Direct);

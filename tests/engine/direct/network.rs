@@ -39,8 +39,10 @@ fn a_source_address_that_is_absent_or_of_the_other_version_fails_the_dial() {
 
 #[test]
 fn libzmq_refuses_both_settings_by_name() {
-    let source = EngineBuilder::new().source_address([127, 0, 0, 1].into());
-    for (builder, name) in [(source, "source_address"), (EngineBuilder::new().dscp(0), "dscp")] {
+    let source = EngineBuilder::new().transport(Transport::Libzmq).source_address([127, 0, 0, 1].into());
+    for (builder, name) in
+        [(source, "source_address"), (EngineBuilder::new().transport(Transport::Libzmq).dscp(0), "dscp")]
+    {
         assert!(matches!(builder.build(), Err(StartError::NeedsDirect { setting, .. }) if setting == name));
     }
 }

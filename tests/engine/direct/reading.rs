@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use wakeful::{Config, HostState, OwnedEvent, Subscriber, Transport};
+use wakeful::internal::OfferFlowControl;
+use wakeful::{HostState, OwnedEvent, Subscriber, Transport};
 use wakeful_testkit::fanout::{PAYLOAD, TOPIC, ticks};
 use wakeful_testkit::mesh::{count, listening, mesh, plain};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::channel_send;
 use wakeful_testkit::zmtp::{Trap, greeting, ready, record};
 use wakeful_testkit::{
-    CHANNEL, Dice, Node, arrive, ms, rid, seeded, settle, spend, transport, until, wait_until,
+    CHANNEL, Config, Dice, Node, arrive, ms, rid, seeded, settle, spend, transport, until, wait_until,
 };
 
 use super::{Wire, node_with, server};

@@ -5,10 +5,10 @@ use std::net::TcpStream;
 use std::thread::{JoinHandle, spawn};
 use std::time::Duration;
 
-use wakeful::{Config, Endpoint, Event, Host, Outbox, OwnedEvent, Subscriber};
+use wakeful::{Endpoint, Event, Host, Outbox, OwnedEvent, Subscriber};
 use wakeful_testkit::fanout::{PAYLOAD, TOPIC, ticks};
 use wakeful_testkit::zmtp::{Trap, record};
-use wakeful_testkit::{Node, Watchdog, ms, s, spend};
+use wakeful_testkit::{Config, Node, Watchdog, ms, s, spend};
 
 /// The records in one batch of the quiet publisher. They are more than one share.
 const BATCH: usize = 70;

@@ -3,11 +3,11 @@
 use std::os::fd::AsRawFd;
 
 use wakeful::{
-    Config, Endpoint, Event, Host, LostReason, Outbox, OwnedEvent, Pressure, Publisher, PublisherDescriptor,
+    Endpoint, Event, Host, LostReason, Outbox, OwnedEvent, Pressure, Publisher, PublisherDescriptor,
     Subscriber,
 };
 use wakeful_testkit::fanout::{RawPublisher, RawSubscriber, Stage, TOPIC, publisher_node, ticks};
-use wakeful_testkit::{Node, arrive, generation, ms, rid, settle, until};
+use wakeful_testkit::{Config, Node, arrive, generation, ms, rid, settle, until};
 
 fn described(raw: &RawPublisher) -> PublisherDescriptor {
     PublisherDescriptor { endpoint: raw.endpoint.clone(), rid: rid("p"), generation: generation(1) }
@@ -170,8 +170,8 @@ fn a_stopped_publisher_sends_nothing_more_and_is_lost_at_once() {
     for _ in 0..60 {
         let _ = node.pass(ms(900));
     }
-    let told = vec![OwnedEvent::Stopped { unfinished: wakeful::Unfinished::default() }];
-    assert_eq!((node.engine.next_due(), node.events()), (None, told));
+    assert_eq!(node.engine.next_due(), None);
+    assert!(wakeful_testkit::steps::is_clean_stop(&node.events()));
     assert_eq!(subscriber.take(), None);
 }
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use wakeful::{Config, OwnedEvent, Publisher, RouteState, Subscriber, host_fn};
+use wakeful::{OwnedEvent, Publisher, RouteState, Subscriber, host_fn};
 use wakeful_testkit::fanout::{
     PAYLOAD, RawPublisher, RawSubscriber, Record, Stage, TOPIC, published, publisher_node, ticks,
 };
 use wakeful_testkit::steps::reasons;
-use wakeful_testkit::{Node, Sleeps, any, arrive, ms, s, seeded, settle, spend, transport, until};
+use wakeful_testkit::{Config, Node, Sleeps, any, arrive, ms, s, seeded, settle, spend, transport, until};
 
 /// A raw publisher fills the queue of a subscriber that is not turned for 60 s. No publisher is lost, and
 /// records of both publishers arrive when the host turns again. Reported in zeromq/libzmq#4767.

@@ -1,8 +1,8 @@
 //! How a server treats raw peers: which hellos it admits, which it refuses, and which rejects it sends.
 
-use wakeful::{Config, HostState, LostReason, OwnedEvent, Pressure, Registration, Target};
+use wakeful::{HostState, LostReason, OwnedEvent, Pressure, Registration, Target};
 use wakeful_testkit::steps::{Neighbours, loss_of};
-use wakeful_testkit::{CHANNEL, Watchdog, arrive, channel, ms, rid, seeded, transport, until};
+use wakeful_testkit::{CHANNEL, Config, Watchdog, arrive, channel, ms, rid, seeded, transport, until};
 
 use super::raw::{self, Raw, hello};
 use super::server::ExposedServer;

@@ -138,7 +138,8 @@ fn the_last_message_of_a_peer_is_delivered_after_an_oversized_record_of_another(
 /// the others.
 #[test]
 fn requests_above_the_bound_are_declined_and_the_others_end_with_their_connection() {
-    let config = wakeful::Config { replies_max: 400, seed: Some(7), ..wakeful::Config::default() };
+    let config =
+        wakeful_testkit::Config { replies_max: 400, seed: Some(7), ..wakeful_testkit::Config::default() };
     let mut scene = ExposedServer::with(config, |server| server);
     let mut stranger = scene.ready("asker");
     for correlation in 1..=150 {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use wakeful::{Client, Config, Endpoint, LostReason, OwnedEvent, Server, Snapshot};
+use wakeful::{Client, Endpoint, LostReason, OwnedEvent, Server, Snapshot};
 use wakeful_testkit::steps::{Neighbours, loss_of};
-use wakeful_testkit::{Node, any, arrive, channel, rid, seeded};
+use wakeful_testkit::{Config, Node, any, arrive, channel, rid, seeded};
 
 use super::raw::{self, Admission, Frames, Raw};
 

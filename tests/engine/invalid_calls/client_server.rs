@@ -4,12 +4,14 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use wakeful::{
-    BindEndpoint, ChannelName, Client, Config, ConfigError, DeclineReason, Endpoint, EndpointError, Engine,
+    BindEndpoint, ChannelName, Client, ConfigError, DeclineReason, Endpoint, EndpointError, Engine,
     Generation, IoError, MESSAGE_BYTES_MIN, MeshName, NameError, NoRoute, OwnedEvent, RegisterError, Rid,
     RouteState, SecurityId, SendError, Server, StartError, StateError, Unanswered, Weight,
 };
 use wakeful_testkit::steps::next_token;
-use wakeful_testkit::{CHANNEL, Node, channel, pair, rid, s, seeded, settle, until, until_lost, until_ready};
+use wakeful_testkit::{
+    CHANNEL, Config, Node, channel, pair, rid, s, seeded, settle, until, until_lost, until_ready,
+};
 
 use super::{endpoint, refused, says, state};
 
@@ -120,7 +122,7 @@ fn a_setting_out_of_bounds_is_refused_and_the_error_gives_its_name_and_bounds() 
         ("pause_bytes_max", Config { pause_bytes_max: u64::MAX, ..default() }, "to"),
     ];
     for (setting, config, bounds) in cases {
-        let error = says(Engine::new(config), &[setting, bounds]);
+        let error = says(config.builder().build(), &[setting, bounds]);
         assert!(matches!(error, StartError::Config(ConfigError { setting: named, .. }) if named == setting));
     }
 }

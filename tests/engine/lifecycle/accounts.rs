@@ -1,13 +1,15 @@
 //! Each record of a connection that ends is handled or counted, and the host hears of the end at once.
 
-use wakeful::{Client, Config, Endpoint, LostReason, OwnedEvent, Pressure, Target};
+use wakeful::internal::OfferFlowControl;
+use wakeful::{Client, Endpoint, LostReason, OwnedEvent, Pressure, Target};
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::{End, TCP, Way, pass, ready, run};
-use wakeful_testkit::{channel, ms, rid, s, transport};
+use wakeful_testkit::{Config, channel, ms, rid, s, transport};
 
 /// Returns a receiver and its sender, whose link the proxy can tear. In a mesh it carries the application lane.
 fn linked(way: Way) -> ([End; 2], Proxy) {
-    let (receiver, at) = way.receiver();
+    // The request of a dead caller must reach the handler.
+    let (receiver, at) = way.patient_receiver();
     let proxy = Proxy::to(&at);
     let mut ends = [receiver, way.sender(std::slice::from_ref(&proxy.endpoint))];
     pass(&mut ends, s(3_600));
@@ -36,7 +38,6 @@ fn unhandled(end: &End) -> (Option<u64>, u64) {
 
 #[test]
 fn a_paused_host_hears_of_a_dead_peer_at_once_and_then_gets_its_backlog() {
-    transport::with_older_limits("the request of a dead caller must reach the handler");
     for way in TCP {
         let (mut ends, proxy) = linked(way);
         build_backlog(&mut ends);

@@ -2,15 +2,16 @@
 
 use std::time::{Duration, Instant};
 
+use wakeful::internal::OfferFlowControl;
 use wakeful::{
-    Config, Delivery, Event, LostReason, OwnedEvent, Pressure, Registration, SendError, Transport, host_fn,
+    Delivery, Event, LostReason, OwnedEvent, Pressure, Registration, SendError, Transport, host_fn,
 };
 use wakeful_testkit::mesh::{count, mesh};
 use wakeful_testkit::raw::{Raw, channel_send};
 use wakeful_testkit::stream::{ALL, End, STEP, TCP, Way, pass, pass_seconds, ready, run, with_time_to_stop};
 use wakeful_testkit::{
-    CHANNEL, Node, arrive, channel, clock, ms, mute, pair_with, pass_all, s, seeded, spend, transport,
-    wait_until,
+    CHANNEL, Config, Node, arrive, channel, clock, ms, mute, pair_with, pass_all, s, seeded, spend,
+    transport, wait_until,
 };
 
 /// `stop` and drop block, so the receiver turns on a thread of its own.
@@ -215,9 +216,9 @@ fn a_removed_peer_has_15_s_to_answer() {
 
 #[test]
 fn records_that_wait_for_credit_outlast_an_unregistration_and_a_relocation() {
-    transport::with_older_limits("the queued records exceed 8 MiB");
+    // The queued records exceed 8 MiB.
     for (way, relocates) in ALL.into_iter().flat_map(|way| [(way, true), (way, false)]) {
-        let mut ends = way.pair();
+        let mut ends = way.unlimited_pair();
         let sender = &mut ends[1];
         sender.fill(100, 100_000);
         if relocates {

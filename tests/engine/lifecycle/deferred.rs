@@ -1,5 +1,6 @@
 //! A host that only queues messages, and confirms each when it has dealt with it.
 
+use wakeful::internal::OfferFlowControl;
 use wakeful::{Confirmation, ConnectionId, DueReason, Event, LostReason, Outbox, OwnedEvent, host_fn};
 use wakeful_testkit::mesh::{listening, mesh, weight};
 use wakeful_testkit::stream::{End, TCP, Way, pass, pass_seconds, ready, run};

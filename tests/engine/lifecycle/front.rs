@@ -3,14 +3,14 @@
 use std::time::Instant;
 
 use wakeful::{
-    ChannelName, Client, Config, Event, HostState, NoRoute, OwnedEvent, Pressure, RegisterError,
-    Registration, SendError, Server, Target, host_fn,
+    ChannelName, Client, Event, HostState, NoRoute, OwnedEvent, Pressure, RegisterError, Registration,
+    SendError, Server, Target, host_fn,
 };
 use wakeful_testkit::mesh::{count, mesh, plain, weight};
 use wakeful_testkit::raw::Raw;
 use wakeful_testkit::stream::{End, TCP, Way, assert_no_loss, pass, run};
 use wakeful_testkit::{
-    Node, WATCHDOG, any, arrive, channel, ms, pair_with, pass_all, rid, s, seeded, spend, transport,
+    Config, Node, WATCHDOG, any, arrive, channel, ms, pair_with, pass_all, rid, s, seeded, spend, transport,
     until_ready,
 };
 

@@ -14,13 +14,19 @@ use wakeful_testkit::{
     token_in, until,
 };
 
+fn unfinished(replies: usize, requests: usize) -> Unfinished {
+    let mut counts = Unfinished::default();
+    (counts.replies, counts.requests) = (replies, requests);
+    counts
+}
+
 const SHUTTING_DOWN: u8 = 1 + 8;
 const RELOCATING: u8 = 2;
 
 /// Returns the unfinished work of the host's `Stopped` event, if there is one.
 fn stopped(events: &[OwnedEvent]) -> Option<Unfinished> {
     let mut stops = events.iter().filter_map(|event| match event {
-        OwnedEvent::Stopped { unfinished } => Some(*unfinished),
+        OwnedEvent::Stopped { unfinished, .. } => Some(*unfinished),
         _ => None,
     });
     let first = stops.next();
@@ -79,7 +85,7 @@ fn a_draining_server_gets_no_new_requests_and_answers_all_accepted_ones() {
     });
     assert_eq!(requests(&a), accepted, "the draining server gets no new requests");
     let report = a.pass(s(5));
-    assert_eq!(report.unfinished, Some(Unfinished { replies: accepted, requests: 0 }));
+    assert_eq!(report.unfinished, Some(unfinished(accepted, 0)));
     assert_eq!(a.engine.snapshot().leaves_within, Some(s(5)));
 
     answer_all(&mut a);
@@ -118,7 +124,7 @@ fn requests_unanswered_at_the_drain_deadline_end_once_on_both_sides() {
     }
     assert_eq!(server.now, deadline);
     assert_eq!(reasons.last(), Some(&DueReason::Leaving));
-    assert_eq!(stopped(&server.events()), Some(Unfinished { replies: 3, requests: 0 }));
+    assert_eq!(stopped(&server.events()), Some(unfinished(3, 0)));
     assert!(!server.engine.is_drain_complete());
     until(&mut [&mut client], "the connection ends", |nodes| nodes[0].ready_peers() == 0);
     let mut ended: Vec<_> = client
@@ -218,7 +224,7 @@ fn a_draining_node_finishes_its_request_to_itself() {
     node.engine.request((&mesh(), &named("work")), &[b"?"], s(30)).unwrap();
     let _ = node.turn();
     node.engine.drain(node.now + s(20)).unwrap();
-    assert_eq!(node.turn().unfinished, Some(Unfinished { replies: 1, requests: 1 }));
+    assert_eq!(node.turn().unfinished, Some(unfinished(1, 1)));
     answer_all(&mut node);
     let _ = node.turn();
     let _ = node.pass(s(3));
@@ -253,7 +259,7 @@ fn a_draining_host_can_get_a_deadline_another_one_or_none() {
     let _ = server.pass(s(4));
     assert_eq!(stopped(&server.events()), None);
     let _ = server.pass(s(1));
-    assert_eq!(stopped(&server.events()), Some(Unfinished { replies: 1, requests: 0 }));
+    assert_eq!(stopped(&server.events()), Some(unfinished(1, 0)));
 }
 
 #[test]

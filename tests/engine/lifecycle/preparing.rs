@@ -558,7 +558,7 @@ fn a_host_refuses_its_current_state_and_every_state_after_stopped() {
         node.engine.relocate(node.now - s(1)),
     ];
     assert_eq!(refused, [Err(StateError::Stopped); 5]);
-    assert_eq!(node.events(), [OwnedEvent::Stopped { unfinished: wakeful::Unfinished::default() }]);
+    assert!(wakeful_testkit::steps::is_clean_stop(&node.events()));
 }
 
 /// A client is ready with a server that still prepares. Its host must learn when calls may begin, and when they must

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use wakeful::{Config, LostReason};
+use wakeful::LostReason;
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::stream::{End, TCP, pass, ready, run};
-use wakeful_testkit::{ms, s, transport};
+use wakeful_testkit::{Config, ms, s, transport};
 
 /// Returns the longest wait between the attempts of a client in the 12 s after the end of its server.
 fn longest_wait(mut client: End) -> Duration {

@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use wakeful::{CHECK_INTERVAL, Config, Endpoint, Event, Outbox, PEER_DEADLINE, SECOND_LOOK, StopReason};
+use wakeful::{CHECK_INTERVAL, Endpoint, Event, Outbox, PEER_DEADLINE, SECOND_LOOK, StopReason};
 use wakeful_testkit::peer::{KINDS, Kind, Peer, listening};
 use wakeful_testkit::raw::{RawNode, host};
-use wakeful_testkit::{Node, arrive, ms, s, seeded, settle, spend};
+use wakeful_testkit::{Config, Node, arrive, ms, s, seeded, settle, spend};
 
 /// The records that each flooder sends.
 #[derive(Debug, Clone, Copy)]

@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use wakeful::{
-    CHECK_INTERVAL, Config, DueReason, Endpoint, Event, LostReason, Outbox, OwnedEvent, PEER_DEADLINE,
-    SECOND_LOOK, Server, Silence,
+    CHECK_INTERVAL, DueReason, Endpoint, Event, LostReason, Outbox, OwnedEvent, PEER_DEADLINE, SECOND_LOOK,
+    Server, Silence,
 };
 use wakeful_testkit::proxy::Proxy;
 use wakeful_testkit::raw::{Raw, ack};

@@ -2,14 +2,14 @@
 //! must refuse each with the reason in WIRE.md, end both lanes and leave nothing in any table. A healthy pair
 //! on the same node must not notice. Raw sockets send the records, dozens at once.
 
-use wakeful::{Config, Endpoint, LostReason, NodeDescriptor, ObjectRole, SecurityId};
+use wakeful::{Endpoint, LostReason, NodeDescriptor, ObjectRole, SecurityId};
 use wakeful_testkit::mesh::{application, listening, mesh};
 use wakeful_testkit::raw::{
     self, ADMIT, APPLICATION, Admission, COMPLETION, HELLO, NODE_SEND, PROBE, RawNode, UPDATE, ack,
     channel_request, channel_send, head, node_request, node_send, probe, reject, reply, says,
 };
 use wakeful_testkit::steps::{Neighbours, loss_of};
-use wakeful_testkit::{Node, generation, rid, s, seeded};
+use wakeful_testkit::{Config, Node, generation, rid, s, seeded};
 
 use super::strangers::Stage::{Admitted, Joining, Ready, Stranger};
 use super::strangers::*;

@@ -177,7 +177,7 @@ impl Talker {
         let mut told = BTreeMap::new();
         self.host.events.iter().all(|event| {
             let (peer, now) = match event {
-                OwnedEvent::Admitted { peer } => (peer, 1),
+                OwnedEvent::Admitted { peer, .. } => (peer, 1),
                 OwnedEvent::Ready { peer } => (peer, 2),
                 OwnedEvent::Lost { peer, .. } => (peer, 3),
                 _ => return true,

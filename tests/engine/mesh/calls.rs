@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use wakeful::{Config, Event, NoRoute, Outbox, OwnedEvent, Pressure, SendError, StopReason};
+use wakeful::{Event, NoRoute, Outbox, OwnedEvent, Pressure, SendError, StopReason};
 use wakeful_testkit::mesh::{count, listening, mesh, mesh_pair, named, plain, weight};
-use wakeful_testkit::{Node, arrive, ms, pass_all, rid, s, spend, until, until_ready};
+use wakeful_testkit::{Config, Node, arrive, ms, pass_all, rid, s, spend, until, until_ready};
 
 #[test]
 fn a_message_event_names_the_channel_only_if_the_message_was_sent_to_one() {

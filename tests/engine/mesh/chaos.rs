@@ -136,7 +136,7 @@ impl Stories {
     fn hear(&mut self, events: Vec<OwnedEvent>, seed: u64) {
         for event in events {
             let (peer, allowed, next) = match &event {
-                OwnedEvent::Admitted { peer } => (peer, [0, 0], 1),
+                OwnedEvent::Admitted { peer, .. } => (peer, [0, 0], 1),
                 OwnedEvent::Ready { peer } => (peer, [1, 1], 2),
                 OwnedEvent::Missed { peer, .. } => (peer, [2, 2], 2),
                 OwnedEvent::Message { peer, .. } | OwnedEvent::Request { peer, .. } => {

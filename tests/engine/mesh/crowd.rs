@@ -77,7 +77,7 @@ impl Crowd {
             let mut never_ready = Vec::new();
             for event in node.events() {
                 match event {
-                    OwnedEvent::Admitted { peer } => never_ready.push(peer.connection()),
+                    OwnedEvent::Admitted { peer, .. } => never_ready.push(peer.connection()),
                     OwnedEvent::Ready { peer } => {
                         never_ready.retain(|each| *each != peer.connection());
                         ready += 1;

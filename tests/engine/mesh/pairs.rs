@@ -13,7 +13,8 @@ fn each_node_of_a_new_pair_gets_admitted_and_ready_once() {
     settle(&mut [&mut a, &mut b]);
     for (node, peer) in [(&mut a, "b"), (&mut b, "a")] {
         let events = node.events();
-        let [OwnedEvent::Admitted { peer: admitted }, OwnedEvent::Ready { peer: ready }] = &events[..] else {
+        let [OwnedEvent::Admitted { peer: admitted, .. }, OwnedEvent::Ready { peer: ready }] = &events[..]
+        else {
             panic!("{events:?}");
         };
         assert_eq!((admitted, ready.rid().to_string().as_str()), (ready, peer));

@@ -2,7 +2,7 @@
 //! admitted. Without one, the new connection waits for the end of the first.
 
 use wakeful::{
-    Config, Endpoint, Event, Failure, LostReason, NodeDescriptor, NodeEndpoint, Outbox, OwnedEvent, Pressure,
+    Endpoint, Event, Failure, LostReason, NodeDescriptor, NodeEndpoint, Outbox, OwnedEvent, Pressure,
     RejectReason, RouteState, SecurityId, Silence,
 };
 use wakeful_testkit::mesh::{application, kinds, listening, mesh};
@@ -11,7 +11,9 @@ use wakeful_testkit::raw::{
     ack, head, node_send, probe, reject, reply,
 };
 use wakeful_testkit::steps::losses;
-use wakeful_testkit::{Node, arrive, generation, ms, pass_all, rid, s, seeded, settle, until, wait_until};
+use wakeful_testkit::{
+    Config, Node, arrive, generation, ms, pass_all, rid, s, seeded, settle, until, wait_until,
+};
 
 use super::cables::described_as;
 

@@ -4,13 +4,13 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use wakeful::{
-    Config, DeclineReason, Event, Host, LostReason, NoRoute, Outbox, OwnedEvent, Pressure, RequestId,
-    SendError, Unanswered,
+    DeclineReason, Event, Host, LostReason, NoRoute, Outbox, OwnedEvent, Pressure, RequestId, SendError,
+    Unanswered,
 };
 use wakeful_testkit::mesh::{application, listening, mesh, named, plain, weight};
 use wakeful_testkit::raw::{self, APPLICATION, COMPLETION, RawNode, host, node_request, node_send, reply};
 use wakeful_testkit::steps::{next_token, replied};
-use wakeful_testkit::{Dice, Node, Watchdog, arrive, ms, rid, s, seeded, settle, until};
+use wakeful_testkit::{Config, Dice, Node, Watchdog, arrive, ms, rid, s, seeded, settle, until};
 
 fn request(node: &mut Node, text: &[u8], timeout: Duration) -> Result<RequestId, SendError> {
     node.outbox().request((&mesh(), &rid("raw")), &[text], timeout)
@@ -222,7 +222,7 @@ fn a_lone_node_that_stops_gets_only_the_stopped_event() {
     let (mut a, _) = Node::join(listening("a").serve(named("work"), weight(1)));
     let _ = a.turn();
     a.engine.stop(&mut a.inbox);
-    assert_eq!(a.events(), [OwnedEvent::Stopped { unfinished: wakeful::Unfinished::default() }]);
+    assert!(wakeful_testkit::steps::is_clean_stop(&a.events()));
 }
 
 #[test]

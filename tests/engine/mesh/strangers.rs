@@ -1,14 +1,14 @@
 //! Helpers for tests with malformed and misplaced records. Raw nodes send such records to an engine's node,
 //! while a healthy neighbour keeps using it.
 
-use wakeful::{BindEndpoint, Config, Endpoint, Lanes, LostReason, OwnedEvent};
+use wakeful::{BindEndpoint, Endpoint, Lanes, LostReason, OwnedEvent};
 use wakeful_testkit::mesh::{application, mesh, plain};
 use wakeful_testkit::raw::{
     ADMIT, APPLICATION, Admission, COMPLETION, HELLO, Raw, RawNode, ack, channel_request, channel_send, head,
     host, node_request, node_send, pair_of, probe, says,
 };
 use wakeful_testkit::steps::{Neighbours, loss_of};
-use wakeful_testkit::{Node, rid, seeded};
+use wakeful_testkit::{Config, Node, rid, seeded};
 
 use Stage::{Admitted, Ready, Stranger};
 

@@ -1,9 +1,9 @@
 //! The 20 s of a pair, when the record that completes it has arrived on the completion lane (contract §2).
 
-use wakeful::{Config, OwnedEvent};
+use wakeful::OwnedEvent;
 use wakeful_testkit::mesh::{count, plain};
 use wakeful_testkit::raw::{ADMIT, APPLICATION, COMPLETION, RawNode, head};
-use wakeful_testkit::{Node, arrive, pass_all, s, settle};
+use wakeful_testkit::{Config, Node, arrive, pass_all, s, settle};
 
 /// The default budget is too short to read all admissions in one turn.
 #[test]

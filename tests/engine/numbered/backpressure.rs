@@ -1,7 +1,7 @@
 //! `try_publish` refuses a record that a queue would drop.
 
 use wakeful::{Event, OwnedEvent, Publisher, SendError, Transport, host_fn};
-use wakeful_testkit::{Node, any_path, channel, settle, transport, until};
+use wakeful_testkit::{Node, any_path, channel, settle, until};
 
 use super::stream_ends::{connect, direct, on};
 use super::{expect, publish, publisher, subscribe, subscriber};
@@ -100,11 +100,11 @@ fn a_publisher_on_libzmq_refuses_the_call() {
 }
 
 #[test]
-fn all_records_reach_a_fast_and_a_slow_subscriber_through_default_queues() {
+fn all_records_reach_a_fast_and_a_slow_subscriber_through_short_queues() {
     const RECORDS: u32 = 20_000;
-    transport::with_older_limits("the records overflow the default queue of 1,000");
+    // The records overflow a queue of 1,000.
     for is_numbered in [false, true] {
-        let (mut source, at) = direct(publisher(is_numbered));
+        let (mut source, at) = direct(publisher(is_numbered).queue_records_max(1_000));
         let mut sinks = [4, 1].map(|turns| {
             let mut sink = subscribe(subscriber(is_numbered), &at);
             expect(&mut source, &mut sink, &["ready"]);

@@ -4,8 +4,9 @@ use std::mem::ManuallyDrop;
 use std::time::Duration;
 
 use wakeful::{
-    Config, Endpoint, Event, HostState, OwnedEvent, Registration, SendError, Subscriber, Transport, host_fn,
+    Endpoint, Event, HostState, OwnedEvent, Registration, SendError, Subscriber, Transport, host_fn,
 };
+use wakeful_testkit::Config;
 use wakeful_testkit::{Node, arrive, channel, clock, ms, s, settle, spend, transport, until, wait_until};
 
 use super::{broadcast, expect, publish, publish_together, publisher, story, subscribe, subscriber};

@@ -10,8 +10,9 @@ use super::{expect, publish, publish_together, publisher, story, subscribe, subs
 
 /// The subscribers keep the transport of the run.
 pub(super) fn retaining(publisher: Publisher, bytes_max: u64) -> (Node, Endpoint) {
-    let mut node =
-        Node::of(transport::builder_on(Transport::Direct, wakeful::Config::default()).build().unwrap());
+    let mut node = Node::of(
+        transport::builder_on(Transport::Direct, wakeful_testkit::Config::default()).build().unwrap(),
+    );
     let at =
         Endpoint::try_from(&node.engine.bind_publisher(publisher.retain_latest(bytes_max)).unwrap()).unwrap();
     wakeful_testkit::claim(at.as_str());
@@ -105,8 +106,11 @@ fn a_record_beyond_the_bound_is_refused_and_takes_no_number_until_a_topic_is_for
 
 #[test]
 fn a_publisher_on_libzmq_refuses_to_retain() {
-    let refused =
-        EngineBuilder::new().build().unwrap().bind_publisher(publisher(false).retain_latest(1 << 20));
+    let refused = EngineBuilder::new()
+        .transport(wakeful::Transport::Libzmq)
+        .build()
+        .unwrap()
+        .bind_publisher(publisher(false).retain_latest(1 << 20));
     assert_eq!(refused, Err(RegisterError::RetainNeedsDirect));
 }
 
@@ -209,9 +213,9 @@ pub(super) fn collect(sink: &mut Node, state: &mut BTreeMap<Vec<u8>, u8>) {
 
 #[test]
 fn topics_that_change_while_a_busy_subscriber_gets_its_replay_all_arrive() {
-    transport::with_older_limits("the changes overflow the default queue of 1,000");
+    // The changes overflow a queue of 1,000.
     for is_numbered in [false, true] {
-        let (mut source, at) = retaining(publisher(is_numbered), 1 << 30);
+        let (mut source, at) = retaining(publisher(is_numbered).queue_records_max(1_000), 1 << 30);
         (0..20_000).for_each(|topic| publish(&mut source, &format!("t{topic}"), &"a".repeat(1_000)));
         // With a longer queue, the thread of libzmq and the kernel can take all changes.
         let mut sink = subscribe(subscriber(is_numbered).queue_records_max(10), &at);

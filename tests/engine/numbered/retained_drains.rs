@@ -3,7 +3,7 @@
 use wakeful::OwnedEvent;
 use wakeful_testkit::mesh::count;
 use wakeful_testkit::proxy::Proxy;
-use wakeful_testkit::{Node, channel, context, ms, s, settle, transport, until};
+use wakeful_testkit::{Node, channel, context, ms, s, settle, until};
 
 use super::stream_ends::{Drained, connect, direct, drain, replaying};
 use super::{publish, publish_together, publisher, subscribe, subscriber};
@@ -41,9 +41,9 @@ fn a_replay_over_a_slow_link_outlasts_the_cancel() {
 #[test]
 fn the_topics_that_a_burst_has_dropped_all_arrive_from_a_publisher_that_turns_at_10_hz() {
     const TOPICS: u64 = 100_000;
-    transport::with_older_limits("the burst overflows the default queue of 1,000");
+    // The burst overflows a queue of 1,000.
     for is_numbered in [false, true] {
-        let source = direct(publisher(is_numbered).retain_latest(1 << 30));
+        let source = direct(publisher(is_numbered).queue_records_max(1_000).retain_latest(1 << 30));
         let (mut source, mut sink) = connect(source, subscriber(is_numbered));
         let topics: Vec<_> = (0..TOPICS).map(|topic| format!("t{topic}")).collect();
         let text = "x".repeat(200);

@@ -88,10 +88,12 @@ pub(super) fn drain(
 #[test]
 #[ignore = "computes long"]
 fn a_slow_subscriber_with_a_short_queue_handles_all_that_its_publisher_has_queued() {
-    transport::with_older_limits("the publisher queues more than 64 MiB");
+    // The publisher queues more than 64 MiB.
     for is_numbered in [false, true] {
-        let (mut source, mut sink) =
-            connect(broadcast(publisher(is_numbered)), subscriber(is_numbered).queue_records_max(10));
+        let (mut source, mut sink) = connect(
+            broadcast(publisher(is_numbered).queue_records_max(1_000)),
+            subscriber(is_numbered).queue_records_max(10),
+        );
         publish_many(&mut source, 1_000, 200_000);
         assert_eq!(drain(&mut sink, ms(10), ms(10), |_| _ = source.pass(ms(10))), Drained::whole(1_000));
     }

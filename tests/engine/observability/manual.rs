@@ -7,9 +7,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use wakeful::{
-    BindEndpoint, ChannelName, Client, Config, Engine, EngineBuilder, MeshNode, Metric, MetricKind,
-    Publisher, Server, SessionDialler, SessionListener, Subscriber, Tls, Transport, Weight,
+    BindEndpoint, ChannelName, Client, Engine, EngineBuilder, MeshNode, Metric, MetricKind, Publisher,
+    Server, SessionDialler, SessionListener, Subscriber, Tls, Transport, Weight,
 };
+use wakeful_testkit::Config;
 
 /// The builders, and the manual's word for each.
 const BUILDERS: [(&str, &str); 8] = [
@@ -166,8 +167,7 @@ fn check<B: Clone + Debug>(owner: &str, builder: &B, accepts: impl Fn(B) -> bool
             continue;
         };
         let shown = |number| format!("{:?}", setter(builder.clone(), number).unwrap());
-        // A builder leaves an inherited setting unset. The tests of the recommended set-up check its value.
-        if default == "unset" || default.ends_with(", inherited") {
+        if default == "unset" {
             let fills_an_option = shown(0).matches("None").count() < unchanged.matches("None").count();
             assert!(fills_an_option || shown(0) == unchanged, "{owner}: {setting} has a default");
         } else {
@@ -176,7 +176,7 @@ fn check<B: Clone + Debug>(owner: &str, builder: &B, accepts: impl Fn(B) -> bool
         }
         let takes = |number| setter(builder.clone(), number).is_some_and(&accepts);
         let (min, max) = match (bounds, bounds.split_once(" to ")) {
-            ("", _) if ["on", "off", "on, inherited"].contains(&default) => continue,
+            ("", _) if ["on", "off"].contains(&default) => continue,
             ("any", _) => (0, None),
             (_, Some((min, max))) => (number(min), Some(number(max))),
             (_, None) => (number(bounds.strip_prefix("from ").unwrap()), None),
@@ -189,20 +189,20 @@ fn check<B: Clone + Debug>(owner: &str, builder: &B, accepts: impl Fn(B) -> bool
 
 /// Returns an engine that never turns, so it dials nothing.
 fn engine() -> Engine {
-    EngineBuilder::recommended().build().unwrap()
+    EngineBuilder::new().build().unwrap()
 }
 
 #[test]
 fn the_manual_has_the_defaults_and_bounds_of_the_engine() {
     let setters: &[Setter<EngineBuilder>] = setters!(
         receiving_time_max share_time_max share_bytes_max tls_time_max spin_time_max deferred_flush
-        window_budget_bytes window_bytes_max queue_frames_max published_records_max flow_control pause_records_max
+        window_budget_bytes window_bytes_max queue_frames_max published_records_max pause_records_max
         pause_bytes_max connections_max requests_max replies_max retry_wait_max snapshot_entries_max seed
         strict_budget reserve_connections dscp cap_retransmission shared_memory_bytes_max ring_bytes
     );
     // The builder also notes that these two were chosen, even at their defaults.
     let Config { receiving_time_max, published_records_max, .. } = Config::default();
-    let builder = EngineBuilder::recommended();
+    let builder = EngineBuilder::new();
     let chosen = builder.receiving_time_max(receiving_time_max).published_records_max(published_records_max);
     check("engine", &chosen, |builder| builder.build().is_ok(), setters);
 }
@@ -287,10 +287,11 @@ fn engine_with_everything() -> Engine {
     let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let tls = Tls::new().certificate(own.cert.pem(), own.signing_key.serialize_pem()).unwrap();
     let tls = tls.authorities(own.cert.pem()).unwrap();
-    let mut engine = wakeful_testkit::transport::builder_on(Transport::Direct, wakeful::Config::default())
-        .tls(tls.clone())
-        .build()
-        .unwrap();
+    let mut engine =
+        wakeful_testkit::transport::builder_on(Transport::Direct, wakeful_testkit::Config::default())
+            .tls(tls.clone())
+            .build()
+            .unwrap();
     let rid = || "a".parse().unwrap();
     engine.serve(Server::new(name("a"), rid(), any_port())).unwrap();
     engine.connect(Client::new(name("b"), rid()).servers_later()).unwrap();

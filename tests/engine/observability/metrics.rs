@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use wakeful::{
-    ChannelName, Client, Config, Metric, MetricKind, MetricValue, Metrics, Pressure, Publisher, Registration,
-    Server, Subscriber, Transport,
+    ChannelName, Client, Metric, MetricKind, MetricValue, Metrics, Pressure, Publisher, Registration, Server,
+    Subscriber, Transport,
 };
 use wakeful_testkit::mesh::{listening, mesh, named, weight};
 use wakeful_testkit::openmetrics::Exposed;
 use wakeful_testkit::raw::{self, Raw, channel_send};
 use wakeful_testkit::tls::USUAL;
 use wakeful_testkit::{
-    CHANNEL, Node, any, channel, ms, mute, pair, rid, s, settle, token_in, transport, until, until_ready,
+    CHANNEL, Config, Node, any, channel, ms, mute, pair, rid, s, settle, token_in, transport, until,
+    until_ready,
 };
 
 const SERVER: [(&str, &str); 3] = [("topology", "ClientServer"), ("end", "server"), ("name", CHANNEL)];
@@ -81,7 +82,7 @@ fn for_each_yields_the_same_samples_as_the_text() {
         let (name, value) = match sample.value {
             MetricValue::Count(count) => (name.to_owned(), f64::from(u32::try_from(count).unwrap())),
             MetricValue::Span(span) => (name.to_owned(), span.as_secs_f64()),
-            MetricValue::Spans { buckets, count, sum } => {
+            MetricValue::Spans { buckets, count, sum, .. } => {
                 assert!(buckets.iter().all(|(bound, there)| *there <= count && *bound > Duration::ZERO));
                 (format!("{name}_sum"), sum.as_secs_f64())
             }

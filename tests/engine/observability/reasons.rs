@@ -6,8 +6,8 @@ use std::io::Write;
 use std::net::TcpListener;
 
 use wakeful::{
-    Client, Config, Endpoint, Failure, LastFailure, LostReason, NodeEndpoint, OwnedEvent, Pressure,
-    Publisher, Registration, RejectReason, Secret, Server, Silence, SocketKind, Subscriber, Transport,
+    Client, Endpoint, Failure, LastFailure, LostReason, NodeEndpoint, OwnedEvent, Pressure, Publisher,
+    Registration, RejectReason, Secret, Server, Silence, SocketKind, Subscriber, Transport,
 };
 use wakeful_testkit::fanout::{Stage, ticks};
 use wakeful_testkit::mesh::{listening, mesh, node_descriptor};
@@ -17,7 +17,8 @@ use wakeful_testkit::raw::{
 };
 use wakeful_testkit::steps::losses;
 use wakeful_testkit::{
-    CHANNEL, Node, any_path, arrive, channel, fill_by, ms, pair, rid, settle, transport, until, until_ready,
+    CHANNEL, Config, Node, any_path, arrive, channel, fill_by, ms, pair, rid, settle, transport, until,
+    until_ready,
 };
 
 /// All values of the label `reason` of `wakeful_connections_lost_total`.

@@ -2,12 +2,12 @@
 //! bounds of its lists.
 
 use wakeful::{
-    ChannelName, Client, Config, Degraded, Endpoint, HostState, LastFailure, LostReason, MeshNode, Publisher,
+    ChannelName, Client, Degraded, Endpoint, HostState, LastFailure, LostReason, MeshNode, Publisher,
     RouteState, SendError, Silence, Snapshot, Subscriber, TopologyState, TopologyStatus,
 };
 use wakeful_testkit::mesh::{mesh, node_descriptor, plain};
 use wakeful_testkit::raw::{self, Raw, channel_send};
-use wakeful_testkit::{CHANNEL, Node, channel, ms, mute, pair, rid, s, seeded, settle, until};
+use wakeful_testkit::{CHANNEL, Config, Node, channel, ms, mute, pair, rid, s, seeded, settle, until};
 
 fn topology(node: &Node) -> TopologyStatus {
     node.engine.snapshot().topologies[0].clone()

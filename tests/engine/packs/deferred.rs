@@ -45,8 +45,8 @@ fn single_calls_wait_in_one_pack_until_a_turn_a_wait_or_a_flush() {
 }
 
 #[test]
-fn without_the_setting_a_call_leaves_at_once() {
-    transport::without_deferred_flush("it is about that default");
+fn without_deferred_flush_a_call_leaves_at_once() {
+    transport::without_deferred_flush("it is about that setting");
     let (_server, mut client) = wakeful_testkit::pair();
     client.engine.send(&channel(), &[b"a"]).unwrap();
     assert_eq!(queued(&client), 0);

@@ -1,13 +1,14 @@
 //! Packs as raw peers send them. Each record in a pack means the same as outside a pack, and the caps count
 //! records. No record of a malformed pack is delivered.
 
-use wakeful::{Client, Config, Event, Host, LostReason, Outbox, OwnedEvent, Pressure, Server, StopReason};
+use wakeful::{Client, Event, Host, LostReason, Outbox, OwnedEvent, Pressure, Server, StopReason};
 use wakeful_testkit::raw::{
     self, ACK, APPLICATION, COMPLETION, REPLY, Raw, RawNode, channel_request, channel_send, head,
     node_request, node_send, reply,
 };
 use wakeful_testkit::{
-    self, CHANNEL, Node, Watchdog, arrive, channel, ms, rid, s, seeded, settle, spend, token_in, until,
+    self, CHANNEL, Config, Node, Watchdog, arrive, channel, ms, rid, s, seeded, settle, spend, token_in,
+    until,
 };
 
 use super::{Record, TAKEN, heard, numbered, numbers, pack};
@@ -429,7 +430,7 @@ struct SlowToAdmit {
 
 impl Host for SlowToAdmit {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
-        if let Event::Admitted { peer } = &event
+        if let Event::Admitted { peer, .. } = &event
             && peer.rid() == &self.slow
         {
             spend(ms(3));

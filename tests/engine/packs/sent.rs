@@ -2,8 +2,7 @@
 //! waits for later ones. A peer that does not announce packs gets none.
 
 use wakeful::{
-    Config, Endpoint, Event, Host, LostReason, Outbox, OwnedEvent, Registration, SendError, Target,
-    Unanswered,
+    Endpoint, Event, Host, LostReason, Outbox, OwnedEvent, Registration, SendError, Target, Unanswered,
 };
 use wakeful_testkit::mesh::{application, listening, mesh, mesh_pair};
 use wakeful_testkit::proxy::Proxy;
@@ -11,8 +10,8 @@ use wakeful_testkit::raw::{
     self, ACK, APPLICATION, COMPLETION, PROBE, REPLY, Raw, RawNode, Seen, UPDATE, node_request,
 };
 use wakeful_testkit::{
-    CHANNEL, Node, Watchdog, any_path, arrive, channel, clock, fill_by, ms, processor_time, rid, s, seeded,
-    settle, spend, transport, until, until_lost, until_ready,
+    CHANNEL, Config, Node, Watchdog, any_path, arrive, channel, clock, fill_by, ms, processor_time, rid, s,
+    seeded, settle, spend, transport, until, until_lost, until_ready,
 };
 
 use super::{heard, numbers, pack};

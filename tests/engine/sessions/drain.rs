@@ -4,9 +4,10 @@ use std::io::Write;
 use std::net::Shutdown;
 
 use wakeful::{
-    CloseReason, Config, Event, HostState, OwnedEvent, OwnedSessionEvent, RegisterError, SendError,
-    SessionEnd, SessionEvent, host_fn,
+    CloseReason, Event, HostState, OwnedEvent, OwnedSessionEvent, RegisterError, SendError, SessionEnd,
+    SessionEvent, host_fn,
 };
+use wakeful_testkit::Config;
 use wakeful_testkit::{Node, arrive, channel, fill_by, ms, s, seeded, spend, transport, wait_until};
 
 use super::client::*;
@@ -17,7 +18,7 @@ const REFUSED: &str = "the server takes no new sessions";
 /// Returns how many answers a stopped host has left undone.
 fn stopped(rig: &Rig) -> Option<usize> {
     match rig.node.inbox.events.last() {
-        Some(OwnedEvent::Stopped { unfinished }) => Some(unfinished.replies),
+        Some(OwnedEvent::Stopped { unfinished, .. }) => Some(unfinished.replies),
         _ => None,
     }
 }

@@ -2,10 +2,10 @@
 
 use std::io::Write;
 
-use wakeful::{Config, Event, OwnedEvent, Pressure, SessionEvent, host_fn};
+use wakeful::{Event, OwnedEvent, Pressure, SessionEvent, host_fn};
 use wakeful_testkit::mesh::{count, mesh, mesh_pair, named};
 use wakeful_testkit::steps::served;
-use wakeful_testkit::{Node, ms, s, seeded, spend, wait_until};
+use wakeful_testkit::{Config, Node, ms, s, seeded, spend, wait_until};
 
 use super::kit::*;
 

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use wakeful::{Completion, Config, Event, OwnedEvent, ReplyToken, RequestId, SessionEvent, Target, host_fn};
+use wakeful::{Completion, Event, OwnedEvent, ReplyToken, RequestId, SessionEvent, Target, host_fn};
 use wakeful_testkit::mesh::{mesh, mesh_pair_with, named};
 use wakeful_testkit::peer::{KINDS, Kind};
-use wakeful_testkit::{Node, arrive, channel, ms, pair_with, s, seeded, settle, spend, wait_until};
+use wakeful_testkit::{Config, Node, arrive, channel, ms, pair_with, s, seeded, settle, spend, wait_until};
 
 use super::client::*;
 use super::kit::*;

@@ -3,9 +3,9 @@
 use std::os::fd::OwnedFd;
 use std::process::Command;
 
-use wakeful::{Config, DueReason, OwnedEvent, SessionEnd, host_fn};
+use wakeful::{DueReason, OwnedEvent, SessionEnd, host_fn};
 use wakeful_testkit::mesh::mesh_pair;
-use wakeful_testkit::{Node, ms, s, spend};
+use wakeful_testkit::{Config, Node, ms, s, spend};
 
 use super::kit::*;
 

@@ -2,7 +2,8 @@
 
 use std::io::Write;
 
-use wakeful::{Config, Event, SessionEnd, SessionEvent, SessionId, host_fn};
+use wakeful::{Event, SessionEnd, SessionEvent, SessionId, host_fn};
+use wakeful_testkit::Config;
 use wakeful_testkit::{Dice, Node, arrive, channel, ms, s, settle, spend};
 
 use super::client::*;

@@ -2,7 +2,8 @@
 
 use std::io::Write;
 
-use wakeful::{CloseReason, Config, Event, Packet, SendError, SessionEnd, SessionEvent, host_fn};
+use wakeful::{CloseReason, Event, Packet, SendError, SessionEnd, SessionEvent, host_fn};
+use wakeful_testkit::Config;
 use wakeful_testkit::{Node, arrive, fill_by, ms, s, seeded, settle, wait_until};
 
 use super::kit::*;

@@ -1,8 +1,7 @@
 //! Sessions in snapshots and metrics.
 
-use wakeful::Config;
 use wakeful_testkit::openmetrics::Exposed;
-use wakeful_testkit::{CHANNEL, Node, s, seeded};
+use wakeful_testkit::{CHANNEL, Config, Node, s, seeded};
 
 use super::kit::*;
 

@@ -3,7 +3,8 @@
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
-use wakeful::{Config, Event, SessionEnd, SessionEvent, SessionId, host_fn};
+use wakeful::{Event, SessionEnd, SessionEvent, SessionId, host_fn};
+use wakeful_testkit::Config;
 use wakeful_testkit::{Node, WATCHDOG, arrive, channel, ms, s, settle, spend};
 
 use super::client::*;

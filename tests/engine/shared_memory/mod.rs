@@ -4,12 +4,10 @@ mod bad_peers;
 mod freshness;
 mod readiness;
 
-use wakeful::{
-    Config, Endpoint, EngineBuilder, LostReason, OwnedEvent, Publisher, Secret, Subscriber, Transport,
-};
+use wakeful::{Endpoint, EngineBuilder, LostReason, OwnedEvent, Publisher, Secret, Subscriber, Transport};
 use wakeful_testkit::stream::{End, Way, assert_no_loss, pass, ready, run};
 use wakeful_testkit::tls::USUAL;
-use wakeful_testkit::{Dice, Node, any_path, channel, ms, s, transport, until};
+use wakeful_testkit::{Config, Dice, Node, any_path, channel, ms, s, transport, until};
 
 const IPC: Way = Way { is_mesh: false, is_ipc: true };
 const RING: u32 = 64 << 10;

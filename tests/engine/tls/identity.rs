@@ -272,10 +272,14 @@ fn a_registration_that_could_not_verify_or_encrypt_is_refused() {
     );
     assert_eq!(register(&mut plain().engine, &own.shown().require_rid()), [(); 5].map(|()| authorities()));
     assert_eq!(
-        register(&mut Engine::new(seeded()).unwrap(), &own.trusting(&ours)),
+        register(
+            &mut seeded().builder().transport(wakeful::Transport::Libzmq).build().unwrap(),
+            &own.trusting(&ours)
+        ),
         [(); 5].map(|()| direct())
     );
-    let mut libzmq = Engine::builder(seeded()).tls(own.shown()).build().unwrap();
+    let mut libzmq =
+        seeded().builder().transport(wakeful::Transport::Libzmq).tls(own.shown()).build().unwrap();
     assert_eq!(libzmq.serve(server()).err(), direct());
     assert!(direct().unwrap().to_string().contains("Transport::Direct"));
 }

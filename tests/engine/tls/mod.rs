@@ -9,11 +9,10 @@ mod sessions;
 mod traffic;
 
 use wakeful::{
-    Client, Config, Endpoint, EngineBuilder, Failure, OwnedEvent, Peer, PeerCertificate, Server, Tls,
-    Transport,
+    Client, Endpoint, EngineBuilder, Failure, OwnedEvent, Peer, PeerCertificate, Server, Tls, Transport,
 };
 use wakeful_testkit::openmetrics::Exposed;
-use wakeful_testkit::{Node, any, channel, rid, seeded, transport, until};
+use wakeful_testkit::{Config, Node, any, channel, rid, seeded, transport, until};
 
 fn builder(config: Config) -> EngineBuilder {
     transport::builder_on(Transport::Direct, config)

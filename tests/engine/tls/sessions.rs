@@ -8,8 +8,8 @@ use rcgen::BasicConstraints::Unconstrained;
 use rcgen::KeyUsagePurpose::DigitalSignature;
 use rustls::{ClientConnection, StreamOwned};
 use wakeful::{
-    Endpoint, Engine, Failure, OwnedEvent, OwnedSessionEvent as Told, Packet, RegisterError, Session,
-    SessionDialler, SessionEnd, SessionListener, Tls, TlsFailure,
+    Endpoint, Failure, OwnedEvent, OwnedSessionEvent as Told, Packet, RegisterError, Session, SessionDialler,
+    SessionEnd, SessionListener, Tls, TlsFailure,
 };
 use wakeful_testkit::tls::{Authority, address, expired, named};
 use wakeful_testkit::{Node, arrive, channel, ms, mute, pass_all, s, seeded, settle, transport, until};
@@ -171,7 +171,7 @@ fn tls_and_plain_text_do_not_meet_and_both_ends_say_why() {
 
 #[test]
 fn a_scheme_and_its_settings_must_agree() {
-    let (tls, mut engine) = (Authority::new("ours").member("any"), Engine::new(seeded()).unwrap());
+    let (tls, mut engine) = (Authority::new("ours").member("any"), seeded().builder().build().unwrap());
     for (secured, open) in SCHEMES {
         let dialler =
             |scheme| SessionDialler::new(channel(), format!("{scheme}://127.0.0.1:1").parse().unwrap());

@@ -1,5 +1,6 @@
 //! Records under TLS, where sockets are full and buffers end.
 
+use wakeful::internal::OfferFlowControl;
 use wakeful::{Endpoint, OwnedEvent, Publisher, Subscriber};
 use wakeful_testkit::fanout::ticks;
 use wakeful_testkit::tls::Authority;

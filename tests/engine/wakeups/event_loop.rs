@@ -9,7 +9,7 @@ use std::os::fd::AsRawFd;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use wakeful::{
-    Completion, Config, ConnectionId, Event, Host, LostReason, Outbox, OwnedEvent, PEER_DEADLINE, ReplyToken,
+    Completion, ConnectionId, Event, Host, LostReason, Outbox, OwnedEvent, PEER_DEADLINE, ReplyToken,
     SECOND_LOOK, Silence,
 };
 use wakeful_testkit::proxy::Proxy;

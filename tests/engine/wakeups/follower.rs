@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
-use wakeful::{Client, Config, DueReason, Endpoint, Engine, Event, Host, Outbox, Report, Server};
+use wakeful::{Client, DueReason, Endpoint, Engine, Event, Host, Outbox, Report, Server};
 use wakeful_testkit::transport;
 use wakeful_testkit::*;
 

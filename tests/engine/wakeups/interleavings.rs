@@ -7,9 +7,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use wakeful::{
-    ChannelName, Completion, Config, Event, Host, Outbox, ReplyError, ReplyToken, RequestId, SendError,
-};
+use wakeful::{ChannelName, Completion, Event, Host, Outbox, ReplyError, ReplyToken, RequestId, SendError};
+use wakeful_testkit::Config;
 use wakeful_testkit::*;
 
 use super::follower::{Follower, Trigger, follow_until, rest};

@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use wakeful::{Config, DueReason, Event, Outbox, OwnedEvent, Report, SendError};
+use wakeful::internal::OfferFlowControl;
+use wakeful::{DueReason, Event, Outbox, OwnedEvent, Report, SendError};
 use wakeful_testkit::transport;
 use wakeful_testkit::*;
 

@@ -3,10 +3,11 @@
 use std::thread;
 use std::time::Instant;
 
-use wakeful::{Config, Event, Server, Transport, host_fn};
+use wakeful::internal::OfferFlowControl;
+use wakeful::{Event, Server, Transport, host_fn};
 use wakeful_testkit::stream::{TCP, ready, run};
 use wakeful_testkit::transport;
-use wakeful_testkit::{Node, any, arrive, channel, ms, rid, until, until_ready, wait_until};
+use wakeful_testkit::{Config, Node, any, arrive, channel, ms, rid, until, until_ready, wait_until};
 
 #[test]
 fn a_wait_that_spins_sees_input_and_the_spin_has_a_limit() {
@@ -63,13 +64,13 @@ fn a_spin_that_reads_its_usual_peer_misses_no_record_no_other_peer_and_no_end() 
 #[test]
 fn a_gap_after_a_spin_loses_no_record_of_a_sender_without_credit_that_has_closed() {
     transport::without_deferred_flush("a call of another thread ends the spin");
-    transport::with_older_limits("the requests of a caller that is gone must reach the handler");
+    // The requests of a caller that is gone must reach the handler.
     transport::pin(Transport::Direct);
     // The spin finds the first record by its poll or by its own read, as chance has it.
     for _ in 0..4 {
         let mut server =
             Node::of(transport::builder(Config::default()).spin_time_max(ms(100)).build().unwrap());
-        let at = server.serve(Server::new(channel(), rid("server"), any()));
+        let at = server.serve(Server::new(channel(), rid("server"), any()).shed_load(false));
         let without_credit = transport::builder(Config::default()).flow_control(false);
         let mut client = Node::of(without_credit.build().unwrap()).dialling("client", &at);
         until_ready(&mut [&mut server, &mut client], 1);

@@ -5,7 +5,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use wakeful::{Config, Engine, Inbox};
+use wakeful::{Engine, Inbox};
+use wakeful_testkit::Config;
 use wakeful_testkit::{Node, arrive, ms, s, transport, until_ready};
 
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -47,10 +47,10 @@ fn overflow(more: &str, records: u64, bytes: usize) -> (Node, Value, Node) {
 }
 
 #[test]
-fn a_recommended_bridge_bounds_the_queue_of_a_frozen_subscriber_in_bytes() {
+fn a_bridge_bounds_the_queue_of_a_frozen_subscriber_in_bytes() {
     // The counts of a numbered publisher wait in the queue too.
     for (flag, queue) in [("", 60..=74), ("--numbered", 60..=90), ("--queue-bytes 2M", 1..=4)] {
-        let (mut bridge, counts, _frozen) = overflow(&format!("--recommended {flag}"), 120, 900 << 10);
+        let (mut bridge, counts, _frozen) = overflow(&format!("{flag}"), 120, 900 << 10);
         assert!(queue.contains(&counts["waiting"].as_u64().unwrap()), "{flag}: {counts}");
         assert!(counts["dropped"].as_u64() >= Some(120 - 20 - queue.end()), "{flag}: {counts}");
         assert!(bridge.complaint().ends_with("raise --queue-bytes for bursts"));
@@ -95,13 +95,13 @@ fn a_bridge_whose_subscriber_has_read_all_stops_well() {
 #[test]
 fn a_bound_that_cannot_apply_is_refused() {
     let (any, there) = ("tcp://127.0.0.1:0", vacant());
-    let from_pub = format!("bridge --channel c --from pub --plain-bind {any} --bind {any} --recommended");
+    let from_pub = format!("bridge --channel c --from pub --plain-bind {any} --bind {any}");
     for (flags, why) in [
         (format!("{from_pub} --queue-bytes 1K"), "131072"),
         (format!("{from_pub} --queue-bytes 1M --queue-records 9"), "cannot be used with"),
         (format!("{from_pub} --queue-bytes 1M --transport libzmq"), "give --queue-records"),
         (
-            format!("publisher --channel c --bind {any} --recommended --keep-latest --queue-bytes 1M"),
+            format!("publisher --channel c --bind {any} --keep-latest --queue-bytes 1M"),
             "give --queue-records",
         ),
         (
@@ -115,7 +115,7 @@ fn a_bound_that_cannot_apply_is_refused() {
 
 #[test]
 fn frames_that_would_each_be_a_new_topic_keep_reaching_the_subscribers_that_want_them() {
-    let (publisher, mut front, at) = from_pub("--recommended --numbered");
+    let (publisher, mut front, at) = from_pub("--numbered");
     let frame = |kind: &str, number: usize, bytes: usize| format!("{{\"{kind}\":{number:0bytes$}}}");
     let unique = |kind: &str, number: usize| format!("{{\"{kind}\":{number},\"a\":\"{:x<290}\"}}", "");
     (0..TOPICS_MAX).for_each(|number| publisher.send(&unique("quote", number), 0).unwrap());

@@ -9,9 +9,11 @@ use std::process::Output;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use wakeful::internal::OfferFlowControl;
 use wakeful::{
-    CloseReason, Config, DeclineReason, Engine, Event, Outbox, Server, SessionEvent, SessionListener, host_fn,
+    CloseReason, DeclineReason, Engine, Event, Outbox, Server, SessionEvent, SessionListener, host_fn,
 };
+use wakeful_testkit::Config;
 use wakeful_testkit::{any, channel, in_real_time, ms, rid, transport};
 
 use super::call::{Call, command, numbers, patiently, refuses, times_out};

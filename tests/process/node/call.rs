@@ -9,7 +9,7 @@ use std::time::Instant;
 use wakeful_harness::Process;
 use wakeful_testkit::{Node, WATCHDOG, ms, wait_until};
 
-use super::process::{add_set_up, binary};
+use super::process::binary;
 
 /// A running command. Dropping it kills the process.
 pub struct Call(Process);
@@ -22,7 +22,6 @@ pub fn command(flags: &str) -> Command {
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    add_set_up(&mut command);
     command
 }
 

@@ -35,36 +35,38 @@ fn retain_latest_takes_a_unit_and_selects_the_transport_unless_a_flag_names_one(
 }
 
 #[test]
-fn the_recommended_set_up_selects_the_direct_transport_unless_a_flag_names_one() {
-    let (_server, at) = Node::server("--recommended --echo --quiet");
-    for (more, transport) in [("", "direct"), ("--transport libzmq", "libzmq")] {
-        let bench = format!("bench --recommended --channel orders --connect {at} --json --for 10ms {more}");
+fn the_transport_is_the_direct_one_unless_a_flag_names_another() {
+    let (_server, at) = Node::server("--echo --quiet");
+    for (more, transport) in
+        [("", "direct"), ("--recommended", "direct"), ("--recommended --transport libzmq", "libzmq")]
+    {
+        let bench = format!("bench --channel orders --connect {at} --json --for 10ms {more}");
         let output = String::from_utf8(Call::start(&bench, b"").succeeds()).unwrap();
         assert!(output.contains(&format!("\"transport\":\"{transport}\"")), "{output}");
     }
 }
 
 #[test]
-fn a_recommended_server_sheds_the_requests_that_would_wait_too_long() {
-    let (mut server, at) = Node::server("--recommended --echo --quiet --slow 200");
-    let request = format!("request --recommended --channel orders --connect {at} --lines --concurrency 20");
+fn a_server_sheds_the_requests_that_would_wait_too_long() {
+    let (mut server, at) = Node::server("--echo --quiet --slow 200");
+    let request = format!("request --channel orders --connect {at} --lines --concurrency 20");
     Call::start(&format!("{request} --timeout 4s"), &numbers(20, 2)).fails(1, "CapacityExceeded");
     assert!(server.complaint().ends_with("or add --no-shed-load"));
 }
 
 #[test]
 fn with_no_shed_load_it_answers_them() {
-    let (_server, at) = Node::server("--recommended --no-shed-load --echo --quiet --slow 200");
-    let request = format!("request --recommended --channel orders --connect {at} --lines --concurrency 20");
+    let (_server, at) = Node::server("--no-shed-load --echo --quiet --slow 200");
+    let request = format!("request --channel orders --connect {at} --lines --concurrency 20");
     let lines = numbers(20, 2);
     assert_eq!(Call::start(&format!("{request} --timeout 12s"), &lines).succeeds(), lines);
 }
 
 #[test]
-fn a_recommended_mesh_node_sheds_unless_it_has_no_shed_load() {
+fn a_mesh_node_sheds_unless_it_has_no_shed_load() {
     let binds = "--bind tcp://127.0.0.1:0 --bind-completion tcp://127.0.0.1:0";
-    let node = format!("mesh --recommended --mesh m --rid a --serve c --echo --quiet --slow 200 {binds}");
-    let request = "request --recommended --mesh m --channel c --lines --concurrency 20";
+    let node = format!("mesh --mesh m --rid a --serve c --echo --quiet --slow 200 {binds}");
+    let request = "request --mesh m --channel c --lines --concurrency 20";
     let lines = numbers(20, 2);
     let (_shedding, at) = Node::listening(&node);
     Call::start(&format!("{request} --connect {at} --timeout 4s"), &lines).fails(1, "CapacityExceeded");

@@ -109,11 +109,15 @@ fn a_mesh_node_whose_peer_is_killed_keeps_no_request_and_serves_the_next_run() {
 }
 
 fn kill_asking(link: Link) {
-    wakeful_testkit::transport::with_older_limits("the requests of a dead caller must reach the handler");
+    // The requests of a dead caller must reach the handler.
     wakeful_testkit::in_real_time("the host follows the real clock");
     let (mut answering, flags) = match link {
         Link::ClientServer => {
-            let (server, endpoint) = wakeful_testkit::Node::server("answering");
+            let mut server = wakeful_testkit::Node::new();
+            let endpoint = server.serve(
+                wakeful::Server::new(channel(), wakeful_testkit::rid("answering"), wakeful_testkit::any())
+                    .shed_load(false),
+            );
             (
                 server,
                 format!(
@@ -122,8 +126,9 @@ fn kill_asking(link: Link) {
             )
         }
         Link::Mesh => {
-            let (node, bound) =
-                wakeful_testkit::Node::join(listening("answering").serve(channel(), weight(1)));
+            let (node, bound) = wakeful_testkit::Node::join(
+                listening("answering").serve(channel(), weight(1)).shed_load(false),
+            );
             let endpoint = application(&bound.unwrap());
             (node, format!("mesh --mesh lobby --rid asking --connect {endpoint} --request orders=?"))
         }

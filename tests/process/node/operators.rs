@@ -1,7 +1,8 @@
 //! Tests `request`, `ping`, secrets, sessions, gaps and full queues through the command.
 
 use rustix::process::Signal;
-use wakeful::{ChannelName, Config, Publisher, host_fn};
+use wakeful::{ChannelName, Publisher, host_fn};
+use wakeful_testkit::Config;
 use wakeful_testkit::{transport, wait_until};
 
 use super::call::{Call, times_out};
@@ -100,7 +101,7 @@ fn a_numbered_subscriber_prints_what_it_missed_while_it_was_frozen() {
     let at = format!("ipc://{}/p", folder.path().display());
     let (mut engine, ticks) = (transport::engine(Config::default()), ChannelName::new("ticks").unwrap());
     engine
-        .broadcast(Publisher::new(ticks.clone(), at.parse().unwrap()).numbered().queue_records_max(4))
+        .bind_publisher(Publisher::new(ticks.clone(), at.parse().unwrap()).numbered().queue_records_max(4))
         .unwrap();
     let mut node = Node::subscriber(&[&at], "--numbered --subscribe t");
     let mut publish = |part: &[u8]| {

@@ -1,4 +1,4 @@
-//! Runs the node example as a process. Tests start it with flags, send it commands and signals, and read its
+//! Runs a node of the command as a process. Tests start it with flags, send it commands and signals, and read its
 //! output lines.
 
 use std::fs;
@@ -16,34 +16,10 @@ use serde_json::Value;
 use wakeful_harness::{Process, lines};
 use wakeful_testkit::{WATCHDOG, example, transport, wait_until};
 
-/// The subcommands that listen or dial.
-const CONNECTING: [&str; 12] = [
-    "server",
-    "client",
-    "mesh",
-    "publisher",
-    "subscriber",
-    "sessions",
-    "bridge",
-    "request",
-    "send",
-    "publish",
-    "ping",
-    "bench",
-];
-
-/// Returns the path of the node example. The first call builds it.
+/// Returns the path of the command. The first call builds it.
 pub fn binary() -> &'static PathBuf {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
-    BINARY.get_or_init(|| example::build("node"))
-}
-
-/// Gives a command the set-up of the run, unless it has that flag already or makes no connection.
-pub fn add_set_up(command: &mut Command) {
-    let has = |flags: &[&str]| command.get_args().any(|given| flags.iter().any(|flag| given == *flag));
-    if transport::is_recommended() && has(&CONNECTING) && !has(&["--recommended"]) {
-        command.arg("--recommended");
-    }
+    BINARY.get_or_init(example::build_command)
 }
 
 /// Returns an endpoint at an address that no other test has. So it can be dialled before it is bound and after its node
@@ -63,7 +39,7 @@ pub fn sleeps(process: &Child) -> bool {
     })
 }
 
-/// A running node example. Dropping it kills the process.
+/// A running node. Dropping it kills the process.
 pub struct Node {
     pub child: Process,
     lines: Receiver<Value>,
@@ -88,7 +64,6 @@ impl Node {
         if command.get_args().all(|flag| flag != "--transport") {
             command.args(["--transport", transport::name(transport::next())]);
         }
-        add_set_up(command);
         let mut child = Process::piped(command.stderr(Stdio::piped()));
         let parse = |line: String| {
             serde_json::from_str(&line).unwrap_or_else(|error| panic!("not JSON: {line}: {error}"))

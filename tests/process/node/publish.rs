@@ -144,7 +144,7 @@ fn ping_finds_a_numbered_publisher_only_on_its_own_channel() {
 #[test]
 fn ping_finds_a_classic_publisher_by_its_beacon() {
     let mut publisher = Engine::new();
-    let at = publisher.engine.broadcast(Publisher::new("other".parse().unwrap(), any())).unwrap();
+    let at = publisher.engine.bind_publisher(Publisher::new("other".parse().unwrap(), any())).unwrap();
     let mut ping = Call::start(&format!("ping --fanout ticks --connect {at} --timeout 60000"), b"");
     assert_eq!(publisher.engine.send_beacon(&"ticks".parse().unwrap()), Err(SendError::UnknownChannel));
     wait_until("the end of ping", || {

@@ -7,6 +7,7 @@ mod registration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::simulated;
 
+use wakeful::internal::OfferFlowControl;
 use wakeful::{Config, ConnectionId, Engine, HostState, LostReason, Silence};
 
 use crate::budget::Budget;

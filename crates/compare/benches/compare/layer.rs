@@ -21,7 +21,7 @@ impl WakefulTokio {
         let is_deferred = self == Self::Deferred
             || job.is_deferred
             || matches!(job.traffic, Traffic::Bursts | Traffic::Flood { .. });
-        let engine = EngineBuilder::recommended().deferred_flush(is_deferred);
+        let engine = EngineBuilder::new().deferred_flush(is_deferred);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async { work(wakeful_tokio::spawn(engine.build().unwrap()).unwrap()).await });
     }

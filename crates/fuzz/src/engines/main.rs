@@ -5,7 +5,7 @@
 //! whole and in order, and the publisher must end with the subscriber's filters. The input may also put any bytes into
 //! the stream. From then on, only a panic is a failure.
 //!
-//! Half of the inputs choose the recommended set-up, mostly with short queues. A publisher may then drop records, and must
+//! Half of the inputs choose a short queue. A publisher may then drop records, and must
 //! count each. *Hasty* requests, with a short time-out, make a server shed load between the other records.
 //!
 //! With shared memory, the engines meet without the relay, and the input overwrites their rings instead.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use wakeful::{EngineBuilder, Publisher, Transport};
+use wakeful::internal::OfferFlowControl;
+use wakeful::{EngineBuilder, Publisher};
 
 use crate::rings;
 
@@ -19,15 +20,14 @@ pub struct Settings {
     has_flow_control: bool,
     defers_flush: bool,
     share_bytes_max: u64,
-    is_recommended: bool,
-    /// The bound of the sender's queue, in place of that of the recommended set-up.
+    /// The bound of the sender's queue, in place of the default.
     pub queue_bytes: Option<u64>,
 }
 
 impl Settings {
-    pub fn new(flags: u8, set_up: u8) -> Self {
+    pub fn new(flags: u8, queue: u8) -> Self {
         let has = |bit: u8| flags >> bit & 1 == 1;
-        let (is_recommended, doublings) = (set_up & 1 == 1, set_up >> 1 & 7);
+        let (has_short_queue, doublings) = (queue & 1 == 1, (queue >> 1) % 6);
         let is_numbered = has(3);
         // A publisher takes no lower bound.
         let queue_bytes_min = if has(0) && is_numbered { 128 << 10 } else { 16 << 10 };
@@ -37,17 +37,14 @@ impl Settings {
             is_bulk: has(4),
             has_rings: has(5),
             has_flow_control: has(1),
-            defers_flush: has(2) || is_recommended,
+            defers_flush: has(2),
             share_bytes_max: [4 << 10, 256 << 10, 256 << 10, 16 << 20][usize::from(flags >> 6)],
-            is_recommended,
-            queue_bytes: (is_recommended && doublings < 6).then_some(queue_bytes_min << doublings),
+            queue_bytes: has_short_queue.then_some(queue_bytes_min << doublings),
         }
     }
 
     pub fn builder(self) -> EngineBuilder {
-        let builder = if self.is_recommended { EngineBuilder::recommended() } else { EngineBuilder::new() };
-        builder
-            .transport(Transport::Direct)
+        EngineBuilder::new()
             .seed(1)
             .share_time_max(Duration::from_millis(10))
             .receiving_time_max(Duration::from_millis(100))

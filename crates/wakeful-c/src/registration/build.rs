@@ -91,7 +91,7 @@ impl wakeful_registration {
             WAKEFUL_MESH_NODE => {
                 engine.join(self.node(&remotes)?).map(|bound| bound.map_or([None, None], two))
             }
-            WAKEFUL_PUBLISHER => engine.broadcast(self.publisher()?).map(one),
+            WAKEFUL_PUBLISHER => engine.bind_publisher(self.publisher()?).map(one),
             WAKEFUL_SUBSCRIBER => engine.subscribe(self.subscriber(&remotes)?).map(none),
             WAKEFUL_SESSION_LISTENER => engine.listen_sessions(self.listener()?).map(one),
             WAKEFUL_SESSION_DIALLER => engine.dial_session(self.dialler(&remotes)?).map(none),

@@ -6,7 +6,6 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, ValueEnum};
 use wakeful::{BindEndpoint, ChannelName, Endpoint, Generation, MeshName, Rid, Weight};
 
-use crate::connection::prefer_direct;
 use crate::errors::usage;
 use crate::node::flags::{
     AccessFlags, ClientFlags, CommonFlags, Membership, MeshFlags, ObjectRole, PublisherFlags, Role,
@@ -17,14 +16,14 @@ use crate::node::queue::QueueFlags;
 use crate::node::registry::RegistryFlags;
 use crate::time;
 
-/// One read can bring thousands of small records, which must fit the queue of a subscriber that keeps up. The recommended
-/// bound in bytes has room for them.
+/// One read can bring thousands of small records, which must fit the queue of a subscriber that keeps up. On the direct
+/// transport, the default bound in bytes has room for them.
 const PUBLISHED_RECORDS_MAX: u32 = 10_000;
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("direction").args(["from", "to"]).required(true))]
 #[command(group = ArgGroup::new("plain").args(["plain_bind", "plain_connect"]).required(true))]
-#[command(mut_arg("transport", prefer_direct), mut_arg("drain", |flag| flag.default_value("10")))]
+#[command(mut_arg("drain", |flag| flag.default_value("10")))]
 #[command(mut_arg("flood", |flag| flag.hide(true)), mut_arg("slow", |flag| flag.hide(true)), mut_arg("quiet", |flag| flag.hide(true)))]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct Flags {

@@ -121,7 +121,7 @@ impl Bridge {
         let is_done = self.direction.pump(&mut engine.outbox(), lines, self.drain);
         if let Some(drain) = self.drain.filter(|_| is_done && !self.is_engine_draining) {
             self.queues.note_end(&mut engine.outbox());
-            self.is_engine_draining = engine.drain(Instant::now() + drain.left().max(LAST_RECORDS)).is_ok();
+            self.is_engine_draining = engine.drain(drain.left().max(LAST_RECORDS)).is_ok();
         }
         let due = engine.next_due().map_or(sleep_max, |due| due.at.saturating_duration_since(Instant::now()));
         wait(self.direction.socket(), Some(engine.as_fd()), sleep_max.min(due));

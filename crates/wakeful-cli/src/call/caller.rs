@@ -351,7 +351,9 @@ fn trouble<'a>(event: &Event<'a>) -> Option<(&'a str, String)> {
     Some(match *event {
         Event::Failed { endpoint, failure, .. } => (endpoint.as_str(), in_words(failure)),
         Event::Ready { peer } => (peer.endpoint()?.as_str(), "it is connected".to_owned()),
-        Event::StateChanged { peer, state } => (peer.endpoint()?.as_str(), format!("its host is {state}")),
+        Event::StateChanged { peer, state, .. } => {
+            (peer.endpoint()?.as_str(), format!("its host is {state}"))
+        }
         Event::Lost { peer, reason } => {
             (peer.endpoint()?.as_str(), format!("the connection was lost: {reason}"))
         }

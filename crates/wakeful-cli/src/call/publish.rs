@@ -15,11 +15,10 @@ use wakeful::{
 use crate::call::records::{Next, PayloadFlags, Records};
 use crate::call::timeout::Timeout;
 use crate::call::{Outcome, wait};
-use crate::connection::{ConnectionFlags, prefer_direct};
+use crate::connection::ConnectionFlags;
 use crate::errors::usage;
 use crate::identity::random_generation;
 use crate::node::flags::{AccessFlags, topic};
-use crate::node::queue::counts_bytes;
 use crate::node::registry::{Part, Registry, RegistryFlags};
 use crate::node::roles::{dialable, publisher_at};
 use crate::output::say;
@@ -38,7 +37,6 @@ const FIRST_READ: Duration = Duration::from_millis(250);
 const SLOW: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
-#[command(mut_arg("transport", prefer_direct))]
 pub struct Flags {
     /// The name of the channel.
     #[arg(long)]
@@ -101,14 +99,14 @@ pub fn run(flags: Flags) -> Outcome {
     let own = &flags.connection.credentials;
     let publisher = publisher_at(&channel, &flags.bind).report_subscribers();
     let mut publisher = own.protect(publisher, Publisher::keys, Publisher::secret);
-    // Each burst waits for empty queues, so it fits the recommended bound in bytes.
-    if !counts_bytes(&flags.connection, &engine) {
+    // Each burst waits for empty queues, so it fits the direct transport's bound in bytes.
+    if engine.transport() == Transport::Libzmq {
         publisher = publisher.queue_records_max(QUEUE_RECORDS_MAX);
     }
     if flags.numbered {
         publisher = publisher.numbered();
     }
-    let bound = engine.broadcast(door.allowed().fold(publisher, Publisher::allowed_keys))?;
+    let bound = engine.bind_publisher(door.allowed().fold(publisher, Publisher::allowed_keys))?;
     let registry = Registry::start(&flags.registry, own, || {
         let (endpoint, rid) = (dialable(&bound, door.advertise, own.public())?, Rid::unique("publisher")?);
         Ok(Part::Publisher(
@@ -267,7 +265,7 @@ impl Broadcast {
             );
         }
         // The deadline of a drain is the time that closing sockets get.
-        self.engine.drain(Instant::now() + CLOSING_TIME_MAX)?;
+        self.engine.drain(CLOSING_TIME_MAX)?;
         self.engine.unregister(&Registration::Publisher(self.channel.clone()))?;
         self.slow_since = Some(Instant::now());
         while self.engine.sockets().open > 0 {

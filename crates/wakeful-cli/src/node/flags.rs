@@ -9,7 +9,7 @@ use wakeful::{
     Weight,
 };
 
-use crate::connection::{ConnectionFlags, direct_for_latest};
+use crate::connection::ConnectionFlags;
 use crate::credentials::{FromFile, read_allowed};
 use crate::node::names::name;
 use crate::node::queue::QueueFlags;
@@ -172,7 +172,6 @@ pub struct Addressed {
 }
 
 #[derive(Args)]
-#[command(mut_arg("transport", direct_for_latest))]
 pub struct PublisherFlags {
     /// The name of the channel.
     #[arg(long)]
@@ -187,7 +186,7 @@ pub struct PublisherFlags {
     /// Number the records, so that subscribers with --numbered see what they miss.
     #[arg(long)]
     pub numbered: bool,
-    /// Keep only the newest record of each topic for a slow subscriber. It needs --recommended or --transport direct.
+    /// Keep only the newest record of each topic for a slow subscriber. It needs the direct transport.
     #[arg(long)]
     pub keep_latest: bool,
     /// Send late subscribers the newest record of each topic, and keep at most this much for that, such as 64K. It selects the direct transport.
@@ -326,7 +325,7 @@ pub struct CommonFlags {
     /// Sleep this number of milliseconds for each received record.
     #[arg(long, value_name = "MS", default_value = "0", value_parser = time::any_millis)]
     pub slow: Duration,
-    /// Handle every request, however long it has waited. With --recommended, a server or mesh node otherwise declines one that has waited for three quarters of its time-out, or in overload for a quarter.
+    /// Handle every request, however long it has waited. A server or mesh node otherwise declines one that has waited for three quarters of its time-out, or in overload for a quarter.
     #[arg(long)]
     pub no_shed_load: bool,
     #[command(flatten)]

@@ -25,7 +25,7 @@ impl Hints {
 
     pub fn look_at(&mut self, event: &Event<'_>) {
         match (self.is_numbered, event) {
-            (Some(false), Event::Published { publisher, topic, parts }) => {
+            (Some(false), Event::Published { publisher, topic, parts, .. }) => {
                 let is_envelope = |part: &[u8]| part.starts_with(ENVELOPE.0) && part.len() > ENVELOPE.1;
                 if *topic != STATUS_TOPIC && !(parts.len() == 1 && parts.iter().all(is_envelope)) {
                     return;

@@ -218,24 +218,26 @@ impl Node {
     fn handle(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         let (lines, tls) = (&mut self.lines, |shown: Option<_>| shown.map(Certificate::of));
         match event {
-            Event::Admitted { peer } => lines.peer(peer, Line::Admitted { tls: tls(peer.certificate()) }),
+            Event::Admitted { peer, .. } => lines.peer(peer, Line::Admitted { tls: tls(peer.certificate()) }),
             Event::Ready { peer } => lines.peer(peer, Line::Ready { tls: tls(peer.certificate()) }),
-            Event::StateChanged { peer, state } => lines.peer(peer, Line::State { state: state.to_string() }),
+            Event::StateChanged { peer, state, .. } => {
+                lines.peer(peer, Line::State { state: state.to_string() })
+            }
             Event::Missed { peer, asks } => lines.peer(peer, Line::Missed { asks }),
             Event::Lost { peer, reason } => lines.peer(peer, Line::Lost { reason: lost(reason) }),
             Event::Disconnected { peer, reason, unhandled, .. } => {
                 lines.peer(peer, Line::Disconnected { reason: lost(reason), unhandled });
             }
             Event::Writable { .. } => self.wake_floods(),
-            Event::Failed { topology, endpoint, failure, attempt } => {
+            Event::Failed { topology, endpoint, failure, attempt, .. } => {
                 let line = Line::Refused { reason: failed(failure), attempt };
                 lines.endpoint(topology.as_str(), endpoint.as_str(), None, line);
             }
-            Event::Message { peer, channel, parts } => {
+            Event::Message { peer, channel, parts, .. } => {
                 let Some(parts) = self.take(parts) else { return };
                 self.lines.peer(peer, Line::Message { channel, parts });
             }
-            Event::Request { peer, channel, parts, token } => {
+            Event::Request { peer, channel, parts, token, .. } => {
                 if let Some(parts) = self.take(parts) {
                     self.lines.peer(peer, Line::Request { channel, parts });
                 }
@@ -250,7 +252,7 @@ impl Node {
             Event::PublisherLost { publisher, reason } => {
                 lines.publisher(publisher, Line::PublisherLost { reason: lost(reason) });
             }
-            Event::Published { publisher, topic, parts } => {
+            Event::Published { publisher, topic, parts, .. } => {
                 let Some(parts) = self.take(parts) else { return };
                 let number = outbox.sequence().map(|it| it.number);
                 self.lines.publisher(publisher, Line::Published { topic: Topic::of(topic), parts, number });
@@ -268,13 +270,13 @@ impl Node {
                 self.sessions.on_event(event.into(), self.echo, lines, outbox);
             }
             Event::Stalled { unwatched } => lines.print(Line::Stall { unwatched_ms: ms(unwatched) }),
-            Event::Stopped { unfinished } => {
+            Event::Stopped { unfinished, is_complete, .. } => {
                 self.is_done = true;
                 self.report_bridge();
                 self.lines.print(Line::Stopped {
                     replies: unfinished.replies,
                     requests: unfinished.requests,
-                    drain_complete: outbox.is_drain_complete(),
+                    drain_complete: is_complete,
                 });
             }
             _ => {}

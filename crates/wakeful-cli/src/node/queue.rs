@@ -6,14 +6,13 @@ use clap::Args;
 use wakeful::internal::with_publisher_queue_bytes;
 use wakeful::{Engine, EngineBuilder, Publisher, Transport};
 
-use crate::connection::ConnectionFlags;
 use crate::errors::usage;
 use crate::node::flags::PublisherFlags;
 use crate::size;
 
 #[derive(Args)]
 pub struct QueueFlags {
-    /// The most bytes that wait for one subscriber, 128K to 1024G. It needs the direct transport [default with --recommended: 64M].
+    /// The most bytes that wait for one subscriber, 128K to 1024G. It needs the direct transport [default: 64M].
     #[arg(long, value_name = "BYTES", conflicts_with = "queue_records")]
     #[arg(value_parser = |text: &str| size::within(text, 128 << 10..=1 << 40))]
     queue_bytes: Option<u64>,
@@ -48,14 +47,9 @@ impl QueueFlags {
                 return Err(usage("--keep-latest counts records: give --queue-records"));
             }
             Some(_) => None,
-            None if counts_bytes(&flags.common.connection, engine) => self.queue_records,
+            None if engine.transport() == Transport::Direct => self.queue_records,
             None => self.queue_records.or(self.default_records),
         };
         Ok(records.into_iter().fold(publisher, Publisher::queue_records_max))
     }
-}
-
-/// Returns whether the engine bounds a publisher's queues in bytes, unless the command sets a bound in records.
-pub fn counts_bytes(flags: &ConnectionFlags, engine: &Engine) -> bool {
-    flags.recommended && engine.transport() == Transport::Direct
 }

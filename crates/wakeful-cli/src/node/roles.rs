@@ -165,7 +165,7 @@ fn broadcast(engine: &mut Engine, flags: PublisherFlags) -> Result<(Node, Common
     publisher = flags.retain_latest.into_iter().fold(publisher, Publisher::retain_latest);
     publisher = flags.queue.bound(publisher, engine, &flags)?;
     publisher = flags.door.allowed().fold(publisher, Publisher::allowed_keys);
-    let (bound, key) = (engine.broadcast(publisher)?, own.public());
+    let (bound, key) = (engine.bind_publisher(publisher)?, own.public());
     let (rid, generation) = (flags.rid.map_or_else(|| Rid::unique("publisher"), Ok)?, random_generation());
     node.registry = Registry::start(&flags.registry, own, || {
         let endpoint = dialable(&bound, flags.door.advertise, key)?;

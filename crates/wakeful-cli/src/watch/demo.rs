@@ -23,9 +23,6 @@ pub struct Demo {
 impl Demo {
     /// Starts two servers and their clients. Adds the servers to `names`. The dashboard shows only these.
     pub fn start(node: &Path, feed: &Feed, names: &mut Vec<String>) -> Result<Self, Box<dyn Error>> {
-        if !node.exists() {
-            return Err(format!("{} does not exist: build the example node first", node.display()).into());
-        }
         let mut demo = Self { children: Vec::new(), began: Instant::now(), plan: Vec::new() };
         let mut clients = Vec::new();
         for name in ["gateway", "sleeper"] {

@@ -19,19 +19,17 @@ mod view;
 use std::error::Error;
 use std::fs;
 use std::io::{self, IsTerminal};
-use std::path::PathBuf;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use clap::Parser;
+use clap::Args;
 use ratatui::backend::TestBackend;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 use ratatui::{DefaultTerminal, Terminal};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
-use crate::output::{self, say};
+use crate::output;
 use demo::Demo;
 use feed::Feed;
 use model::Model;
@@ -43,8 +41,7 @@ const FRAME: Duration = Duration::from_millis(100);
 const LULL: Duration = Duration::from_millis(10);
 
 /// Shows a dashboard of the lines that nodes print with --report.
-#[derive(Parser)]
-#[command(name = "watch")]
+#[derive(Args)]
 pub struct Arguments {
     /// The lines of a node: a file, a pipe, or - for standard input. NAME=PATH sets the name of the node.
     #[arg(value_name = "SOURCE", required_unless_present = "demo")]
@@ -71,19 +68,8 @@ fn size(text: &str) -> Result<(u16, u16), String> {
         .ok_or_else(|| "it must be two numbers from 1 to 500, as in 80x24".to_owned())
 }
 
-/// Runs `wakeful watch` as a program of its own. Its `--demo` starts the program `node` beside it.
-pub fn main() -> ExitCode {
-    match run(&Arguments::parse(), || Ok(std::env::current_exe()?.with_file_name("node"))) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            say!("watch: {error}");
-            ExitCode::from(2)
-        }
-    }
-}
-
-/// Runs the dashboard. `node` finds the program for the nodes of `--demo`.
-pub fn run(arguments: &Arguments, node: fn() -> io::Result<PathBuf>) -> Result<(), Box<dyn Error>> {
+/// Runs the dashboard.
+pub fn run(arguments: &Arguments) -> Result<(), Box<dyn Error>> {
     if arguments.picture.is_none() && !io::stdout().is_terminal() {
         return Err("standard output is no terminal; to draw a file, use --picture and --for".into());
     }
@@ -99,7 +85,8 @@ pub fn run(arguments: &Arguments, node: fn() -> io::Result<PathBuf>) -> Result<(
         let is_shared = arguments.sources.iter().filter(|other| named(other).0 == name).count() > 1;
         names.push(if is_shared { source.clone() } else { name.to_owned() });
     }
-    let mut demo = arguments.demo.then(|| Demo::start(&node()?, &feed, &mut names)).transpose()?;
+    let mut demo =
+        arguments.demo.then(|| Demo::start(&std::env::current_exe()?, &feed, &mut names)).transpose()?;
     let mut watch = Watch {
         model: Model::new(names),
         feed,

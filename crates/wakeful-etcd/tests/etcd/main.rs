@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use wakeful::{
-    ChannelName, Client, Config, Endpoint, Engine, Event, Generation, Lanes, MeshName, MeshNode,
+    ChannelName, Client, Endpoint, Engine, EngineBuilder, Event, Generation, Lanes, MeshName, MeshNode,
     NodeDescriptor, ObjectRole, SecurityId, Server, ServerDescriptor, Target, Weight, host_fn,
 };
 use wakeful_etcd::{Discovery, Options};
@@ -55,7 +55,7 @@ struct Host {
 
 impl Host {
     fn new(register: impl FnOnce(&mut Engine) -> std::io::Result<Discovery>) -> Self {
-        let mut engine = Engine::new(Config { snapshot_entries_max: 1_000, ..Config::default() }).unwrap();
+        let mut engine = EngineBuilder::new().snapshot_entries_max(1_000).build().unwrap();
         let discovery = register(&mut engine).unwrap();
         Self {
             engine,

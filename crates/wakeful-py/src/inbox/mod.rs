@@ -530,7 +530,7 @@ impl Inbox {
 impl w::Host for Inbox {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         match event {
-            Event::Message { peer, channel, parts } => {
+            Event::Message { peer, channel, parts, .. } => {
                 let ((origin, kind), copied) = (self.origin(peer, channel), Copied::of(parts));
                 let bytes = copied.bytes();
                 // The close of a sender in this process may hold the thread that would take the message.
@@ -538,7 +538,7 @@ impl w::Host for Inbox {
                     if self.process.has(peer) { None } else { outbox.defer_confirmation(peer.connection()) };
                 self.push(Item::Message(origin, copied, confirmation), kind, bytes);
             }
-            Event::Request { peer, channel, parts, token } => {
+            Event::Request { peer, channel, parts, token, .. } => {
                 let ((origin, _), copied) = (self.origin(peer, channel), Copied::of(parts));
                 self.push_request(origin, copied, token.claim());
             }
@@ -551,7 +551,9 @@ impl w::Host for Inbox {
                     _ => Outcome::Declined(w::DeclineReason::ProtocolError),
                 },
             ),
-            Event::Published { publisher, topic, parts } => self.published(publisher, topic, parts, outbox),
+            Event::Published { publisher, topic, parts, .. } => {
+                self.published(publisher, topic, parts, outbox)
+            }
             Event::Gap { publisher, topic, missed, .. } => self.gap(publisher, topic, missed),
             Event::Session(event) => self.on_session_event(event, outbox),
             event => self.notice(&event),

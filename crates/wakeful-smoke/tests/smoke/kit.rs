@@ -69,7 +69,7 @@ pub(crate) use next;
 
 impl Node {
     pub fn new(way: Way) -> Self {
-        let builder = EngineBuilder::new().transport(Transport::Direct);
+        let builder = EngineBuilder::new();
         Self::of(match way {
             Way::Direct => builder,
             Way::Tls => builder.tls(TLS.clone()),

@@ -7,9 +7,9 @@ use wakeful::{
 use crate::kit::{HAS_LIBZMQ, Node, Way, any, channel, in_each_way, next};
 
 #[test]
-fn libzmq_is_the_default_where_it_exists_and_an_error_elsewhere() {
+fn the_default_is_the_direct_transport_and_libzmq_is_an_error_where_it_is_missing() {
     let default = EngineBuilder::new().build().unwrap().transport();
-    assert_eq!(default, if HAS_LIBZMQ { Transport::Libzmq } else { Transport::Direct });
+    assert_eq!(default, Transport::Direct);
     let built = EngineBuilder::new().transport(Transport::Libzmq).build();
     assert_eq!(matches!(built, Err(StartError::Unavailable { what: "libzmq", .. })), !HAS_LIBZMQ);
 }

@@ -2,7 +2,6 @@
 
 use wakeful::{
     EngineBuilder, Lanes, MeshName, MeshNode, OwnedEvent, Publisher, Rid, SendError, Subscriber, Target,
-    Transport,
 };
 
 use crate::kit::{LARGE, Node, PATIENCE, Way, any, channel, in_each_way, next, payload, sizes};
@@ -25,22 +24,26 @@ fn a_server_answers_its_client() {
     in_each_way(|way| client_and_server(Node::new(way), Node::new(way), "tcp://127.0.0.1:0"));
 }
 
+fn other_transport() -> Node {
+    Node::new(if crate::kit::HAS_LIBZMQ { Way::Libzmq } else { Way::Direct })
+}
+
 #[test]
-fn a_client_with_a_source_address_meets_a_server_on_the_default_transport() {
-    let client = EngineBuilder::new().transport(Transport::Direct).source_address([127, 0, 0, 1].into());
-    client_and_server(Node::of(client), Node::of(EngineBuilder::new()), "tcp://127.0.0.1:0");
+fn a_client_with_a_source_address_meets_a_server_on_libzmq_where_that_exists() {
+    let client = EngineBuilder::new().source_address([127, 0, 0, 1].into());
+    client_and_server(Node::of(client), other_transport(), "tcp://127.0.0.1:0");
 }
 
 #[cfg(unix)]
 #[test]
 fn a_server_answers_over_ipc() {
-    client_and_server(Node::new(Way::Direct), Node::of(EngineBuilder::new()), "ipc://*");
+    client_and_server(Node::new(Way::Direct), other_transport(), "ipc://*");
 }
 
 #[cfg(unix)]
 #[test]
 fn a_server_answers_through_shared_memory_where_the_system_has_it() {
-    let builder = EngineBuilder::new().transport(Transport::Direct).shared_memory_bytes_max(64 << 20);
+    let builder = EngineBuilder::new().shared_memory_bytes_max(64 << 20);
     let mut server = Node::of(builder.clone());
     let mut client = Node::of(builder);
     client.connect(server.serve("ipc://*".parse().unwrap()));

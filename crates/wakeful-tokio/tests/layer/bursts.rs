@@ -2,7 +2,7 @@
 
 use wakeful::OwnedEvent::Session;
 use wakeful::OwnedSessionEvent::{Message, Opened};
-use wakeful::{Config, Packet, Publisher, SessionDialler, SessionListener, Subscriber, Transport};
+use wakeful::{Packet, Publisher, SessionDialler, SessionListener, Subscriber, Transport};
 
 use crate::support::*;
 
@@ -37,8 +37,8 @@ fn recv_many_takes_up_to_its_limit_in_order_and_confirms_only_that() {
 #[test]
 fn messages_keep_their_order_when_each_takes_a_whole_share() {
     everywhere(async |transport| {
-        let config = Config { share_bytes_max: SHARE.len() as u64, ..Config::default() };
-        let server = wakeful_tokio::spawn(engine(transport, config)).unwrap();
+        let server = crate::support::cramped(transport).share_bytes_max(SHARE.len() as u64);
+        let server = wakeful_tokio::spawn(server.build().unwrap()).unwrap();
         let (client, work) = (start(transport), channel("work"));
         connect(&client, &work, "client", serve(&server, &work));
         let (mut messages, mut taken) = (server.messages(&work), Vec::new());
@@ -134,7 +134,7 @@ fn a_lone_send_or_publish_leaves_although_its_task_then_blocks() {
     let runtime = |threads| {
         tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build().unwrap()
     };
-    let spawn = || wakeful_tokio::spawn(wakeful::EngineBuilder::recommended().build().unwrap()).unwrap();
+    let spawn = || wakeful_tokio::spawn(wakeful::EngineBuilder::new().build().unwrap()).unwrap();
     let (far, work, ticks) = (runtime(1), channel("work"), channel("ticks"));
     let receiver = far.block_on(async { spawn() });
     let (arrived, arrivals) = std::sync::mpsc::channel();

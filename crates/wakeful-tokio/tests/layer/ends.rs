@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::runtime::Builder;
 use wakeful::{
-    Config, DeclineReason, Endpoint, Inbox, Lanes, LostReason, MeshName, MeshNode, OwnedEvent, Publisher,
+    DeclineReason, Endpoint, Inbox, Lanes, LostReason, MeshName, MeshNode, OwnedEvent, Publisher,
     Registration, SendError, Subscriber, Transport, Unanswered, Weight,
 };
 use wakeful_tokio::{Drained, RequestError};
@@ -133,7 +133,7 @@ fn a_message_arrives_although_main_returns_right_after_its_send() {
 
 #[test]
 fn spawning_outside_a_runtime_is_an_error() {
-    assert!(wakeful_tokio::spawn(engine(Transport::Direct, Config::default())).is_err());
+    assert!(wakeful_tokio::spawn(engine(Transport::Direct)).is_err());
 }
 
 #[test]
@@ -340,8 +340,7 @@ fn the_drain_of_a_registration_ends_with_that_registration() {
 #[test]
 fn the_published_records_of_a_dropped_handle_reach_a_late_subscriber() {
     everywhere(async |transport| {
-        let (source, mut sink, frames) =
-            (start(transport), engine(transport, Config::default()), channel("frames"));
+        let (source, mut sink, frames) = (start(transport), engine(transport), channel("frames"));
         let bound = source
             .with(|engine| engine.bind_publisher(Publisher::new(frames.clone(), any_port()).numbered()));
         let at = Endpoint::try_from(&bound.unwrap()).unwrap();

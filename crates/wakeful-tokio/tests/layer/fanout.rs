@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use wakeful::{
-    BindEndpoint, ChannelName, Config, Endpoint, OwnedEvent, Publisher, SendError, Subscriber, Transport,
-};
+use wakeful::{BindEndpoint, ChannelName, Endpoint, OwnedEvent, Publisher, SendError, Subscriber, Transport};
 use wakeful_tokio::Handle;
 
 use crate::support::*;
@@ -20,7 +18,7 @@ fn feed(topics: u32) -> (Handle, Subscriber) {
 }
 
 fn feed_at(at: BindEndpoint, topics: u32) -> (Handle, Endpoint) {
-    let mut engine = engine(Transport::Direct, Config::default());
+    let mut engine = engine(Transport::Direct);
     let bound = engine.bind_publisher(Publisher::new(ticks(), at).numbered().retain_latest(1 << 30)).unwrap();
     (0..topics).for_each(|topic| engine.publish(&ticks(), &topic.to_be_bytes(), &[]).unwrap());
     (wakeful_tokio::spawn(engine).unwrap(), Endpoint::try_from(&bound).unwrap())
@@ -93,7 +91,7 @@ async fn on_one_thread_a_backlog_gives_recv_many_more_than_one_share() {
 fn publish_wait_times_out_behind_a_frozen_subscriber_and_goes_on_when_that_reads() {
     everywhere(async |transport| {
         let (feed, subscriber) = feed(0);
-        let mut frozen = engine(transport, Config::default());
+        let mut frozen = engine(transport);
         frozen.subscribe(subscriber.queue_records_max(2)).unwrap();
         let mut inbox = wakeful::Inbox::default();
         until(|| frozen.turn(&mut inbox).polled().is_ok() && !inbox.is_empty()).await;
@@ -114,7 +112,7 @@ fn publish_wait_times_out_behind_a_frozen_subscriber_and_goes_on_when_that_reads
 #[tokio::test]
 async fn tasks_that_wait_for_one_subscriber_with_different_topics_go_in_their_order() {
     let (feed, subscriber) = feed(0);
-    let mut frozen = engine(Transport::Direct, Config::default());
+    let mut frozen = engine(Transport::Direct);
     frozen.subscribe(subscriber).unwrap();
     let mut inbox = wakeful::Inbox::default();
     until(|| frozen.turn(&mut inbox).polled().is_ok() && !inbox.is_empty()).await;

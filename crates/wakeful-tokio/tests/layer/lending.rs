@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 
-use wakeful::{Config, DeclineReason, Endpoint, SessionDialler, SessionListener};
+use wakeful::{DeclineReason, Endpoint, SessionDialler, SessionListener};
 use wakeful_tokio::{RequestError, Responder};
 
 use crate::support::*;
@@ -60,7 +60,7 @@ fn a_call_within_a_closure_panics_and_leaves_the_engine_whole() {
 fn a_handler_of_sessions_may_answer_a_request() {
     everywhere(async |transport| {
         let (responders, waiting) = std::sync::mpsc::channel::<Responder>();
-        let server = wakeful_tokio::spawn_with_sessions(engine(transport, Config::default()), move |_, _| {
+        let server = wakeful_tokio::spawn_with_sessions(engine(transport), move |_, _| {
             for responder in waiting.try_iter() {
                 responder.reply(&[b"opened"]).unwrap();
             }

@@ -40,7 +40,7 @@ struct Scene {
 impl Scene {
     fn new(transport: Transport) -> Self {
         let clock: &Ahead = Box::leak(Box::default());
-        let engine = with_test_clock(EngineBuilder::recommended().transport(transport), clock);
+        let engine = with_test_clock(EngineBuilder::new().transport(transport), clock);
         let server = wakeful_tokio::spawn(engine.build().unwrap()).unwrap();
         let (at, requests) = (serve(&server, &channel("work")), server.requests(&channel("work")));
         Self { transport, clock, server, at, requests, calls: JoinSet::new() }

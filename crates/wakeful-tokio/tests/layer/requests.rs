@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use wakeful::{Config, DeclineReason, Endpoint, SendError, Server, Unanswered};
+use wakeful::{DeclineReason, Endpoint, SendError, Server, Unanswered};
 use wakeful_tokio::RequestError;
 
 use crate::support::*;
@@ -107,7 +107,7 @@ fn a_time_out_says_whether_the_request_was_sent() {
 fn requests_beyond_the_limit_of_the_engine_wait_and_hold_up_no_message() {
     everywhere(async |transport| {
         let (server, work) = (start(transport), channel("work"));
-        let client = engine(transport, Config { requests_max: 1, ..Config::default() });
+        let client = crate::support::cramped(transport).requests_max(1).build().unwrap();
         let client = wakeful_tokio::spawn(client).unwrap();
         connect(&client, &work, "client", serve(&server, &work));
         client.send(&work, &[b"the server is ready"]).await.unwrap();

@@ -6,10 +6,9 @@ use std::task::Poll;
 use std::time::Duration;
 
 use tokio::runtime::Builder;
-use wakeful::internal::recommended_with;
 use wakeful::{
-    BindEndpoint, ChannelName, Client, Config, Endpoint, Engine, EngineBuilder, OwnedEvent, Peer, Rid,
-    Server, Transport,
+    BindEndpoint, ChannelName, Client, Endpoint, Engine, EngineBuilder, OwnedEvent, Peer, Rid, Server,
+    Transport,
 };
 use wakeful_tokio::{Handle, Incoming, Request};
 
@@ -43,24 +42,22 @@ pub fn any_port() -> BindEndpoint {
     "tcp://127.0.0.1:0".parse().unwrap()
 }
 
-/// Returns a builder with the set-up of the run: the recommended one if `RECOMMENDED` is set, and otherwise the older defaults.
 pub fn builder(transport: Transport) -> EngineBuilder {
-    builder_with(transport, Config::default())
+    EngineBuilder::new().transport(transport)
 }
 
-fn builder_with(transport: Transport, config: Config) -> EngineBuilder {
-    let is_recommended = std::env::var_os("RECOMMENDED").is_some();
-    if is_recommended { recommended_with(config) } else { Engine::builder(config) }.transport(transport)
+/// Returns a builder whose queues and windows fill soon.
+pub fn cramped(transport: Transport) -> EngineBuilder {
+    builder(transport).queue_frames_max(4).window_bytes_max(64 << 10)
 }
 
 /// Returns an engine whose queues and windows fill soon.
-pub fn engine(transport: Transport, mut config: Config) -> Engine {
-    config.queue_frames_max = 4;
-    builder_with(transport, config).window_bytes_max(64 << 10).build().unwrap()
+pub fn engine(transport: Transport) -> Engine {
+    cramped(transport).build().unwrap()
 }
 
 pub fn start(transport: Transport) -> Handle {
-    wakeful_tokio::spawn(engine(transport, Config::default())).unwrap()
+    wakeful_tokio::spawn(engine(transport)).unwrap()
 }
 
 pub fn serve(handle: &Handle, name: &ChannelName) -> Endpoint {

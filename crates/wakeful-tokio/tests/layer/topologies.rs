@@ -2,7 +2,7 @@
 
 use tokio::task::JoinSet;
 use wakeful::{
-    Config, Endpoint, HostState, Lanes, MeshName, MeshNode, OwnedEvent, Packet, Publisher, SessionDialler,
+    Endpoint, HostState, Lanes, MeshName, MeshNode, OwnedEvent, Packet, Publisher, SessionDialler,
     SessionEvent, SessionListener, SessionOutcome, Subscriber, Target, Transport, Weight,
 };
 
@@ -68,7 +68,7 @@ fn a_slow_subscriber_keeps_the_newest_records_and_counts_the_others() {
     everywhere(async |transport| {
         let (source, sink, news) = (start(transport), start(transport), channel("news"));
         let bound =
-            source.with(|engine| engine.broadcast(Publisher::new(news.clone(), any_port()).numbered()));
+            source.with(|engine| engine.bind_publisher(Publisher::new(news.clone(), any_port()).numbered()));
         let subscriber = Subscriber::new(news.clone()).numbered().filter(b"EUR");
         let subscriber = subscriber.publisher(Endpoint::try_from(&bound.unwrap()).unwrap());
         sink.with(|engine| engine.subscribe(subscriber)).unwrap();
@@ -89,7 +89,7 @@ fn a_slow_subscriber_keeps_the_newest_records_and_counts_the_others() {
 #[test]
 fn a_handler_gets_the_events_of_sessions_and_a_task_answers_later() {
     everywhere(async |transport| {
-        let (mut engine, game) = (engine(transport, Config::default()), channel("game"));
+        let (mut engine, game) = (engine(transport), channel("game"));
         let bound = engine.listen_sessions(SessionListener::new(game.clone(), any_port())).unwrap();
         engine.dial_session(SessionDialler::new(game, Endpoint::try_from(&bound).unwrap())).unwrap();
         let ((tokens, mut asked), (replies, mut answered)) =
@@ -156,7 +156,7 @@ async fn a_late_subscriber_that_keeps_the_latest_queues_more_topics_than_others_
 fn a_drain_is_incomplete_if_a_queue_discards_records_meanwhile() {
     everywhere(async |transport| {
         let (handle, ticks) = (start(transport), channel("ticks"));
-        let mut source = engine(Transport::Direct, Config::default());
+        let mut source = engine(Transport::Direct);
         let mut inbox = wakeful::Inbox::default();
         let at = source.bind_publisher(Publisher::new(ticks.clone(), any_port()).numbered()).unwrap();
         let subscriber = Subscriber::new(ticks.clone()).numbered().filter(b"");
@@ -184,8 +184,7 @@ fn a_drain_is_incomplete_if_a_subscriber_has_not_taken_its_records() {
         let publisher = Publisher::new(frames.clone(), any_port()).numbered();
         let at =
             Endpoint::try_from(&handle.with(|engine| engine.bind_publisher(publisher)).unwrap()).unwrap();
-        let (mut stalled, mut inbox) =
-            (engine(Transport::Direct, wakeful::Config::default()), wakeful::Inbox::default());
+        let (mut stalled, mut inbox) = (engine(Transport::Direct), wakeful::Inbox::default());
         stalled.subscribe(Subscriber::new(frames.clone()).numbered().filter(b"").publisher(at)).unwrap();
         until(|| stalled.turn(&mut inbox).polled().is_ok() && !inbox.is_empty()).await;
         for _ in 0..500 {

@@ -109,7 +109,7 @@ impl Listener {
             }
             Role::Publisher | Role::Subscriber { .. } => {
                 enter(FRIEND, now);
-                honest.broadcast(Publisher::new(orders.clone(), bind(5000))).unwrap();
+                honest.bind_publisher(Publisher::new(orders.clone(), bind(5000))).unwrap();
                 enter(DIALLING, now);
                 let subscriber = Subscriber::new(orders).filter(b"");
                 dialling.subscribe(subscriber.publisher(friend).publisher(enemy)).unwrap();

@@ -97,7 +97,7 @@ impl Node {
                 self.seen.is_retaining = self.may_retain && engine.transport() == wakeful::Transport::Direct;
                 let publisher =
                     if self.seen.is_retaining { publisher.retain_latest(1 << 30) } else { publisher };
-                engine.broadcast(if self.is_numbered { publisher.numbered() } else { publisher }).map(drop)
+                engine.bind_publisher(if self.is_numbered { publisher.numbered() } else { publisher }).map(drop)
             }
             Role::Subscriber { .. } => {
                 let mut subscriber = Subscriber::new(channel()).queue_records_max(self.fanout_queue);
@@ -182,10 +182,10 @@ impl Node {
         self.call(now, |engine| match role {
             Role::Mesh { .. } => {
                 let nodes = endpoints.into_iter().map(|endpoint| NodeEndpoint { endpoint, rid: None });
-                engine.set_endpoints(&mesh(), 0, &nodes.collect::<Vec<_>>())
+                engine.set_node_endpoints(&mesh(), 0, &nodes.collect::<Vec<_>>())
             }
             Role::Subscriber { .. } => engine.set_publisher_endpoints(&called, &endpoints),
-            _ => engine.set_servers(&called, &endpoints),
+            _ => engine.set_server_endpoints(&called, &endpoints),
         });
     }
 
@@ -245,11 +245,11 @@ impl Node {
         let entries: Option<Vec<_>> =
             entries.map(|entries| entries.iter().filter(is_wanted).copied().collect());
         self.call(now, |engine| {
-            let Some(entries) = &entries else { return engine.store_unavailable(&topology) };
+            let Some(entries) = &entries else { return engine.registry_unavailable(&topology) };
             match topology {
                 TopologyName::RouteMesh(_) => {
                     let nodes: Vec<_> = entries.iter().map(Entry::mesh_node).collect();
-                    engine.set_descriptors(&mesh(), Descriptors::at(revision, &nodes))
+                    engine.set_node_descriptors(&mesh(), Descriptors::at(revision, &nodes))
                 }
                 TopologyName::ClientServer(_) => {
                     let servers: Vec<_> = entries.iter().map(Entry::server).collect();
@@ -257,7 +257,7 @@ impl Node {
                 }
                 _ => {
                     let publishers: Vec<_> = entries.iter().map(Entry::publisher).collect();
-                    engine.set_publishers(&called, Descriptors::at(revision, &publishers))
+                    engine.set_publisher_descriptors(&called, Descriptors::at(revision, &publishers))
                 }
             }
         });

@@ -7,6 +7,7 @@ use std::mem::ManuallyDrop;
 use std::ops::Range;
 use std::simulated;
 
+use wakeful::internal::OfferFlowControl;
 use wakeful::{BindEndpoint, Config, Engine, Transport, host_fn};
 
 use super::enter;

@@ -38,7 +38,7 @@ const USUAL: Load = Load {
 
 /// Its turns follow the engine's clock, so that a handler can take time.
 fn node() -> Node {
-    Node::at_present(transport::recommended().build().unwrap())
+    Node::at_present(transport::direct().build().unwrap())
 }
 
 fn turn(node: &mut Node) -> Vec<OwnedEvent> {

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use wakeful::{
-    Client, Config, DeclineReason, Endpoint, Engine, Event, OwnedEvent, Pressure, ReplyToken, Server, host_fn,
+    Client, DeclineReason, Endpoint, Engine, Event, OwnedEvent, Pressure, ReplyToken, Server, host_fn,
 };
 use wakeful_testkit::mesh::{count, listening, mesh, weight};
-use wakeful_testkit::{Node, channel, ms, rid, s, settle, spend, transport, until, until_ready};
+use wakeful_testkit::{Config, Node, channel, ms, rid, s, settle, spend, transport, until, until_ready};
 
 use super::{client, node, pair, server};
 
@@ -114,11 +114,11 @@ fn a_request_may_wait_for_three_quarters_of_its_time_unless_a_setting_says_other
 }
 
 #[test]
-fn any_other_engine_sheds_load_only_if_it_is_asked_to() {
-    transport::with_older_limits("it is about an engine that does not shed load by default");
-    assert_eq!(decline_after(ms(751), (Node::new(), server())), None);
-    let declined = decline_after(ms(751), (Node::new(), server().shed_load(true)));
-    assert_eq!(declined, Some(DeclineReason::CapacityExceeded));
+fn a_server_sheds_load_on_either_transport() {
+    for transport in transport::BOTH {
+        let far = super::node_with(|builder| builder.transport(transport));
+        assert_eq!(decline_after(ms(751), (far, server())), Some(DeclineReason::CapacityExceeded));
+    }
 }
 
 #[test]
@@ -226,7 +226,7 @@ fn an_idle_mesh_node_at_20_hz_answers_its_own_calls() {
 
 #[test]
 fn slow_requests_behind_quick_messages_are_answered_in_time_or_declined() {
-    let mut far = Node::at_present(transport::recommended().build().unwrap());
+    let mut far = Node::at_present(transport::direct().build().unwrap());
     let at = Endpoint::try_from(&far.engine.serve(server()).unwrap()).unwrap();
     let mut near = node();
     near.engine.connect(client().server(at)).unwrap();

@@ -1,4 +1,4 @@
-//! What the recommended set-up gives with nothing else set, and how each of its parts is turned off.
+//! What an engine gives with nothing set, and how each default is turned off.
 
 mod dropped_topics;
 mod feeds;
@@ -16,7 +16,7 @@ fn node() -> Node {
 }
 
 fn node_with(settings: impl FnOnce(EngineBuilder) -> EngineBuilder) -> Node {
-    Node::of(settings(transport::recommended()).build().unwrap())
+    Node::of(settings(transport::direct()).build().unwrap())
 }
 
 /// Only the buffers of a path stay full while nobody reads.
@@ -40,9 +40,14 @@ fn pair(client: Client, (mut far, server): (Node, Server)) -> (Node, Node) {
 
 #[test]
 fn the_transport_is_the_direct_one_unless_another_is_set() {
-    assert_eq!(EngineBuilder::recommended().build().unwrap().transport(), Transport::Direct);
-    let engine = EngineBuilder::recommended().transport(Transport::Libzmq).build().unwrap();
+    assert_eq!(EngineBuilder::new().build().unwrap().transport(), Transport::Direct);
+    let engine = EngineBuilder::new().transport(Transport::Libzmq).build().unwrap();
     assert_eq!(engine.transport(), Transport::Libzmq);
+}
+
+#[test]
+fn the_preset_chooses_nothing() {
+    assert_eq!(format!("{:?}", EngineBuilder::recommended()), format!("{:?}", EngineBuilder::new()));
 }
 
 #[test]
