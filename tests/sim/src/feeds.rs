@@ -64,7 +64,7 @@ struct Plan {
 
 impl Plan {
     fn draw() -> Self {
-        let draw_bound = |records| Bound::draw_short(records, 4 << 10, true);
+        let draw_bound = |records| Bound::draw_short(wakeful::Transport::Direct, records, 4 << 10, true);
         let plan = Self {
             readers: between(1, 3).min(2) as usize,
             requires_all: !one_in(3),

@@ -168,7 +168,7 @@ impl Seen {
             Event::Published { publisher, parts, .. } => ((node_at(publisher.endpoint()), None), parts),
             Event::Completed { .. } | Event::Writable { .. } | Event::Gap { .. } => return,
             // An unauthenticated peer may connect any number of times. Each time causes these events.
-            Event::Admitted { peer } | Event::Disconnected { peer, .. } | Event::Lost { peer, .. }
+            Event::Admitted { peer, .. } | Event::Disconnected { peer, .. } | Event::Lost { peer, .. }
                 if number_of(peer.rid()) == FUZZER =>
             {
                 return;
@@ -288,7 +288,7 @@ impl Host for Seen {
     fn on_event(&mut self, event: Event<'_>, outbox: &mut Outbox<'_>) {
         self.count(&event);
         match event {
-            Event::Admitted { peer } => {
+            Event::Admitted { peer, .. } => {
                 self.note(format_args!("admitted {peer}"));
                 let known = self.known(number_of(peer.rid()), 0);
                 let is_same = |it: &Known| (it.node, it.registration) == (known.node, known.registration);
@@ -405,7 +405,7 @@ impl Host for Seen {
                 self.note(format_args!("missed {missed} on topic {} of {publisher}", topic[0]));
                 self.missed(node_at(publisher.endpoint()), topic[0], missed);
             }
-            Event::Published { publisher, topic, parts } => {
+            Event::Published { publisher, topic, parts, .. } => {
                 simulated::set_now(simulated::now() + self.style.cost);
                 self.refiltered.remove(&topic[0]);
                 if self.unfiltered.contains(&topic[0]) {

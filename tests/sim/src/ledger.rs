@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use wakeful::{Confirmed, ConnectionId, Delivery};
 use zmq::world;
 
-use crate::setup;
 pub use tap::TOPICS;
 
 /// The removal of a filter explains this many jumps: over what arrived without it, and over what was not sent.
@@ -297,7 +296,7 @@ impl Ledger {
                     .filter(|it| {
                         !it.is_excused(self.refused_at.get(&to), self.behind_at.get(&from)) && !has_ended(it)
                     })
-                    .partition(|it| it.is_request && setup::is_recommended());
+                    .partition(|it| it.is_request);
                 self.presumed_shed += shed.len() as u64;
                 silent.len()
             }

@@ -47,7 +47,7 @@ impl Plan {
         let retains = one_in(3);
         Self {
             readers: between(1, 5) as usize,
-            bound: Bound::draw_short([2, 20][below(2) as usize], 4 << 10, true),
+            bound: Bound::draw_short(wakeful::Transport::Direct, [2, 20][below(2) as usize], 4 << 10, true),
             retains,
             forgets: retains && one_in(3),
             flood_bytes: [500, 3_000][below(2) as usize],

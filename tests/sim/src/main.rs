@@ -122,7 +122,6 @@ fn main() -> ExitCode {
     if flags.seeds == 1 || !failures.is_empty() {
         let seed = failures.keys().next().copied().unwrap_or(flags.seed);
         let trace = play(seed, true).trace;
-        println!("{}", if setup::is_recommended() { "the recommended set-up" } else { "the older defaults" });
         let left_out = if flags.seeds == 1 { 0 } else { trace.len().saturating_sub(TRACE_MAX) };
         if left_out > 0 {
             println!(

@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::simulated;
 
 use wakeful::internal::OfferFlowControl;
-use wakeful::{Config, ConnectionId, Engine, HostState, LostReason, Silence};
+use wakeful::{ConnectionId, Engine, HostState, LostReason, Silence};
 
 use crate::budget::Budget;
 use crate::host::{Drain, Role, Seen, Style};
 use crate::names::{channel, number_of};
 use crate::promises::{Promises, UNTIMED_MAX};
-use crate::setup::{self, Bound};
+use crate::setup::Bound;
+use crate::setup::Config;
 use crate::{ledger, logger, network};
 use clock::HostClock;
 pub use registration::Sizes;
@@ -210,7 +211,8 @@ impl Node {
         logger::restart(self.number);
         tap::with(|tap| tap.restart(self.number));
         let engine = self.engine.insert(
-            setup::builder(self.config.clone())
+            self.config
+                .builder()
                 .flow_control(has_credit(self.number, self.number))
                 .window_budget_bytes(self.sizes.window_budget)
                 .transport(network::transport())

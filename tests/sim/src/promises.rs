@@ -12,7 +12,7 @@ use std::simulated::{self, Tally};
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    Completion, Config, ConnectionId, Engine, Event, Host, Report, RequestId, SessionEvent, SessionId,
+    Completion, ConnectionId, Engine, Event, Host, Report, RequestId, SessionEvent, SessionId,
     SessionOutcome, host_fn,
 };
 
@@ -182,7 +182,7 @@ impl Promises {
         let (took, tally) = (simulated::now() - begun, simulated::take_tally());
         let (time, gap) = (given.unwrap_or(self.time), at - self.at.replace(at).unwrap_or(at));
         let last_at = at + given.unwrap_or_default().min(took);
-        let is_default = Duration::from_nanos(time) == Config::default().receiving_time_max;
+        let is_default = Duration::from_nanos(time) == crate::setup::RECEIVING_TIME;
         let is_unbudgeted = given.is_none() && is_default && !budget.is_strict;
         let turn = &Turn {
             budget: *budget,

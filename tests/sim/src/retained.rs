@@ -58,8 +58,11 @@ impl Plan {
         let is_lossless = one_in(5);
         let is_numbered = !one_in(4);
         let (keeps_latest, queue) = (!is_lossless && one_in(3), [2, 8, 60][below(3) as usize]);
-        let bound =
-            if keeps_latest { Bound::Records(queue) } else { Bound::draw_short(queue, 4 << 10, is_numbered) };
+        let bound = if keeps_latest {
+            Bound::Records(queue)
+        } else {
+            Bound::draw_short(wakeful::Transport::Direct, queue, 4 << 10, is_numbered)
+        };
         // A bound in bytes holds a whole burst of small records.
         let sizes = if bound.counts_bytes() { [1_500, 4_000] } else { [100, 1_500] };
         Self {

@@ -20,7 +20,7 @@ use crate::host::Role;
 use crate::names::{Entry, endpoint, guests_endpoint};
 use crate::node::{Node, SECOND};
 use crate::plain_server::{PLAIN_SERVER, PlainServer};
-use crate::{ledger, logger, network, setup};
+use crate::{ledger, logger, network};
 use draws::{Theme, below, between, draw_faults, draw_fuzzers, draw_naps, draw_network, draw_nodes, one_in};
 use faults::{Fault, Step};
 use handshakes::{Act, draw_acts};
@@ -133,14 +133,13 @@ pub fn begin(seed: u64) {
 /// Plays the run of one seed.
 pub fn run(seed: u64, is_traced: bool, Mode { transport, is_fuzzing }: Mode) -> Outcome {
     begin(seed);
-    setup::begin(transport == Transport::Direct && one_in(2));
-    if seed % 10 == 1 && !is_fuzzing && setup::is_recommended() {
+    if seed % 20 == 1 && !is_fuzzing && transport == Transport::Direct {
         return crate::overload::run();
     }
     if seed % 20 == 13 && !is_fuzzing && transport == Transport::Direct {
         return crate::losses::run();
     }
-    if seed % 10 == 3 && !is_fuzzing && setup::is_recommended() {
+    if seed % 20 == 3 && !is_fuzzing && transport == Transport::Direct {
         return crate::overflow::run();
     }
     if seed % 10 == 9 && !is_fuzzing {
@@ -159,7 +158,7 @@ pub fn run(seed: u64, is_traced: bool, Mode { transport, is_fuzzing }: Mode) -> 
         return crate::late_turns::run(transport);
     }
     let theme = Theme::draw(is_fuzzing);
-    let mut nodes = draw_nodes(theme);
+    let mut nodes = draw_nodes(theme, transport);
     let (habits, tcp_buffer) = draw_network(theme, &nodes);
     network::begin(transport, habits, tcp_buffer);
     let (has_strangers, acts) = (theme.has_strangers(), draw_acts(theme, nodes.len()));

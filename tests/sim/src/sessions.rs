@@ -12,16 +12,17 @@ use std::panic::{self, AssertUnwindSafe};
 use std::simulated;
 
 use mio::tcp;
-use wakeful::{Config, Engine, SessionDialler, SessionListener, host_fn};
+use wakeful::{Engine, SessionDialler, SessionListener, host_fn};
 use zmq::world;
 
 use crate::budget::Budget;
+use crate::logger;
 use crate::names::{channel, endpoint};
 use crate::node::{MILLI, SECOND};
 use crate::promises::Promises;
 use crate::run::draws::{MICRO, below, between, one_in};
 use crate::run::{self, Outcome, STEPS_MAX};
-use crate::{logger, setup};
+use crate::setup::Config;
 use host::Player;
 use ledger::Ledger;
 
@@ -61,14 +62,14 @@ struct Node {
 impl Node {
     fn start(number: usize) -> Self {
         enter(number, 0);
-        let mut config = Config { seed: Some(simulated::draw()), ..Config::default() };
+        let mut config = Config::draw_seed();
         if one_in(3) {
             config.share_bytes_max = 4 << 10;
         }
         let (mut budget, time) = (Budget::draw(), config.receiving_time_max);
         let reaction = between(MICRO, if one_in(3) && !budget.is_zero() { 16 * MILLI } else { 50 * MICRO });
         budget.toll.fit(reaction);
-        let mut engine = setup::builder(config).strict_budget(budget.is_strict).build().unwrap();
+        let mut engine = config.builder().strict_budget(budget.is_strict).build().unwrap();
         let promises = Promises::new(&engine, budget, time);
         let buffer_bytes = tcp::with(|network| network.buffer_bytes as u64);
         let queue = between(1 << 10, 4 * buffer_bytes) as u32;
@@ -107,7 +108,6 @@ fn enter(node: usize, now: u64) {
 /// Plays the run of one seed. A check that fails panics.
 pub fn run(seed: u64, is_traced: bool) -> Outcome {
     run::begin(seed);
-    setup::begin(one_in(2));
     tcp::with(|network| {
         network.buffer_bytes = [256, 2 << 10, 24 << 10][below(3) as usize];
         network.latency_max = if one_in(3) { 20 * MILLI } else { 200 * MICRO };

@@ -1,13 +1,14 @@
-//! The set-up of all engines of a run: the older defaults, or the recommended one.
+//! The settings of a run's engines.
 
-use std::cell::Cell;
+use std::time::Duration;
 
-use wakeful::internal::recommended_with;
-use wakeful::{Config, Engine, EngineBuilder, Publisher};
+use wakeful::{EngineBuilder, Publisher, Transport};
 
 use crate::run::draws::{between, one_in};
 
-/// The bound of a send queue in the recommended set-up.
+/// The budget of a turn, unless one is set.
+pub const RECEIVING_TIME: Duration = Duration::from_millis(2);
+/// The default bound of a send queue.
 pub const SEND_QUEUE_BYTES: u64 = 8 << 20;
 /// Even in overload, a request may wait for its time-out divided by this.
 pub const WAIT_DIVISOR: u64 = 4;
@@ -18,27 +19,50 @@ pub const BATCH_BYTES: u64 = 32 << 10;
 /// The least size that a publisher can state for its largest record.
 const RECORD_BYTES_MIN: u64 = 4 << 10;
 
-std::thread_local! {
-    static IS_RECOMMENDED: Cell<bool> = const { Cell::new(false) };
+/// The settings that runs vary, and that their checks need to know.
+#[derive(Debug, Clone, Copy)]
+pub struct Config {
+    pub queue_frames_max: u16,
+    pub receiving_time_max: Duration,
+    pub share_bytes_max: u64,
+    pub share_time_max: Duration,
+    pub retry_wait_max: Duration,
+    seed: u64,
 }
 
-/// Chooses the set-up of the run that begins.
-pub fn begin(is_recommended: bool) {
-    IS_RECOMMENDED.set(is_recommended);
-}
+impl Config {
+    /// Returns the engine's defaults, with a seed of its own.
+    pub fn draw_seed() -> Self {
+        Self {
+            queue_frames_max: 128,
+            receiving_time_max: RECEIVING_TIME,
+            share_bytes_max: 256 << 10,
+            share_time_max: Duration::from_micros(250),
+            retry_wait_max: Duration::from_secs(5),
+            seed: std::simulated::draw(),
+        }
+    }
 
-pub fn is_recommended() -> bool {
-    IS_RECOMMENDED.get()
-}
-
-pub fn builder(config: Config) -> EngineBuilder {
-    if is_recommended() { recommended_with(config) } else { Engine::builder(config) }
+    pub fn builder(self) -> EngineBuilder {
+        let builder = EngineBuilder::new()
+            .queue_frames_max(self.queue_frames_max)
+            .share_bytes_max(self.share_bytes_max)
+            .share_time_max(self.share_time_max)
+            .retry_wait_max(self.retry_wait_max)
+            .seed(self.seed);
+        // Only a budget that is not set lets events overrun it.
+        if self.receiving_time_max == RECEIVING_TIME {
+            builder
+        } else {
+            builder.receiving_time_max(self.receiving_time_max)
+        }
+    }
 }
 
 /// The bound of a publisher's queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bound {
-    /// That of the set-up, which holds a thousand records at least.
+    /// The default, which holds a thousand records at least.
     Default,
     Records(u32),
     Bytes {
@@ -48,9 +72,9 @@ pub enum Bound {
 }
 
 impl Bound {
-    /// Draws a bound that bursts overflow. It is `records`, or in the recommended set-up mostly one in bytes.
-    pub fn draw_short(records: u32, record_bytes_max: u64, is_numbered: bool) -> Self {
-        if !is_recommended() || one_in(8) {
+    /// Draws a bound that bursts overflow. It is `records`, or on the direct transport mostly one in bytes.
+    pub fn draw_short(transport: Transport, records: u32, record_bytes_max: u64, is_numbered: bool) -> Self {
+        if transport != Transport::Direct || one_in(8) {
             return Self::Records(records);
         }
         let least = Self::bytes_min(record_bytes_max, is_numbered);
@@ -70,7 +94,7 @@ impl Bound {
     /// Returns the stated length of a queue in messages. For a bound in bytes, those are empty ones.
     pub fn length(self) -> usize {
         match self {
-            Self::Default => unreachable!("the length depends on the set-up"),
+            Self::Default => unreachable!("the length depends on the transport"),
             Self::Records(records) => records as usize,
             Self::Bytes { bytes_max, .. } => (bytes_max / OVERHEAD_BYTES) as usize,
         }

@@ -7,8 +7,8 @@ use std::simulated;
 use std::time::{Duration, Instant};
 
 use wakeful::{
-    ChannelName, Client, Config, Engine, Event, Host, Lanes, MeshNode, Outbox, Publisher, RequestId, Rid,
-    Server, Subscriber, Target, Weight,
+    ChannelName, Client, Engine, Event, Host, Lanes, MeshNode, Outbox, Publisher, RequestId, Rid, Server,
+    Subscriber, Target, Weight,
 };
 use zmq::{PUB, ROUTER};
 
@@ -18,6 +18,7 @@ use crate::guest::head;
 use crate::host::Role;
 use crate::names::{endpoint, mesh};
 use crate::node::SECOND;
+use crate::setup::Config;
 use crate::{logger, network};
 
 /// The numbers of the honest listener and of the engine that dials. No node has them.
@@ -89,8 +90,12 @@ impl Listener {
         let engine = |process| {
             enter(process, now);
             let retry_wait_max = Duration::from_millis(100);
-            let config = Config { seed: Some(simulated::draw()), retry_wait_max, ..Config::default() };
-            crate::setup::builder(config).transport(network::transport()).build().unwrap()
+            Config::draw_seed()
+                .builder()
+                .retry_wait_max(retry_wait_max)
+                .transport(network::transport())
+                .build()
+                .unwrap()
         };
         let (mut honest, mut dialling) = (engine(FRIEND), engine(DIALLING));
         let rid = |name: &str| Rid::new(name).unwrap();

@@ -5,10 +5,10 @@ use std::simulated;
 use wakeful::{ConnectionId, DeclineReason, Outbox, Peer, ReplyToken, RequestStatus, SendError, Unclaimed};
 
 use super::Seen;
+use crate::ledger;
 use crate::names::number_of;
 use crate::node::has_credit;
 use crate::payload::{self, NUMBER_BYTES};
-use crate::{ledger, setup};
 
 /// A claimed request.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl Seen {
         {
             self.fail(format!("{peer} is gone, but its request does not show as expired"));
         }
-        if setup::is_recommended() && token.status().is_expired() {
+        if token.status().is_expired() {
             self.fail(format!("a request of {peer} has reached the handler although it has expired"));
         }
         if self.style.answers_after > 0 {

@@ -12,7 +12,7 @@ use crate::node::SECOND;
 use crate::payload::{self, NUMBER_BYTES};
 use crate::plain_server::PLAIN_SERVER;
 use crate::run::draws::{below, one_in};
-use crate::setup::{self, WAIT_DIVISOR};
+use crate::setup::WAIT_DIVISOR;
 
 /// The time-out of most requests.
 pub const PATIENCE: u64 = 20 * SECOND;
@@ -293,9 +293,7 @@ impl Seen {
             // A gateway rejects what its back has not answered.
             Completion::Reply(_) | Completion::Declined(DeclineReason::Rejected) => End::Answered,
             Completion::Declined(DeclineReason::ShuttingDown | DeclineReason::Unavailable) => End::Refused,
-            Completion::Declined(DeclineReason::CapacityExceeded | DeclineReason::DeadlineExceeded)
-                if setup::is_recommended() =>
-            {
+            Completion::Declined(DeclineReason::CapacityExceeded | DeclineReason::DeadlineExceeded) => {
                 End::Shed
             }
             Completion::Unanswered(Unanswered::Cancelled) => End::Cancelled,

@@ -22,9 +22,9 @@ pub struct Sizes {
 }
 
 impl Sizes {
-    /// Returns the bound of a send queue, if it has one.
-    pub fn queue_bound(self) -> Option<u64> {
-        self.queue_max.or(setup::is_recommended().then_some(setup::SEND_QUEUE_BYTES))
+    /// Returns the bound of a send queue.
+    pub fn queue_bound(self) -> u64 {
+        self.queue_max.unwrap_or(setup::SEND_QUEUE_BYTES)
     }
 }
 
@@ -97,7 +97,9 @@ impl Node {
                 self.seen.is_retaining = self.may_retain && engine.transport() == wakeful::Transport::Direct;
                 let publisher =
                     if self.seen.is_retaining { publisher.retain_latest(1 << 30) } else { publisher };
-                engine.bind_publisher(if self.is_numbered { publisher.numbered() } else { publisher }).map(drop)
+                engine
+                    .bind_publisher(if self.is_numbered { publisher.numbered() } else { publisher })
+                    .map(drop)
             }
             Role::Subscriber { .. } => {
                 let mut subscriber = Subscriber::new(channel()).queue_records_max(self.fanout_queue);

@@ -82,7 +82,7 @@ impl Ordered {
         let new = Open { got: Got { records: 0, explained_in: turn }, ..Open::default() };
         let ready = |socket| Open { is_ready: true, socket, ..new };
         match event {
-            Event::Admitted { peer } => _ = self.open.insert(Source::Peer(peer.connection()), new),
+            Event::Admitted { peer, .. } => _ = self.open.insert(Source::Peer(peer.connection()), new),
             Event::Ready { peer } => self.of(Source::Peer(peer.connection()), |open| {
                 (open.is_ready, open.got.explained_in) = (true, turn);
             }),

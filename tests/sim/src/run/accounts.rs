@@ -239,7 +239,7 @@ impl Run {
             let queued_max = |bound| 2 * (bound + node.seen.largest as u64 + HEAD_MAX) * lanes(node);
             beyond.sum::<u64>() + snapshot.window_budget_free > node.sizes.window_budget
                 || flows().any(|flow| flow.receive_window > lanes(node) * u64::from(node.sizes.window_max))
-                || node.sizes.queue_bound().is_some_and(|it| flows().any(|flow| flow.queued > queued_max(it)))
+                || flows().any(|flow| flow.queued > queued_max(node.sizes.queue_bound()))
         };
         if let Some(node) = self.nodes.iter().find(is_over) {
             self.fail(format!("node {} holds or promises more than {:?}", node.number, node.sizes));

@@ -3,10 +3,11 @@
 use std::simulated;
 use std::time::Duration;
 
-use wakeful::Config;
 use zmq::world::Habits;
 
 use super::faults::Fault;
+use wakeful::Transport;
+
 use crate::budget::{Budget, Toll, draw_cost};
 use crate::fuzz::{self, Fuzzer};
 use crate::host::{Role, Style};
@@ -14,7 +15,8 @@ use crate::ledger::TOPICS;
 use crate::node::{MILLI, Node, SECOND, Sizes};
 use crate::payload::BYTES_MAX;
 use crate::plain_server::PLAIN_SERVER;
-use crate::setup::{self, Bound};
+use crate::setup::Bound;
+use crate::setup::Config;
 
 pub const MICRO: u64 = 1_000;
 /// The longest time for which an I/O thread stands still.
@@ -194,7 +196,7 @@ fn adapt(style: Style, role: &Role, theme: Theme) -> Style {
 }
 
 fn draw_config(theme: Theme) -> Config {
-    let mut config = Config { seed: Some(simulated::draw()), ..Config::default() };
+    let mut config = Config::draw_seed();
     if one_in(3) || theme == Theme::Crowded && !one_in(4) {
         config.queue_frames_max = between(2, 20) as u16;
     }
@@ -260,17 +262,18 @@ fn draw_roles(theme: Theme, is_described: bool) -> Vec<Role> {
 }
 
 /// Gives a publisher queues that overflow. The least bound in bytes holds many small records, so its records grow.
-fn shorten_queues(publisher: &mut Node, theme: Theme, is_numbered: bool) {
+fn shorten_queues(publisher: &mut Node, transport: Transport, theme: Theme, is_numbered: bool) {
     let usual = between(500, 6_000) as usize;
     // A size is drawn around the usual one or near a threshold, and each part adds its length.
     let record_bytes_max = usual.max(publisher.style.odd_bytes) * 5 / 4 + (2 << 10);
-    publisher.bound = Bound::draw_short(publisher.fanout_queue, record_bytes_max as u64, is_numbered);
+    publisher.bound =
+        Bound::draw_short(transport, publisher.fanout_queue, record_bytes_max as u64, is_numbered);
     if publisher.bound.counts_bytes() && theme != Theme::Surge {
         publisher.style.bytes = usual;
     }
 }
 
-pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
+pub(super) fn draw_nodes(theme: Theme, transport: Transport) -> Vec<Node> {
     let is_described = one_in(3);
     let roles = draw_roles(theme, is_described);
     // In a third of the fanout runs, the publishers send more than a subscriber can read (contract §4).
@@ -301,12 +304,12 @@ pub(super) fn draw_nodes(theme: Theme) -> Vec<Node> {
         if one_in(2) {
             node.fanout_queue = between(4, 16) as u32;
             if node.role == Role::Publisher {
-                shorten_queues(&mut node, theme, is_numbered);
+                shorten_queues(&mut node, transport, theme, is_numbered);
             }
         }
         node.may_retain = node.role == Role::Publisher && one_in(3);
         (node.is_described, node.is_numbered) = (is_described, is_numbered);
-        (node.sizes, node.defers_flush) = (draw_sizes(), one_in(4) || setup::is_recommended());
+        (node.sizes, node.defers_flush) = (draw_sizes(), !one_in(3));
         node.budget = Budget::draw();
         node.budget.toll.fit(node.style.interval);
         if theme == Theme::Storm {

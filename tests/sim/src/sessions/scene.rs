@@ -8,14 +8,15 @@ use std::ops::Range;
 use std::simulated;
 
 use wakeful::internal::OfferFlowControl;
-use wakeful::{BindEndpoint, Config, Engine, Transport, host_fn};
+use wakeful::{BindEndpoint, Engine, Transport, host_fn};
 
 use super::enter;
 use crate::budget::Budget;
+use crate::network;
 use crate::promises::Promises;
 use crate::run::STEPS_MAX;
 use crate::run::draws::{MICRO, between, one_in};
-use crate::{network, setup};
+use crate::setup::Config;
 use roles::Role;
 
 pub struct Node {
@@ -53,9 +54,9 @@ impl Scene {
     /// Starts the next node.
     pub fn start(&mut self, budget: Budget) -> &mut Node {
         enter(self.nodes.len(), 0);
-        let config = Config { seed: Some(simulated::draw()), ..Config::default() };
+        let config = Config::draw_seed();
         let time = config.receiving_time_max;
-        let builder = setup::builder(config).transport(self.transport).strict_budget(budget.is_strict);
+        let builder = config.builder().transport(self.transport).strict_budget(budget.is_strict);
         let engine = builder.flow_control(self.has_flow_control).build().unwrap();
         let promises = Promises::new(&engine, budget, time);
         self.nodes.push(Node { engine, promises, pace: (0, 0..0), hangs: false, wakes_at: 0, busy_until: 0 });
