@@ -1,4 +1,4 @@
-//! The engine: its start, its stop, and how it notices a fork. Its public methods are in the submodules.
+//! The engine: its start, and how it notices a fork. Its public methods are in the submodules.
 
 // The API docs list the methods in the order of these modules. The blank lines keep rustfmt from sorting them.
 mod turning;
@@ -12,6 +12,8 @@ mod observing;
 
 mod builder;
 
+mod stopping;
+
 #[cfg(unix)]
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::time::Duration;
@@ -20,17 +22,11 @@ use std::{fmt, process};
 use crate::clock::{Clock, RealTime, Watch};
 use crate::config::{Config, Transport};
 use crate::error::StartError;
-use crate::host::host_fn;
-use crate::io::{CLOSE_LINGER, Io, LAST_RECORDS, Limits};
+use crate::io::{Io, Limits};
 use crate::logs::{self, About, Hint, Level, anonymous};
 use crate::protocol::calls::Bursting;
 use crate::protocol::closing::host_state;
-use crate::protocol::handshake::monitor;
-use crate::protocol::session::scan as sessions;
-use crate::protocol::tasks;
 use crate::state::Core;
-use crate::state::outcome::WaitEnd;
-use crate::turn::{self, AnyHost, TurnBudget};
 
 pub use builder::{EngineBuilder, OfferFlowControl, with_publisher_queue_bytes, with_test_clock};
 
@@ -45,7 +41,7 @@ pub use builder::{EngineBuilder, OfferFlowControl, with_publisher_queue_bytes, w
 /// 4. **Send** with [`send`](Self::send), [`request`](Self::request), [`reply`](Self::reply) and
 ///    [`publish`](Self::publish). A handler finds the same methods on its [`Outbox`](crate::Outbox).
 /// 5. **Shut down** with [`drain`](Self::drain), which first finishes the accepted work, or with [`stop`](Self::stop).
-///    Dropping the engine stops it too.
+///    Dropping the engine stops it too, and waits for up to 5 s while its last records leave.
 ///
 /// [The front page](crate#request-and-reply) has complete programs. The methods below are grouped by task:
 /// [the loop](#running-the-loop), [registering](#registering-and-stopping),
@@ -72,7 +68,7 @@ pub use builder::{EngineBuilder, OfferFlowControl, with_publisher_queue_bytes, w
 /// | `wakeful::connection` | a peer or publisher is ready (`Info`) or lost (`Warn`; `Info` after a graceful close); the state of a peer's host has changed (`Info`); a peer left a probe unanswered, or the ceiling of its window limits it (`Warn`); a connection is admitted or refused (`Debug`); the name of the peer (`Debug`) |
 /// | `wakeful::intent` | an attempt to connect failed, once for each kind of failure in an outage (`Warn`); its endpoint (`Debug`) |
 /// | `wakeful::topology` | a topology is registered or unregistered (`Info`); a service registry cannot be read (`Warn`), or can be read again (`Info`) |
-/// | `wakeful::host` | the host's state (`Info`) and pressure (`Debug`); late turns, requests that the host neither answered nor claimed, no free file descriptors (`Warn`); a failed poller or waker, a beacon that could not be sent, a copy of the engine in a forked child (`Error`) |
+/// | `wakeful::host` | the host's state (`Info`) and pressure (`Debug`); late turns, requests that the host neither answered nor claimed, no free file descriptors, last records that a dropped engine has given up (`Warn`); a failed poller or waker, a beacon that could not be sent, a copy of the engine in a forked child (`Error`) |
 /// | `wakeful::session` | a session opens, ends or fails in its handshake (`Debug`); a dialler cannot connect (`Warn`); a listener cannot listen again (`Error`) |
 /// | `wakeful::record` | malformed records (`Debug`) |
 /// | `wakeful::plain` | a peer looks like a plain ZeroMQ socket, once for each registration and symptom (`Warn`) |
@@ -102,13 +98,6 @@ pub struct Engine {
     /// When the last poll returned, and whether it was a wait that no turn has followed.
     polled: (RealTime, bool),
 }
-
-/// The longest time for which dropping an engine waits for its last records to leave and for ZeroMQ to close.
-/// It is measured by the monotonic clock, because libzmq's own timers may follow another clock.
-const DROP_TIME_MAX: Duration = Duration::from_secs(1);
-const _: () = assert!(LAST_RECORDS.as_millis() + CLOSE_LINGER.as_millis() < DROP_TIME_MAX.as_millis());
-/// One wait uses up at most so much of that time. Otherwise a process that is held up would leave its sockets open.
-const DROP_STEP: Duration = Duration::from_millis(100);
 
 /// A fork takes longer than this. So calls that follow each other sooner need not ask the system for the process.
 const FORK_TIME_MIN: Duration = Duration::from_micros(20);
@@ -156,45 +145,6 @@ impl Engine {
         })
     }
 
-    /// Gives a drain only the linger time of a stop. See `internal::shorten_drain`.
-    pub(crate) fn shorten_drain(&mut self) {
-        let core = self.core();
-        host_state::shorten_drain(core, core.clock_now().plus(CLOSE_LINGER));
-    }
-
-    /// Stops the engine, and turns it until the peers have taken everything or `time` is over.
-    fn stop_within(&mut self, time: Duration, host: &mut dyn AnyHost) {
-        let core = self.core();
-        // This call blocks, so it has no budget to keep.
-        (core.config.strict_budget, core.io.shared.step_bytes) = (false, usize::MAX);
-        let (end, until) = (core.clock.now().plus(time), core.clock_now().plus(time));
-        core.end_wait(WaitEnd::Interrupted);
-        host_state::stop(core, until);
-        // The time of these turns stands still, so nothing else falls due. After a panic no turn may run.
-        let now = core.watch.moment().now;
-        host_state::finish_stops(core, now);
-        while self.core.host.undone.is_some() && !std::thread::panicking() {
-            let begun = self.core.clock.now();
-            let due = tasks::next_due(self.core()).map_or(time, |(at, _)| at.since(now));
-            if begun >= end || self.poll(Some(due.min(end.since(begun)))).is_err() {
-                break;
-            }
-            let report = self.run(now, TurnBudget::of_call(begun, Some(end)), host);
-            self.core.io.shared.poller.end_call(report.work_left);
-        }
-        sessions::stop(&mut self.core, now);
-        host_state::finish_stops(&mut self.core, until);
-        // The publishers that are left have the deadline of a drain, and go on in later turns.
-        self.core.ends.publishers.clear();
-        host_state::finish_stops(&mut self.core, until);
-        monitor::drain_events(&mut self.core);
-        turn::deliver_to_the_last(&mut self.core, host);
-        // The polls of this call have silenced the descriptor.
-        if self.core.io.shared.poller.is_woken() {
-            self.core.io.shared.poller.wake();
-        }
-    }
-
     /// Returns the core, for every call that changes something. In a forked child this stops the core first.
     #[inline]
     fn core(&mut self) -> &mut Core {
@@ -231,42 +181,6 @@ impl Engine {
             anonymous!("a fork has copied this engine: the copy is stopped"),
         );
         host_state::abandon(&mut self.core);
-    }
-}
-
-impl Drop for Engine {
-    /// Stops the engine as [`Engine::stop`] does, with the same wait, but without a host. Then waits up to
-    /// 200 ms for the last records to leave. This takes up to 1 s if the host was relocating or draining with
-    /// a deadline. Time in which the process is held up does not use up that second.
-    ///
-    /// libzmq cannot be hurried. If a publisher's drain has begun to wait for a subscriber that reads nothing, its socket
-    /// stays until the deadline of that drain. The drop then starts the thread `wakeful-linger`, which frees the socket and
-    /// libzmq's threads at that time and ends.
-    fn drop(&mut self) {
-        let core = self.core();
-        let begun = core.clock.now();
-        let (now, mut time) = (core.clock_now(), CLOSE_LINGER);
-        if let Some(leaving) = &mut core.host.leaving {
-            // A socket of libzmq that got more time would outlive the engine.
-            time = leaving.until.since(now).clamp(CLOSE_LINGER, LAST_RECORDS);
-            leaving.until = now.plus(time);
-        }
-        #[expect(clippy::mut_mut, reason = "a reference to a host is the `AnyHost`")]
-        self.stop_within(time, &mut &mut host_fn(|_, _| {}));
-        let core = &mut *self.core;
-        let mut now = core.clock.now();
-        let mut left = DROP_TIME_MAX - now.since(begun).min(time);
-        while core.io.sockets() > 0 {
-            let step = left.min(DROP_STEP);
-            if left.is_zero() || core.io.wind_down(step, &core.clock).is_err() {
-                core.io.leave();
-            }
-            let before = std::mem::replace(&mut now, core.clock.now());
-            left -= now.since(before).min(step);
-            while core.io.next_event().is_some() {}
-            // libzmq closes a connection under keys only after its authentication socket was read.
-            while core.io.answer_authentication(|_, _| false).is_some() {}
-        }
     }
 }
 

@@ -8,7 +8,7 @@ pub use crate::collections::fair_queue::{FairQueue, Flow};
 use crate::engine::Engine;
 pub use crate::engine::{OfferFlowControl, with_publisher_queue_bytes, with_test_clock};
 use crate::error::RegisterError;
-use crate::host::Outbox;
+use crate::host::{Host, Outbox};
 #[cfg(unix)]
 pub use crate::io::Binding;
 pub use crate::io::direct::handshake;
@@ -44,6 +44,11 @@ pub fn published_dropped(outbox: &Outbox<'_>) -> u64 {
 /// `Event::Stopped`.
 pub fn shorten_drain(engine: &mut Engine) {
     engine.shorten_drain();
+}
+
+/// Stops an engine with the wait of a drop, but passes the last events to a host.
+pub fn stop_for_good<H: Host + ?Sized>(engine: &mut Engine, mut host: &mut H) {
+    engine.stop_for_good(&mut host);
 }
 
 /// Does what [`Engine::unregister_sessions`] does, for an interface whose caller names the role.

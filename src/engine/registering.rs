@@ -4,7 +4,6 @@ use super::Engine;
 use crate::endpoint::{BindEndpoint, Lanes};
 use crate::error::RegisterError;
 use crate::host::Host;
-use crate::io::CLOSE_LINGER;
 use crate::name::ChannelName;
 use crate::registration::client_server::{self, Client, Server};
 use crate::registration::fanout::{self, Publisher, Subscriber};
@@ -138,11 +137,10 @@ impl Engine {
     /// if the host goes on turning the engine or drops it.
     ///
     /// This call blocks for up to the linger time of 200 ms, until the peers and subscribers have taken all records.
-    /// Dropping the engine waits up to 200 ms for the last records to leave, or up to 1 s if the host was relocating or
-    /// draining with a deadline.
+    /// It gives up the rest, whereas [dropping the engine](Self::drop) without this call waits while records are leaving.
     #[doc(alias("shutdown", "zmq_ctx_term"))]
     pub fn stop<H: Host + ?Sized>(&mut self, mut host: &mut H) {
-        self.stop_within(CLOSE_LINGER, &mut host);
+        self.stop_briefly(&mut host);
     }
 
     /// Changes the registrations, and makes a turn due. A refusal wakes nobody, unless it has consumed the signal of other work.

@@ -355,11 +355,17 @@ impl Stream {
     pub(super) fn was_read_whole(&self, is_shut: bool) -> bool {
         // TCP counts its FIN as one byte, and the closing alert of TLS has at most 31.
         let end_bytes = usize::from(is_shut) * if self.tls.is_some() { 32 } else { 1 };
-        let undelivered = match &self.socket.family {
+        !self.has_untaken_ring_output() && self.undelivered() <= end_bytes
+    }
+
+    /// Returns how many written bytes a close could still destroy: those that wait in TLS, and those that TCP has not seen
+    /// acknowledged. What a Unix socket or a ring has taken is safe. After a reset, nothing is left to wait for.
+    pub(crate) fn undelivered(&self) -> usize {
+        match &self.socket.family {
+            _ if self.socket.is_reset => 0,
             Family::Tcp(stream) => system::unacknowledged_bytes(stream).unwrap_or(0) + self.unsent(),
             Family::Unix(_) => self.unsent(),
-        };
-        !self.has_untaken_ring_output() && undelivered <= end_bytes
+        }
     }
 
     pub(crate) fn end_writing(&mut self) {

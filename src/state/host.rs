@@ -18,6 +18,8 @@ pub(crate) struct HostStatus {
     pub(crate) handlers: Handlers,
     /// Set while the host relocates or drains with a deadline.
     pub(crate) leaving: Option<Leaving>,
+    /// Whether the engine is being dropped, and still waits for its last records to leave.
+    pub(crate) is_dropped: bool,
     pub(crate) pressure: Pressure,
     /// What the host had left undone at its stop, until it gets `Event::Stopped`.
     pub(crate) undone: Option<Unfinished>,
@@ -33,6 +35,7 @@ impl HostStatus {
         state: HostState::Serving,
         handlers: Handlers::Prepared,
         leaving: None,
+        is_dropped: false,
         pressure: Pressure::Running,
         undone: None,
         left_by: None,

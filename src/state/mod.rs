@@ -269,6 +269,7 @@ impl Core {
     /// Returns how long the last records of a socket may take to leave after an orderly close.
     pub(crate) fn orderly_linger(&self) -> Linger {
         match self.host.leaving {
+            _ if self.host.is_dropped => Linger::Dropped,
             Some(Leaving { until, .. }) => Linger::For(until.since(self.clock_now())),
             None => Linger::Orderly,
         }

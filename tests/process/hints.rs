@@ -56,6 +56,24 @@ fn the_line_of_a_ready_publisher_says_if_the_subscriber_has_no_filter() {
 }
 
 #[test]
+fn a_drop_that_gives_up_its_last_records_says_how_many_were_left() {
+    transport::pin(Transport::Direct);
+    for (records, expected) in [(1, None), (3, Some("and 3 published messages may be lost"))] {
+        let (mut source, _frozen) = fanout(Node::new(), publisher(), subscriber().filter(b""));
+        read(LevelFilter::Warn);
+        // A Unix socket takes less than one of the large records.
+        let record = vec![0; if expected.is_some() { 5 << 20 } else { 100 }];
+        (0..records).for_each(|_| source.engine.publish(&channel(), b"t", &[&record]).unwrap());
+        drop(source.into_engine());
+        match (expected, &texts("wakeful::host")[..]) {
+            (None, []) => {}
+            (Some(words), [(Level::Warn, text)]) if text.contains(words) => {}
+            (_, lines) => panic!("expected {expected:?}, got {lines:?}"),
+        }
+    }
+}
+
+#[test]
 fn a_classic_subscriber_of_a_numbered_publisher_is_told_once() {
     read(LevelFilter::Warn);
     for (publisher, subscriber, hint) in [

@@ -21,12 +21,12 @@ use source::{File, code_lines, item_end, rust_files, sources, test_modules};
 const ORDER: [(&str, &str); 11] = [
     (
         "src",
-        "rng name keys secret endpoint resolve tls model task clock logs collections wire flow liveness rotation fanout config io error \
+        "rng name keys secret endpoint resolve tls model task clock deadline logs collections wire flow liveness rotation fanout config io error \
          requests state authority protocol registration host turn snapshot metrics engine waiting internal manual",
     ),
     (
         "src/io",
-        "error frame anchor medium socket platform retries poller parts framed inbound records ipc system rings memory_budget network stream acceptor+pending shared tcp libzmq available direct transport steps",
+        "error backlog frame anchor medium socket platform retries poller parts framed inbound records ipc system rings memory_budget network stream acceptor+pending shared tcp libzmq available direct transport steps",
     ),
     (
         "src/state",

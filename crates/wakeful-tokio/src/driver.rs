@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::time::Sleep;
-use wakeful::internal::Deferrable;
+use wakeful::internal::{Deferrable, stop_for_good};
 use wakeful::{DeclineReason, Engine, Event, Host, Outbox, Report, SessionEvent, host_fn};
 
 use crate::clock;
@@ -30,8 +30,8 @@ type Sessions = Box<dyn FnMut(SessionEvent<'_>, &mut Outbox<'_>) + Send>;
 /// Starts a task that drives the engine, and returns the first handle to it.
 ///
 /// The engine runs until a [drain](Handle::drain) ends, until all its handles, streams and responders are dropped, or
-/// until the runtime shuts down. After the last drop it has up to 60 s to deliver its records. A shutdown leaves only
-/// the 200 ms of [`Engine::stop`], so drain a sender before `main` returns.
+/// until the runtime shuts down. After the last drop it has up to 60 s to deliver its records. A shutdown, as when
+/// `main` returns, waits like the drop of an [`Engine`]: for up to 5 s, while the last records are leaving.
 ///
 /// The engine follows the real clock, even if a test has paused tokio's.
 ///
@@ -164,7 +164,8 @@ impl Driver {
 }
 
 impl Drop for Driver {
-    /// Stops the engine, which ends every future and stream. This also runs when the runtime drops the task.
+    /// Stops the engine, which ends every future and stream. This blocks, but never on a worker of a runtime that goes on: it runs
+    /// on a thread for blocking work, in a shutdown of the runtime, or in a panic, which does not wait.
     fn drop(&mut self) {
         self.state.lend(|state| {
             state.host.requests.all.iter_mut().for_each(|queue| queue.is_abandoned = true);
@@ -173,7 +174,7 @@ impl Drop for Driver {
             host.is_driven = false;
             host.causes.followers.clear();
             host.give_up_unread(engine);
-            engine.stop(&mut with_sessions(host, &mut self.sessions));
+            stop_for_good(engine, &mut with_sessions(host, &mut self.sessions));
             host.wake_lines();
         });
     }

@@ -43,8 +43,9 @@ use super::publisher::Publisher;
 use super::{Direct, id_of_listener, key_of_listener};
 use crate::clock::RealTime;
 use crate::collections::slots::Key;
+use crate::io::backlog::Backlog;
 use crate::io::pending::PENDING_MAX;
-use crate::io::socket::{CLOSE_LINGER, Handshake as Failure, Linger, SocketEvent, SocketId};
+use crate::io::socket::{CLOSE_LINGER, DROP_TIME_MAX, Handshake as Failure, Linger, SocketEvent, SocketId};
 use crate::tls::TlsFailure;
 
 /// About the most input that one step of a closing link discards. With more, a flooding peer would make steps longer.
@@ -184,11 +185,14 @@ impl Direct {
         linger: Linger,
         is_confirmed: bool,
     ) {
-        let until = self.clock.now().plus(linger.time());
+        let now = self.clock.now();
         if self.links.all.contains(socket.0) {
+            let until = now.plus(linger.time());
             self.close_link(shared, socket.0.index(), CloseTerms { linger, until, is_confirmed });
         } else {
-            self.close_listener(shared, key_of_listener(socket), linger, until);
+            // A publisher's queues close with its listener, whereas the caller has waited for those of other links.
+            let time = if linger == Linger::Dropped { DROP_TIME_MAX } else { linger.time() };
+            self.close_listener(shared, key_of_listener(socket), linger, now.plus(time));
         }
     }
 
@@ -280,7 +284,7 @@ impl Direct {
             Linger::None => false,
             // Unauthenticated peers can cause any number of refusals, which must not use up the file descriptors.
             Linger::Refusal => self.lingering_refusals < PENDING_MAX,
-            Linger::Orderly | Linger::For(_) => true,
+            Linger::Orderly | Linger::For(_) | Linger::Dropped => true,
         };
         if !(can_carry_records && may_linger) {
             return self.remove(shared, index);
@@ -390,6 +394,13 @@ impl Direct {
             // The peer has closed.
             None => {}
         }
+    }
+
+    /// Returns the output of all links and publishers that has not reached its peer's machine.
+    pub(in crate::io) fn backlog(&self) -> Backlog {
+        let of_links = self.links.all.iter().map(|(_, link)| link.undelivered() as u64).sum();
+        let publishers = self.listeners.iter().filter_map(|(_, listener)| listener.publisher.as_ref());
+        Backlog::of_bytes(of_links) + publishers.map(|publisher| publisher.backlog()).sum()
     }
 
     /// Advances all closing links of an engine that is being dropped, and so gets no more turns. Returns the time until

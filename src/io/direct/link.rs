@@ -240,6 +240,12 @@ impl Link {
         self.stream().map_or(0, Stream::unsent)
     }
 
+    /// Returns how many bytes the link has taken that can still reach the peer's machine, and have not.
+    pub(super) fn undelivered(&self) -> usize {
+        let stream = self.stream().filter(|_| !self.output.is_broken);
+        stream.map_or(0, |stream| self.output.buffered.len() - self.output.at + stream.undelivered())
+    }
+
     pub(super) fn wants_room(&self) -> bool {
         self.output.wants_room
     }

@@ -14,8 +14,8 @@ use crate::endpoint::{BindEndpoint, Endpoint};
 use crate::io::error::IoError;
 use crate::io::ipc::Binding;
 use crate::io::socket::{
-    CONNECT_TIMEOUT, Dial, HANDSHAKE_TIMEOUT, KEEP_ALIVE, LAST_RECORDS, Limits, Linger, Listen, Mechanism,
-    Options,
+    CONNECT_TIMEOUT, Dial, HANDSHAKE_TIMEOUT, KEEP_ALIVE, Limits, Linger, Listen, Mechanism, Options,
+    STALL_TIME_MAX,
 };
 use crate::rng::random;
 
@@ -29,6 +29,8 @@ const CURVE_BYTES: i64 = 33;
 /// A publisher's full queues stop within such messages, and its subscribers often have the same deadline. So its linger
 /// is longer by a time drawn from this range.
 const SPREAD_MS: Range<u64> = 30..100;
+/// The longest linger of a socket whose peers have had the time of a drain to confirm its records.
+const CONFIRMED_LINGER_MAX: Duration = Duration::from_millis(700);
 
 /// The options to open a socket with.
 pub(super) struct Plan<'k> {
@@ -241,17 +243,18 @@ impl Socket {
     }
 
     /// Returns how long libzmq goes on sending after the close. Nothing can shorten that time later, and a context
-    /// ends only after it. So only a publisher gets more than a dropped engine waits: all others have had the
-    /// confirmation of their peers, or their time for it.
+    /// ends only after it. So only a publisher gets the whole time of a drain: all others have had the confirmation of
+    /// their peers, or their time for it.
     pub(super) fn linger(&self, wanted: Linger) -> Duration {
+        let time = if wanted == Linger::Dropped { STALL_TIME_MAX } else { wanted.time() };
         match self.kind {
             // It has only filters to send, and waits the whole time if its publisher has gone.
             zmq::XSUB => Duration::ZERO,
             zmq::PUB if wanted != Linger::None => {
-                wanted.time()
-                    + Duration::from_millis(SPREAD_MS.start + random() % (SPREAD_MS.end - SPREAD_MS.start))
+                time + Duration::from_millis(SPREAD_MS.start + random() % (SPREAD_MS.end - SPREAD_MS.start))
             }
-            _ => wanted.time().min(LAST_RECORDS),
+            _ if wanted == Linger::Dropped => time,
+            _ => time.min(CONFIRMED_LINGER_MAX),
         }
     }
 

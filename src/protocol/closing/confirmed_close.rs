@@ -107,8 +107,9 @@ fn announce(core: &mut Core, index: ConnectionIx) {
     }
     set_pair_close(core, index, Some(ConfirmedClose { is_announced: true, ..close }));
     // `closing` entitles us to exceed the credit, but the queue does so only after `announce_closing`. A close with no
-    // more time than `Engine::stop` gives cannot wait for grants. A longer one keeps to its credit until `finish`.
-    let is_hurried = close.until <= core.clock_now().plus(CLOSE_LINGER);
+    // more time than `Engine::stop` gives cannot wait for grants, and a drop does not wait for the peer's handler. Any other
+    // keeps to its credit until `finish`.
+    let is_hurried = core.host.is_dropped || close.until <= core.clock_now().plus(CLOSE_LINGER);
     for lane in core.table.pair(index) {
         if let Some(connection) = core.table.get_mut(lane).filter(|each| each.has_credit()) {
             if is_hurried {

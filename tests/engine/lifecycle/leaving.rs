@@ -337,7 +337,7 @@ fn records_sent_before_a_drain_reach_a_slow_subscriber_after_the_engine_stopped(
     }
 }
 
-/// Neither the engine's state nor its peers can delay the drop by much more than a second.
+/// With nothing left to send, neither the engine's state nor its peers can delay the drop by much more than a second.
 #[test]
 fn dropping_an_engine_takes_little_more_than_a_second_in_any_state() {
     for state in 0..6 {
@@ -355,5 +355,33 @@ fn dropping_an_engine_takes_little_more_than_a_second_in_any_state() {
         let begin = Stopwatch::start();
         drop(node.into_engine());
         assert!(begin.elapsed() < ms(1_300), "state {state}: the drop took {:?}", begin.elapsed());
+    }
+}
+
+#[test]
+fn a_drain_takes_a_duration_and_its_stop_says_whether_it_was_complete() {
+    for (time, is_answered) in [(s(2), true), (s(2), false), (s(0), false), (std::time::Duration::MAX, true)]
+    {
+        let (raw, mut node) = Raw::ready_client("raw");
+        if !is_answered {
+            raw.send(&channel_request(1, CHANNEL), &[b"?"]);
+            until(&mut [&mut node], "the request arrives", |nodes| requests(nodes[0]) == 1);
+        }
+        let begin = node.now;
+        node.engine.drain(time).unwrap();
+        drop(is_answered.then_some(raw));
+        until(&mut [&mut node], "the stop", |nodes| {
+            nodes[0].now += ms(50);
+            stopped(&nodes[0].inbox.events).is_some()
+        });
+        let Some(&OwnedEvent::Stopped { is_complete, .. }) = node.inbox.events.last() else {
+            panic!("not last")
+        };
+        assert_eq!((is_complete, node.engine.is_drain_complete()), (is_answered, is_answered), "{time:?}");
+        assert!(
+            is_answered || (time..time + ms(500)).contains(&(node.now - begin)),
+            "{:?}",
+            node.now - begin
+        );
     }
 }

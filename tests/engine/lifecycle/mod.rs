@@ -5,6 +5,7 @@
 mod accounts;
 mod confirmed_close;
 mod deferred;
+mod dropping;
 mod front;
 mod leaving;
 mod panics;

@@ -158,6 +158,25 @@ fn unregistering_closes_the_sessions_and_frees_the_name() {
 }
 
 #[test]
+fn unregistering_a_listener_leaves_the_dialler_of_its_name() {
+    let (mut rig, (_port, elsewhere)) = (Rig::new(), wakeful_testkit::mute());
+    let dialler = wakeful::SessionDialler::new(channel(), elsewhere);
+    rig.node.engine.dial_session(dialler.clone()).unwrap();
+    let engine = &mut rig.node.engine;
+    engine.unregister_sessions(&channel()).unwrap();
+    assert!(engine.drain_sessions(&channel(), None).is_err(), "the listener is gone");
+    assert_eq!(
+        engine.dial_session(dialler),
+        Err(wakeful::RegisterError::SecondClient { channel: channel() })
+    );
+    engine.unregister_sessions(&channel()).unwrap();
+    assert_eq!(
+        engine.unregister_sessions(&channel()),
+        Err(wakeful::RegisterError::UnknownChannel { channel: channel() })
+    );
+}
+
+#[test]
 fn a_stop_ends_although_a_client_does_not_read() {
     let mut rig = Rig::new();
     let (_client, id) = rig.open();

@@ -358,3 +358,44 @@ fn the_published_records_of_a_dropped_handle_reach_a_late_subscriber() {
         }
     });
 }
+
+/// This is what returning from `#[tokio::main]` does.
+#[test]
+fn a_runtime_that_shuts_down_waits_for_the_records_of_a_slow_subscriber() {
+    for mut builder in
+        [tokio::runtime::Builder::new_current_thread(), tokio::runtime::Builder::new_multi_thread()]
+    {
+        let runtime = builder.worker_threads(2).enable_all().build().unwrap();
+        let received = runtime.block_on(async {
+            let (source, mut sink, frames) =
+                (start(Transport::Direct), engine(Transport::Direct), channel("frames"));
+            let bound = source
+                .with(|engine| engine.bind_publisher(Publisher::new(frames.clone(), any_port()).numbered()));
+            let at = Endpoint::try_from(&bound.unwrap()).unwrap();
+            sink.subscribe(Subscriber::new(frames.clone()).numbered().filter(b"").publisher(at)).unwrap();
+            let mut inbox = Inbox::default();
+            until(|| sink.turn(&mut inbox).polled().is_ok() && !inbox.is_empty()).await;
+            for _ in 0..30 {
+                source.publish(&frames, b"t", &[&vec![7; 1 << 20]]).await.unwrap();
+            }
+            std::thread::spawn(move || {
+                // That is longer than the linger time of a stop.
+                std::thread::sleep(Duration::from_millis(500));
+                let mut records = 0;
+                loop {
+                    match inbox.pop() {
+                        Some(OwnedEvent::Published { .. }) => records += 1,
+                        Some(OwnedEvent::PublisherLost { .. }) => return records,
+                        Some(_) => {}
+                        None => {
+                            sink.wait(None).unwrap();
+                            sink.turn(&mut inbox).polled().unwrap();
+                        }
+                    }
+                }
+            })
+        });
+        drop(runtime);
+        assert_eq!(received.join().unwrap(), 30);
+    }
+}

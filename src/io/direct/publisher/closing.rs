@@ -12,6 +12,7 @@
 
 use super::Publisher;
 use crate::fanout::Pace;
+use crate::io::backlog::Backlog;
 use crate::io::direct::link::Links;
 use crate::io::shared::Shared;
 use crate::wire::numbered::Source;
@@ -24,6 +25,18 @@ impl Publisher {
         self.subscribers.iter_mut().for_each(|(_, subscriber)| subscriber.queue.stop_dropping());
         self.store.free_abandoned(usize::MAX, &mut shared.pool);
         self.finish_replays(shared, links);
+    }
+
+    /// Returns what waits in the queues of the subscribers.
+    pub(in crate::io::direct) fn backlog(&self) -> Backlog {
+        let queues = self.subscribers.iter().map(|(_, subscriber)| subscriber.queue.position());
+        queues
+            .map(|(messages, written)| Backlog {
+                bytes: 0,
+                published: messages as u64,
+                published_written: written as u64,
+            })
+            .sum()
     }
 
     /// Queues the rest of all replays of filters.

@@ -1,0 +1,74 @@
+//! Decides how long a dropped engine waits for its last records. This module must not know a socket or a clock.
+
+use std::time::Duration;
+
+use crate::clock::RealTime;
+use crate::io::{Backlog, CLOSE_LINGER, DROP_TIME_MAX, STALL_TIME_MAX};
+
+/// How often the backlog is measured, which takes a system call for each connection. No event tells that TCP has had its
+/// acknowledgement, so with more the drop would return later.
+const LOOK_INTERVAL: Duration = Duration::from_millis(25);
+
+/// The wait of one drop.
+pub(super) struct Patience {
+    begun: RealTime,
+    /// The backlog at the last look, and since when it has been that.
+    last: (Backlog, RealTime),
+}
+
+impl Patience {
+    pub(super) fn begin(now: RealTime) -> Self {
+        Self { begun: now, last: (Backlog::default(), now) }
+    }
+
+    /// Returns the end of the linger time, for which the peers may confirm even if nothing is left to send.
+    pub(super) fn first_look(&self) -> RealTime {
+        self.begun.plus(CLOSE_LINGER)
+    }
+
+    /// Notes the backlog at `now`. Returns when to look again, or `None` if the wait is over.
+    pub(super) fn next_look(&mut self, now: RealTime, backlog: Backlog) -> Option<RealTime> {
+        if backlog != self.last.0 {
+            self.last = (backlog, now);
+        }
+        let end = self.last.1.plus(STALL_TIME_MAX).min(self.begun.plus(DROP_TIME_MAX));
+        (!backlog.is_empty() && now < end).then(|| now.plus(LOOK_INTERVAL).min(end))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns how many milliseconds a drop waits, if `bytes_at` gives its backlog at each time.
+    fn wait(bytes_at: impl Fn(u64) -> u64) -> u64 {
+        let millis = |time: RealTime| time.since(RealTime::START).as_millis() as u64;
+        let mut patience = Patience::begin(RealTime::START);
+        let mut now = patience.first_look();
+        while let Some(next) = patience.next_look(now, Backlog::of_bytes(bytes_at(millis(now)))) {
+            now = next;
+        }
+        millis(now)
+    }
+
+    #[test]
+    fn without_a_backlog_the_wait_ends_with_the_linger_time() {
+        assert_eq!(wait(|_| 0), 200);
+    }
+
+    #[test]
+    fn the_wait_ends_when_the_backlog_has_left() {
+        assert_eq!(wait(|at| 3_000_u64.saturating_sub(at)), 3_000);
+    }
+
+    #[test]
+    fn a_backlog_that_stands_still_is_given_up_after_2_s() {
+        assert_eq!(wait(|_| 1), 2_200);
+        assert_eq!(wait(|at| 9_000 - at.min(1_000)), 3_000);
+    }
+
+    #[test]
+    fn a_backlog_that_trickles_is_given_up_after_5_s() {
+        assert_eq!(wait(|at| 9_000 - at / 1_900), 5_000);
+    }
+}

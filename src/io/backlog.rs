@@ -1,0 +1,43 @@
+//! What an engine has accepted, and no peer's machine has got yet.
+
+use std::iter::Sum;
+use std::ops::Add;
+
+/// The output that would be lost if the process ended now. It changes whenever a byte leaves.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Backlog {
+    /// The bytes in send queues and buffers, and those that TCP has not seen acknowledged.
+    pub(crate) bytes: u64,
+    /// The messages in the queues of publishers. To add up their sizes would take a pass over each queue.
+    pub(crate) published: u64,
+    /// How much of the oldest of those messages is written.
+    pub(crate) published_written: u64,
+}
+
+impl Backlog {
+    pub(crate) fn of_bytes(bytes: u64) -> Self {
+        Self { bytes, ..Self::default() }
+    }
+
+    pub(crate) fn is_empty(self) -> bool {
+        self.bytes == 0 && self.published == 0
+    }
+}
+
+impl Add for Backlog {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            bytes: self.bytes + other.bytes,
+            published: self.published + other.published,
+            published_written: self.published_written + other.published_written,
+        }
+    }
+}
+
+impl Sum for Backlog {
+    fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
+        parts.fold(Self::default(), Add::add)
+    }
+}
