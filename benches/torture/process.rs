@@ -156,7 +156,7 @@ impl Process {
             (self.is_killed, self.has_ended) = (true, true);
             let text = self.all("|").filter(|line| line.words.len() > 2).take(2);
             let text: Vec<String> = text.map(|line| line.words[1..].join(" ")).collect();
-            // docs/differences.md lists this abort of libzmq, at the end of a linger. To the peers it is a kill.
+            // docs/libzmq.md lists this abort of libzmq, at the end of a linger. To the peers it is a kill.
             if !text.join(" ").contains("session_base.cpp:260") {
                 return Err(format!("{} has died ({status}): {}", self.name, text.join(" ")));
             }

@@ -84,7 +84,7 @@ const KEYED_FRAME_BYTES_MAX: u32 = 512;
 ///   kernel.
 ///
 /// libzmq reports neither. It can also abort if a subscriber disconnects just as the closed socket's linger time
-/// expires (see [the manual](crate::manual::differences#untrusted-clients-on-libzmq)), and only a socket that never closes would
+/// expires (see [the manual](crate::manual::libzmq#untrusted-clients-on-libzmq)), and only a socket that never closes would
 /// be safe from that. The engine therefore adds a random 30 to 100 ms to that time, so that a subscriber with the same
 /// deadline does not trigger the abort.
 #[derive(Debug, Clone)]

@@ -121,7 +121,7 @@ fn a_dialler_reports_a_mechanism_mismatch_if_only_one_side_uses_keys() {
     }
 }
 
-// `docs/differences.md` relies on this: under keys, only an admitted client can claim the routing id that aborts
+// `docs/libzmq.md` relies on this: under keys, only an admitted client can claim the routing id that aborts
 // libzmq.
 #[test]
 #[ignore = "needs a libzmq with CURVE"]

@@ -124,7 +124,7 @@ fn a_connection_closed_at_once_reports_accepted_handshake_failed_and_disconnecte
     assert!(never(&context, || recv(&router)));
 }
 
-// Because of this, an authenticator cannot refuse the routing id that a peer claims. So `docs/differences.md`
+// Because of this, an authenticator cannot refuse the routing id that a peer claims. So `docs/libzmq.md`
 // says that any peer that may connect can abort the process.
 #[test]
 fn an_authenticator_does_not_see_the_routing_id_that_a_peer_claims() {

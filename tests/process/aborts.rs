@@ -1,5 +1,5 @@
 //! The known ways in which a client makes libzmq abort its server, and the settings that prevent them.
-//! `docs/differences.md` states each. If a later libzmq survives one, take it from there. The direct transport
+//! `docs/libzmq.md` states each. If a later libzmq survives one, take it from there. The direct transport
 //! survives all.
 
 use std::io::{Read, Write};

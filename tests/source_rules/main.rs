@@ -303,7 +303,7 @@ fn named_tests(line: &str) -> Vec<(&str, bool)> {
 #[test]
 fn every_path_in_the_documentation_exists() {
     let mut lost = Vec::new();
-    for line in (document("docs/security.md") + &document("docs/differences.md")).lines() {
+    for line in ["docs/security.md", "docs/libzmq.md", "docs/contract.md"].map(document).concat().lines() {
         let paths = line
             .split('`')
             .skip(1)
