@@ -24,7 +24,10 @@ impl Host for Exchange {
                     println!("no reply: {error}");
                 }
             }
-            Event::Stopped { .. } => self.is_stopped = true,
+            Event::Stopped { is_complete, .. } => {
+                println!("closed after {} orders; drain complete: {is_complete}", self.filled);
+                self.is_stopped = true;
+            }
             _ => {}
         }
     }
@@ -65,6 +68,5 @@ fn main() -> Result<(), Box<dyn Error>> {
         engine.wait(None)?;
         engine.turn(&mut exchange).polled()?;
     }
-    println!("closed after {} orders; drain complete: {}", exchange.filled, engine.is_drain_complete());
     Ok(())
 }
