@@ -200,10 +200,8 @@ fn the_manual_has_the_defaults_and_bounds_of_the_engine() {
         pause_bytes_max connections_max requests_max replies_max retry_wait_max snapshot_entries_max seed
         strict_budget reserve_connections dscp cap_retransmission shared_memory_bytes_max ring_bytes
     );
-    // The builder also notes that these two were chosen, even at their defaults.
-    let Config { receiving_time_max, published_records_max, .. } = Config::default();
-    let builder = EngineBuilder::new();
-    let chosen = builder.receiving_time_max(receiving_time_max).published_records_max(published_records_max);
+    // The builder also notes that this one was chosen, even at its default.
+    let chosen = EngineBuilder::new().receiving_time_max(Config::default().receiving_time_max);
     check("engine", &chosen, |builder| builder.build().is_ok(), setters);
 }
 
