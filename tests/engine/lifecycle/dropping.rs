@@ -178,8 +178,11 @@ fn stuck() -> (Engine, Node) {
 #[test]
 fn a_frozen_subscriber_is_given_up_after_2_s() {
     let (source, _sink) = stuck();
+    let (begin, is_direct) = (Instant::now(), source.transport() == Transport::Direct);
     let took = time_to_drop(source);
-    assert!((s(2)..ms(2_600)).contains(&took), "{took:?}");
+    // libzmq follows the real clock, which runs ahead of the engine's on a busy machine.
+    let waited = if is_direct { took } else { begin.elapsed() };
+    assert!(waited >= s(2) && took < ms(2_600), "{waited:?}, {took:?}");
 }
 
 #[test]

@@ -369,7 +369,8 @@ fn a_drain_takes_a_duration_and_its_stop_says_whether_it_was_complete() {
         }
         let begin = node.now;
         node.engine.drain(time).unwrap();
-        drop(is_answered.then_some(raw));
+        // A peer of the base protocol confirms a stop by its close.
+        let _stays = (!is_answered).then_some(raw);
         until(&mut [&mut node], "the stop", |nodes| {
             nodes[0].now += ms(50);
             stopped(&nodes[0].inbox.events).is_some()
