@@ -95,7 +95,7 @@ fn read_pair(chain: &[u8], key: &[u8], provider: &CryptoProvider) -> Result<Cert
     if !second.keys.is_empty() {
         return Err(TlsError::SeveralKeys);
     }
-    let key = x509::load_key(key, &first.certificates, provider).map_err(|error| match error {
+    let key = x509::load_key(&key, &first.certificates, provider).map_err(|error| match error {
         Error::InconsistentKeys(_) => TlsError::KeyMismatch,
         _ => TlsError::UnsupportedKey,
     })?;

@@ -3,10 +3,9 @@
 //! A block may be indented, lie on one line, or have `\n` written out. The text may be UTF-16, and anything may stand
 //! between blocks. A line that begins with `#` does not count, so an authority can be commented out.
 
-use std::hint::black_box;
-
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use zeroize::Zeroizing;
 
 use super::error::TlsError;
 use super::x509::Fields;
@@ -20,31 +19,13 @@ const DASHES: &[u8] = b"-----";
 pub(super) struct Contents {
     pub(super) certificates: Vec<CertificateDer<'static>>,
     /// Each key, or why it cannot be used.
-    pub(super) keys: Vec<Result<PrivateKeyDer<'static>, TlsError>>,
+    pub(super) keys: Vec<Result<Zeroizing<PrivateKeyDer<'static>>, TlsError>>,
     pub(super) has_revocations: bool,
-}
-
-/// A copy of text that may hold a key. It never grows, and is overwritten at its end.
-struct Text(Vec<u8>);
-
-impl Text {
-    fn of(bytes_max: usize, bytes: impl Iterator<Item = u8>) -> Self {
-        let mut text = Vec::with_capacity(bytes_max);
-        text.extend(bytes);
-        Self(text)
-    }
-}
-
-impl Drop for Text {
-    fn drop(&mut self) {
-        self.0.fill(0);
-        black_box(&self.0);
-    }
 }
 
 pub(super) fn read(bytes: &[u8], file: &'static str) -> Result<Contents, TlsError> {
     let (text, mut contents) = (tidy(bytes), Contents::default());
-    let mut rest = &text.0[..];
+    let mut rest = &text[..];
     for block in 1.. {
         let damaged = TlsError::Damaged { file, block };
         let (before, begun) =
@@ -85,7 +66,7 @@ impl Contents {
                 self.keys.push(Err(TlsError::EncryptedKey));
             }
             b"PRIVATE KEY" | b"RSA PRIVATE KEY" | b"EC PRIVATE KEY" => {
-                let key = Ok(decode(label, body)?);
+                let key = Ok(Zeroizing::new(decode(label, body)?));
                 if !self.keys.contains(&key) {
                     self.keys.push(key);
                 }
@@ -97,14 +78,14 @@ impl Contents {
 }
 
 /// Returns the text without comments, and with one byte for each character of ASCII.
-fn tidy(bytes: &[u8]) -> Text {
+fn tidy(bytes: &[u8]) -> Zeroizing<Vec<u8>> {
     let bytes = [&b"\xEF\xBB\xBF"[..], b"\xFF\xFE", b"\xFE\xFF"]
         .iter()
         .find_map(|mark| bytes.strip_prefix(*mark))
         .unwrap_or(bytes);
-    let narrow = Text::of(bytes.len(), bytes.iter().copied().filter(|byte| *byte != 0));
-    let lines = narrow.0.split_inclusive(|byte| b"\r\n".contains(byte));
-    Text::of(bytes.len(), lines.filter(|line| !line.trim_ascii_start().starts_with(b"#")).flatten().copied())
+    let narrow = copy(bytes.len(), bytes.iter().copied().filter(|byte| *byte != 0));
+    let lines = narrow.split_inclusive(|byte| b"\r\n".contains(byte));
+    copy(bytes.len(), lines.filter(|line| !line.trim_ascii_start().starts_with(b"#")).flatten().copied())
 }
 
 /// Decodes Base64 with the decoder of rustls, which takes constant time for a key.
@@ -116,8 +97,15 @@ fn decode<T: PemObject>(label: &[u8], body: &[u8]) -> Option<T> {
     };
     let digits = (0..body.len()).filter(is_digit).map(|at| body[at]);
     let (first, last) = ([BEGIN, label, DASHES, b"\n"].concat(), [b"\n", END, label, DASHES].concat());
-    let block = Text::of(first.len() + body.len() + last.len(), first.into_iter().chain(digits).chain(last));
-    T::from_pem_slice(&block.0).ok()
+    let block = copy(first.len() + body.len() + last.len(), first.into_iter().chain(digits).chain(last));
+    T::from_pem_slice(&block).ok()
+}
+
+/// Copies text that may hold a key. The copy never grows, because that would leave the key in freed memory.
+fn copy(bytes_max: usize, bytes: impl Iterator<Item = u8>) -> Zeroizing<Vec<u8>> {
+    let mut text = Zeroizing::new(Vec::with_capacity(bytes_max));
+    text.extend(bytes);
+    text
 }
 
 /// Returns what stands before and behind the first `mark`.

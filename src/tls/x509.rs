@@ -280,11 +280,14 @@ impl<'a> Fields<'a> {
 /// Loads a private key. Java writes one of ECDSA without its public half, which ring needs. That half then comes from
 /// the certificate, and ring checks that the two belong together.
 pub fn load_key(
-    key: PrivateKeyDer<'static>,
+    key: &PrivateKeyDer<'_>,
     chain: &[CertificateDer<'_>],
     provider: &CryptoProvider,
 ) -> Result<Arc<dyn SigningKey>, Error> {
-    let Some(secret) = bare_secret(&key) else { return provider.key_provider.load_private_key(key) };
+    // The provider wipes each key that it is given.
+    let Some(secret) = bare_secret(key) else {
+        return provider.key_provider.load_private_key(key.clone_key());
+    };
     // An uncompressed point has two bytes before its coordinates, each as long as the secret.
     let publics =
         chain.iter().filter_map(|it| Fields::of(it)?.key()).filter(|it| it.len() == 2 + 2 * secret.len());

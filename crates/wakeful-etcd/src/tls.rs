@@ -109,7 +109,7 @@ pub(crate) fn roots(authorities: &Pem) -> Result<Trusted, TlsError> {
 pub(crate) fn identity(chain: &Pem, key: &Pem) -> Result<CertifiedKey, TlsError> {
     let (chain, key) = (chain.certificates()?, PrivateKeyDer::from_pem_slice(&key.tidy()));
     let key =
-        x509::load_key(key.map_err(|_| TlsError::Key)?, &chain, &provider()).map_err(
+        x509::load_key(&key.map_err(|_| TlsError::Key)?, &chain, &provider()).map_err(
             |error| match error {
                 Error::InconsistentKeys(_) => TlsError::Mismatch,
                 _ => TlsError::Key,
