@@ -87,6 +87,23 @@ proptest! {
 }
 
 #[test]
+fn bad_bytes_in_a_comment_joined_files_and_the_end_mark_of_dos_do_no_harm() {
+    let [first, second] = [1, 2].map(|byte| pair([byte; 32]).public);
+    let expected = [first, second].map(AllowedKey::new);
+    for way in 0..12 {
+        // In UTF-8 these bytes are Latin-1, and in UTF-16 half a surrogate pair.
+        let bad = vec![0xDC, 0xDC];
+        let parts = [
+            saved("# M", way),
+            bad,
+            saved(&format!("\n{first}\n"), way),
+            saved(&format!("{second}\n\u{1a}"), way),
+        ];
+        assert_eq!(allow_list(&parts.concat()).unwrap().keys, expected, "way {way}");
+    }
+}
+
+#[test]
 fn a_fault_names_its_file_its_line_and_its_cause() {
     #[track_caller]
     fn refuses<T>(reader: fn(&[u8]) -> Result<T, Fault>, text: &str, words: &str) {

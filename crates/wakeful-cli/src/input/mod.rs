@@ -8,6 +8,7 @@ mod keys;
 mod log;
 mod registry;
 
+use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -143,38 +144,20 @@ fn too_large() -> io::Error {
 }
 
 /// Decodes a text. Bad bytes become U+FFFD: they do no harm in a comment, and [`legible`] finds the others.
-fn decode(bytes: &[u8]) -> String {
-    let is_plain = |text: &&str| !['\r', '\u{feff}', '\u{1a}'].iter().any(|char| text.contains(*char));
-    if let Some(text) = std::str::from_utf8(bytes).ok().filter(is_plain) {
-        return text.to_owned();
-    }
-    let wide = |unit: fn([u8; 2]) -> u16| {
-        let units = bytes.chunks(2).map(|two| two.try_into().map_or(0xFFFD, unit));
-        plain(
-            char::decode_utf16(units).map(|char| char.unwrap_or(char::REPLACEMENT_CHARACTER)),
-            bytes.len() / 2,
-        )
-    };
-    match bytes {
-        [0xFF, 0xFE, ..] => wide(u16::from_le_bytes),
-        [0xFE, 0xFF, ..] => wide(u16::from_be_bytes),
-        _ => {
-            let chars = bytes.utf8_chunks().flat_map(|chunk| {
-                chunk
-                    .valid()
-                    .chars()
-                    .chain((!chunk.invalid().is_empty()).then_some(char::REPLACEMENT_CHARACTER))
-            });
-            plain(chars, bytes.len())
-        }
+fn decode(bytes: &[u8]) -> Cow<'_, str> {
+    let (text, ..) = encoding_rs::UTF_8.decode(bytes);
+    if ['\r', '\u{feff}', '\u{1a}'].iter().any(|char| text.contains(*char)) {
+        plain(&text).into()
+    } else {
+        text
     }
 }
 
 /// Ends all lines with LF. It makes only one copy, because a file can be large.
-fn plain(chars: impl Iterator<Item = char>, bytes: usize) -> String {
-    let (mut text, mut last) = (String::with_capacity(bytes), '\n');
+fn plain(saved: &str) -> String {
+    let (mut text, mut last) = (String::with_capacity(saved.len()), '\n');
     // Files that were joined have a BOM in the middle.
-    for char in chars.filter(|char| *char != '\u{feff}') {
+    for char in saved.chars().filter(|char| *char != '\u{feff}') {
         match (std::mem::replace(&mut last, char), char) {
             ('\r', '\n') => {}
             (_, '\r') => text.push('\n'),
