@@ -18,7 +18,7 @@ use crate::protocol::fanout::publishing;
 use crate::requests::ReplyToken;
 use crate::snapshot::Reach;
 #[cfg(feature = "tls")]
-pub use crate::tls::{server_verifier, x509};
+pub use crate::tls::{certified_key, pem, server_verifier, x509};
 pub use crate::waiting::{Ticket, WaitQueue, count_unsent, note_wait, place_wait_max};
 use crate::wire::numbered::TOPICS_MAX;
 pub use crate::wire::zmtp;

@@ -19,7 +19,8 @@ mod name;
 #[cfg(feature = "tls")]
 mod own;
 #[cfg(feature = "tls")]
-mod pem;
+#[doc(hidden)]
+pub mod pem;
 #[cfg(feature = "tls")]
 mod settings;
 #[cfg(all(test, feature = "tls"))]
@@ -39,7 +40,10 @@ pub use failure::TlsFailure;
 #[cfg(feature = "tls")]
 pub(crate) use layer::Layer;
 #[cfg(feature = "tls")]
-pub use {authorities::server_verifier, certificate::PeerCertificate, error::TlsError, settings::Tls};
+pub use {
+    authorities::server_verifier, certificate::PeerCertificate, error::TlsError, own::certified_key,
+    settings::Tls,
+};
 
 /// The socket below a [`Layer`]. A transfer returns how many bytes it moved, or `None` if the connection has ended.
 #[cfg_attr(not(feature = "tls"), allow(dead_code))]

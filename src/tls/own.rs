@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustls::Error;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
 use super::error::TlsError;
@@ -95,15 +95,27 @@ fn read_pair(chain: &[u8], key: &[u8], provider: &CryptoProvider) -> Result<Cert
     if !second.keys.is_empty() {
         return Err(TlsError::SeveralKeys);
     }
-    let key = x509::load_key(&key, &first.certificates, provider).map_err(|error| match error {
+    certified_key(first.certificates, &key, provider)
+}
+
+/// Pairs a key with its certificate, which may stand anywhere in `chain`.
+///
+/// # Errors
+///
+/// The key or the certificate is not supported, or the key belongs to none of the certificates.
+pub fn certified_key(
+    mut chain: Vec<CertificateDer<'static>>,
+    key: &PrivateKeyDer<'_>,
+    provider: &CryptoProvider,
+) -> Result<CertifiedKey, TlsError> {
+    let key = x509::load_key(key, &chain, provider).map_err(|error| match error {
         Error::InconsistentKeys(_) => TlsError::KeyMismatch,
         _ => TlsError::UnsupportedKey,
     })?;
     // Some tools put the authority first. TLS wants the end's own certificate there.
-    let mut chain = first.certificates;
     let fits = |at: usize| CertifiedKey::new(vec![chain[at].clone()], key.clone()).keys_match();
     let Some(own) = (0..chain.len()).find(|at| fits(*at).is_ok()) else {
-        let is_readable = matches!(fits(0), Err(Error::InconsistentKeys(_)));
+        let is_readable = chain.is_empty() || matches!(fits(0), Err(Error::InconsistentKeys(_)));
         return Err(if is_readable { TlsError::KeyMismatch } else { TlsError::UnsupportedCertificate });
     };
     chain[..=own].reverse();

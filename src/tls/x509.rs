@@ -1,4 +1,7 @@
 //! What webpki does not read or check in a certificate: its names, its algorithms, and whether it may issue others.
+//!
+//! The DER reader here takes only the fields that it needs. `x509-cert` decodes all of them, and so refuses certificates that
+//! webpki accepts: one with an extension named by a UUID, or a root that is valid from before 1970.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -279,7 +282,7 @@ impl<'a> Fields<'a> {
 
 /// Loads a private key. Java writes one of ECDSA without its public half, which ring needs. That half then comes from
 /// the certificate, and ring checks that the two belong together.
-pub fn load_key(
+pub(super) fn load_key(
     key: &PrivateKeyDer<'_>,
     chain: &[CertificateDer<'_>],
     provider: &CryptoProvider,

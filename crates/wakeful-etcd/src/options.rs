@@ -78,19 +78,19 @@ impl Options {
 
     /// Uses TLS, and trusts these certificate authorities in place of the system's. A member's certificate must
     /// have the host name or address from the URL among its subject alternative names. It may be self-signed, if it
-    /// is one of `certificates`.
+    /// is one of `certificates`. A revocation list among them has no effect.
     ///
     /// # Errors
     ///
-    /// [`TlsError::Certificate`].
+    /// [`TlsError::Certificate`] or [`TlsError::UnsupportedAuthority`].
     pub fn authorities(mut self, certificates: Pem) -> Result<Self, TlsError> {
         tls::roots(&certificates)?;
         self.tls.get_or_insert_default().authorities = Some(certificates);
         Ok(self)
     }
 
-    /// Uses TLS, and shows this client certificate, which its intermediate authorities may follow. Without a password,
-    /// etcd takes the certificate's common name for the user.
+    /// Uses TLS, and shows the certificate in `chain` that belongs to `key`, with its intermediate authorities. Without
+    /// a password, etcd takes the certificate's common name for the user.
     ///
     /// The certificate must be X.509 v3, and the key unencrypted. Older versions of `openssl x509 -req` write v1
     /// unless you pass `-extfile`.

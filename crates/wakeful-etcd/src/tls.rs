@@ -6,21 +6,23 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustls::ClientConfig;
 use rustls::crypto::{self, CryptoProvider};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, Error};
 use tokio_rustls::TlsConnector;
-use wakeful::internal::server_verifier;
-use wakeful::internal::x509::{self, Trusted};
+use wakeful::internal::pem::{Contents, Damage};
+use wakeful::internal::x509::Trusted;
+use wakeful::internal::{certified_key, server_verifier};
+use zeroize::Zeroizing;
 
-const FILE_BYTES_MAX: u64 = 4 << 20;
+/// The same limit as for the command's other files.
+const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// Certificates or a private key in PEM form. `Debug` does not show the content.
+/// Certificates or a private key in PEM form, as [`wakeful::Tls`] takes them. `Debug` does not show the content.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Pem {
-    text: Vec<u8>,
+    text: Zeroizing<Vec<u8>>,
     file: Option<PathBuf>,
 }
 
@@ -36,7 +38,7 @@ pub enum TlsError {
         "it has no private key in PEM form that is unencrypted and of RSA, ECDSA P-256 or P-384, or Ed25519"
     )]
     Key,
-    /// The key and the first certificate are not a pair.
+    /// The key belongs to none of the certificates.
     #[error("the private key does not belong to the certificate")]
     Mismatch,
     /// Each authority has a kind of key that is not supported.
@@ -49,7 +51,7 @@ pub enum TlsError {
 impl Pem {
     /// Takes a text from memory.
     pub fn new(text: impl Into<Vec<u8>>) -> Self {
-        Self { text: text.into(), file: None }
+        Self { text: Zeroizing::new(text.into()), file: None }
     }
 
     /// Reads a file. A regular file is read again before each connection, so a renewed certificate needs no restart.
@@ -57,12 +59,15 @@ impl Pem {
     ///
     /// # Errors
     ///
-    /// The file cannot be read, or has more than 4 MiB.
+    /// The file cannot be read, or has more than 64 MiB.
     pub fn read(file: impl AsRef<Path>) -> io::Result<Self> {
-        let (opened, mut text) = (File::open(&file)?, Vec::new());
-        let file = opened.metadata()?.is_file().then(|| std::path::absolute(file)).transpose()?;
+        let opened = File::open(&file)?;
+        let metadata = opened.metadata()?;
+        let file = metadata.is_file().then(|| std::path::absolute(file)).transpose()?;
+        // A buffer that grows would leave the key in freed memory.
+        let mut text = Zeroizing::new(Vec::with_capacity(metadata.len().min(FILE_BYTES_MAX) as usize + 1));
         if opened.take(FILE_BYTES_MAX + 1).read_to_end(&mut text)? as u64 > FILE_BYTES_MAX {
-            return Err(io::Error::new(io::ErrorKind::FileTooLarge, "the file has more than 4 MiB"));
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, "the file has more than 64 MiB"));
         }
         Ok(Self { text, file })
     }
@@ -71,15 +76,13 @@ impl Pem {
         self.file.as_ref().and_then(|file| Self::read(file).ok()).unwrap_or_else(|| self.clone())
     }
 
-    /// Returns the text without what editors add: byte order marks, and blanks around a line.
-    fn tidy(&self) -> Vec<u8> {
-        let text = String::from_utf8_lossy(&self.text).replace('\u{feff}', "");
-        text.split(['\r', '\n']).flat_map(|line| [line.trim(), "\n"]).collect::<String>().into()
-    }
-
-    fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-        let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.tidy()).collect();
-        all.ok().filter(|all| !all.is_empty()).ok_or(TlsError::Certificate)
+    /// Returns the intact certificates, unless there is none, or the text has one of these kinds of damage.
+    fn certificates(&self, refused: &[Damage]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+        let Contents { certificates, damaged, .. } = Contents::of(&self.text);
+        if certificates.is_empty() || damaged.iter().any(|(_, damage)| refused.contains(damage)) {
+            return Err(TlsError::Certificate);
+        }
+        Ok(certificates)
     }
 }
 
@@ -99,28 +102,27 @@ pub(crate) struct Tls {
 }
 
 pub(crate) fn roots(authorities: &Pem) -> Result<Trusted, TlsError> {
-    let trusted = Trusted::new(authorities.certificates()?).map_err(|_| TlsError::Certificate)?;
+    let certificates =
+        authorities.certificates(&[Damage::UnreadableCertificate, Damage::MalformedCertificate])?;
+    let trusted = Trusted::new(certificates).map_err(|_| TlsError::Certificate)?;
     trusted
         .unsupported(provider().signature_verification_algorithms.all)
         .map_err(|_| TlsError::UnsupportedAuthority)?;
     Ok(trusted)
 }
 
+/// Takes the first key that belongs to one of the certificates. Only etcd can tell whether it needs the others.
 pub(crate) fn identity(chain: &Pem, key: &Pem) -> Result<CertifiedKey, TlsError> {
-    let (chain, key) = (chain.certificates()?, PrivateKeyDer::from_pem_slice(&key.tidy()));
-    let key =
-        x509::load_key(&key.map_err(|_| TlsError::Key)?, &chain, &provider()).map_err(
-            |error| match error {
-                Error::InconsistentKeys(_) => TlsError::Mismatch,
-                _ => TlsError::Key,
-            },
-        )?;
-    let pair = CertifiedKey::new(chain, key);
-    match pair.keys_match() {
-        Ok(()) => Ok(pair),
-        Err(Error::InconsistentKeys(_)) => Err(TlsError::Mismatch),
-        Err(_) => Err(TlsError::Certificate),
-    }
+    let (chain, provider) = (chain.certificates(&[Damage::UnreadableCertificate])?, provider());
+    let keys = Contents::of(&key.text).keys.into_iter().flatten();
+    let pairs = keys.map(|key| {
+        certified_key(chain.clone(), &key, &provider).map_err(|error| match error {
+            wakeful::TlsError::KeyMismatch => TlsError::Mismatch,
+            wakeful::TlsError::UnsupportedCertificate => TlsError::Certificate,
+            _ => TlsError::Key,
+        })
+    });
+    pairs.reduce(Result::or).unwrap_or(Err(TlsError::Key))
 }
 
 /// Keeps a configuration until a file changes.
@@ -183,3 +185,6 @@ fn provider() -> CryptoProvider {
     use crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
     CryptoProvider { kx_groups: vec![X25519, SECP256R1, SECP384R1], ..crypto::ring::default_provider() }
 }
+
+#[cfg(test)]
+mod tests;

@@ -24,6 +24,31 @@ pub static USUAL: LazyLock<(Authority, Issued)> = LazyLock::new(|| {
     (authority, issued)
 });
 
+/// Turns a text into the bytes of a file.
+pub type Save = fn(&str) -> Vec<u8>;
+
+/// What editors and tools do to a PEM file without changing its meaning.
+pub const SAVED_FORMS: [(&str, Save); 14] = [
+    ("unchanged", |text| text.into()),
+    ("CRLF", |text| text.replace('\n', "\r\n").into()),
+    ("CR", |text| text.replace('\n', "\r").into()),
+    ("joined with BOMs", |text| text.replace("-----BEGIN", "\u{feff}-----BEGIN").into()),
+    ("with notes", |text| {
+        text.replace("-----BEGIN", "Bag Attributes\n  friendlyName: Zoë\nsubject=CN = x\n-----BEGIN").into()
+    }),
+    ("indented", |text| text.replace('\n', " \t\n\n    ").into()),
+    ("from a web page", |text| text.replace('\n', "\n\u{a0}").into()),
+    ("on one line", |text| text.replace('\n', "").into()),
+    ("as a JSON string", |text| format!("\"{}\"", text.replace('\n', "\\n")).into()),
+    ("with parameters", |text| {
+        format!("-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n{text}").into()
+    }),
+    ("twice", |text| text.repeat(2).into()),
+    ("with a comment", |text| format!("# From -----BEGIN CERTIFICATE----- on:\n{text}").into()),
+    ("UTF-16LE", |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()),
+    ("UTF-16BE", |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect()),
+];
+
 pub struct Authority {
     pub pem: String,
     issuer: Issuer<'static, KeyPair>,

@@ -2,7 +2,7 @@
 
 use wakeful::{SessionListener, Tls, TlsError};
 use wakeful_testkit::openmetrics::Exposed;
-use wakeful_testkit::tls::{Authority, Issued, expired, named};
+use wakeful_testkit::tls::{Authority, Issued, SAVED_FORMS, expired, named, self_signed};
 use wakeful_testkit::{channel, s};
 
 use super::{client, outcome, serving, under};
@@ -18,33 +18,31 @@ fn what_editors_and_tools_do_to_a_file_changes_nothing() {
     let own = middle.issue(&["127.0.0.1"]);
     let (all, authorities) =
         ([&*own.key, &own.chain, &middle.pem].concat(), [&*other.pem, &root.pem].concat());
-    let changes: [fn(&str) -> Vec<u8>; 11] = [
-        |text| text.into(),
-        |text| text.replace('\n', "\r\n").into(),
-        |text| text.replace('\n', "\r").into(),
-        |text| text.replace("-----BEGIN", "\u{feff}-----BEGIN").into(),
-        |text| {
-            text.replace("-----BEGIN", "Bag Attributes\n  friendlyName: Zoë\nsubject=CN = x\n-----BEGIN")
-                .into()
-        },
-        |text| text.replace('\n', " \t\n\n    ").into(),
-        |text| text.replace('\n', "").into(),
-        |text| format!("\"{}\"", text.replace('\n', "\\n")).into(),
-        |text| {
-            format!("-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n{text}")
-                .into()
-        },
-        |text| text.repeat(2).into(),
-        utf16,
-    ];
-    for (number, change) in changes.into_iter().enumerate() {
+    for (form, change) in SAVED_FORMS {
         let tls = Tls::new()
             .certificate(change(&all), change(&all))
             .and_then(|it| it.authorities(change(&authorities)));
-        let tls = tls.unwrap_or_else(|error| panic!("change {number}: {error}"));
+        let tls = tls.unwrap_or_else(|error| panic!("{form}: {error}"));
         let (mut server, at) = serving(under(&tls));
-        assert_eq!(outcome(&mut server, &mut client("client", &tls, &at)), Ok(()), "change {number}");
+        assert_eq!(outcome(&mut server, &mut client("client", &tls, &at)), Ok(()), "{form}");
     }
+}
+
+#[test]
+fn certificates_that_strict_parsers_refuse_are_used() {
+    // An identifier that was made from a UUID has an arc of more than 32 bits.
+    let identifier = [2, 25, u64::MAX];
+    let mut params = named(&["127.0.0.1"]);
+    params.serial_number = Some(vec![0x7F; 32].into());
+    params.custom_extensions.push(rcgen::CustomExtension::from_oid_content(&identifier, vec![5, 0]));
+    let ours = Authority::new("ours");
+    let issued = ours.sign(&params);
+    // The 1st of January 1970 in a zone east of Greenwich.
+    params.not_before = rcgen::date_time_ymd(1969, 12, 31);
+    let bundle = self_signed(params).chain + &ours.pem;
+    let tls = issued.shown().authorities(bundle).unwrap();
+    let (mut server, at) = serving(under(&tls));
+    assert_eq!(outcome(&mut server, &mut client("client", &tls, &at)), Ok(()));
 }
 
 #[test]

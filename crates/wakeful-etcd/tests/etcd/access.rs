@@ -208,6 +208,21 @@ fn a_client_certificate_names_the_user_and_may_be_renewed_in_its_files() {
 
 #[test]
 #[ignore = "needs etcd"]
+fn etcd_accepts_a_client_whose_files_are_utf16_on_one_line_with_the_authority_first() {
+    let mut etcd = Etcd::stopped();
+    let all = Certificates::new(&etcd);
+    all.start(&mut etcd, true);
+    let saved = |files: &[&str]| {
+        let text: String = files.iter().map(|file| fs::read_to_string(all.path(file)).unwrap()).collect();
+        let text = format!("\u{feff}{}", text.replace('\n', " "));
+        Pem::new(text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>())
+    };
+    let trusting = options(&etcd.url()).authorities(saved(&["other.pem", "ca.pem"])).unwrap();
+    works(&trusting.certificate(saved(&["ca.pem", "shop.pem"]), saved(&["shop.key"])).unwrap());
+}
+
+#[test]
+#[ignore = "needs etcd"]
 fn a_password_works_before_etcd_asks_for_it_and_after_each_token_has_expired() {
     let mut etcd = Etcd::stopped();
     etcd.flags.push("--auth-token-ttl=1".into());
