@@ -1,4 +1,6 @@
 //! Sizes on the command line: a number of bytes, or a number with a binary unit as in `64K`, `16MiB` or `1G`.
+//!
+//! `parse-size` would guess where this refuses: it reads `1MB` as `1MiB`, `0.4` as 0 and `1 2` as 12.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,6 @@
 //! Durations on the command line: `250ms`, `1.5s`, `1m30s`, `2h`, or a bare number in the unit of its flag.
+//!
+//! `humantime` would refuse `.5s` and `0.333h`, and read `1M` as a month.
 
 use std::time::Duration;
 
@@ -80,6 +82,7 @@ mod tests {
         for (text, expected) in [
             ("250ms", 250),
             ("1.5s", 1_500),
+            (".5s", 500),
             ("5 s", 5_000),
             ("1m30s", 90_000),
             ("2min", 120_000),
