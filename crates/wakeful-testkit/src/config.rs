@@ -45,7 +45,7 @@ impl Default for Config {
 
 impl Config {
     /// Returns a builder with the settings that the test has changed. The others keep the engine's own defaults.
-    pub fn builder(&self) -> EngineBuilder {
+    pub fn builder(self) -> EngineBuilder {
         let (mut builder, default) = (EngineBuilder::new(), Self::default());
         macro_rules! set_if_changed {
             ($($setting:ident),+) => {$(

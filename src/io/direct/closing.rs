@@ -400,7 +400,7 @@ impl Direct {
     pub(in crate::io) fn backlog(&self) -> Backlog {
         let of_links = self.links.all.iter().map(|(_, link)| link.undelivered() as u64).sum();
         let publishers = self.listeners.iter().filter_map(|(_, listener)| listener.publisher.as_ref());
-        Backlog::of_bytes(of_links) + publishers.map(|publisher| publisher.backlog()).sum()
+        Backlog::of_bytes(of_links) + publishers.map(Publisher::backlog).sum()
     }
 
     /// Advances all closing links of an engine that is being dropped, and so gets no more turns. Returns the time until

@@ -76,7 +76,7 @@ fn twelve_photos_reach_a_slow_handler() {
     transport::pin(Transport::Direct);
     for way in ALL {
         let [mut receiver, mut sender] = way.pair();
-        let received = slowly(engine_of(&mut receiver), ms(100));
+        let records = slowly(engine_of(&mut receiver), ms(100));
         let watchdog = Watchdog::new();
         while sender.sent < 12 {
             watchdog.check("the photos are accepted");
@@ -86,7 +86,7 @@ fn twelve_photos_reach_a_slow_handler() {
             }
         }
         drop(engine_of(&mut sender));
-        assert_eq!(received.join().unwrap(), 12, "{way:?}");
+        assert_eq!(records.join().unwrap(), 12, "{way:?}");
     }
 }
 
@@ -94,21 +94,21 @@ fn twelve_photos_reach_a_slow_handler() {
 fn a_burst_reaches_a_slow_subscriber() {
     for (bind, is_numbered) in [(any(), false), (any(), true), (any_path(), true)] {
         let (mut source, sink) = feed(Publisher::new(channel(), bind.clone()), is_numbered);
-        let received = slowly(sink.into_engine(), ms(1));
+        let records = slowly(sink.into_engine(), ms(1));
         publish(&mut source, 900, 30_000);
         drop(source.into_engine());
-        assert_eq!(received.join().unwrap(), 900, "{bind}, {is_numbered}");
+        assert_eq!(records.join().unwrap(), 900, "{bind}, {is_numbered}");
     }
 }
 
 #[test]
 fn a_drop_in_the_middle_of_a_drain_waits_likewise() {
     let (mut source, sink) = feed(Publisher::new(channel(), any()), true);
-    let received = slowly(sink.into_engine(), ms(1));
+    let records = slowly(sink.into_engine(), ms(1));
     publish(&mut source, 900, 30_000);
     source.engine.drain(ms(100)).unwrap();
     drop(source.into_engine());
-    assert_eq!(received.join().unwrap(), 900);
+    assert_eq!(records.join().unwrap(), 900);
 }
 
 #[test]
@@ -123,10 +123,10 @@ fn pushes_reach_a_slow_client() {
     let [OwnedEvent::Session(OwnedSessionEvent::Opened { session, .. })] = &server.events()[..] else {
         panic!("no session")
     };
-    let (received, payload) = (slowly(client.into_engine(), ms(1)), vec![0; 30_000]);
+    let (records, payload) = (slowly(client.into_engine(), ms(1)), vec![0; 30_000]);
     (0..900).for_each(|_| server.engine.push(session.id(), Packet::new("m", &payload)).unwrap());
     drop(server.into_engine());
-    assert_eq!(received.join().unwrap(), 900);
+    assert_eq!(records.join().unwrap(), 900);
 }
 
 /// The receiver is in the same thread, so it is as good as frozen.
@@ -147,10 +147,10 @@ fn a_drop_does_not_wait_for_the_handler_of_its_peer() {
     for way in TCP {
         let [mut receiver, mut sender] = way.pair();
         sender.burst(1_000);
-        let received = slowly(engine_of(&mut receiver), ms(2));
+        let records = slowly(engine_of(&mut receiver), ms(2));
         let took = time_to_drop(engine_of(&mut sender));
         assert!(took < ms(500), "{way:?}: {took:?}");
-        assert_eq!(received.join().unwrap(), 1_000, "{way:?}");
+        assert_eq!(records.join().unwrap(), 1_000, "{way:?}");
     }
 }
 

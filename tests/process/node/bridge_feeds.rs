@@ -50,7 +50,7 @@ fn overflow(more: &str, records: u64, bytes: usize) -> (Node, Value, Node) {
 fn a_bridge_bounds_the_queue_of_a_frozen_subscriber_in_bytes() {
     // The counts of a numbered publisher wait in the queue too.
     for (flag, queue) in [("", 60..=74), ("--numbered", 60..=90), ("--queue-bytes 2M", 1..=4)] {
-        let (mut bridge, counts, _frozen) = overflow(&format!("{flag}"), 120, 900 << 10);
+        let (mut bridge, counts, _frozen) = overflow(flag, 120, 900 << 10);
         assert!(queue.contains(&counts["waiting"].as_u64().unwrap()), "{flag}: {counts}");
         assert!(counts["dropped"].as_u64() >= Some(120 - 20 - queue.end()), "{flag}: {counts}");
         assert!(bridge.complaint().ends_with("raise --queue-bytes for bursts"));

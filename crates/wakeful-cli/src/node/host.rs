@@ -221,7 +221,7 @@ impl Node {
             Event::Admitted { peer, .. } => lines.peer(peer, Line::Admitted { tls: tls(peer.certificate()) }),
             Event::Ready { peer } => lines.peer(peer, Line::Ready { tls: tls(peer.certificate()) }),
             Event::StateChanged { peer, state, .. } => {
-                lines.peer(peer, Line::State { state: state.to_string() })
+                lines.peer(peer, Line::State { state: state.to_string() });
             }
             Event::Missed { peer, asks } => lines.peer(peer, Line::Missed { asks }),
             Event::Lost { peer, reason } => lines.peer(peer, Line::Lost { reason: lost(reason) }),

@@ -426,8 +426,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "direct-expired-handled",
         file: "protocol/shedding.rs",
-        text: "if skips_expired && (",
-        by: "if !PLANTED && skips_expired && (",
+        text: "if topology.policy.declines_expired() && (",
+        by: "if !PLANTED && topology.policy.declines_expired() && (",
     },
     // It does not tell the caller of a request that it sheds.
     Plant {
