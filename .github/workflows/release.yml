@@ -16,12 +16,12 @@ jobs:
       image: rust:1.100-bookworm
       options: --init
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Check that the tag names the version
         run: grep --line-regexp --fixed-strings "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - run: apt-get update -qq && apt-get install -qq --no-install-recommends cmake python3-venv qemu-user
@@ -29,7 +29,7 @@ jobs:
       - run: git config --global --add safe.directory '*'
       - run: .ci/dist
       - run: .ci/packages
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: wakeful-${{ github.ref_name }}
           path: dist/
