@@ -1,6 +1,6 @@
 // Usage: caller client|session ENDPOINT
-// Dials a node that echoes, and checks each reply. `.ci/compat` builds this host against each released header, so it
-// may use only what the oldest of them declares.
+// Dials a node that echoes, and checks each reply. `.ci/compat` builds this host for this tree and for the last
+// release, so it may use only what both headers declare.
 #undef NDEBUG
 #include <assert.h>
 #include <stdio.h>

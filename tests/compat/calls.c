@@ -1,9 +1,10 @@
-// Usage: calls [ENDPOINT]
-// Checks the extension for calls, of which a `node` shows nothing. Without an endpoint, this is the server, and prints
-// its own. The client cancels every second request, and the server must see just these as cancelled.
+// Usage: calls bare|direct|libzmq [ENDPOINT]
+// Checks the extension for calls, of which the command shows nothing. Without an endpoint, this is the server, and
+// prints its own. The client cancels every second request, and the server must see just these as cancelled.
 #undef NDEBUG
 #include <assert.h>
 #include <stdio.h>
+#include <string.h>
 #include <wakeful.h>
 
 #define OK(call) assert((call) == WAKEFUL_OK)
@@ -62,8 +63,12 @@ static void answer(wakeful_engine* engine) {
 }
 
 int main(int count, char** arguments) {
-    const bool is_server = count == 1;
-    const wakeful_remote remote = {.size = sizeof remote, .endpoint = arguments[1]};
+    assert(count == 2 || count == 3);
+    const bool is_server = count == 2;
+    wakeful_config config = {.size = sizeof config};
+    if (strcmp(arguments[1], "direct") == 0) config.transport = WAKEFUL_TRANSPORT_DIRECT;
+    if (strcmp(arguments[1], "libzmq") == 0) config.transport = WAKEFUL_TRANSPORT_LIBZMQ;
+    const wakeful_remote remote = {.size = sizeof remote, .endpoint = arguments[2]};
     wakeful_registration own = {.size = sizeof own, .name = "orders", .rid = {is_server ? "s" : "c", 1}};
     if (is_server) {
         own.role = WAKEFUL_SERVER, own.bind = "tcp://127.0.0.1:0";
@@ -73,7 +78,7 @@ int main(int count, char** arguments) {
     wakeful_engine* engine = NULL;
     wakeful_target* server = NULL;
     const char* bound = NULL;
-    OK(wakeful_engine_new(NULL, &engine));
+    OK(wakeful_engine_new(&config, &engine));
     OK(wakeful_register(engine, &own, &bound, NULL));
     OK(wakeful_target_channel(NULL, "orders", &server));
     if (is_server) fprintf(stderr, "{\"event\":\"listening\",\"endpoint\":\"%s\"}\n", bound);
