@@ -120,6 +120,23 @@ mod tests {
 
     use super::*;
 
+    /// A round trip would not notice a field that both the writer and the reader have renamed.
+    #[test]
+    fn a_stored_entry_of_version_1_is_read_whole() {
+        let key = PublicKey::from_bytes([0; 32]);
+        let value = br#"{"endpoint":"tcp://127.0.0.1:1","generation":"7","key":"0000000000000000000000000000000000000000",
+            "role":"server","security":"team","serves":{"orders":30}}"#;
+        let node = NodeDescriptor {
+            rid: "a/b".parse().unwrap(),
+            generation: Generation::new(7).unwrap(),
+            security: "team".parse().unwrap(),
+            role: ObjectRole::Server,
+            serves: vec![("orders".parse().unwrap(), Weight::new(30).unwrap())],
+            endpoint: Some("tcp://127.0.0.1:1".parse::<Endpoint>().unwrap().with_key(key)),
+        };
+        assert_eq!(read_entry(b"a%2Fb", value), Ok(node));
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
